@@ -10,11 +10,12 @@ use mqtt::{ConnAck, Connect, MAX_REMAINING_LEN, ReasonCode, UserProperties, Vers
 use once_cell::race::OnceBox;
 use parking_lot::Mutex;
 use state::Incarnation;
+use util::batch::flush_later;
 
 use super::closing::Stage;
 use super::deliver::Sending;
 use super::outbound::{Flags, Outbound, PendingConnack};
-use super::{Context, Durability, Event, Grant, Limits, Metric, PublishOrder, Transport, writing};
+use super::{Context, Durability, Event, Grant, Limits, Metric, PublishOrder, Transport};
 
 /// An outbox adds its packets to the counters at least every so many.
 const COUNT_PACKETS_AT: u16 = 1024;
@@ -374,7 +375,7 @@ impl Conn {
         }
         drop(out);
         if unnoticed {
-            writing::note(self);
+            flush_later(self);
         }
         result
     }

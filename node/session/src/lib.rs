@@ -45,8 +45,8 @@ pub use proof::{AuthStep, LogIn};
 pub use replay::Take;
 pub use service::*;
 pub use transport::{Context, Transport};
+pub use util::batch::{WriteBatch, batch_writes, flush_writes, hold_writes};
 pub use window::{Unacknowledged, packet_id_of};
-pub use writing::{WriteBatch, batch_writes, flush_writes, hold_writes};
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

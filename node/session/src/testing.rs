@@ -251,6 +251,7 @@ pub struct MemoryTransport {
     limits: Arc<Limits>,
     pub bytes: Mutex<Vec<u8>>,
     pub room: AtomicUsize,
+    pub writes: AtomicUsize,
     pub wakes: AtomicUsize,
     pub finished: AtomicBool,
     pub durability: Mutex<Durability>,
@@ -265,6 +266,7 @@ impl MemoryTransport {
             context,
             bytes: Mutex::default(),
             room: AtomicUsize::new(usize::MAX),
+            writes: AtomicUsize::new(0),
             wakes: AtomicUsize::new(0),
             finished: AtomicBool::new(false),
             durability: Mutex::default(),
@@ -281,6 +283,7 @@ impl Transport for MemoryTransport {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         sent.extend_from_slice(&bytes[..n]);
+        self.writes.fetch_add(1, Ordering::Relaxed);
         Ok(n)
     }
 

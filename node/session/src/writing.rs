@@ -1,84 +1,17 @@
 //! Writes the outboxes of connections to their clients: one write per connection and batch. What a thread appends to
 //! outboxes during a batch is written at its end.
 
-use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
+use util::batch::Flush;
 
 use super::outbound::{Flags, Outbound};
 use super::{Conn, Metric, pool};
 
-thread_local! {
-    static DIRTY: RefCell<Vec<Arc<Conn>>> = const { RefCell::new(Vec::new()) };
-    static DEPTH: Cell<u32> = const { Cell::new(0) };
-}
-
-/// Runs `work` and then writes what it appended to outboxes. Batches nest; the outermost one writes. Outside
-/// of a batch every append writes at once, which is correct but slower.
-pub fn batch_writes<R>(work: impl FnOnce() -> R) -> R {
-    let _hold = WriteBatch::begin();
-    work()
-}
-
-/// Runs `work` without writing what it appended. The caller must call [`flush_writes`] on the same thread
-/// before it awaits anything.
-pub fn hold_writes<R>(work: impl FnOnce() -> R) -> R {
-    DEPTH.with(|depth| depth.set(depth.get() + 1));
-    let result = work();
-    DEPTH.with(|depth| depth.set(depth.get() - 1));
-    result
-}
-
-/// A batch that lasts as long as this value, for threads that run their own loop and call [`flush_writes`]
-/// themselves.
-#[must_use]
-#[derive(Debug)]
-pub struct WriteBatch {
-    /// The batch belongs to the thread that began it.
-    _not_send: std::marker::PhantomData<*const ()>,
-}
-
-impl WriteBatch {
-    pub fn begin() -> Self {
-        DEPTH.with(|depth| depth.set(depth.get() + 1));
-        Self { _not_send: std::marker::PhantomData }
-    }
-}
-
-impl Drop for WriteBatch {
-    fn drop(&mut self) {
-        let outermost = DEPTH.with(|depth| {
-            depth.set(depth.get() - 1);
-            depth.get() == 0
-        });
-        if outermost {
-            flush_writes();
-        }
-    }
-}
-
-/// Writes everything this thread has appended and not yet written.
-pub fn flush_writes() {
-    let mut dirty = DIRTY.with(RefCell::take);
-    for conn in dirty.drain(..) {
-        conn.flush();
-    }
-    // Reuse the list's memory, unless flushing made other connections dirty.
-    DIRTY.with(|list| {
-        let mut list = list.borrow_mut();
-        if list.is_empty() {
-            *list = dirty;
-        }
-    });
-}
-
-/// Registers an outbox to be written. Called without its lock, by the first to append to a clean outbox.
-pub(super) fn note(conn: &Arc<Conn>) {
-    if DEPTH.with(Cell::get) == 0 {
-        conn.flush();
-    } else {
-        DIRTY.with(|list| list.borrow_mut().push(conn.clone()));
+impl Flush for Conn {
+    fn flush(&self) {
+        Conn::flush(self);
     }
 }
 

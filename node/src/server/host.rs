@@ -73,10 +73,6 @@ impl LeaseHost for Host {
         self.broker.lease_regained();
     }
 
-    fn flush(&self) {
-        session::flush_writes();
-    }
-
     fn log_newcomers(&self) {
         self.broker.claim_newcomers();
     }

@@ -121,7 +121,6 @@ impl Member {
         .await?;
         let dial = Arc::new(channels.clone());
         let forwarder = Forwarder::start(ForwardConfig::default(), me, dial.clone(), stopped.clone());
-        forwarder.after_acks(Box::new(session::flush_writes));
         let host = Arc::new(Host { broker: broker.clone(), raft: raft.clone() });
         let clock = SteadyClock::resume(parts.identity.clone()).await;
         let witnesses = env::blocking(PauseWitnesses::of_this_machine).await;

@@ -117,7 +117,6 @@ impl Bench {
         for id in 1..=nodes {
             let channels = Arc::new(bench.network.channels[id as usize - 1].clone());
             let forwarder = Forwarder::start(forward, id, channels, stop.clone());
-            forwarder.after_acks(Box::new(session::flush_writes));
             bench.add(id, forwarder);
             let node = &bench.nodes[id as usize - 1];
             let sink = Arc::new(FromPeers(node.broker.clone()));

@@ -26,6 +26,7 @@ mod snapshot_on_a_serving_node;
 mod speed;
 mod time;
 mod under_way;
+mod writes;
 
 use std::sync::Arc;
 

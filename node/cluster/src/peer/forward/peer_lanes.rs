@@ -1,7 +1,7 @@
 //! The lanes to one epoch of one node, and the tasks that keep their streams open.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mqtt::QoS;
@@ -10,6 +10,7 @@ use state::{Epoch, NodeId};
 use tokio::sync::watch;
 use tonic::Status;
 use tracing::{debug, info, warn};
+use util::batch::batch_writes;
 use util::env;
 
 use super::lane::{BadAck, FRAME_OVERHEAD_BYTES, Lane};
@@ -22,9 +23,6 @@ const FIRST_PAUSE_MS: u64 = 20;
 const LAST_PAUSE_MS: u64 = 500;
 /// How long opening a stream may take, connecting included.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Called after each group of completions.
-pub(super) type AfterAcks = Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>;
 
 /// Both ends of the lanes. Sequence numbers are valid only between these two epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +71,6 @@ impl PeerLanes {
         &self,
         dial: &Arc<dyn Dial>,
         links: &Weak<LanesByNode>,
-        after_acks: &AfterAcks,
         shutdown: &watch::Receiver<bool>,
     ) {
         for (number, lane) in (0u16..).zip(&self.lanes) {
@@ -82,7 +79,6 @@ impl PeerLanes {
                 number,
                 lane: lane.clone(),
                 ways: PathFinder::new(self.epochs.peer, dial.clone(), links.clone()),
-                after_acks: after_acks.clone(),
             };
             env::spawn(task.run(self.closed.subscribe(), shutdown.clone()));
         }
@@ -138,7 +134,6 @@ struct LaneTask {
     number: u16,
     lane: Arc<Lane>,
     ways: PathFinder,
-    after_acks: AfterAcks,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -195,7 +190,7 @@ impl LaneTask {
                 found = self.find_way(&mut backoff, &broken) => way = found,
             }
         }
-        complete(self.lane.close(), Err(PeerGone), &self.after_acks);
+        complete(self.lane.close(), Err(PeerGone));
     }
 
     /// Waits until the next stream may be opened, and returns its path.
@@ -252,7 +247,7 @@ impl LaneTask {
         };
         let (mut acks, taken) =
             tokio::time::timeout(OPEN_TIMEOUT, open).await.map_err(|_| Broken::TimedOut)??;
-        complete(self.lane.welcome(stream, taken)?, Ok(()), &self.after_acks);
+        complete(self.lane.welcome(stream, taken)?, Ok(()));
         *welcomed = true;
         if let StreamPath::Over(between) = way {
             warn!(
@@ -262,21 +257,13 @@ impl LaneTask {
             );
         }
         while let Some(LaneAck { taken }) = acks.message().await? {
-            complete(self.lane.acknowledge(stream, taken)?, Ok(()), &self.after_acks);
+            complete(self.lane.acknowledge(stream, taken)?, Ok(()));
         }
         Ok(())
     }
 }
 
-/// Runs the callbacks. Must be called without holding a lock.
-pub(super) fn complete(dones: Vec<Done>, result: Result<(), PeerGone>, after_acks: &AfterAcks) {
-    if dones.is_empty() {
-        return;
-    }
-    for done in dones {
-        done(result);
-    }
-    if let Some(after) = after_acks.get() {
-        after();
-    }
+/// Runs the callbacks. A publisher gets all its acknowledgements in one write. Must be called without holding a lock.
+pub(super) fn complete(dones: Vec<Done>, result: Result<(), PeerGone>) {
+    batch_writes(|| dones.into_iter().for_each(|done| done(result)));
 }

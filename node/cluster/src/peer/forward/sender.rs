@@ -1,8 +1,8 @@
 //! The interface for sending publishes to other nodes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use state::{Epoch, LogIndex, NodeId};
@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::path::LanesByNode;
-use super::peer_lanes::{AfterAcks, LaneEpochs, PeerLanes, Taken, complete};
+use super::peer_lanes::{LaneEpochs, PeerLanes, Taken, complete};
 use super::receiver::Inbound;
 use super::relay::Relay;
 use super::{Done, ForwardConfig, ForwardService, Frame, PeerGone, SendError, Sink};
@@ -24,7 +24,6 @@ pub struct Forwarder {
     dial: Arc<dyn Dial>,
     runtime: Handle,
     shutdown: watch::Receiver<bool>,
-    after_acks: AfterAcks,
     /// Serialises changes of epochs. Never held while callbacks run.
     known: Mutex<Known>,
     links: Arc<LanesByNode>,
@@ -78,7 +77,6 @@ impl Forwarder {
             dial,
             runtime: Handle::current(),
             shutdown,
-            after_acks: Arc::new(OnceLock::new()),
             known: Mutex::default(),
             links: Arc::default(),
             inbound: Arc::new(Inbound::default()),
@@ -93,12 +91,6 @@ impl Forwarder {
     pub fn service(&self, sink: Arc<dyn Sink>, applied: watch::Receiver<LogIndex>) -> ForwardService {
         let relay = Relay::new(self.me, self.dial.clone());
         ForwardService::new(self.inbound.clone(), relay, sink, applied, self.shutdown.clone())
-    }
-
-    /// Has `hook` called after each group of callbacks, to write what they appended to outboxes. Only the first hook
-    /// counts.
-    pub fn after_acks(&self, hook: Box<dyn Fn() + Send + Sync>) {
-        let _ = self.after_acks.set(hook);
     }
 
     /// Queues a frame for the other node `to`. Frames of one lane (modulo the configured number of lanes) are
@@ -228,12 +220,12 @@ impl Forwarder {
         let link = Arc::new(PeerLanes::new(epochs, &self.config));
         self.links.write().insert(peer, link.clone());
         let _in_runtime = self.runtime.enter();
-        link.start(&self.dial, &Arc::downgrade(&self.links), &self.after_acks, &self.shutdown);
+        link.start(&self.dial, &Arc::downgrade(&self.links), &self.shutdown);
     }
 
     fn close(&self, links: Vec<Arc<PeerLanes>>) {
         for link in links {
-            complete(link.close(), Err(PeerGone), &self.after_acks);
+            complete(link.close(), Err(PeerGone));
         }
     }
 }

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tracing::{debug, info, warn};
+use util::batch::{WriteBatch, batch_writes};
 use util::durations::Durations;
 use util::env::{self, Instant, PauseWitnesses};
 
@@ -416,17 +417,17 @@ impl Shared {
     }
 
     fn answer_asks(&self) {
-        while let Some((request, answers)) = self.asks.next_answers(*self.applied.borrow()) {
-            answers.into_iter().for_each(|(granted, answered)| answered(granted));
+        // A copy: the lock of the index must not be held while clients are written to.
+        let applied = *self.applied.borrow();
+        while let Some((request, answers)) = self.asks.next_answers(applied) {
+            batch_writes(|| answers.into_iter().for_each(|(granted, answered)| answered(granted)));
             self.asks.handle(request);
-            self.host.flush();
         }
     }
 
     fn give_up_asks(&self) {
-        self.asks.end().into_iter().for_each(|answered| answered(false));
+        batch_writes(|| self.asks.end().into_iter().for_each(|answered| answered(false)));
         self.asks.ended();
-        self.host.flush();
     }
 
     /// Handles an answer. After a refusal, returns the pause before asking again.
@@ -527,13 +528,13 @@ impl Shared {
         if waiters.is_empty() {
             return;
         }
+        let _turn = WriteBatch::begin();
         for Waiter { since, done } in waiters.into_values() {
             if everywhere {
                 self.waits.observe(since.elapsed());
             }
             done(everywhere);
         }
-        self.host.flush();
     }
 
     /// The index to wait for next; 0: none.

@@ -123,8 +123,6 @@ pub trait LeaseHost: Send + Sync + 'static {
     fn propose_down(&self, node: NodeId, epoch: Epoch, term: u64);
     /// Called when the lease becomes valid, for the first time or again.
     fn regained(&self) {}
-    /// Called after each group of callbacks, to write what they appended to outboxes.
-    fn flush(&self) {}
     /// Somebody waits until the log has the clients that this node has let in.
     fn log_newcomers(&self) {}
 }

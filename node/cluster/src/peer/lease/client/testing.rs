@@ -45,8 +45,6 @@ impl LeaseHost for Nobody {
     }
 
     fn propose_down(&self, _: NodeId, _: Epoch, _: u64) {}
-
-    fn flush(&self) {}
 }
 
 impl Dial for Nobody {

@@ -1,0 +1,85 @@
+//! Batches of writes. What a thread appends to an outbox or to a stream during a batch leaves at its end, with one
+//! system call for each of them.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+/// Something that is appended to, and written later.
+pub trait Flush {
+    /// Writes what was appended, or wakes whoever does.
+    fn flush(&self);
+}
+
+thread_local! {
+    static DIRTY: RefCell<Vec<Arc<dyn Flush>>> = const { RefCell::new(Vec::new()) };
+    static DEPTH: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Runs `work` and then writes what it appended. Batches nest; the outermost one writes. Outside of a batch every
+/// append writes at once, which is correct but slower.
+pub fn batch_writes<R>(work: impl FnOnce() -> R) -> R {
+    let _hold = WriteBatch::begin();
+    work()
+}
+
+/// Runs `work` without writing what it appended. The caller must call [`flush_writes`] on the same thread
+/// before it awaits anything.
+pub fn hold_writes<R>(work: impl FnOnce() -> R) -> R {
+    DEPTH.with(|depth| depth.set(depth.get() + 1));
+    let result = work();
+    DEPTH.with(|depth| depth.set(depth.get() - 1));
+    result
+}
+
+/// A batch that lasts as long as this value, for threads that run their own loop and call [`flush_writes`]
+/// themselves.
+#[must_use]
+#[derive(Debug)]
+pub struct WriteBatch {
+    /// The batch belongs to the thread that began it.
+    _not_send: std::marker::PhantomData<*const ()>,
+}
+
+impl WriteBatch {
+    pub fn begin() -> Self {
+        DEPTH.with(|depth| depth.set(depth.get() + 1));
+        Self { _not_send: std::marker::PhantomData }
+    }
+}
+
+impl Drop for WriteBatch {
+    fn drop(&mut self) {
+        let outermost = DEPTH.with(|depth| {
+            depth.set(depth.get() - 1);
+            depth.get() == 0
+        });
+        if outermost {
+            flush_writes();
+        }
+    }
+}
+
+/// Writes everything this thread has appended and not yet written.
+pub fn flush_writes() {
+    let mut dirty = DIRTY.with(RefCell::take);
+    for one in dirty.drain(..) {
+        one.flush();
+    }
+    // Reuse the list's memory, unless flushing made others dirty.
+    DIRTY.with(|list| {
+        let mut list = list.borrow_mut();
+        if list.is_empty() {
+            *list = dirty;
+        }
+    });
+}
+
+/// Flushes `dirty` at the end of this thread's batch, or at once outside of one. The first to append to it calls this,
+/// without its lock.
+pub fn flush_later(dirty: &Arc<impl Flush + 'static>) {
+    if DEPTH.with(Cell::get) == 0 {
+        dirty.flush();
+    } else {
+        DIRTY.with(|list| list.borrow_mut().push(dirty.clone()));
+    }
+}
