@@ -39,12 +39,14 @@ pub(super) struct Fanout<'a> {
     broker: &'a Broker,
     publication: &'a Publication<'a>,
     copies: Copies,
+    /// The cluster's clock; 0 for a message that does not expire.
     now_ms: u64,
 }
 
 impl<'a> Fanout<'a> {
     pub(super) fn new(broker: &'a Broker, publication: &'a Publication<'a>) -> Self {
-        Self { broker, publication, copies: Copies::default(), now_ms: broker.clock.now_ms() }
+        let now_ms = if publication.expires_at_ms == 0 { 0 } else { broker.clock.now_ms() };
+        Self { broker, publication, copies: Copies::default(), now_ms }
     }
 
     pub(super) fn of(broker: &'a Broker, message: &Arc<Message>, publication: &'a Publication<'a>) -> Self {
@@ -60,7 +62,8 @@ impl<'a> Fanout<'a> {
     }
 
     fn after_retained(&self, conn: &Arc<Conn>, delivery: &Delivery<'_>) -> Delivered {
-        self.broker.deliver_after_retained(conn, delivery, &self.copies, self.now_ms)
+        // The retained messages may expire.
+        self.broker.deliver_after_retained(conn, delivery, &self.copies, self.broker.clock.now_ms())
     }
 
     fn delivery<'b>(
@@ -171,6 +174,9 @@ impl Broker {
         then: impl FnOnce() -> Then,
     ) -> Option<usize> {
         let matches = self.local.read().matches(publication.topic);
+        if matches.is_empty() && online.sessions.is_empty() && !online.many {
+            return Some(0);
+        }
         if online.many || matches.iter().any(Recipients::are_many) {
             self.broadcast(publication, matches, online.clone(), then());
             return None;

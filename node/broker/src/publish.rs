@@ -8,7 +8,7 @@ use cluster::raft::{Abandoned, Applied};
 use mqtt::{Message, Publication, QoS, ReasonCode, Version, topic};
 use session::{AckTicket, Cause, Conn, Durability, Held, Path, PublishOrder, PublishRefusal};
 use smallvec::SmallVec;
-use state::{NodeId, Online, Outcome, SharedMatch};
+use state::{NodeId, NodeIds, Online, Outcome, SharedMatch};
 
 use super::Broker;
 
@@ -32,7 +32,7 @@ pub(super) struct Request<'a> {
 pub(super) struct Plan {
     path: Path,
     /// Other nodes with subscribers.
-    pub nodes: SmallVec<[NodeId; 8]>,
+    pub nodes: NodeIds,
     /// The filters of the shared subscriptions that match, each with the node that gets the message.
     pub shared: SmallVec<[(Arc<str>, NodeId); 1]>,
     /// The persistent sessions here that get it at QoS 0.
@@ -205,9 +205,8 @@ impl Broker {
             return Plan::logged();
         }
         let me = self.me();
-        let mut found =
-            self.state().match_publish(publication.topic, publication.publisher, publication.qos, me);
-        found.nodes.retain(|node| *node != me);
+        let found =
+            self.state().match_own_publish(publication.topic, publication.publisher, publication.qos, me);
         let at_least_once = publication.qos != QoS::AtMostOnce;
         let exactly_once = publication.qos == QoS::ExactlyOnce && conn.is_persistent();
         let mut shared = SmallVec::new();

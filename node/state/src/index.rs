@@ -103,6 +103,9 @@ impl Entry {
     }
 }
 
+/// Few enough that a publish moves them cheaply.
+pub type NodeIds = SmallVec<[NodeId; 4]>;
+
 /// Who has to take part in a publish.
 #[derive(Clone, Debug, Default)]
 pub struct PublishMatch {
@@ -111,9 +114,9 @@ pub struct PublishMatch {
     pub must_log: bool,
     /// Live nodes with a clean subscriber or an online persistent one at QoS 0, the asking
     /// node included, each once.
-    pub nodes: SmallVec<[NodeId; 8]>,
+    pub nodes: NodeIds,
     /// The shared groups: exactly one of the nodes of each gets it.
-    pub shared: SmallVec<[SharedMatch; 2]>,
+    pub shared: Vec<SharedMatch>,
     /// The persistent sessions that are connected to the asking node and get it at QoS 0.
     pub online: Online,
     /// The cost of the search, as [`Index::matches`](mqtt::topic::Index::matches) returns it.
@@ -262,7 +265,7 @@ impl<'a> Found<'a> {
     }
 }
 
-fn add(nodes: &mut SmallVec<[NodeId; 8]>, node: NodeId) {
+fn add(nodes: &mut NodeIds, node: NodeId) {
     if !nodes.contains(&node) {
         nodes.push(node);
     }
@@ -272,13 +275,32 @@ impl State {
     /// How `publisher`'s message on `topic` has to be published by the node `me`. (A retained message, or QoS 2
     /// of a persistent publisher, goes through the log whatever this says.)
     pub fn match_publish(&self, topic: &str, publisher: &str, qos: QoS, me: NodeId) -> PublishMatch {
+        self.matching(topic, publisher, qos, me, true)
+    }
+
+    /// As [`Self::match_publish`], but `me` is not among the nodes. A node knows its clean subscribers by itself, so the
+    /// only live node need not search the routes.
+    #[inline]
+    pub fn match_own_publish(&self, topic: &str, publisher: &str, qos: QoS, me: NodeId) -> PublishMatch {
+        let mut out = self.matching(topic, publisher, qos, me, self.nodes.has_up_besides(me));
+        out.nodes.retain(|node| *node != me);
+        out
+    }
+
+    #[inline]
+    fn matching(&self, topic: &str, publisher: &str, qos: QoS, me: NodeId, routes: bool) -> PublishMatch {
         let found = self.index.search(topic);
         let mut out = PublishMatch { steps: found.steps, ..PublishMatch::default() };
         if qos > QoS::AtMostOnce && found.is_durable_for(publisher) {
             out.must_log = true;
             return out;
         }
-        self.routed(topic, &found).for_each(|node| add(&mut out.nodes, node));
+        if routes {
+            self.routed(topic, &found).for_each(|node| add(&mut out.nodes, node));
+        }
+        if found.is_empty() {
+            return out;
+        }
         for group in found.groups() {
             let nodes = self.online_nodes(group, qos);
             if !nodes.is_empty() {

@@ -82,7 +82,7 @@ pub use features::{
     ROOM_LEVEL, VERIFIERS_LEVEL,
 };
 pub use flows::Flow;
-pub use index::{Online, PublishMatch, SharedMatch};
+pub use index::{NodeIds, Online, PublishMatch, SharedMatch};
 pub use listing::{Listed, Pending, Span, Walked, rank, walk_clients, walk_routes};
 pub use logins::{ClientOfUser, Login};
 pub use machine::{Seen, State};

@@ -168,6 +168,12 @@ impl Nodes {
         self.record(id).filter(|l| l.down_at_ms.is_none()).map(|l| (l.node, l.epoch))
     }
 
+    /// Whether another node than this one is up.
+    #[inline]
+    pub(super) fn has_up_besides(&self, node: NodeId) -> bool {
+        self.epochs.iter().flatten().any(|l| l.node != node && l.down_at_ms.is_none())
+    }
+
     /// [`Self::up`] for every id.
     pub(super) fn ups(&self) -> Vec<Option<(NodeId, Epoch)>> {
         (0..self.epochs.len()).map(|id| self.up(id as EpochId)).collect()

@@ -221,6 +221,8 @@ fn derived(state: &State) -> String {
         for qos in QOS {
             let out = state.match_publish(topic, "c1", qos, 1);
             seen += &format!("{:?} {:?} {:?} {:?};", out.must_log, out.nodes, out.shared, out.online);
+            let own = state.match_own_publish(topic, "c1", qos, 1);
+            assert!(own.nodes.iter().eq(out.nodes.iter().filter(|node| **node != 1)), "{own:?} {out:?}");
         }
     }
     let mut due = state.due(state.clock_ms(), &mut SweepCursor::default(), 100);
