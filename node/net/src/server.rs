@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use session::{Context, Limits};
+use util::sharded;
 use util::workers::{CpuShare, Workers};
 
 use super::listener::{Bound, Kind, Listener, ListenerOptions, Offered};
@@ -56,8 +57,10 @@ impl Server {
         for index in 0..loops {
             let event_loop = Loop::new(context.clone(), door.clone(), shakers.clone(), loops)?;
             mailboxes.push(event_loop.mailbox().clone());
-            let thread =
-                std::thread::Builder::new().name(format!("mqtt-{index}")).spawn(move || event_loop.run())?;
+            let thread = std::thread::Builder::new().name(format!("mqtt-{index}")).spawn(move || {
+                sharded::become_loop(index);
+                event_loop.run();
+            })?;
             threads.push(thread);
         }
         let (threads, next) = (Mutex::new(threads), AtomicUsize::new(0));

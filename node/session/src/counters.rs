@@ -1,8 +1,9 @@
 //! Counters of what happens on connections.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use mqtt::{QoS, ReasonCode};
+use util::sharded::Sharded;
 
 /// What is counted. Gauges go up and down; everything else only up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,10 +176,6 @@ impl PublishRefusal {
     }
 }
 
-/// Threads that count without sharing a cache line.
-const SHARDS: usize = 8;
-
-#[repr(align(128))]
 struct Shard {
     metrics: [AtomicU64; Metric::COUNT],
     received: [AtomicU64; PacketKind::COUNT],
@@ -218,7 +215,7 @@ impl Reasons {
 /// All counters of the process. Adding is one uncontended atomic; reading sums the shards.
 #[derive(Default)]
 pub struct Counters {
-    shards: [Shard; SHARDS],
+    shards: Sharded<Shard>,
     connects_refused: Reasons,
     protocol_errors: Reasons,
     publishes_refused: [AtomicU64; PublishRefusal::ALL.len()],
@@ -230,15 +227,9 @@ impl std::fmt::Debug for Counters {
     }
 }
 
-fn shard() -> usize {
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
-    thread_local!(static MINE: usize = NEXT.fetch_add(1, Relaxed) % SHARDS);
-    MINE.with(|mine| *mine)
-}
-
 impl Counters {
     fn mine(&self) -> &Shard {
-        &self.shards[shard()]
+        self.shards.mine()
     }
 
     fn sum(&self, of: impl Fn(&Shard) -> &AtomicU64) -> u64 {
@@ -321,10 +312,12 @@ mod tests {
         for (index, metric) in Metric::ALL.into_iter().enumerate() {
             assert_eq!(metric as usize, index);
         }
-        let counters = Counters::default();
+        util::sharded::expect_loops(10);
+        let counters = &Counters::default();
         std::thread::scope(|scope| {
-            for _ in 0..10 {
-                scope.spawn(|| {
+            for number in 0..10 {
+                scope.spawn(move || {
+                    util::sharded::become_loop(number);
                     counters.increment(Metric::Connections);
                     counters.add(Metric::BytesSent, 5);
                 });

@@ -100,6 +100,7 @@ pub async fn run(
 ) -> Result<(), StartError> {
     let config = configuration.now();
     let loops = std::thread::available_parallelism().map_or(1, usize::from);
+    util::sharded::expect_loops(loops);
     let listeners = bind(&config, loops).await?;
     let dir = DataDir::new(&config.node.data_dir);
     let identity = node::leave_for_configured_cluster(open_identity(&dir).await?, &dir, &config).await?;

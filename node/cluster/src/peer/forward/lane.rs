@@ -11,6 +11,7 @@ use futures::Stream;
 use parking_lot::Mutex;
 use rookery_proto::peer::lane_request::Part;
 use rookery_proto::peer::{LaneBatch, LaneHello, LaneRequest};
+use util::batch::{Flush, flush_later};
 use util::env;
 
 use super::path::StreamPath;
@@ -52,6 +53,8 @@ struct State {
     welcomed: bool,
     closed: bool,
     waker: Option<Waker>,
+    /// A thread wakes the stream at the end of its batch of writes.
+    is_dirty: bool,
 }
 
 #[derive(Default)]
@@ -89,14 +92,21 @@ impl Lane {
     }
 
     /// Appends a frame of `len` encoded bytes, which the caller has charged to `used`.
-    pub(super) fn push(&self, frame: &Frame<'_>, len: usize, done: Option<Done>) -> Result<(), Closed> {
-        let waker = {
+    pub(super) fn push(
+        self: &Arc<Self>,
+        frame: &Frame<'_>,
+        len: usize,
+        done: Option<Done>,
+    ) -> Result<(), Closed> {
+        let must_flush = {
             let mut state = self.state.lock();
             if state.closed {
                 return Err(Closed);
             }
             if state.open.frames > 0 && state.open.bytes.len() + len > self.batch_bytes {
                 state.seal(self.batch_bytes);
+                // A full batch does not wait for the end of another thread's turn.
+                state.is_dirty = false;
             }
             let seq = state.next_seq;
             state.next_seq += 1;
@@ -105,10 +115,10 @@ impl Lane {
             codec::encode(frame, &mut open.bytes);
             open.frames += 1;
             open.dones.extend(done.map(|done| (seq, done)));
-            state.waker.take()
+            state.waker.is_some() && !std::mem::replace(&mut state.is_dirty, true)
         };
-        if let Some(waker) = waker {
-            waker.wake();
+        if must_flush {
+            flush_later(self);
         }
         Ok(())
     }
@@ -273,6 +283,19 @@ impl Lane {
             none => *none = Some(cx.waker().clone()),
         }
         Poll::Pending
+    }
+}
+
+impl Flush for Lane {
+    fn flush(&self) {
+        let waker = {
+            let mut state = self.state.lock();
+            state.is_dirty = false;
+            state.waker.take()
+        };
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 }
 

@@ -5,11 +5,11 @@ use std::error::Error;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::RwLock;
 use rookery_proto::peer::ReachRequest;
 use rookery_proto::peer::forward_client::ForwardClient;
 use state::NodeId;
 use util::env;
+use util::sharded::ShardedRwLock;
 
 use super::lane::Lane;
 use super::peer_lanes::PeerLanes;
@@ -22,7 +22,7 @@ const SILENCE: Duration = Duration::from_millis(500);
 /// How often a node is checked while its stream goes through another one.
 const RETURN_LOOK: Duration = Duration::from_secs(1);
 
-pub(super) type LanesByNode = RwLock<BTreeMap<NodeId, Arc<PeerLanes>>>;
+pub(super) type LanesByNode = ShardedRwLock<BTreeMap<NodeId, Arc<PeerLanes>>>;
 
 /// The path of one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

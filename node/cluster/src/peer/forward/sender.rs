@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 use state::{Epoch, LogIndex, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use util::batch::WriteBatch;
+use util::sharded::Sharded;
 
 use super::path::LanesByNode;
 use super::peer_lanes::{LaneEpochs, PeerLanes, Taken, complete};
@@ -28,7 +30,7 @@ pub struct Forwarder {
     known: Mutex<Known>,
     links: Arc<LanesByNode>,
     inbound: Arc<Inbound>,
-    sent: AtomicU64,
+    sent: Sharded<AtomicU64>,
     dropped_qos0: AtomicU64,
     congested: AtomicU64,
 }
@@ -80,7 +82,7 @@ impl Forwarder {
             known: Mutex::default(),
             links: Arc::default(),
             inbound: Arc::new(Inbound::default()),
-            sent: AtomicU64::new(0),
+            sent: Sharded::default(),
             dropped_qos0: AtomicU64::new(0),
             congested: AtomicU64::new(0),
         })
@@ -95,7 +97,7 @@ impl Forwarder {
 
     /// Queues a frame for the other node `to`. Frames of one lane (modulo the configured number of lanes) are
     /// delivered in the order of the calls; `lane` should be a hash of the publisher. Never blocks; callable from any
-    /// thread.
+    /// thread. The frames of one batch of writes leave together, at its end.
     ///
     /// `done` is called once, when the node has acknowledged the frame or when either node's epoch has ended before.
     /// It is not called if an error is returned. A QoS 0 frame without `done` may be dropped silently (and is
@@ -104,10 +106,13 @@ impl Forwarder {
     /// # Errors
     /// See [`SendError`].
     pub fn send(&self, to: NodeId, lane: u16, frame: Frame<'_>, done: Option<Done>) -> Result<(), SendError> {
-        let link = self.links.read().get(&to).cloned().ok_or(SendError::PeerGone)?;
+        // The stream is woken after the lock is released.
+        let _turn = WriteBatch::begin();
+        let links = self.links.read();
+        let link = links.get(&to).ok_or(SendError::PeerGone)?;
         match link.send(lane, &frame, done) {
             Ok(Taken::Queued) => {
-                self.sent.fetch_add(1, Ordering::Relaxed);
+                self.sent.mine().fetch_add(1, Ordering::Relaxed);
                 Ok(())
             }
             Ok(Taken::Dropped) => {
@@ -197,7 +202,7 @@ impl Forwarder {
         let queued: usize = links.values().map(|link| link.used_bytes()).sum();
         let relayed: usize = links.values().map(|link| link.relayed_lanes()).sum();
         ForwardStats {
-            sent: self.sent.load(Ordering::Relaxed),
+            sent: self.sent.iter().map(|sent| sent.load(Ordering::Relaxed)).sum(),
             dropped_qos0: self.dropped_qos0.load(Ordering::Relaxed),
             congested: self.congested.load(Ordering::Relaxed),
             received: self.inbound.received(),

@@ -258,6 +258,38 @@ async fn every_lane_keeps_its_order_and_every_completion_is_called() {
 }
 
 #[tokio::test]
+async fn frames_leave_at_the_end_of_a_batch_of_writes() {
+    let cluster = Cluster::start(2, ForwardConfig::default()).await;
+    let send = |lane, number| cluster.node(A).send(B, lane, number, QoS::AtMostOnce, None).unwrap();
+    let dones = Dones::new();
+    let round_trip = async |lane, number| {
+        cluster.node(A).send(B, lane, 0, QoS::AtLeastOnce, dones.done(number)).unwrap();
+        dones.count(number as usize).await;
+    };
+    round_trip(0, 1).await;
+    // Another thread, whose turn ends when it is told.
+    let (end, ended) = std::sync::mpsc::channel::<()>();
+    let forwarder = cluster.node(A).forwarder.clone();
+    let (pushed, has_pushed) = tokio::sync::oneshot::channel();
+    let turn = std::thread::spawn(move || {
+        let _turn = util::batch::WriteBatch::begin();
+        let payload = 1u64.to_be_bytes();
+        let frame = Frame { publication: publication(&payload, QoS::AtMostOnce), barrier: 0, share: None };
+        forwarder.send(B, 0, frame, None).unwrap();
+        pushed.send(()).unwrap();
+        ended.recv().unwrap();
+    });
+    has_pushed.await.unwrap();
+    send(0, 2);
+    round_trip(1, 2).await;
+    assert_eq!(cluster.node(B).sink.numbers(A, 0), [0], "the lane waits for the turn");
+    end.send(()).unwrap();
+    turn.join().unwrap();
+    cluster.node(B).sink.count(4).await;
+    assert_eq!(cluster.node(B).sink.numbers(A, 0), [0, 1, 2]);
+}
+
+#[tokio::test]
 async fn everything_about_a_frame_arrives() {
     let cluster = Cluster::start(2, ForwardConfig::default()).await;
     let payload = vec![9; 1 << 20];
