@@ -3,10 +3,12 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use cluster_tests::growth::{Arenas, Grown, churn, quantile, stall};
+use cluster_tests::growth::{Arenas, Grown, Split, churn, quantile, share, stall};
 
-const USAGE: &str = "usage: growth [stall|restart|backup|churn]… [--sessions N]";
-const ALL: [&str; 4] = ["stall", "restart", "backup", "churn"];
+const USAGE: &str = "usage: growth [stall|restart|backup|churn|split]… [--sessions N]";
+const ALL: [&str; 5] = ["stall", "restart", "backup", "churn", "split"];
+/// Nodes for 100 million clients.
+const SPLIT_NODES: usize = 120;
 /// Memory samples during the churn, and how many of them are warm-up.
 const SAMPLES: usize = 20;
 const WARM_UP: usize = 5;
@@ -95,6 +97,26 @@ fn show_churn(sessions: usize) {
     }
 }
 
+fn show_split(clients: usize) {
+    row("clients", clients.to_string());
+    row("nodes", SPLIT_NODES.to_string());
+    let mut kept = Vec::new();
+    for (is_persistent, kind) in [(false, "clean"), (true, "persistent")] {
+        for (split, how) in [
+            (Split::Not, "one log"),
+            (Split::ByClient, "by client id"),
+            (Split::ByClientAndFilter, "by client id and filter"),
+        ] {
+            let s = share(split, SPLIT_NODES, clients, is_persistent);
+            let each = |all: f64| all / clients as f64;
+            row(&format!("{kind}, {how}: commands for a client"), format!("{:.2}", each(s.commands as f64)));
+            row(&format!("{kind}, {how}: CPU"), format!("{:.2} µs", each(s.cpu.as_secs_f64() * 1e6)));
+            row(&format!("{kind}, {how}: memory"), format!("{:.0} B", each(s.memory_bytes as f64)));
+            kept.push(s);
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let (mut modes, mut sessions) = (Vec::new(), 1_000_000);
     let mut words = std::env::args().skip(1);
@@ -128,6 +150,7 @@ fn main() -> ExitCode {
             }
             "restart" => show_restart(sessions),
             "backup" => show_backup(sessions),
+            "split" => show_split(sessions),
             _ => show_churn(sessions),
         }
     }

@@ -6,14 +6,18 @@ mod churn;
 #[cfg(feature = "in-memory")]
 pub mod connected;
 mod restart;
+mod rig;
 pub mod sockets;
+mod split;
 mod stall;
 mod trend;
 
 pub use backup::BackedUp;
 pub use churn::{Arenas, Churn, Sample, churn};
 pub use restart::{Grown, Latency, Restarted};
-pub use stall::{Applied, Stall, connected_bytes, stall};
+pub use rig::Applied;
+pub use split::{Share, Split, share};
+pub use stall::{Stall, connected_bytes, stall};
 pub use trend::slope;
 
 use std::time::Duration;
