@@ -48,7 +48,12 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--other", action="append", default=[], metavar="NAME=COMMAND", help="compare with this; {port} is its port"
     )
+    parser.add_argument(
+        "--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of Rookery, beside other brokers"
+    )
     chosen = parser.parse_args()
+    if chosen.set and chosen.write:
+        parser.error("the page shows Rookery with its defaults: leave out --set or --write")
     if unknown := set(chosen.parts) - set(PARTS):
         parser.error(f"there is no part {', '.join(unknown)}")
     if chosen.quick:
@@ -134,7 +139,7 @@ def main() -> int:
                 return lambda: start_peer(peer_name, peer, program, fresh())
 
             def ours() -> Broker:
-                return start_rookery(built / "rookery", fresh(), nodes)
+                return start_rookery(built / "rookery", fresh(), nodes, chosen.set)
 
             return [*(of(key, *peer) for key, peer in peers.items() if peer[0].nodes == nodes), ours]
 

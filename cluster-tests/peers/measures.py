@@ -75,6 +75,8 @@ class Measures:
             for across, where in ((False, "on one node"), (True, "between two nodes"))
             for qos, per_s in ((0, None), (1, None), (1, CLUSTER_PER_S))
         ]
+        title = f"{WORKLOADS[0][0]}, between two nodes"
+        works += [partial(self._publish, THREE, title=title, mode="fan-in", qos=qos, across=True) for qos in (0, 1)]
         # Some clusters are busy for a while after their start.
         self._take_turns(starts, works + self._connects(THREE), THREE, idle_before=len(works))
 
