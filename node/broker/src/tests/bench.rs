@@ -13,6 +13,7 @@ use auth::Access;
 use cluster::peer::forward::{ForwardConfig, Forwarder};
 use cluster::peer::lease::Lease;
 use cluster::peer::testing::{Network, Proxy};
+use cluster::peer::{Dial, PeerChannel};
 use cluster::raft::{Abandoned, Applied, Done, Propose, Replica};
 use parking_lot::Mutex;
 use session::testing::{MemoryTransport, encoded, packets};
@@ -60,6 +61,19 @@ impl Propose for Hand {
     }
 }
 
+/// Knows the address of no node.
+struct Nowhere;
+
+impl Dial for Nowhere {
+    fn bulk(&self, _: NodeId) -> Option<PeerChannel> {
+        None
+    }
+
+    fn consensus(&self, _: NodeId) -> Option<PeerChannel> {
+        None
+    }
+}
+
 pub struct Node {
     pub id: NodeId,
     pub broker: Arc<Broker>,
@@ -103,8 +117,17 @@ impl Bench {
         Self::with(nodes, 0, ForwardConfig { queue_bytes: 1, ..ForwardConfig::default() }).await
     }
 
+    /// As [`Bench::start`], but frames wait for ever. It needs no keys, which take valgrind minutes.
+    pub async fn without_network(nodes: u64) -> Self {
+        let forward = ForwardConfig { grace_ms: u64::MAX, ..ForwardConfig::default() };
+        Self::on(Network::of(0).await, nodes, 0, forward).await
+    }
+
     async fn with(nodes: u64, patience_ms: u64, forward: ForwardConfig) -> Self {
-        let network = Network::of(nodes).await;
+        Self::on(Network::of(nodes).await, nodes, patience_ms, forward).await
+    }
+
+    async fn on(network: Network, nodes: u64, patience_ms: u64, forward: ForwardConfig) -> Self {
         let (shutdown, stop) = watch::channel(false);
         let mut bench = Self {
             nodes: Vec::new(),
@@ -115,9 +138,11 @@ impl Bench {
             _shutdown: shutdown,
         };
         for id in 1..=nodes {
-            let channels = Arc::new(bench.network.channels[id as usize - 1].clone());
-            let forwarder = Forwarder::start(forward, id, channels, stop.clone());
-            bench.add(id, forwarder);
+            let Some(channels) = bench.network.channels.get(id as usize - 1).cloned() else {
+                bench.add(id, Forwarder::start(forward, id, Arc::new(Nowhere), stop.clone()));
+                continue;
+            };
+            bench.add(id, Forwarder::start(forward, id, Arc::new(channels), stop.clone()));
             let node = &bench.nodes[id as usize - 1];
             let sink = Arc::new(FromPeers(node.broker.clone()));
             let service = node.forwarder.service(sink, node.lease.applied_watch()).into_server();

@@ -22,6 +22,7 @@ mod resumption;
 mod route_states;
 mod settings;
 mod shared;
+mod sharing;
 mod snapshot_on_a_serving_node;
 mod speed;
 mod time;
