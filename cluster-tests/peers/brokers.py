@@ -92,7 +92,7 @@ PEERS = {
         },
     ),
     # Without the check, a node refuses clients while the machine is busy. Without a named leader, nodes that start together
-    # form a cluster each.
+    # form a cluster each. The HTTP API of every node would listen at the same port, on all addresses.
     "rmqttd": Peer(
         "rmqttd -f {folder}/rmqtt.toml",
         {
@@ -103,6 +103,7 @@ PEERS = {
                 log.to = "off"
                 plugins.dir = "{folder}"
                 plugins.default_startups = ["rmqtt-cluster-raft"]
+                plugins.disabled_default_startups = ["rmqtt-http-api"]
                 listener.tcp.external.addr = "127.0.0.1:{port}"
                 listener.tcp.external.allow_anonymous = true
                 listener.tcp.external.nodelay = true
@@ -164,7 +165,11 @@ def find(name: str) -> str:
 
 def version(program: str) -> str:
     """What a program says of itself; mosquitto does so when it does not know an option."""
-    said = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
+    try:
+        said = subprocess.run([program, "--version"], capture_output=True, text=True, check=False, timeout=2)
+    except subprocess.TimeoutExpired:
+        # It has ignored the option, and serves.
+        return "of unknown version"
     found = re.search(r"\d+\.\d+\.\d+", said.stdout + said.stderr)
     return found[0] if found else "of unknown version"
 
@@ -232,9 +237,14 @@ def start_peer(name: str, peer: Peer, program: str, folder: Path) -> Broker:
         words = [word.format(**names) for word in shlex.split(peer.command)]
         with open(own / "out", "ab") as out:
             processes.append(subprocess.Popen([program, *words[1:]], cwd=own, stdout=out, stderr=out, text=True))
-    for process, port in zip(processes, ports):
-        _wait_for(name, process, port, folder)
-    return Broker(name, processes, [process.pid for process in processes], [f"127.0.0.1:{port}" for port in ports])
+    broker = Broker(name, processes, [process.pid for process in processes], [f"127.0.0.1:{port}" for port in ports])
+    try:
+        for process, port in zip(processes, ports):
+            _wait_for(name, process, port, folder)
+    except SystemExit:
+        broker.stop()
+        raise
+    return broker
 
 
 def _free_ports(count: int) -> list[int]:
