@@ -260,13 +260,9 @@ async fn every_lane_keeps_its_order_and_every_completion_is_called() {
 #[tokio::test]
 async fn frames_leave_at_the_end_of_a_batch_of_writes() {
     let cluster = Cluster::start(2, ForwardConfig::default()).await;
-    let send = |lane, number| cluster.node(A).send(B, lane, number, QoS::AtMostOnce, None).unwrap();
     let dones = Dones::new();
-    let round_trip = async |lane, number| {
-        cluster.node(A).send(B, lane, 0, QoS::AtLeastOnce, dones.done(number)).unwrap();
-        dones.count(number as usize).await;
-    };
-    round_trip(0, 1).await;
+    cluster.node(A).send(B, 0, 0, QoS::AtLeastOnce, dones.done(0)).unwrap();
+    dones.count(1).await;
     // Another thread, whose turn ends when it is told.
     let (end, ended) = std::sync::mpsc::channel::<()>();
     let forwarder = cluster.node(A).forwarder.clone();
@@ -280,8 +276,9 @@ async fn frames_leave_at_the_end_of_a_batch_of_writes() {
         ended.recv().unwrap();
     });
     has_pushed.await.unwrap();
-    send(0, 2);
-    round_trip(1, 2).await;
+    cluster.node(A).send(B, 0, 2, QoS::AtMostOnce, None).unwrap();
+    cluster.node(A).send(B, 1, 0, QoS::AtLeastOnce, dones.done(0)).unwrap();
+    dones.count(2).await;
     assert_eq!(cluster.node(B).sink.numbers(A, 0), [0], "the lane waits for the turn");
     end.send(()).unwrap();
     turn.join().unwrap();
