@@ -132,9 +132,22 @@ impl Disk {
     }
 }
 
+/// sled writes a snapshot whenever it opens. If the process dies meanwhile, sled takes the unfinished file for the newest
+/// snapshot and calls the database corrupt. The snapshot before it is still there, or none is needed.
+fn remove_unfinished_snapshots(meta: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(meta).into_iter().flatten() {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "generating") {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}
+
 /// sled releases its own lock on a background thread, shortly after the database is dropped. No other process can
 /// hold it, because the directory is already locked.
 fn open_db(meta: &Path) -> sled::Result<sled::Db> {
+    remove_unfinished_snapshots(meta)?;
     let config = sled::Config::new()
         .path(meta)
         .flush_every_ms(None)
@@ -201,5 +214,23 @@ fn check_format(path: &Path) -> Result<(), OpenError> {
             replace_private(path, format!("{FORMAT}\n").as_bytes()).map_err(OpenError::io(path))
         }
         Err(e) => Err(OpenError::io(path)(e)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kill_while_sled_writes_its_snapshot_does_no_harm() {
+        for written in [0, 5, 100] {
+            let meta = tempfile::tempdir().unwrap();
+            let db = open_db(meta.path()).unwrap();
+            db.insert(b"name", b"n1").unwrap();
+            db.flush().unwrap();
+            drop(db);
+            fs::write(meta.path().join("snap.00000000FFFFFFFF.generating"), vec![7; written]).unwrap();
+            assert_eq!(open_db(meta.path()).unwrap().get(b"name").unwrap().unwrap(), b"n1", "{written}");
+        }
     }
 }
