@@ -29,7 +29,7 @@ use crate::{Applier, FromPeers, Front, LeaseLossRules, Wiring};
 /// The term of all entries, unless a test says otherwise.
 pub const TERM: u64 = 1;
 /// Time for frames to arrive, far more than they need.
-const SOON: Duration = Duration::from_secs(20);
+pub const SOON: Duration = Duration::from_secs(20);
 /// Delayed messages for which there is room.
 pub const DELAYED_MAX: u32 = 3;
 

@@ -48,8 +48,14 @@ async fn nobody_waits_for_a_broadcast_but_its_publisher() {
         let mut last = crowd.pop().expect("many");
         assert_eq!(last.take(), [packet("all", 1), packet("own", 2)]);
         crowd.iter_mut().for_each(|client| assert_eq!(client.take(), [packet("all", 1)]));
-        bench.settle().await;
-        told.extend(publisher.take());
+        // The thread that sends the last PUBACK lets the SUBSCRIBE go on a moment later.
+        let subscribed = async {
+            while told.len() < 3 {
+                bench.settle().await;
+                told.extend(publisher.take());
+            }
+        };
+        tokio::time::timeout(bench::SOON, subscribed).await.expect("a SUBACK in time");
         assert_eq!(told, ["PUBACK 1 00", "PUBACK 2 00", "SUBACK 3"]);
     }
 }
