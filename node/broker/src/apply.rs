@@ -73,7 +73,7 @@ impl Replica for Applier {
     fn takes_long(&self, command: &Command) -> bool {
         let are_many = || self.0.clients.len() > ONLINE_MAX;
         match command {
-            Command::Publish { message, .. } => {
+            Command::Publish { message, .. } | Command::Retain { message, .. } => {
                 are_many() && self.0.local.read().matches(&message.topic).iter().any(Recipients::are_many)
             }
             // Wills, messages that are due, and whatever closes connections.
@@ -152,7 +152,7 @@ fn others_wait_for(command: &Command) -> bool {
         | Command::Settings(_)
         | Command::Drain { .. } => true,
         Command::Delayed(change) => matches!(change, DelayedChange::Cancel { .. }),
-        Command::Publish { message, .. } => message.retain,
+        Command::Publish { message, .. } | Command::Retain { message, .. } => message.retain,
         // It may be part of any of them.
         Command::Part { last, .. } => *last,
         _ => false,

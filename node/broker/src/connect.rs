@@ -183,13 +183,17 @@ impl Broker {
 
     pub(super) fn ended_from(self: &Arc<Self>, conn: &Arc<Conn>, why: Ended) {
         let Some(client) = conn.client_arc() else { return };
-        // After DISCONNECT the client may never send anything again, so its held publishes stay.
-        if !matches!(why, Ended::Disconnect { .. })
-            && let Some(order) = conn.publish_order().lock().as_mut()
-        {
-            order.connection_lost();
+        let has_disconnected = matches!(why, Ended::Disconnect { .. });
+        match conn.publish_order().lock().as_mut() {
+            Some(order) if has_disconnected => order.disconnect(),
+            Some(order) => order.connection_lost(),
+            None => {}
         }
         let incarnation = self.clients.leave(conn);
+        if incarnation == 0 {
+            // Nothing can wait for its claim any more.
+            self.drain_held(conn);
+        }
         self.client_log.ended(conn, why);
         self.publish_disconnected(conn, why);
         let unacknowledged = self.unacknowledged_shared(conn);

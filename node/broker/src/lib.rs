@@ -29,6 +29,7 @@ mod filters;
 mod group_cursors;
 mod handover;
 mod inbox;
+mod late_retained;
 mod leader_duties;
 mod lease_loss;
 mod listing;

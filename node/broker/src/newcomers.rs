@@ -63,7 +63,7 @@ impl Broker {
             }
     }
 
-    fn is_alone(&self) -> bool {
+    pub(super) fn is_alone(&self) -> bool {
         self.wiring().is_some_and(|wiring| (wiring.is_alone)())
     }
 
@@ -215,6 +215,7 @@ impl Broker {
         if owner.is_none_or(|(.., current)| current != incarnation) {
             self.close_replaced(conn, Some(Rival::ClientId));
         }
+        self.publish_after_claim(conn);
     }
 
     fn log_in_again(&self, conn: &Conn, client: &Arc<str>) -> LogIn {

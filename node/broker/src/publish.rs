@@ -8,7 +8,7 @@ use cluster::raft::{Abandoned, Applied};
 use mqtt::{Message, Publication, QoS, ReasonCode, Version, topic};
 use session::{AckTicket, Cause, Conn, Durability, Held, Path, PublishOrder, PublishRefusal};
 use smallvec::SmallVec;
-use state::{NodeId, NodeIds, Online, Outcome, SharedMatch};
+use state::{Command, NodeId, NodeIds, Online, Outcome, SharedMatch};
 
 use super::Broker;
 
@@ -49,11 +49,11 @@ impl Plan {
     }
 }
 
-/// What the lease check says of a publish.
+/// Whether a publish may go now.
 #[derive(PartialEq, Eq)]
 enum Admission {
     Admitted,
-    /// It waits for the lease to come back.
+    /// It waits for the lease to come back, or for the claim of its connection.
     Waits,
     /// The client has been told so.
     Refused,
@@ -76,6 +76,9 @@ impl Broker {
             return 0;
         }
         let request = Request { conn, publication, ticket, packet_id };
+        if self.waits_for_claim(&request, &None) {
+            self.claim_newcomers();
+        }
         let plan = self.plan(conn, publication);
         let mut order = conn.publish_order().lock();
         self.wait_again_if_leased(&mut order);
@@ -158,7 +161,7 @@ impl Broker {
         }
     }
 
-    /// Checks the lease before a publish at QoS 1 or 2. `bytes`: its size; 0 if it is held already.
+    /// Checks the lease and the claim before a publish at QoS 1 or 2. `bytes`: its size; 0 if it is held already.
     ///
     /// After a refusal, this also refuses what the client sent before it could read the refusal. Otherwise that
     /// would overtake the refused message, which is sent again.
@@ -169,7 +172,11 @@ impl Broker {
         if self.may_acknowledge_as(conn, plan) {
             // Without a lease, purely local publishes are accepted even after a refusal.
             if !(follows_refused() && self.may_acknowledge()) {
-                return Admission::Admitted;
+                if !self.waits_for_claim(request, order) {
+                    return Admission::Admitted;
+                }
+                order.get_or_insert_default().wait_for_claim();
+                return Admission::Waits;
             }
             refuse(conn, Some(ticket), PublishRefusal::NoLease);
             return Admission::Refused;
@@ -251,6 +258,7 @@ impl Broker {
             return refuse(conn, ticket, PublishRefusal::LogFull);
         }
         let bytes = publication.size_bytes();
+        let incarnation = self.required_incarnation(request, order);
         let order = order.get_or_insert_default();
         order.log_started(bytes);
         if congested {
@@ -263,7 +271,13 @@ impl Broker {
         let durability = if exactly_once.is_some() { Durability::Quorum } else { conn.durability() };
         // Only a 5.0 client's publish at QoS 1 or 2 that is not acknowledged yet can be refused.
         let or_refuse = ticket.is_some() && conn.version() == Version::V5 && durability == Durability::Quorum;
-        let (message, command) = self.publish_command(publication, Some(conn), exactly_once, or_refuse);
+        let (message, command) = match incarnation {
+            Some(incarnation) => {
+                let message = publication.to_message();
+                (Arc::clone(&message), Command::Retain { message, incarnation, or_refuse })
+            }
+            None => self.publish_command(publication, Some(conn), exactly_once, or_refuse),
+        };
         let (broker, publisher) = (self.clone(), conn.clone());
         let done = Box::new(move |result: Result<Applied, Abandoned>| {
             // If it was abandoned, this epoch has ended, and the connection with it. Return before locking: the

@@ -132,7 +132,8 @@ impl Replicas {
             | Command::Forget { client, incarnation: of @ 0, .. }
             | Command::Replay { client, incarnation: of @ 0 }
             | Command::Progress { client, incarnation: of @ 0, .. } => *of = present(client),
-            Command::Publish { message, exactly_once: Some((of @ 0, _)), .. } => {
+            Command::Publish { message, exactly_once: Some((of @ 0, _)), .. }
+            | Command::Retain { message, incarnation: of @ 0, .. } => {
                 *of = present(&Arc::from(&*message.publisher));
             }
             _ => {}

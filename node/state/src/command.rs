@@ -243,6 +243,14 @@ pub enum Command {
     },
     /// Since [`DELAYED_LEVEL`](super::DELAYED_LEVEL).
     Delayed(DelayedChange),
+    /// As `Publish`, for a retained message that its publisher has not been told of yet. Stale unless that connection is
+    /// still the last one with the client id: the next one may have retained something newer. Since
+    /// [`RETAIN_LEVEL`](super::RETAIN_LEVEL).
+    Retain {
+        message: Arc<Message>,
+        incarnation: Incarnation,
+        or_refuse: bool,
+    },
 }
 
 /// A connection's claim of a client id.
@@ -330,8 +338,8 @@ pub enum Outcome {
     Unsubscribed {
         existed: Vec<bool>,
     },
-    /// Of `Publish`: how many sessions queued it. `duplicate`: the packet id was published before; nothing
-    /// was done.
+    /// Of `Publish` and `Retain`: how many sessions queued it. `duplicate`: the packet id was published before;
+    /// nothing was done.
     Published {
         matched: u32,
         duplicate: bool,
@@ -342,7 +350,7 @@ pub enum Outcome {
     },
     /// Of `Settings`, `Drain` and `Delayed`: why nothing was changed.
     Unchanged(Unchanged),
-    /// Of `Publish` and `DelayedChange::Add`: one more message would exceed the limits; nothing was done.
+    /// Of `Publish`, `Retain` and `DelayedChange::Add`: one more message would exceed the limits; nothing was done.
     Refused,
     /// Of `LogIn`: an older connection stays; nothing was done.
     Occupied(Rival),

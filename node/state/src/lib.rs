@@ -79,7 +79,7 @@ pub use delayed::{Delayed, DelayedChange, DelayedId, OwnRule, Sender};
 pub use drain::Drain;
 pub use features::{
     API_KEYS_LEVEL, DELAYED_LEVEL, FEATURE_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL, PRESUBSCRIPTION_LEVEL,
-    ROOM_LEVEL, VERIFIERS_LEVEL,
+    RETAIN_LEVEL, ROOM_LEVEL, VERIFIERS_LEVEL,
 };
 pub use flows::Flow;
 pub use index::{NodeIds, Online, PublishMatch, SharedMatch};

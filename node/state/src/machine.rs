@@ -286,6 +286,9 @@ impl State {
             Command::Publish { message, exactly_once, or_refuse } => {
                 self.logged_publish(message, *exactly_once, *or_refuse, effects)
             }
+            Command::Retain { message, incarnation, or_refuse } => {
+                self.retain(message, *incarnation, *or_refuse, effects)
+            }
             Command::Forget { client, incarnation, packet_id } => {
                 match self.sessions.current_mut(client, *incarnation) {
                     Some(session) => Outcome::Forgotten { known: session.received.remove(packet_id) },

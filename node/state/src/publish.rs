@@ -60,6 +60,20 @@ impl State {
         Outcome::Published { matched: reach.queued, duplicate: false }
     }
 
+    /// `Command::Retain`.
+    pub(super) fn retain(
+        &mut self,
+        message: &Arc<Message>,
+        incarnation: Incarnation,
+        or_refuse: bool,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        if self.sessions.get(&message.publisher).is_none_or(|claimed| claimed.incarnation() != incarnation) {
+            return Outcome::Stale;
+        }
+        self.logged_publish(message, None, or_refuse, effects)
+    }
+
     /// The outcome of a publish at QoS 2 that must not happen: the session has another owner, or the packet id was
     /// published before. `None`: it may happen.
     pub(super) fn void_publish(

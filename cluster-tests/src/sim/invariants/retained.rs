@@ -4,7 +4,8 @@
 //! of the topic. It would return an old one if a node acknowledged before every live node has applied the message, if a
 //! lease outlived its grant, or if a lagging node sent the SUBACK.
 //! Seen to fail when the PUBACK of a retained message is sent as soon as its own node has applied it (`Broker::logged`
-//! in broker/publish.rs): seeds 4, 10 and 55.
+//! in broker/publish.rs): seeds 4, 10 and 55. It also failed while a late message of an earlier connection could replace
+//! that of the next one (broker/late_retained.rs).
 
 use super::Invariant;
 use crate::sim::actors::cast::RETAINING_PUBLISHER;

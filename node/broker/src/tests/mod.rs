@@ -10,6 +10,7 @@ mod delayed;
 mod epochs;
 mod group_rules;
 mod instructions;
+mod late_retained;
 mod leases;
 mod live_owner_whose_stream_is_down;
 mod matching;

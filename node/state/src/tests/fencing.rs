@@ -37,6 +37,14 @@ fn commands(client: &str, incarnation: Incarnation) -> Vec<(&'static str, Comman
         ("PUBACK and PUBCOMP", progress(&[(0, DeliveryStep::Done), (1, DeliveryStep::Done)])),
         ("a publish of QoS 2", publish(false, 9)),
         ("a retained publish of QoS 2", publish(true, 9)),
+        (
+            "a retained publish of QoS 1",
+            Command::Retain {
+                message: Arc::new(Message { publisher: publisher.into(), ..retained("a", "late", 1) }),
+                incarnation,
+                or_refuse: false,
+            },
+        ),
         ("a publish of QoS 2 sent again", publish(false, 7)),
         ("a request for more retained messages", Command::Replay { client: client(), incarnation }),
         ("PUBREL", Command::Forget { client: client(), incarnation, packet_id: 7 }),

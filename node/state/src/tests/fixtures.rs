@@ -194,6 +194,17 @@ fn a_removed_node_is_read_as_it_was_first_written() {
     }
 }
 
+/// It came with feature level 10.
+#[test]
+fn a_retained_message_of_a_connection_is_read_as_it_was_first_written() {
+    let message = Arc::new(retained("a/b", "payload", 1));
+    let command = Command::Retain { message, incarnation: 7, or_refuse: true };
+    let now = postcard::to_stdvec(&command).expect("encodable");
+    for (_, kept) in first_format("retain.hex", &[("Retain".to_owned(), now)]) {
+        assert_eq!(postcard::from_bytes(&kept), Ok(command.clone()));
+    }
+}
+
 /// Those came with feature level 2.
 #[test]
 fn api_keys_are_read_as_they_were_first_written() {

@@ -1,0 +1,52 @@
+//! Keeps a client's retained messages in order when it moves to another node. Its old node may get a message into the
+//! log long after that. So a message that the client still waits for names its connection, and `apply` drops it if the
+//! client id has gone to another one ([`Command::Retain`](state::Command::Retain)).
+
+use std::sync::Arc;
+
+use mqtt::{Publication, QoS, topic};
+use session::{Conn, Durability, PublishOrder};
+use state::{Incarnation, RETAIN_LEVEL};
+
+use super::Broker;
+use super::publish::{Order, Request};
+
+impl Broker {
+    /// The incarnation that must still own the client id when the publish is applied. `None`: it is applied in any case.
+    pub(super) fn required_incarnation(&self, request: &Request<'_>, order: &Order) -> Option<Incarnation> {
+        Some(request.conn.incarnation()).filter(|known| *known > 0 && self.may_drop_if_late(request, order))
+    }
+
+    /// Whether the publish has to wait until its connection has an incarnation. If it went right behind a late claim,
+    /// both would succeed once the client has left its next node again.
+    pub(super) fn waits_for_claim(&self, request: &Request<'_>, order: &Order) -> bool {
+        self.may_drop_if_late(request, order) && request.conn.incarnation() == 0 && !self.is_alone()
+    }
+
+    /// Call this when a newcomer has got its incarnation.
+    pub(super) fn publish_after_claim(self: &Arc<Self>, conn: &Arc<Conn>) {
+        match conn.publish_order().lock().as_mut() {
+            Some(order) => order.claim_committed(),
+            None => return,
+        }
+        self.drain_held(conn);
+    }
+
+    fn may_drop_if_late(&self, request: &Request<'_>, order: &Order) -> bool {
+        is_retained_before_acknowledged(request.conn, request.publication)
+            // After DISCONNECT the client id is released already, and the client may never send the message again.
+            && !order.as_deref().is_some_and(PublishOrder::is_disconnected)
+            && self.state().feature_level() >= RETAIN_LEVEL
+    }
+}
+
+/// Whether the client hears nothing of this message before it is retained, and so cannot rely on it.
+fn is_retained_before_acknowledged(conn: &Conn, publication: &Publication<'_>) -> bool {
+    // That command names the incarnation together with the packet id.
+    let is_exactly_once = || publication.qos == QoS::ExactlyOnce && conn.is_persistent();
+    publication.retain
+        && publication.qos != QoS::AtMostOnce
+        && conn.durability() == Durability::Quorum
+        && !is_exactly_once()
+        && !topic::is_delayed(publication.topic)
+}
