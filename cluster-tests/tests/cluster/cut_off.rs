@@ -144,6 +144,9 @@ fn all_requests_are_answered(cut: Cut) {
     let mut entering =
         moving.each_ref().map(|options| Client::open(cluster.mqtt(victim), options.version).expect("opens"));
     readers.iter_mut().for_each(|reader| assert!(reader.ping().is_ok()));
+    // The API answers when the log has all clients. Before that, a retained message would not leave the node, and
+    // would be refused for sure.
+    cluster.status_of(victim).expect("an answer");
 
     match cut {
         Cut::FromAll => cluster.links().isolate(victim),
