@@ -4,7 +4,7 @@
 //! Requests that were on their way to other nodes when the lease was lost can be neither confirmed nor
 //! refused for sure. They are given up when a majority elsewhere, if there is one, has had the time to declare
 //! this node down. If it has done so, none of them takes effect after what the client does next on another node.
-//! If not, the incarnation in a command makes it stale.
+//! If not, only commands that name an incarnation become stale; other publishes may be delivered late.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
