@@ -120,23 +120,28 @@ class Measures:
         self, starts: list[Start], works: list[Work], idle_in: str | None = None, idle_before: int = 0
     ) -> None:
         brokers: list[Broker] = []
-        failed: set[tuple[int, Broker]] = set()
+        failed: set[tuple[int, int]] = set()
         try:
             for start in starts:
                 brokers.append(start())
-            for number in range(self.rounds):
+            order = list(range(len(brokers)))
+            for _ in range(self.rounds):
                 for at, work in enumerate(works):
                     if idle_in and at == idle_before:
                         self._idle(idle_in, brokers)
-                    # Alternate the order, so that no broker is always last.
-                    for broker in brokers if number % 2 == 0 else reversed(brokers):
-                        if (at, broker) in failed:
+                    for turn in order:
+                        if (at, turn) in failed:
                             continue
                         try:
-                            work(broker)
+                            work(brokers[turn])
                         except LoadFailed as failure:
-                            _give_up(broker, failure)
-                            failed.add((at, broker))
+                            _give_up(brokers[turn], failure)
+                            failed.add((at, turn))
+                            # It may hang for good, and would then have no figure in any later row.
+                            brokers[turn].stop()
+                            brokers[turn] = starts[turn]()
+                # Alternate the order, so that no broker is always last.
+                order.reverse()
                 self.keep(self.figures)
         finally:
             for broker in brokers:

@@ -70,7 +70,8 @@ a time with 100 publishers, 4 with 1,000 subscribers, and 1 with pairs. Latency 
 
 A figure is the median of the rounds, with the lowest and the highest in brackets. The last column is Rookery's figure
 divided by that of the best other broker: the median of this ratio in each round. A dash stands where a broker refused
-clients, lost messages or took too long.
+clients, lost messages or took too long. It is started again then. If it failed only in a later round, the median of its
+rounds before stands in for the others.
 
 CPU time is that of all nodes. For clients that connect, it is what comes on top of an idle broker. A node of Rookery
 accepts [1,000 clients a second](overload.md) unless it is told otherwise, so the others wait when 5,000 come.
@@ -90,11 +91,12 @@ scripts/bench-peers --write --flashmq /usr/bin/flashmq --rmqttd ~/.cargo/bin/rmq
 def ratio(rows: dict[str, list[float]], more_is_better: bool) -> float | None:
     """Rookery's figure divided by the best other one, in each round; their median."""
     ours = rows.get("rookery", [])
-    # Those that failed in some round have fewer figures. Short measurements may find nothing, which no ratio can tell.
+    # A peer that failed has fewer figures, and may be the best all the same: its median stands in for the missing ones.
+    # Short measurements may find nothing, which no ratio can tell.
     others = [
-        figures
+        figures + [statistics.median(figures)] * (len(ours) - len(figures))
         for name, figures in rows.items()
-        if name != "rookery" and len(figures) == len(ours) and min(figures) > 0
+        if name != "rookery" and min(figures) > 0
     ]
     if not ours or not others:
         return None
