@@ -53,7 +53,7 @@ def texts(package):
 
 def of_package(name, end):
     """A file of an installed Python package."""
-    for file in importlib.metadata.files(name):
+    for file in importlib.metadata.files(name) or []:
         if str(file).endswith(end):
             return file.locate()
     sys.exit(f"third-party.py: the Python package {name} has no {end}")
@@ -87,7 +87,7 @@ def main():
     print("\nand the standard library of Rust (MIT OR Apache-2.0) and musl (MIT). The image has the CA certificates that")
     print("Mozilla trusts (MPL-2.0).")
     # Print a text once for all packages that share it.
-    owners = {}
+    owners: dict[str, list[str]] = {}
     for (name, version), package in sorted(packages.items()):
         for path, text in texts(package):
             owners.setdefault(text, []).append(f"{name} {version}: {path}")

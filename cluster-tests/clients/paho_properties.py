@@ -3,7 +3,7 @@
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
-from driver import ALIAS, SESSION_EXPIRY_S
+from commands import ALIAS, SESSION_EXPIRY_S
 
 
 def for_connect(clean):

@@ -38,10 +38,10 @@ def main() -> None:
     problems += mentions.problems(pages, binary)
     for path, line, what in problems:
         print(f"{_name(path)}:{line}: {what}")
-    not_run = []
+    not_run: list[tuple[Path, int, str]] = []
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         for path, report, elapsed_s in pool.map(lambda path: _play(path, binary), pages):
-            not_run += [(path, *each) for each in report["not_run"]]
+            not_run += [(path, line, reason) for line, reason in report["not_run"]]
             if report["commands"]:
                 print(f"{elapsed_s:5.1f} s  {report['commands']:3} commands  {_name(path)}", flush=True)
             if report["failure"]:
@@ -70,7 +70,7 @@ def _play(path: Path, binary: str) -> tuple[Path, dict, float]:
         # Without root, become root in a user namespace.
         user = [] if os.geteuid() == 0 else ["--map-root-user"]
         namespaces = [*user, "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
-        tools = [binary, *(HERE / "bin").iterdir()]
+        tools: list[str | Path] = [binary, *(HERE / "bin").iterdir()]
         process = subprocess.Popen(
             ["unshare", *namespaces, sys.executable, HERE / "play.py", path, folder, *tools],
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,

@@ -22,6 +22,7 @@ sys.path.insert(0, str(CHECKOUT / "cluster-tests/helm"))
 
 import helm_python as engine
 import yaml
+
 from lab.cluster import Cluster
 from lab.store import Key, Store
 
@@ -52,7 +53,7 @@ def _serve(cluster: Cluster, connection: socket.socket) -> None:
     try:
         programs = {"kubectl": _kubectl, "helm": _helm, "lose-machine": _lose_machine}
         code = programs[program](cluster, arguments, streams)
-    except (Exception, SystemExit) as error:
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - the command fails, not the lab
         os.write(streams[2], f"{program}: {type(error).__name__}: {error}\n".encode())
         code = 1
     for stream in streams:
@@ -120,7 +121,7 @@ def _delete(store: Store, options: argparse.Namespace) -> int:
         found = (value["metadata"] for value in store.list(resource, options.namespace))
         names = [meta["name"] for meta in found if wanted <= meta.get("labels", {}).items()]
     keys = [Key(resource, options.namespace, name) for name in names]
-    uids = {key: store.get(key)["metadata"]["uid"] for key in keys}
+    uids = {key: store[key]["metadata"]["uid"] for key in keys}
     for key in keys:
         (store.remove if options.force else store.delete)(key)
     while options.wait == "true" and any(_uid(store.get(key)) == uid for key, uid in uids.items()):
@@ -133,7 +134,7 @@ def _wait(store: Store, key: Key, options: argparse.Namespace, streams: list[int
     wanted = (name.lower(), value[0].lower() if value else "true")
     deadline = time.monotonic() + PATIENCE_S
     while time.monotonic() < deadline:
-        conditions = store.get(key).get("status", {}).get("conditions", [])
+        conditions = store[key].get("status", {}).get("conditions", [])
         if what == "condition" and wanted in {(c["type"].lower(), c["status"].lower()) for c in conditions}:
             os.write(streams[1], f"{options.object} condition met\n".encode())
             return 0
@@ -150,7 +151,7 @@ def _lose_machine(cluster: Cluster, arguments: list[str], _) -> int:
 
 
 def _uid(value: dict | None) -> str | None:
-    return value and value["metadata"]["uid"]
+    return value["metadata"]["uid"] if value else None
 
 
 def _owner(pod: dict) -> tuple[str, str] | None:

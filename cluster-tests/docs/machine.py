@@ -5,6 +5,7 @@ import os
 import pty
 import subprocess
 import termios
+from collections.abc import Sequence
 from pathlib import Path
 
 INIT = Path(__file__).with_name("machine")
@@ -61,11 +62,11 @@ class Machines:
         root = self._folder / f"root{number}"
         root.mkdir()
         namespaces = ["--mount", "--net", "--uts", "--pid", "--fork", "--kill-child"]
-        arguments = [root, name or HERE, self._homes, CHECKOUT, *self._tools]
+        arguments: list[str | Path] = [root, name or HERE, self._homes, CHECKOUT, *self._tools]
         process = subprocess.Popen(
             ["unshare", *namespaces, INIT, *arguments], stdout=subprocess.PIPE, text=True
         )
-        if process.stdout.readline() != "up\n":
+        if not process.stdout or process.stdout.readline() != "up\n":
             raise OSError(f"the machine {name or HERE} did not start")
         first = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
         end = f"machine{number}"
@@ -108,5 +109,5 @@ class Terminal:
         os.write(self.screen, text.encode())
 
 
-def _ip(*arguments: str, inside: list[str] = []) -> None:
+def _ip(*arguments: str, inside: Sequence[str] = ()) -> None:
     subprocess.run([*inside, "ip", *arguments], check=True)

@@ -19,7 +19,8 @@ def problems(pages: list[Path], binary: str) -> list[tuple[Path, int, str]]:
         for block in CONFIGURATION.finditer(text):
             begin = text.count("\n", 0, block.start(1))
             shown = subprocess.run(
-                [binary, "config", "show", "--config", "/dev/stdin"], input=block[1], capture_output=True, text=True
+                [binary, "config", "show", "--config", "/dev/stdin"],
+                input=block[1], capture_output=True, text=True, check=False,
             )
             # Only errors with a line number count: files that the example names do not exist here.
             for line, what in re.findall(r"/dev/stdin:(\d+): (.*)", shown.stderr):

@@ -81,10 +81,9 @@ def steps(path: Path) -> list[Step]:
             if match[1] in SHELL and not_run:
                 found.append(NotRun(number + 1, not_run))
                 not_run = None
-            elif step := _block(number + 1, text, *match.groups()):
-                # Output blocks before the first command are not its output.
-                if found or not isinstance(step, Output):
-                    found.append(step)
+            # Output blocks before the first command are not its output.
+            elif (step := _block(number + 1, text, *match.groups())) and (found or not isinstance(step, Output)):
+                found.append(step)
     return found
 
 

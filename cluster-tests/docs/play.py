@@ -122,7 +122,7 @@ class Reader:
                 expected = re.sub(r"\d+", r"\\d+", expected)
             pattern = re.compile(rf"^[ \t]*{expected}[ \t\r]*$", re.MULTILINE)
 
-            def is_there():
+            def is_there(pattern=pattern):
                 found = pattern.search(self.text, self._begin)
                 if found:
                     self._begin = found.end()
@@ -172,13 +172,14 @@ class Reader:
 
 def _commands(block: page.Commands) -> list[tuple[int, str]]:
     """The commands of a block with their line numbers. A command may span several lines, as the shell parses them."""
-    found, begin, lines = [], block.line, []
+    found, begin = [], block.line
+    lines: list[str] = []
     for number, line in enumerate(block.text.splitlines(), block.line):
         if not lines:
             begin = number
         lines.append(line)
         command = "\n".join(lines)
-        parsed = subprocess.run(["bash", "-n", "-c", command], capture_output=True)
+        parsed = subprocess.run(["bash", "-n", "-c", command], capture_output=True, check=False)
         if not line.endswith("\\") and not parsed.returncode and not parsed.stderr:
             if line.strip() and not command.startswith("#"):
                 found.append((begin, command))
@@ -203,7 +204,7 @@ def _prepare(path: Path, steps: list[page.Step], binary: Path, folder: Path) -> 
         [python, Path(__file__).with_name("kubernetes.py"), binary, folder / "lab", folder / "homes/kubernetes"],
         stdout=subprocess.PIPE, text=True,
     )
-    if server.stdout.readline() != "up\n":
+    if not server.stdout or server.stdout.readline() != "up\n":
         raise OSError("Kubernetes for the page did not start")
     return None
 

@@ -34,7 +34,7 @@ def _pattern(message: str) -> re.Pattern:
 
 def _literals(source: Path) -> str:
     """The string literals of the program without its tests, one per line."""
-    texts = []
+    texts: list[str] = []
     for path in sorted(source.rglob("*.rs")):
         if TESTS.search(str(path)):
             continue

@@ -89,5 +89,5 @@ class Cluster:
         eventually("the nodes are idle", is_idle)
 
     def resident_b(self) -> int:
-        lines = (line for pid in self.pids for line in open(f"/proc/{pid}/status", encoding="ascii"))
+        lines = (line for pid in self.pids for line in pathlib.Path(f"/proc/{pid}/status").read_text().splitlines())
         return sum(int(line.split()[1]) * 1024 for line in lines if line.startswith("VmRSS:"))

@@ -7,6 +7,8 @@ import socket
 import subprocess
 import sys
 import urllib.request
+from abc import ABC, abstractmethod
+from typing import Any
 
 from machine import PATIENCE_S, eventually
 
@@ -49,22 +51,31 @@ def listens(port: int) -> bool:
         return client.connect_ex(("127.0.0.1", port)) == 0
 
 
-class Server:
+class Server(ABC):
     """A process that serves until `stop`."""
 
-    def __init__(self, folder: pathlib.Path, command: list[str], **options: object) -> None:
+    def __init__(self, folder: pathlib.Path, command: list[str], **options: Any) -> None:
         self.log = folder / "log"
         with open(self.log, "ab") as log:
-            options = {"stdout": log, "stderr": log, "cwd": folder} | options
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, **options)
+            options = {"stdout": log, **options}
+            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=log, cwd=folder, **options)
+        self._program = command[0]
+
+    @abstractmethod
+    def url(self, flow: str, /) -> str:
+        """Where the flow sends to."""
+
+    @abstractmethod
+    def count(self, flow: str, /) -> int:
+        """How many of the flow's messages have arrived."""
 
     def wait_for(self, port: int) -> None:
         def serves() -> bool:
             if self.process.poll() is not None:
-                sys.exit(f"{self.process.args[0]} has ended:\n{self.log.read_text()}")
+                sys.exit(f"{self._program} has ended:\n{self.log.read_text()}")
             return listens(port)
 
-        eventually(f"{self.process.args[0]} serves", serves)
+        eventually(f"{self._program} serves", serves)
 
     def stop(self) -> None:
         self.process.terminate()
@@ -76,6 +87,7 @@ class Hook(Server):
 
     def __init__(self, folder: pathlib.Path) -> None:
         super().__init__(folder, [sys.executable, str(HERE / "hook.py")], stdout=subprocess.PIPE, text=True)
+        assert self.process.stdout
         self.port = int(self.process.stdout.readline())
 
     def url(self, flow: str) -> str:
@@ -90,7 +102,7 @@ class Postgres(Server):
     """PostgreSQL as it is installed. It writes to the disk before it answers."""
 
     def __init__(self, folder: pathlib.Path) -> None:
-        user = {"user": NOBODY, "group": NOBODY, "extra_groups": []} if os.geteuid() == 0 else {}
+        user: dict[str, Any] = {"user": NOBODY, "group": NOBODY, "extra_groups": []} if os.geteuid() == 0 else {}
         data = folder / "data"
         data.mkdir()
         if user:

@@ -3,6 +3,7 @@
 import pathlib
 import sys
 import time
+from collections.abc import Callable
 from typing import NamedTuple
 
 from load import Load
@@ -18,8 +19,8 @@ WAITING_MAX = 5_000
 
 class Target(NamedTuple):
     what: str
-    server: type[Server]
-    options: dict[str, int] = {}
+    server: Callable[[pathlib.Path], Server]
+    options: dict[str, int] | None = None
     guarantee: str = "node"
     nodes: int = 1
 
@@ -42,7 +43,7 @@ def measure(cluster: Cluster, flow: str, folder: pathlib.Path, seconds: float) -
     folder.chmod(0o711)
     server = target.server(folder)
     try:
-        to = {"to": server.url(flow), "with": target.options, "guarantee": target.guarantee}
+        to = {"to": server.url(flow), "with": target.options or {}, "guarantee": target.guarantee}
         cluster.set_flow(flow, sql=select("payload.temp > 20"), **to)
         figures = _measure(cluster, flow, server, seconds)
         cluster.remove_flow(flow)

@@ -18,7 +18,7 @@ def problems(binary: str, folder: Path) -> list[str]:
         container, *_ = objects["StatefulSet", "rookery"]["spec"]["template"]["spec"]["containers"]
         checked = subprocess.run(
             [binary, "config", "check", "--config", config], env=environment(container, folder),
-            capture_output=True, text=True,
+            capture_output=True, text=True, check=False,
         )
         if checked.returncode:
             found.append(f"{name}: {checked.stderr}")

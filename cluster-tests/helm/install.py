@@ -121,7 +121,7 @@ class Installation:
         self._helm.uninstall(RELEASE)
         eventually("all pods are gone", lambda: not self._cluster.store.list("pods"))
 
-    def _node(self, ordinal: int) -> Pod | None:
+    def _node(self, ordinal: int) -> Pod:
         return self._cluster.pod(NAMESPACE, f"{RELEASE}-{ordinal}")
 
     def _execute(self, ordinal: int, arguments: list[str]) -> str:
@@ -156,8 +156,8 @@ class Installation:
         self._cluster.store.delete(before.key)
 
         def is_replaced():
-            pod = self._node(1)
-            return pod not in (None, before) and pod.is_ready
+            pod = self._cluster.kubelet.successor(before)
+            return pod and pod.is_ready
 
         eventually("another pod is ready in its place", is_replaced)
         self._expect_nodes(3)
@@ -185,10 +185,11 @@ class Installation:
 
     def _refuse(self) -> None:
         self._put_secret("half", {"api-token": "a" * 32, "password": "secret"})
-        for values, reason in [
+        refused: list[tuple[dict, str]] = [
             ({"persistence": {"size": "20Gi"}}, "persistence.size cannot be changed by an upgrade: leave it at 10Gi"),
             ({"existingSecret": "half"}, "existingSecret: the secret half has no key join-secret"),
-        ]:
+        ]
+        for values, reason in refused:
             before = dict(self._values)
             try:
                 self._upgrade(**values)
@@ -216,13 +217,13 @@ class Installation:
         """Runs a backup like `kubectl create job --from=cronjob/rookery-backup-night now`."""
         self._upgrade(backup={"schedules": {"night": "30 2 * * *"}})
         store = self._cluster.store
-        template = store.get(Key("cronjobs", NAMESPACE, f"{RELEASE}-backup-night"))["spec"]["jobTemplate"]
+        template = store[Key("cronjobs", NAMESPACE, f"{RELEASE}-backup-night")]["spec"]["jobTemplate"]
         key = Key("jobs", NAMESPACE, "now")
         store.put(key, {"apiVersion": "batch/v1", "kind": "Job", "spec": template["spec"],
                         "metadata": {"name": key.name, "namespace": NAMESPACE}})
 
         def has_ended():
-            return store.get(key).get("status", {}).get("conditions")
+            return store[key].get("status", {}).get("conditions")
 
         eventually("the backup is made", has_ended)
         log = (self._folder / "pods/now-0/log").read_text()
@@ -262,6 +263,7 @@ class Installation:
         commands = [shlex.split(line) for line in re.findall(r"exec (\S+ -c rookery -- rookery mqtt .*)", notes)]
         (subscriber, _, _, _, *subscribe), (publisher, _, _, _, *publish) = commands
         subscribed = self._cluster.pod(NAMESPACE, subscriber).container.start([*subscribe, "--count=1"])
+        assert subscribed.stdout
         expect(subscribed.stdout.readline() == "subscribed\n", "no subscription")
         done = self._cluster.pod(NAMESPACE, publisher).container.execute(publish, PATIENCE_S)
         expect(done.returncode == 0, f"publishing failed: {done.stderr}")
@@ -271,12 +273,12 @@ class Installation:
     def _scrape(self) -> None:
         """Scrapes like Prometheus: by the pods' addresses, trusting only the configured CA."""
         store = self._cluster.store
-        (endpoint,) = store.get(Key("servicemonitors", NAMESPACE, RELEASE))["spec"]["endpoints"]
+        (endpoint,) = store[Key("servicemonitors", NAMESPACE, RELEASE)]["spec"]["endpoints"]
         expect(endpoint["scheme"] == "https", "the ServiceMonitor does not use TLS")
-        service = store.get(Key("services", NAMESPACE, f"{RELEASE}-api"))
+        service = store[Key("services", NAMESPACE, f"{RELEASE}-api")]
         (port,) = (port["port"] for port in service["spec"]["ports"] if port["name"] == endpoint["port"])
         authority = endpoint["tlsConfig"]["ca"]["secret"]
-        secret = store.get(Key("secrets", NAMESPACE, authority["name"]))
+        secret = store[Key("secrets", NAMESPACE, authority["name"])]
         context = ssl.create_default_context(cadata=base64.b64decode(secret["data"][authority["key"]]).decode())
         for ordinal in range(3):
             tcp = socket.create_connection((self._node(ordinal).address, port), PATIENCE_S)
@@ -340,7 +342,7 @@ def main(kind: type[Installation]) -> None:
     installation = kind(binary, folder)
     try:
         installation.run()
-    except Exception as error:
+    except Exception as error:  # noqa: BLE001 - the logs explain any failure
         print(f"FAILED: {error}")
         installation.print_logs()
         print("\n--- log of the lab", (folder / "lab.log").read_text(), sep="\n")

@@ -9,7 +9,10 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import helm_python as helm
 import yaml
@@ -21,7 +24,7 @@ CHART = Path(__file__).parents[2] / "helm"
 # The oldest version that Chart.yaml allows, a common one, and the newest.
 VERSIONS = ["1.27", "1.33", "1.37"]
 # Invalid values, with a word that the error must contain.
-REFUSED = [
+REFUSED: list[tuple[dict, str]] = [
     ({"replicas": 2}, "replicas"),
     ({"replicas": "three"}, "replicas"),
     ({"replica": 3}, "replica"),
@@ -52,7 +55,7 @@ BACKUPS = {"schedules": {"night": "30 2 * * *"}}
 ISSUER = {"enabled": True, "certManager": {"issuerRef": {"name": "ours"}}}
 TLS_ALONE = {"listeners": {"tcp": False}, "tls": ISSUER}
 # What values lead to: the path of a part of an object, and its value. None: it does not exist.
-MEANINGS = [
+MEANINGS: list[tuple[dict | str, str, object]] = [
     ({"service": {"type": "LoadBalancer"}}, "Service rookery spec externalTrafficPolicy", "Local"),
     ({"service": {"ports": {"mqtt": 2883}}}, "Service rookery spec ports mqtt port", 2883),
     ({"service": {"nodePorts": {"mqtt": 30883}}}, "Service rookery spec ports mqtt nodePort", 30883),
@@ -149,7 +152,7 @@ def meanings() -> list[str]:
     for values, way, expected in MEANINGS:
         kind, name, *steps = way.split()
         objects = render(values_files()[values] if isinstance(values, str) else values)
-        part = next(value for value in objects if (value["kind"], value["metadata"]["name"]) == (kind, name))
+        part: Any = next(value for value in objects if (value["kind"], value["metadata"]["name"]) == (kind, name))
         for step in steps:
             if isinstance(part, list):
                 part = dict(enumerate(part)) | {entry.get("name"): entry for entry in part if isinstance(entry, dict)}
@@ -193,12 +196,14 @@ def best_practices(checkov: str) -> list[str]:
         yaml.safe_dump_all(objects, file)
         file.flush()
         options = ["--framework", "kubernetes", "--compact", "--quiet", "--skip-download"]
-        checked = subprocess.run([checkov, *options, "--file", file.name], capture_output=True, text=True)
+        checked = subprocess.run([checkov, *options, "--file", file.name], capture_output=True, text=True, check=False)
     return [checked.stdout + checked.stderr] if checked.returncode else []
 
 
 def main() -> None:
-    checks = {f"values: {name}": lambda values=values: findings(values) for name, values in values_files().items()}
+    checks: dict[str, Callable[[], list[str]]] = {
+        f"values: {name}": partial(findings, values) for name, values in values_files().items()
+    }
     checks["invalid values"] = refusals
     checks["effects of values"] = meanings
     checks["values of an earlier chart"] = earlier_values

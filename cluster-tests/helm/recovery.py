@@ -54,14 +54,14 @@ class Recovery(Installation):
             before = self._node(LAST)
             self._cluster.store.delete(Key("persistentvolumeclaims", NAMESPACE, f"data-{before.name}"))
             self._cluster.store.delete(before.key)
-            eventually("another pod is there", lambda: self._node(LAST) not in (None, before))
+            eventually("another pod is there", lambda: self._cluster.kubelet.successor(before))
             self._expect_nodes(NODES)
         with step("check that no data is missing"):
             self._expect_all()
         with step("a later upgrade replaces no pod, and refuses a forgotten value"):
-            before = self._template()
+            template = self._template()
             self._set_recover("")
-            expect(self._template() == before, "the pod template has changed")
+            expect(self._template() == template, "the pod template has changed")
             self._expect_refusal(f"{RELEASE}-{LAST}", "was recovered before")
         with step("refuse to recover when installing again"):
             self._uninstall()
@@ -112,14 +112,14 @@ class Recovery(Installation):
         self._set_recover(name)
         said = self._log_of_job(job.name)
         expect(f"{name} is a cluster of its own now" in said, said)
-        before = self._cluster.store.get(job)
+        before = self._cluster.store[job]
         self._set_recover(name)
-        expect(self._cluster.store.get(job)["metadata"]["uid"] == before["metadata"]["uid"], "the job was replaced")
+        expect(self._cluster.store[job]["metadata"]["uid"] == before["metadata"]["uid"], "the job was replaced")
 
     def _log_of_job(self, name: str) -> str:
         """Waits for a job and returns its output."""
         job = Key("jobs", NAMESPACE, name)
-        eventually(f"{name} is done", lambda: self._cluster.store.get(job).get("status", {}).get("succeeded"))
+        eventually(f"{name} is done", lambda: self._cluster.store[job].get("status", {}).get("succeeded"))
         return self._cluster.pod(NAMESPACE, f"{name}-0").container.printed().decode()
 
     def _delete_the_lost(self) -> None:
@@ -130,7 +130,7 @@ class Recovery(Installation):
             store.remove(Key("pods", NAMESPACE, f"{RELEASE}-{ordinal}"))
 
     def _template(self) -> dict:
-        return self._cluster.store.get(Key("statefulsets", NAMESPACE, RELEASE))["spec"]["template"]
+        return self._cluster.store[Key("statefulsets", NAMESPACE, RELEASE)]["spec"]["template"]
 
 
 if __name__ == "__main__":

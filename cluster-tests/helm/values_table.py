@@ -16,7 +16,8 @@ def table() -> str:
     """A row for each value with a comment. It covers nested values without a comment."""
     text = (PROJECT / "helm" / "values.yaml").read_text()
     defaults = yaml.safe_load(text)
-    rows, path, comment = [], [], []
+    rows, comment = [], []
+    path: list[str] = []
     # Skip the comment at the beginning, which is about the file.
     for line in text.split("\n\n", 1)[1].splitlines():
         stripped = line.strip()

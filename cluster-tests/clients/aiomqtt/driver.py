@@ -5,11 +5,12 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
-import aiomqtt
 import ssl
 
+import aiomqtt
+
 import paho_properties
-from driver import ANSWER_S, CA_FILE, KEEP_ALIVE_S, serve
+from commands import ANSWER_S, CA_FILE, KEEP_ALIVE_S, serve
 
 
 class Client:

@@ -11,13 +11,15 @@ import gmqtt
 from gmqtt.mqtt.constants import MQTTv50, MQTTv311
 from gmqtt.storage import PersistentStorage
 
-from driver import ALIAS, CA_FILE, KEEP_ALIVE_S, SESSION_EXPIRY_S, serve
+from commands import ALIAS, CA_FILE, KEEP_ALIVE_S, SESSION_EXPIRY_S, serve
 
 
 class Client:
     def __init__(self, url, v5, id, clean, will):
         self.url, self.version = url, MQTTv50 if v5 else MQTTv311
-        self.connected, self.messages, self.granted = asyncio.Queue(), asyncio.Queue(), asyncio.Queue()
+        self.connected: asyncio.Queue = asyncio.Queue()
+        self.messages: asyncio.Queue = asyncio.Queue()
+        self.granted: asyncio.Queue = asyncio.Queue()
         # Empty once all published messages are acknowledged.
         self.unacknowledged = PersistentStorage()
         more = {"session_expiry_interval": 0 if clean else SESSION_EXPIRY_S} if v5 else {}

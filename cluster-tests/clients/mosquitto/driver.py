@@ -6,13 +6,13 @@ A session is a mosquitto_sub that is stopped and started again. Each time it nee
 import queue
 import re
 import subprocess
-import threading
 import sys
+import threading
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
-from driver import ALIAS, ANSWER_S, CA_FILE, SESSION_EXPIRY_S, serve
+from commands import ALIAS, ANSWER_S, CA_FILE, SESSION_EXPIRY_S, serve
 
 # Separates the fields of a line and occurs in none of them.
 SEPARATOR = b"\x1f"
@@ -21,7 +21,7 @@ FORMATS = ["%t", "%x", "%q", "%r"]
 FORMATS_5 = ["%C", "%D", "%E", "%P", "%R", "%S"]
 
 # The subscription of each session, by client id.
-sessions = {}
+sessions: dict[str, list[str]] = {}
 
 
 class Subscriber:
@@ -29,13 +29,14 @@ class Subscriber:
 
     def __init__(self, options, v5, messages):
         self.messages, self.v5 = messages, v5
-        self.granted = queue.Queue()
+        self.granted: queue.Queue[int] = queue.Queue()
         fields = SEPARATOR.join(f.encode() for f in FORMATS + (FORMATS_5 if v5 else []))
         command = ["stdbuf", "-oL", "mosquitto_sub", *options, "-d", "-F", b">" + fields]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE)
         threading.Thread(target=self._read, daemon=True).start()
 
     def _read(self):
+        assert self.process.stdout
         for line in self.process.stdout:
             if line.startswith(b">"):
                 self.messages.put(self._message(line[1:-1].split(SEPARATOR)))
@@ -76,7 +77,8 @@ class Client:
         self.options = ["-h", url.host, "-p", str(url.port), "-V", "mqttv5" if v5 else "mqttv311"]
         if url.tls:
             self.options += ["--cafile", CA_FILE]
-        self.messages, self.subscribers = queue.Queue(), []
+        self.messages: queue.Queue = queue.Queue()
+        self.subscribers = []
 
     def connect(self):
         if self.will:
@@ -114,7 +116,7 @@ class Client:
     def publish(self, topic, payload, qos, retain, properties):
         options = []
         if properties:
-            given = [
+            given: list[list[str | bytes]] = [
                 ["content-type", properties["content_type"]],
                 ["response-topic", properties["response_topic"]],
                 ["correlation-data", bytes.fromhex(properties["correlation_data"])],

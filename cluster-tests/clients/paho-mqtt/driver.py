@@ -10,14 +10,16 @@ import paho.mqtt.client as mqtt
 from paho.mqtt.enums import CallbackAPIVersion
 
 import paho_properties
-from driver import ANSWER_S, CA_FILE, KEEP_ALIVE_S, serve
+from commands import ANSWER_S, CA_FILE, KEEP_ALIVE_S, serve
 
 
 class Client:
     def __init__(self, url, v5, id, clean, will):
         self.v5 = v5
-        self.connected, self.messages, self.granted = queue.Queue(), queue.Queue(), queue.Queue()
-        self.disconnected = queue.Queue()
+        self.connected: queue.Queue = queue.Queue()
+        self.messages: queue.Queue = queue.Queue()
+        self.granted: queue.Queue = queue.Queue()
+        self.disconnected: queue.Queue = queue.Queue()
         self.mqtt = mqtt.Client(
             CallbackAPIVersion.VERSION2,
             client_id=id,

@@ -80,7 +80,7 @@ class _Handler(BaseHTTPRequestHandler):
         before = store.get(key)
         if before is None and key.name and not self._may_create():
             raise Refusal(404, "NotFound", f'{key.resource} "{key.name}" not found')
-        if self.command == "GET":
+        if self.command == "GET" and before is not None:
             return 200, before
         if self.command == "DELETE":
             store.delete(key)
@@ -150,7 +150,8 @@ class _Handler(BaseHTTPRequestHandler):
                 })
             while True:
                 with store.changed:
-                    store.changed.wait_for(lambda since=seen: store.events(since)[0], timeout=60)
+                    if not store.events(seen)[0]:
+                        store.changed.wait(timeout=60)
                     events, seen = store.events(seen)
                 for what, key, value in events:
                     here = key.resource == resource.plural and namespace in ("", key.namespace)
@@ -168,7 +169,7 @@ def _locate(path: str) -> tuple[Resource, Key]:
     """The resource and object that a path refers to; the name is empty for a list."""
     match = PATH.fullmatch(path)
     resource = match and resources.find(match[1] or match[2], match[4])
-    if not resource:
+    if not match or not resource:
         raise Refusal(404, "NotFound", f"no resource at {path}")
     return resource, Key(resource.plural, match[3] or "", match[5] or "")
 
@@ -185,7 +186,7 @@ def _selected(value: dict, query: dict) -> bool:
     """Whether the object matches the selectors of a list or watch."""
     labels = value["metadata"].get("labels") or {}
     for term in filter(None, query.get("labelSelector", "").split(",")):
-        name, unequal, text = re.fullmatch(r"([^=!]+)(!?)=+(.*)", term).groups()
+        ((name, unequal, text),) = re.findall(r"^([^=!]+)(!?)=+(.*)$", term)
         if (labels.get(name) == text) == bool(unequal):
             return False
     fields = query.get("fieldSelector", "")

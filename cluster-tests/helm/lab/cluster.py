@@ -38,7 +38,7 @@ class Cluster:
         for task in (server.serve_forever, lambda: dns.serve(network.GATEWAY, self.store), self._tend):
             threading.Thread(target=task, daemon=True).start()
 
-    def pod(self, namespace: str, name: str) -> Pod | None:
+    def pod(self, namespace: str, name: str) -> Pod:
         return self.kubelet.pod(Key("pods", namespace, name))
 
     def lose_machine(self, namespace: str, pod: str) -> None:

@@ -26,7 +26,7 @@ def rookery(binary: str) -> Image:
     text = (PACKAGING / "Dockerfile").read_text()
 
     def said(instruction: str) -> str:
-        return re.search(rf"^{instruction} (.*)$", text, re.MULTILINE)[1]
+        return re.findall(rf"^{instruction} (.*)$", text, re.MULTILINE)[0]
 
     entrypoint = json.loads(said("ENTRYPOINT"))
     files = {f"/etc/{name}": str(PACKAGING / "image" / name) for name in ("passwd", "group")}
@@ -42,5 +42,5 @@ def rookery(binary: str) -> Image:
 
 def _libraries(binary: str) -> dict[str, str]:
     """The libraries of a test build. A release is static and needs none."""
-    linked = subprocess.run(["ldd", binary], capture_output=True, text=True).stdout
+    linked = subprocess.run(["ldd", binary], capture_output=True, text=True, check=False).stdout
     return {path: path for path in re.findall(r"(/\S+) \(0x", linked)}

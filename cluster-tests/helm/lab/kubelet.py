@@ -30,14 +30,22 @@ class Kubelet:
             if uid not in values or "deletionTimestamp" in values[uid]["metadata"]:
                 pod.end()
 
-    def pod(self, key: Key) -> Pod | None:
-        value = self._store.get(key)
-        return self._pods.get(value["metadata"]["uid"]) if value else None
+    def pod(self, key: Key) -> Pod:
+        """Raises `KeyError` unless the pod was started."""
+        return self._pods[self._store[key]["metadata"]["uid"]]
+
+    def successor(self, before: Pod) -> Pod | None:
+        """The pod that was started in the place of a deleted one."""
+        try:
+            pod = self.pod(before.key)
+        except KeyError:
+            return None
+        return None if pod is before else pod
 
     def lose_machine(self, key: Key) -> None:
         """Destroys the machine of a pod, with the pod's disk. No other pod runs there."""
         self.pod(key).lose()
-        self._volumes.lose(self._store.get(key))
+        self._volumes.lose(self._store[key])
 
     def _run(self, value: dict) -> Pod:
         meta = value["metadata"]

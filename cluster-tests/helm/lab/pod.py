@@ -39,8 +39,8 @@ class Pod(threading.Thread):
         self.key = Key("pods", meta["namespace"], meta["name"])
         self.folder = folder
         self.address = ""
-        # The current container, or the last one.
-        self.container: Container | None = None
+        # The current container, or the last one. It is there once the pod is running.
+        self.container: Container
         self.restarts = 0
         self.is_ready = False
         self._value = value

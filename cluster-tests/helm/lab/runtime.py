@@ -76,7 +76,7 @@ class Container:
     def execute(self, command: list[str], timeout_s: float | None = None) -> subprocess.CompletedProcess:
         """Runs a command like `kubectl exec`. Raises `subprocess.TimeoutExpired`."""
         return subprocess.run(
-            [*self._inside(), *command], env=self._env, capture_output=True, text=True, timeout=timeout_s
+            [*self._inside(), *command], env=self._env, capture_output=True, text=True, timeout=timeout_s, check=False
         )
 
     def start(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import copy
 import threading
 import time
@@ -34,7 +35,11 @@ class Store:
         with self.changed:
             return copy.deepcopy(self._objects.get(key))
 
-    def list(self, resource: str, namespace: str = "") -> list[dict]:
+    def __getitem__(self, key: Key) -> dict:
+        with self.changed:
+            return copy.deepcopy(self._objects[key])
+
+    def list(self, resource: str, namespace: str = "") -> builtins.list[dict]:
         with self.changed:
             return [
                 copy.deepcopy(value)
@@ -88,7 +93,7 @@ class Store:
         with self.changed:
             return self._revision
 
-    def events(self, since: int) -> tuple[list[tuple[str, Key, dict]], int]:
+    def events(self, since: int) -> tuple[builtins.list[tuple[str, Key, dict]], int]:
         """The events after the first `since`, and their total number."""
         with self.changed:
             return self._events[since:], len(self._events)

@@ -47,11 +47,11 @@ class Volumes:
             return folder
         namespace = pod["metadata"]["namespace"]
         if "configMap" in volume:
-            source = self._store.get(Key("configmaps", namespace, volume["configMap"]["name"]))
+            source = self._store[Key("configmaps", namespace, volume["configMap"]["name"])]
             files = {name: text.encode() for name, text in source.get("data", {}).items()}
             mode = volume["configMap"].get("defaultMode", 0o644)
         else:
-            source = self._store.get(Key("secrets", namespace, volume["secret"]["secretName"]))
+            source = self._store[Key("secrets", namespace, volume["secret"]["secretName"])]
             files = {name: base64.b64decode(text) for name, text in source["data"].items()}
             mode = volume["secret"].get("defaultMode", 0o644)
         for name, content in files.items():

@@ -39,12 +39,12 @@ def serve(client_class):
 
 
 async def _serve(client_class):
-    clients = {}
+    clients: dict = {}
     loop = asyncio.get_running_loop()
     while line := await loop.run_in_executor(None, sys.stdin.readline):
         try:
             answer = {"ok": await _do(client_class, clients, json.loads(line))}
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - the test judges every error
             answer = {"error": f"{type(error).__name__}: {error}"}
         print(json.dumps(answer), flush=True)
 
