@@ -26,7 +26,7 @@ CURVES = {
 #: The figures of the page, so that its curves can be measured one at a time.
 KEPT = TARGET / "growth-curves.json"
 TIMEOUT_S = 120
-#: Up to this size, other memory of a node and other work of the machine show. With less, memory cannot be told.
+#: Up to this size, other work of the machine shows, and other memory of a node hides that of the things.
 SMALL, SMALL_ROUNDS = 10_000, 3
 #: What nodes have to do while their CPU time is measured.
 SECONDS, CLIENTS, CONNECTS_PER_S = 2.5, 3_000, 1_000
@@ -76,7 +76,7 @@ def _of_many(built: Path, name: str, size: int) -> dict[str, float]:
     """A node in the process of its clients; a new one each time."""
     rounds = [_run(built / "curve", name, size) for _ in range(SMALL_ROUNDS if size <= SMALL else 1)]
     figures = {key: statistics.median(each[key] for each in rounds) for key in rounds[0]}
-    if size < SMALL:
+    if size <= SMALL:
         del figures["bytes"]
     return figures
 

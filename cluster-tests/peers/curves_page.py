@@ -73,12 +73,14 @@ METHOD = """\
 
 All clients of the first four curves are in the process of one node, which reads and writes memory instead of sockets.
 So the CPU time is that of the node and its clients, without the system's work for sockets. Messages are at QoS 1; 1,000
-are under way at a time; the figure is the median of five rounds. Either all clients (or topics) take turns, in scattered order, or
-1,000 of them do while the others are silent. Memory is that of the process, less what it had with the first thousand.
+are under way at a time; the figure is the median of five rounds. Either all clients (or topics) take turns, in scattered
+order, or 1,000 of them do while the others are silent. Memory is that of the process, less what it had with the first
+thousand. That varies by some megabytes, which is as much as 10,000 take, so the smaller sizes have no figure.
 
-The nodes of the last curve are processes of their own on the same two cores, with sockets.
+The nodes of the last curve are processes of their own on the same two cores, with sockets. The CPU time of an idle node
+is subtracted, so a figure near zero is noise.
 
-The last column is the largest figure of the row divided by the smallest.
+The last column is the largest figure of the row divided by the smallest, if all are above zero.
 """
 
 
@@ -89,7 +91,7 @@ def table(name: str, figures: Figures) -> str:
         found = [each.get(row.key) for each in figures.values()]
         known = [figure for figure in found if figure is not None]
         if known:
-            spread = f"{max(known) / max(min(known), 1e-9):.2f}"
+            spread = f"{max(known) / min(known):.2f}" if min(known) > 0 else "–"
             lines.append([row.title, *("–" if one is None else plot.short(one) for one in found), spread])
     return aligned(lines)
 
