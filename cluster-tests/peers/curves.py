@@ -87,9 +87,11 @@ def _of_nodes(built: Path, _: str, size: int) -> dict[str, float]:
     with tempfile.TemporaryDirectory(prefix="rookery-growth-") as folder:
         cluster = start_rookery(built / "rookery", Path(folder), size)
         try:
-            before, began = cluster.cpu_s(), time.monotonic()
+            before, began = cluster.cpu_of_each_s(), time.monotonic()
             time.sleep(SECONDS)
-            idle = (cluster.cpu_s() - before) / (time.monotonic() - began)
+            # Of each node: the leader does more than the others.
+            idles = [(now - then) / (time.monotonic() - began) for now, then in zip(cluster.cpu_of_each_s(), before)]
+            idle = sum(idles)
 
             def message_us(entry: str) -> float:
                 pids = ",".join(map(str, cluster.pids))
@@ -105,8 +107,8 @@ def _of_nodes(built: Path, _: str, size: int) -> dict[str, float]:
             options = ("--clients", CLIENTS, "--rate", CONNECTS_PER_S, "--pid", cluster.pids[0])
             _run(load, "subscribers", cluster.addresses[0], *options)
             time.sleep(LEAVE_S)
-            of_idle = idle / size * (time.monotonic() - began)
-            used = [now - then - of_idle for now, then in zip(cluster.cpu_of_each_s(), of_each)]
+            elapsed = time.monotonic() - began
+            used = [now - then - own * elapsed for now, then, own in zip(cluster.cpu_of_each_s(), of_each, idles)]
             figures["connect_us"] = used[0] * 1e6 / CLIENTS
             if size > 1:
                 figures["elsewhere_us"] = sum(used[1:]) * 1e6 / CLIENTS / (size - 1)
