@@ -9,6 +9,8 @@ LABEL, VALUE = 84, 56
 BAR, STEP, HEAD = 14, 20, 26
 #: The height of lines, and room for the figures at their ends.
 CURVE, ENDS = 130, 24
+#: From a point to its figure.
+ABOVE, BELOW = -8, 18
 #: The colours change with the reader's. Every image has its own background, so it is readable on any page.
 STYLE = """\
 text{font:13px system-ui,sans-serif;fill:#24292f}
@@ -78,15 +80,16 @@ def _curves_of(left: float, top: float, width: float, group: str, lines: dict[st
         f'<text class="name" text-anchor="middle" x="{x:.0f}" y="{bottom + 16:.0f}">{short(size)}</text>'
         for size, x in across.items()
     ]
-    # The upper line has its figures above it, the other one below.
+    # The upper line has its figures above it, the other one below, unless the sizes stand there.
     by_height = sorted(lines, key=lambda name: -sum(lines[name].values()))
-    for name, kind, aside, key in zip(by_height, ("own", "bar"), (-8, 18), (0, STEP)):
+    for name, kind, aside, key in zip(by_height, ("own", "bar"), (ABOVE, BELOW), (0, STEP)):
         points = [(across[size], bottom - CURVE * figure / most) for size, figure in sorted(lines[name].items())]
         drawn.append(f'<g class="{kind}"><path d="M{"L".join(f"{x:.1f} {y:.1f}" for x, y in points)}"/>')
         drawn += [f'<circle cx="{x:.1f}" cy="{y:.1f}" r="3"/>' for x, y in points]
         drawn.append("</g>")
         drawn += [
-            f'<text text-anchor="middle" x="{x:.0f}" y="{y + aside:.0f}">{short(figure)}</text>'
+            f'<text text-anchor="middle" x="{x:.0f}" y="{y + (aside if y + aside <= bottom else ABOVE):.0f}">'
+            f"{short(figure)}</text>"
             for (x, y), (_, figure) in zip(points, sorted(lines[name].items()))
         ]
         if name:
