@@ -88,29 +88,41 @@ fn churn(rig: &RwLock<Rig>, stop: &AtomicBool) -> usize {
     count
 }
 
+/// Lists all clients and a rare one, and checks the time of each page.
+fn list_quickly(rig: &RwLock<Rig>) {
+    for (what, like) in [("all", ""), ("a rare one", "device-77777")] {
+        let (mut seen, mut pages, mut longest) = (BTreeSet::new(), 0, Duration::ZERO);
+        let mut span = Some(Span::after(None));
+        while let Some(from) = span {
+            let timed = || {
+                let begun = cpu_time();
+                let listed = page(rig, &from, |client| client.client.contains(like));
+                (cpu_time() - begun, listed)
+            };
+            // A busy machine slows down one try now and then. A slow page is slow in both.
+            let ((first, _), (second, (found, next))) = (timed(), timed());
+            longest = longest.max(first.min(second));
+            pages += 1;
+            span = next;
+            for client in found.into_iter().filter(|client| client.client.starts_with("device-")) {
+                assert!(seen.insert(client.client), "listed twice");
+            }
+        }
+        println!("{what}: {} clients on {pages} pages, the longest in {longest:?}", seen.len());
+        assert_eq!(seen.len(), if like.is_empty() { SESSIONS } else { 1 });
+        assert!(longest < BOUND, "{what}: a page took {longest:?}");
+    }
+}
+
 #[test]
 fn pages_are_quick_with_many_sessions_while_clients_come_and_go() {
     let (rig, stop) = (crowd(SESSIONS), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let churning = scope.spawn(|| churn(&rig, &stop));
-        for (what, like) in [("all", ""), ("a rare one", "device-77777")] {
-            let (mut seen, mut pages, mut longest) = (BTreeSet::new(), 0, Duration::ZERO);
-            let mut span = Some(Span::after(None));
-            while let Some(from) = span {
-                let begun = cpu_time();
-                let (found, next) = page(&rig, &from, |client| client.client.contains(like));
-                longest = longest.max(cpu_time() - begun);
-                pages += 1;
-                span = next;
-                for client in found.into_iter().filter(|client| client.client.starts_with("device-")) {
-                    assert!(seen.insert(client.client), "listed twice");
-                }
-            }
-            println!("{what}: {} clients on {pages} pages, the longest in {longest:?}", seen.len());
-            assert_eq!(seen.len(), if like.is_empty() { SESSIONS } else { 1 });
-            assert!(longest < BOUND, "{what}: a page took {longest:?}");
-        }
+        // In a thread, so that the churn stops after a failure too. The scope would wait for it for ever.
+        let listed = scope.spawn(|| list_quickly(&rig)).join();
         stop.store(true, Ordering::Relaxed);
+        listed.expect("the listings pass");
         let passed = churning.join().expect("no panic");
         println!("{passed} clients came and went meanwhile");
         assert!(passed > 0);
