@@ -467,7 +467,6 @@ fn failed_log_ins_are_slowed_and_banned() {
 
 /// Several devices share an address, and some still use an old password.
 #[test]
-#[ignore = "release: unit tests prove it"]
 fn old_passwords_do_not_lock_out_others_at_the_same_address() {
     let mut cluster = Cluster::start_with(1, "[auth]\nrequired = true\n");
     let users = ["fleet", "ann", "bob"];

@@ -371,7 +371,6 @@ fn every_command(form_: Form) {
 }
 
 #[test]
-#[ignore = "release: another test covers this path"]
 fn every_command_prints_a_table() {
     every_command(Form::Table);
 }

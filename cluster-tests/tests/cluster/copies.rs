@@ -153,7 +153,6 @@ fn a_node_without_the_end_of_its_log_waits_for_one_that_has_it() {
 
 /// The leader has everything, but needs the damaged node for a quorum.
 #[test]
-#[ignore = "release: another test covers this path"]
 fn an_operator_can_accept_a_missing_end_of_the_log() {
     let mut cluster = Cluster::start(3);
     let mut away = Away::subscribe(&cluster, 1);

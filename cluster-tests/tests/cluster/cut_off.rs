@@ -40,13 +40,11 @@ fn cut_off_from_both_others() {
 }
 
 #[test]
-#[ignore = "release: another test covers this path"]
 fn cut_off_from_the_leader_only() {
     all_requests_are_answered(Cut::FromLeader);
 }
 
 #[test]
-#[ignore = "release: another test covers this path"]
 fn the_others_are_dead() {
     all_requests_are_answered(Cut::OthersDie);
 }

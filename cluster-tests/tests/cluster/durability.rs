@@ -64,7 +64,6 @@ fn the_listeners_durability_decides_what_a_puback_waits_for() {
 }
 
 #[test]
-#[ignore = "release: another test covers this path"]
 fn memory_durability_waits_for_no_disk() {
     let mut cluster = cluster("memory");
     let follower = cluster.follower(&[]);

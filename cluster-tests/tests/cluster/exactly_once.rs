@@ -23,13 +23,11 @@ fn the_owner_dies_between_all_steps() {
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn the_leader_dies_between_all_steps() {
     run_handshakes(Fault::LeaderDies);
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn all_nodes_die_between_all_steps() {
     run_handshakes(Fault::AllDie);
 }

@@ -31,7 +31,6 @@ fn nothing_is_lost(cluster: &mut Cluster, watcher: usize, fail: impl FnOnce(&mut
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn a_follower_dies_under_load() {
     let mut cluster = Cluster::start(3);
     let (leader, victim) = (cluster.leader(), cluster.follower(&[]));
@@ -65,7 +64,6 @@ fn the_owner_of_the_session_dies_under_load() {
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn the_leader_that_owns_the_session_dies_again_and_again() {
     let mut cluster = Cluster::start(3);
     let addresses = cluster.mqtt_all();
@@ -89,7 +87,6 @@ fn the_leader_that_owns_the_session_dies_again_and_again() {
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn a_frozen_leader_returns_without_conflicts() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
@@ -143,7 +140,6 @@ fn the_wills_of_a_dead_node_are_published_once_and_in_time() {
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn wills_with_a_delay_wait_for_the_client_on_another_node() {
     let mut cluster = Cluster::start(3);
     let (victim, heir) = (cluster.follower(&[]), cluster.leader());
@@ -200,7 +196,6 @@ fn everything_is_kept(stop: impl FnOnce(&mut Cluster)) {
 }
 
 #[test]
-#[ignore = "release: another test covers this path"]
 fn a_full_stop_keeps_everything() {
     everything_is_kept(Cluster::stop_all);
 }
@@ -213,7 +208,6 @@ fn the_death_of_all_nodes_at_once_keeps_everything() {
 /// Sessions, wills and messages expire also while all nodes are down. The nodes must not wait for earlier members to
 /// learn how long that was: these would be half of all.
 #[test]
-#[ignore = "release: unit tests prove it"]
 fn expiry_continues_while_all_nodes_are_down() {
     // Longer than the nodes would wait for those that are gone.
     const SHORT_S: u32 = 8;
@@ -251,7 +245,6 @@ fn expiry_continues_while_all_nodes_are_down() {
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn a_minority_acknowledges_nothing_and_recovers() {
     let mut cluster = Cluster::start(3);
     let left = cluster.follower(&[]);
@@ -301,7 +294,6 @@ fn a_minority_acknowledges_nothing_and_recovers() {
 }
 
 #[test]
-#[ignore = "release: unit tests prove it"]
 fn message_expiry_includes_the_time_in_a_dead_nodes_queue() {
     let mut cluster = Cluster::start(3);
     let topic = fresh("expiry");

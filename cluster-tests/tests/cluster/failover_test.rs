@@ -34,7 +34,6 @@ fn assert_cleaned_up(cluster: &Cluster, prefix: &str) {
 }
 
 #[test]
-#[ignore = "release: another test covers this path"]
 fn it_passes_while_nodes_are_killed_and_cleans_up() {
     let mut cluster = Cluster::start(3);
     let run = start(&["--api", &cluster.api(1).to_string()]);
@@ -64,7 +63,6 @@ fn it_passes_while_nodes_are_killed_and_cleans_up() {
 }
 
 #[test]
-#[ignore = "release: another test covers this path"]
 fn it_fails_when_a_session_is_deleted() {
     let cluster = Cluster::start(3);
     let run = start(&["--api", &cluster.api(2).to_string(), "--drain", "2s"]);

@@ -189,7 +189,7 @@ fn packets_larger_than_messages_between_nodes_pass() {
 }
 
 #[test]
-#[ignore = "release: takes a minute and 5 GB of memory; the test above covers the same path with less"]
+#[ignore = "release: takes a minute and 5 GB of memory"]
 fn the_largest_mqtt_packet_passes() {
     largest_packets_pass(268_435_460, true);
 }

@@ -287,7 +287,6 @@ fn timed(api: SocketAddr, path: &str, found: &mut BTreeSet<String>) -> Vec<Durat
 }
 
 #[test]
-#[ignore = "release: unit tests prove it"]
 fn listings_are_complete_while_other_sessions_change() {
     let cluster = Cluster::start_with(3, PATIENT);
     let count = std::env::var("ROOKERY_LISTED").map_or(CROWD, |count| count.parse().expect("a number"));

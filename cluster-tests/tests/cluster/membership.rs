@@ -112,7 +112,6 @@ fn a_voter_leaves_and_a_learner_takes_its_place() {
 
 /// Three of the five nodes vote. Two voters must not fail at the same time, but they may fail one after another.
 #[test]
-#[ignore = "release: unit tests prove it"]
 fn three_of_five_nodes_can_die_one_after_another() {
     let mut cluster = Cluster::start_with(5, "voter_timeout_ms = 2000\n");
     let mut dead = Vec::new();
@@ -217,7 +216,6 @@ fn a_node_keeps_its_identity_on_other_ports() {
 }
 
 #[test]
-#[ignore = "release: another test covers this path"]
 fn all_nodes_return_on_other_ports() {
     let mut cluster = Cluster::start(3);
     let topic = fresh("moved");

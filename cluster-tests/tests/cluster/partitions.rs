@@ -200,7 +200,6 @@ fn the_leader_is_cut_off() {
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn packets_from_the_leader_are_lost() {
     let mut cluster = Cluster::linked("");
     let victim = cluster.leader();
@@ -210,7 +209,6 @@ fn packets_from_the_leader_are_lost() {
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn packets_to_a_follower_are_lost() {
     let mut cluster = Cluster::linked("");
     let victim = cluster.follower(&[]);
@@ -220,7 +218,6 @@ fn packets_to_a_follower_are_lost() {
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn isolated_nodes_acknowledge_nothing() {
     let mut cluster = Cluster::linked("");
     let watcher = cluster.follower(&[]);
@@ -275,7 +272,6 @@ fn followers_that_cannot_reach_each_other_still_deliver_to_each_other() {
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn links_that_flap_lose_nothing() {
     let mut cluster = Cluster::linked("");
     let watcher = cluster.follower(&[]);
@@ -300,7 +296,6 @@ fn links_that_flap_lose_nothing() {
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn a_slow_link_does_not_block_the_cluster() {
     let mut cluster = Cluster::linked("");
     let slow = cluster.follower(&[]);

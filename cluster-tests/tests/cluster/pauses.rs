@@ -133,7 +133,6 @@ fn connect_to(cluster: &Cluster, node: usize, options: &Options) -> Client {
 }
 
 #[test]
-#[ignore = "release: the simulation proves it"]
 fn a_follower_that_owns_sessions_is_paused() {
     a_paused_owner_no_longer_acts(|cluster| cluster.follower(&[]));
 }

@@ -154,7 +154,6 @@ fn a_rotation_continues_if_the_leader_dies_in_the_first_round() {
 }
 
 #[test]
-#[ignore = "release: another test covers this path"]
 fn a_rotation_continues_if_the_leader_dies_in_the_second_round() {
     killed_in_the_middle("trusts_old");
 }

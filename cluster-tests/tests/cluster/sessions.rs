@@ -59,7 +59,6 @@ fn wait_for_queue(cluster: &Cluster, node: usize, client: &mut Client, client_id
 }
 
 #[test]
-#[ignore = "release: unit tests prove it"]
 fn an_unacknowledged_delivery_does_not_block_others() {
     /// More messages than a session's queue reserves ahead of its client.
     const OTHERS: usize = 2_500;

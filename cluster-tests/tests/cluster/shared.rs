@@ -62,7 +62,6 @@ fn members(cluster: &Cluster, filter: &str, qos: u8, persistent: &[bool]) -> Vec
 }
 
 #[test]
-#[ignore = "release: unit tests prove it"]
 fn messages_are_distributed_evenly() {
     let cluster = Cluster::start(3);
     for qos in 0..=2 {
@@ -167,7 +166,6 @@ groups = ["turns=round_robin", "sticky=sticky", "near/*=local", "publisher=hash_
 "#;
 
 #[test]
-#[ignore = "release: unit tests prove it"]
 fn strategies() {
     let cluster = Cluster::start_with(3, STRATEGIES);
     for persistent in [false, true] {
@@ -250,7 +248,6 @@ fn by_hash(cluster: &Cluster, mut members: Vec<Client>, topic: &str, of_topic: b
 }
 
 #[test]
-#[ignore = "release: unit tests prove it"]
 fn a_group_queues_while_its_persistent_members_are_offline() {
     let mut cluster = Cluster::start(3);
     for qos in 1..=2 {
@@ -348,7 +345,6 @@ fn refuse(cluster: &Cluster, persistent: bool, qos: u8) -> Client {
 }
 
 #[test]
-#[ignore = "release: unit tests prove it"]
 fn refused_messages_are_dropped_or_redelivered() {
     for (toml, moves_on) in [("", false), ("[shared]\nredeliver_refused = true\n", true)] {
         let cluster = Cluster::start_with(3, toml);

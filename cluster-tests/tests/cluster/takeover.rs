@@ -289,7 +289,6 @@ fn watch(mut watcher: Client, stop: &AtomicBool) -> Vec<(String, Instant)> {
 }
 
 #[test]
-#[ignore = "release: unit tests prove it"]
 fn sessions_and_wills_follow_the_standard_after_every_end() {
     let mut cluster = Cluster::start(3);
     let victim = cluster.follower(&[]);

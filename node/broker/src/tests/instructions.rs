@@ -133,7 +133,7 @@ fn received(client: &Client) -> u16 {
 }
 
 #[tokio::test]
-#[ignore = "scripts/instructions runs it"]
+#[ignore = "instructions: runs under valgrind"]
 async fn hot_paths() {
     codec();
     let mut bench = Bench::start(2).await;

@@ -79,7 +79,7 @@ fn trace(name: &str, pairs: &mut [Pair], qos: QoS) {
 }
 
 #[tokio::test]
-#[ignore = "scripts/sharing runs it"]
+#[ignore = "sharing: runs under valgrind"]
 async fn loops_publish() {
     println!("mark {:p}, loops {LOOPS}", &MARK);
     sharded::expect_loops(LOOPS);

@@ -61,7 +61,7 @@ pub async fn subscribe_others(bench: &mut Bench) {
 }
 
 #[tokio::test]
-#[ignore = "release: a measurement"]
+#[ignore = "microbenchmarks: prints measurements"]
 async fn a_direct_publish_to_one_subscriber() {
     let mut bench = Bench::start(2).await;
     subscribe_others(&mut bench).await;

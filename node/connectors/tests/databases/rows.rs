@@ -26,7 +26,7 @@ async fn rows_arrive() {
 
 /// `cargo test --release -p rookery-connectors --test databases -- --ignored --nocapture`
 #[tokio::test]
-#[ignore = "release: a measurement"]
+#[ignore = "microbenchmarks: prints measurements"]
 async fn rows_per_second() {
     const BATCHES: i128 = 200;
     for product in PRODUCTS {

@@ -65,7 +65,7 @@ fn items(numbers: std::ops::Range<usize>) -> Vec<Item> {
 
 /// `cargo test --release -p rookery-connectors --test streams speed -- --ignored --nocapture`
 #[tokio::test]
-#[ignore = "measures"]
+#[ignore = "microbenchmarks: prints measurements"]
 async fn speed() {
     let (redis_server, kafka_server) = (redis::start(&[]), kafka::start());
     let urls = [redis_server.as_ref().map(redis::url), kafka_server.as_ref().map(kafka::url)];

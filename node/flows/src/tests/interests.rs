@@ -79,7 +79,7 @@ fn events_are_no_topics() {
 
 /// `cargo test --release -p rookery-flows -- --ignored --nocapture flows_that_do_not_match`
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "microbenchmarks: prints measurements"]
 fn flows_that_do_not_match_cost_little() {
     let interests = Interests::default();
     interests.set((0..10_000).map(|n| {

@@ -11,7 +11,7 @@ use crate::Statement;
 const PAYLOAD: &str = r#"{"device":"press-07","seq":184467,"temp":31.25,"hum":40.5,"unit":"C","ok":true,"at":1893456000500,"gps":{"lat":59.91,"lon":10.75},"fw":"2.14.3","note":"the third one from the left, next to the door of hall 2"}"#;
 
 #[test]
-#[ignore = "release: measures, and proves nothing"]
+#[ignore = "microbenchmarks: prints measurements"]
 #[allow(clippy::disallowed_methods, reason = "measures real time")]
 fn nanoseconds_per_message() {
     for sql in [

@@ -15,7 +15,7 @@ fn resident_bytes() -> usize {
 
 /// A client without a user costs what it did before there were users.
 #[test]
-#[ignore = "release: a measurement"]
+#[ignore = "microbenchmarks: prints measurements"]
 fn of_a_client() {
     let logins =
         [("without a user", ""), ("of a user of its own", "user"), ("of a user with many", "shared")];
@@ -63,7 +63,7 @@ fn on_three_nodes(rig: &mut Rig, filters: &[Box<str>]) {
 }
 
 #[test]
-#[ignore = "release: a measurement"]
+#[ignore = "microbenchmarks: prints measurements"]
 fn of_a_subscription() {
     let kinds: [(&str, &str, Subscribe); 8] = [
         ("of a persistent session", "", by_a_session),
