@@ -3,8 +3,9 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use cluster::raft::{Completes, Replica, SnapshotView, Stored};
+use cluster::raft::{Replica, SnapshotView, Stored};
 use state::limits::ONLINE_MAX;
 use state::{Command, DelayedChange, Effect, Epoch, LogIndex, NodeId, Outcome, Pack, PackError, State};
 use util::env;
@@ -13,6 +14,9 @@ use super::Broker;
 use super::local::Matches;
 use super::subscribers::Recipients;
 
+/// How long [`Broker::catch_up`] waits: without a quorum, reads must still be answered.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The broker as Raft drives it.
 pub struct Applier(pub Arc<Broker>);
 
@@ -20,10 +24,7 @@ impl Replica for Applier {
     fn apply(&self, index: LogIndex, term: u64, pack: Pack) -> Result<Option<Vec<Outcome>>, PackError> {
         let mut effects = Vec::new();
         let mut matches: Vec<Matches> = Vec::new();
-        let mut pack = self.0.state().reassemble(pack)?;
-        if pack.origin == self.0.me() && self.0.has_newcomers() {
-            pack.commands.iter_mut().for_each(|command| self.0.share_client_id(command));
-        }
+        let pack = self.0.state().reassemble(pack)?;
         let outcomes = {
             let mut state = self.0.state.write();
             // A flow sees each message once: on the node that has proposed the cause.
@@ -49,9 +50,6 @@ impl Replica for Applier {
         };
         let _turn = session::WriteBatch::begin();
         self.0.hand_over(index, pack.origin, &effects);
-        if pack.origin != self.0.me() && self.0.has_newcomers() && outcomes.is_some() {
-            pack.commands.iter().for_each(|command| self.0.close_newcomer(command));
-        }
         self.0.put_off_wakes(&mut effects);
         let mut matches = matches.into_iter();
         let is_ours = self.0.is_alive() && pack.origin == self.0.me();
@@ -98,11 +96,6 @@ impl Replica for Applier {
 
     fn flush(&self) {
         session::flush_writes();
-    }
-
-    fn log_all(&self) -> Completes {
-        let broker = self.0.clone();
-        Box::pin(async move { broker.newcomers_claimed().await })
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotView> {
@@ -281,6 +274,13 @@ impl Broker {
             self.state().live_nodes().map(|(node, epoch, _)| (node, epoch)).filter(|(node, _)| *node != me),
         );
         peers
+    }
+
+    /// Completes when this node has applied what the leader had committed before the call, or after a timeout.
+    pub async fn catch_up(&self) {
+        if let Some(wiring) = self.wiring() {
+            let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, wiring.lease.catch_up()).await;
+        }
     }
 
     /// Calls `done(true)` once everything up to `index` is applied on every live node, or `done(false)` if

@@ -199,9 +199,7 @@ impl Broker {
         for command in commands {
             match &command {
                 // Until it is applied, this node gets messages for nobody.
-                Command::RouteRemove { filter } if !is_shared(filter) => {
-                    self.propose_leisurely(command, Box::new(|_| {}));
-                }
+                Command::RouteRemove { filter } if !is_shared(filter) => self.propose_leisurely(command),
                 // Others would choose a member that is not there.
                 _ => self.propose_quietly(command),
             }

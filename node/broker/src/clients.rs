@@ -13,11 +13,6 @@ use util::linear::Tables;
 /// Connections of a table on average, at most. All log-ins wait while a table grows.
 const TABLE_TARGET: usize = 1024;
 
-/// The higher, the newer. A connection whose claim is still to come is the newest.
-fn recency(conn: &Conn) -> Incarnation {
-    conn.incarnation().wrapping_sub(1)
-}
-
 /// The node's accepted connections by client id. The id is stored in the connection, so an entry costs only a
 /// pointer.
 #[derive(Default)]
@@ -28,41 +23,28 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Registers a connection as the owner of its client id. If another one has the id, returns the older of the two,
-    /// which is not registered any more.
-    pub fn insert(&self, conn: Arc<Conn>) -> Option<Arc<Conn>> {
+    /// Registers a connection as the owner of its client id, unless a newer one is registered. An older connection is not
+    /// closed here: its own takeover effect does that.
+    pub fn insert(&self, conn: Arc<Conn>) {
         let hash = self.hash(conn.client());
         let mut connections = self.connections.lock();
-        match connections.find_mut(hash, |c| c.client() == conn.client()) {
-            Some(newer) if recency(newer) > recency(&conn) => Some(conn),
+        let replaced = match connections.find_mut(hash, |c| c.client() == conn.client()) {
+            Some(newer) if newer.incarnation() > conn.incarnation() => None,
             Some(older) => Some(std::mem::replace(older, conn)),
             None => {
                 connections.insert(hash, conn, |c| self.hash(c.client()));
                 None
             }
-        }
-    }
-
-    /// Notes the claim of a connection that was registered before. Returns false if it is not registered any more.
-    pub fn claimed(&self, conn: &Arc<Conn>, incarnation: Incarnation) -> bool {
-        let connections = self.connections.lock();
-        let is_here = connections.find(self.hash(conn.client()), |known| Arc::ptr_eq(known, conn)).is_some();
-        if is_here {
-            conn.set_incarnation(incarnation);
-        }
-        is_here
-    }
-
-    /// Removes a connection that has ended. Returns its incarnation, which does not change any more.
-    pub fn leave(&self, conn: &Arc<Conn>) -> Incarnation {
-        let mut connections = self.connections.lock();
-        let is_it = |known: &Arc<Conn>| Arc::ptr_eq(known, conn);
-        let removed = connections.remove(self.hash(conn.client()), is_it, |c| self.hash(c.client()));
-        let incarnation = conn.incarnation();
+        };
         drop(connections);
         // Outside of the lock, because the last holder of a connection closes its descriptor.
-        drop(removed);
-        incarnation
+        drop(replaced);
+    }
+
+    /// Removes a connection that has ended.
+    pub fn leave(&self, conn: &Arc<Conn>) {
+        let is_it = |known: &Arc<Conn>| Arc::ptr_eq(known, conn);
+        self.connections.lock().remove(self.hash(conn.client()), is_it, |c| self.hash(c.client()));
     }
 
     /// The connection that owns the client id in exactly this incarnation.

@@ -56,10 +56,7 @@ impl Broker {
         let size = size_of(&claim);
         let log_in = LogIn { claim, login: self.login_of(conn, &client), rivals: self.rivals() };
         if turn == LeaseCheck::Serve {
-            return match self.may_let_in_early(conn, &log_in) {
-                true => self.let_in_early(conn, log_in, assigned),
-                false => self.claim(conn, log_in, assigned),
-            };
+            return self.claim(conn, log_in, assigned);
         }
         let waiting = conn.clone();
         self.when_leased(size, move |broker, leased| {
@@ -75,16 +72,12 @@ impl Broker {
         });
     }
 
-    pub(super) fn claim(self: &Arc<Self>, conn: &Arc<Conn>, log_in: LogIn, assigned: bool) {
+    fn claim(self: &Arc<Self>, conn: &Arc<Conn>, log_in: LogIn, assigned: bool) {
         let (client, expiry_s) = (log_in.claim.client.clone(), log_in.claim.expiry_s);
         let (broker, conn) = (self.clone(), conn.clone());
         // If this takes too long, the client is refused meanwhile and may connect elsewhere. Then this claim
         // must not follow that one. If it is in a log already, `let_in` releases the client id.
         self.lease_loss.claim_begins(&conn);
-        if self.clients.get(&client).is_some_and(|older| older.incarnation() == 0) {
-            // Its claim must come first.
-            self.claim_newcomers();
-        }
         let waiting = conn.clone();
         let command = if self.knows_logins() { Command::LogIn(log_in) } else { Command::Claim(log_in.claim) };
         self.propose_while(
@@ -144,41 +137,30 @@ impl Broker {
         }
         // Register first, then check ownership again: an earlier takeover, or an earlier end of this epoch,
         // could not see this connection.
-        let replaced = self.clients.insert(conn.clone());
-        let is_replaced = replaced.is_some_and(|replaced| Arc::ptr_eq(&replaced, conn));
+        self.clients.insert(conn.clone());
         let owner = self.state().owner(&client);
-        if self.is_alive() && (is_replaced || owner.is_none_or(|(.., current)| current != incarnation)) {
-            conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver);
-        }
-        if self.welcome(conn) {
-            if presubscribed {
-                self.presubscribe_soon(conn);
-            }
-            self.pump(conn);
-        }
-    }
-
-    /// Tells of a client that has just been registered. Returns false if it must not stay.
-    pub(super) fn welcome(self: &Arc<Self>, conn: &Arc<Conn>) -> bool {
         if !self.is_alive() {
             conn.close(Cause::Server, ReasonCode::ServerShuttingDown);
+        } else if owner.is_none_or(|(.., current)| current != incarnation) {
+            conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver);
         }
         if conn.is_closing() {
             // Its end may have been handled before it was registered.
-            self.clients.leave(conn);
-            return false;
+            return self.clients.leave(conn);
         }
-        let of_servers = self.state().server_subscriptions(conn.client());
+        let of_servers = self.state().server_subscriptions(&client);
         for Subscription { filter, options, id } in of_servers {
             self.sys_subscribers.join(conn, &filter, options, id, false);
         }
         self.client_log.connected(conn);
         self.publish_connected(conn);
-        let stays = !self.is_unwanted(conn);
-        if !stays {
-            conn.close(Cause::Server, ReasonCode::AdministrativeAction);
+        if self.is_unwanted(conn) {
+            return conn.close(Cause::Server, ReasonCode::AdministrativeAction);
         }
-        stays
+        if presubscribed {
+            self.presubscribe_soon(conn);
+        }
+        self.pump(conn);
     }
 
     pub(super) fn ended_from(self: &Arc<Self>, conn: &Arc<Conn>, why: Ended) {
@@ -189,11 +171,8 @@ impl Broker {
             Some(order) => order.connection_lost(),
             None => {}
         }
-        let incarnation = self.clients.leave(conn);
-        if incarnation == 0 {
-            // Nothing can wait for its claim any more.
-            self.drain_held(conn);
-        }
+        let incarnation = conn.incarnation();
+        self.clients.leave(conn);
         self.client_log.ended(conn, why);
         self.publish_disconnected(conn, why);
         let unacknowledged = self.unacknowledged_shared(conn);
@@ -203,10 +182,6 @@ impl Broker {
         }
         if why == Ended::Closed(Cause::TakenOver) {
             return;
-        }
-        if incarnation == 0 {
-            // If its claim is in a log already, `newcomer_claimed` releases the client id.
-            return conn.disconnect_recorded();
         }
         if let Some(progress) = self.progress.take(client, incarnation) {
             self.propose_progress(progress);
@@ -221,7 +196,7 @@ impl Broker {
         let log_off = self.log_off(release, gone(why));
         // With the policy `refuse`, the client could not connect to another node before this is committed.
         if self.state().leaves_nothing(client, incarnation) && !self.rivals().refuse {
-            self.propose_leisurely(log_off, Box::new(|_| {}));
+            self.propose_leisurely(log_off);
             return conn.disconnect_recorded();
         }
         let conn = conn.clone();
@@ -246,14 +221,14 @@ impl Broker {
     }
 
     /// Releases a client id that was claimed for a connection that ended meanwhile.
-    pub(super) fn give_up(&self, client: &Arc<str>, incarnation: Incarnation) {
+    fn give_up(&self, client: &Arc<str>, incarnation: Incarnation) {
         let (client, will) = (client.clone(), WillFate::Fire);
         let release = Release { client, incarnation, will, expiry_s: None, sent: None };
         self.propose_quietly(self.log_off(release, Gone::Lost));
     }
 
     /// Whether all nodes understand the commands that say who a client is.
-    pub(super) fn knows_logins(&self) -> bool {
+    fn knows_logins(&self) -> bool {
         self.state().feature_level() >= LOGINS_LEVEL
     }
 

@@ -2,8 +2,6 @@
 //! log long after that. So a message that the client still waits for names its connection, and `apply` drops it if the
 //! client id has gone to another one ([`Command::Retain`](state::Command::Retain)).
 
-use std::sync::Arc;
-
 use mqtt::{Publication, QoS, topic};
 use session::{Conn, Durability, PublishOrder};
 use state::{Incarnation, RETAIN_LEVEL};
@@ -14,22 +12,7 @@ use super::publish::{Order, Request};
 impl Broker {
     /// The incarnation that must still own the client id when the publish is applied. `None`: it is applied in any case.
     pub(super) fn required_incarnation(&self, request: &Request<'_>, order: &Order) -> Option<Incarnation> {
-        Some(request.conn.incarnation()).filter(|known| *known > 0 && self.may_drop_if_late(request, order))
-    }
-
-    /// Whether the publish has to wait until its connection has an incarnation. If it went right behind a late claim,
-    /// both would succeed once the client has left its next node again.
-    pub(super) fn waits_for_claim(&self, request: &Request<'_>, order: &Order) -> bool {
-        self.may_drop_if_late(request, order) && request.conn.incarnation() == 0 && !self.is_alone()
-    }
-
-    /// Call this when a newcomer has got its incarnation.
-    pub(super) fn publish_after_claim(self: &Arc<Self>, conn: &Arc<Conn>) {
-        match conn.publish_order().lock().as_mut() {
-            Some(order) => order.claim_committed(),
-            None => return,
-        }
-        self.drain_held(conn);
+        self.may_drop_if_late(request, order).then(|| request.conn.incarnation())
     }
 
     fn may_drop_if_late(&self, request: &Request<'_>, order: &Order) -> bool {

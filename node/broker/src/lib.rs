@@ -34,7 +34,6 @@ mod leader_duties;
 mod lease_loss;
 mod listing;
 mod local;
-mod newcomers;
 mod notice;
 mod operator;
 mod permissions;
@@ -117,8 +116,6 @@ pub struct Wiring {
     pub disk_is_short: Box<dyn Fn() -> bool + Send + Sync>,
     /// A wall clock that does not change when the machine's clock is set, milliseconds.
     pub steady_ms: Box<dyn Fn() -> u64 + Send + Sync>,
-    /// Whether this node is the whole cluster. It must know of another one before that can have clients.
-    pub is_alone: Box<dyn Fn() -> bool + Send + Sync>,
     /// For work that must not hold up its caller.
     pub runtime: tokio::runtime::Handle,
     /// How the messages of shared subscriptions are divided.
@@ -136,7 +133,6 @@ pub struct Broker {
     loading: Loading,
     local: ShardedRwLock<Local>,
     clients: Clients,
-    newcomers: newcomers::Newcomers,
     client_log: ClientLog,
     publish_timer: publish_timer::PublishTimer,
     /// Sessions that this node reads itself.
@@ -186,7 +182,6 @@ impl Broker {
             loading: Loading::default(),
             local: ShardedRwLock::new(Local::default()),
             clients: Clients::default(),
-            newcomers: newcomers::Newcomers::default(),
             client_log: ClientLog::default(),
             publish_timer: publish_timer::PublishTimer::default(),
             consumers: consumer::Consumers::default(),
@@ -358,10 +353,9 @@ impl Broker {
 
     /// Proposes a command that nobody waits for. It goes with the next command, or alone when
     /// [`Self::tend`] looks.
-    fn propose_leisurely(&self, command: Command, done: Done) {
-        match self.wiring() {
-            Some(wiring) => wiring.proposer.propose_leisurely(command, done),
-            None => done(Err(Abandoned)),
+    fn propose_leisurely(&self, command: Command) {
+        if let Some(wiring) = self.wiring() {
+            wiring.proposer.propose_leisurely(command, Box::new(|_| {}));
         }
     }
 

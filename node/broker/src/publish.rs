@@ -53,7 +53,7 @@ impl Plan {
 #[derive(PartialEq, Eq)]
 enum Admission {
     Admitted,
-    /// It waits for the lease to come back, or for the claim of its connection.
+    /// It waits for the lease to come back.
     Waits,
     /// The client has been told so.
     Refused,
@@ -76,9 +76,6 @@ impl Broker {
             return 0;
         }
         let request = Request { conn, publication, ticket, packet_id };
-        if self.waits_for_claim(&request, &None) {
-            self.claim_newcomers();
-        }
         let plan = self.plan(conn, publication);
         let mut order = conn.publish_order().lock();
         self.wait_again_if_leased(&mut order);
@@ -161,7 +158,7 @@ impl Broker {
         }
     }
 
-    /// Checks the lease and the claim before a publish at QoS 1 or 2. `bytes`: its size; 0 if it is held already.
+    /// Checks the lease before a publish at QoS 1 or 2. `bytes`: its size; 0 if it is held already.
     ///
     /// After a refusal, this also refuses what the client sent before it could read the refusal. Otherwise that
     /// would overtake the refused message, which is sent again.
@@ -172,11 +169,7 @@ impl Broker {
         if self.may_acknowledge_as(conn, plan) {
             // Without a lease, purely local publishes are accepted even after a refusal.
             if !(follows_refused() && self.may_acknowledge()) {
-                if !self.waits_for_claim(request, order) {
-                    return Admission::Admitted;
-                }
-                order.get_or_insert_default().wait_for_claim();
-                return Admission::Waits;
+                return Admission::Admitted;
             }
             refuse(conn, Some(ticket), PublishRefusal::NoLease);
             return Admission::Refused;

@@ -13,7 +13,7 @@ use super::progress::LINGER_MS;
 const REST_MS: u64 = 250;
 
 impl Broker {
-    /// Serves those who wait for the lease, for others who acknowledge, or for other newcomers, until `stop`.
+    /// Serves requests that wait for the lease, and flushes batched acknowledgements and commands, until `stop`.
     pub async fn tend(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         let mut ticks = env::ticks(Duration::from_millis(LINGER_MS));
         let mut rests = env::ticks(Duration::from_millis(REST_MS));
@@ -33,7 +33,6 @@ impl Broker {
             self.look_at_lease();
             self.flush_progress();
             self.draw_waiting(&mut last_drawn);
-            self.claim_newcomers_in_time();
             if let Some(wiring) = self.wiring() {
                 wiring.proposer.send_leisurely();
             }

@@ -106,14 +106,9 @@ impl Conn {
         self.client.get()
     }
 
-    /// The incarnation of the client's claim; 0 until that is committed.
+    /// The incarnation of the client's claim; 0 until accepted.
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation.load(Ordering::Relaxed)
-    }
-
-    /// For a connection that was accepted before its claim was committed.
-    pub fn set_incarnation(&self, incarnation: Incarnation) {
-        self.incarnation.store(incarnation, Ordering::Relaxed);
     }
 
     /// The protocol version of CONNECT; 5.0 before it arrives.
@@ -314,10 +309,7 @@ impl Conn {
         if accepted {
             self.trace(|| {
                 let session = if session_present { "session present" } else { "new session" };
-                let detail = match self.incarnation() {
-                    0 => session.to_owned(),
-                    incarnation => format!("{session}, incarnation {incarnation}"),
-                };
+                let detail = format!("{session}, incarnation {}", self.incarnation());
                 Event { reason: Some(ReasonCode::Success), ..Event::sent("CONNACK").saying(detail) }
             });
             self.context().counters.increment(Metric::ConnectAccepted);

@@ -49,8 +49,6 @@ pub struct PublishOrder {
     bytes: usize,
     /// Too much is waiting for the log.
     congested: bool,
-    /// A held publish waits until the log has its connection.
-    waits_for_claim: bool,
     refused: bool,
     /// This node is cut off from its cluster, and the client no longer waits for what is under way.
     given_up: bool,
@@ -99,15 +97,15 @@ impl PublishOrder {
         self.congested || self.under_way() >= UNDER_WAY_MAX || self.bytes >= UNDER_WAY_MAX_BYTES
     }
 
-    /// Whether the client must not be read because of these limits, or before its claim is committed.
+    /// Whether the client must not be read because of these limits.
     pub fn blocks_reading(&self) -> bool {
-        (self.is_full() || self.waits_for_claim) && !self.given_up
+        self.is_full() && !self.given_up
     }
 
     /// Whether a client that was not read may be read again.
     pub fn has_room(&self) -> bool {
         let has_room = self.under_way() <= UNDER_WAY_MAX / 2 && self.bytes <= UNDER_WAY_MAX_BYTES / 2;
-        self.given_up || (has_room && !self.congested && !self.waits_for_claim)
+        self.given_up || (has_room && !self.congested)
     }
 
     fn under_way(&self) -> usize {
@@ -190,16 +188,6 @@ impl PublishOrder {
     /// Too much is waiting for the log: the client is not read until all its logged publishes are applied.
     pub fn log_is_congested(&mut self) {
         self.congested = true;
-    }
-
-    /// A publish waits for the claim of its connection. The client is not read meanwhile: if it closes its socket at
-    /// once, the end of the connection would drop that publish.
-    pub fn wait_for_claim(&mut self) {
-        self.waits_for_claim = true;
-    }
-
-    pub fn claim_committed(&mut self) {
-        self.waits_for_claim = false;
     }
 
     /// A logged publish was applied here at `index`.

@@ -90,8 +90,8 @@ pub(super) async fn guard(State(guard): State<Arc<Guard>>, request: Request, nex
             Ok(caller) => {
                 parts.extensions.insert(caller);
                 if let Some(member) = guard.node.member().filter(|_| parts.uri.path().starts_with(API)) {
-                    // Whoever was told of a client finds it. Probes must not wait for the log.
-                    member.broker.newcomers_claimed().await;
+                    // Reads on a follower see what the cluster has acknowledged. Probes must not wait for the log.
+                    member.broker.catch_up().await;
                 }
                 next.run(Request::from_parts(parts, body)).await
             }

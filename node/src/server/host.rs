@@ -40,19 +40,10 @@ impl LeaseHost for Host {
         self.raft.commit_index()
     }
 
-    fn appended(&self) -> LogIndex {
-        self.raft.last_index()
-    }
-
     fn live(&self) -> Vec<Live> {
         // The state does not have the log index at which each epoch started. With 0, the others wait for the node's
         // first report, which is right.
         self.broker.state().live_nodes().map(|(node, epoch, _)| Live { node, epoch, up_at: 0 }).collect()
-    }
-
-    fn is_unrivalled(&self) -> bool {
-        // A machine that was paused has no lease, whatever its clock says.
-        self.broker.may_acknowledge() && self.raft.is_unrivalled()
     }
 
     fn quorum_round(&self) -> BoxFuture<'static, bool> {
@@ -71,9 +62,5 @@ impl LeaseHost for Host {
 
     fn regained(&self) {
         self.broker.lease_regained();
-    }
-
-    fn log_newcomers(&self) {
-        self.broker.claim_newcomers();
     }
 }

@@ -155,10 +155,6 @@ impl Member {
                 let clock = clock.clone();
                 move || clock.now_ms()
             }),
-            is_alone: Box::new({
-                let member = Arc::downgrade(&member);
-                move || member.upgrade().is_some_and(|member| member.raft.is_alone())
-            }),
             runtime: runtime.clone(),
             sharing,
             delayed_limits: parts.delayed_limits,

@@ -80,11 +80,6 @@ impl State {
                 || !self.index.search(topic).is_empty())
     }
 
-    /// Whether anybody gets messages about this client or this user.
-    pub fn tells_of(&self, client: &str, user: &str) -> bool {
-        self.is_heard(&client_topic(client)) || (!user.is_empty() && self.is_heard(&user_topic(user)))
-    }
-
     /// The client has a connection now, under the newest incarnation.
     pub(super) fn tell_connected(
         &mut self,

@@ -238,15 +238,6 @@ impl State {
         }
     }
 
-    /// Whether a client id has neither a session nor a will.
-    pub fn is_free_of_sessions(&self, client: &str) -> bool {
-        match self.sessions.get(client) {
-            Some(Claimed::Clean(claim)) => claim.will().is_none(),
-            Some(Claimed::Persistent(_)) => false,
-            None => true,
-        }
-    }
-
     /// Who is behind a client id, connected or not; `None`: it has no user.
     pub fn login(&self, client: &str) -> Option<Login> {
         self.sessions.logins().get(client)

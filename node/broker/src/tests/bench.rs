@@ -81,8 +81,6 @@ pub struct Node {
     pub forwarder: Arc<Forwarder>,
     /// How often a new epoch was requested.
     pub reborn: Arc<AtomicUsize>,
-    /// The node takes itself for the whole cluster.
-    pub alone: Arc<AtomicBool>,
     hand: Arc<Hand>,
     context: Arc<Context>,
     applied: LogIndex,
@@ -160,8 +158,6 @@ impl Bench {
         let (lease, hand) = (Lease::in_hand(), Arc::new(Hand::default()));
         let reborn = Arc::new(AtomicUsize::new(0));
         let count = reborn.clone();
-        let alone = Arc::<AtomicBool>::default();
-        let is_alone = alone.clone();
         broker.wire(Wiring {
             me: id,
             proposer: hand.clone(),
@@ -174,7 +170,6 @@ impl Bench {
                 ..LeaseLossRules::default()
             },
             disk_is_short: Box::new(|| false),
-            is_alone: Box::new(move || is_alone.load(Ordering::Relaxed)),
             // `commit_in` sets it.
             steady_ms: Box::new(|| 0),
             runtime: tokio::runtime::Handle::current(),
@@ -186,8 +181,7 @@ impl Bench {
         });
         let front = Front::new(broker.clone(), Access::new(false));
         let context = Context::new(Limits::default(), Arc::new(front));
-        let node =
-            Node { id, broker, lease, forwarder, reborn, alone, hand, context, applied: 0, paused: false };
+        let node = Node { id, broker, lease, forwarder, reborn, hand, context, applied: 0, paused: false };
         self.nodes.push(node);
     }
 

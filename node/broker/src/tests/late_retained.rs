@@ -1,22 +1,16 @@
 //! A retained message that was never acknowledged may reach the log long after its client has moved to another node.
 //! It must not replace what the client has retained there.
 
-use std::sync::atomic::Ordering;
-
 use state::FEATURE_LEVEL;
 
 use super::*;
 
 const DISCONNECT: [u8; 2] = [0xe0, 0];
-const PINGREQ: [u8; 2] = [0xc0, 0];
 
-/// What the log knows of a connection when its CONNACK is sent.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
     Persistent,
     Clean,
-    /// A clean session whose claim is not in the log yet.
-    Newcomer,
 }
 
 async fn start(level: u32) -> Bench {
@@ -27,15 +21,7 @@ async fn start(level: u32) -> Bench {
 }
 
 async fn connect(bench: &mut Bench, node: NodeId, kind: Kind) -> Client {
-    if kind != Kind::Newcomer {
-        return bench.client(node, "c", if kind == Kind::Persistent { KEPT } else { 0 }).await;
-    }
-    // This log has no leader that could reserve the client id.
-    bench.node(node).alone.store(true, Ordering::Relaxed);
-    let mut client = bench.dial(node, &Connect { client_id: "c", ..Connect::new(Version::V5) });
-    bench.node(node).alone.store(false, Ordering::Relaxed);
-    assert_eq!((client.take(), client.conn.incarnation()), (vec!["CONNACK 00".to_owned()], 0));
-    client
+    bench.client(node, "c", if kind == Kind::Persistent { KEPT } else { 0 }).await
 }
 
 fn retained(bench: &Bench, topic: &str) -> Option<String> {
@@ -46,7 +32,7 @@ fn retained(bench: &Bench, topic: &str) -> Option<String> {
 /// Node A stays up, and its commands are late.
 #[tokio::test]
 async fn a_late_message_does_not_replace_that_of_the_next_connection() {
-    for kind in [Kind::Persistent, Kind::Clean, Kind::Newcomer] {
+    for kind in [Kind::Persistent, Kind::Clean] {
         for (qos, newer, leaves) in [(Q1, "new", false), (Q1, "new", true), (Q2, "new", true), (Q1, "", true)]
         {
             let mut bench = start(FEATURE_LEVEL).await;
@@ -54,7 +40,7 @@ async fn a_late_message_does_not_replace_that_of_the_next_connection() {
             first.retain("t", "old", qos);
             bench.node_mut(A).paused = true;
 
-            let mut second = bench.client(B, "c", if kind == Kind::Persistent { KEPT } else { 0 }).await;
+            let mut second = connect(&mut bench, B, kind).await;
             second.retain("t", newer, Q1);
             bench.settle().await;
             if leaves {
@@ -71,22 +57,16 @@ async fn a_late_message_does_not_replace_that_of_the_next_connection() {
     }
 }
 
-/// Fails if a newcomer's message waits for the claims of others, or is overtaken by its next one.
 #[tokio::test]
 async fn a_connection_that_keeps_its_client_id_retains_in_order() {
-    for kind in [Kind::Persistent, Kind::Clean, Kind::Newcomer] {
+    for kind in [Kind::Persistent, Kind::Clean] {
         let mut bench = start(FEATURE_LEVEL).await;
         let mut client = connect(&mut bench, A, kind).await;
         client.retain("t", "1", Q1);
         client.retain("t", "2", Q0);
         client.retain("u", "3", Q1);
-        let mut got = Vec::new();
-        // A newcomer takes one round more.
-        for _ in 0..2 {
-            bench.settle().await;
-            got.extend(client.take());
-        }
-        assert_eq!(got, ["PUBACK 1 00", "PUBACK 2 00"], "{kind:?}");
+        bench.settle().await;
+        assert_eq!(client.take(), ["PUBACK 1 00", "PUBACK 2 00"], "{kind:?}");
         assert_eq!((retained(&bench, "t"), retained(&bench, "u")), (Some("2".into()), Some("3".into())));
     }
 }
@@ -94,7 +74,7 @@ async fn a_connection_that_keeps_its_client_id_retains_in_order() {
 /// The client may never send them again. Fails if they count as late because the release overtakes them.
 #[tokio::test]
 async fn messages_that_wait_at_disconnect_are_retained() {
-    for kind in [Kind::Persistent, Kind::Clean, Kind::Newcomer] {
+    for kind in [Kind::Persistent, Kind::Clean] {
         let mut bench = start(FEATURE_LEVEL).await;
         let mut client = connect(&mut bench, A, kind).await;
         client.retain("t", "1", Q1);
@@ -103,29 +83,9 @@ async fn messages_that_wait_at_disconnect_are_retained() {
         client.retain("u", "3", Q1);
         client.send(&DISCONNECT);
         bench.settle().await;
-        // A newcomer is read again only now.
-        client.take();
-        bench.settle().await;
         let both = (retained(&bench, "t"), retained(&bench, "u"));
         assert_eq!(both, (Some("1".into()), Some("3".into())), "{kind:?}");
     }
-}
-
-/// Some programs publish and exit. Fails if a newcomer is read while its message waits for the claim: the end of the
-/// stream would drop the message.
-#[tokio::test]
-async fn a_newcomer_is_not_read_until_its_message_is_on_its_way() {
-    let mut bench = start(FEATURE_LEVEL).await;
-    let mut client = connect(&mut bench, A, Kind::Newcomer).await;
-    client.retain("t", "1", Q1);
-    client.send(&PINGREQ);
-    assert!(client.take().is_empty());
-    let claim = bench.commit(A);
-    bench.apply(A, claim);
-    assert_eq!(client.take(), ["PINGRESP"]);
-    client.lose();
-    bench.settle().await;
-    assert_eq!(retained(&bench, "t"), Some("1".into()));
 }
 
 /// Nobody sends a message at QoS 0 again, so to drop it would lose it.
@@ -144,10 +104,8 @@ async fn a_late_message_at_qos_0_is_retained() {
 /// Nodes of older releases would stop at a command that they do not know.
 #[tokio::test]
 async fn a_cluster_with_older_nodes_gets_the_older_command() {
-    for kind in [Kind::Clean, Kind::Newcomer] {
-        let mut bench = start(9).await;
-        let mut client = connect(&mut bench, A, kind).await;
-        client.retain("t", "1", Q1);
-        assert!(matches!(bench.waiting(A)[..], [Command::Publish { .. }]), "{kind:?}");
-    }
+    let mut bench = start(9).await;
+    let mut client = connect(&mut bench, A, Kind::Clean).await;
+    client.retain("t", "1", Q1);
+    assert!(matches!(bench.waiting(A)[..], [Command::Publish { .. }]));
 }

@@ -28,9 +28,6 @@ impl Node {
                 }
             }
         }
-        // What this node did without the log, as long as it was alone, must be there before another one can have clients.
-        let _company = self.expect_company();
-        self.replica().log_all().await;
         self.add_learner(newcomer).await
     }
 

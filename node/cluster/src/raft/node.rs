@@ -5,12 +5,12 @@ mod leadership;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
-use openraft::{Config, ServerState, SnapshotPolicy};
+use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
 use state::{Epoch, LogIndex, NodeId};
 use tokio::runtime::Handle;
@@ -145,10 +145,6 @@ struct Inner {
     zones: Mutex<BTreeMap<NodeId, String>>,
     /// [`NodeConfig::founders`], until those vote.
     founders: AtomicUsize,
-    /// Nodes that are about to become members.
-    joining: AtomicUsize,
-    /// This leader has asked another node to take over.
-    is_leaving: AtomicBool,
     runtime: Handle,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// What is wrong with this node, for operators.
@@ -221,8 +217,6 @@ impl Node {
             leader,
             applied,
             members: members.clone(),
-            joining: AtomicUsize::new(0),
-            is_leaving: AtomicBool::new(false),
             runtime: runtime.clone(),
             tasks: Mutex::default(),
             trouble: Mutex::default(),
@@ -356,26 +350,6 @@ impl Node {
         self.0.route.clone()
     }
 
-    /// Whether this node leads a cluster without other members, and none is about to be admitted.
-    pub fn is_alone(&self) -> bool {
-        if self.0.joining.load(Ordering::SeqCst) > 0 {
-            return false;
-        }
-        let metrics = self.0.raft.server_metrics();
-        let now = metrics.borrow_watched();
-        now.state == ServerState::Leader && now.membership_config.nodes().count() == 1
-    }
-
-    /// This node is not alone while the guard is held.
-    pub(super) fn expect_company(&self) -> Company {
-        self.0.joining.fetch_add(1, Ordering::SeqCst);
-        Company(self.clone())
-    }
-
-    pub(super) fn replica(&self) -> &dyn Replica {
-        &*self.0.replica
-    }
-
     pub fn is_leader(&self) -> bool {
         self.leader() == Some(self.0.me)
     }
@@ -402,11 +376,6 @@ impl Node {
         let metrics = self.0.raft.data_metrics();
         let metrics = metrics.borrow_watched();
         metrics.local_committed.max(metrics.cluster_committed).map_or(0, |id| id.index())
-    }
-
-    /// The last index of this node's log, committed or not.
-    pub fn last_index(&self) -> LogIndex {
-        self.0.raft.data_metrics().borrow_watched().last_log.map_or(0, |id| id.index())
     }
 
     /// Counts of this node's snapshots.
@@ -545,15 +514,6 @@ impl Node {
         F::Output: Send + 'static,
     {
         self.0.runtime.spawn(scoped(future)).await.map_err(|_| ChangeError::Stopped)
-    }
-}
-
-/// Another node is about to become a member.
-pub(super) struct Company(Node);
-
-impl Drop for Company {
-    fn drop(&mut self) {
-        self.0.0.joining.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

@@ -1,12 +1,8 @@
 //! The interfaces between Raft and the rest of the node: the replicated state, and proposals.
 
 use std::io;
-use std::pin::Pin;
 
 use state::{At, Command, Epoch, Frozen, LogIndex, NodeId, Outcome, Pack, PackError};
-
-/// What an interface returns instead of being `async`.
-pub type Completes = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The replicated state behind the log. Called from one thread, in log order.
 pub trait Replica: Send + Sync + 'static {
@@ -30,11 +26,6 @@ pub trait Replica: Send + Sync + 'static {
 
     /// Called after each batch of applied entries, to write what was appended to outboxes.
     fn flush(&self);
-
-    /// Completes when the log has what this node did without it, because no other node could contradict.
-    fn log_all(&self) -> Completes {
-        Box::pin(std::future::ready(()))
-    }
 
     /// A view of the state as of the last applied entry, taken without copying it. Another thread writes it out while
     /// `apply` continues.

@@ -13,14 +13,14 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tracing::{debug, info, warn};
-use util::batch::{WriteBatch, batch_writes};
+use util::batch::WriteBatch;
 use util::durations::Durations;
 use util::env::{self, Instant, PauseWitnesses};
 
-use super::asks::Asks;
 use super::deadline::{Deadline, Moment};
+use super::read_index::ReadIndexRequests;
 use super::service::Core;
-use super::{Answered, Everywhere, LeaseHost, LeaseService, LeaseTimes};
+use super::{Everywhere, LeaseHost, LeaseService, LeaseTimes};
 use crate::peer::Dial;
 use crate::peer::backoff::Backoff;
 
@@ -57,7 +57,7 @@ struct Shared {
     urgent: AtomicBool,
     renew_now: AtomicBool,
     state: Mutex<State>,
-    asks: Asks,
+    reads: ReadIndexRequests,
     waits: Durations,
 }
 
@@ -168,35 +168,10 @@ impl Lease {
         self.shared.min_applied.load(Ordering::Acquire)
     }
 
-    /// Asks the leader to reserve a client id for this node. `answered` gets true if no node has let in a client with it
-    /// that the log may lack, and this node has applied everything that the log had when the leader was asked. It gets
-    /// false, maybe at once and on this thread, if only the log can tell.
-    ///
-    /// The leader keeps the reservation until the log has the client, see [`Self::logged`].
-    pub fn reserve(&self, client: Arc<str>, answered: Answered) {
-        match self.shared.asks.push(client, answered) {
-            Ok(()) => self.shared.wake.notify_one(),
-            Err(answered) => answered(false),
-        }
-    }
-
-    /// The newest reservation that was answered, together with all before it.
-    pub fn reserved(&self) -> u64 {
-        self.shared.asks.handled()
-    }
-
-    /// Records that the log has all clients that were let in by reservations up to this one, unless they have left.
-    pub fn logged(&self, upto: u64) {
-        if self.shared.asks.logged(upto) {
-            self.shared.urgent.store(true, Ordering::Release);
-            self.shared.wake.notify_one();
-        }
-    }
-
-    /// Completes when this node has applied the claims of all clients that any node has let in before the call, or if no
-    /// leader can tell.
-    pub async fn all_logged(&self) {
-        let Some(told) = self.shared.asks.look() else { return };
+    /// Completes when this node has applied everything that the leader had committed before the call, or when there is
+    /// no leader to ask. Best effort: the leader does not confirm its leadership with a quorum first.
+    pub async fn catch_up(&self) {
+        let Some(told) = self.shared.reads.push() else { return };
         self.shared.wake.notify_one();
         if let Ok(committed) = told.await {
             // It fails only when this node stops.
@@ -283,7 +258,7 @@ impl Shared {
             urgent: AtomicBool::new(false),
             renew_now: AtomicBool::new(false),
             state: Mutex::default(),
-            asks: Asks::default(),
+            reads: ReadIndexRequests::default(),
             waits: Durations::default(),
         })
     }
@@ -295,7 +270,7 @@ impl Shared {
         }
         let waiters = std::mem::take(&mut self.state.lock().waiters);
         self.complete(waiters, false);
-        self.give_up_asks();
+        self.reads.cancel();
     }
 
     /// Keeps a stream open to whichever node leads.
@@ -306,9 +281,8 @@ impl Shared {
             if let Some(leader) = self.host.leader()
                 && let Some(link) = self.open(leader).await
             {
-                self.asks.begin();
                 let answered = self.converse(leader, link, &mut next_id).await;
-                self.give_up_asks();
+                self.reads.cancel();
                 if answered {
                     backoff.reset();
                 }
@@ -368,15 +342,11 @@ impl Shared {
                     *next_id
                 });
                 let want = self.want();
-                let mut request = LeaseRequest {
-                    epoch,
-                    renewal: renewal.unwrap_or(0),
-                    applied: *self.applied.borrow(),
-                    want,
-                    ..LeaseRequest::default()
-                };
-                let asks = self.asks.fill(env::now(), &mut request);
-                if renewal.is_some() || report || want != asked.want || asks {
+                let read_index = self.reads.next_request();
+                let applied = *self.applied.borrow();
+                let request =
+                    LeaseRequest { epoch, renewal: renewal.unwrap_or(0), applied, want, read_index };
+                if renewal.is_some() || report || want != asked.want || read_index != 0 {
                     if let Some(id) = renewal {
                         asked.renewals.push_back((id, epoch, now));
                     }
@@ -396,50 +366,16 @@ impl Shared {
                     None => return answered,
                 },
                 () = self.wake.notified() => {}
-                () = self.answers_count() => self.answer_asks(),
                 _ = ticks.tick() => is_due = true,
-                () = env::until(self.asks.waits_until()) => {}
                 () = env::until(retry_at) => (is_due, retry_at) = (true, None),
             }
         }
     }
 
-    /// Completes when answers count that came before this node had applied enough.
-    async fn answers_count(&self) {
-        match self.asks.awaits() {
-            Some(index) => {
-                let mut applied = self.applied.subscribe();
-                // It cannot fail: the sender is here.
-                let _ = applied.wait_for(|applied| *applied >= index).await;
-            }
-            None => std::future::pending().await,
-        }
-    }
-
-    fn answer_asks(&self) {
-        // A copy: the lock of the index must not be held while clients are written to.
-        let applied = *self.applied.borrow();
-        while let Some((request, answers)) = self.asks.next_answers(applied) {
-            batch_writes(|| answers.into_iter().for_each(|(granted, answered)| answered(granted)));
-            self.asks.handle(request);
-        }
-    }
-
-    fn give_up_asks(&self) {
-        batch_writes(|| self.asks.end().into_iter().for_each(|answered| answered(false)));
-        self.asks.ended();
-    }
-
     /// Handles an answer. After a refusal, returns the pause before asking again.
     fn granted(&self, grant: &LeaseGrant, asked: &mut Asked) -> Option<Duration> {
         self.advance(grant.min_applied);
-        self.asks.learn(grant);
-        self.answer_asks();
-        if grant.hurry {
-            self.host.log_newcomers();
-            // The log may have had them before.
-            self.urgent.store(true, Ordering::Release);
-        }
+        self.reads.receive(grant);
         if asked.want <= grant.min_applied {
             asked.want = 0;
         }

@@ -9,12 +9,11 @@
 //! Renewals carry a node's applied index to the leader, and the minimum over the live nodes back. So a node learns that
 //! all others have applied an entry too.
 //!
-//! The same stream reserves client ids ([`Lease::reserve`]): a node may then let a client in before the log has it.
+//! The same stream carries requests for the leader's commit index ([`Lease::catch_up`]).
 
-mod asks;
 mod client;
 mod deadline;
-mod reservations;
+mod read_index;
 mod service;
 mod table;
 #[cfg(test)]
@@ -22,9 +21,7 @@ mod tests;
 
 use futures::future::BoxFuture;
 
-pub use asks::Answered;
 pub use client::Lease;
-pub use reservations::Reservations;
 pub use service::LeaseService;
 pub use table::{Refusal, Renewal, Round, Table};
 
@@ -102,16 +99,8 @@ pub trait LeaseHost: Send + Sync + 'static {
     fn term_applied(&self) -> bool;
     /// The last index known to be committed.
     fn committed(&self) -> LogIndex;
-    /// The end of the leader's log.
-    fn appended(&self) -> LogIndex {
-        self.committed()
-    }
     /// The live epochs as of the last applied entry, never older than the last index passed to [`Lease::applied`].
     fn live(&self) -> Vec<Live>;
-    /// Whether certainly no other node has been elected after this one.
-    fn is_unrivalled(&self) -> bool {
-        false
-    }
     /// Asks a quorum, after the call, whether this node still leads.
     fn quorum_round(&self) -> BoxFuture<'static, bool>;
     /// The same with the next heartbeat, which is sent anyway.
@@ -123,8 +112,6 @@ pub trait LeaseHost: Send + Sync + 'static {
     fn propose_down(&self, node: NodeId, epoch: Epoch, term: u64);
     /// Called when the lease becomes valid, for the first time or again.
     fn regained(&self) {}
-    /// Somebody waits until the log has the clients that this node has let in.
-    fn log_newcomers(&self) {}
 }
 
 /// Called once: with `true` when every live node has applied the index, or with `false` when this node's epoch has

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use rookery_proto::peer::lease_server::{Lease as LeaseRpc, LeaseServer};
-use rookery_proto::peer::{LeaseAnswer, LeaseGrant, LeaseRequest, Looked, Reserve, Reserved};
+use rookery_proto::peer::{LeaseAnswer, LeaseGrant, LeaseRequest, ReadIndex};
 use state::{Epoch, LogIndex, NodeId};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -17,8 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 use util::env;
 
-use super::reservations::Newest;
-use super::{LeaseHost, LeaseTimes, Live, Refusal, Renewal, Reservations, Round, Table};
+use super::{LeaseHost, LeaseTimes, Live, Refusal, Renewal, Round, Table};
 use crate::peer::PeerId;
 
 /// How often the leader checks for expired leases, and every node whether it leads. The leader checks earlier when a
@@ -45,9 +44,6 @@ pub(super) struct Core {
 struct Lead {
     term: u64,
     table: Table,
-    reservations: Reservations,
-    /// Those who wait until the log has all clients.
-    looks: Vec<Look>,
     streams: BTreeMap<u64, Renewer>,
     /// Requests that arrived since the last round began. The next round answers them all.
     waiting: Vec<Waiting>,
@@ -65,12 +61,6 @@ struct Waiting {
     stream: u64,
     id: u64,
     renewal: Renewal,
-}
-
-struct Look {
-    stream: u64,
-    id: u64,
-    unlogged: Vec<Newest>,
 }
 
 /// A reading of the host's values. Taken under the lock, so that an older reading is never used after a newer one.
@@ -127,17 +117,11 @@ impl Core {
         renewer.want = request.want;
         let node = renewer.node;
         lead.table.report(node, request.epoch, request.applied);
-        lead.reservations.report(node, request.epoch, request.logged, request.inherits);
         lead.advance(&view);
-        if let Some(reserve) = &request.reserve {
-            // This node's state may lack what was committed before its term.
-            let is_ready = self.host.term_applied() && self.host.is_unrivalled();
-            lead.reserve(stream, request.epoch, reserve, is_ready.then(|| self.host.appended()));
+        if request.read_index != 0 {
+            let read_index = Some(ReadIndex { id: request.read_index, committed: view.committed });
+            lead.send(stream, LeaseGrant { read_index, ..LeaseGrant::default() });
         }
-        if request.look != 0 {
-            lead.look(stream, request.look);
-        }
-        lead.answer_looks(|| self.host.committed());
         if request.renewal != 0 {
             let renewal =
                 Renewal { node, epoch: request.epoch, applied: request.applied, arrived_ms: view.now_ms };
@@ -176,8 +160,6 @@ impl Core {
             let view = self.view();
             let Some(lead) = self.current(&mut guard, &view) else { continue };
             lead.advance(&view);
-            // Whoever they waited for may be down.
-            lead.answer_looks(|| view.committed);
             match lead.table.first_expiry_ms() {
                 Some(at_ms) if at_ms <= view.now_ms => self.round.notify_one(),
                 Some(at_ms) => expires_in_ms = at_ms - view.now_ms,
@@ -267,8 +249,6 @@ impl Core {
             *lead = Some(Lead {
                 term,
                 table: Table::new(view.now_ms, heard_ms, self.times),
-                reservations: Reservations::default(),
-                looks: Vec::new(),
                 streams: BTreeMap::new(),
                 waiting: Vec::new(),
                 min_applied: 0,
@@ -276,7 +256,6 @@ impl Core {
         }
         let lead = lead.as_mut()?;
         lead.table.observe(view.now_ms, &view.live, view.committed);
-        lead.reservations.observe(&view.live);
         Some(lead)
     }
 }
@@ -289,7 +268,9 @@ impl Lead {
         self.min_applied = self.min_applied.max(min_applied);
         let min_applied = self.min_applied;
         let told = |renewer: &Renewer| renewer.want != 0 && renewer.want <= min_applied;
-        for stream in self.streams_where(|_, renewer| told(renewer)) {
+        let streams: Vec<u64> =
+            self.streams.iter().filter(|(_, renewer)| told(renewer)).map(|(id, _)| *id).collect();
+        for stream in streams {
             if let Some(renewer) = self.streams.get_mut(&stream) {
                 renewer.want = 0;
             }
@@ -297,51 +278,9 @@ impl Lead {
         }
     }
 
-    fn streams_where(&self, is_meant: impl Fn(u64, &Renewer) -> bool) -> Vec<u64> {
-        self.streams.iter().filter(|(id, renewer)| is_meant(**id, renewer)).map(|(id, _)| *id).collect()
-    }
-
-    /// Answers whether the stream's node may let in clients that the log lacks. `appended`: the end of the log; `None`:
-    /// another node may lead.
-    fn reserve(&mut self, stream: u64, epoch: Epoch, asked: &Reserve, appended: Option<LogIndex>) {
-        let Some(node) = self.streams.get(&stream).map(|renewer| renewer.node) else { return };
-        let mut reserve =
-            |client: &String| appended.is_some() && self.reservations.reserve(node, epoch, asked.id, client);
-        let granted: Vec<bool> = asked.clients.iter().map(&mut reserve).collect();
-        // Whoever has to ask the log need not wait for it before.
-        let upto = appended.filter(|_| granted.contains(&true)).unwrap_or(0);
-        let reserved = Reserved { id: asked.id, granted, upto };
-        self.send(stream, LeaseGrant { reserved: Some(reserved), ..LeaseGrant::default() });
-    }
-
-    /// The stream's node waits until the log has all clients. Those that have let in others hurry.
-    fn look(&mut self, stream: u64, id: u64) {
-        let mut unlogged = self.reservations.unlogged();
-        // Nobody else can tell. Most often such a node is dead.
-        unlogged.retain(|(node, ..)| self.streams.values().any(|renewer| renewer.node == *node));
-        let is_meant = |renewer: &Renewer| unlogged.iter().any(|(node, ..)| *node == renewer.node);
-        for behind in self.streams_where(|_, renewer| is_meant(renewer)) {
-            self.send(behind, LeaseGrant { hurry: true, ..LeaseGrant::default() });
-        }
-        // A node has one question at a time.
-        self.looks.retain(|look| look.stream != stream);
-        self.looks.push(Look { stream, id, unlogged });
-    }
-
-    fn answer_looks(&mut self, committed: impl Fn() -> LogIndex) {
-        for at in (0..self.looks.len()).rev() {
-            if self.looks[at].unlogged.iter().all(|newest| self.reservations.is_logged(*newest)) {
-                let Look { stream, id, .. } = self.looks.swap_remove(at);
-                let looked = Some(Looked { id, committed: committed() });
-                self.send(stream, LeaseGrant { looked, ..LeaseGrant::default() });
-            }
-        }
-    }
-
     /// Sends a grant, with what every grant says.
     fn send(&mut self, stream: u64, mut grant: LeaseGrant) {
-        (grant.min_applied, grant.looks) = (self.min_applied, true);
-        grant.reserves = self.reservations.are_complete();
+        (grant.min_applied, grant.serves_read_index) = (self.min_applied, true);
         if self.streams.get(&stream).is_some_and(|renewer| renewer.to.try_send(grant).is_err()) {
             self.streams.remove(&stream);
         }

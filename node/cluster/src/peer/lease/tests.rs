@@ -32,8 +32,6 @@ struct State {
     /// The current epoch of each node.
     epochs: Vec<Epoch>,
     rounds: u64,
-    /// How often each node was told that somebody waits for its clients.
-    hurries: Vec<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,15 +89,6 @@ impl LeaseHost for Host {
         .boxed()
     }
 
-    fn is_unrivalled(&self) -> bool {
-        let state = self.world.state.lock();
-        state.leader == self.id && state.has_quorum
-    }
-
-    fn log_newcomers(&self) {
-        self.world.state.lock().hurries[self.id as usize - 1] += 1;
-    }
-
     fn propose_down(&self, node: NodeId, epoch: Epoch, term: u64) {
         let was_valid = self.world.lease(node).is_valid();
         self.world.downs.send_modify(|downs| downs.push(Down { node, epoch, term, was_valid }));
@@ -154,7 +143,6 @@ impl Cluster {
             live: (1..=3).map(|node| Live { node, epoch: 1, up_at: 1 }).collect(),
             epochs: vec![1; 3],
             rounds: 0,
-            hurries: vec![0; 3],
         };
         let world = Arc::new(World {
             state: Mutex::new(state),
@@ -210,34 +198,6 @@ impl Cluster {
     }
 }
 
-impl Cluster {
-    /// Asks for a client id until a leader answers.
-    async fn reserve(&self, node: NodeId, client: &str) -> bool {
-        let (done, told) = oneshot::channel();
-        let answered = move |granted| {
-            let _ = done.send(granted);
-        };
-        self.lease(node).reserve(client.into(), Box::new(answered));
-        soon(told).await.unwrap()
-    }
-
-    /// Waits until client ids can be reserved.
-    async fn reserves(&self, node: NodeId) {
-        soon(async {
-            while !self.reserve(node, "first").await {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        })
-        .await;
-        self.log_all(node);
-    }
-
-    /// The log has the clients that the node has let in.
-    fn log_all(&self, node: NodeId) {
-        self.lease(node).logged(self.lease(node).reserved());
-    }
-}
-
 async fn soon<F: Future>(what: F) -> F::Output {
     tokio::time::timeout(Duration::from_secs(20), what).await.expect("in time")
 }
@@ -249,23 +209,6 @@ async fn eventually(what: impl Fn() -> bool) {
         }
     })
     .await;
-}
-
-async fn eventually_async<F: Future<Output = bool>>(what: impl Fn() -> F) {
-    soon(async {
-        while !what().await {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    })
-    .await;
-}
-
-async fn throughout_async<F: Future<Output = bool>>(ms: u64, what: impl Fn() -> F) {
-    let until_ms = env::boot_ms() + ms;
-    while env::boot_ms() < until_ms {
-        assert!(what().await);
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
 }
 
 /// Asserts that a condition holds for a while.
@@ -482,66 +425,17 @@ async fn waiting_for_everybody_is_quick() {
     }
 }
 
-/// Fails if two nodes get a client id that the log knows of neither.
+/// Fails if a reader goes ahead on a follower that has not applied what the leader has committed.
 #[tokio::test]
-async fn one_node_at_a_time_reserves_a_client_id() {
+async fn a_reader_waits_for_the_commit_index_of_the_leader() {
     let cluster = Cluster::start(TIMES).await;
-    cluster.reserves(2).await;
-    assert!(cluster.reserve(2, "a").await);
-    assert!(!cluster.reserve(3, "a").await && !cluster.reserve(1, "a").await);
-    assert!(cluster.reserve(3, "b").await && cluster.reserve(2, "a").await);
-    cluster.log_all(2);
-    eventually_async(|| cluster.reserve(3, "a")).await;
-}
-
-/// Fails if an answer counts before the node knows what was committed when the leader gave it.
-#[tokio::test]
-async fn a_reservation_counts_once_the_node_has_caught_up() {
-    let cluster = Cluster::start(TIMES).await;
-    cluster.reserves(2).await;
-    let index = cluster.world.commit();
-    let mut reserving = Box::pin(cluster.reserve(2, "a"));
-    assert!(tokio::time::timeout(Duration::from_millis(200), &mut reserving).await.is_err());
-    cluster.apply(index, &[2]);
-    assert!(soon(reserving).await);
-}
-
-/// Fails if the next leader gives away client ids that the last one has reserved.
-#[tokio::test]
-async fn a_new_leader_waits_for_the_clients_of_the_last_one() {
-    let cluster = Cluster::start(TIMES).await;
-    cluster.reserves(3).await;
-    assert!(cluster.reserve(3, "a").await);
-    cluster.world.lead(2);
-    throughout_async(500, || async { !cluster.reserve(1, "a").await && !cluster.reserve(2, "b").await })
-        .await;
-    cluster.log_all(3);
-    eventually_async(|| cluster.reserve(1, "a")).await;
-    cluster.world.state.lock().has_quorum = false;
-    assert!(!cluster.reserve(1, "b").await, "another node may lead");
-}
-
-/// Fails if somebody who asks for all clients waits until their nodes do something by themselves.
-#[tokio::test]
-async fn nodes_hurry_when_somebody_asks_for_all_clients() {
-    let cluster = Cluster::start(LeaseTimes::default()).await;
-    cluster.reserves(3).await;
     cluster.all_valid().await;
-    soon(cluster.lease(1).all_logged()).await;
-    cluster.world.state.lock().hurries.fill(0);
-    assert!(cluster.reserve(3, "a").await);
-    let mut looking = Box::pin(cluster.lease(1).all_logged());
-    let hurried = async {
-        eventually(|| cluster.world.state.lock().hurries[2] > 0).await;
-        throughout(100, || true).await;
-    };
-    tokio::select! {
-        () = &mut looking => panic!("the log lacks a client"),
-        () = hurried => {}
-    }
-    assert_eq!(cluster.world.state.lock().hurries[..2], [0, 0], "they have let in nobody");
-    let began = std::time::Instant::now();
-    cluster.log_all(3);
-    soon(looking).await;
-    assert!(began.elapsed() < Duration::from_millis(200), "not by the next renewal");
+    let index = cluster.world.commit();
+    cluster.apply(index, &[1, 3]);
+    let lagging = cluster.lease(2);
+    let mut reader = Box::pin(lagging.catch_up());
+    assert!(tokio::time::timeout(Duration::from_millis(100), &mut reader).await.is_err());
+    soon(cluster.lease(3).catch_up()).await;
+    cluster.apply(index, &[2]);
+    soon(reader).await;
 }

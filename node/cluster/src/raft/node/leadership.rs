@@ -1,6 +1,5 @@
 //! How a leader knows that it still leads, and how it hands over.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -16,8 +15,6 @@ use super::{ChangeError, Node};
 
 /// How long a round may wait for a heartbeat that is due.
 const HEARTBEAT_PATIENCE: Duration = Duration::from_millis(200);
-/// Time by which a leader's belief in itself ends before a voter may elect another one.
-const UNRIVALLED_MARGIN_MS: u64 = 50;
 /// How long a change of leadership may take before it is reported as failed.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -85,21 +82,6 @@ impl Node {
         }
     }
 
-    /// Whether this node leads, and certainly no other node has been elected since. Voters elect nobody for
-    /// `election_max_ms` after they have answered a leader, unless it hands over.
-    pub fn is_unrivalled(&self) -> bool {
-        if self.0.is_leaving.load(Ordering::SeqCst) {
-            return false;
-        }
-        let metrics = self.0.raft.server_metrics();
-        let now = metrics.borrow_watched();
-        let sets = now.membership_config.membership().get_joint_config();
-        let (term, now_ms) = (now.vote.leader_id().term, env::boot_ms());
-        let followed_ms = self.0.answers.quorum_ms(term, now_ms, &Voters { me: self.0.me, sets });
-        let until_ms = self.0.config.election_max_ms.saturating_sub(UNRIVALLED_MARGIN_MS);
-        now.state == ServerState::Leader && followed_ms.is_some_and(|at_ms| now_ms < at_ms + until_ms)
-    }
-
     /// Whether this process is so young that its last one may have heard a leader within `election_max_ms`. It must not
     /// vote against that leader.
     pub(in crate::raft) fn may_have_heard_a_leader(&self) -> bool {
@@ -133,7 +115,6 @@ impl Node {
             None => voting_rules::successor(&status)
                 .ok_or_else(|| ChangeError::Refused("there is no other live voter".to_owned()))?,
         };
-        let _leaving = Leaving::begin(&self.0.is_leaving);
         scoped(self.0.raft.trigger().transfer_leader(to)).await.map_err(|_| ChangeError::Stopped)?;
         let mut leader = self.0.leader.clone();
         let seen = leader.wait_for(|l| l.is_some_and(|l| l != self.0.me));
@@ -142,21 +123,5 @@ impl Node {
             Ok(Err(_)) => Err(ChangeError::Stopped),
             Err(_) => Err(ChangeError::Unknown(format!("node {to:016x} did not take over in time"))),
         }
-    }
-}
-
-/// This leader hands over, whatever becomes of that.
-struct Leaving<'a>(&'a AtomicBool);
-
-impl<'a> Leaving<'a> {
-    fn begin(is_leaving: &'a AtomicBool) -> Self {
-        is_leaving.store(true, Ordering::SeqCst);
-        Self(is_leaving)
-    }
-}
-
-impl Drop for Leaving<'_> {
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::SeqCst);
     }
 }

@@ -2,7 +2,6 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use rookery_proto::peer::Reserved;
 
 use super::*;
 use crate::peer::PeerChannel;
@@ -81,31 +80,6 @@ impl Lease {
     /// Reports, as the leader would, that every live node has applied the log up to `index`.
     pub fn learn(&self, index: LogIndex) {
         self.shared.advance(index);
-    }
-
-    /// From now on client ids can be reserved, once the test answers.
-    pub fn reserves(&self) {
-        self.shared.asks.learn(&LeaseGrant { reserves: true, ..LeaseGrant::default() });
-    }
-
-    /// Answers all requests to reserve client ids, as a leader would whose log ends at `upto`. Returns them.
-    pub fn answer(&self, granted: bool, upto: LogIndex) -> Vec<String> {
-        let mut request = LeaseRequest::default();
-        let asks = &self.shared.asks;
-        asks.fill(asks.waits_until().unwrap_or_else(env::now), &mut request);
-        let Some(reserve) = request.reserve else { return Vec::new() };
-        let granted = vec![granted; reserve.clients.len()];
-        let reserved = Some(Reserved { id: reserve.id, granted, upto });
-        self.shared.asks.learn(&LeaseGrant { reserves: true, reserved, ..LeaseGrant::default() });
-        self.shared.answer_asks();
-        reserve.clients
-    }
-
-    /// The reservation up to which the leader would be told that the log has the clients.
-    pub fn told_logged(&self) -> u64 {
-        let mut request = LeaseRequest::default();
-        self.shared.asks.fill(env::now(), &mut request);
-        request.logged
     }
 }
 

@@ -1,4 +1,4 @@
-//! Clients that are let in before the log has them. Users must not notice.
+//! What CONNACK promises: every node knows the client, and its client id belongs to the newest connection.
 
 use std::time::Duration;
 
