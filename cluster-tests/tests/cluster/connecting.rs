@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
-use cluster_tests::mqtt::{Client, Error, Options};
+use cluster_tests::mqtt::{self, Client, Error, Options, Version, Will};
 use cluster_tests::{fresh, http};
 
 const SOON: Duration = Duration::from_secs(20);
@@ -45,4 +45,20 @@ fn a_client_id_belongs_to_its_last_connection() {
     let stays = last.ending(Duration::from_secs(2));
     assert!(matches!(stays, Err(Error::Timeout)), "{stays:?}");
     last.ping().expect("still connected");
+}
+
+/// The client does not wait for the end of the old stream [MQTT-3.14.4-3].
+#[test]
+fn a_client_that_disconnects_and_returns_at_once_leaves_no_will() {
+    let cluster = Cluster::start(3);
+    let mut watcher = connect(&cluster, 3, "watcher");
+    watcher.subscribe(&[("status", 0)]).expect("subscribes");
+    let device = Options::v5("device").will(Will::new("status", "offline", 0));
+    for round in 0..200 {
+        let mut client = Client::connect(cluster.mqtt(1 + round / 2 % 3), &device).expect("connects");
+        client.send(&mqtt::disconnect(Version::V5, 0)).expect("sent");
+    }
+    // It goes through the log, after every will.
+    connect(&cluster, 1, "last").retain("status", "end", 1).expect("publishes");
+    assert_eq!(watcher.texts(1, SOON).expect("a message"), ["end"]);
 }

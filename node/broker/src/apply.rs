@@ -61,6 +61,9 @@ impl Replica for Applier {
             }
             self.0.carry_out(effect, &mut matches);
         }
+        if outcomes.is_some() {
+            self.0.flushes.applied(&self.0, index, &pack);
+        }
         if let Some(wiring) = self.0.wiring() {
             let awaited = outcomes.is_some() && pack.commands.iter().any(others_wait_for);
             wiring.lease.applied(index, awaited);

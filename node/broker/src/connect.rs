@@ -11,7 +11,7 @@ use state::{
 };
 use util::env;
 
-use super::devices::refuse_rival;
+use super::claim::PendingClaim;
 use super::lease_loss::{LeaseCheck, refuse_without_lease};
 use super::{Broker, ChangeFailed};
 
@@ -19,13 +19,13 @@ use super::{Broker, ChangeFailed};
 const ASSIGNED_PREFIX: &str = "rk-";
 
 /// A client id that a connection owns according to the log.
-struct Claimed {
-    client: Arc<str>,
+pub(super) struct Claimed {
+    pub client: Arc<str>,
     /// This node assigned it.
-    assigned: bool,
-    incarnation: Incarnation,
-    session_present: bool,
-    expiry_s: u32,
+    pub assigned: bool,
+    pub incarnation: Incarnation,
+    pub session_present: bool,
+    pub expiry_s: u32,
 }
 
 impl Broker {
@@ -55,8 +55,9 @@ impl Broker {
         };
         let size = size_of(&claim);
         let log_in = LogIn { claim, login: self.login_of(conn, &client), rivals: self.rivals() };
+        let pending = PendingClaim::new(self, conn.clone(), log_in, assigned);
         if turn == LeaseCheck::Serve {
-            return self.claim(conn, log_in, assigned);
+            return pending.propose(self);
         }
         let waiting = conn.clone();
         self.when_leased(size, move |broker, leased| {
@@ -65,52 +66,15 @@ impl Broker {
                 return;
             }
             if leased && !broker.is_stopping() {
-                broker.claim(&waiting, log_in, assigned);
+                pending.propose(broker);
             } else {
                 refuse_without_lease(&waiting);
             }
         });
     }
 
-    fn claim(self: &Arc<Self>, conn: &Arc<Conn>, log_in: LogIn, assigned: bool) {
-        let (client, expiry_s) = (log_in.claim.client.clone(), log_in.claim.expiry_s);
-        let (broker, conn) = (self.clone(), conn.clone());
-        // If this takes too long, the client is refused meanwhile and may connect elsewhere. Then this claim
-        // must not follow that one. If it is in a log already, `let_in` releases the client id.
-        self.lease_loss.claim_begins(&conn);
-        let waiting = conn.clone();
-        let command = if self.knows_logins() { Command::LogIn(log_in) } else { Command::Claim(log_in.claim) };
-        self.propose_while(
-            command,
-            Box::new(move || !waiting.is_closing()),
-            Box::new(move |result| {
-                broker.lease_loss.claim_ended(&conn);
-                let Ok(applied) = result else { return conn.refuse(ReasonCode::ServerUnavailable) };
-                let (incarnation, session_present) = match applied.outcome {
-                    Outcome::Claimed { incarnation, session_present } => (incarnation, session_present),
-                    Outcome::Occupied(rival) => return refuse_rival(&conn, rival),
-                    _ => return conn.refuse(ReasonCode::UnspecifiedError),
-                };
-                let claimed = Claimed { client, assigned, incarnation, session_present, expiry_s };
-                if broker.may_acknowledge() {
-                    return broker.let_in(&conn, claimed);
-                }
-                // The claim may have been committed long ago, and the client id claimed elsewhere since. Most
-                // often there is just an election, and the lease is back in a moment.
-                broker.when_leased(claimed.client.len(), move |broker, leased| {
-                    let owner = broker.state().owner(&claimed.client);
-                    if leased && owner.is_some_and(|(.., current)| current == incarnation) {
-                        return broker.let_in(&conn, claimed);
-                    }
-                    broker.give_up(&claimed.client, incarnation);
-                    refuse_without_lease(&conn);
-                });
-            }),
-        );
-    }
-
     /// Answers CONNECT with success, and serves the client.
-    fn let_in(self: &Arc<Self>, conn: &Arc<Conn>, claimed: Claimed) {
+    pub(super) fn let_in(self: &Arc<Self>, conn: &Arc<Conn>, claimed: Claimed) {
         let Claimed { client, assigned, incarnation, session_present, expiry_s } = claimed;
         let queue_head = self.state().queue_head(&client);
         // A resumed session stays replicated, even if it now ends with the connection. One that an operator prepared
@@ -221,7 +185,7 @@ impl Broker {
     }
 
     /// Releases a client id that was claimed for a connection that ended meanwhile.
-    fn give_up(&self, client: &Arc<str>, incarnation: Incarnation) {
+    pub(super) fn give_up(&self, client: &Arc<str>, incarnation: Incarnation) {
         let (client, will) = (client.clone(), WillFate::Fire);
         let release = Release { client, incarnation, will, expiry_s: None, sent: None };
         self.propose_quietly(self.log_off(release, Gone::Lost));

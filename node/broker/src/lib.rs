@@ -13,6 +13,7 @@ pub mod audit;
 mod backup;
 mod batches;
 mod broadcast;
+mod claim;
 mod client_id_conflicts;
 mod client_log;
 mod clients;
@@ -26,6 +27,7 @@ mod drain;
 mod epoch;
 mod explain;
 mod filters;
+mod flush;
 mod group_cursors;
 mod handover;
 mod inbox;
@@ -133,6 +135,7 @@ pub struct Broker {
     loading: Loading,
     local: ShardedRwLock<Local>,
     clients: Clients,
+    flushes: flush::Flushes,
     client_log: ClientLog,
     publish_timer: publish_timer::PublishTimer,
     /// Sessions that this node reads itself.
@@ -182,6 +185,7 @@ impl Broker {
             loading: Loading::default(),
             local: ShardedRwLock::new(Local::default()),
             clients: Clients::default(),
+            flushes: flush::Flushes::default(),
             client_log: ClientLog::default(),
             publish_timer: publish_timer::PublishTimer::default(),
             consumers: consumer::Consumers::default(),

@@ -31,6 +31,7 @@ impl Broker {
                 _ = stop.wait_for(|stop| *stop) => return,
             }
             self.look_at_lease();
+            self.flushes.expire(&self);
             self.flush_progress();
             self.draw_waiting(&mut last_drawn);
             if let Some(wiring) = self.wiring() {

@@ -251,6 +251,21 @@ pub enum Command {
         incarnation: Incarnation,
         or_refuse: bool,
     },
+    /// As `LogIn`, but stale if it would displace a connection or a session whose claim is newer than `seen`, the last
+    /// incarnation that the origin had applied when CONNECT arrived. Claims of the origin itself do not count: they reach
+    /// the log in order. Since [`FENCED_CLAIMS_LEVEL`](super::FENCED_CLAIMS_LEVEL).
+    FencedLogIn {
+        log_in: LogIn,
+        seen: Incarnation,
+    },
+    /// Asks a node to propose `Flushed`. Changes no state. Since the same level.
+    Flush {
+        node: NodeId,
+    },
+    /// Follows all that the origin had proposed when it applied the entry `upto`. Changes no state.
+    Flushed {
+        upto: LogIndex,
+    },
 }
 
 /// A connection's claim of a client id.

@@ -15,8 +15,9 @@ use super::{Effect, NodeId, NodeInfo};
 /// be replaced by another one of the same password. 7: flows. 8: the log knows who is behind a client id,
 /// the server subscribes clients, and messages can be delayed. 9: what a session was sent counts for its limits, a
 /// client id can be claimed for nobody, and a step of a change of groups has a bounded number of subscriptions.
-/// 10: a retained message names the connection that published it.
-pub const FEATURE_LEVEL: u32 = 10;
+/// 10: a retained message names the connection that published it. 11: a late claim displaces no newer connection,
+/// and a node can be asked to flush its commands.
+pub const FEATURE_LEVEL: u32 = 11;
 /// Since this level there may be API keys.
 pub const API_KEYS_LEVEL: u32 = 2;
 /// Since this level a node may change its client limit after its start.
@@ -46,6 +47,9 @@ pub(super) const CLAIM_FOR_NOBODY_LEVEL: u32 = 9;
 pub(super) const BOUNDED_FOLLOWING_LEVEL: u32 = 9;
 /// Since this level connections propose [`Command::Retain`](super::Command::Retain).
 pub const RETAIN_LEVEL: u32 = 10;
+/// Since this level connections propose [`Command::FencedLogIn`](super::Command::FencedLogIn) and
+/// [`Command::Flush`](super::Command::Flush).
+pub const FENCED_CLAIMS_LEVEL: u32 = 11;
 
 impl State {
     /// The cluster's level; 0: none has been agreed on yet.

@@ -78,8 +78,8 @@ pub use command::*;
 pub use delayed::{Delayed, DelayedChange, DelayedId, OwnRule, Sender};
 pub use drain::Drain;
 pub use features::{
-    API_KEYS_LEVEL, DELAYED_LEVEL, FEATURE_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL, PRESUBSCRIPTION_LEVEL,
-    RETAIN_LEVEL, ROOM_LEVEL, VERIFIERS_LEVEL,
+    API_KEYS_LEVEL, DELAYED_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL,
+    PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, VERIFIERS_LEVEL,
 };
 pub use flows::Flow;
 pub use index::{NodeIds, Online, PublishMatch, SharedMatch};

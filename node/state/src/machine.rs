@@ -219,6 +219,8 @@ impl State {
         match command {
             // `apply` has handled them; anywhere else in a pack they mean nothing.
             Command::NodeUp { .. } | Command::Part { .. } => Outcome::Ok,
+            // Only their position in the log matters.
+            Command::Flush { .. } | Command::Flushed { .. } => Outcome::Ok,
             Command::NodeDown { term, .. } if *term != cause.term => Outcome::Stale,
             Command::NodeDown { node, epoch, .. } => {
                 self.node_down(*node, Some(*epoch), effects);
@@ -254,7 +256,10 @@ impl State {
             Command::Release { client, incarnation, will, expiry_s, sent } => {
                 self.release(client, *incarnation, *will, *expiry_s, *sent, effects)
             }
-            Command::LogIn(log_in) => {
+            Command::FencedLogIn { log_in, seen } if self.displaces_newer(cause, log_in, *seen) => {
+                Outcome::Stale
+            }
+            Command::LogIn(log_in) | Command::FencedLogIn { log_in, .. } => {
                 let LogIn { claim, login, .. } = log_in;
                 let before = self.user_presence_of(&claim.client).filter(|before| !before.is_of(&login.user));
                 let users = before.into_iter().chain(self.user_presence(&login.user));

@@ -13,7 +13,8 @@ use super::session::{NEVER, Session};
 use super::sessions::{Claimed, CleanClaim};
 use super::subscribers::Sub;
 use super::{
-    Claim, Effect, Gone, Incarnation, LogIn, LogOff, Outcome, QueueSeq, Release, Rival, Will, WillFate,
+    Claim, Effect, Gone, Incarnation, LogIn, LogOff, NodeId, Outcome, QueueSeq, Release, Rival, Will,
+    WillFate,
 };
 
 impl State {
@@ -21,11 +22,7 @@ impl State {
     pub(super) fn log_in(&mut self, cause: Cause, log_in: &LogIn, effects: &mut Vec<Effect>) -> Outcome {
         let LogIn { claim, login, rivals } = log_in;
         self.date_is(login.at_ms);
-        let device = Some(&login.device).filter(|device| rivals.one_per_device && !device.is_empty());
-        let others: Vec<Arc<str>> = device.map_or_else(Vec::new, |device| {
-            let same = self.sessions.logins().connected(&login.user, device);
-            same.filter(|other| **other != *claim.client).take(REPLACED_MAX).map(Arc::from).collect()
-        });
+        let others: Vec<Arc<str>> = self.of_same_device(log_in).map(Arc::from).collect();
         // A connection whose node has died stands in nobody's way.
         self.settle(&claim.client, effects);
         others.iter().for_each(|other| self.settle(other, effects));
@@ -44,6 +41,37 @@ impl State {
         self.sessions.set_login(&claim.client, login);
         self.tell_connected(&claim.client, login, cause.epoch_id, effects);
         outcome
+    }
+
+    /// The user's other connected clients that a log-in competes with.
+    fn of_same_device<'a>(&'a self, log_in: &'a LogIn) -> impl Iterator<Item = &'a str> {
+        let LogIn { claim, login, rivals } = log_in;
+        let device = Some(&login.device).filter(|device| rivals.one_per_device && !device.is_empty());
+        let same =
+            device.into_iter().flat_map(|device| self.sessions.logins().connected(&login.user, device));
+        same.filter(|other| **other != *claim.client).take(REPLACED_MAX)
+    }
+
+    /// The claims that a log-in would take over, end or disconnect.
+    fn displaced<'a>(&'a self, log_in: &'a LogIn) -> impl Iterator<Item = &'a Claimed> {
+        let clients = std::iter::once(&*log_in.claim.client).chain(self.of_same_device(log_in));
+        clients.filter_map(|client| self.sessions.get(client))
+    }
+
+    /// The fence of `Command::FencedLogIn`.
+    pub(super) fn displaces_newer(&self, cause: Cause, log_in: &LogIn, seen: Incarnation) -> bool {
+        self.displaced(log_in).any(|old| old.incarnation() > seen && old.owner() != Some(cause.epoch_id))
+    }
+
+    /// No claim so far has a higher incarnation, and every later one has.
+    pub fn last_incarnation(&self) -> Incarnation {
+        self.last_incarnation
+    }
+
+    /// The live node of a connection with a will that this log-in would displace.
+    pub fn node_of_displaced_will(&self, log_in: &LogIn) -> Option<NodeId> {
+        let mut with_will = self.displaced(log_in).filter(|old| old.has_will());
+        with_will.find_map(|old| self.nodes.up(old.owner()?)).map(|(node, _)| node)
     }
 
     /// `Command::LogOff`.

@@ -71,6 +71,13 @@ impl Claimed {
         }
     }
 
+    pub(super) fn has_will(&self) -> bool {
+        match self {
+            Self::Clean(claim) => claim.will().is_some(),
+            Self::Persistent(session) => session.will.is_some(),
+        }
+    }
+
     pub(super) fn session(&self) -> Option<&Session> {
         match self {
             Self::Clean(_) => None,

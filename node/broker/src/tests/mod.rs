@@ -10,6 +10,7 @@ mod delayed;
 mod epochs;
 mod group_rules;
 mod instructions;
+mod late_claims;
 mod late_retained;
 mod leases;
 mod live_owner_whose_stream_is_down;
@@ -26,6 +27,7 @@ mod snapshot_on_a_serving_node;
 mod speed;
 mod time;
 mod under_way;
+mod wills;
 mod writes;
 
 use std::sync::Arc;

@@ -205,6 +205,23 @@ fn a_retained_message_of_a_connection_is_read_as_it_was_first_written() {
     }
 }
 
+/// Those came with feature level 11.
+#[test]
+fn fenced_claims_are_read_as_they_were_first_written() {
+    let log_in = LogIn { claim: persistent("c"), login: login("ann", "web"), rivals: Rivals::default() };
+    let commands = [
+        ("FencedLogIn", Command::FencedLogIn { log_in, seen: 7 }),
+        ("Flush", Command::Flush { node: 3 }),
+        ("Flushed", Command::Flushed { upto: 9 }),
+    ];
+    let now = commands
+        .each_ref()
+        .map(|(name, command)| ((*name).to_owned(), postcard::to_stdvec(command).expect("encodable")));
+    for ((_, kept), (_, command)) in first_format("fenced-claims.hex", &now).iter().zip(commands) {
+        assert_eq!(postcard::from_bytes(kept), Ok(command));
+    }
+}
+
 /// Those came with feature level 2.
 #[test]
 fn api_keys_are_read_as_they_were_first_written() {

@@ -162,3 +162,23 @@ fn log_ins_survive_in_snapshots() {
     assert_eq!(clients(&restored, "ann"), ["web web", "-phone phone"]);
     assert_eq!(restored.login("phone"), Some(login("ann", "phone")));
 }
+
+#[test]
+fn a_fenced_log_in_displaces_nothing_newer_of_another_node() {
+    for (client, rivals) in [("phone-1", REPLACE), ("phone-2", ONE_PER_DEVICE)] {
+        let mut rig = Rig::new(2);
+        let log_in = LogIn { claim: clean(client), login: login("ann", "phone"), rivals };
+        let fenced = |seen| Command::FencedLogIn { log_in: log_in.clone(), seen };
+        let before = rig.state.last_incarnation();
+        let newer = Claim { will: will("gone", 0), ..persistent("phone-1") };
+        let newer = accepted(rig.log_in(2, newer, login("ann", "phone"), rivals));
+        assert_eq!(rig.state.node_of_displaced_will(&log_in), Some(2), "{client}");
+
+        assert_eq!(rig.run(1, fenced(before)), Outcome::Stale, "{client}");
+        assert_eq!((rig.effects.len(), rig.state.owner("phone-1")), (0, Some((2, 1, newer))), "{client}");
+        accepted(rig.run(1, fenced(newer)));
+        assert_eq!(taken_over(&rig), [(2, "phone-1".to_owned())]);
+        // The claims of one node are in order.
+        accepted(rig.run(1, fenced(before)));
+    }
+}

@@ -109,6 +109,10 @@ impl PeerLanes {
         self.lanes.iter().all(|lane| lane.down_ms() < self.grace_ms)
     }
 
+    pub(super) fn is_connected(&self) -> bool {
+        self.lanes.iter().any(|lane| lane.down_ms() == 0)
+    }
+
     /// Whether a frame at QoS 1 or 2 would be accepted now.
     pub(super) fn has_room(&self) -> bool {
         self.used_bytes() < self.queue_bytes

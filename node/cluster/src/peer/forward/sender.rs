@@ -134,6 +134,11 @@ impl Forwarder {
         self.links.read().get(&node).is_some_and(|link| link.is_up())
     }
 
+    /// Whether a stream to the node is open right now. False as soon as its process is gone.
+    pub fn is_connected(&self, node: NodeId) -> bool {
+        self.links.read().get(&node).is_some_and(|link| link.is_connected())
+    }
+
     /// As [`Self::is_up`], and the queue for the node is not full.
     pub fn has_room(&self, node: NodeId) -> bool {
         self.links.read().get(&node).is_some_and(|link| link.is_up() && link.has_room())

@@ -1,0 +1,82 @@
+//! A claim may reach the log long after its client has given up and connected elsewhere. It must not affect that
+//! connection or its session.
+
+use state::FEATURE_LEVEL;
+
+use super::*;
+use crate::claim::RETRY_WINDOW;
+
+async fn start() -> Bench {
+    let mut bench = Bench::without_network(2).await;
+    bench.propose(A, Command::Raise { level: FEATURE_LEVEL });
+    bench.settle().await;
+    bench
+}
+
+fn clean_start() -> Connect<'static> {
+    Connect { client_id: "c", clean_start: true, ..Connect::new(Version::V5) }
+}
+
+/// A client outside the replicated state is invisible to takeovers, presence and groups.
+#[tokio::test(start_paused = true)]
+async fn connack_waits_for_the_claim() {
+    let mut bench = start().await;
+    let mut client = bench.dial(A, &clean_start());
+    let claim = bench.commit(A);
+    assert!(client.take().is_empty());
+    bench.apply(A, claim);
+    assert_eq!(client.take(), ["CONNACK 00"]);
+    assert!(bench.broker(A).state().owner("c").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_claim_leaves_a_newer_session_alone() {
+    for (close_is_seen, second_stays) in [(true, true), (true, false), (false, true), (false, false)] {
+        let case = format!("close is seen: {close_is_seen}, second stays: {second_stays}");
+        let mut bench = start().await;
+        let mut first = bench.dial(A, &clean_start());
+        bench.node_mut(A).paused = true;
+        if close_is_seen {
+            first.lose();
+        } else {
+            tokio::time::advance(RETRY_WINDOW).await;
+        }
+        let mut second = bench.client(B, "c", KEPT).await;
+        second.subscribe("t", Q1);
+        if !second_stays {
+            second.lose();
+        }
+        bench.settle().await;
+
+        bench.node_mut(A).paused = false;
+        bench.settle().await;
+        assert!(bench.broker(B).state().queue_head("c").is_some(), "{case}");
+        assert_eq!(second.is_closed(), !second_stays, "{case}");
+        if !close_is_seen {
+            assert_eq!(first.take(), ["CONNACK 88"], "{case}");
+        }
+    }
+}
+
+/// [MQTT-3.1.4-3]
+#[tokio::test(start_paused = true)]
+async fn a_node_that_lags_still_accepts_the_newest_connection() {
+    let mut bench = start().await;
+    bench.node_mut(A).paused = true;
+    let mut older = bench.client(B, "c", KEPT).await;
+    let mut newer = bench.dial(A, &clean_start());
+    bench.node_mut(A).paused = false;
+    bench.settle().await;
+    assert_eq!(newer.take(), ["CONNACK 00"]);
+    assert_eq!(older.take(), ["DISCONNECT 8e"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_claims_of_one_node_succeed_in_order() {
+    let mut bench = start().await;
+    let mut clients = [(); 3].map(|()| bench.dial(A, &clean_start()));
+    tokio::time::advance(RETRY_WINDOW).await;
+    bench.settle().await;
+    let replaced = vec!["CONNACK 00", "DISCONNECT 8e"];
+    assert_eq!(clients.each_mut().map(Client::take), [replaced.clone(), replaced, vec!["CONNACK 00"]]);
+}

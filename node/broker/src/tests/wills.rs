@@ -1,0 +1,94 @@
+//! The will of a client that reconnects at once.
+
+use mqtt::{ForwardProperties, Will};
+use state::FEATURE_LEVEL;
+
+use super::*;
+use crate::flush::FLUSH_TIMEOUT;
+
+const DISCONNECT: [u8; 2] = [0xe0, 0];
+
+async fn start() -> Bench {
+    let mut bench = Bench::start(3).await;
+    bench.propose(A, Command::Raise { level: FEATURE_LEVEL });
+    bench.settle().await;
+    eventually(|| bench.node(B).forwarder.is_connected(A)).await;
+    bench
+}
+
+fn device(session_expiry_s: u32) -> Connect<'static> {
+    let will = Will {
+        topic: "status",
+        payload: b"offline",
+        qos: Q0,
+        retain: false,
+        delay_s: 0,
+        expiry_s: None,
+        properties: ForwardProperties::default(),
+    };
+    let plain = Connect { client_id: "device", clean_start: false, ..Connect::new(Version::V5) };
+    Connect { will: Some(will), session_expiry_s, ..plain }
+}
+
+fn wills(bench: &Bench) -> u64 {
+    bench.broker(B).state().seen().wills_published
+}
+
+/// The old node is slow: it has read DISCONNECT, and the new node gets its commands in first [MQTT-3.14.4-3].
+#[tokio::test]
+async fn disconnect_discards_the_will_although_the_next_claim_is_faster() {
+    for expiry_s in [0, KEPT] {
+        let mut bench = start().await;
+        let mut old = bench.connected(A, &device(expiry_s)).await;
+        old.send(&DISCONNECT);
+        bench.node_mut(A).paused = true;
+        let mut new = bench.dial(B, &device(expiry_s));
+        bench.settle().await;
+        bench.node_mut(A).paused = false;
+        bench.settle().await;
+        assert_eq!((new.take().len(), new.is_closed(), wills(&bench)), (1, false, 0), "expiry {expiry_s}");
+    }
+}
+
+/// Two event loops: the one with the new connection runs first.
+#[tokio::test]
+async fn disconnect_discards_the_will_although_connect_is_read_first() {
+    let mut bench = start().await;
+    let mut old = bench.connected(B, &device(0)).await;
+    let mut new = bench.dial(B, &device(0));
+    old.send(&DISCONNECT);
+    bench.settle().await;
+    assert_eq!((new.take(), wills(&bench)), (vec!["CONNACK 00".to_owned()], 0));
+}
+
+#[tokio::test]
+async fn a_node_that_hangs_delays_a_takeover_only_until_the_timeout() {
+    let mut bench = start().await;
+    let _old = bench.connected(A, &device(0)).await;
+    bench.node_mut(A).paused = true;
+    let mut new = bench.dial(B, &device(0));
+    bench.settle().await;
+    assert!(new.take().is_empty());
+    tokio::time::pause();
+    tokio::time::advance(FLUSH_TIMEOUT).await;
+    bench.broker(B).flushes.expire(bench.broker(B));
+    bench.settle().await;
+    assert_eq!((new.take(), wills(&bench)), (vec!["CONNACK 00".to_owned()], 1));
+}
+
+/// The second connection waits for the old node. The third one finds the client id free, and overtakes it.
+#[tokio::test]
+async fn a_connection_that_waited_does_not_replace_a_newer_one() {
+    let mut bench = start().await;
+    let mut first = bench.connected(A, &device(0)).await;
+    first.send(&DISCONNECT);
+    bench.node_mut(A).paused = true;
+    let mut second = bench.dial(B, &device(0));
+    bench.commit(A);
+    bench.settle().await;
+    let mut third = bench.connected(B, &device(KEPT)).await;
+    bench.node_mut(A).paused = false;
+    bench.settle().await;
+    assert_eq!(second.take(), ["CONNACK 88"]);
+    assert!(!third.is_closed());
+}
