@@ -47,6 +47,22 @@ fn a_client_id_belongs_to_its_last_connection() {
     last.ping().expect("still connected");
 }
 
+/// Sparkplug's birth and death messages depend on this order.
+#[test]
+fn the_old_will_precedes_the_first_message_after_a_takeover() {
+    let cluster = Cluster::start(3);
+    let mut watcher = connect(&cluster, 3, "watcher");
+    watcher.subscribe(&[("status", 0)]).expect("subscribes");
+    let device = Options::v311("device").will(Will::new("status", "offline", 1));
+    let mut half_open = vec![Client::connect(cluster.mqtt(1), &device).expect("connects")];
+    for round in 1..=100 {
+        let mut next = Client::connect(cluster.mqtt(1 + round % 2), &device).expect("connects");
+        next.publish("status", "online", 0).expect("publishes");
+        half_open.push(next);
+        assert_eq!(watcher.texts(2, SOON).expect("both"), ["offline", "online"], "round {round}");
+    }
+}
+
 /// The client does not wait for the end of the old stream [MQTT-3.14.4-3].
 #[test]
 fn a_client_that_disconnects_and_returns_at_once_leaves_no_will() {

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::raft::{Replica, SnapshotView, Stored};
@@ -30,7 +31,11 @@ impl Replica for Applier {
             // A flow sees each message once: on the node that has proposed the cause.
             let is_ours = self.0.is_alive() && pack.origin == self.0.me();
             state.set_presence_tapped(is_ours && self.0.tap().is_some_and(|tap| tap.wants_presence()));
+            let wills_before = state.seen().wills_published;
             let outcomes = state.apply(index, term, &pack, &mut effects)?;
+            if state.seen().wills_published > wills_before {
+                self.0.last_will_index.store(index, Ordering::Release);
+            }
             self.0.check_outdated(&effects)?;
             self.0.clock.ticked(state.clock_ms());
             self.0.note_the_time(&state);
@@ -109,6 +114,7 @@ impl Replica for Applier {
         let state = State::read(from, self.0.queue_memory.clone())?;
         self.0.note_the_time(&state);
         self.0.policy.follow(&state);
+        self.0.last_will_index.store(index, Ordering::Release);
         let old = std::mem::replace(&mut *self.0.state.write(), state);
         // The skipped entries may have held deliveries and takeovers for the connections of this epoch. They
         // may also have held its NodeUp, and even its NodeDown: then nothing would ever begin it.

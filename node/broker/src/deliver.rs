@@ -7,9 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use cluster::peer::forward::{Delivering, Frame, PeerGone, SendError, ToGroup};
 use mqtt::{Message, Publication, QoS, ReasonCode};
-use session::{
-    AckTicket, Conn, Copies, Delivered, Delivery, GroupDelivery, Metric, Path, PublishOrder, PublishRefusal,
-};
+use session::{AckTicket, Conn, Copies, Delivered, Delivery, GroupDelivery, Metric, Path, PublishRefusal};
 use smallvec::SmallVec;
 use state::{AtQos0, Online};
 use tokio::sync::oneshot;
@@ -257,7 +255,6 @@ impl Broker {
         // One client may have made many shared subscriptions, and each gets a copy. A broadcast takes this turn no time.
         let made = here.unwrap_or(0) + plan.shared.len();
         let lane = lane_of(conn);
-        let barrier = order.as_deref().map_or(0, PublishOrder::barrier);
         let targets = plan.nodes.iter().map(|node| (*node, None));
         // An owned copy, which all shared subscriptions use.
         let copy = OnceCell::new();
@@ -267,6 +264,9 @@ impl Broker {
                 taken |= share.is_some_and(|share| self.deliver_shared(share, publication));
                 continue;
             }
+            // The will of the client's previous connection is applied here, but perhaps not yet on that node.
+            let last_will = || self.last_will_index.load(Ordering::Acquire);
+            let barrier = order.get_or_insert_default().barrier(last_will);
             let frame = Frame { publication: *publication, barrier, share };
             if ticket.is_none() {
                 // If there is no room for it, the forwarder drops and counts it.

@@ -136,6 +136,8 @@ pub struct Broker {
     local: ShardedRwLock<Local>,
     clients: Clients,
     flushes: flush::Flushes,
+    /// The last applied entry that may have published a will.
+    last_will_index: AtomicU64,
     client_log: ClientLog,
     publish_timer: publish_timer::PublishTimer,
     /// Sessions that this node reads itself.
@@ -186,6 +188,7 @@ impl Broker {
             local: ShardedRwLock::new(Local::default()),
             clients: Clients::default(),
             flushes: flush::Flushes::default(),
+            last_will_index: AtomicU64::new(0),
             client_log: ClientLog::default(),
             publish_timer: publish_timer::PublishTimer::default(),
             consumers: consumer::Consumers::default(),

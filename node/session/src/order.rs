@@ -226,8 +226,13 @@ impl PublishOrder {
         self.forwarded -= 1;
     }
 
-    /// Index of the publisher's last logged publish.
-    pub fn barrier(&self) -> LogIndex {
+    /// The index that a node must have applied before it delivers a forward: that of the publisher's last logged publish.
+    /// If there is none yet, `initial` sets it, once.
+    pub fn barrier(&mut self, initial: impl FnOnce() -> LogIndex) -> LogIndex {
+        if self.barrier == 0 {
+            // Every node that serves has applied the first entry.
+            self.barrier = initial().max(1);
+        }
         self.barrier
     }
 }
@@ -262,7 +267,15 @@ mod tests {
         assert!(order.admits(Path::Log) && !order.admits(Path::Direct));
         order.log_ended(7, 9);
         assert!(order.admits(Path::Direct));
-        assert_eq!(order.barrier(), 7);
+        assert_eq!(order.barrier(|| 9), 7);
+    }
+
+    #[test]
+    fn the_initial_barrier_is_set_once() {
+        for (initial, barrier) in [(0, 1), (5, 5)] {
+            let mut order = PublishOrder::default();
+            assert_eq!((order.barrier(|| initial), order.barrier(|| 9)), (barrier, barrier));
+        }
     }
 
     #[test]

@@ -34,6 +34,30 @@ fn wills(bench: &Bench) -> u64 {
     bench.broker(B).state().seen().wills_published
 }
 
+/// The watcher's node has not applied the will when the frame with the next message arrives.
+#[tokio::test]
+async fn a_will_precedes_the_messages_of_the_next_connection() {
+    for (qos, is_takeover) in [(Q0, true), (Q1, true), (Q0, false)] {
+        let mut bench = start().await;
+        let mut watcher = bench.subscriber(C, "watcher", 0, "status", Q0).await;
+        let mut old = bench.connected(A, &device(0)).await;
+        bench.node_mut(C).paused = true;
+        if !is_takeover {
+            old.lose();
+            bench.settle().await;
+        }
+        let mut new = bench.connected(B, &device(0)).await;
+        new.publish("status", "online", qos);
+        let arrives = eventually(|| bench.node(C).forwarder.stats().received > 0);
+        let early = tokio::time::timeout(std::time::Duration::from_millis(100), arrives).await;
+        assert!(early.is_err(), "{qos:?}, takeover: {is_takeover}");
+
+        bench.node_mut(C).paused = false;
+        bench.settle().await;
+        assert_eq!(watcher.wait(2).await, ["PUBLISH status offline q0", "PUBLISH status online q0"]);
+    }
+}
+
 /// The old node is slow: it has read DISCONNECT, and the new node gets its commands in first [MQTT-3.14.4-3].
 #[tokio::test]
 async fn disconnect_discards_the_will_although_the_next_claim_is_faster() {
