@@ -195,6 +195,17 @@ fn the_largest_mqtt_packet_passes() {
 }
 
 #[test]
+fn connections_beyond_the_accept_rate_wait() {
+    let cluster = Cluster::start_with(1, "[limits]\naccept_rate = 20\n");
+    let began = Instant::now();
+    for _ in 0..60 {
+        Client::connect(cluster.mqtt(1), &Options::v5(&fresh("c"))).expect("connects");
+    }
+    // Three seconds, less the initial burst.
+    assert!(began.elapsed() > Duration::from_millis(1_500), "{:?}", began.elapsed());
+}
+
+#[test]
 fn limits_are_announced() {
     let toml = "[limits]\nmax_packet_size_bytes = 5000\nreceive_maximum = 7\ntopic_alias_maximum = 0\n\
                 session_expiry_max_s = 60\nkeep_alive_max_s = 30\n";

@@ -54,7 +54,7 @@ impl ListenerLimits {
         self.clients.fetch_sub(1, Ordering::Relaxed);
     }
 
-    fn take(&self, now_ns: u64) -> Result<(), u64> {
+    pub(super) fn take(&self, now_ns: u64) -> Result<(), u64> {
         self.accept_rate().map_or(Ok(()), |rate| self.bucket.take(rate, now_ns))
     }
 
@@ -106,13 +106,13 @@ impl AcceptLimiter {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_lower_of_two_rates_applies_and_does_not_use_up_the_other() {
+    #[tokio::test(start_paused = true)]
+    async fn the_lower_of_two_rates_applies_and_does_not_use_up_the_other() {
         let (door, rate) = (AcceptLimiter::new(), Rate::new(1, 5_000));
         let (slow, free) = (ListenerLimits::new(None, Rate::new(1, 2_000)), ListenerLimits::default());
         let admitted = |share: &ListenerLimits| (0..10).filter(|_| door.admit(rate, share).is_ok()).count();
         assert_eq!((admitted(&slow), admitted(&free)), (2, 3));
-        assert!((500..=1_000).contains(&door.admit(rate, &free).expect_err("none is left")));
+        assert_eq!(door.admit(rate, &free), Err(1_000));
         door.give_back(rate, &free);
         assert_eq!(admitted(&slow), 0, "its own rate is used up");
         assert_eq!(admitted(&free), 1);

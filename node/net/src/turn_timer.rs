@@ -52,18 +52,18 @@ impl TurnTimer {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_longest_turn_counts_even_while_it_is_running() {
+    #[tokio::test(start_paused = true)]
+    async fn the_longest_turn_counts_even_while_it_is_running() {
         let drift = TurnTimer::new();
         assert_eq!(drift.take(), Duration::ZERO);
         let pause = Duration::from_millis(20);
         drift.turn_begins();
-        std::thread::sleep(pause);
-        assert!(drift.take() >= pause);
+        tokio::time::advance(pause).await;
+        assert_eq!(drift.take(), pause);
         drift.turn_ends();
         drift.turn_begins();
         drift.turn_ends();
-        assert!(drift.take() >= pause, "not the last, the longest");
-        assert!(drift.take() < pause);
+        assert_eq!(drift.take(), pause, "not the last, the longest");
+        assert_eq!(drift.take(), Duration::ZERO);
     }
 }

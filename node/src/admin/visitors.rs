@@ -54,10 +54,13 @@ impl AddressLimits {
 impl LimitedConnection {
     /// How long this connection must wait before its handshake.
     pub fn handshake_after(&self) -> Duration {
+        self.handshake_delay(env::boot_ms() * 1_000_000)
+    }
+
+    fn handshake_delay(&self, now_ns: u64) -> Duration {
         let Some(rate) = Rate::new(HANDSHAKES_PER_S, HANDSHAKES_BURST_MS) else { return Duration::ZERO };
         let mut sources = self.all.0.lock();
         let source = sources.entry(self.address).or_default();
-        let now_ns = env::boot_ms() * 1_000_000;
         Duration::from_nanos(source.handshakes.spend(rate, now_ns, 1, u64::MAX))
     }
 }
@@ -82,9 +85,9 @@ mod tests {
         assert_eq!(held.len(), CONNECTIONS_MAX);
         assert!(visitors.enter(greedy).is_none());
         let other = visitors.enter(modest).expect("room");
-        let waits: Vec<_> = held.iter().map(LimitedConnection::handshake_after).collect();
+        let waits: Vec<_> = held.iter().map(|connection| connection.handshake_delay(0)).collect();
         assert!(waits[0].is_zero() && waits[99] > Duration::from_millis(500), "{waits:?}");
-        assert!(other.handshake_after().is_zero());
+        assert!(other.handshake_delay(0).is_zero());
         held.pop();
         assert!(visitors.enter(greedy).is_some());
     }

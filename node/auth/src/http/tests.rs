@@ -412,7 +412,9 @@ async fn retry_after_is_respected() {
     let http = callback(&HttpAuthConfig { timeout_ms: 3_000, ..config(&server) });
     let began = env::now();
     allowed(judged(&http, login("c1", "ann", "secret")).await);
-    assert!(env::now() - began >= Duration::from_secs(1));
+    let until = http.shared.rests_until.lock().expect("a rest");
+    assert!(until >= began + Duration::from_secs(1), "the pause is what the server asked for");
+    assert!(until <= env::now(), "the log-in has waited for its end");
     // The pause is longer than a log-in waits: all are refused without a request.
     for client in ["c2", "c3", "c4"] {
         assert_eq!(denied(judged(&http, login(client, "ann", "secret")).await), UNANSWERED);

@@ -7,7 +7,6 @@ use auth::Outcome;
 use mqtt::{Connect, QoS, ReasonCode, SubOptions, SubscribeFilter, Version, encode};
 use session::testing::{FakeExchange, auth_bytes, encoded, packets, publish_bytes};
 use session::{Cause, Limits, Metric, WriteBatch};
-use util::env;
 
 use super::{Running, start};
 use crate::{Bound, Kind, ListenerOptions};
@@ -286,20 +285,16 @@ fn tcp_keepalive_is_on() {
     });
 }
 
+/// The event loop's timers fire. `over_pipes` checks when, on a paused clock.
 #[test]
 fn real_time_outs() {
     let limits = Limits { connect_timeout_ms: 300, ..Limits::default() };
     let running = start(Kind::Tcp, limits, 1);
-    let began = env::now();
     let mut silent = dial(&running);
     let mut pinger = connect(&running, &Connect { keep_alive_s: 1, ..v5("c") });
     assert!(read_end(&mut silent).is_empty());
-    assert!(began.elapsed() >= Duration::from_millis(300));
-    let began = env::now();
     pinger.write_all(&[0xC0, 0]).expect("reads");
     assert_eq!(packets(&read_end(&mut pinger), Version::V5), ["PINGRESP", "DISCONNECT 8d"]);
-    let elapsed = began.elapsed();
-    assert!(elapsed >= Duration::from_millis(1495) && elapsed < Duration::from_secs(4), "{elapsed:?}");
 }
 
 /// A connection without Keep Alive is checked only once a minute.
@@ -366,15 +361,14 @@ fn draining() {
     let running = start(Kind::Tcp, Limits::default(), 1);
     let mut polite = connect(&running, &v5("a"));
     let mut stubborn = connect(&running, &v311("b"));
-    let began = env::now();
     let drained = std::thread::scope(|scope| {
-        let draining = scope.spawn(|| running.server.drain(Duration::from_secs(5)));
+        let draining = scope.spawn(|| running.server.drain(Duration::from_secs(60)));
         assert_eq!(packets(&read_end(&mut polite), Version::V5), ["DISCONNECT 8b"]);
         assert!(read_end(&mut stubborn).is_empty());
+        running.until("clients that do not close are cut off", |_| draining.is_finished());
         draining.join()
     });
     drained.expect("drained");
-    assert!(began.elapsed() < Duration::from_secs(4), "clients that do not close are cut off");
     assert_eq!(running.context.counters.get(Metric::Sockets), 0);
     assert_eq!(running.service.calls.lock().iter().filter(|call| **call == "ended Server").count(), 2);
     assert!(std::net::TcpStream::connect(running.address).is_err(), "nobody listens");

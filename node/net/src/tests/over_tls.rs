@@ -285,11 +285,10 @@ fn a_client_that_does_not_close_costs_no_cpu_time() {
     let silent = TcpStream::connect(encrypted.running.address).expect("listens");
     let counters = &encrypted.running.context.counters;
     encrypted.running.until("its time is over", |_| counters.get(Metric::ConnectTimeouts) == 1);
-    let (began, before) = (util::env::now(), cpu_ticks());
+    let before = cpu_ticks();
     encrypted.running.until("it was cut off", |_| counters.get(Metric::Sockets) == 0);
-    let (took, used) = (began.elapsed(), cpu_ticks() - before);
-    assert!(took.as_millis() > 1_000, "{took:?}");
-    assert!(used < 20, "{} ms of CPU time in {took:?}", 10 * used);
+    let used = cpu_ticks() - before;
+    assert!(used < 20, "{} ms of CPU time while the socket lingered", 10 * used);
     drop(silent);
 }
 

@@ -3,11 +3,9 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
 
-use super::stall::cpu_time;
 use super::*;
 use crate::limits::LISTING_VISITS_MAX;
 
@@ -16,8 +14,6 @@ const SESSIONS: usize = 100_000;
 const PASSERS: usize = 10_000;
 const PACK: usize = 500;
 const PAGE: usize = 1_000;
-/// The longest that a page may take.
-const BOUND: Duration = Duration::from_millis(20);
 
 fn state(rig: &RwLock<Rig>) -> MappedRwLockReadGuard<'_, State> {
     RwLockReadGuard::map(rig.read(), |rig| &rig.state)
@@ -88,39 +84,34 @@ fn churn(rig: &RwLock<Rig>, stop: &AtomicBool) -> usize {
     count
 }
 
-/// Lists all clients and a rare one, and checks the time of each page.
-fn list_quickly(rig: &RwLock<Rig>) {
+/// Lists all clients and a rare one, and counts the clients that each page visits.
+fn list_all(rig: &RwLock<Rig>) {
     for (what, like) in [("all", ""), ("a rare one", "device-77777")] {
-        let (mut seen, mut pages, mut longest) = (BTreeSet::new(), 0, Duration::ZERO);
+        let mut seen = BTreeSet::new();
         let mut span = Some(Span::after(None));
         while let Some(from) = span {
-            let timed = || {
-                let begun = cpu_time();
-                let listed = page(rig, &from, |client| client.client.contains(like));
-                (cpu_time() - begun, listed)
-            };
-            // A busy machine slows down one try now and then. A slow page is slow in both.
-            let ((first, _), (second, (found, next))) = (timed(), timed());
-            longest = longest.max(first.min(second));
-            pages += 1;
+            let visited = Cell::new(0);
+            let (found, next) = page(rig, &from, |client| {
+                visited.set(visited.get() + 1);
+                client.client.contains(like)
+            });
+            assert!(visited.get() <= 2 * LISTING_VISITS_MAX, "{what}: a page visited {visited:?} clients");
             span = next;
             for client in found.into_iter().filter(|client| client.client.starts_with("device-")) {
                 assert!(seen.insert(client.client), "listed twice");
             }
         }
-        println!("{what}: {} clients on {pages} pages, the longest in {longest:?}", seen.len());
         assert_eq!(seen.len(), if like.is_empty() { SESSIONS } else { 1 });
-        assert!(longest < BOUND, "{what}: a page took {longest:?}");
     }
 }
 
 #[test]
-fn pages_are_quick_with_many_sessions_while_clients_come_and_go() {
+fn pages_are_bounded_with_many_sessions_while_clients_come_and_go() {
     let (rig, stop) = (crowd(SESSIONS), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let churning = scope.spawn(|| churn(&rig, &stop));
         // In a thread, so that the churn stops after a failure too. The scope would wait for it for ever.
-        let listed = scope.spawn(|| list_quickly(&rig)).join();
+        let listed = scope.spawn(|| list_all(&rig)).join();
         stop.store(true, Ordering::Relaxed);
         listed.expect("the listings pass");
         let passed = churning.join().expect("no panic");

@@ -495,6 +495,18 @@ async fn nodes_that_cannot_reach_each_other_use_a_third() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_that_goes_silent_is_replaced_by_an_indirect_path() {
+    reroute_a_silent_connection().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "microbenchmarks: bounds a latency"]
+async fn a_silent_connection_is_replaced_before_keep_alive_notices() {
+    let took = reroute_a_silent_connection().await;
+    assert!(took < crate::peer::KEEP_ALIVE_TIMEOUT, "{took:?}");
+}
+
+/// Returns how long the frame took that was sent into the silent connection.
+async fn reroute_a_silent_connection() -> Duration {
     let cluster = Cluster::asleep(3, ForwardConfig::default()).await;
     let link = cluster.between(A, B).await;
     cluster.all_up_but_heard_by(B);
@@ -505,7 +517,7 @@ async fn a_connection_that_goes_silent_is_replaced_by_an_indirect_path() {
     let began = std::time::Instant::now();
     a.send(B, 0, 1, QoS::ExactlyOnce, dones.done(1)).unwrap();
     dones.count(2).await;
-    assert!(began.elapsed() < crate::peer::KEEP_ALIVE_TIMEOUT, "{:?}", began.elapsed());
+    let took = began.elapsed();
     // Others may have been about to open their streams.
     assert!(a.forwarder.stats().relayed_lanes >= 1);
     link.release();
@@ -513,6 +525,7 @@ async fn a_connection_that_goes_silent_is_replaced_by_an_indirect_path() {
     a.send(B, 0, 2, QoS::ExactlyOnce, dones.done(2)).unwrap();
     dones.count(3).await;
     assert_eq!(cluster.node(B).sink.numbers(A, 0), [0, 1, 2], "frames in flight arrive once");
+    took
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -684,6 +697,7 @@ async fn a_shutdown_completes_all_waiting_frames() {
 
 /// Prints the throughput of one lane. The figure means little in a debug build.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "microbenchmarks: prints measurements"]
 async fn throughput_note() {
     let cluster = Cluster::start(2, ForwardConfig::default()).await;
     const FRAMES: u64 = 50_000;

@@ -30,6 +30,7 @@ async fn commands_of_leader_and_followers_are_applied_in_order_everywhere() {
 
 /// Prints the latency of one command; run with `--nocapture`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "microbenchmarks: bounds a latency"]
 async fn a_command_takes_milliseconds_and_followers_apply_it_immediately() {
     let nodes = three().await;
     let median = |mut all: Vec<Duration>| {

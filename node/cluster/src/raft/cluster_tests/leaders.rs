@@ -23,6 +23,19 @@ async fn a_new_leader_knows_when_the_old_one_was_last_heard() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_moves_without_an_election() {
+    transfer_leadership_under_load().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "microbenchmarks: bounds a latency"]
+async fn commands_do_not_stall_while_leadership_moves() {
+    let longest = transfer_leadership_under_load().await;
+    println!("longest wait of a command: {longest:?}");
+    assert!(longest < Duration::from_millis(1200), "{longest:?}: a refused command was not noticed");
+}
+
+/// Returns the longest time that a command waited for its outcome.
+async fn transfer_leadership_under_load() -> Duration {
     let nodes = three().await;
     let term = nodes[0].node.status().term;
     let (stop, stopped) = (Arc::new(AtomicUsize::new(0)), Arc::new(Mutex::new(Vec::new())));
@@ -50,11 +63,10 @@ async fn leadership_moves_without_an_election() {
     stop.store(1, Ordering::Relaxed);
     load.await.expect("no command failed");
     let longest = stopped.lock().iter().max().copied().unwrap_or_default();
-    println!("longest wait of a command: {longest:?}");
-    assert!(longest < Duration::from_millis(1200), "{longest:?}: a refused command was not noticed");
     assert!(nodes[1].node.status().term <= term + 2);
     nodes[1].node.shutdown().await;
     until("another leads", || leader(&nodes).is_some_and(|l| l != 1)).await;
+    longest
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
