@@ -348,8 +348,11 @@ fn sessions_and_wills_follow_the_standard_after_every_end() {
         });
         let ends_took = began.elapsed();
         publish(&mut publisher, &walkers, &prefix, "away", |_| true);
-        for (back, at_s) in [(Back::Mid, BACK_MID_S), (Back::Late, BACK_LATE_S)] {
-            pass(Duration::from_secs(at_s).saturating_sub(began.elapsed()));
+        // On a busy machine the last connections end late, and their sessions expire that much later.
+        let late =
+            Duration::from_secs(BACK_LATE_S).max(ends_took + Duration::from_secs(u64::from(EXPIRY_S) + 2));
+        for (back, at) in [(Back::Mid, Duration::from_secs(BACK_MID_S)), (Back::Late, late)] {
+            pass(at.saturating_sub(began.elapsed()));
             each(&|row| row.back == back, &|walker| walker.back(&nodes));
         }
         publish(&mut publisher, &walkers, &prefix, "back", |_| true);
