@@ -55,6 +55,8 @@ pub struct Setup {
     pub namespaces: Option<Namespaces>,
     /// Sets each node's server reference, so that clients can be redirected to it.
     pub referring: bool,
+    /// The binary that the nodes start with, instead of the one under test.
+    pub binary: Option<PathBuf>,
 }
 
 impl Cluster {
@@ -152,6 +154,9 @@ impl Cluster {
                 let mut node = Node::new(&format!("n{i}"), dir.path(), ports.node());
                 node.configure(&setup.toml);
                 node.configure_tls(&setup.encrypted);
+                if let Some(binary) = &setup.binary {
+                    node.set_binary(binary);
+                }
                 if setup.referring {
                     let reference = node.ports.mqtt.to_string();
                     node.set_variable("ROOKERY__NODE__SERVER_REFERENCE", &reference);

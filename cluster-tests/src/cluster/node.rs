@@ -26,6 +26,8 @@ pub struct Node {
     /// The address that other nodes use, if it is not the peer port.
     advertised: Option<SocketAddr>,
     dir: PathBuf,
+    /// The binary to run; `None`: the one under test.
+    binary: Option<PathBuf>,
     /// More configuration for this node.
     extra: String,
     /// More configuration for both encrypted listeners.
@@ -49,6 +51,7 @@ impl Node {
             ports,
             advertised: None,
             dir,
+            binary: None,
             extra,
             encrypted,
             descriptors: None,
@@ -71,6 +74,15 @@ impl Node {
     /// The address that other nodes use.
     pub fn peer(&self) -> SocketAddr {
         self.advertised.unwrap_or(self.ports.peer)
+    }
+
+    /// Runs another binary from the next start.
+    pub fn set_binary(&mut self, path: &Path) {
+        self.binary = Some(path.into());
+    }
+
+    fn binary(&self) -> PathBuf {
+        self.binary.clone().unwrap_or_else(binary)
     }
 
     /// Limits the descriptors of the process from its next start.
@@ -132,10 +144,10 @@ impl Node {
     /// The command that runs this node, for tests that expect it to fail.
     pub fn command(&self) -> Command {
         let mut command = match self.descriptors {
-            None => Command::new(binary()),
+            None => Command::new(self.binary()),
             Some(most) => {
                 let mut shell = Command::new("sh");
-                shell.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &most.to_string()]).arg(binary());
+                shell.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &most.to_string()]).arg(self.binary());
                 shell
             }
         };
@@ -156,7 +168,8 @@ impl Node {
         assert!(!self.running(), "{} is already running", self.name);
         let both = File::try_clone(&log).expect("a second handle of the log");
         let child = self.command().stdout(log).stderr(both).spawn();
-        self.child = Some(child.unwrap_or_else(|e| panic!("{} cannot be started: {e}", binary().display())));
+        self.child =
+            Some(child.unwrap_or_else(|e| panic!("{} cannot be started: {e}", self.binary().display())));
     }
 
     pub fn running(&mut self) -> bool {

@@ -1,13 +1,15 @@
-//! Rolling restarts, as for an upgrade. Clients of the other nodes notice nothing.
+//! Rolling restarts, and rolling upgrades from the previous release.
 
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use cluster_tests::cluster::Cluster;
-use cluster_tests::mqtt::{Client, Options, Version};
+use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, PATIENT, Setup, binary};
+use cluster_tests::failover::Load;
+use cluster_tests::mqtt::{Client, Options, Version, Will};
 use cluster_tests::traffic::{Collector, Traffic};
 use cluster_tests::{fresh, http, wait};
 use state::FEATURE_LEVEL;
@@ -88,14 +90,176 @@ fn a_rolling_restart_loses_nothing_and_does_not_affect_other_nodes() {
     collector.expect_all(&acked, &addresses, DRAIN);
 }
 
+/// The cluster's feature level as node `i` reports it; `None` until the members have agreed on one.
+fn feature_level(cluster: &Cluster, i: usize) -> Option<u64> {
+    let (_, body) = http::get(cluster.api(i), "/api/v1/cluster").ok()?;
+    let status: serde_json::Value = serde_json::from_str(&body).ok()?;
+    status["feature_level"].as_u64().filter(|level| *level > 0)
+}
+
+#[track_caller]
+fn expect_feature_level(cluster: &Cluster, level: u64) {
+    for i in 1..=cluster.len() {
+        wait::eventually(&format!("feature level {level} on n{i}"), AGREE_TIMEOUT, || {
+            (feature_level(cluster, i) == Some(level)).then_some(())
+        });
+    }
+}
+
 #[test]
 fn members_agree_on_the_feature_level() {
-    let cluster = Cluster::start(3);
-    for i in 1..=3 {
-        wait::eventually("a feature level", DRAIN, || {
-            let (_, body) = http::get(cluster.api(i), "/api/v1/cluster").ok()?;
-            let status: serde_json::Value = serde_json::from_str(&body).ok()?;
-            (status["feature_level"] == FEATURE_LEVEL).then_some(())
-        });
+    expect_feature_level(&Cluster::start(3), FEATURE_LEVEL.into());
+}
+
+/// A cluster under load whose nodes change their version, and everything that it has acknowledged meanwhile.
+struct Rollout {
+    /// Checks QoS 2 for duplicates across reconnects, which `traffic` cannot.
+    failover_test: Load,
+    traffic: Traffic,
+    collector: Collector,
+    /// A persistent session that is offline from before the first upgrade until after the last.
+    offline: Options,
+    /// Topics of the retained messages and wills that are queued for `offline`. Each is also its message's payload.
+    retained: Vec<String>,
+    cluster: Cluster,
+}
+
+impl Rollout {
+    fn start(release: &Path) -> Self {
+        let setup = Setup { toml: PATIENT.into(), binary: Some(release.into()), ..Setup::default() };
+        let cluster = Cluster::set_up(3, setup).expect("plain processes work on every machine");
+        let offline = Options::v5("offline").persistent();
+        let mut client = Client::connect(cluster.mqtt(1), &offline).expect("connects");
+        assert_eq!(client.subscribe(&[("retained/#", 2)]).expect("SUBACK"), [2]);
+        client.disconnect().expect("disconnects");
+        let collector = Collector::subscribe(cluster.mqtt(1), "load");
+        let traffic = Traffic::at_rate("load", &cluster.mqtt_all(), 3, 100);
+        let failover_test = Load::start(&["--rate", "80", "--api", &cluster.api(1).to_string()]);
+        let mut rollout = Self { failover_test, traffic, collector, offline, retained: Vec::new(), cluster };
+        rollout.exercise(1);
+        rollout
+    }
+
+    /// Stops node `i` gracefully and starts it with another binary.
+    fn switch(&mut self, i: usize, to: &Path) {
+        println!("n{i} switches to {}", to.display());
+        self.cluster.node(i).stop();
+        self.cluster.node(i).set_binary(to);
+        self.restart(i);
+    }
+
+    /// Kills node `i`, which has a client with a will, and starts it again with the same binary.
+    fn crash(&mut self, i: usize) {
+        println!("n{i} is killed");
+        let topic = format!("retained/{}", fresh("will"));
+        let will = Will { retain: true, ..Will::new(&topic, &topic, 2) };
+        let options = Options::v5(&fresh("device")).will(will);
+        let _connected = Client::connect(self.cluster.mqtt(i), &options).expect("connects");
+        self.cluster.kill9(i);
+        self.cluster.wait_up(i, false);
+        self.retained.push(topic);
+        self.restart(i);
+    }
+
+    fn restart(&mut self, i: usize) {
+        // The node then has to catch up on entries that other versions wrote.
+        self.traffic.wait_more(100);
+        self.cluster.restart(i);
+        self.exercise(i);
+    }
+
+    /// Moves the collector's session to node `i`, and sends a retained message from every node to every node.
+    fn exercise(&mut self, i: usize) {
+        self.collector.move_to(self.cluster.mqtt(i));
+        self.traffic.wait_more(100);
+        self.collector.collect(Duration::from_millis(200));
+        let prefix = format!("retained/{}", fresh("round"));
+        let connect = |address| {
+            let mut client = Client::connect(address, &Options::v5(&fresh("clean"))).expect("connects");
+            assert_eq!(client.subscribe(&[(&format!("{prefix}/+"), 2)]).expect("SUBACK"), [2]);
+            client
+        };
+        let mut clients: Vec<Client> = self.cluster.mqtt_all().into_iter().map(connect).collect();
+        for from in 0..clients.len() {
+            let topic = format!("{prefix}/n{}", from + 1);
+            assert_eq!(clients[from].retain(&topic, &topic, 2).expect("acknowledged"), 0);
+            for client in &mut clients {
+                assert_eq!(client.recv(DRAIN).expect("delivered on every node").text(), topic);
+            }
+            self.retained.push(topic);
+        }
+    }
+
+    /// Stops the load, and checks that everything acknowledged has arrived.
+    fn verify(mut self) -> Cluster {
+        let acked = self.traffic.stop();
+        self.collector.expect_all(&acked, &self.cluster.mqtt_all(), DRAIN);
+
+        let (code, report, said) = self.failover_test.stop();
+        assert_eq!(code, Some(0), "{report} {said}");
+        assert!(report["acknowledged"].as_u64() > Some(100), "{report}");
+
+        self.retained.sort();
+        let expect_each_once = |mut client: Client, what: &str| {
+            let mut texts = client.texts(self.retained.len(), DRAIN).expect(what);
+            texts.sort();
+            assert_eq!(texts, self.retained, "{what}");
+            assert!(client.quiet().expect("connected"), "{what}: more than was published");
+        };
+        let client = Client::connect(self.cluster.mqtt(2), &self.offline).expect("connects");
+        assert!(client.session_present, "the offline session is lost");
+        expect_each_once(client, "the queue of the offline session");
+        for address in self.cluster.mqtt_all() {
+            let mut client = Client::connect(address, &Options::v5(&fresh("reader"))).expect("connects");
+            client.subscribe(&[("retained/#", 1)]).expect("SUBACK");
+            expect_each_once(client, "the retained messages");
+        }
+        let total: usize = acked.values().map(Vec::len).sum();
+        println!(
+            "none lost: {total} messages at QoS 1, {} of `failover test`, {} retained messages and wills",
+            report["acknowledged"],
+            self.retained.len()
+        );
+        self.cluster
+    }
+}
+
+#[test]
+#[ignore = "upgrade: needs a build of the previous release"]
+fn a_rolling_upgrade_from_the_previous_release_loses_nothing() {
+    let previous = std::env::var_os("ROOKERY_PREVIOUS_BIN").map(PathBuf::from);
+    let previous = previous.expect("ROOKERY_PREVIOUS_BIN is not set: run scripts/test upgrade");
+    let current = binary();
+    let mut rollout = Rollout::start(&previous);
+    let old_level = wait::eventually("a feature level", AGREE_TIMEOUT, || feature_level(&rollout.cluster, 1));
+    let last = rollout.cluster.leader();
+    let (first, second) = (last % 3 + 1, (last + 1) % 3 + 1);
+
+    // An old leader with a new follower, which may roll back as long as the level has not risen.
+    rollout.switch(first, &current);
+    rollout.crash(first);
+    rollout.switch(first, &previous);
+    rollout.switch(first, &current);
+    rollout.switch(second, &current);
+    // A new leader with an old follower.
+    rollout.crash(last);
+    expect_feature_level(&rollout.cluster, old_level);
+
+    rollout.switch(last, &current);
+    expect_feature_level(&rollout.cluster, FEATURE_LEVEL.into());
+    // Now with the commands of the new level, on the state that the old release left.
+    rollout.crash(second);
+    let mut cluster = rollout.verify();
+    println!("feature level {old_level} before, {FEATURE_LEVEL} after");
+
+    if old_level < FEATURE_LEVEL.into() {
+        // Too late to roll back: the old release must exit, and leave its data usable.
+        let node = cluster.node(last);
+        node.stop();
+        node.set_binary(&previous);
+        node.spawn();
+        assert!(!node.wait_exit().success(), "the previous release exits with an error");
+        node.set_binary(&current);
+        cluster.restart(last);
     }
 }
