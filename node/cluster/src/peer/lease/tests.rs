@@ -406,22 +406,17 @@ async fn a_broken_connection_to_the_leader_costs_no_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn waiting_for_everybody_is_quick() {
-    let cluster = Cluster::start(LeaseTimes::default()).await;
+async fn waiting_for_everybody_needs_no_renewal() {
+    // The next renewal is due long after `soon` has given up.
+    let times = LeaseTimes { lease_ms: 3_600_000, fence_ms: 3_000_000, renew_ms: 600_000, ..TIMES };
+    let cluster = Cluster::start(times).await;
     cluster.all_valid().await;
     for asker in [1, 2] {
-        let mut took_us = Vec::new();
         for _ in 0..300 {
             let index = cluster.world.commit();
-            let began = std::time::Instant::now();
             cluster.apply(index, &[1, 2, 3]);
             assert!(soon(cluster.wait_for(asker, index)).await.unwrap());
-            took_us.push(began.elapsed().as_micros());
         }
-        took_us.sort_unstable();
-        let (p50, p99) = (took_us[150], took_us[297]);
-        println!("applied everywhere, asked on node {asker} of 3, led by 1: p50 {p50} us, p99 {p99} us");
-        assert!(p50 < 50_000, "not by the next renewal");
     }
 }
 
