@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::{Cluster, PATIENT};
 use cluster_tests::mqtt::{Client, Options, Prop, Props, prop};
+use cluster_tests::wait::pass;
 use cluster_tests::{fresh, http};
 use serde_json::{Value, json};
 
@@ -156,4 +157,26 @@ fn a_delayed_message_keeps_its_properties() {
     assert_eq!(props.user(), [("a", "b"), ("a", "c")]);
     assert!(props.number(prop::MESSAGE_EXPIRY_S).is_some_and(|left| (590..=600).contains(&left)));
     assert_eq!(call(http::get(api, "/api/v1/retained"))["messages"][0]["topic"], "kept");
+}
+
+#[test]
+fn a_loss_of_quorum_delays_no_message_and_expires_no_session() {
+    const OUTAGE: Duration = Duration::from_secs(12);
+    const DELAY: Duration = Duration::from_secs(25);
+    let mut cluster = Cluster::start_with(3, PATIENT);
+    let subscriber = Options { clean_start: false, ..Options::v5("subscriber") };
+    let subscriber = subscriber.prop(prop::SESSION_EXPIRY_S, Prop::U32(10));
+    let mut client = Client::connect(cluster.mqtt(1), &subscriber).expect("connects");
+    assert_eq!(client.subscribe(&[("later/#", 1)]).expect("SUBACK"), [1]);
+    let sent = send(&cluster, 1, DELAY.as_secs(), 0..1);
+    let acknowledged = Instant::now();
+    client.disconnect().expect("disconnects");
+    cluster.kill9(2);
+    cluster.kill9(3);
+    pass(OUTAGE);
+    cluster.start_all();
+    let mut client = Client::connect(cluster.mqtt(1), &subscriber).expect("connects");
+    assert!(client.session_present, "its client could not reconnect meanwhile");
+    expect(&mut client, DELAY.as_secs(), sent);
+    assert!(acknowledged.elapsed() < DELAY + OUTAGE / 2, "after {:?}", acknowledged.elapsed());
 }

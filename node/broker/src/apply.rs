@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use cluster::raft::{Replica, SnapshotView, Stored};
 use state::limits::ONLINE_MAX;
-use state::{Command, DelayedChange, Effect, Epoch, LogIndex, NodeId, Outcome, Pack, PackError, State};
+use state::{
+    CLOCK_LEVEL, Command, DelayedChange, Effect, Epoch, LogIndex, NodeId, Outcome, Pack, PackError, State,
+};
 use util::env;
 
 use super::Broker;
@@ -26,7 +28,7 @@ impl Replica for Applier {
         let mut effects = Vec::new();
         let mut matches: Vec<Matches> = Vec::new();
         let pack = self.0.state().reassemble(pack)?;
-        let outcomes = {
+        let (outcomes, has_learned_the_time) = {
             let mut state = self.0.state.write();
             // A flow sees each message once: on the node that has proposed the cause.
             let is_ours = self.0.is_alive() && pack.origin == self.0.me();
@@ -37,8 +39,8 @@ impl Replica for Applier {
                 self.0.last_will_index.store(index, Ordering::Release);
             }
             self.0.check_outdated(&effects)?;
-            self.0.clock.ticked(state.clock_ms());
-            self.0.note_the_time(&state);
+            self.0.clock.follow(&state);
+            let has_learned_the_time = self.0.note_the_time(&state) && state.feature_level() >= CLOCK_LEVEL;
             if effects.iter().any(|effect| matches!(effect, Effect::Settings(_))) {
                 self.0.policy.follow(&state);
             }
@@ -51,8 +53,12 @@ impl Replica for Applier {
                     _ => None,
                 }));
             }
-            outcomes
+            (outcomes, has_learned_the_time)
         };
+        if has_learned_the_time {
+            // The report at the start of this epoch was paired with a clock that had not caught up.
+            self.0.report_wall_clock();
+        }
         let _turn = session::WriteBatch::begin();
         self.0.hand_over(index, pack.origin, &effects);
         self.0.put_off_wakes(&mut effects);
@@ -197,7 +203,7 @@ impl Broker {
             Effect::Outdated { .. } => {}
             Effect::NodeUp { node, epoch, .. } => {
                 wiring.forwarder.peer_up(node, epoch);
-                // It shows the restarted node that the cluster was not down meanwhile.
+                // It tells the restarted node how much time it has missed.
                 self.report_wall_clock();
             }
             Effect::ClockAdvanced { by_ms } => {

@@ -93,12 +93,14 @@ impl Broker {
 
     fn delayed(&self, publication: &Publication<'_>, delay: Delay<'_>, sender: Option<Sender>) -> Delayed {
         let delay_ms = u64::from(delay.seconds) * 1_000;
+        let now_ms = self.clock().now_ms();
+        let due_ms = self.clock().latest_ms() + delay_ms;
         let expires_at_ms = match publication.expires_at_ms {
             0 => 0,
-            at_ms => at_ms + delay_ms,
+            at_ms => due_ms + at_ms.saturating_sub(now_ms),
         };
         let message = Publication { topic: delay.topic, expires_at_ms, ..*publication }.to_message();
-        Delayed { message, due_ms: self.clock().now_ms() + delay_ms, sender }
+        Delayed { message, due_ms, sender }
     }
 
     fn delayed_limits(&self) -> DelayedLimits {
@@ -110,7 +112,7 @@ impl Broker {
     pub(super) fn deliver_delayed(&self) -> Option<oneshot::Receiver<()>> {
         let (all, rules, policy) = {
             let state = self.state();
-            // The delay was counted from a tick that may have been older than the message.
+            // A margin for the difference between the clocks of successive leaders.
             let until_ms = state.clock_ms().saturating_sub(TICK_MS);
             // The policy follows the rules under the state's lock, so it is that of this revision.
             (state.delayed_due(until_ms, DELIVERED_MAX), state.rules().1, self.policy())

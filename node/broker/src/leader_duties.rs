@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use state::{Command, NodeId, State, SweepCursor};
+use state::limits::CLOCK_STEP_MAX_MS;
+use state::{CLOCK_LEVEL, ClockReport, Command, NodeId, State, SweepCursor};
 use tokio::sync::{oneshot, watch};
 use util::env;
 
@@ -12,8 +13,6 @@ use super::Broker;
 
 /// The cluster's clock advances in steps of this.
 pub const TICK_MS: u64 = 250;
-/// The longest step: a leader that was suspended did not measure the time.
-const TICK_MAX_MS: u64 = 4 * TICK_MS;
 /// How often a node reports its wall clock.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 /// Clients and routes named in one sweep, so that none holds the log up for long.
@@ -51,13 +50,11 @@ impl Broker {
                         (sweep, delivery) = (None, None);
                         continue;
                     };
-                    // One tick at a time. The ticks of a leader that cannot commit would add to those of its
-                    // successor for the same time.
+                    // One tick at a time, or they would pile up while nothing can be committed.
                     if tick.is_none() {
                         let elapsed_ms = now.saturating_duration_since(last).as_millis() as u64;
                         last = now;
-                        let command = Command::Tick { elapsed_ms: elapsed_ms.min(TICK_MAX_MS) };
-                        tick = Some(self.propose_until(command));
+                        tick = Some(self.propose_until(self.tick(elapsed_ms)));
                         self.follow_membership(&members);
                     }
                 }
@@ -76,6 +73,33 @@ impl Broker {
                 tokio::task::yield_now().await;
             }
         }
+    }
+
+    /// The command that advances the cluster's clock. `elapsed_ms`: since this node's last one, or since it leads.
+    fn tick(&self, elapsed_ms: u64) -> Command {
+        let elapsed_ms = elapsed_ms.min(CLOCK_STEP_MAX_MS);
+        let state = self.state();
+        if state.feature_level() < CLOCK_LEVEL {
+            Command::Tick { elapsed_ms }
+        } else if self.is_clock_known() {
+            Command::Clock { now_ms: self.clock.lead() }
+        } else {
+            // Only measures the wait for the other nodes. Their reports decide how much the clock has missed.
+            Command::Clock { now_ms: state.clock_ms() + elapsed_ms }
+        }
+    }
+
+    /// The cluster's clock, if this node can vouch for it as the leader.
+    pub fn leader_clock_ms(&self) -> Option<u64> {
+        let is_known = self.is_alive() && self.is_clock_known();
+        (is_known && self.state().feature_level() >= CLOCK_LEVEL).then(|| self.clock.now_ms())
+    }
+
+    /// This node's estimate of the clock by which sessions expire, milliseconds.
+    pub fn session_clock_ms(&self) -> u64 {
+        let state = self.state();
+        let since_tick_ms = self.clock.now_ms().saturating_sub(state.clock_ms());
+        state.session_clock_ms() + since_tick_ms.min(CLOCK_STEP_MAX_MS)
     }
 
     /// Proposes what follows from the membership.
@@ -98,7 +122,7 @@ impl Broker {
             let state = self.state();
             // What began between two ticks was counted from the earlier one, and must not expire early
             // because of that.
-            state.due(state.clock_ms().saturating_sub(TICK_MS), cursor, SWEEP_MAX)
+            state.due(state.session_clock_ms().saturating_sub(TICK_MS), cursor, SWEEP_MAX)
         };
         if due.is_empty() {
             // The sender is dropped, so the receiver completes and the search continues at once.
@@ -114,18 +138,27 @@ impl Broker {
         ended
     }
 
-    /// Reports this node's wall clock. If all nodes are down one day, the cluster learns from it for how
-    /// long.
+    /// Reports this node's clocks. A restarted node learns from them how much time it has missed, and the cluster how
+    /// long all nodes were down.
     pub(super) fn report_wall_clock(&self) {
-        if let Some(wiring) = self.wiring().filter(|_| self.is_alive()) {
-            self.propose_quietly(Command::WallClock { wall_ms: (wiring.steady_ms)() });
-        }
+        let Some(wiring) = self.wiring().filter(|_| self.is_alive()) else { return };
+        let (level, restart) = {
+            let state = self.state();
+            (state.feature_level(), state.pending_restart())
+        };
+        let (clock_ms, wall_ms) = (self.clock.now_ms(), (wiring.steady_ms)());
+        self.propose_quietly(match level >= CLOCK_LEVEL && self.is_clock_known() {
+            true => Command::ClockReport(ClockReport { clock_ms, wall_ms, restart }),
+            false => Command::WallClock { wall_ms },
+        });
     }
 
-    /// Records whether `state` knows how long the cluster was down before this epoch.
-    pub(super) fn note_the_time(&self, state: &State) {
+    /// Records whether `state` knows how long the cluster was down before this epoch. Returns true if it has just
+    /// learned that.
+    pub(super) fn note_the_time(&self, state: &State) -> bool {
         let known = self.wiring().is_some_and(|wiring| state.is_clock_settled(wiring.me));
-        self.knows_the_time.store(known, Ordering::Release);
+        let was_known = self.knows_the_time.swap(known, Ordering::AcqRel);
+        known && !was_known
     }
 }
 

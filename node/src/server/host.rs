@@ -1,5 +1,6 @@
 //! Gives leases access to Raft and the replicated state.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use broker::Broker;
@@ -62,5 +63,16 @@ impl LeaseHost for Host {
 
     fn regained(&self) {
         self.broker.lease_regained();
+    }
+
+    fn clock_ms(&self) -> Option<u64> {
+        self.broker.leader_clock_ms()
+    }
+
+    fn leader_clock(&self, bounds_ms: RangeInclusive<u64>) {
+        // A leader that followed its own grants would lose the rounding error of each.
+        if self.leading().is_none() {
+            self.broker.clock().synchronize(&bounds_ms);
+        }
     }
 }

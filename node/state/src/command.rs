@@ -10,8 +10,8 @@ use smallvec::SmallVec;
 
 use super::limits::NodeLimits;
 use super::{
-    Change, DelayedChange, DelayedId, Drain, Epoch, Incarnation, LogIndex, Login, NodeId, QueueSeq,
-    QueuedMessage, Replay, Unchanged,
+    Change, ClockReport, DelayedChange, DelayedId, Drain, Epoch, Incarnation, LogIndex, Login, NodeId,
+    QueueSeq, QueuedMessage, Replay, Unchanged,
 };
 use crate::sharing::Sharing;
 
@@ -101,7 +101,7 @@ pub enum Command {
         epoch: Epoch,
         term: u64,
     },
-    /// The leader's clock advanced by this much.
+    /// The leader's clock advanced by this much. Superseded by `Clock`.
     Tick {
         elapsed_ms: u64,
     },
@@ -266,6 +266,13 @@ pub enum Command {
     Flushed {
         upto: LogIndex,
     },
+    /// The leader's clock showed this time. It is absolute, so a command that is committed late counts no time twice.
+    /// Since [`CLOCK_LEVEL`](super::CLOCK_LEVEL).
+    Clock {
+        now_ms: u64,
+    },
+    /// As `WallClock`, from a node that knows the cluster's time. Since the same level.
+    ClockReport(ClockReport),
 }
 
 /// A connection's claim of a client id.

@@ -16,7 +16,7 @@ use super::{Effect, NodeId, NodeInfo};
 /// the server subscribes clients, and messages can be delayed. 9: what a session was sent counts for its limits, a
 /// client id can be claimed for nobody, and a step of a change of groups has a bounded number of subscriptions.
 /// 10: a retained message names the connection that published it. 11: a late claim displaces no newer connection,
-/// and a node can be asked to flush its commands.
+/// a node can be asked to flush its commands, and the clock catches up after an outage.
 pub const FEATURE_LEVEL: u32 = 11;
 /// Since this level there may be API keys.
 pub const API_KEYS_LEVEL: u32 = 2;
@@ -50,6 +50,9 @@ pub const RETAIN_LEVEL: u32 = 10;
 /// Since this level connections propose [`Command::FencedLogIn`](super::Command::FencedLogIn) and
 /// [`Command::Flush`](super::Command::Flush).
 pub const FENCED_CLAIMS_LEVEL: u32 = 11;
+/// Since this level the leader proposes [`Command::Clock`](super::Command::Clock), and the clock catches up with time
+/// that passed without a leader.
+pub const CLOCK_LEVEL: u32 = 11;
 
 impl State {
     /// The cluster's level; 0: none has been agreed on yet.

@@ -6,6 +6,7 @@
 //! ├ nodes        the nodes, their epochs, and which are up
 //! ├ features     feature levels
 //! ├ drain        which nodes drain, and where their clients can go
+//! ├ clock        the replicated clock, and the session clock
 //! ├ wall_clocks  how long all nodes were down
 //! ├ routes       filter → nodes with clean subscribers
 //! ├ index        who gets the messages on a topic: sessions, shared subscriptions, nodes
@@ -31,6 +32,7 @@
 // Unit tests run in real time and order their own tasks.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
+mod clock;
 mod codec;
 mod command;
 mod cow;
@@ -73,12 +75,13 @@ mod tests;
 mod user_groups;
 mod wall_clocks;
 
+pub use clock::ClockReport;
 pub use codec::PackError;
 pub use command::*;
 pub use delayed::{Delayed, DelayedChange, DelayedId, OwnRule, Sender};
 pub use drain::Drain;
 pub use features::{
-    API_KEYS_LEVEL, DELAYED_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL,
+    API_KEYS_LEVEL, CLOCK_LEVEL, DELAYED_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL,
     PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, VERIFIERS_LEVEL,
 };
 pub use flows::Flow;

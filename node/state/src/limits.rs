@@ -125,6 +125,9 @@ pub const REPLAY_BELOW_BYTES: usize = 8 << 20;
 /// topic is delivered before the topic's retained one.
 pub const REPLAY_EARLY_MAX: usize = 4096;
 
+/// The session clock advances by at most this much in one step, milliseconds. The rest of a longer step was an outage.
+pub const CLOCK_STEP_MAX_MS: u64 = 1_000;
+
 /// After a stop of all nodes, a node's wall clock counts if its last report was at most this old by the
 /// replicated clock, milliseconds. Nodes that left earlier are not waited for.
 pub const WITNESS_AGE_MAX_MS: u64 = 600_000;

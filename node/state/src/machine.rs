@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::delayed::DelayedMessages;
 use super::index::TopicIndex;
-use super::limits::{NodeLimits, RETAINED_EXPIRED_PER_TICK};
+use super::limits::NodeLimits;
 use super::nodes::{Accepted, EpochId, Nodes};
 use super::queue_memory::QueueMemory;
 use super::retained::Retained;
@@ -30,6 +30,8 @@ const POSITION_BITS: u32 = 16;
 #[derive(Debug, Default)]
 pub struct State {
     pub(super) clock_ms: u64,
+    /// The part of `clock_ms` that passed while nothing could be committed.
+    pub(super) outage_ms: u64,
     /// How far the wall clocks are ahead of `clock_ms`, as the last client's node saw it.
     pub(super) date_ahead_ms: u64,
     pub(super) is_presence_tapped: bool,
@@ -111,7 +113,7 @@ impl State {
             None => return Ok(None),
             Some(Accepted::Opens) => self.node_up(pack, effects),
             Some(Accepted::Continues(epoch_id)) => {
-                self.wall_clocks.heard_from(epoch_id);
+                self.pack_accepted(epoch_id);
                 Some(epoch_id)
             }
         };
@@ -131,17 +133,6 @@ impl State {
         let outcomes = outcomes.collect::<Result<_, _>>()?;
         self.settle_clock(effects);
         Ok(Some(outcomes))
-    }
-
-    /// After a stop of all nodes: advances the clock by the time that they were down, once it is known.
-    fn settle_clock(&mut self, effects: &mut Vec<Effect>) {
-        if let Some(by_ms) = self.wall_clocks.verdict(self.clock_ms, &self.nodes)
-            && by_ms > 0
-        {
-            self.clock_ms = self.clock_ms.saturating_add(by_ms);
-            self.queue_memory.set_clock(self.clock_ms);
-            effects.push(Effect::ClockAdvanced { by_ms });
-        }
     }
 
     fn command_or_chunk(
@@ -193,7 +184,7 @@ impl State {
 
     /// Ends the node's current epoch if it is `epoch` (any, if `None`).
     pub(super) fn node_down(&mut self, node: NodeId, epoch: Option<Epoch>, effects: &mut Vec<Effect>) {
-        if let Some(epoch) = self.nodes.down(node, epoch, self.clock_ms) {
+        if let Some(epoch) = self.nodes.down(node, epoch, self.session_clock_ms()) {
             self.parts.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
             self.drains.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
             effects.push(Effect::NodeDown { node, epoch });
@@ -233,17 +224,19 @@ impl State {
                 Outcome::Ok
             }
             Command::Tick { elapsed_ms } => {
-                self.clock_ms = self.clock_ms.saturating_add(*elapsed_ms);
-                self.queue_memory.set_clock(self.clock_ms);
-                self.retained.expire(self.clock_ms, RETAINED_EXPIRED_PER_TICK);
-                self.settings.expire(self.clock_ms);
-                self.follow_groups(effects);
+                self.tick(*elapsed_ms, effects);
+                Outcome::Ok
+            }
+            Command::Clock { now_ms } => {
+                self.advance_clock(cause.epoch_id, *now_ms, effects);
                 Outcome::Ok
             }
             Command::WallClock { wall_ms } => {
-                if let Some((node, _)) = self.nodes.up(cause.epoch_id) {
-                    self.wall_clocks.told(node, *wall_ms, self.clock_ms);
-                }
+                self.wall_clock_reported(cause.epoch_id, *wall_ms);
+                Outcome::Ok
+            }
+            Command::ClockReport(report) => {
+                self.clock_reported(cause.epoch_id, *report, effects);
                 Outcome::Ok
             }
             Command::Claim(claim) => {

@@ -16,7 +16,7 @@ pub(super) type EpochId = u32;
 pub(super) struct NodeEpoch {
     pub node: NodeId,
     pub epoch: Epoch,
-    /// The clock at its NodeDown; `None`: up.
+    /// The session clock at its NodeDown; `None`: up.
     pub down_at_ms: Option<u64>,
     /// Claims it owns. Derived, not in snapshots.
     #[serde(skip)]

@@ -207,7 +207,7 @@ impl State {
             }
             return Outcome::Ok;
         }
-        let clock_ms = self.clock_ms;
+        let clock_ms = self.session_clock_ms();
         self.update_owner(client, |session| {
             if let Some(expiry_s) = expiry_s {
                 session.expiry_s = expiry_s;
@@ -258,8 +258,9 @@ impl State {
             return;
         }
         let is_clean = claimed.session().is_none();
-        let down_at_ms = self.nodes.record(owner).and_then(|l| l.down_at_ms).unwrap_or(self.clock_ms);
-        self.tell_gone(client, Gone::NodeDown, down_at_ms, effects);
+        let down_at_ms =
+            self.nodes.record(owner).and_then(|l| l.down_at_ms).unwrap_or(self.session_clock_ms());
+        self.tell_gone(client, Gone::NodeDown, down_at_ms.saturating_add(self.outage_ms), effects);
         if is_clean {
             self.end(client, effects);
             return;
@@ -273,10 +274,10 @@ impl State {
     /// Ends a session without owner, or fires its will, if that is due.
     fn expire(&mut self, client: &str, effects: &mut Vec<Effect>) {
         let Some(session) = self.sessions.session(client).filter(|s| s.owner.is_none()) else { return };
-        if session.expires_at_ms <= self.clock_ms {
+        if session.expires_at_ms <= self.session_clock_ms() {
             self.seen.sessions_expired += u64::from(session.expiry_s > 0);
             self.end(client, effects);
-        } else if session.will_at_ms <= self.clock_ms {
+        } else if session.will_at_ms <= self.session_clock_ms() {
             let will = self.sessions.update(client, |session| {
                 session.will_at_ms = NEVER;
                 session.will.take()

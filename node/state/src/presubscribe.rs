@@ -90,7 +90,7 @@ impl State {
             (None, Some(expiry_s)) => {
                 let mut session = Session::prepared();
                 session.expiry_s = expiry_s;
-                session.disown(self.clock_ms);
+                session.disown(self.session_clock_ms());
                 self.sessions.insert(Arc::clone(client), Claimed::Persistent(Arc::new(session)));
             }
             (Some(Claimed::Clean(_)), _) => {
@@ -98,7 +98,7 @@ impl State {
                 return Outcome::Ok;
             }
             (Some(Claimed::Persistent(session)), Some(expiry_s)) if session.is_prepared() => {
-                let clock_ms = self.clock_ms;
+                let clock_ms = self.session_clock_ms();
                 self.sessions.update(client, |session| {
                     session.expiry_s = expiry_s;
                     session.disown(clock_ms);

@@ -27,11 +27,11 @@ pub(super) struct Session {
     /// Session Expiry Interval, seconds; `u32::MAX`: never.
     pub expiry_s: u32,
     pub receive_maximum: u16,
-    /// Without an owner: when the session ends.
+    /// Without an owner: when the session ends, by the session clock.
     pub expires_at_ms: u64,
     /// With an owner: the connection's will. Without: one that waits for `will_at_ms`.
     pub will: Option<Arc<Will>>,
-    /// Without an owner: when the will fires.
+    /// Without an owner: when the will fires, by the session clock.
     pub will_at_ms: u64,
     pub subs: BTreeMap<Box<str>, Sub>,
     pub queue: Queue,

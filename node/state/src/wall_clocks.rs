@@ -2,7 +2,7 @@
 //!
 //! The replicated clock counts the time that leaders measure. While all nodes are down, nobody measures it:
 //! their wall clocks then tell, once, how long that was. Each node reports its wall clock when it starts,
-//! from time to time, and whenever another node starts. A pack of an earlier epoch shows that the cluster was
+//! from time to time, and whenever another node starts. A report of an earlier epoch shows that its node was
 //! up all the time. If no earlier epoch is left, the whole cluster was down, and the clock advances by the
 //! lower median of what a quorum of nodes estimates, so one wrong wall clock does not move it. Nor does
 //! setting a clock: nodes report what theirs would show otherwise (`server/steady_clock/`). Removed members
@@ -51,26 +51,41 @@ impl WallClocks {
         }
     }
 
-    /// A pack of this epoch was accepted. If the epoch began before the restart, its node was up all the
-    /// time, and the cluster with it: the clock need not advance.
+    /// If the epoch began before the restart, its node was up all the time: wall clocks are not needed.
     pub(super) fn heard_from(&mut self, epoch_id: EpochId) {
         if self.restart.as_ref().is_some_and(|restart| !restart.begun.contains(&epoch_id)) {
             self.settle(0);
         }
     }
 
-    /// The node's wall clock shows `wall_ms` now.
-    pub(super) fn told(&mut self, node: NodeId, wall_ms: u64, clock_ms: u64) {
-        let sample = Sample { clock_ms, wall_ms };
-        match &mut self.restart {
-            Some(restart) => {
-                restart.told.insert(node, sample);
-            }
-            None => {
-                self.samples.retain(|_, s| s.clock_ms.saturating_add(WITNESS_AGE_MAX_MS) >= clock_ms);
-                self.samples.insert(node, sample);
+    /// This epoch has advanced the clock. If it began before the restart, the step may cover time during which the
+    /// restarted nodes were down, and their wall clocks must not count that again.
+    pub(super) fn advanced_by(&mut self, epoch_id: EpochId, step_ms: u64) {
+        if let Some(restart) = self.restart.as_mut().filter(|restart| !restart.begun.contains(&epoch_id)) {
+            for sample in restart.told.values_mut() {
+                sample.clock_ms = sample.clock_ms.saturating_add(step_ms);
             }
         }
+    }
+
+    pub(super) fn restart_began_ms(&self) -> Option<u64> {
+        self.restart.as_ref().map(|restart| restart.began_ms)
+    }
+
+    /// The node's wall clock shows `wall_ms` now. During a restart, `clock_ms` may be behind.
+    pub(super) fn told(&mut self, node: NodeId, wall_ms: u64, clock_ms: u64) {
+        match &mut self.restart {
+            Some(restart) => {
+                restart.told.insert(node, Sample { clock_ms, wall_ms });
+            }
+            None => self.sample(node, wall_ms, clock_ms),
+        }
+    }
+
+    /// The node's wall clock showed `wall_ms` at `clock_ms`.
+    pub(super) fn sample(&mut self, node: NodeId, wall_ms: u64, clock_ms: u64) {
+        self.samples.retain(|_, s| s.clock_ms.saturating_add(WITNESS_AGE_MAX_MS) >= clock_ms);
+        self.samples.insert(node, Sample { clock_ms, wall_ms });
     }
 
     /// The node is no longer a member.

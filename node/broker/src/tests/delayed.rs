@@ -1,11 +1,14 @@
 //! A message on `$delayed/SECONDS/TOPIC` waits in the log. Each node can deliver it, once, and only if its
 //! client may still publish it.
 
+use std::time::Duration;
+
 use auth::{Banned, Rules};
 use state::{Change, DelayedChange, FEATURE_LEVEL, Outcome, Unchanged};
 
 use super::bench::DELAYED_MAX;
 use super::*;
+use crate::leader_duties::TICK_MS;
 
 const SECOND_MS: u64 = 1_000;
 /// A node's estimate of the clock is ahead of the last tick by less than this, seconds.
@@ -167,4 +170,72 @@ async fn messages_of_banned_clients_and_cancelled_ones_are_not_published() {
     assert_eq!(bench.outcome(A, cancel()).await, Outcome::Unchanged(Unchanged::NotFound));
     pass(&mut bench, A, 5 + AHEAD_S).await;
     assert!(subscriber.take().is_empty() && waiting(&bench) == 0);
+}
+
+/// Runs the node's duties as the leader, and commits what follows from them, for this many ticks.
+async fn lead(bench: &mut Bench, leader: NodeId, ticks: u64) {
+    let (_stop, stopped) = tokio::sync::watch::channel(false);
+    let duties = tokio::spawn(bench.broker(leader).clone().lead(|| Some(Vec::new()), stopped));
+    for _ in 0..ticks {
+        tokio::time::advance(Duration::from_millis(TICK_MS)).await;
+        tokio::task::yield_now().await;
+        bench.settle().await;
+    }
+    duties.abort();
+}
+
+/// Three nodes on a paused clock, and a subscriber of `t`.
+async fn paused() -> (Bench, Client) {
+    let mut bench = Bench::without_network(3).await;
+    tokio::time::pause();
+    level(&mut bench).await;
+    let subscriber = bench.subscriber(A, "subscriber", 0, "t", Q1).await;
+    (bench, subscriber)
+}
+
+/// Leads until just before `seconds` have passed, and then for another second, in which the message must arrive.
+async fn arrives_in(bench: &mut Bench, leader: NodeId, subscriber: &mut Client, seconds: u64) {
+    lead(bench, leader, seconds * SECOND_MS / TICK_MS - 1).await;
+    assert!(subscriber.take().is_empty(), "early");
+    lead(bench, leader, SECOND_MS / TICK_MS + 1).await;
+    assert_eq!(subscriber.take().len(), 1, "late");
+}
+
+#[tokio::test]
+async fn time_without_a_leader_does_not_make_a_message_late() {
+    let (mut bench, mut subscriber) = paused().await;
+    bench.client(A, "publisher", 0).await.publish("$delayed/30/t", "x", Q1);
+    lead(&mut bench, A, 4).await;
+    tokio::time::advance(Duration::from_secs(20)).await;
+    arrives_in(&mut bench, B, &mut subscriber, 9).await;
+}
+
+#[tokio::test]
+async fn a_restarted_leader_learns_the_time_from_a_node_that_stayed_up() {
+    let (mut bench, mut subscriber) = paused().await;
+    bench.client(A, "publisher", 0).await.publish("$delayed/30/t", "x", Q1);
+    bench.settle().await;
+    tokio::time::advance(Duration::from_secs(20)).await;
+    for node in [B, C] {
+        bench.restart(node);
+        bench.begin_epoch(node);
+        assert_eq!(bench.broker(node).leader_clock_ms(), None);
+    }
+    bench.settle().await;
+    arrives_in(&mut bench, B, &mut subscriber, 10).await;
+}
+
+/// A node has replayed a log whose last tick is old, as the leader's proposals are backed up. Fails if the delay does
+/// not count from the upper bound in the node's lease.
+#[tokio::test]
+async fn a_lagging_log_does_not_make_a_message_early() {
+    let (mut bench, mut subscriber) = paused().await;
+    tokio::time::advance(Duration::from_secs(8)).await;
+    let leader_ms = bench.broker(A).leader_clock_ms().expect("it has been up all the time");
+    // What the log alone tells it.
+    bench.broker(B).clock().synchronize(&(0..=0));
+    // A slow renewal.
+    bench.broker(B).clock().synchronize(&(leader_ms - 1_000..=leader_ms));
+    bench.client(B, "publisher", 0).await.publish("$delayed/10/t", "x", Q1);
+    arrives_in(&mut bench, A, &mut subscriber, 10).await;
 }

@@ -59,7 +59,7 @@ impl Contents {
                         rest = contents.count(kind, rest)?;
                     }
                 }
-                kind::META..=kind::BEHIND_GROUPS => {}
+                kind::META..=kind::BEHIND_GROUPS | kind::OUTAGE => {}
                 other => return Err(unknown(other)),
             }
         }

@@ -54,6 +54,7 @@ mod kind {
     pub const USER_GROUP: u8 = 21;
     pub const BEHIND_GROUPS: u8 = 22;
     pub const DELAYED: u8 = 30;
+    pub const OUTAGE: u8 = 31;
     pub const END: u8 = 255;
 }
 

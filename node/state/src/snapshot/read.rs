@@ -178,6 +178,11 @@ impl Loader {
                 self.state.date_ahead_ms = date_ahead_ms;
                 Ok(rest)
             }
+            kind::OUTAGE => {
+                let (outage_ms, rest) = take(bytes)?;
+                self.state.outage_ms = outage_ms;
+                Ok(rest)
+            }
             kind::TURN => {
                 let ((filter, turn), rest): ((Arc<str>, GroupCursor), _) = take(bytes)?;
                 self.state.shared.set_turn(&filter, turn);

@@ -47,6 +47,7 @@ pub struct Frozen {
     claims: CowMap<Claimed>,
     logins: CowMap<Box<[u8]>>,
     date_ahead_ms: u64,
+    outage_ms: u64,
     turns: CowMap<GroupCursor>,
     shared_members: CowMap<Counts>,
     backlogs: CowMap<Arc<Queue>>,
@@ -71,6 +72,7 @@ impl State {
             claims: self.sessions.claims().clone(),
             logins: self.sessions.logins().all().clone(),
             date_ahead_ms: self.date_ahead_ms,
+            outage_ms: self.outage_ms,
             turns: self.shared.turns().clone(),
             shared_members: self.shared.counts().clone(),
             backlogs: self.shared.backlogs().clone(),
@@ -161,6 +163,9 @@ impl Frozen {
         }
         if self.date_ahead_ms > 0 {
             records.item(kind::DATE, &self.date_ahead_ms)?;
+        }
+        if self.outage_ms > 0 {
+            records.item(kind::OUTAGE, &self.outage_ms)?;
         }
         for (filter, turn) in self.turns.sorted() {
             records.item(kind::TURN, &(filter, *turn))?;

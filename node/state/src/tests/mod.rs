@@ -1,6 +1,7 @@
 //! The state machine from outside: packs in; outcomes, effects and queries out.
 
 mod bounds;
+mod clock;
 mod delayed;
 mod delivery;
 mod dividing;

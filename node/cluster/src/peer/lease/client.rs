@@ -390,6 +390,11 @@ impl Shared {
         }
         let (_, epoch, sent) = renewed?;
         if grant.answer == LeaseAnswer::Granted as i32 {
+            // Before the lease is valid, so that no client is served by an uncorrected clock.
+            if let Some((arrived_ms, answered_ms)) = grant.arrived_clock_ms.zip(grant.answered_clock_ms) {
+                let round_trip_ms = env::boot_ms().saturating_sub(sent.ms);
+                self.host.leader_clock(answered_ms..=arrived_ms.saturating_add(round_trip_ms));
+            }
             self.renewed(epoch, sent);
             self.tell_ready();
             return None;

@@ -19,6 +19,8 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use std::ops::RangeInclusive;
+
 use futures::future::BoxFuture;
 
 pub use client::Lease;
@@ -112,6 +114,12 @@ pub trait LeaseHost: Send + Sync + 'static {
     fn propose_down(&self, node: NodeId, epoch: Epoch, term: u64);
     /// Called when the lease becomes valid, for the first time or again.
     fn regained(&self) {}
+    /// The cluster's clock on the leader, milliseconds, which grants carry. `None`: not known.
+    fn clock_ms(&self) -> Option<u64> {
+        None
+    }
+    /// A grant has shown that the leader's clock is within these bounds now.
+    fn leader_clock(&self, _bounds_ms: RangeInclusive<u64>) {}
 }
 
 /// Called once: with `true` when every live node has applied the index, or with `false` when this node's epoch has

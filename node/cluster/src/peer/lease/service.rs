@@ -61,6 +61,7 @@ struct Waiting {
     stream: u64,
     id: u64,
     renewal: Renewal,
+    arrived_clock_ms: Option<u64>,
 }
 
 /// A reading of the host's values. Taken under the lock, so that an older reading is never used after a newer one.
@@ -131,7 +132,8 @@ impl Core {
             {
                 lead.waiting.remove(oldest);
             }
-            lead.waiting.push(Waiting { stream, id: request.renewal, renewal });
+            let arrived_clock_ms = self.host.clock_ms();
+            lead.waiting.push(Waiting { stream, id: request.renewal, renewal, arrived_clock_ms });
             self.round.notify_one();
         }
         true
@@ -203,19 +205,22 @@ impl Core {
         let Some(lead) = self.current(&mut guard, &view).filter(|lead| lead.term == term) else {
             return Vec::new();
         };
-        let answers: Vec<_> = waiting
-            .iter()
-            .map(|w| (w.stream, w.id, lead.table.renew(view.now_ms, ready, &w.renewal, &round)))
-            .collect();
+        let answers: Vec<_> =
+            waiting.iter().map(|w| (w, lead.table.renew(view.now_ms, ready, &w.renewal, &round))).collect();
         if round.succeeded {
             lead.table.confirm(view.now_ms);
         }
         lead.advance(&view);
-        for (stream, id, answer) in answers {
-            lead.send(
-                stream,
-                LeaseGrant { renewal: id, answer: wire_answer(answer) as i32, ..LeaseGrant::default() },
-            );
+        let answered_clock_ms = self.host.clock_ms();
+        for (waiting, answer) in answers {
+            let grant = LeaseGrant {
+                renewal: waiting.id,
+                answer: wire_answer(answer) as i32,
+                arrived_clock_ms: waiting.arrived_clock_ms,
+                answered_clock_ms,
+                ..LeaseGrant::default()
+            };
+            lead.send(waiting.stream, grant);
         }
         if !round.succeeded || !ready {
             return Vec::new();

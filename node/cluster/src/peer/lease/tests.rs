@@ -32,6 +32,8 @@ struct State {
     /// The current epoch of each node.
     epochs: Vec<Epoch>,
     rounds: u64,
+    /// The last bounds of the leader's clock that node 3 has learned.
+    clock_bounds_ms: Option<RangeInclusive<u64>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +91,16 @@ impl LeaseHost for Host {
         .boxed()
     }
 
+    fn clock_ms(&self) -> Option<u64> {
+        Some(self.id * 1_000_000)
+    }
+
+    fn leader_clock(&self, bounds_ms: RangeInclusive<u64>) {
+        if self.id == 3 {
+            self.world.state.lock().clock_bounds_ms = Some(bounds_ms);
+        }
+    }
+
     fn propose_down(&self, node: NodeId, epoch: Epoch, term: u64) {
         let was_valid = self.world.lease(node).is_valid();
         self.world.downs.send_modify(|downs| downs.push(Down { node, epoch, term, was_valid }));
@@ -143,6 +155,7 @@ impl Cluster {
             live: (1..=3).map(|node| Live { node, epoch: 1, up_at: 1 }).collect(),
             epochs: vec![1; 3],
             rounds: 0,
+            clock_bounds_ms: None,
         };
         let world = Arc::new(World {
             state: Mutex::new(state),
@@ -239,6 +252,17 @@ async fn leases_are_granted_and_kept() {
     assert!(cluster.world.downs.borrow().is_empty());
     // 3 nodes renew 10 times a second; a round serves all that came before it.
     assert!(cluster.world.state.lock().rounds < 100);
+}
+
+#[tokio::test]
+async fn a_node_with_a_lease_knows_the_clock_of_the_leader() {
+    let cluster = Cluster::start(TIMES).await;
+    cluster.all_valid().await;
+    let knows =
+        |clock_ms| cluster.world.state.lock().clock_bounds_ms.as_ref().is_some_and(|b| b.contains(&clock_ms));
+    assert!(knows(1_000_000));
+    cluster.world.lead(2);
+    eventually(|| knows(2_000_000)).await;
 }
 
 #[tokio::test]

@@ -203,7 +203,7 @@ fn known(name: &str) -> Option<String> {
     Some(name).filter(|name| !name.is_empty()).map(str::to_owned)
 }
 
-/// `now_ms`: the cluster's time.
+/// `now_ms`: the session clock.
 fn client_info(
     info: state::ClientInfo,
     node: Option<String>,
@@ -336,7 +336,7 @@ pub async fn page(
     if let Some(end) = end.as_deref() {
         found.retain(|client| rank(&client.client) <= rank(end));
     }
-    let (names, now_ms) = (Names::new(&member), member.broker.clock().now_ms());
+    let (names, now_ms) = (Names::new(&member), member.broker.session_clock_ms());
     let shown = found.into_iter().filter_map(|info| {
         let connected =
             connected.remove(&*info.client).filter(|client| client.incarnation == info.incarnation);

@@ -1,0 +1,137 @@
+//! The clock catches up after an outage, and counts no time twice. Sessions do not pay for the outage.
+
+use super::*;
+use crate::limits::CLOCK_STEP_MAX_MS;
+
+const OUTAGE_MS: u64 = 3_600_000;
+
+fn up(rig: &mut Rig, node: NodeId) {
+    rig.up_as(node, NodeInfo { feature_level: FEATURE_LEVEL, ..NodeInfo::default() });
+}
+
+/// Three nodes whose wall clocks show the same as the replicated clock: 0.
+fn three() -> Rig {
+    let mut rig = Rig::default();
+    (1..=3).for_each(|node| up(&mut rig, node));
+    rig.run(1, Command::Raise { level: FEATURE_LEVEL });
+    (1..=3).for_each(|node| report(&mut rig, node, 0, None));
+    rig
+}
+
+fn report(rig: &mut Rig, node: NodeId, now_ms: u64, restart: Option<u64>) {
+    rig.run(node, Command::ClockReport(ClockReport { clock_ms: now_ms, wall_ms: now_ms, restart }));
+}
+
+fn restart(rig: &mut Rig, nodes: &[NodeId], wall_ms: u64) {
+    nodes.iter().for_each(|node| up(rig, *node));
+    for node in nodes {
+        rig.run(*node, Command::WallClock { wall_ms });
+    }
+}
+
+/// Advances the clock in ordinary steps.
+fn pass(rig: &mut Rig, seconds: u64) {
+    for _ in 0..seconds {
+        rig.run(1, Command::Clock { now_ms: rig.state.clock_ms() + 1_000 });
+    }
+}
+
+#[test]
+fn a_deposed_leaders_late_tick_counts_no_time_twice() {
+    let mut rig = three();
+    rig.run(2, Command::Clock { now_ms: 900 });
+    rig.run(1, Command::Clock { now_ms: 250 });
+    assert_eq!((rig.state.clock_ms(), rig.state.session_clock_ms()), (900, 900));
+}
+
+#[test]
+fn an_outage_expires_messages_but_neither_sessions_nor_will_delays() {
+    let mut rig = three();
+    let (incarnation, _) = rig.claim(1, persistent("offline"));
+    rig.release(1, "offline", incarnation, WillFate::Discard);
+    rig.claim(2, Claim { will: will("gone", 50), ..persistent("online") });
+    rig.publish(1, Message { expires_at_ms: 60_000, ..retained("a", "x", 1) });
+    rig.down(1, 2);
+    rig.run(1, Command::Clock { now_ms: OUTAGE_MS });
+    rig.state = State::read(&mut bytes(&rig.state).as_slice(), Arc::default()).expect("a snapshot");
+    assert_eq!((rig.state.clock_ms(), rig.state.session_clock_ms()), (OUTAGE_MS, CLOCK_STEP_MAX_MS));
+    assert!(rig.retained("#").is_empty());
+
+    pass(&mut rig, 48);
+    rig.sweep("online");
+    assert!(rig.delivered().is_empty());
+    pass(&mut rig, 1);
+    rig.sweep("online");
+    assert_eq!(rig.delivered(), ["gone"]);
+    for (seconds, exists) in [(49, true), (1, false)] {
+        pass(&mut rig, seconds);
+        for client in ["offline", "online"] {
+            rig.sweep(client);
+            assert_eq!(rig.state.client(client).is_some(), exists, "{client}");
+        }
+    }
+}
+
+#[test]
+fn a_session_that_disconnects_after_an_outage_expires_on_time() {
+    let mut rig = three();
+    rig.run(1, Command::Clock { now_ms: OUTAGE_MS });
+    let (incarnation, _) = rig.claim(1, persistent("c"));
+    rig.release(1, "c", incarnation, WillFate::Discard);
+    for (seconds, exists) in [(99, true), (1, false)] {
+        pass(&mut rig, seconds);
+        rig.sweep("c");
+        assert_eq!(rig.state.client("c").is_some(), exists);
+    }
+}
+
+#[test]
+fn restarted_nodes_wait_for_a_reading_that_is_newer_than_their_restart() {
+    let mut rig = three();
+    restart(&mut rig, &[2, 3], OUTAGE_MS);
+    // Node 1 proposed these before the outage.
+    rig.run(1, Command::Clock { now_ms: 250 });
+    report(&mut rig, 1, 300, None);
+    assert!(!rig.state.is_clock_settled(2));
+    let pending = rig.state.pending_restart();
+    report(&mut rig, 1, OUTAGE_MS, pending);
+    assert!(rig.state.is_clock_settled(2));
+    assert_eq!(rig.state.clock_ms(), OUTAGE_MS);
+    assert_eq!(rig.state.session_clock_ms(), 250 + CLOCK_STEP_MAX_MS);
+}
+
+#[test]
+fn wall_clocks_do_not_count_what_a_surviving_node_has_counted() {
+    let mut rig = three();
+    restart(&mut rig, &[2, 3], 3_000);
+    rig.run(1, Command::Clock { now_ms: 3_000 });
+    rig.down(2, 1);
+    assert!(rig.state.is_clock_settled(2));
+    assert_eq!(rig.state.clock_ms(), 3_000);
+}
+
+#[test]
+fn reports_that_are_committed_late_do_not_lengthen_the_next_stop() {
+    let mut rig = three();
+    rig.run(1, Command::Clock { now_ms: 30_000 });
+    (1..=3).for_each(|node| report(&mut rig, node, 1_000, None));
+    restart(&mut rig, &[1, 2, 3], 40_000);
+    assert_eq!(rig.state.clock_ms(), 40_000);
+}
+
+/// They came with feature level 11.
+#[test]
+fn clock_commands_and_outages_are_read_as_they_were_first_written() {
+    let clock = Command::Clock { now_ms: OUTAGE_MS };
+    let report = Command::ClockReport(ClockReport { clock_ms: 1, wall_ms: 2, restart: Some(3) });
+    let mut rig = Rig::new(1);
+    rig.run(1, clock.clone());
+    let encoded = |command| postcard::to_stdvec(command).expect("encodable");
+    let now = [("Clock", encoded(&clock)), ("ClockReport", encoded(&report)), ("state", bytes(&rig.state))];
+    let kept = util::fixture::first_format("outage.hex", &now.map(|(name, bytes)| (name.to_owned(), bytes)));
+    assert_eq!(postcard::from_bytes(&kept[0].1), Ok(clock));
+    assert_eq!(postcard::from_bytes(&kept[1].1), Ok(report));
+    let read = State::read(&mut kept[2].1.as_slice(), Arc::default()).expect("a snapshot");
+    assert_eq!(read.session_clock_ms(), CLOCK_STEP_MAX_MS);
+    assert!(Contents::read(&mut kept[2].1.as_slice()).is_ok());
+}
