@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use cluster_tests::cluster::{Cluster, PATIENT};
+use cluster_tests::cluster::{Cluster, PATIENT, cli};
 use cluster_tests::mqtt::{Client, Options, Prop, Props, prop};
-use cluster_tests::wait::pass;
+use cluster_tests::wait::{eventually, pass};
 use cluster_tests::{fresh, http};
 use serde_json::{Value, json};
 
@@ -110,7 +110,6 @@ fn rules_of_the_topic_count_when_it_is_sent_and_when_it_is_due() {
         call(http::put(api, "/api/v1/rules", &json!({ "rules": rules }).to_string()));
     };
     set_rules(&["deny publish secret"]);
-    // Waits until the cluster can delay messages.
     let of_operator = delay(api, &json!({ "topic": "secret", "payload": "operators may", "delay_s": 5 }));
     for (topic, code) in [("secret", 0x87), ("$SYS/x", 0x90), ("public", 0), ("soon/secret", 0)] {
         let answer = client.publish(&format!("$delayed/5/{topic}"), topic, 1).expect("PUBACK");
@@ -179,4 +178,18 @@ fn a_loss_of_quorum_delays_no_message_and_expires_no_session() {
     assert!(client.session_present, "its client could not reconnect meanwhile");
     expect(&mut client, DELAY.as_secs(), sent);
     assert!(acknowledged.elapsed() < DELAY + OUTAGE / 2, "after {:?}", acknowledged.elapsed());
+}
+
+#[test]
+fn the_first_client_of_a_new_cluster_can_delay_messages() {
+    for _ in 0..3 {
+        let cluster = Cluster::spawned(1, "");
+        let (api, mqtt) = (cluster.api(1), cluster.mqtt(1));
+        std::thread::scope(|scope| {
+            scope.spawn(|| cli::init(api));
+            let mut client =
+                eventually("CONNACK", COMES, || Client::connect(mqtt, &Options::v5("first")).ok());
+            assert_eq!(client.publish("$delayed/1/t", "x", 1).expect("PUBACK"), 0);
+        });
+    }
 }

@@ -58,6 +58,13 @@ impl Broker {
                         self.follow_membership(&members);
                     }
                 }
+                // Clients wait for the feature level, which need not wait for the next tick.
+                () = self.begun.notified() => {
+                    if let Some(members) = reign() {
+                        self.follow_membership(&members);
+                    }
+                    continue;
+                }
                 // More may be due now.
                 () = ended(&mut tick) => if reign().is_none() { continue },
                 () = ended(&mut sweep) => {}

@@ -111,7 +111,8 @@ impl Node {
         let node = self.clone();
         let serving = member.clone();
         env::spawn(async move {
-            // Accept clients once this node has applied the start of its epoch, and all expected voters vote.
+            // Accept clients once this node has applied the start of its epoch, all expected voters vote, and the
+            // cluster uses the features of its members.
             serving.broker.begun().await;
             let mut stopping = node.stopping.subscribe();
             tokio::select! {
@@ -150,6 +151,8 @@ impl Node {
 
     async fn wait_for_voters(&self, member: &Member) {
         member.raft.wait_for_voters(|why| self.set_waits_for(Some(why))).await;
+        self.set_waits_for(Some("the members are agreeing on a feature level".to_owned()));
+        member.feature_level_agreed().await;
         self.set_waits_for(None);
         member.raft.set_founded();
         if self.identity.is_founding()
