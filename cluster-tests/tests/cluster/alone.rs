@@ -175,6 +175,13 @@ fn a_node_with_data_refuses_to_join() {
         let restored = run(folder, "cluster init --restore backup");
         assert!(restored.code == Some(1) && restored.stderr.contains("1 retained message"), "{restored:?}");
         client.retain("kept", "", 1).expect("acknowledged");
+        let flow = r#"{"sql":"SELECT payload FROM \"plant/#\"","to":"topic:copy"}"#;
+        assert_eq!(http::put(API, "/api/v1/flows/copy", flow).expect("an answer").0, 200);
+        done(&run(folder, "groups set team im/team"));
+        refused("1 group, 1 flow");
+        for path in ["/api/v1/flows/copy", "/api/v1/groups/team"] {
+            assert_eq!(http::delete(API, path).expect("an answer").0, 200);
+        }
         done(&run(folder, "ban add client mallory"));
         refused("1 ban");
         let away = Options::v5(&fresh("away")).persistent();

@@ -23,6 +23,7 @@
 //! └ settings     users, rules, bans, API keys and flows
 //! query          queries by nodes, under a read lock
 //! listing        listings for operators, almost without a lock
+//! holdings       what would be lost with the state
 //! codec          encoding of packs;  snapshot: encoding of the state;  cow: how it is frozen
 //! restore        the state of a backup as the first state of a new cluster
 //! ```
@@ -43,6 +44,7 @@ mod drain;
 mod features;
 mod flows;
 mod groups;
+mod holdings;
 mod index;
 pub mod limits;
 mod listing;
@@ -85,6 +87,7 @@ pub use features::{
     PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, VERIFIERS_LEVEL,
 };
 pub use flows::Flow;
+pub use holdings::Holding;
 pub use index::{NodeIds, Online, PublishMatch, SharedMatch};
 pub use listing::{Listed, Pending, Span, Walked, rank, walk_clients, walk_routes};
 pub use logins::{ClientOfUser, Login};

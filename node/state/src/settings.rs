@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cow::CowMap;
 use super::flows::{Flow, Flows};
+use super::holdings::Holding;
 use super::limits::{API_KEYS_MAX, BANS_LIFTED_PER_TICK, BANS_MAX, RULES_MAX, USERS_MAX};
 use super::user_groups::UserGroups;
 
@@ -163,6 +164,34 @@ fn banned(key: &str) -> Option<Banned> {
 }
 
 impl Settings {
+    /// See [`State::holdings`](super::State::holdings).
+    pub(super) fn holdings(&self) -> impl Iterator<Item = Holding> {
+        // No `..`: a new field does not compile until it is counted here, or explained.
+        let Self {
+            users,
+            groups,
+            rules,
+            bans,
+            api_keys,
+            flows,
+            // Derived from these.
+            shapes: _,
+            revision: _,
+            other_forms: _,
+            ends: _,
+            prefixes: _,
+        } = self;
+        [
+            Holding::new(users.len(), "user"),
+            Holding::new(groups.all().len(), "group"),
+            Holding::new(rules.0.len(), "rule"),
+            Holding::new(bans.len(), "ban"),
+            Holding::new(api_keys.len(), "API key"),
+            Holding::new(flows.all().len(), "flow"),
+        ]
+        .into_iter()
+    }
+
     /// Makes a change; returns whether anything is different now.
     pub(super) fn change(&mut self, change: &Change, clock_ms: u64) -> Result<bool, Unchanged> {
         match change {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cluster::peer::{self, JoinToken};
 use cluster::raft::{Snapshots, Stopped};
 use cluster::store::{ClusterKeys, DataDir, Identity, KnownPeer, LogOptions, LogStore, QueueFiles};
-use state::{QueueMemory, State};
+use state::{Holding, QueueMemory, State};
 use tracing::{error, info, warn};
 use util::env;
 
@@ -19,22 +19,10 @@ use crate::server::restore::BackupStream;
 use crate::server::{founding, restore};
 
 /// Lists what would be lost with a cluster that has this state and so many `others` as members; `None`: nothing. Clean
-/// sessions do not count, since any restart ends them.
+/// sessions do not count, since any restart ends them. A flow's backlog on disk exists only as long as the flow does.
 fn held(state: &State, others: usize) -> Option<String> {
-    let counts = state.counts();
-    let kinds = [
-        (counts.persistent_sessions, "persistent session"),
-        (counts.retained_messages, "retained message"),
-        (counts.delayed_messages, "delayed message"),
-        (state.user_count(), "user"),
-        (state.rules().0.0.len(), "rule"),
-        (state.ban_count(), "ban"),
-        (state.api_key_count(), "API key"),
-        (others, "other member"),
-    ];
-    let named = kinds.iter().filter(|(count, _)| *count > 0);
-    let named: Vec<String> =
-        named.map(|(count, kind)| format!("{count} {kind}{}", if *count == 1 { "" } else { "s" })).collect();
+    let members = (others > 0).then(|| Holding::new(others, "other member"));
+    let named: Vec<String> = state.holdings().iter().chain(&members).map(Holding::to_string).collect();
     (!named.is_empty()).then(|| named.join(", "))
 }
 
@@ -272,6 +260,8 @@ mod tests {
             hash: SecretHash::of(b"secret"),
             for_ms: None,
         };
+        let flow = Change::SetFlow { name: "f".into(), text: "{}".into(), expected: None };
+        let group = Change::SetGroup { name: "g".into(), subscriptions: Arc::new([]) };
         let table = [
             (vec![], 0, None),
             (vec![claim("clean", 0)], 0, None),
@@ -281,6 +271,7 @@ mod tests {
             (vec![Command::Settings(Change::SetRules { rules, expected: None })], 0, Some("1 rule")),
             (vec![ban("a"), ban("b")], 0, Some("2 bans")),
             (vec![Command::Settings(key)], 0, Some("1 API key")),
+            (vec![Command::Settings(flow), Command::Settings(group)], 0, Some("1 group, 1 flow")),
             (vec![], 2, Some("2 other members")),
             (
                 vec![claim("a", 60), publish],
