@@ -193,3 +193,21 @@ fn the_first_client_of_a_new_cluster_can_delay_messages() {
         });
     }
 }
+
+#[test]
+fn one_client_cannot_fill_the_store() {
+    let cluster = Cluster::start_with(1, "[limits]\nmax_delayed_messages = 4\nmax_delay_s = 3600\n");
+    let connect = |options| Client::connect(cluster.mqtt(1), &options).expect("connects");
+    let mut greedy = connect(Options::v5("greedy"));
+    let codes = [3_601, 3_600, 3_600, 3_600]
+        .map(|seconds| greedy.publish(&format!("$delayed/{seconds}/t"), "x", 1).expect("PUBACK"));
+    assert_eq!(codes, [0x90, 0, 0, 0x97]);
+    let refused = connect(Options::v311("greedy")).publish("$delayed/60/t", "x", 1);
+    assert!(refused.is_err(), "3.1.1 must get no PUBACK: {refused:?}");
+    assert_eq!(connect(Options::v5("other")).publish("$delayed/60/t", "x", 1).expect("PUBACK"), 0);
+    assert_eq!(cluster.metric(1, "rookery_delayed_dropped_total"), 2.0);
+
+    let too_long = json!({ "topic": "t", "delay_s": 3_601 }).to_string();
+    let (status, body) = http::post(cluster.api(1), "/api/v1/publish", &too_long).expect("an answer");
+    assert!(status == 400 && body.contains("limits.max_delay_s"), "{status} {body}");
+}

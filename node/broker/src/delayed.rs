@@ -1,14 +1,18 @@
 //! Delayed messages: what is published on `$delayed/SECONDS/TOPIC`, and what the leader does when it is due.
 
 use std::cell::RefCell;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use auth::{Ask, Effect, Membership, Subject};
 use mqtt::topic::{self, Delay, DelayError};
 use mqtt::{Message, Publication, ReasonCode};
 use session::{Conn, Metric};
-use state::limits::DelayedLimits;
-use state::{Command, DELAYED_LEVEL, Delayed, DelayedChange, DelayedId, Incarnation, OwnRule, Sender};
+use state::limits::{DelayedLimits, DelayedQuota};
+use state::{
+    Command, DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, Delayed, DelayedChange, DelayedId, Incarnation, OwnRule,
+    Sender,
+};
 use tokio::sync::oneshot;
 
 use super::leader_duties::TICK_MS;
@@ -19,6 +23,26 @@ use crate::audit::Refusal;
 /// Messages that one command publishes. The rules are asked for each of them before.
 const DELIVERED_MAX: usize = 256;
 
+/// What a node's configuration allows of delayed messages.
+#[derive(Clone, Copy, Debug)]
+pub struct DelayPolicy {
+    pub limits: DelayedLimits,
+    pub quota: DelayedQuota,
+    pub max_delay_s: u32,
+}
+
+impl DelayPolicy {
+    /// Five years.
+    pub const DEFAULT_MAX_DELAY_S: u32 = 157_680_000;
+}
+
+impl Default for DelayPolicy {
+    fn default() -> Self {
+        let limits = DelayedLimits::default();
+        Self { limits, quota: DelayedQuota::new(limits, None, None), max_delay_s: Self::DEFAULT_MAX_DELAY_S }
+    }
+}
+
 /// Why a message cannot be delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotDelayed {
@@ -26,13 +50,15 @@ pub enum NotDelayed {
     Topic(#[from] DelayError),
     #[error("some member runs a release without delayed messages: upgrade all members first")]
     Release,
+    #[error("the delay exceeds limits.max_delay_s, {max_s} s")]
+    TooLong { max_s: u32 },
 }
 
 impl NotDelayed {
     /// The reason code for a 5.0 client.
     pub(super) const fn code(self) -> ReasonCode {
         match self {
-            Self::Topic(_) => ReasonCode::TopicNameInvalid,
+            Self::Topic(_) | Self::TooLong { .. } => ReasonCode::TopicNameInvalid,
             Self::Release => ReasonCode::ImplementationSpecificError,
         }
     }
@@ -51,27 +77,34 @@ impl Broker {
     ///
     /// # Errors
     /// See [`NotDelayed`].
-    pub(super) fn check_delay(&self, name: &str) -> Result<(), NotDelayed> {
+    pub fn check_delay(&self, name: &str) -> Result<(), NotDelayed> {
         let Some(delay) = topic::delayed(name) else { return Ok(()) };
-        delay?;
+        let max_s = self.delay_policy().max_delay_s;
+        if delay?.seconds > max_s {
+            return Err(NotDelayed::TooLong { max_s });
+        }
         if self.state().feature_level() < DELAYED_LEVEL { Err(NotDelayed::Release) } else { Ok(()) }
     }
 
     /// Counts and logs that a client's message could not be delayed.
     pub(super) fn note_not_delayed(&self, conn: &Conn, name: &str, why: NotDelayed) {
         conn.context().counters.increment(Metric::PublishDenied);
+        self.log_not_delayed(conn, name, &why);
+    }
+
+    pub(super) fn log_not_delayed(&self, conn: &Conn, name: &str, why: &dyn Display) {
         self.refusals.note(|| Refusal {
             event: "publish",
             address: conn.peer(),
             client: conn.client(),
             user: conn.principal().map(|principal| &*principal.name),
             topic: Some(name),
-            reason: &why,
+            reason: why,
         });
     }
 
     /// The command that publishes a message, or lets it wait if its topic says so. `from`: the client that sent it.
-    /// Also returns the message as it will be published.
+    /// Also returns the message as it will be published. A delayed message without room is always refused.
     pub(super) fn publish_command(
         &self,
         publication: &Publication<'_>,
@@ -82,9 +115,12 @@ impl Broker {
         if let Some(Ok(delay)) = topic::delayed(publication.topic) {
             let sender = from.map(|conn| self.sender(conn, publication, delay.topic));
             let delayed = self.delayed(publication, delay, sender);
-            let limits = self.delayed_limits();
-            let message = Arc::clone(&delayed.message);
-            let change = DelayedChange::Add { delayed: Arc::new(delayed), exactly_once, or_refuse, limits };
+            let DelayPolicy { limits, quota, .. } = self.delay_policy();
+            let (message, delayed) = (Arc::clone(&delayed.message), Arc::new(delayed));
+            let change = match self.state().feature_level() >= DELAYED_QUOTA_LEVEL {
+                true => DelayedChange::AddWithinQuota { delayed, exactly_once, limits, quota },
+                false => DelayedChange::Add { delayed, exactly_once, or_refuse: true, limits },
+            };
             return (message, Command::Delayed(change));
         }
         let message = publication.to_message();
@@ -103,7 +139,7 @@ impl Broker {
         Delayed { message, due_ms, sender }
     }
 
-    fn delayed_limits(&self) -> DelayedLimits {
+    fn delay_policy(&self) -> DelayPolicy {
         self.wiring().map(|wiring| wiring.delayed_limits).unwrap_or_default()
     }
 

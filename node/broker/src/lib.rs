@@ -78,7 +78,7 @@ pub use client_log::{ClientEvent, ClientLog, Drops, Happened};
 pub use clients::Clients;
 pub use clock::ClusterClock;
 pub use consumer::{ConsumeError, Consumed, Consumer, Ended};
-pub use delayed::NotDelayed;
+pub use delayed::{DelayPolicy, NotDelayed};
 pub use devices::{DevicesPerUser, LogInRules, WhenRivals};
 pub use epoch::StartEpoch;
 pub use inbox::FromPeers;
@@ -97,7 +97,6 @@ use cluster::peer::forward::Forwarder;
 use cluster::peer::lease::Lease;
 use cluster::raft::{Done, Propose, Stored, Wanted};
 use session::Conn;
-use state::limits::DelayedLimits;
 use state::sharing::Sharing;
 use state::{Command, Epoch, NodeId, QueueMemory, State};
 
@@ -123,7 +122,7 @@ pub struct Wiring {
     /// How the messages of shared subscriptions are divided.
     pub sharing: Sharing,
     /// What this node's clients may add to the delayed messages.
-    pub delayed_limits: DelayedLimits,
+    pub delayed_limits: DelayPolicy,
     /// Called when this epoch was declared down.
     pub rebirth: StartEpoch,
 }

@@ -80,7 +80,9 @@ impl Broker {
 
     fn published(&self, outcome: &Outcome, message: &Message) -> Published {
         let queued = match outcome {
-            Outcome::Refused => return Published::refused(ReasonCode::QuotaExceeded),
+            Outcome::Refused | Outcome::DelayRefused(_) => {
+                return Published::refused(ReasonCode::QuotaExceeded);
+            }
             Outcome::Delayed { id } => {
                 return Published { matched: false, reason: ReasonCode::Success, delayed: *id };
             }

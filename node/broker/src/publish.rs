@@ -261,7 +261,9 @@ impl Broker {
             .then(|| (conn.incarnation(), packet_id));
         // At QoS 2 from a persistent session, the command has no effect if the session is taken over before the
         // command is in the log. So it must not be acknowledged earlier.
-        let durability = if exactly_once.is_some() { Durability::Quorum } else { conn.durability() };
+        // Nor may a delayed message, which only `apply` can refuse.
+        let needs_quorum = exactly_once.is_some() || topic::is_delayed(publication.topic);
+        let durability = if needs_quorum { Durability::Quorum } else { conn.durability() };
         // Only a 5.0 client's publish at QoS 1 or 2 that is not acknowledged yet can be refused.
         let or_refuse = ticket.is_some() && conn.version() == Version::V5 && durability == Durability::Quorum;
         let (message, command) = match incarnation {
@@ -305,6 +307,10 @@ impl Broker {
         ticket: Option<AckTicket>,
         message: &Message,
     ) {
+        if let Outcome::DelayRefused(limit) = applied.outcome {
+            self.log_not_delayed(conn, &message.topic, &limit);
+            return refuse(conn, ticket, PublishRefusal::Limit);
+        }
         let Some(ticket) = ticket else { return };
         let reason = match applied.outcome {
             Outcome::Stale => return conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver),

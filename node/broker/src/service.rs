@@ -15,7 +15,7 @@ use session::{
 use state::{Change, DeliveryStep, QueueSeq};
 use util::env;
 
-use super::delayed::final_topic;
+use super::delayed::{NotDelayed, final_topic};
 use super::{Broker, CONSUMER_PREFIX};
 use crate::audit::Refusal;
 use crate::tap::event;
@@ -272,7 +272,13 @@ impl Service for Front {
         }
         if let Err(why) = self.broker.check_delay(topic) {
             self.broker.note_not_delayed(conn, topic, why);
-            self.refuse_publish(conn, ticket, Reason::new(why.code(), &why.to_string()));
+            match (why, ticket) {
+                // The message is valid, so a 3.x client must not take it for accepted: this closes its connection.
+                (NotDelayed::Release | NotDelayed::TooLong { .. }, Some(ticket)) => {
+                    conn.acknowledge(ticket, why.code())
+                }
+                _ => self.refuse_publish(conn, ticket, Reason::new(why.code(), &why.to_string())),
+            }
             return 0;
         }
         if !self.broker.permits(conn, ask) {

@@ -108,9 +108,10 @@ impl Publish for Publisher {
                 Ok(Published { reason: ReasonCode::NotAuthorized, .. }) => Err(NotPublished::Never(
                     "topics below $SYS and $presence belong to the servers".to_owned(),
                 )),
-                Ok(Published { reason: ReasonCode::TopicNameInvalid, .. }) => {
-                    Err(NotPublished::Never("the topic is no $delayed/SECONDS/TOPIC".to_owned()))
-                }
+                Ok(Published { reason: ReasonCode::TopicNameInvalid, .. }) => Err(NotPublished::Never(
+                    "the topic is not $delayed/SECONDS/TOPIC with a delay within limits.max_delay_s"
+                        .to_owned(),
+                )),
                 Ok(Published { reason, .. }) if reason.is_error() => {
                     Err(NotPublished::Later(reason.to_string()))
                 }

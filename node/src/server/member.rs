@@ -4,13 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker::{Applier, Broker, LeaseLossRules, Permissions, Wiring};
+use broker::{Applier, Broker, DelayPolicy, LeaseLossRules, Permissions, Wiring};
 use cluster::peer::forward::{ForwardConfig, Forwarder};
 use cluster::peer::lease::{Lease, LeaseTimes};
 use cluster::peer::{self, Channels, Connector, JoinToken, Keyring, NoRandomness, Verifier};
 use cluster::raft::{self, Machine, NodeConfig, Proposer, RaftLog, Snapshots};
 use cluster::store::{Identity, LogStore};
-use state::limits::DelayedLimits;
 use state::{Epoch, NodeId, NodeInfo, QueueMemory};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, watch};
@@ -51,7 +50,7 @@ pub struct Parts {
     /// What clients may do if no rule matches.
     pub permissions: Permissions,
     /// What clients may add to the delayed messages.
-    pub delayed_limits: DelayedLimits,
+    pub delayed_limits: DelayPolicy,
     pub disk: Arc<Disk>,
     /// The runtime of Raft, gRPC and `apply`.
     pub runtime: Handle,

@@ -10,8 +10,8 @@ use smallvec::SmallVec;
 
 use super::limits::NodeLimits;
 use super::{
-    Change, ClockReport, DelayedChange, DelayedId, Drain, Epoch, Incarnation, LogIndex, Login, NodeId,
-    QueueSeq, QueuedMessage, Replay, Unchanged,
+    Change, ClockReport, DelayedChange, DelayedId, DelayedLimit, Drain, Epoch, Incarnation, LogIndex, Login,
+    NodeId, QueueSeq, QueuedMessage, Replay, Unchanged,
 };
 use crate::sharing::Sharing;
 
@@ -372,11 +372,13 @@ pub enum Outcome {
     },
     /// Of `Settings`, `Drain` and `Delayed`: why nothing was changed.
     Unchanged(Unchanged),
-    /// Of `Publish`, `Retain` and `DelayedChange::Add`: one more message would exceed the limits; nothing was done.
+    /// Of `Publish` and `Retain`: one more message would exceed the limits; nothing was done.
     Refused,
+    /// Of a new delayed message: it would exceed this limit; nothing was done.
+    DelayRefused(DelayedLimit),
     /// Of `LogIn`: an older connection stays; nothing was done.
     Occupied(Rival),
-    /// Of `DelayedChange::Add`. `None`: the message was dropped because of the limits.
+    /// Of a new delayed message. `None`: the message was dropped because of the limits.
     Delayed {
         id: Option<DelayedId>,
     },

@@ -9,7 +9,8 @@ use mqtt::Message;
 use serde::{Deserialize, Serialize};
 
 use super::cow::CowMap;
-use super::limits::DelayedLimits;
+use super::delayed_usage::{DelayedLimit, DelayedUsage};
+use super::limits::{DelayedLimits, DelayedQuota};
 use super::machine::{Cause, State};
 use super::{Effect, Incarnation, Outcome, Unchanged};
 
@@ -79,6 +80,14 @@ pub enum DelayedChange {
     Deliver { rules: u64, due: Vec<DelayedId>, forbidden: Vec<DelayedId> },
     /// An operator does not want the message to be published.
     Cancel { id: DelayedId },
+    /// As `Add` with `or_refuse`, within the publisher's quota. Since
+    /// [`DELAYED_QUOTA_LEVEL`](super::DELAYED_QUOTA_LEVEL).
+    AddWithinQuota {
+        delayed: Arc<Delayed>,
+        exactly_once: Option<(Incarnation, u16)>,
+        limits: DelayedLimits,
+        quota: DelayedQuota,
+    },
 }
 
 #[derive(Debug, Default)]
@@ -86,25 +95,20 @@ pub(super) struct DelayedMessages {
     /// By id, in decimal digits.
     messages: CowMap<Arc<Delayed>>,
     order: BTreeSet<(u64, DelayedId)>,
-    bytes: usize,
+    usage: DelayedUsage,
 }
 
 impl DelayedMessages {
-    fn has_room(&self, delayed: &Delayed, limits: &DelayedLimits) -> bool {
-        self.messages.len() < limits.messages as usize
-            && (self.bytes + delayed.size_bytes()) as u64 <= limits.bytes
-    }
-
     pub(super) fn insert(&mut self, id: DelayedId, delayed: &Arc<Delayed>) {
         self.remove(id);
-        self.bytes += delayed.size_bytes();
+        self.usage.add(delayed);
         self.order.insert((delayed.due_ms, id));
         self.messages.insert(id.to_string().into(), Arc::clone(delayed));
     }
 
     fn remove(&mut self, id: DelayedId) -> Option<Arc<Delayed>> {
         let delayed = self.messages.remove(&id.to_string())?;
-        self.bytes -= delayed.size_bytes();
+        self.usage.remove(&delayed);
         self.order.remove(&(delayed.due_ms, id));
         Some(delayed)
     }
@@ -124,7 +128,7 @@ impl DelayedMessages {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.usage.bytes() as usize
     }
 }
 
@@ -137,7 +141,12 @@ impl State {
     ) -> Outcome {
         match change {
             DelayedChange::Add { delayed, exactly_once, or_refuse, limits } => {
-                self.delay(cause, delayed, *exactly_once, *or_refuse, limits)
+                let room = self.delayed.usage.check(delayed, limits, None);
+                self.delay(cause, delayed, *exactly_once, *or_refuse, room)
+            }
+            DelayedChange::AddWithinQuota { delayed, exactly_once, limits, quota } => {
+                let room = self.delayed.usage.check(delayed, limits, Some(quota));
+                self.delay(cause, delayed, *exactly_once, true, room)
             }
             DelayedChange::Deliver { rules, .. } if *rules != self.settings.rules().1 => {
                 Outcome::Unchanged(Unchanged::Conflict)
@@ -167,21 +176,23 @@ impl State {
         delayed: &Arc<Delayed>,
         exactly_once: Option<(Incarnation, u16)>,
         or_refuse: bool,
-        limits: &DelayedLimits,
+        room: Result<(), DelayedLimit>,
     ) -> Outcome {
         let publisher = &delayed.message.publisher;
         if let Some(void) = self.void_publish(publisher, exactly_once) {
             return void;
         }
-        let has_room = self.delayed.has_room(delayed, limits);
-        if !has_room {
-            self.seen.delayed_refused += 1;
+        if let Err(limit) = room {
+            match limit {
+                DelayedLimit::Store => self.seen.delayed_refused += 1,
+                DelayedLimit::User | DelayedLimit::Anonymous => self.seen.delayed_over_quota += 1,
+            }
             if or_refuse {
-                return Outcome::Refused;
+                return Outcome::DelayRefused(limit);
             }
         }
         self.note_received(publisher, exactly_once);
-        let id = has_room.then(|| self.next_incarnation(cause));
+        let id = room.is_ok().then(|| self.next_incarnation(cause));
         if let Some(id) = id {
             self.delayed.insert(id, delayed);
         }

@@ -16,7 +16,7 @@ use super::{Effect, NodeId, NodeInfo};
 /// the server subscribes clients, and messages can be delayed. 9: what a session was sent counts for its limits, a
 /// client id can be claimed for nobody, and a step of a change of groups has a bounded number of subscriptions.
 /// 10: a retained message names the connection that published it. 11: a late claim displaces no newer connection,
-/// a node can be asked to flush its commands, and the clock catches up after an outage.
+/// a node can be asked to flush its commands, the clock catches up after an outage, and delayed messages have quotas.
 pub const FEATURE_LEVEL: u32 = 11;
 /// Since this level there may be API keys.
 pub const API_KEYS_LEVEL: u32 = 2;
@@ -53,6 +53,8 @@ pub const FENCED_CLAIMS_LEVEL: u32 = 11;
 /// Since this level the leader proposes [`Command::Clock`](super::Command::Clock), and the clock catches up with time
 /// that passed without a leader.
 pub const CLOCK_LEVEL: u32 = 11;
+/// Since this level publishers have quotas of delayed messages.
+pub const DELAYED_QUOTA_LEVEL: u32 = 11;
 
 impl State {
     /// The cluster's level; 0: none has been agreed on yet.

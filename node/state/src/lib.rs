@@ -19,7 +19,7 @@
 //! ├ publish      which sessions queue a logged message, and which owners to wake
 //! ├ divide       which member of a shared subscription gets a message, and the messages that wait
 //! ├ retained     one message per topic, and its expiry
-//! ├ delayed      messages that wait for their time
+//! ├ delayed      messages that wait for their time ──► delayed_usage (quotas)
 //! └ settings     users, rules, bans, API keys and flows
 //! query          queries by nodes, under a read lock
 //! listing        listings for operators, almost without a lock
@@ -39,6 +39,7 @@ mod command;
 mod cow;
 mod cow_queue;
 mod delayed;
+mod delayed_usage;
 mod divide;
 mod drain;
 mod features;
@@ -81,10 +82,11 @@ pub use clock::ClockReport;
 pub use codec::PackError;
 pub use command::*;
 pub use delayed::{Delayed, DelayedChange, DelayedId, OwnRule, Sender};
+pub use delayed_usage::DelayedLimit;
 pub use drain::Drain;
 pub use features::{
-    API_KEYS_LEVEL, CLOCK_LEVEL, DELAYED_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL,
-    PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, VERIFIERS_LEVEL,
+    API_KEYS_LEVEL, CLOCK_LEVEL, DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL,
+    FLOWS_LEVEL, LOGINS_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, VERIFIERS_LEVEL,
 };
 pub use flows::Flow;
 pub use holdings::Holding;

@@ -26,6 +26,31 @@ pub struct DelayedLimits {
     pub bytes: u64,
 }
 
+/// The shares of the delayed messages that clients may use. Operators and flows have no quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DelayedQuota {
+    /// For each user, and for each client id of anonymous clients.
+    pub per_user: DelayedLimits,
+    /// For all anonymous clients together, since they can choose any number of client ids.
+    pub anonymous: DelayedLimits,
+}
+
+impl DelayedQuota {
+    /// The quotas in a store of size `total`. A user's default, for each limit that is `None`, is half of the store.
+    /// Anonymous clients share three quarters of it, or a user's quota if that is larger.
+    pub fn new(total: DelayedLimits, messages_per_user: Option<u32>, bytes_per_user: Option<u64>) -> Self {
+        let per_user = DelayedLimits {
+            messages: messages_per_user.unwrap_or(total.messages.div_ceil(2)),
+            bytes: bytes_per_user.unwrap_or(total.bytes.div_ceil(2)),
+        };
+        let anonymous = DelayedLimits {
+            messages: per_user.messages.max(total.messages - total.messages / 4),
+            bytes: per_user.bytes.max(total.bytes - total.bytes / 4),
+        };
+        Self { per_user, anonymous }
+    }
+}
+
 /// Bounds of a persistent session's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueLimits {

@@ -72,6 +72,8 @@ pub struct Seen {
     pub delayed_published: u64,
     /// Delayed messages that the limits kept out.
     pub delayed_refused: u64,
+    /// Delayed messages that their publisher's quota kept out.
+    pub delayed_over_quota: u64,
     /// Delayed messages that were dropped because their publisher might not publish them any more.
     pub delayed_forbidden: u64,
 }

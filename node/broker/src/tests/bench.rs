@@ -24,7 +24,7 @@ use state::{At, FEATURE_LEVEL, NodeInfo, NodeStatus, Outcome, Pack, State};
 use tokio::sync::watch;
 
 use super::*;
-use crate::{Applier, FromPeers, Front, LeaseLossRules, Wiring};
+use crate::{Applier, DelayPolicy, FromPeers, Front, LeaseLossRules, Wiring};
 
 /// The term of all entries, unless a test says otherwise.
 pub const TERM: u64 = 1;
@@ -174,7 +174,10 @@ impl Bench {
             steady_ms: Box::new(|| 0),
             runtime: tokio::runtime::Handle::current(),
             sharing: Sharing::default(),
-            delayed_limits: DelayedLimits { messages: DELAYED_MAX, ..DelayedLimits::default() },
+            delayed_limits: DelayPolicy {
+                limits: DelayedLimits { messages: DELAYED_MAX, ..DelayedLimits::default() },
+                ..DelayPolicy::default()
+            },
             rebirth: Box::new(move || {
                 count.fetch_add(1, Ordering::Relaxed);
             }),

@@ -8,6 +8,7 @@ use state::{Change, DelayedChange, FEATURE_LEVEL, Outcome, Unchanged};
 
 use super::bench::DELAYED_MAX;
 use super::*;
+use crate::DelayPolicy;
 use crate::leader_duties::TICK_MS;
 
 const SECOND_MS: u64 = 1_000;
@@ -87,8 +88,26 @@ async fn what_cannot_be_delayed_is_refused_with_the_reason() {
     old.publish("$delayed/1/t", "x", Q1);
     bench.settle().await;
     assert_eq!(publisher.take(), ["PUBACK 5 97"]);
-    assert_eq!((old.take().len(), old.is_closed()), (1, false));
+    assert_eq!((old.take().len(), old.is_closed()), (0, true), "3.1.1 is refused by a close");
     assert_eq!(bench.broker(A).state().seen().delayed_refused, 2);
+}
+
+#[tokio::test]
+async fn a_valid_message_that_is_not_delayed_is_never_acknowledged_as_accepted() {
+    let mut bench = Bench::start(1).await;
+    let old = Connect { client_id: "old", ..Connect::new(Version::V311) };
+    let too_long = format!("$delayed/{}/t", DelayPolicy::DEFAULT_MAX_DELAY_S + 1);
+    for topic in ["$delayed/1/t", &too_long] {
+        let mut old = bench.connected(A, &old).await;
+        old.publish(topic, "x", Q1);
+        assert_eq!((old.take().len(), old.is_closed()), (0, true), "{topic}");
+        level(&mut bench).await;
+    }
+    let mut publisher = bench.client(A, "publisher", 0).await;
+    publisher.publish(&too_long, "x", Q1);
+    publisher.publish(&format!("$delayed/{}/t", DelayPolicy::DEFAULT_MAX_DELAY_S), "x", Q1);
+    bench.settle().await;
+    assert_eq!(publisher.take(), ["PUBACK 1 90", "PUBACK 2 00"]);
 }
 
 fn waiting_on(bench: &Bench, node: NodeId) -> usize {

@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use broker::{ChangeFailed, audit};
+use broker::{ChangeFailed, NotDelayed, audit};
 use mqtt::{ForwardProperties, Message, Property, QoS, encode, topic};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
@@ -318,8 +318,10 @@ fn message_of(node: &Node, member: &Member, request: PublishRequest) -> Result<A
         Some(delay_s) => format!("$delayed/{delay_s}/{}", request.topic),
         None => request.topic,
     };
-    if let Some(Err(error)) = topic::delayed(&topic) {
-        return Err(error.to_string());
+    match member.broker.check_delay(&topic) {
+        // The caller waits for the feature level.
+        Ok(()) | Err(NotDelayed::Release) => {}
+        Err(error) => return Err(error.to_string()),
     }
     let bytes_max = node.config().limits.max_packet_size_bytes as usize;
     if topic.len() + properties.len() + payload.len() + PUBLISH_OVERHEAD_BYTES > bytes_max {

@@ -1,8 +1,9 @@
 //! What one client, one node and the cluster may use, `limits.*`.
 
+use broker::DelayPolicy;
 use session::Limits;
 use session::overload::Rate;
-use state::limits::{DelayedLimits, NodeLimits, QueueLimits};
+use state::limits::{DelayedLimits, DelayedQuota, NodeLimits, QueueLimits};
 use util::settings::{range, section};
 
 section! {
@@ -77,6 +78,13 @@ section! {
         max_delayed_messages: u32 = 1_000_000, range(0..=100_000_000);
         /// Most bytes of the delayed messages of the cluster. Every node holds them in memory.
         max_delayed_bytes: u64 = 268_435_456, range(0..=1_099_511_627_776);
+        /// Most delayed messages of one user, or of one anonymous client id. 0: half of `max_delayed_messages`.
+        max_delayed_messages_per_user: u32 = 0, range(0..=100_000_000);
+        /// Most bytes of the delayed messages of one user, or of one anonymous client id. 0: half of
+        /// `max_delayed_bytes`.
+        max_delayed_bytes_per_user: u64 = 0, range(0..=1_099_511_627_776);
+        /// Longest delay of a delayed message, seconds. The default is five years.
+        max_delay_s: u32 = DelayPolicy::DEFAULT_MAX_DELAY_S;
         /// Most unacknowledged publishes of a client at QoS 1 and 2 (Receive Maximum).
         #[applies(NewConnections)]
         receive_maximum: u16 = 1_024, range(1..=65_535);
@@ -142,9 +150,12 @@ impl From<&LimitsConfig> for Limits {
     }
 }
 
-impl From<&LimitsConfig> for DelayedLimits {
+impl From<&LimitsConfig> for DelayPolicy {
     fn from(config: &LimitsConfig) -> Self {
-        Self { messages: config.max_delayed_messages, bytes: config.max_delayed_bytes }
+        let limits = DelayedLimits { messages: config.max_delayed_messages, bytes: config.max_delayed_bytes };
+        let messages = Some(config.max_delayed_messages_per_user).filter(|messages| *messages > 0);
+        let bytes = Some(config.max_delayed_bytes_per_user).filter(|bytes| *bytes > 0);
+        Self { limits, quota: DelayedQuota::new(limits, messages, bytes), max_delay_s: config.max_delay_s }
     }
 }
 

@@ -3,7 +3,7 @@
 use auth::Rules;
 
 use super::*;
-use crate::limits::DelayedLimits;
+use crate::limits::{DelayedLimits, DelayedQuota};
 
 const SECOND_MS: u64 = 1_000;
 
@@ -152,7 +152,7 @@ fn delayed_messages_are_bounded_in_number_and_in_bytes() {
         for _ in 0..2 {
             assert!(matches!(try_to_add(&mut rig, "1234", true, limits), Outcome::Delayed { id: Some(_) }));
         }
-        assert_eq!(try_to_add(&mut rig, "1", true, limits), Outcome::Refused);
+        assert_eq!(try_to_add(&mut rig, "1", true, limits), Outcome::DelayRefused(DelayedLimit::Store));
         assert_eq!(try_to_add(&mut rig, "1", false, limits), Outcome::Delayed { id: None });
         assert_eq!(rig.state.seen().delayed_refused, 2);
         rig.tick(SECOND_MS);
@@ -171,7 +171,7 @@ fn a_message_at_qos_2_waits_once() {
         Command::Delayed(DelayedChange::Add { delayed, exactly_once, or_refuse: true, limits })
     };
     let full = DelayedLimits { messages: 0, bytes: 0 };
-    assert_eq!(rig.run(1, exact(incarnation, full)), Outcome::Refused);
+    assert_eq!(rig.run(1, exact(incarnation, full)), Outcome::DelayRefused(DelayedLimit::Store));
     let room = DelayedLimits::default();
     assert!(matches!(rig.run(1, exact(incarnation, room)), Outcome::Delayed { id: Some(_) }));
     assert_eq!(rig.run(1, exact(incarnation, room)), Outcome::Published { matched: 0, duplicate: true });
@@ -195,4 +195,67 @@ fn a_new_cluster_publishes_what_became_due_since_the_backup() {
     rig.up(1);
     assert_eq!(deliver(&mut rig), ["soon"]);
     assert!(wait(&mut rig, message("new", "x", 1), 0) > later);
+}
+
+/// A message of a client with this id and user, or of an operator.
+fn add_within(limits: DelayedLimits, client: Option<(&str, Option<&str>)>) -> Command {
+    let publisher = client.map_or("", |(client, _)| client).into();
+    let sender = client.map(|(_, user)| Sender { user: user.map(Arc::from), ..Sender::default() });
+    let message = Arc::new(Message { publisher, ..message("a", &"x".repeat(1_000), 1) });
+    let delayed = Arc::new(Delayed { message, due_ms: SECOND_MS, sender });
+    let quota = DelayedQuota::new(limits, None, None);
+    Command::Delayed(DelayedChange::AddWithinQuota { delayed, exactly_once: None, limits, quota })
+}
+
+/// Adds messages until one is refused. Returns how many were taken, and the limit.
+fn fill(rig: &mut Rig, command: &Command) -> (usize, DelayedLimit) {
+    let mut taken = 0;
+    loop {
+        match rig.run(1, command.clone()) {
+            Outcome::Delayed { id: Some(_) } => taken += 1,
+            Outcome::DelayRefused(limit) => return (taken, limit),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn neither_one_user_nor_all_anonymous_clients_can_fill_the_store() {
+    for limits in [
+        DelayedLimits { messages: 8, ..DelayedLimits::default() },
+        DelayedLimits { bytes: 8_800, ..DelayedLimits::default() },
+    ] {
+        let of = |client, user| add_within(limits, Some((client, user)));
+        let mut rig = Rig::new(1);
+        assert_eq!(fill(&mut rig, &of("a", Some("ann"))), (4, DelayedLimit::User));
+        let mut rig = reopened(rig);
+        assert_eq!(fill(&mut rig, &of("b", Some("ann"))), (0, DelayedLimit::User), "another client id");
+        assert_eq!(fill(&mut rig, &add_within(limits, None)), (4, DelayedLimit::Store), "an operator");
+        assert_eq!((rig.state.seen().delayed_over_quota, rig.state.seen().delayed_refused), (1, 1));
+        rig.tick(SECOND_MS);
+        assert_eq!(deliver(&mut rig).len(), 8);
+
+        assert_eq!(fill(&mut rig, &of("ann", None)), (4, DelayedLimit::User));
+        assert_eq!(fill(&mut rig, &of("b", None)), (2, DelayedLimit::Anonymous));
+        assert_eq!(fill(&mut rig, &of("a", Some("ann"))), (2, DelayedLimit::Store));
+        let (first, _) = rig.state.delayed_after(None, 1).remove(0);
+        rig.run(1, cancel(first));
+        assert_eq!(fill(&mut rig, &of("ann", None)).0, 1);
+    }
+}
+
+/// It came with feature level 11.
+#[test]
+fn a_message_with_a_quota_is_read_as_it_was_first_written() {
+    let limits = DelayedLimits { messages: 8, bytes: 800 };
+    let command = Command::Delayed(DelayedChange::AddWithinQuota {
+        delayed: delayed(message("a", "x", 2), SECOND_MS),
+        exactly_once: Some((5, 7)),
+        limits,
+        quota: DelayedQuota::new(limits, Some(2), None),
+    });
+    let now = [("AddWithinQuota".to_owned(), postcard::to_stdvec(&command).expect("encodable"))];
+    for (_, kept) in util::fixture::first_format("delayed-quota.hex", &now) {
+        assert_eq!(postcard::from_bytes(&kept), Ok(command.clone()));
+    }
 }

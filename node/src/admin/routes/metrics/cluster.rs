@@ -227,9 +227,11 @@ pub(super) const FAMILIES: &[Entry] = &[
     Entry::counter(
         "rookery_delayed_dropped_total",
         "Delayed messages in the whole cluster that are never published. limit: there was no room for them; \
+         quota: their publisher had used up its quota; \
          rules: their client might not publish them any more when they were due",
         |c, to| {
             to.set_of(["limit"], c.seen.delayed_refused);
+            to.set_of(["quota"], c.seen.delayed_over_quota);
             to.set_of(["rules"], c.seen.delayed_forbidden);
         },
     )
