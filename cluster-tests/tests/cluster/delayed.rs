@@ -211,3 +211,22 @@ fn one_client_cannot_fill_the_store() {
     let (status, body) = http::post(cluster.api(1), "/api/v1/publish", &too_long).expect("an answer");
     assert!(status == 400 && body.contains("limits.max_delay_s"), "{status} {body}");
 }
+
+#[test]
+fn a_rule_can_deny_delaying() {
+    let cluster = Cluster::start_with(1, "[auth]\nno_match = \"deny\"\n");
+    let api = cluster.api(1);
+    let rules = json!({ "rules": ["allow publish own/%c", "deny client sensor publish $delayed/#"] });
+    call(http::put(api, "/api/v1/rules", &rules.to_string()));
+    for (client_id, topic, allowed) in [
+        ("sensor", "$delayed/60/own/sensor", false),
+        ("sensor", "own/sensor", true),
+        ("timer", "$delayed/60/own/timer", true),
+        ("timer", "$delayed/60/own/sensor", false),
+    ] {
+        let mut client = Client::connect(cluster.mqtt(1), &Options::v5(client_id)).expect("connects");
+        assert_eq!(client.publish(topic, "x", 1).expect("PUBACK") != 0x87, allowed, "{client_id} {topic}");
+        let check = json!({ "action": "publish", "client_id": client_id, "topic": topic }).to_string();
+        assert_eq!(call(http::post(api, "/api/v1/rules/check", &check))["allowed"], allowed, "{topic}");
+    }
+}

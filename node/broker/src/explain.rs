@@ -18,7 +18,7 @@ impl Broker {
     /// What the client's rules or the cluster's decide.
     pub(super) fn decision<'a>(&self, conn: &Conn, ask: Ask<'a>) -> Event<'a> {
         let (topic, qos) = match ask {
-            Ask::Publish { topic, qos, .. } => (topic, qos),
+            Ask::Publish { topic, qos, .. } | Ask::Delay { topic, qos, .. } => (topic, qos),
             Ask::Subscribe { filter, qos } => (filter, qos),
         };
         let (allowed, why) = self.judge(conn, conn.client(), ask, |allowed, rule| {
@@ -42,9 +42,9 @@ impl Broker {
             return conn
                 .trace(|| Event { topic: Some(topic), ..Event::here("denied").saying(why.to_string()) });
         }
-        let ask = Ask::Publish { topic, qos, retain };
-        conn.trace(|| self.decision(conn, ask));
-        if !self.permits(conn, ask) {
+        let denied = self.denial(conn, publication.topic, qos, retain);
+        conn.trace(|| self.decision(conn, denied.unwrap_or(Ask::Publish { topic, qos, retain })));
+        if denied.is_some() {
             return;
         }
         if let Some(Ok(delay)) = delay {

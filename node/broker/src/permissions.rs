@@ -1,10 +1,12 @@
 //! What a client may do, by its own rules and then by those of the cluster.
 
 use auth::{Ask, Effect, Membership, Rule, Subject};
+use mqtt::QoS;
 use session::{Conn, Metric};
 use util::settings::word_setting;
 
 use super::Broker;
+use super::delayed::final_topic;
 use super::policy::Policy;
 use crate::audit::Refusal;
 
@@ -36,6 +38,16 @@ impl Broker {
     /// As [`Self::permits`], before the connection owns the client id.
     pub fn permits_as(&self, conn: &Conn, client_id: &str, ask: Ask<'_>) -> bool {
         self.judge(conn, client_id, ask, |allowed, _| allowed)
+    }
+
+    /// What the rules deny of a publish on this topic: its delay, or the topic on which it will be published.
+    pub(super) fn denial<'a>(&self, conn: &Conn, topic: &'a str, qos: QoS, retain: bool) -> Option<Ask<'a>> {
+        let delay = Ask::Delay { topic, qos, retain };
+        let is_denied = |allowed: bool, rule: Option<&Rule>| !allowed && rule.is_some();
+        if mqtt::topic::is_delayed(topic) && self.judge(conn, conn.client(), delay, is_denied) {
+            return Some(delay);
+        }
+        Some(Ask::Publish { topic: final_topic(topic), qos, retain }).filter(|ask| !self.permits(conn, *ask))
     }
 
     /// Decides. Calls `told` with the decision and with the rule that matched, if one did.
@@ -102,7 +114,9 @@ impl Broker {
     /// Counts and logs that a client was denied something.
     pub(super) fn note_denied(&self, conn: &Conn, ask: Ask<'_>) {
         let (event, topic, metric) = match ask {
-            Ask::Publish { topic, .. } => ("publish", topic, Metric::PublishDenied),
+            Ask::Publish { topic, .. } | Ask::Delay { topic, .. } => {
+                ("publish", topic, Metric::PublishDenied)
+            }
             Ask::Subscribe { filter, .. } => ("subscribe", filter, Metric::SubscribeDenied),
         };
         conn.context().counters.increment(metric);

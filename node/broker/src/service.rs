@@ -15,7 +15,7 @@ use session::{
 use state::{Change, DeliveryStep, QueueSeq};
 use util::env;
 
-use super::delayed::{NotDelayed, final_topic};
+use super::delayed::NotDelayed;
 use super::{Broker, CONSUMER_PREFIX};
 use crate::audit::Refusal;
 use crate::tap::event;
@@ -254,7 +254,6 @@ impl Service for Front {
         packet_id: u16,
     ) -> usize {
         let Publication { topic, qos, retain, .. } = *publication;
-        let ask = Ask::Publish { topic: final_topic(topic), qos, retain };
         if let Some(ticket) = ticket.filter(|ticket| ticket.is_timed()) {
             self.broker.publish_timer.begin(conn, ticket);
         }
@@ -281,7 +280,7 @@ impl Service for Front {
             }
             return 0;
         }
-        if !self.broker.permits(conn, ask) {
+        if let Some(ask) = self.broker.denial(conn, topic, qos, retain) {
             self.publish_denied(conn, ask, ticket);
             return 0;
         }

@@ -56,6 +56,9 @@ impl fmt::Debug for Membership<'_> {
 pub enum Ask<'a> {
     /// `topic` is a valid topic name.
     Publish { topic: &'a str, qos: QoS, retain: bool },
+    /// `topic` is a whole `$delayed/SECONDS/TOPIC`. Only rules that name `$delayed` match, so that a catch-all does not
+    /// forbid delays. If none matches, the delay is allowed. `TOPIC` must be allowed as a `Publish` too.
+    Delay { topic: &'a str, qos: QoS, retain: bool },
     /// `filter` is a valid filter, `$share/group/…` included; the group is ignored.
     Subscribe { filter: &'a str, qos: QoS },
 }
@@ -84,6 +87,10 @@ impl Rules {
             Ask::Subscribe { filter, qos } => {
                 let filter = parse_share(filter).map_or(filter, |(_, filter)| filter);
                 self.first(subject, Actions::SUBSCRIBE, qos, None, filter)
+            }
+            Ask::Delay { topic, qos, retain } => {
+                let mut rules = self.0.iter().filter(|rule| rule.names_delayed());
+                rules.find(|rule| rule.matches(subject, Actions::PUBLISH, qos, Some(retain), topic))
             }
             Ask::Publish { topic, qos, retain } => {
                 let publish = self.first(subject, Actions::PUBLISH, qos, Some(retain), topic)?;
@@ -203,6 +210,18 @@ mod tests {
         assert_eq!(retained(&["allow publish,retain a"]), Some(Effect::Allow));
         assert_eq!(retained(&["deny publish a", "allow any a"]), Some(Effect::Deny));
         assert_eq!(retained(&["deny retain a", "allow any a"]), Some(Effect::Deny));
+    }
+
+    #[test]
+    fn only_rules_that_name_delayed_decide_about_a_delay() {
+        let delay = Ask::Delay { topic: "$delayed/60/a", qos: QoS::AtMostOnce, retain: false };
+        let some = rules(&["allow any #", "allow user alice publish $delayed/60/#", "deny any $delayed/#"]);
+        assert_eq!(some.decide(&ALICE, delay), Some(Effect::Allow));
+        assert_eq!(some.decide(&NOBODY, delay), Some(Effect::Deny));
+        let everything = Rule::new(Effect::Deny, Actions::ANY, vec![TopicPattern::everything()]);
+        for catch_all in [rules(&["deny any #", "deny any %u/#"]), Rules(Arc::new([everything]))] {
+            assert_eq!(catch_all.decide(&NOBODY, delay), None);
+        }
     }
 
     #[test]

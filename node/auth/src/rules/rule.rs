@@ -126,6 +126,11 @@ impl Rule {
         self.topics.iter().any(TopicPattern::names_groups)
     }
 
+    /// Whether one of its topics is below `$delayed`.
+    pub(super) fn names_delayed(&self) -> bool {
+        self.topics.iter().any(|pattern| mqtt::topic::is_delayed(pattern.as_str()))
+    }
+
     /// `topic`: the topic name of a message, or the filter of a subscription. `retain`: whether the message
     /// has RETAIN; `None` for a subscription.
     pub(super) fn matches(

@@ -86,7 +86,15 @@ pub async fn check(State(node): State<Arc<Node>>, Body(check): Body<CheckRequest
         groups: Membership(Some(&is_member)),
     };
     let policy = member.broker.policy();
-    let decided = policy.rules.deciding(&subject, ask);
+    let decided = match (ask, topic::delayed(&check.topic)) {
+        (Ask::Publish { topic, qos, retain }, Some(delay)) => {
+            let target = delay.map_err(|error| ApiError::invalid(format!("topic: {error}")))?.topic;
+            let of_delay = policy.rules.deciding(&subject, Ask::Delay { topic, qos, retain });
+            let denial = of_delay.filter(|rule| rule.effect == Effect::Deny);
+            denial.or_else(|| policy.rules.deciding(&subject, Ask::Publish { topic: target, qos, retain }))
+        }
+        _ => policy.rules.deciding(&subject, ask),
+    };
     Ok(Json(match decided {
         Some(rule) => Checked { allowed: rule.effect == Effect::Allow, rule: Some(rule.to_string()) },
         None => Checked { allowed: policy.permits_unmatched(), rule: None },
