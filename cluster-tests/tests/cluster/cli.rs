@@ -275,6 +275,7 @@ fn clients(cluster: &Cluster, operator: &mut Operator) {
         Form::Table => waiting.as_str().and_then(|table| table.lines().nth(1)?.split(' ').next()),
     };
     operator.run("delayed cancel", id.expect("an id"), "");
+    operator.run("delayed clear", "--user ann --filter hall/#", "");
     operator.run("clients ls", "--session persistent", "");
     operator.run("clients show", "guest", "");
     let queue = operator.run("clients queue", "guest", "");

@@ -230,3 +230,30 @@ fn a_rule_can_deny_delaying() {
         assert_eq!(call(http::post(api, "/api/v1/rules/check", &check))["allowed"], allowed, "{topic}");
     }
 }
+
+#[test]
+fn messages_are_cancelled_by_user_client_or_filter() {
+    let cluster = Cluster::start_with(1, "[auth]\nno_match = \"allow\"\n");
+    let api = cluster.api(1);
+    call(http::put(api, "/api/v1/users/ann", r#"{"password":"made-up-password"}"#));
+    let ann = Options::v5("phone").user("ann", "made-up-password");
+    for options in [ann, Options::v5("ann"), Options::v5("sensor")] {
+        let mut client = Client::connect(cluster.mqtt(1), &options).expect("connects");
+        for room in ["hall", "yard"] {
+            let topic = format!("$delayed/3600/{room}/{}", options.client_id);
+            assert_eq!(client.publish(&topic, "x", 1).expect("PUBACK"), 0);
+        }
+    }
+    // More than one batch.
+    let bulk = json!(vec![json!({ "topic": "bulk/x", "delay_s": 600 }); 1_000]).to_string();
+    for _ in 0..2 {
+        call(http::post(api, "/api/v1/publish", &bulk));
+    }
+    for (selection, cancelled) in
+        [("user=ann&filter=hall/%23", 1), ("filter=bulk/%2B", 2_000), ("user=ann", 1), ("client=sensor", 2)]
+    {
+        let answer = call(http::delete(api, &format!("/api/v1/delayed?{selection}")));
+        assert_eq!(answer["cancelled"], cancelled, "{selection}");
+    }
+    assert_eq!(waiting(api), ["hall/ann", "yard/ann"]);
+}

@@ -5,7 +5,7 @@ use super::client::{Api, escape};
 use super::exit::Failure;
 use super::listing::{list, query};
 use super::out;
-use crate::admin::delayed::DelayedInfo;
+use crate::admin::delayed::{DelayedCleared, DelayedInfo};
 
 pub async fn run(command: DelayedCommand, format: Format) -> Result<(), Failure> {
     match command {
@@ -18,6 +18,15 @@ pub async fn run(command: DelayedCommand, format: Format) -> Result<(), Failure>
             Api::new(api.api).delete::<()>(&format!("/api/v1/delayed/{}", escape(&id))).await?;
             out::say(&format!("cancelled the delayed message {}", out::printable(&id)));
             out::done(format, &out::Removed { removed: id })
+        }
+        DelayedCommand::Clear { api, user, client, filter, yes } => {
+            out::confirm("Cancel all delayed messages that match?", yes)?;
+            let selection =
+                [("user", user.as_deref()), ("client", client.as_deref()), ("filter", filter.as_deref())];
+            let cleared: DelayedCleared =
+                Api::new(api.api).delete(&query("/api/v1/delayed", &selection)).await?;
+            out::say(&format!("delayed messages cancelled: {}", cleared.cancelled));
+            out::done(format, &cleared)
         }
     }
 }

@@ -8,7 +8,7 @@ use schemars::{JsonSchema, Schema, json_schema};
 use super::{backup, ban, clients, config, dev, failover, groups, mqtt, out, recover, rules, users};
 use crate::admin::clients::{ClientInfo, QueuedInfo};
 use crate::admin::configuration::{ConfigKey, Reloaded, RunningConfig};
-use crate::admin::delayed::DelayedInfo;
+use crate::admin::delayed::{DelayedCleared, DelayedInfo};
 use crate::admin::flows::{FlowDetails, FlowInfo, FlowResult, FlowsImported};
 use crate::admin::keys::{ApiKeyInfo, NewApiKey};
 use crate::admin::messages::{RetainedInfo, RetainedMessage};
@@ -89,6 +89,7 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("retained rm", document::<out::Removed<String>>()),
     ("delayed ls", document::<Vec<DelayedInfo>>()),
     ("delayed cancel", document::<out::Removed<String>>()),
+    ("delayed clear", document::<DelayedCleared>()),
     ("users ls", document::<Vec<UserInfo>>()),
     ("users add", document::<users::Added>()),
     ("users rm", document::<out::Removed<String>>()),

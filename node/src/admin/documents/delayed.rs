@@ -42,3 +42,9 @@ pub struct DelayedMessage {
     pub properties: MessageProperties,
     pub payload_base64: String,
 }
+
+/// How many delayed messages were cancelled.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DelayedCleared {
+    pub cancelled: u64,
+}

@@ -2,22 +2,30 @@
 
 use std::sync::Arc;
 
+use auth::is_same_name;
 use axum::extract::State;
 use axum::{Extension, Json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use broker::audit;
-use state::{Delayed, DelayedId};
+use broker::{ChangeFailed, audit};
+use futures::future::try_join_all;
+use mqtt::topic;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use state::{Delayed, DelayedId, Unchanged};
 
-use super::messages::properties_shown;
+use super::messages::{levels_max, properties_shown};
 use crate::admin::ErrorKind;
 use crate::admin::caller::Caller;
-use crate::admin::delayed::{DelayedInfo, DelayedMessage, DelayedPage};
+use crate::admin::delayed::{DelayedCleared, DelayedInfo, DelayedMessage, DelayedPage};
 use crate::admin::error::ApiError;
 use crate::admin::inquiry::PageBudget;
 use crate::admin::members::{member_of, wait_committed};
 use crate::admin::request::{Paging, Path, Query, Reply, page_limit, run_to_completion};
 use crate::server::Node;
+
+/// Messages that one step of a bulk cancellation examines under the state's lock, and at most cancels.
+const CLEAR_BATCH: usize = 1_024;
 
 pub async fn list(
     State(node): State<Arc<Node>>,
@@ -93,4 +101,75 @@ pub async fn cancel(
         audit::noted(&caller.name, "delayed_cancelled", &id, cancelled.await)
     })
     .await
+}
+
+/// All given conditions must hold.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Selection {
+    /// Only messages of this user.
+    user: Option<String>,
+    /// Only messages of this client id.
+    client: Option<String>,
+    /// Only messages for topics that this filter matches.
+    filter: Option<String>,
+}
+
+impl Selection {
+    fn check(&self, levels_max: usize) -> Result<(), ApiError> {
+        let Some(filter) = &self.filter else {
+            let is_empty = self.user.is_none() && self.client.is_none();
+            return if is_empty { Err(ApiError::invalid("give user, client or filter")) } else { Ok(()) };
+        };
+        topic::valid_filter(filter, levels_max)
+            .map_err(|error| ApiError::invalid(format!("filter: {error}")))?;
+        if topic::is_delayed(filter) || topic::parse_share(filter).is_some() {
+            return Err(ApiError::invalid(
+                "filter: name the target topics, without $delayed/SECONDS/ or $share/",
+            ));
+        }
+        Ok(())
+    }
+
+    fn matches(&self, delayed: &Delayed) -> bool {
+        let user = delayed.sender.as_ref().and_then(|sender| sender.user.as_deref());
+        self.user.as_deref().is_none_or(|wanted| user.is_some_and(|user| is_same_name(user, wanted)))
+            && self.client.as_deref().is_none_or(|wanted| *delayed.message.publisher == *wanted)
+            && self.filter.as_deref().is_none_or(|filter| topic::matches(filter, &delayed.message.topic))
+    }
+}
+
+/// Cancels the selected messages. Returns when no live node has them any more.
+pub async fn clear(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Query(selection): Query<Selection>,
+) -> Reply<DelayedCleared> {
+    selection.check(levels_max(&node))?;
+    run_to_completion(async move {
+        audit::noted(&caller.name, "delayed_cleared", &selection, cancel_all(&node, &selection).await)
+    })
+    .await
+}
+
+async fn cancel_all(node: &Node, selection: &Selection) -> Result<DelayedCleared, ApiError> {
+    let broker = &member_of(node)?.broker;
+    let cancel = |id| async move {
+        match broker.cancel_delayed(id).await {
+            Ok(()) => Ok(1),
+            // It was published or cancelled meanwhile.
+            Err(ChangeFailed::Unchanged(Unchanged::NotFound)) => Ok(0),
+            Err(error) => Err(error),
+        }
+    };
+    let (mut after, mut cancelled) = (None, 0);
+    loop {
+        let batch = broker.state().delayed_after(after, CLEAR_BATCH);
+        let Some((id, last)) = batch.last() else { return Ok(DelayedCleared { cancelled }) };
+        after = Some((last.due_ms, *id));
+        let selected = batch.iter().filter(|(_, delayed)| selection.matches(delayed));
+        let ids: Vec<DelayedId> = selected.map(|(id, _)| *id).collect();
+        cancelled += wait_committed(try_join_all(ids.into_iter().map(cancel))).await?.iter().sum::<u64>();
+        tokio::task::yield_now().await;
+    }
 }

@@ -214,6 +214,9 @@ fn messages() -> Vec<Route> {
             .fails(&[Timeout]),
         get(OPERATOR, "/api/v1/delayed", delayed::list)
             .named("listDelayed", "Delayed messages, without their payloads"),
+        delete(OPERATOR, "/api/v1/delayed", delayed::clear)
+            .named("clearDelayed", "Cancels the delayed messages of a user, a client or a topic filter")
+            .fails(&[Timeout]),
         get(OPERATOR, "/api/v1/delayed/{id}", delayed::show).named("getDelayed", "A delayed message"),
         delete(OPERATOR, "/api/v1/delayed/{id}", delayed::cancel)
             .named("cancelDelayed", "Cancels a delayed message")

@@ -1,6 +1,6 @@
 //! `rookery delayed`
 
-use clap::Subcommand;
+use clap::{ArgGroup, Subcommand};
 
 use super::ApiArgs;
 
@@ -21,5 +21,26 @@ pub enum DelayedCommand {
         api: ApiArgs,
         /// Its id, as `rookery delayed ls` shows it.
         id: String,
+    },
+    /// Cancel all delayed messages of a user, a client or a topic filter. All given conditions must hold.
+    #[command(
+        group(ArgGroup::new("selection").args(["user", "client", "filter"]).required(true).multiple(true)),
+        after_long_help = "Examples:\n  rookery delayed clear --user ann\n  rookery delayed clear --filter 'plant/1/#'"
+    )]
+    Clear {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// Only messages of this user.
+        #[arg(long)]
+        user: Option<String>,
+        /// Only messages of this client id.
+        #[arg(long)]
+        client: Option<String>,
+        /// Only messages for topics that this filter matches.
+        #[arg(long)]
+        filter: Option<String>,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
 }
