@@ -3,6 +3,7 @@
 pub mod cli;
 mod node;
 mod ports;
+pub mod threads;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};

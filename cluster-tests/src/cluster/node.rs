@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use super::{Ports, binary};
+use super::{Ports, binary, threads};
 use crate::wait::within;
 use crate::{http, tls, wait};
 
@@ -152,6 +152,7 @@ impl Node {
             }
         };
         command.arg("serve").arg("--config").arg(self.write_config());
+        command.envs(threads::variable(&binary()));
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         command.stdin(Stdio::null());
         command

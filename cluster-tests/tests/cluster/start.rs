@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use cluster_tests::cluster::{Cluster, CommandOutput, PortBlock, binary, rookery, signal};
+use cluster_tests::cluster::{Cluster, CommandOutput, Node, PortBlock, binary, rookery, signal, threads};
 use cluster_tests::fresh;
 use cluster_tests::http;
 use cluster_tests::mqtt::{Client, Options};
@@ -200,6 +200,23 @@ fn init_waits_for_a_node_that_has_not_started() {
     let said = CommandOutput::from(waiting.wait_with_output().expect("the process exits"));
     assert_eq!(said.code, Some(0), "{said:?}");
     cluster.node(1).wait_ready();
+}
+
+#[test]
+fn raft_runs_on_the_configured_number_of_threads() {
+    let mut cluster = Cluster::start(1);
+    let node = cluster.node(1);
+    let logs = |node: &Node, count: &str| {
+        let field = format!("raft_threads={count}");
+        eventually(&field, DEV_START, || {
+            node.log().split_whitespace().any(|word| word == field).then_some(())
+        });
+    };
+    logs(node, &std::env::var(threads::VARIABLE).unwrap_or_else(|_| threads::IN_TESTS.to_owned()));
+    node.stop();
+    node.set_variable(threads::VARIABLE, "5");
+    node.spawn();
+    logs(node, "5");
 }
 
 #[test]

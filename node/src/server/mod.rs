@@ -143,8 +143,9 @@ impl Process {
             let may_be_alone = identity.cluster_id().is_none() && !self.configuration.names_a_cluster();
             let spare = (may_be_alone || identity.is_alone()).then(|| duplicate(&sockets)).transpose();
             let spare = spare.map_err(StartError::Runtime)?;
+            let threads = consensus_threads(self.configuration.now().cluster.raft_threads, self.loops);
             let consensus = tokio::runtime::Builder::new_multi_thread()
-                .worker_threads(consensus_threads(self.loops))
+                .worker_threads(threads)
                 .thread_name("consensus")
                 .enable_all()
                 .build()
@@ -186,6 +187,7 @@ impl Process {
             ws = self.info.ws_addr,
             api = self.info.api_addr,
             peer = self.info.peer_addr,
+            raft_threads = node.runtime().metrics().num_workers(),
             "starting"
         );
         if self.hears_hangups {
@@ -224,8 +226,12 @@ impl Process {
 
 /// Threads of the separate runtime for Raft, gRPC and `apply`. A second one is woken in vain whenever two short tasks
 /// are ready: with two cores, that cost a quarter of a log-in and gained nothing.
-fn consensus_threads(cores: usize) -> usize {
-    if cores > 2 { 2 } else { 1 }
+fn consensus_threads(configured: u32, cores: usize) -> usize {
+    match configured {
+        0 if cores > 2 => 2,
+        0 => 1,
+        threads => threads as usize,
+    }
 }
 
 /// Duplicates the sockets. Clients that connect while no node accepts wait for the next one.

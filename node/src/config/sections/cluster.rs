@@ -49,6 +49,9 @@ section! {
         /// milliseconds. Slower elections than the default ones need a higher value here, so that this
         /// guarantee never changes by accident.
         failover_promise_ms: u64 = 3_000, range(3_000..=60_000);
+        /// Worker threads for Raft, traffic between nodes and applying the log; clients are served by other
+        /// threads. 0: one on up to two cores, otherwise two.
+        raft_threads: u32 = 0, range(0..=64);
         /// A snapshot of the cluster's state is written when the log since the last one has grown by
         /// that one's size and by this many bytes. More means less writing and a longer restart.
         snapshot_log_bytes: u64 = 67_108_864, range(1_048_576..=1_099_511_627_776);

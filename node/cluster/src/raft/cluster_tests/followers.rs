@@ -136,7 +136,8 @@ async fn a_deposed_leaders_entries_are_not_committed_by_a_later_commit() {
     channels.learn(2, &follower.member.peer_addr);
     follower.node.channels().introductions().introduce(1, channels.introductions().run());
     let id = |term, index| Some(pb::LogId { term, node: 1, index });
-    let blank = |index| pb::Entry { id: id(1, index), payload: Some(pb::entry::Payload::Blank(pb::Blank {})) };
+    let blank =
+        |index| pb::Entry { id: id(1, index), payload: Some(pb::entry::Payload::Blank(pb::Blank {})) };
     let of_term_1 = |prev_log, entries, leader_commit| pb::AppendRequest {
         wire: wire::WIRE_VERSION,
         group: wire::GROUP,

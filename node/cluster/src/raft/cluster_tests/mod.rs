@@ -109,7 +109,7 @@ impl TestNode {
 
     async fn start_on(disk: MemoryDisk, id: NodeId, config: NodeConfig, epoch: Epoch) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
+            .worker_threads(2)
             .enable_all()
             .build()
             .expect("a runtime");
