@@ -4,6 +4,7 @@
 //! They run with every change. `#[ignore = "release: why"]` leaves a test to `scripts/test all`.
 
 mod access;
+mod addresses;
 mod alone;
 mod api_access;
 mod attack;

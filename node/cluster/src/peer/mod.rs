@@ -26,6 +26,7 @@ mod server;
 pub mod testing;
 mod tls;
 mod token;
+mod unreachable;
 
 pub use auth::*;
 pub use authority::{Authority, AuthorityError, Fingerprint, Proven};
@@ -43,3 +44,4 @@ pub use rotation::{KeysService, keys_server};
 pub use seek::{Found, Receive, SeekError, SeekService, Sought, formation_server, seek};
 pub use server::{incoming, listen, pausable, serve};
 pub use token::{BadToken, JoinToken};
+pub use unreachable::Unreachable;

@@ -2,7 +2,6 @@
 //! secret without sending it. The proof is valid for one connection only, so somebody in the middle, who has two
 //! connections, cannot use it.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +23,7 @@ use super::join_secret::JoinSecret;
 use super::member::Member;
 use super::tls::{self, Binding};
 use super::token::JoinToken;
+use super::unreachable::root_cause;
 use crate::raft::wire;
 
 /// Largest request or answer, bytes: enough for many seeds with long names.
@@ -85,7 +85,7 @@ pub async fn seek(secret: &JoinSecret, asked: &Sought, seed: &str) -> Result<(No
         let endpoint = endpoint(seed).map_err(|e| unreachable(&e))?;
         let config = tls::seeking_config().map_err(|e| unreachable(&e))?;
         let connection =
-            tls::connect(endpoint.uri().clone(), config).await.map_err(|e| unreachable(&root(&e)))?;
+            tls::connect(endpoint.uri().clone(), config).await.map_err(|e| unreachable(&root_cause(&e)))?;
         let binding = Binding::of(connection.get_ref().1).map_err(|e| unreachable(&e))?;
         let channel = speak_over(endpoint, connection).await.map_err(|e| unreachable(&e))?;
         Ok((binding, channel))
@@ -122,15 +122,6 @@ pub async fn seek(secret: &JoinSecret, asked: &Sought, seed: &str) -> Result<(No
         None => Found::Refused("gives an answer that this version does not understand".to_owned()),
     };
     Ok((answer.node, found))
-}
-
-/// The root cause of an error, such as "Connection refused".
-fn root(error: &io::Error) -> String {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(next) = cause.source() {
-        cause = next;
-    }
-    cause.to_string()
 }
 
 /// The service of the node `me` for nodes without a certificate. Mount it without [`super::Verifier`].

@@ -13,7 +13,7 @@ use util::sharded::ShardedRwLock;
 
 use super::lane::Lane;
 use super::peer_lanes::PeerLanes;
-use crate::peer::{Dial, MAX_MESSAGE_BYTES, PeerChannel};
+use crate::peer::{Dial, MAX_MESSAGE_BYTES, PeerChannel, Unreachable};
 
 /// A node that does not answer a reachability check within this time cannot be reached.
 const REACH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -119,20 +119,28 @@ impl PathFinder {
 
 /// Whether `node` answers, and says that it reaches `to` if that is another.
 pub(super) async fn reaches(dial: &dyn Dial, node: NodeId, to: NodeId) -> bool {
-    let Some(mut client) = dial.bulk(node).map(client) else { return false };
-    let (further, limit) = if node == to { (0, REACH_TIMEOUT) } else { (to, 2 * REACH_TIMEOUT) };
-    match tokio::time::timeout(limit, client.reach(ReachRequest { node: further })).await {
-        Ok(Ok(_)) => true,
-        // A refusal by the node is an answer as well. Only a failure of the connection has a source.
-        Ok(Err(status)) => node == to && status.source().is_none(),
-        Err(_) => false,
-    }
+    probe(dial, node, to).await.is_ok()
 }
 
-/// How long `node` takes to answer on the connection for messages; `None`: it does not answer in time.
-pub async fn round_trip(dial: &dyn Dial, node: NodeId) -> Option<Duration> {
+/// How long `node` takes to answer on the connection for messages.
+///
+/// # Errors
+/// Why it does not answer.
+pub async fn round_trip(dial: &dyn Dial, node: NodeId) -> Result<Duration, Unreachable> {
     let asked = env::now();
-    reaches(dial, node, node).await.then(|| asked.elapsed())
+    probe(dial, node, node).await.map(|()| asked.elapsed())
+}
+
+async fn probe(dial: &dyn Dial, node: NodeId, to: NodeId) -> Result<(), Unreachable> {
+    let mut client = dial.bulk(node).map(client).ok_or(Unreachable::NoAddress)?;
+    let (further, limit) = if node == to { (0, REACH_TIMEOUT) } else { (to, 2 * REACH_TIMEOUT) };
+    match tokio::time::timeout(limit, client.reach(ReachRequest { node: further })).await {
+        Ok(Ok(_)) => Ok(()),
+        // A refusal by the node is an answer as well. Only a failure of the connection has a source.
+        Ok(Err(status)) if node == to && status.source().is_none() => Ok(()),
+        Ok(Err(status)) => Err(Unreachable::from(&status)),
+        Err(_) => Err(Unreachable::Timeout(limit)),
+    }
 }
 
 /// A client with the limits of peer connections.
