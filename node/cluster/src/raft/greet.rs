@@ -10,14 +10,15 @@ use std::time::Duration;
 use futures::future::join_all;
 use rookery_proto::consensus as pb;
 use state::{LogIndex, NodeId};
-use tracing::debug;
+use tracing::warn;
 use util::env;
+use util::rate_limit::RateLimit;
 
 use super::network;
 use super::node::{Node, WeakNode};
 use super::past::{Acknowledged, Memory};
 use super::wire::{GROUP, WIRE_VERSION};
-use crate::peer::PeerChannel;
+use crate::peer::{PeerChannel, Unreachable};
 
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
@@ -28,9 +29,12 @@ const TWIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// For this long after its start, a node keeps greeting members that have not answered, even if it knows a leader: that
 /// one may look for this node at its old address.
 const INTRODUCTION: Duration = Duration::from_secs(60);
+/// How often a node without a leader logs the seeds that it cannot reach.
+const SEED_LOG_INTERVAL_MS: u64 = 30_000;
 
 pub(super) async fn run(node: WeakNode) {
-    let mut answered = BTreeSet::new();
+    let (mut answered, mut failed) = (BTreeSet::new(), BTreeSet::new());
+    let seed_log = RateLimit::new(SEED_LOG_INTERVAL_MS);
     let introduced_at = env::now() + INTRODUCTION;
     loop {
         let Some(node) = node.get() else { return };
@@ -53,7 +57,10 @@ pub(super) async fn run(node: WeakNode) {
             }
             continue;
         }
-        round(&node, &mut answered).await;
+        let unreachable = round(&node, &mut answered, &mut failed).await;
+        if !unreachable.is_empty() && node.leader().is_none() && seed_log.permit().is_some() {
+            warn!("no leader is known, and these cluster.seeds do not answer: {}", unreachable.join(", "));
+        }
         drop(node);
         // A change of leader makes the next round urgent or needless.
         tokio::select! {
@@ -64,28 +71,41 @@ pub(super) async fn run(node: WeakNode) {
     }
 }
 
-/// Greets all members that have not answered yet.
-async fn round(node: &Node, answered: &mut BTreeSet<NodeId>) {
+/// Greets all members that have not answered yet, and looks for members at the seed addresses. `failed`: the members
+/// that did not answer in the previous round. Returns the seeds that did not answer, each with the reason.
+async fn round(node: &Node, answered: &mut BTreeSet<NodeId>, failed: &mut BTreeSet<NodeId>) -> Vec<String> {
     let channels = node.channels();
     let known = channels.known();
-    let seeds = node.config().seeds.iter().filter(|seed| known.iter().all(|(_, addr)| addr != *seed));
-    let dialled = seeds.filter_map(|seed| channels.dial(seed).inspect_err(|e| debug!("{e}")).ok());
-    let found = dialled.map(|channel| async move {
-        let member = ask(channel).await.ok()?.me?;
-        channels.learn(member.node, &member.peer_addr);
-        Some(member.node)
-    });
-    let known = known.iter().map(|(member, _)| *member).filter(|member| !answered.contains(member));
-    let greeted = join_all(known.map(|member| node.greet(member)));
-    let (found, greeted) = futures::future::join(join_all(found), greeted).await;
+    // Where a member does not answer, another one may: nodes that restart together can swap addresses.
+    let is_accounted_for = |seed: &String| {
+        *seed == channels.identity().advertised
+            || known.iter().any(|(member, addr)| addr == seed && !failed.contains(member))
+    };
+    let seeds: Vec<&String> = node.config().seeds.iter().filter(|seed| !is_accounted_for(seed)).collect();
+    let found = join_all(seeds.iter().map(|seed| node.ask_seed(seed)));
+    let asked: Vec<NodeId> =
+        known.iter().map(|(member, _)| *member).filter(|member| !answered.contains(member)).collect();
+    let greeted = join_all(asked.iter().map(|member| node.greet(*member)));
+    let (found, greeted) = futures::future::join(found, greeted).await;
     answered.extend(greeted.into_iter().flatten());
     // A node at a seed address can be greeted once its id is known.
-    let found = found.into_iter().flatten().filter(|member| !answered.contains(member));
-    let greeted = join_all(found.map(|member| node.greet(member))).await;
+    let members = found.iter().flatten().filter(|member| !answered.contains(*member));
+    let greeted = join_all(members.map(|member| node.greet(*member))).await;
     answered.extend(greeted.into_iter().flatten());
+    *failed = asked.into_iter().filter(|member| !answered.contains(member)).collect();
+    seeds.iter().zip(found).filter_map(|(seed, found)| Some(format!("{seed} ({})", found.err()?))).collect()
 }
 
 impl Node {
+    /// Learns which member runs at a seed address.
+    async fn ask_seed(&self, seed: &str) -> Result<NodeId, Unreachable> {
+        let channel = self.channels().dial(seed).map_err(|_| Unreachable::NoAddress)?;
+        let answer = ask(channel).await.map_err(|status| Unreachable::from(&status))?;
+        let member = answer.me.ok_or_else(|| Unreachable::Failed("the answer names no node".to_owned()))?;
+        self.channels().learn(member.node, &member.peer_addr);
+        Ok(member.node)
+    }
+
     /// Greets a member: tells it this node's address, and learns what it knows. Returns the member's id if it answered.
     async fn greet(&self, member: NodeId) -> Option<NodeId> {
         let channels = self.channels();

@@ -17,6 +17,7 @@ section! {
         /// The HOST:PORT at which other nodes reach this one. Empty: cluster.bind.
         advertise: Option<HostPort> = None;
         /// Peer addresses (HOST:PORT) of nodes to join through, when the node is not in a cluster yet.
+        /// A member that knows no leader also looks there for members whose addresses have changed.
         /// With cluster.expect: those of all nodes that may found the cluster, in the same order on every
         /// node, including this node's cluster.advertise if it is one of them.
         seeds: Vec<HostPort> = Vec::new();
