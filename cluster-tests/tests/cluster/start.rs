@@ -143,6 +143,40 @@ fn dev_does_not_restart_a_killed_node_and_reuses_its_data() {
     assert_eq!(client.texts(1, DEV_START).expect("delivered"), ["value"]);
 }
 
+#[test]
+fn dev_continues_with_its_data_on_other_ports() {
+    let mut block = PortBlock::reserve();
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("cluster").display().to_string();
+    let more = ["--data-dir", &data, "--timeout", "10s"];
+    let connect = |dev: &Dev, i: usize| {
+        let mqtt: std::net::SocketAddr = dev.text(i, "mqtt").parse().expect("an address");
+        Client::connect(mqtt, &Options::v5(&fresh("c"))).expect("connects")
+    };
+    let has_data = |dev: &Dev| {
+        for i in 0..3 {
+            let mut client = connect(dev, i);
+            client.subscribe(&[("kept", 1)]).expect("SUBACK");
+            assert_eq!(client.texts(1, DEV_START).expect("delivered"), ["value"]);
+        }
+    };
+    let dev = Dev::start([(); 4].map(|()| block.run(3)), 3, &more);
+    assert!(connect(&dev, 0).retain("kept", "value", 1).expect("acknowledged") < 0x80);
+    let any_ports = ["--mqtt-port=0", "--ws-port=0", "--api-port=0", "--peer-port=0"];
+    let second = refused(Command::new(binary()).arg("dev").args(any_ports).args(more));
+    mentions(&second, &["in use by another `rookery dev`"]);
+    drop(dev);
+
+    let dev = Dev::start([(); 4].map(|()| block.run(3)), 3, &more);
+    has_data(&dev);
+    let peers = [0, 1, 2].map(|i| dev.text(i, "peer").to_owned());
+    drop(dev);
+
+    // Port 0 prefers the ports of the last run, which are taken now.
+    let _taken = peers.map(|peer| TcpListener::bind(peer).expect("a free port"));
+    has_data(&Dev::start([0; 4], 3, &more));
+}
+
 /// Runs a command that must exit with an error soon.
 #[track_caller]
 fn refused(command: &mut Command) -> CommandOutput {

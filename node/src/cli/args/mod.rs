@@ -172,8 +172,8 @@ pub struct DevArgs {
     /// Peer port of the first node.
     #[arg(long, default_value_t = 17883)]
     pub peer_port: u16,
-    /// Keep the nodes' data and logs here; a later run continues with them. Without it, they are in a temporary
-    /// directory, which is removed at the end.
+    /// Keep the nodes' data and logs here; a later run continues with them, on any ports. Without it, they are in
+    /// a temporary directory, which is removed at the end.
     #[arg(long, value_parser = util::settings::path)]
     pub data_dir: Option<PathBuf>,
     /// The same as -o json: one line, once the cluster serves.

@@ -1,6 +1,6 @@
 //! Where a development cluster keeps its data and logs.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
@@ -26,6 +26,9 @@ pub struct Folder {
     temporary: bool,
     /// A link through which commands find a directory that is not temporary.
     link: Option<PathBuf>,
+    /// Keeps a second `rookery dev` out of a directory that is not temporary: on other ports it would overwrite the
+    /// remembered ones, and take the running nodes' sockets for its own.
+    _lock: Option<File>,
 }
 
 /// The API ports and sockets of the nodes in this user's development cluster that has a node on `api_port`.
@@ -61,12 +64,13 @@ impl Folder {
         let Some(path) = path else { return Self::temporary().map_err(|e| fail(&std::env::temp_dir(), e)) };
         private_dir(path).or_else(already_there).map_err(|e| fail(path, e))?;
         let path = fs::canonicalize(path).map_err(|e| fail(path, e))?;
+        let lock = lock(&path).map_err(|e| fail(&path, e))?;
         let secrets = path.join(SECRETS);
         private_dir(&secrets).or_else(already_there).map_err(|e| fail(&secrets, e))?;
         let link = std::env::temp_dir().join(format!("{PREFIX}{:016x}", env::random_u64()));
         // Without the link, commands need --api.
         let link = symlink(&path, &link).is_ok().then_some(link);
-        Ok(Self { path, temporary: false, link })
+        Ok(Self { path, temporary: false, link, _lock: Some(lock) })
     }
 
     fn temporary() -> io::Result<Self> {
@@ -74,7 +78,7 @@ impl Folder {
         // Fails if it exists, since someone else then created it.
         private_dir(&path)?;
         private_dir(&path.join(SECRETS))?;
-        Ok(Self { path, temporary: true, link: None })
+        Ok(Self { path, temporary: true, link: None, _lock: None })
     }
 
     pub fn path(&self) -> &Path {
@@ -113,8 +117,8 @@ impl Folder {
         String::from_utf8_lossy(&read().unwrap_or_default()).trim_end().to_owned()
     }
 
-    /// The ports of the last run on this directory. The nodes have stored each other's addresses, so a later run
-    /// that may use any free ports takes the same ones.
+    /// The ports of the last run on this directory. A later run that may use any free ports prefers them, so that
+    /// clients find the nodes again.
     pub fn remembered_ports(&self) -> Vec<Ports> {
         ports_in(&self.path)
     }
@@ -128,6 +132,17 @@ impl Folder {
 
 fn private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)
+}
+
+fn lock(folder: &Path) -> io::Result<File> {
+    let file = OpenOptions::new().create(true).append(true).open(folder.join("dev.lock"))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => {
+            Err(io::Error::other("in use by another `rookery dev`; stop it, or choose another --data-dir"))
+        }
+        Err(TryLockError::Error(error)) => Err(error),
+    }
 }
 
 fn already_there(error: io::Error) -> io::Result<()> {

@@ -38,9 +38,10 @@ pub async fn run(args: DevArgs, format: Format) -> Result<(), Failure> {
     let ports = ports::plan(&args, &folder.remembered_ports())?;
     folder.remember_ports(&ports)?;
     let (exits, exited) = mpsc::unbounded_channel();
-    let mut cluster = Cluster { nodes: Vec::new(), exits, exited, folder, args, set, wished };
+    let nodes = ports.into_iter().map(Node::new).collect();
+    let mut cluster = Cluster { nodes, exits, exited, folder, args, set, wished };
     // Report what every node would refuse once, before any of them starts.
-    let first = config::read(&Sources { file: None, assignments: cluster.settings(&ports[0]) })?;
+    let first = config::read(&Sources { file: None, assignments: cluster.settings(0) })?;
     warnings.extend(first.warnings());
     if !cluster.args.host.is_loopback() && first.config().auth.allow_anonymous {
         warnings.push(format!(
@@ -52,9 +53,6 @@ pub async fn run(args: DevArgs, format: Format) -> Result<(), Failure> {
         out::say(&format!("warning: {}", out::escaped(&warning)));
     }
     config::check(&first)?;
-    for ports in ports {
-        cluster.nodes.push(Node::new(ports));
-    }
     let result = tokio::select! {
         result = cluster.run(format) => result,
         () = stop => {
@@ -85,7 +83,7 @@ impl Cluster {
         for index in 0..self.nodes.len() {
             self.start(index)?;
         }
-        let ports: Vec<Ports> = self.nodes.iter().map(|node| node.ports.clone()).collect();
+        let ports = self.ports();
         tokio::select! {
             formed = form::form(&ports, &self.folder, self.args.timeout) => {
                 formed.map_err(|failure| self.explain(failure))?;
@@ -97,13 +95,19 @@ impl Cluster {
     }
 
     fn start(&mut self, index: usize) -> Result<(), Failure> {
-        let settings = self.settings(&self.nodes[index].ports);
+        let settings = self.settings(index);
         self.nodes[index].start(index, &self.folder, &settings, self.exits.clone())
     }
 
-    fn settings(&self, ports: &Ports) -> Vec<String> {
+    fn ports(&self) -> Vec<Ports> {
+        self.nodes.iter().map(|node| node.ports.clone()).collect()
+    }
+
+    fn settings(&self, index: usize) -> Vec<String> {
+        let ports = &self.nodes[index].ports;
         let mut settings =
             settings::of_node(ports, &self.folder.data_dir(&ports.name), self.args.host, &self.wished);
+        settings.extend(settings::seeds(ports, &self.ports(), &self.wished));
         settings.extend(settings::of_flows(&self.folder.secrets_dir(), &self.wished));
         settings.extend(self.set.iter().cloned());
         settings

@@ -1,6 +1,6 @@
 //! Which ports the nodes get, and whether they are free.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 
@@ -25,12 +25,15 @@ pub struct Ports {
 }
 
 /// Node i listens on each base port + i - 1. A base of 0 takes any free ports, those of an
-/// earlier run on the same data (`remembered`) first.
+/// earlier run on the same data (`remembered`) if they are still free.
 ///
 /// # Errors
 /// Ports that overlap, do not exist, or are in use: all of them in one message.
 pub fn plan(args: &DevArgs, remembered: &[Ports]) -> Result<Vec<Ports>, Failure> {
-    let mut taken = Taken::default();
+    let bases =
+        [args.mqtt_port, args.ws_port, args.api_port, args.peer_port].into_iter().filter(|base| *base != 0);
+    let requested = bases.flat_map(|base| (0..args.nodes).filter_map(move |index| base.checked_add(index)));
+    let mut taken = Taken { requested: requested.collect(), ..Taken::default() };
     let mut nodes = Vec::new();
     for index in 0..args.nodes {
         let name = format!("n{}", index + 1);
@@ -38,10 +41,9 @@ pub fn plan(args: &DevArgs, remembered: &[Ports]) -> Result<Vec<Ports>, Failure>
         let mut port = |what: &'static str, base: u16, earlier: Option<u16>| {
             let label = format!("{name} {what}");
             let host = if matches!(what, "mqtt" | "ws") { args.host } else { Ipv4Addr::LOCALHOST.into() };
-            match (base, earlier) {
-                (0, None) => taken.any(host, label),
-                (0, Some(port)) => taken.exactly(host, port, label),
-                (base, _) => match base.checked_add(index) {
+            match base {
+                0 => taken.any(host, earlier, label),
+                base => match base.checked_add(index) {
                     Some(port) => taken.exactly(host, port, label),
                     None => {
                         let message = format!("--{what}-port {base} leaves no room for {} nodes", args.nodes);
@@ -65,6 +67,8 @@ pub fn plan(args: &DevArgs, remembered: &[Ports]) -> Result<Vec<Ports>, Failure>
 /// Ports that were assigned. They are kept open until all are assigned, so that none is assigned twice.
 #[derive(Default)]
 struct Taken {
+    /// Ports that options name, assigned or not.
+    requested: HashSet<u16>,
     owners: HashMap<u16, String>,
     held: Vec<TcpListener>,
     in_use: Vec<String>,
@@ -92,12 +96,12 @@ impl Taken {
         Ok(port)
     }
 
-    fn any(&mut self, host: IpAddr, label: String) -> Result<u16, Failure> {
+    fn any(&mut self, host: IpAddr, preferred: Option<u16>, label: String) -> Result<u16, Failure> {
         let size = FREE_RANGE.end - FREE_RANGE.start;
         let start = env::random_below(size.into()) as u16;
-        for step in 0..size {
-            let port = FREE_RANGE.start + (start + step) % size;
-            if self.owners.contains_key(&port) {
+        let others = (0..size).map(|step| FREE_RANGE.start + (start + step) % size);
+        for port in preferred.into_iter().chain(others) {
+            if self.owners.contains_key(&port) || self.requested.contains(&port) {
                 continue;
             }
             if let Ok(listener) = TcpListener::bind((host, port)) {
@@ -167,6 +171,18 @@ mod tests {
         ports.dedup();
         assert_eq!(ports.len(), 8);
         assert_eq!(plan(&args(line), &nodes).expect("still free"), nodes);
+    }
+
+    #[test]
+    fn base_zero_gives_up_an_earlier_runs_port_that_is_in_use_or_requested() {
+        let base = free_row(4);
+        let earlier =
+            [Ports { name: "n1".to_owned(), mqtt: base, ws: base + 1, api: base + 2, peer: base + 3 }];
+        let _in_use = TcpListener::bind((Ipv4Addr::LOCALHOST, base + 3)).expect("free");
+        let line = format!("--nodes 1 --mqtt-port 0 --ws-port {base} --api-port 0 --peer-port 0");
+        let node = plan(&args(&line), &earlier).expect("planned").remove(0);
+        assert_eq!((node.ws, node.api), (base, base + 2));
+        assert!(FREE_RANGE.contains(&node.mqtt) && FREE_RANGE.contains(&node.peer), "{node:?}");
     }
 
     #[test]

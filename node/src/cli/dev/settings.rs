@@ -36,6 +36,17 @@ pub fn of_node(ports: &Ports, data_dir: &Path, host: IpAddr, wished: &Effective)
     settings
 }
 
+/// The other nodes as seeds, so that nodes with stored addresses find each other on new ports. `None` if the user's
+/// settings say how to find a cluster.
+pub fn seeds(node: &Ports, all: &[Ports], wished: &Effective) -> Option<String> {
+    if ["cluster.seeds", "cluster.expect", "cluster.token_file"].iter().any(|key| is_said(wished, key)) {
+        return None;
+    }
+    let others = all.iter().filter(|other| other.name != node.name);
+    let seeds: Vec<String> = others.map(|other| format!("127.0.0.1:{}", other.peer)).collect();
+    Some(format!("cluster.seeds={}", seeds.join(",")))
+}
+
 /// Whether the user has set a key.
 fn is_said(wished: &Effective, path: &str) -> bool {
     wished.keys().iter().any(|key| key.path() == path && key.origin.is_some())
@@ -123,6 +134,16 @@ mod tests {
                 assert!(!settings.iter().any(|setting| setting.starts_with("auth.")), "{settings:?}");
             }
         }
+    }
+
+    #[test]
+    fn the_other_nodes_are_seeds_unless_the_user_names_a_cluster() {
+        let node = |peer: u16| Ports { name: format!("n{peer}"), mqtt: 0, ws: 0, api: 0, peer };
+        let all = [node(1), node(2), node(3)];
+        let seeds_of_n2 = |wished: &[(&str, &str)]| seeds(&all[1], &all, &read(wished, &[]));
+        assert_eq!(seeds_of_n2(&[]).as_deref(), Some("cluster.seeds=127.0.0.1:1,127.0.0.1:3"));
+        assert_eq!(seeds_of_n2(&[("ROOKERY__CLUSTER__SEEDS", "a:1")]), None);
+        assert_eq!(seeds_of_n2(&[("ROOKERY__CLUSTER__TOKEN_FILE", "/token")]), None);
     }
 
     #[test]
