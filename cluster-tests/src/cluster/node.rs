@@ -152,7 +152,7 @@ impl Node {
             }
         };
         command.arg("serve").arg("--config").arg(self.write_config());
-        command.envs(threads::variable(&binary()));
+        command.envs(threads::variable(&self.binary()));
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         command.stdin(Stdio::null());
         command
