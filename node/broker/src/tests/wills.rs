@@ -54,7 +54,8 @@ async fn a_will_precedes_the_messages_of_the_next_connection() {
 
         bench.node_mut(C).paused = false;
         bench.settle().await;
-        assert_eq!(watcher.wait(2).await, ["PUBLISH status offline q0", "PUBLISH status online q0"]);
+        let expected = ["PUBLISH status offline q0 id 0", "PUBLISH status online q0 id 0"];
+        assert_eq!(watcher.wait(2).await, expected);
     }
 }
 
