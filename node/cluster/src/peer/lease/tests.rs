@@ -432,7 +432,7 @@ async fn a_broken_connection_to_the_leader_costs_no_lease() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_for_everybody_needs_no_renewal() {
     // The next renewal is due long after `soon` has given up.
-    let times = LeaseTimes { lease_ms: 3_600_000, fence_ms: 3_000_000, renew_ms: 600_000, ..TIMES };
+    let times = LeaseTimes { lease_ms: 900_000, fence_ms: 800_000, renew_ms: 300_000, settle_ms: 600_000 };
     let cluster = Cluster::start(times).await;
     cluster.all_valid().await;
     for asker in [1, 2] {
