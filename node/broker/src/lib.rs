@@ -31,6 +31,7 @@ mod flush;
 mod group_cursors;
 mod handover;
 mod inbox;
+mod initial_presence;
 mod late_retained;
 mod leader_duties;
 mod lease_loss;

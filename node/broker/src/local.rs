@@ -39,7 +39,7 @@ impl RouteWait {
         Arc::new(Self { remaining: AtomicUsize::new(1), done: parking_lot::Mutex::new(Some(done)) })
     }
 
-    fn hold(&self) {
+    pub fn hold(&self) {
         self.remaining.fetch_add(1, Ordering::Relaxed);
     }
 

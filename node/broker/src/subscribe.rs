@@ -11,10 +11,11 @@ use mqtt::{QoS, ReasonCode, SubOptions, Version, topic};
 use serde_json::json;
 use session::{Cause, Conn, FILTERS_AT_ONCE, SubscribeItem};
 use state::limits::REPLAY_VISITS_MAX;
-use state::{Added, Command, LogIndex, Outcome, Subscription, retain_handling};
+use state::{Added, Command, LogIndex, Outcome, PRESENCE, Subscription, retain_handling};
 
 use super::Broker;
 use super::filters::Filters;
+use super::initial_presence::InitialPresence;
 use super::lease_loss::LeaseCheck;
 use super::local::{RouteChange, RouteWait, is_shared};
 use super::subscribers::Subscriber;
@@ -160,6 +161,7 @@ impl Broker {
         let wait = RouteWait::new(done);
         let _turn = session::WriteBatch::begin();
         let (mut visits, mut rest) = (REPLAY_VISITS_MAX, items);
+        let mut presence = InitialPresence::default();
         while !rest.is_empty() {
             // Under the state's lock no retained publish is applied. So each one is either seen as retained
             // here, or delivered to the subscription when it is applied.
@@ -185,7 +187,10 @@ impl Broker {
                 // Set this before anything finds the subscription, because nothing may overtake its retained
                 // messages. What an earlier subscription has not got yet still follows, unless it is all sent
                 // again.
-                let replay = state.replay(item.filter, item.options, subscription_id, new);
+                let mut replay = state.replay(item.filter, item.options, subscription_id, new);
+                if let Some(replay) = replay.take_if(|_| item.filter.starts_with(PRESENCE)) {
+                    presence.push(item.filter, replay);
+                }
                 begins = replay.is_some();
                 if begins {
                     conn.set_replay(item.filter, replay);
@@ -207,6 +212,7 @@ impl Broker {
             some.iter().for_each(|item| self.tap_subscribed(conn, item.filter, item.options));
             rest = others;
         }
+        presence.send(self, conn, &wait);
         wait.release();
     }
 

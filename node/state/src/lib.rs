@@ -95,7 +95,7 @@ pub use listing::{Listed, Pending, Span, Walked, rank, walk_clients, walk_routes
 pub use logins::{ClientOfUser, Login};
 pub use machine::{Seen, State};
 pub use nodes::NodeStatus;
-pub use presence::CONSUMER_PREFIX;
+pub use presence::{CONSUMER_PREFIX, PRESENCE};
 pub use presubscribe::{Maker, retain_handling};
 pub use query::{ClientInfo, Counts, Due, SweepCursor};
 pub use queue::StoredPage;

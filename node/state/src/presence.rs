@@ -18,7 +18,7 @@ use super::{Effect, Gone, Incarnation, LOGINS_LEVEL, Login};
 pub const CONSUMER_PREFIX: &str = "$flow/";
 
 /// What all topics of presence begin with.
-pub(super) const PRESENCE: &str = "$presence/";
+pub const PRESENCE: &str = "$presence/";
 const CLIENTS: &str = "$presence/clients/";
 const USERS: &str = "$presence/users/";
 

@@ -80,3 +80,27 @@ async fn concurrent_claims_of_one_node_succeed_in_order() {
     let replaced = vec!["CONNACK 00", "DISCONNECT 8e"];
     assert_eq!(clients.each_mut().map(Client::take), [replaced.clone(), replaced, vec!["CONNACK 00"]]);
 }
+
+/// The watcher's node has not applied the claim when SUBSCRIBE arrives.
+#[tokio::test(start_paused = true)]
+async fn presence_shows_a_client_that_has_its_connack() {
+    const TOPIC: &str = "$presence/clients/c";
+    for has_route in [false, true] {
+        let mut bench = start().await;
+        let mut watcher = bench.client(B, "watcher", 0).await;
+        let mut earlier = bench.client(B, "earlier", 0).await;
+        if has_route {
+            earlier.subscribe(TOPIC, Q0);
+            bench.settle().await;
+        }
+        bench.node_mut(B).paused = true;
+        let _device = bench.connected(A, &clean_start()).await;
+        watcher.subscribe(TOPIC, Q0);
+        bench.node_mut(B).paused = false;
+        bench.settle().await;
+        let got = watcher.take();
+        let events: Vec<_> = got.iter().filter(|packet| packet.starts_with("PUBLISH")).collect();
+        assert!(!events.is_empty() && got.contains(&"SUBACK 1".to_owned()), "{got:?}");
+        assert!(events.iter().all(|event| !event.contains("disconnected")), "{got:?}");
+    }
+}
