@@ -57,6 +57,8 @@ struct Inner {
     wake: Notify,
     /// Some command was proposed with a [`Stored`] callback.
     asks_for_stored: AtomicBool,
+    /// No pack is sent. Only a simulation sets it.
+    is_stalled: AtomicBool,
 }
 
 impl Proposer {
@@ -68,6 +70,7 @@ impl Proposer {
             backlog: Mutex::new(Backlog::new(me)),
             wake: Notify::new(),
             asks_for_stored: AtomicBool::new(false),
+            is_stalled: AtomicBool::new(false),
         }))
     }
 
@@ -103,6 +106,13 @@ impl Proposer {
     /// While paused, commands are refused as if no epoch was open. Those accepted before are still applied.
     pub(super) fn set_paused(&self, resting: bool) {
         self.0.backlog.lock().paused = resting;
+    }
+
+    /// While stalled, commands are accepted but not sent, as if they were queued behind bulk traffic.
+    #[cfg(feature = "simulation")]
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.0.is_stalled.store(is_stalled, Ordering::Relaxed);
+        self.0.wake.notify_one();
     }
 
     /// The observer for the state machine. This node's commands complete in it, before the state is flushed.
@@ -163,7 +173,7 @@ impl Proposer {
                 retry_at = None;
             }
             let mut wait_until = retry_at;
-            if retry_at.is_none() && current.leader.is_some() {
+            if retry_at.is_none() && current.leader.is_some() && !self.0.is_stalled.load(Ordering::Relaxed) {
                 let (batch, next) = self.0.backlog.lock().next_packs(now);
                 wait_until = next;
                 for pack in batch {

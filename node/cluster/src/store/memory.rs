@@ -34,6 +34,8 @@ pub struct MemoryDisk {
 struct Image {
     /// Counts crashes. Writes of a crashed process are refused.
     life: u64,
+    /// Added to the delay of [`MemorySync::After`].
+    slowdown: Duration,
     log: LogImage,
     identity: Option<Stored>,
     snapshots: Vec<(String, Arc<[u8]>)>,
@@ -75,6 +77,11 @@ impl MemoryDisk {
     /// The machine loses power: what was not synced is gone, and the running process can write no more.
     pub fn crash(&self) {
         self.image.lock().life += 1;
+    }
+
+    /// Makes each sync of the log that starts from now on take this much longer.
+    pub fn set_slowdown(&self, slowdown: Duration) {
+        self.image.lock().slowdown = slowdown;
     }
 
     pub(super) fn identity(&self) -> Option<Stored> {
@@ -153,7 +160,7 @@ impl MemoryLog {
                 if std::mem::replace(&mut self.turn.lock().due, true) {
                     return;
                 }
-                let log = self.clone();
+                let (log, delay) = (self.clone(), delay + self.disk.image.lock().slowdown);
                 util::env::spawn(async move {
                     tokio::time::sleep(delay).await;
                     log.turn.lock().due = false;
