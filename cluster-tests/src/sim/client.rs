@@ -15,6 +15,8 @@ use crate::mqtt::{self, Options, Packet, Version};
 
 /// A client gives up a connection after waiting this long for an answer.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Short, so that the broker notices a silent client within three seconds.
+pub const SHORT_KEEP_ALIVE_S: u16 = 2;
 /// Time from a PINGRESP to the next PINGREQ; other packets do not reset it.
 const PING_AFTER: Duration = Duration::from_secs(1);
 /// After DISCONNECT, a client waits this long for the end of the stream. A node that cannot commit the release takes
@@ -49,6 +51,8 @@ pub struct Client {
     alive_ms: u64,
     /// An unanswered PINGREQ, and the cluster's clock when it was sent.
     asked: Option<(Instant, u64)>,
+    /// When the last PINGREQ was sent, in simulated time.
+    pinged_ms: u64,
 }
 
 impl Client {
@@ -99,6 +103,7 @@ impl Client {
                     heard: answered,
                     alive_ms,
                     asked: None,
+                    pinged_ms: 0,
                 })
             }
             other => Err(io::Error::other(format!("{other:?}"))),
@@ -134,7 +139,7 @@ impl Client {
                         self.answered = self.heard;
                         self.alive_ms = self.asked.take().map_or(self.alive_ms, |(_, asked_ms)| asked_ms);
                         if self.world.has_lease(self.node) {
-                            self.note(Event::Heard);
+                            self.note(Event::Heard { pinged_ms: self.pinged_ms });
                         }
                     }
                     Packet::Disconnect { code, .. } => {
@@ -147,6 +152,7 @@ impl Client {
                         if self.asked.replace((Instant::now(), self.world.clock_ms())).is_some() {
                             return Err(io::ErrorKind::TimedOut.into());
                         }
+                        self.pinged_ms = super::now_ms();
                         self.send(&[0xc0, 0]).await?;
                     } else {
                         return Ok(None);
@@ -154,6 +160,22 @@ impl Client {
                 }
             }
         }
+    }
+
+    /// Stays connected for `duration`, and discards what arrives.
+    ///
+    /// # Errors
+    /// When the connection is lost or the node no longer answers.
+    pub async fn idle(&mut self, duration: Duration) -> io::Result<()> {
+        let until = Instant::now() + duration;
+        while self.packet(until.saturating_duration_since(Instant::now())).await?.is_some() {}
+        Ok(())
+    }
+
+    /// Stays connected for `duration` unless the connection breaks, then ends it.
+    pub async fn idle_then_end(mut self, duration: Duration, parting: Parting) {
+        let how = self.idle(duration).await;
+        self.end(how.map(|()| parting)).await;
     }
 
     fn hear(&mut self, packet: Packet) -> Packet {

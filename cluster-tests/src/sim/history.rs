@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use state::Epoch;
+use serde_json::Value;
+use state::{Epoch, Incarnation};
 
 use super::actors::{Phase, cast};
 
@@ -62,6 +63,41 @@ pub struct WillInfo {
     pub delay_ms: u64,
 }
 
+/// A message on a `$presence` topic, about a client or its user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PresenceReport {
+    pub is_online: bool,
+    /// The device kind, which is the number of the client's connection attempt.
+    pub device: Option<u64>,
+    pub incarnation: Incarnation,
+    /// The current state that a subscription begins with, not a change.
+    pub is_snapshot: bool,
+}
+
+impl PresenceReport {
+    /// # Errors
+    /// When the payload is not a presence message.
+    pub fn parse(payload: &[u8], is_snapshot: bool) -> Result<Self, String> {
+        let json: Value = serde_json::from_slice(payload).map_err(|error| error.to_string())?;
+        let device = json["device"].as_str().or(json["devices"][0].as_str());
+        Ok(Self {
+            is_online: json["event"] == "connected" || json["online"] == true,
+            device: device.and_then(|kind| kind.parse().ok()),
+            incarnation: json["incarnation"].as_u64().ok_or_else(|| format!("no incarnation in {json}"))?,
+            is_snapshot,
+        })
+    }
+}
+
+/// An operator's request to add the user to a group or to remove it, or the confirmation of that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupStep {
+    Joining,
+    Joined,
+    Leaving,
+    Left,
+}
+
 /// Something that a client observed or did, or that happened to the nodes. Some fields are only for readers of a trace.
 #[derive(Clone, Debug)]
 #[expect(dead_code, reason = "read in traces")]
@@ -70,8 +106,12 @@ pub enum Event {
     Asked { node: usize, clean_start: bool, will: Option<WillInfo>, clock_ms: u64 },
     /// A successful CONNACK from this epoch of the node. The CONNECT was sent at `asked_ms`.
     Connected { node: usize, epoch: Epoch, session_present: bool, asked_ms: u64, clock_ms: u64 },
-    /// A SUBACK.
+    /// The client that `$presence` reports on has a CONNACK for this device kind.
+    LoggedIn { device: u64 },
+    /// A SUBACK, or the CONNACK of a client that the server subscribes.
     Subscribed { filter: &'static str },
+    /// A PUBLISH is about to be sent. Recorded only for birth messages and at QoS 2.
+    Sending { message: MessageId },
     /// A successful PUBACK (QoS 1) or PUBREC (QoS 2). `sent_ms` is when this connection sent the PUBLISH; `again` says
     /// that an earlier connection had sent it too. `latest_ms` is the highest value of the cluster's clock on any node.
     Acknowledged { message: MessageId, qos: u8, sent_ms: u64, again: bool, latest_ms: u64 },
@@ -83,19 +123,27 @@ pub enum Event {
     /// A PUBLISH that arrived. `new` is false if QoS 2 treats it as a redelivery. `clock_ms` is a lower bound of the
     /// cluster's clock.
     Delivered { message: MessageId, qos: u8, dup: bool, new: bool, clock_ms: u64 },
-    /// A PINGRESP from a node that has a lease.
-    Heard,
+    /// A flow's worker has passed a message to its sink.
+    Consumed { message: MessageId, id: flows::Id },
+    /// A PUBLISH on a `$presence` topic that arrived.
+    Presence(PresenceReport),
+    /// A PINGRESP from a node that has a lease. The PINGREQ was sent at `pinged_ms`.
+    Heard { pinged_ms: u64 },
     /// The retained message that a SUBSCRIBE sent at `asked_ms` returned.
     Read { message: Option<MessageId>, asked_ms: u64 },
     /// The end of the connection. The broker still had it at `alive_ms` of the cluster's clock. `clock_ms` is that
     /// clock before and after the client closed.
     Closed { end: End, alive_ms: u64, clock_ms: (u64, u64) },
+    /// An operator changes the user's groups.
+    Group(GroupStep),
     /// The run enters a phase.
     Phase(Phase),
     /// The number of active faults has changed.
     Faults { active: usize },
     /// A node loses power, or is switched off after it has left the cluster.
     Crashed { node: usize },
+    /// A machine's clock drifts or jumps.
+    ClockFault,
     /// A node has been elected.
     Leads { node: usize },
     /// An epoch of a node has ended: some node has applied that.
@@ -141,6 +189,15 @@ impl History {
 
     pub fn note(&self, conn: ConnId, event: Event) {
         let client = self.lock().clients.get(conn).copied().unwrap_or_default();
+        self.push(conn, client, event);
+    }
+
+    /// Records an event of a session that a node reads itself.
+    pub fn without_connection(&self, client: &'static str, event: Event) {
+        self.push(ConnId::MAX, client, event);
+    }
+
+    fn push(&self, conn: ConnId, client: &'static str, event: Event) {
         let entry = Entry { at_ms: super::now_ms(), conn, client, event };
         super::trace(&format!("{entry:?}"));
         self.lock().entries.push(entry);

@@ -10,6 +10,7 @@ compile_error!("a simulation only replays with RUSTFLAGS=\"--cfg tokio_unstable\
 
 mod actors;
 mod client;
+mod credentials;
 mod faults;
 mod history;
 mod invariants;
@@ -25,6 +26,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use state::FEATURE_LEVEL;
 use turmoil::Sim;
 
 use actors::{Cast, Phase, Phases};
@@ -136,8 +138,8 @@ impl Run {
         let (history, phases) = (History::default(), Phases::default());
         let world = World::new((1..=MACHINES).map(|number| Machine::new(number, &scenario)).collect());
         for machine in world.machines() {
-            let (machine, world) = (machine.clone(), world.clone());
-            sim.host(machine.host(), move || machine.clone().boot(world.clone()));
+            let (machine, world, history) = (machine.clone(), world.clone(), history.clone());
+            sim.host(machine.host(), move || machine.clone().boot(world.clone(), history.clone()));
         }
         let cast = Cast::enter(&mut sim, &scenario, seed, &history, &phases, &world);
         let invariants = Invariants::new(&cast);
@@ -186,7 +188,12 @@ impl Run {
     }
 
     fn has_formed(&self) -> bool {
-        let voting = |m: &Arc<Machine>| m.member().is_some_and(|m| m.raft.status().voters.len() == FOUNDERS);
+        let is_ready = |machine: &Arc<Machine>| {
+            machine.member().is_some_and(|member| {
+                member.raft.status().voters.len() == FOUNDERS
+                    && member.broker.state().feature_level() == FEATURE_LEVEL
+            })
+        };
         let log = self.history.lock();
         let subscribed = |client: &str, filter: &str| {
             log.entries.iter().any(|entry| {
@@ -194,7 +201,7 @@ impl Run {
                     && matches!(entry.event, Event::Subscribed { filter: of } if of == filter)
             })
         };
-        self.world.members().all(voting)
+        self.world.members().all(is_ready)
             && self.cast.first_subscriptions().into_iter().all(|(client, filter)| subscribed(client, filter))
     }
 

@@ -4,8 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use auth::Access;
-use broker::{Front, LeaseLossRules, Permissions};
+use broker::{Broker, Front, LeaseLossRules, Permissions};
 use cluster::peer::{self, Authority, ClusterId, Keyring, Secret};
 use cluster::raft::{self, Change, NodeConfig, Snapshots};
 use cluster::store::{Identity, LogStore, MemoryDisk, MemorySync};
@@ -15,11 +14,15 @@ use session::{Context, Limits};
 use state::limits::{DelayedLimits, NodeLimits, QueueLimits};
 use state::{FEATURE_LEVEL, NodeId, NodeInfo};
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use tonic::codegen::http::{HeaderValue, Response, header};
 use tonic::service::Routes;
 use tower::util::MapResponseLayer;
 use util::env::simulated::{self, HostClock};
 
+use super::actors::flow;
+use super::credentials;
+use super::history::History;
 use super::kernel::Kernel;
 use super::process::{Exit, Process, Resumed};
 use super::scenario::Scenario;
@@ -44,9 +47,10 @@ pub struct Machine {
     pub number: usize,
     pub id: NodeId,
     pub clock: Arc<HostClock>,
-    disk: MemoryDisk,
+    pub disk: MemoryDisk,
     sync: MemorySync,
     consensus: NodeConfig,
+    runs_flow: bool,
     /// It may be a member.
     admitted: AtomicBool,
     /// It has left the cluster for good.
@@ -73,6 +77,7 @@ impl Machine {
             disk,
             sync: MemorySync::After(Duration::from_millis(sync_ms)),
             consensus: NodeConfig { snapshot_every, keep_log, ..NodeConfig::default() },
+            runs_flow: scenario.flow,
             admitted: AtomicBool::new(number <= FOUNDERS),
             gone: AtomicBool::new(false),
             process: Mutex::default(),
@@ -94,9 +99,9 @@ impl Machine {
     }
 
     /// Switches the machine on. Runs on its host in the simulated network.
-    pub async fn boot(self: Arc<Self>, world: World) -> turmoil::Result {
+    pub async fn boot(self: Arc<Self>, world: World, history: History) -> turmoil::Result {
         let resumed = Resumed::default();
-        let software = raft::scoped(self.clone().run(world, Kernel::here(resumed.clone())));
+        let software = raft::scoped(self.clone().run(world, history, Kernel::here(resumed.clone())));
         *lock(&self.process) = Some(Process::start(util::env::random_u64(), resumed, software));
         // The process runs by `tick`, the kernel's tasks run here.
         std::future::pending().await
@@ -116,6 +121,23 @@ impl Machine {
         if let Some(process) = lock(&self.process).as_mut() {
             process.set_stopped(is_stopped);
         }
+    }
+
+    /// Holds back the node's proposals, or sends them again. A restart ends the stall.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        if let Some(member) = self.member() {
+            member.raft.proposer().set_stalled(is_stalled);
+        }
+    }
+
+    /// Runs an operator's request in the node's process, as a handler of the HTTP API does. `None`: the node does not
+    /// serve.
+    pub fn call<F>(&self, request: impl FnOnce(Arc<Broker>) -> F) -> Option<JoinHandle<F::Output>>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let broker = self.member().filter(|_| self.has_lease())?.broker.clone();
+        Some(lock(&self.process).as_ref()?.spawn(request(broker)))
     }
 
     /// Simulates a power loss. Call it before the host is stopped.
@@ -162,7 +184,7 @@ impl Machine {
     }
 
     /// Runs the node until it crashes. The first machine forms the cluster if it has not yet.
-    async fn run(self: Arc<Self>, world: World, kernel: Kernel) -> Exit {
+    async fn run(self: Arc<Self>, world: World, history: History, kernel: Kernel) -> Exit {
         simulated::use_clock(self.clock.clone());
         while !self.is_admitted() {
             tokio::time::sleep(REQUEST_POLL).await;
@@ -197,8 +219,11 @@ impl Machine {
         }
         member.start_epoch();
         member.broker.begun().await;
-        let context =
-            Context::new(Limits::default(), Arc::new(Front::new(member.broker.clone(), Access::default())));
+        if self.runs_flow {
+            tokio::spawn(flow::run(member.broker.clone(), history));
+        }
+        let front = Front::new(member.broker.clone(), credentials::access());
+        let context = Context::new(Limits::default(), Arc::new(front));
         let mut clients = kernel.listen(MQTT_PORT);
         while let Some(stream) = clients.try_next().await? {
             tokio::spawn(net::serve(stream, "a client".to_owned(), context.clone()));

@@ -54,6 +54,11 @@ impl Process {
         Self { runtime, software, is_stopped: false, missed: Duration::ZERO, resumed }
     }
 
+    /// Starts a task in the process. A crash cancels it.
+    pub fn spawn<F: Future<Output: Send> + Send + 'static>(&self, task: F) -> JoinHandle<F::Output> {
+        self.runtime.spawn(task)
+    }
+
     pub fn set_stopped(&mut self, is_stopped: bool) {
         self.is_stopped = is_stopped;
     }

@@ -40,6 +40,23 @@ pub struct Scenario {
     pub expiry: bool,
     /// More messages than the queue of a session holds.
     pub flood: bool,
+    /// Devices that connect with a clean session first, and then with a persistent one. Their connections race only if a
+    /// claim is slow, so besides the other faults, some node's proposals are stalled most of the time.
+    pub devices: bool,
+    /// Some of these devices leave a clean connection open for the persistent one to take over.
+    pub device_takeovers: bool,
+    /// Clients with birth messages and wills, and a watcher.
+    pub edges: bool,
+    /// A client whose presence is observed.
+    pub presence: bool,
+    /// A user that joins and leaves groups.
+    pub groups: bool,
+    /// Some subscribers get their subscription at CONNECT, and send no SUBSCRIBE.
+    pub presubscribed: bool,
+    /// A publisher of delayed messages, and a subscriber.
+    pub delayed: bool,
+    /// A flow whose queue is in the cluster.
+    pub flow: bool,
 }
 
 impl Scenario {
@@ -72,6 +89,14 @@ impl Scenario {
             clean: rng.chance(60),
             expiry: rng.chance(40),
             flood: rng.chance(15),
+            devices: rng.chance(30),
+            edges: rng.chance(25),
+            presence: rng.chance(25),
+            groups: rng.chance(25),
+            presubscribed: rng.chance(40),
+            delayed: rng.chance(30),
+            flow: rng.chance(25),
+            device_takeovers: rng.chance(50),
         };
         if !rng.chance(7) {
             return drawn;

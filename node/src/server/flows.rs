@@ -127,7 +127,7 @@ fn client_of(flow: &str) -> Arc<str> {
 }
 
 /// The queues of flows inside the cluster.
-struct Queues {
+pub struct Queues {
     broker: Arc<Broker>,
     /// Queues whose sessions are being ended. One that is opened again waits for that.
     closing: Mutex<HashMap<Arc<str>, JoinHandle<()>>>,
@@ -136,7 +136,7 @@ struct Queues {
 }
 
 impl Queues {
-    fn new(broker: &Arc<Broker>) -> Self {
+    pub fn new(broker: &Arc<Broker>) -> Self {
         Self { broker: broker.clone(), closing: Mutex::default(), counted: Mutex::default() }
     }
 

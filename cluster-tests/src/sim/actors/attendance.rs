@@ -18,11 +18,18 @@ pub struct Attendance {
     qos: u8,
     receiver: Receiver,
     subscribed: bool,
+    is_presubscribed: bool,
 }
 
 impl Attendance {
     pub fn new(filter: &'static str, qos: u8) -> Self {
-        Self { filter, qos, receiver: Receiver::default(), subscribed: false }
+        Self { filter, qos, receiver: Receiver::default(), subscribed: false, is_presubscribed: false }
+    }
+
+    /// Records that the server has made the subscription for this connection, which has a new session.
+    pub fn presubscribed(&mut self, client: &Client) {
+        self.is_presubscribed = true;
+        client.note(Event::Subscribed { filter: self.filter });
     }
 
     /// Stays for at least `stay_ms`. Clients disconnect only while there are faults, not before or after.
@@ -39,8 +46,8 @@ impl Attendance {
         if !client.session_present {
             (self.receiver, self.subscribed) = (Receiver::default(), false);
         }
-        let Self { filter, qos, receiver, subscribed } = self;
-        if !*subscribed {
+        let Self { filter, qos, receiver, subscribed, is_presubscribed } = self;
+        if !*subscribed && !*is_presubscribed {
             client.send(&mqtt::subscribe(Version::V5, 1, &[(filter, *qos)], &Props::default())).await?;
         }
         let leave_at = Instant::now() + Duration::from_millis(stay_ms);

@@ -1,5 +1,30 @@
 //! All clients and topics of the simulation.
 
+use crate::mqtt::Options;
+use crate::sim::credentials;
+
+/// Who makes a client's subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// The client, with SUBSCRIBE.
+    Client,
+    /// The server at CONNECT, because the client's credentials name it.
+    Connect,
+    /// The server, while [`GROUP_USER`] is in a group.
+    Group,
+}
+
+impl Source {
+    /// Adds the credentials that give a client this subscription.
+    pub fn log_in(self, options: Options, filter: &str, qos: u8) -> Options {
+        match self {
+            Self::Client => options,
+            Self::Connect => credentials::with_subscription(options, filter, qos),
+            Self::Group => options.user(GROUP_USER, "any"),
+        }
+    }
+}
+
 /// A client with a persistent session and one subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subscriber {
@@ -8,6 +33,7 @@ pub struct Subscriber {
     pub client_id: &'static str,
     pub filter: &'static str,
     pub qos: u8,
+    pub source: Source,
     /// It also publishes, so that the test notices if it can do so after losing its client id.
     pub publishes: bool,
     /// It disconnects and reconnects on its own.
@@ -30,7 +56,7 @@ const fn subscriber(
     filter: &'static str,
     qos: u8,
 ) -> Subscriber {
-    Subscriber { host, client_id, filter, qos, publishes: false, restless: true }
+    Subscriber { host, client_id, filter, qos, source: Source::Client, publishes: false, restless: true }
 }
 
 /// Subscribed all the time, at QoS 1.
@@ -93,8 +119,50 @@ pub const FLOOD_FILTER: &str = "h/#";
 /// A persistent session whose client is offline most of the time.
 pub const HOARDER: &str = "hoarder";
 
+/// The start of the client ids of devices, and how many devices start at a time.
+pub const DEVICE_PREFIX: &str = "device-";
+pub const DEVICES: usize = 3;
+
+/// Clients with birth messages and wills below `b/`. The index is their QoS.
+pub const EDGES: [&str; 2] = ["edge-0", "edge-1"];
+/// A clean subscriber, so that birth messages are sent directly while wills go through the log.
+pub const EDGE_WATCHER: &str = "edge-watcher";
+pub const EDGE_FILTER: &str = "b/#";
+
+/// The client id and the user name that `$presence` reports on.
+pub const ROAMER: &str = "roamer";
+pub const PRESENCE_FILTERS: [&str; 2] = ["$presence/clients/roamer", "$presence/users/roamer"];
+/// Gets every change of the client's presence.
+pub const PRESENCE_LOG: Subscriber = subscriber("presence", "presence-log", PRESENCE_FILTERS[0], 1);
+/// A clean subscriber of either filter.
+pub const PRESENCE_WATCHER: &str = "presence-watcher";
+
+/// The user that joins and leaves groups, and the subscription of these groups.
+pub const GROUP_USER: &str = "ann";
+pub const GROUP_FILTER: &str = "t/pub-a";
+/// The user's clients: a persistent session and a clean one.
+pub const GROUP_SESSION: Subscriber =
+    Subscriber { source: Source::Group, ..subscriber("groups", "ann-session", GROUP_FILTER, 1) };
+pub const GROUP_WATCHER: &str = "ann-clean";
+
+/// Publishes delayed messages below `l/` at QoS 2, with a persistent session.
+pub const DELAYING_PUBLISHER: &str = "pub-l";
+/// Counts them, at QoS 2. Disconnects only because of faults.
+pub const DELAYED_SUBSCRIBER: Subscriber =
+    Subscriber { restless: false, ..subscriber("delayed", "sub-delayed", "l/#", 2) };
+
+/// The queue of a flow. Nodes read it, so it has no host.
+pub const FLOW: Subscriber = subscriber("", "$flow/archive", FILTER, 1);
+
+/// The delay of a message of [`DELAYING_PUBLISHER`], seconds.
+pub fn delay_s(number: u64) -> u64 {
+    1 + number % 4
+}
+
 /// The names of all publishers.
-const PUBLISHERS: [&[&str]; 9] = [
+const PUBLISHERS: [&[&str]; 11] = [
+    &[DELAYING_PUBLISHER],
+    &EDGES,
     &[FLOODING_PUBLISHER],
     &QOS1_PUBLISHERS,
     &DIRECT_PUBLISHERS,
@@ -116,6 +184,8 @@ pub fn topic_of(publisher: &str) -> String {
     let below = match publisher {
         EXPIRING_PUBLISHER => "e",
         FLOODING_PUBLISHER => "h",
+        DELAYING_PUBLISHER => "l",
+        p if EDGES.contains(&p) => "b",
         p if DIRECT_PUBLISHERS.contains(&p) => "c",
         p if SHARED_PUBLISHERS.contains(&p) => "s",
         p if WILL_CLIENTS.contains(&p) => "w",

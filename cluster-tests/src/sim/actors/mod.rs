@@ -2,9 +2,14 @@
 
 mod attendance;
 pub mod cast;
+mod device;
+mod edge;
+pub mod flow;
+mod group_operator;
 mod hoarder;
 mod lapsing;
 mod member;
+mod presence;
 mod publisher;
 mod reader;
 mod receiver;
@@ -17,6 +22,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::future::{FutureExt, LocalBoxFuture, try_join_all};
+use tokio::time::Instant;
 use turmoil::Sim;
 
 use super::history::{Event, History};
@@ -24,7 +31,8 @@ use super::rng::Rng;
 use super::scenario::Scenario;
 use super::world::World;
 use cast::{
-    MEMBERS, ONE, QOS1_PUBLISHERS, QOS2_PUBLISHERS, Subscriber, TWINS, TWO, WATCHERS, WILL_CLIENTS, WITNESS,
+    MEMBERS, ONE, QOS1_PUBLISHERS, QOS2_PUBLISHERS, Source, Subscriber, TWINS, TWO, WATCHERS, WILL_CLIENTS,
+    WITNESS,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +96,14 @@ impl Stage {
         tokio::time::sleep(Duration::from_millis(self.rng.between(from_ms, to_ms))).await;
     }
 
+    /// As [`Self::pause`], but ends with the faults, so that it does not prolong the run.
+    pub async fn pause_during_faults(&mut self, from_ms: u64, to_ms: u64) {
+        let until = Instant::now() + Duration::from_millis(self.rng.between(from_ms, to_ms));
+        while self.phases.now() == Phase::Faults && Instant::now() < until {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
     /// Waits until the cluster has formed.
     pub async fn begin(&self) {
         while self.phases.now() == Phase::Forming {
@@ -138,7 +154,8 @@ impl Cast {
                 done: done.clone(),
             }
         };
-        let mut subscribers = vec![ONE, TWO];
+        let source = if scenario.presubscribed { Source::Connect } else { Source::Client };
+        let mut subscribers = vec![ONE, Subscriber { source, ..TWO }];
         subscribers.extend(scenario.twins.then_some(TWINS).into_iter().flatten());
         subscribers.extend(scenario.wills.then_some(WITNESS));
         for subscriber in subscribers {
@@ -174,7 +191,7 @@ impl Cast {
         }
         for (name, filter) in WATCHERS.into_iter().filter(|_| scenario.clean) {
             cast.hosts.push(name);
-            sim.client(name, watcher::run(name, filter, stage()));
+            sim.client(name, watcher::run(name, filter, source, stage()));
         }
         for name in cast::RIVALS.into_iter().filter(|_| scenario.twins) {
             cast.hosts.push(name);
@@ -200,7 +217,68 @@ impl Cast {
             cast.hosts.push(cast::HOARDER);
             sim.client(cast::HOARDER, hoarder::run(cast::HOARDER, stage()));
         }
+        cast.enter_features(sim, scenario, stage);
         cast
+    }
+
+    /// Starts the clients of the features beyond MQTT itself, and those that race their own earlier connections.
+    fn enter_features(&mut self, sim: &mut Sim<'_>, scenario: &Scenario, mut stage: impl FnMut() -> Stage) {
+        if scenario.devices {
+            let devices = (0..cast::DEVICES)
+                .map(|slot| device::run(slot, scenario.device_takeovers, stage()).boxed_local());
+            self.share_host(sim, "devices", devices.collect());
+            self.mortal += cast::DEVICES;
+        }
+        if scenario.edges {
+            let edges = cast::EDGES.into_iter().zip(0..);
+            let mut actors: Vec<_> =
+                edges.map(|(name, qos)| edge::run(name, qos, stage()).boxed_local()).collect();
+            self.mortal += actors.len();
+            actors.push(
+                watcher::run(cast::EDGE_WATCHER, cast::EDGE_FILTER, Source::Client, stage()).boxed_local(),
+            );
+            self.share_host(sim, "edges", actors);
+        }
+        if scenario.presence {
+            let actors = vec![
+                subscriber::run(cast::PRESENCE_LOG, stage()).boxed_local(),
+                presence::roam(stage()).boxed_local(),
+                presence::watch(stage()).boxed_local(),
+            ];
+            self.share_host(sim, cast::PRESENCE_LOG.host, actors);
+            self.sessions.push(cast::PRESENCE_LOG);
+        }
+        if scenario.groups {
+            let actors = vec![
+                subscriber::run(cast::GROUP_SESSION, stage()).boxed_local(),
+                watcher::run(cast::GROUP_WATCHER, cast::GROUP_FILTER, Source::Group, stage()).boxed_local(),
+                group_operator::run(stage()).boxed_local(),
+            ];
+            self.share_host(sim, cast::GROUP_SESSION.host, actors);
+            self.sessions.push(cast::GROUP_SESSION);
+            self.mortal += 1;
+        }
+        if scenario.delayed {
+            let actors = vec![
+                subscriber::run(cast::DELAYED_SUBSCRIBER, stage()).boxed_local(),
+                publisher::qos2(cast::DELAYING_PUBLISHER, stage()).boxed_local(),
+            ];
+            self.share_host(sim, cast::DELAYED_SUBSCRIBER.host, actors);
+            self.sessions.push(cast::DELAYED_SUBSCRIBER);
+            self.mortal += 1;
+        }
+        self.sessions.extend(scenario.flow.then_some(cast::FLOW));
+    }
+
+    /// Runs several clients on one host: each step of the simulation visits every pair of hosts.
+    fn share_host(
+        &mut self,
+        sim: &mut Sim<'_>,
+        host: &'static str,
+        actors: Vec<LocalBoxFuture<'static, turmoil::Result>>,
+    ) {
+        self.hosts.push(host);
+        sim.client(host, try_join_all(actors).map(|ended| ended.map(drop)));
     }
 
     fn with_end(&mut self, name: &'static str) {

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::cast::{EXPIRING_PUBLISHER, FLOODING_PUBLISHER, MESSAGE_EXPIRY_S, RETAINING_PUBLISHER, topic_of};
+use super::cast::{
+    DELAYING_PUBLISHER, EXPIRING_PUBLISHER, FLOODING_PUBLISHER, MESSAGE_EXPIRY_S, RETAINING_PUBLISHER,
+    delay_s, topic_of,
+};
 use super::{Phase, Stage};
 use crate::mqtt::{self, Ack, AckKind, Options, Packet, Prop, Props, Publish, Version, prop};
 use crate::sim::client::{Client, Parting};
@@ -19,13 +22,17 @@ const FLOOD_WINDOW: usize = 32;
 /// Time between two messages of a publisher, milliseconds.
 const PACE_MS: (u64, u64) = (10, 150);
 const FLOOD_PACE_MS: (u64, u64) = (1, 10);
+const DELAYED_PACE_MS: (u64, u64) = (50, 500);
 
 /// Nodes assume that a refused publisher gets the refusal within this time.
 const REFUSAL_HEARD: Duration = Duration::from_secs(1);
 
 /// A message as its publisher sends it.
 pub fn publish(message: MessageId, qos: u8, id: u16, dup: bool) -> Publish {
-    let topic = topic_of(message.publisher);
+    let mut topic = topic_of(message.publisher);
+    if message.publisher == DELAYING_PUBLISHER {
+        topic = format!("$delayed/{}/{topic}", delay_s(message.number));
+    }
     let retain = message.publisher == RETAINING_PUBLISHER;
     let mut props = Props::default();
     if message.publisher == EXPIRING_PUBLISHER {
@@ -169,6 +176,7 @@ async fn handshakes(
         }
         if *step != Step::Released {
             let again = *step == Step::Sent;
+            client.note(Event::Sending { message });
             client.send(&mqtt::publish(Version::V5, &publish(message, 2, id, again))).await?;
             *step = Step::Sent;
             let code = answer(client, AckKind::PubRec, id).await?;
@@ -186,7 +194,8 @@ async fn handshakes(
         answer(client, AckKind::PubComp, id).await?;
         *number += 1;
         *step = Step::Fresh;
-        stage.pause(PACE_MS.0, PACE_MS.1).await;
+        let pace_ms = if publisher == DELAYING_PUBLISHER { DELAYED_PACE_MS } else { PACE_MS };
+        stage.pause(pace_ms.0, pace_ms.1).await;
     }
 }
 

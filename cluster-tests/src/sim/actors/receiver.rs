@@ -5,7 +5,7 @@ use std::io;
 
 use crate::mqtt::{self, AckKind, Publish};
 use crate::sim::client::Client;
-use crate::sim::history::MessageId;
+use crate::sim::history::{Event, MessageId, PresenceReport};
 
 /// The receiving half of a session.
 #[derive(Default)]
@@ -20,11 +20,14 @@ impl Receiver {
     /// # Errors
     /// When the connection is lost or the payload is unknown.
     pub async fn take(&mut self, client: &mut Client, message: Publish) -> io::Result<()> {
-        let Publish { payload, qos, dup, id, .. } = message;
-        let message = MessageId::parse(&payload).map_err(io::Error::other)?;
+        let Publish { topic, payload, qos, retain, dup, id, .. } = message;
         // Method A of [MQTT-4.3.3-10]: a packet id that was received and not released is a redelivery.
         let new = qos < 2 || self.received.insert(id);
-        client.note_delivered(message, qos, dup, new);
+        if topic.starts_with("$presence/") {
+            client.note(Event::Presence(PresenceReport::parse(&payload, retain).map_err(io::Error::other)?));
+        } else {
+            client.note_delivered(MessageId::parse(&payload).map_err(io::Error::other)?, qos, dup, new);
+        }
         match qos {
             0 => Ok(()),
             1 => client.send(&mqtt::ack(AckKind::PubAck, id)).await,

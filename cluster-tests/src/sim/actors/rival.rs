@@ -1,4 +1,4 @@
-//! One of two clients with the same id and clean sessions. Most stay so shortly that the log never knows of them.
+//! One of two clients with the same id and clean sessions. Most connections are short.
 
 use std::io;
 use std::time::Duration;

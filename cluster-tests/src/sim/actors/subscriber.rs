@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::cast::Subscriber;
+use super::cast::{Source, Subscriber};
 use super::publisher::publish;
 use super::receiver::Receiver;
 use super::{Phase, Stage};
@@ -17,7 +17,7 @@ const PUBLISH_EVERY: Duration = Duration::from_millis(150);
 
 /// Runs until the scenario is over.
 pub async fn run(me: Subscriber, mut stage: Stage) -> turmoil::Result {
-    let options = Options::v5(me.client_id).persistent();
+    let options = me.source.log_in(Options::v5(me.client_id).persistent(), me.filter, me.qos);
     let mut session = Session { me, subscribed: false, receiver: Receiver::default(), number: 0 };
     loop {
         let node = stage.any_node();
@@ -47,6 +47,10 @@ struct Session {
 impl Session {
     /// Subscribes, receives and publishes until the client leaves or loses the connection.
     async fn attend(&mut self, client: &mut Client, stage: &mut Stage) -> io::Result<Parting> {
+        if !self.subscribed && self.me.source != Source::Client {
+            self.subscribed = true;
+            client.note(Event::Subscribed { filter: self.me.filter });
+        }
         if !self.subscribed {
             let filters = [(self.me.filter, self.me.qos)];
             client.send(&mqtt::subscribe(Version::V5, 1, &filters, &Props::default())).await?;

@@ -2,15 +2,25 @@
 
 use super::Stage;
 use super::attendance::Attendance;
+use super::cast::Source;
 use crate::mqtt::Options;
 use crate::sim::client::{Client, Parting};
 
 /// Runs until the scenario is over.
-pub async fn run(name: &'static str, filter: &'static str, mut stage: Stage) -> turmoil::Result {
+pub async fn run(
+    name: &'static str,
+    filter: &'static str,
+    source: Source,
+    mut stage: Stage,
+) -> turmoil::Result {
     let mut attendance = Attendance::new(filter, 1);
+    let options = source.log_in(Options::v5(name), filter, 1);
     loop {
         let node = stage.any_node();
-        if let Some(mut client) = Client::connect(name, node, &Options::v5(name), None, &stage).await {
+        if let Some(mut client) = Client::connect(name, node, &options, None, &stage).await {
+            if source != Source::Client {
+                attendance.presubscribed(&client);
+            }
             // Usually long enough for the invariant `subacked` to check the connection.
             let stay_ms = if stage.rng.chance(30) { (100, 2_000) } else { (4_000, 15_000) };
             let stay_ms = stage.rng.between(stay_ms.0, stay_ms.1);

@@ -8,11 +8,8 @@ use tokio::time::Instant;
 use super::cast::topic_of;
 use super::{Phase, Stage};
 use crate::mqtt::{Options, Prop, Will, prop};
-use crate::sim::client::{Client, Parting};
+use crate::sim::client::{Client, Parting, SHORT_KEEP_ALIVE_S};
 use crate::sim::history::{MessageId, WillInfo};
-
-/// Short, so that the broker notices a silent client within three seconds.
-const KEEP_ALIVE_S: u16 = 2;
 
 /// Connects and disconnects until the faults end.
 pub async fn run(name: &'static str, mut stage: Stage) -> turmoil::Result {
@@ -40,7 +37,7 @@ pub async fn run(name: &'static str, mut stage: Stage) -> turmoil::Result {
 /// Options of a connection with a will, and the effective delay of the will in seconds.
 fn life(name: &'static str, message: MessageId, stage: &mut Stage) -> (Options, u32) {
     let mut will = Will::new(&topic_of(name), &message.to_string(), 2);
-    let options = Options::v5(name).keep_alive_s(KEEP_ALIVE_S);
+    let options = Options::v5(name).keep_alive_s(SHORT_KEEP_ALIVE_S);
     if stage.rng.chance(40) {
         // The will of a session that ends is due at once, whatever its delay.
         will.delay_s = stage.rng.between(0, 2) as u32 * 3;

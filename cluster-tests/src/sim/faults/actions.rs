@@ -14,6 +14,8 @@ const FLAP_MS: (u64, u64) = (30, 600);
 const SLOW_MS: [u64; 3] = [40, 150, 600];
 /// Messages per million that a lossy link drops.
 const LOSS_MILLIONTHS: [u64; 3] = [500, 5_000, 30_000];
+/// Additional time for a sync on a slow disk, milliseconds.
+const SLOW_SYNC_MS: [u64; 3] = [30, 100, 400];
 /// Rates of inaccurate clocks. Within them, the slowest node still stops acknowledging before the fastest leader
 /// declares it down.
 const RATE_PERMILLE: (u64, u64) = (950, 1_051);
@@ -48,6 +50,8 @@ impl Faults {
                     sim.set_link_max_message_latency(a, b, most);
                 }
                 Action::Lossless(a, b) => sim.set_link_fail_rate(a, b, 0.0),
+                Action::Unstall(node) => self.world.machine(node).set_stalled(false),
+                Action::FastDisk(node) => self.world.machine(node).disk.set_slowdown(Duration::ZERO),
                 Action::RightClock(node) => self.world.machine(node).clock.set_rate(1_000),
             }
         }
@@ -147,9 +151,27 @@ impl Faults {
         }
     }
 
+    pub(super) fn stall(&mut self, node: usize, until_ms: u64) {
+        crate::sim::trace(&format!("the proposals of {} are stalled until {until_ms}", host(node)));
+        self.world.machine(node).set_stalled(true);
+        self.later.push((until_ms, Action::Unstall(node)));
+    }
+
+    /// Slows down the disk of `node`, or all disks: a quorum commits without a single slow one.
+    pub(super) fn slow_disks(&mut self, node: usize, until_ms: u64) {
+        let sync_ms = SLOW_SYNC_MS[self.rng.between(0, SLOW_SYNC_MS.len() as u64) as usize];
+        let all = self.rng.chance(50);
+        for machine in self.world.members().filter(|machine| all || machine.number == node) {
+            crate::sim::trace(&format!("syncs of {} take {sync_ms} ms longer", machine.host()));
+            machine.disk.set_slowdown(Duration::from_millis(sync_ms));
+            self.later.push((until_ms, Action::FastDisk(machine.number)));
+        }
+    }
+
     pub(super) fn drift(&mut self, node: usize, until_ms: u64) {
         let permille = self.rng.between(RATE_PERMILLE.0, RATE_PERMILLE.1);
         self.world.machine(node).clock.set_rate(permille);
+        self.history.world(Event::ClockFault);
         self.later.push((until_ms, Action::RightClock(node)));
     }
 
@@ -158,6 +180,7 @@ impl Faults {
         let ms = self.rng.between(least_ms, most_ms);
         crate::sim::trace(&format!("clock of {} jumps by {ms} ms", host(node)));
         self.world.machine(node).clock.jump(ms);
+        self.history.world(Event::ClockFault);
     }
 
     /// The links of a node to the other nodes, to the clients, or to both.

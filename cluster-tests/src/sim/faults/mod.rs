@@ -16,6 +16,9 @@ const SHORT_MS: (u64, u64) = (30, 1500);
 const LONG_MS: (u64, u64) = (1500, 7000);
 /// Long enough for the others to replace a leader and declare it down, but short enough for its connections to survive.
 const REPLACED_MS: (u64, u64) = (1700, 3500);
+/// Durations of the stalls in a scenario with devices, and of the gaps between them, milliseconds.
+const STALL_MS: (u64, u64) = (800, 3500);
+const STALL_GAP_MS: (u64, u64) = (100, 1500);
 /// How often a change of the membership is tried.
 const CHANGE_TRIES: usize = 20;
 
@@ -42,6 +45,10 @@ pub enum Kind {
     Slow,
     /// Some messages of a node are lost.
     Loss,
+    /// A node's proposals are backed up for seconds, as behind bulk publishers. It keeps its lease, and applies the log.
+    Stall,
+    /// The disk of one node, or of all, syncs slowly.
+    SlowDisk,
     /// A node's clock runs fast or slow, within what leases tolerate.
     Drift,
     /// A node's clock jumps ahead.
@@ -53,7 +60,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 16] = [
         Self::Crash,
         Self::CrashTwo,
         Self::CrashAll,
@@ -64,6 +71,8 @@ impl Kind {
         Self::Pause,
         Self::Slow,
         Self::Loss,
+        Self::Stall,
+        Self::SlowDisk,
         Self::Drift,
         Self::Jump,
         Self::Transfer,
@@ -82,6 +91,8 @@ enum Action {
     Continue(usize),
     Speed(String, String),
     Lossless(String, String),
+    Unstall(usize),
+    FastDisk(usize),
     RightClock(usize),
 }
 
@@ -94,6 +105,7 @@ pub struct Faults {
     /// The hosts of the clients.
     clients: Vec<String>,
     next_ms: u64,
+    next_stall_ms: u64,
     later: Vec<(u64, Action)>,
     active: usize,
     ended: bool,
@@ -111,7 +123,18 @@ impl Faults {
         let mut rng = rng;
         let next_ms = now_ms + rng.between(scenario.pause_ms.0, scenario.pause_ms.1);
         let scenario = scenario.clone();
-        Self { rng, scenario, world, history, clients, next_ms, later: Vec::new(), active: 0, ended: false }
+        Self {
+            rng,
+            scenario,
+            world,
+            history,
+            clients,
+            next_ms,
+            next_stall_ms: now_ms,
+            later: Vec::new(),
+            active: 0,
+            ended: false,
+        }
     }
 
     /// Starts and ends the faults that are due.
@@ -126,6 +149,11 @@ impl Faults {
                 super::trace(&format!("{kind:?} until {until_ms}"));
                 self.begin(sim, kind, now_ms, until_ms);
             }
+        }
+        if !self.ended && self.scenario.devices && now_ms >= self.next_stall_ms {
+            let (node, until_ms) = (self.any_member(), now_ms + self.rng.between(STALL_MS.0, STALL_MS.1));
+            self.next_stall_ms = until_ms + self.rng.between(STALL_GAP_MS.0, STALL_GAP_MS.1);
+            self.stall(node, until_ms);
         }
         self.tell();
     }
@@ -211,6 +239,8 @@ impl Faults {
             }
             Kind::Slow => self.slow(sim, node, until_ms + 1_000, nodes, clients),
             Kind::Loss => self.lose_messages(sim, node, until_ms + 1_000, nodes, clients),
+            Kind::Stall => self.stall(node, until_ms + 1_000),
+            Kind::SlowDisk => self.slow_disks(node, until_ms + 1_000),
             Kind::Drift => self.drift(node, until_ms + 5_000),
             Kind::Jump => self.jump(node),
             Kind::Transfer => {

@@ -4,17 +4,21 @@
 //! connection, whatever crashed in between. It would be lost if a node acknowledged before a quorum has synced, if
 //! `apply` missed a session, if a snapshot lacked a queue, or if a route was not live everywhere at the SUBACK. Checked
 //! at the end of the calm phase.
+//! The same holds for the queue of a flow, for delayed messages, for a subscription that the server makes at CONNECT,
+//! and for that of a group while the user is a member.
 //! Seen to fail when `send_logged` (broker/publish.rs) acknowledges a publish before it is committed: seeds 1 and 8.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
-use crate::sim::actors::cast::{self, Subscriber};
+use super::group_membership::GroupMembership;
+use crate::sim::actors::cast::{self, Source, Subscriber};
 use crate::sim::history::{Entry, Event, MessageId};
 use crate::sim::world::World;
 
 pub struct Delivered {
     sessions: Vec<Session>,
+    membership: GroupMembership,
 }
 
 struct Session {
@@ -33,25 +37,28 @@ impl Delivered {
             got: BTreeSet::new(),
             missing: BTreeMap::new(),
         };
-        Self { sessions: sessions.iter().map(session).collect() }
+        Self { sessions: sessions.iter().map(session).collect(), membership: GroupMembership::default() }
     }
 }
 
 impl Invariant for Delivered {
     fn see(&mut self, entry: &Entry) -> Option<String> {
+        self.membership.see(entry);
         for session in &mut self.sessions {
             let own = session.who.client_id == entry.client;
             match entry.event {
                 Event::Subscribed { .. } if own => {
                     session.subscribed_ms.get_or_insert(entry.at_ms);
                 }
-                Event::Delivered { message, .. } if own => {
+                Event::Delivered { message, .. } | Event::Consumed { message, .. } if own => {
                     session.got.insert(message);
                     session.missing.remove(&message);
                 }
                 Event::Acknowledged { message, sent_ms, .. }
                     if cast::matches(session.who.filter, message.publisher)
                         && session.subscribed_ms.is_some_and(|since_ms| sent_ms > since_ms)
+                        && (session.who.source != Source::Group
+                            || self.membership.is_in(sent_ms, entry.at_ms))
                         && !session.got.contains(&message) =>
                 {
                     session.missing.entry(message).or_insert((sent_ms, entry.at_ms));

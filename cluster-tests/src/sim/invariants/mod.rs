@@ -4,19 +4,26 @@
 mod bounds;
 mod delivered;
 mod expired;
+mod flow_ids;
+mod group_left;
+mod group_membership;
 mod leased;
 mod newest_stays;
 mod node_epochs;
+mod older_closed;
 mod once;
 mod one_leader;
 mod one_owner;
 mod order;
+mod presence;
+mod punctual;
 mod retained;
 mod routes_equal;
 mod sessions_kept;
 mod shared;
 mod state_equal;
 mod subacked;
+mod will_order;
 mod wills;
 
 use super::actors::Cast;
@@ -58,14 +65,20 @@ impl Invariants {
             Box::new(order::Order::default()),
             Box::new(one_owner::OneOwner::default()),
             Box::new(newest_stays::NewestStays::default()),
+            Box::new(older_closed::OlderClosed::default()),
             Box::new(one_leader::OneLeader::default()),
             Box::new(leased::Leased::default()),
             Box::new(sessions_kept::SessionsKept::new(cast.sessions())),
             Box::new(retained::Retained::default()),
             Box::new(wills::Wills::default()),
+            Box::new(will_order::WillOrder::default()),
             Box::new(shared::Shared::default()),
             Box::new(subacked::Subacked::default()),
             Box::new(expired::Expired::default()),
+            Box::new(presence::Presence::default()),
+            Box::new(group_left::GroupLeft::default()),
+            Box::new(punctual::Punctual::default()),
+            Box::new(flow_ids::FlowIds::default()),
             Box::new(routes_equal::RoutesEqual::default()),
             Box::new(state_equal::StateEqual::new(cast.sessions())),
             Box::new(bounds::Bounds::default()),

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
 use crate::sim::actors::cast::{
-    DIRECT_PUBLISHERS, EXPIRING_PUBLISHER, ONE, QOS1_PUBLISHERS, QOS2_PUBLISHERS, TWO, WATCHERS,
+    DIRECT_PUBLISHERS, EXPIRING_PUBLISHER, FLOW, ONE, QOS1_PUBLISHERS, QOS2_PUBLISHERS, TWO, WATCHERS,
 };
 use crate::sim::history::{ConnId, Entry, Event, MessageId};
 
@@ -32,7 +32,7 @@ pub struct Order {
 
 fn place(entry: &Entry) -> Option<Place> {
     match entry.client {
-        client if [ONE.client_id, TWO.client_id].contains(&client) => Some((client, None)),
+        client if [ONE.client_id, TWO.client_id, FLOW.client_id].contains(&client) => Some((client, None)),
         client if WATCHERS.iter().any(|(name, _)| *name == client) => Some((client, Some(entry.conn))),
         _ => None,
     }
@@ -48,7 +48,10 @@ impl Invariant for Order {
             self.seen.remove(&place);
             self.newest.retain(|(known, _), _| *known != place);
         }
-        let Event::Delivered { message, new: true, .. } = entry.event else { return None };
+        let (Event::Delivered { message, new: true, .. } | Event::Consumed { message, .. }) = entry.event
+        else {
+            return None;
+        };
         let all = [&QOS1_PUBLISHERS, &QOS2_PUBLISHERS, &DIRECT_PUBLISHERS, &[EXPIRING_PUBLISHER][..]];
         let repeats = all.iter().any(|publishers| publishers.contains(&message.publisher));
         if !repeats || !self.seen.entry(place).or_default().insert(message) {

@@ -26,8 +26,9 @@ pub struct RoutesEqual {
 
 impl Invariant for RoutesEqual {
     fn see(&mut self, entry: &Entry) -> Option<String> {
-        let clean =
-            MEMBERS[1..].contains(&entry.client) || WATCHERS.iter().any(|(name, _)| *name == entry.client);
+        let clean = MEMBERS[1..].contains(&entry.client)
+            || [cast::EDGE_WATCHER, cast::PRESENCE_WATCHER].contains(&entry.client)
+            || WATCHERS.iter().any(|(name, _)| *name == entry.client);
         match entry.event {
             Event::Connected { node, .. } if clean => {
                 self.nodes.insert(entry.conn, node);
@@ -50,8 +51,12 @@ impl Invariant for RoutesEqual {
             wanted.entry(filter).or_default().insert(world.machine(*node).id);
         }
         let reader = cast::topic_of(RETAINING_PUBLISHER);
-        let filters: BTreeSet<_> =
-            WATCHERS.iter().map(|(_, filter)| *filter).chain([SHARED_FILTER]).collect();
+        let filters: BTreeSet<_> = WATCHERS
+            .iter()
+            .map(|(_, filter)| *filter)
+            .chain([SHARED_FILTER, cast::EDGE_FILTER])
+            .chain(cast::PRESENCE_FILTERS)
+            .collect();
         let mut owed = Vec::new();
         for machine in world.members() {
             let Some(member) = machine.member() else { continue };
