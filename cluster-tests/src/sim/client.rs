@@ -64,8 +64,9 @@ impl Client {
         will: Option<WillInfo>,
         stage: &Stage,
     ) -> Option<Self> {
-        let clock_ms = stage.world.clock_ms();
-        let asked = Event::Asked { node: number, clean_start: options.clean_start, will, clock_ms };
+        let (clock_ms, message_clock_ms) = (stage.world.clock_ms(), stage.world.message_clock_ms());
+        let asked =
+            Event::Asked { node: number, clean_start: options.clean_start, will, clock_ms, message_clock_ms };
         let conn = stage.history.asked(client, asked);
         let granted = Self::try_connect(conn, number, options, clock_ms, stage);
         tokio::time::timeout(ANSWER_TIMEOUT, granted).await.ok()?.ok()

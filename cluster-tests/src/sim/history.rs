@@ -102,8 +102,8 @@ pub enum GroupStep {
 #[derive(Clone, Debug)]
 #[expect(dead_code, reason = "read in traces")]
 pub enum Event {
-    /// A CONNECT is about to be sent. `clock_ms` is a lower bound of the cluster's clock.
-    Asked { node: usize, clean_start: bool, will: Option<WillInfo>, clock_ms: u64 },
+    /// A CONNECT is about to be sent. The clocks are lower bounds of the cluster's: for sessions, and for messages.
+    Asked { node: usize, clean_start: bool, will: Option<WillInfo>, clock_ms: u64, message_clock_ms: u64 },
     /// A successful CONNACK from this epoch of the node. The CONNECT was sent at `asked_ms`.
     Connected { node: usize, epoch: Epoch, session_present: bool, asked_ms: u64, clock_ms: u64 },
     /// The client that `$presence` reports on has a CONNACK for this device kind.
@@ -113,7 +113,7 @@ pub enum Event {
     /// A PUBLISH is about to be sent. Recorded only for birth messages and at QoS 2.
     Sending { message: MessageId },
     /// A successful PUBACK (QoS 1) or PUBREC (QoS 2). `sent_ms` is when this connection sent the PUBLISH; `again` says
-    /// that an earlier connection had sent it too. `latest_ms` is the highest value of the cluster's clock on any node.
+    /// that an earlier connection had sent it too. `latest_ms` is the highest value of the message clock on any node.
     Acknowledged { message: MessageId, qos: u8, sent_ms: u64, again: bool, latest_ms: u64 },
     /// A PUBACK or PUBREC with an error.
     Refused { message: MessageId, code: u8 },

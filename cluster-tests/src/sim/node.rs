@@ -4,14 +4,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use broker::{Broker, Front, LeaseLossRules, Permissions};
+use broker::{Broker, DelayPolicy, Front, LeaseLossRules, Permissions};
 use cluster::peer::{self, Authority, ClusterId, Keyring, Secret};
 use cluster::raft::{self, Change, NodeConfig, Snapshots};
 use cluster::store::{Identity, LogStore, MemoryDisk, MemorySync};
 use futures_util::TryStreamExt;
 use rookery::server::{Member, Parts};
 use session::{Context, Limits};
-use state::limits::{DelayedLimits, NodeLimits, QueueLimits};
+use state::limits::{NodeLimits, QueueLimits};
 use state::{FEATURE_LEVEL, NodeId, NodeInfo};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -140,6 +140,11 @@ impl Machine {
         Some(lock(&self.process).as_ref()?.spawn(request(broker)))
     }
 
+    /// Calls `read` with the clock of the node's process. `None`: the machine is off.
+    pub fn inspect<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+        Some(lock(&self.process).as_ref()?.inspect(read))
+    }
+
     /// Simulates a power loss. Call it before the host is stopped.
     pub fn lose_power(&self) {
         self.disk.crash();
@@ -202,7 +207,7 @@ impl Machine {
             known: others.map(|m| (m.id, m.info().peer_addr)).collect(),
             lease_loss: LeaseLossRules::default(),
             permissions: Permissions::default(),
-            delayed_limits: DelayedLimits::default(),
+            delayed_limits: DelayPolicy::default(),
             disk: Arc::default(),
             runtime: Handle::current(),
         })
@@ -219,6 +224,7 @@ impl Machine {
         }
         member.start_epoch();
         member.broker.begun().await;
+        member.feature_level_agreed().await;
         if self.runs_flow {
             tokio::spawn(flow::run(member.broker.clone(), history));
         }

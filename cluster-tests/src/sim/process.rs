@@ -59,6 +59,12 @@ impl Process {
         self.runtime.spawn(task)
     }
 
+    /// Calls `read` with this process's monotonic clock.
+    pub fn inspect<T>(&self, read: impl FnOnce() -> T) -> T {
+        let _runtime = self.runtime.enter();
+        read()
+    }
+
     pub fn set_stopped(&mut self, is_stopped: bool) {
         self.is_stopped = is_stopped;
     }

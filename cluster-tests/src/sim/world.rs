@@ -8,10 +8,6 @@ use state::{Epoch, NodeId};
 
 use super::history::{Event, History};
 use super::node::{FOUNDERS, Machine};
-use super::now_ms;
-
-/// How far a node's estimate of the cluster's clock may be ahead of the last tick that it applied.
-const AHEAD_MAX_MS: u64 = 5_000;
 
 /// The machines and what was observed on them; clones share both.
 #[derive(Clone)]
@@ -25,12 +21,11 @@ struct Inner {
 
 #[derive(Default)]
 struct Seen {
-    /// A lower bound of the cluster's clock: some node has applied it.
+    /// Lower bounds of the cluster's two clocks: some node has applied them.
     clock_ms: u64,
-    /// The highest estimate of the cluster's clock by any node.
+    message_clock_ms: u64,
+    /// The highest estimate of the message clock by any node.
     latest_ms: u64,
-    /// Per machine: its value of the cluster's clock, and since when.
-    clocks: Vec<(u64, u64)>,
     /// Per machine: its epoch while it has one.
     lives: Vec<Option<Epoch>>,
     /// Per machine: whether it leads.
@@ -51,7 +46,6 @@ struct ChangeRequests {
 impl World {
     pub fn new(machines: Vec<Arc<Machine>>) -> Self {
         let seen = Seen {
-            clocks: vec![(0, 0); machines.len()],
             lives: vec![None; machines.len()],
             leads: vec![false; machines.len()],
             live: vec![Vec::new(); machines.len()],
@@ -87,14 +81,19 @@ impl World {
         &self.0.machines[number - 1]
     }
 
-    /// A lower bound of the cluster's clock, milliseconds.
+    /// A lower bound of the cluster's clock for sessions and wills, milliseconds. It leaves out outages.
     pub fn clock_ms(&self) -> u64 {
         let running = self.0.machines.iter().filter_map(|machine| machine.member());
-        let newest = running.map(|member| member.broker.state().clock_ms()).max();
+        let newest = running.map(|member| member.broker.state().session_clock_ms()).max();
         self.seen().clock_ms.max(newest.unwrap_or(0))
     }
 
-    /// The highest estimate of the cluster's clock by any node, milliseconds.
+    /// A lower bound of the clock by which messages expire, milliseconds. It includes outages.
+    pub fn message_clock_ms(&self) -> u64 {
+        self.seen().message_clock_ms
+    }
+
+    /// The highest estimate of the message clock by any node, milliseconds.
     pub fn latest_ms(&self) -> u64 {
         self.seen().latest_ms
     }
@@ -123,13 +122,10 @@ impl World {
                 elected = Some(machine.number);
             }
             let state = member.broker.state();
-            let clock_ms = state.clock_ms();
-            if clock_ms != seen.clocks[at].0 {
-                seen.clocks[at] = (clock_ms, now_ms());
-                seen.clock_ms = seen.clock_ms.max(clock_ms);
-            }
-            let ahead_ms = (now_ms() - seen.clocks[at].1).min(AHEAD_MAX_MS);
-            seen.latest_ms = seen.latest_ms.max(clock_ms + ahead_ms);
+            seen.clock_ms = seen.clock_ms.max(state.session_clock_ms());
+            seen.message_clock_ms = seen.message_clock_ms.max(state.clock_ms());
+            let estimate_ms = machine.inspect(|| member.broker.clock().now_ms());
+            seen.latest_ms = seen.latest_ms.max(estimate_ms.unwrap_or(0));
             let same =
                 state.live_nodes().map(|(node, epoch, _)| (node, epoch)).eq(seen.live[at].iter().copied());
             if same {

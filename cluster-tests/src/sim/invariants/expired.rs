@@ -33,8 +33,9 @@ struct Away {
     conn: ConnId,
     since_ms: u64,
     left_clock_ms: (u64, u64),
-    /// The cluster's clock when the client sent CONNECT.
+    /// The cluster's clocks when the client sent CONNECT.
     asked_clock_ms: u64,
+    asked_message_clock_ms: u64,
 }
 
 impl Expired {
@@ -61,11 +62,11 @@ impl Expired {
     fn message(&self, entry: &Entry, message: MessageId) -> Option<String> {
         let away = self.away.as_ref().filter(|away| away.conn == entry.conn)?;
         let (sent_ms, over_ms) = self.messages.get(&message)?;
-        (*sent_ms > away.since_ms && over_ms + SLACK_MS < away.asked_clock_ms).then(|| {
+        (*sent_ms > away.since_ms && over_ms + SLACK_MS < away.asked_message_clock_ms).then(|| {
             format!(
                 "expired: {message}, sent at {sent_ms} ms, expired at {over_ms} ms of the cluster's clock but was \
                  delivered to {}, which was away from {} ms until {} ms of that clock",
-                entry.client, away.since_ms, away.asked_clock_ms
+                entry.client, away.since_ms, away.asked_message_clock_ms
             )
         })
     }
@@ -83,13 +84,14 @@ impl Invariant for Expired {
                 let over_ms = latest_ms + u64::from(MESSAGE_EXPIRY_S) * 1000;
                 self.messages.insert(*message, (*sent_ms, over_ms));
             }
-            Event::Asked { clock_ms, .. } if own => {
+            Event::Asked { clock_ms, message_clock_ms, .. } if own => {
                 let left = self.left.take().filter(|(conn, at_ms, _)| self.lives.intact(*conn, *at_ms));
                 self.away = left.map(|(_, since_ms, left_clock_ms)| Away {
                     conn: entry.conn,
                     since_ms,
                     left_clock_ms,
                     asked_clock_ms: *clock_ms,
+                    asked_message_clock_ms: *message_clock_ms,
                 });
             }
             Event::Connected { session_present, clock_ms, .. } if own => {

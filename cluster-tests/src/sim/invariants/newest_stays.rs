@@ -2,8 +2,7 @@
 //!
 //! Whoever has a CONNACK keeps the client id until another CONNECT with it comes. The claim of an earlier connection must
 //! not take it back, however late the log gets it.
-//! Seen to fail when a newcomer's claim replaces whoever has the client id (`refuse` in broker/newcomers.rs): seeds 4
-//! and 9; and when the leader reserves a client id for two nodes: seeds 1 and 3.
+//! Seen to fail when clean sessions got their CONNACK before their claim was committed: seeds 3, 16 and 22.
 
 use std::collections::BTreeMap;
 

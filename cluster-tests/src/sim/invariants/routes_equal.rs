@@ -71,7 +71,7 @@ impl Invariant for RoutesEqual {
                     ));
                 }
             }
-            let left = state.due(state.clock_ms(), &mut SweepCursor::default(), SWEPT_AT_ONCE).routes;
+            let left = state.due(state.session_clock_ms(), &mut SweepCursor::default(), SWEPT_AT_ONCE).routes;
             if !left.is_empty() {
                 owed.push(format!("routes equal: {} has routes of ended epochs: {left:?}", machine.host()));
             }

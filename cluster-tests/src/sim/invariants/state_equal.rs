@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use state::{Counts, LogIndex};
+use state::{Counts, LogIndex, State};
 
 use super::Invariant;
 use crate::sim::actors::cast::{self, MEMBERS, QOS2_PUBLISHERS, SHARED_PUBLISHERS, Subscriber, WILL_CLIENTS};
@@ -23,7 +23,11 @@ pub struct StateEqual {
     seen: BTreeMap<LogIndex, (Digest, usize)>,
 }
 
-type Digest = (u64, Counts);
+type Digest = ([u64; 2], Counts);
+
+fn clocks(state: &State) -> [u64; 2] {
+    [state.clock_ms(), state.session_clock_ms()]
+}
 
 impl StateEqual {
     pub fn new(sessions: &[Subscriber]) -> Self {
@@ -39,7 +43,7 @@ impl StateEqual {
         let member = machine.member()?;
         let state = member.broker.state();
         let counts = Counts { retained_refused: 0, ..state.counts() };
-        let mut text = format!("{} {:?}\n{counts:?}\n", state.clock_ms(), state.nodes());
+        let mut text = format!("{:?} {:?}\n{counts:?}\n", clocks(&state), state.nodes());
         for client in &self.sessions {
             let (owner, subscriptions) = (state.owner(client), state.subscriptions(client));
             let queue = (state.queue_head(client), state.sent_upto(client), state.client(client));
@@ -61,7 +65,7 @@ impl Invariant for StateEqual {
             if index == 0 {
                 continue;
             }
-            let digest = (state.clock_ms(), Counts { retained_refused: 0, ..state.counts() });
+            let digest = (clocks(&state), Counts { retained_refused: 0, ..state.counts() });
             let (first, node) = self.seen.entry(index).or_insert((digest, machine.number));
             if *first != digest {
                 return Some(format!(
