@@ -227,7 +227,7 @@ fn a_rule_can_deny_delaying() {
         let mut client = Client::connect(cluster.mqtt(1), &Options::v5(client_id)).expect("connects");
         assert_eq!(client.publish(topic, "x", 1).expect("PUBACK") != 0x87, allowed, "{client_id} {topic}");
         let check = json!({ "action": "publish", "client_id": client_id, "topic": topic }).to_string();
-        assert_eq!(call(http::post(api, "/api/v1/rules/check", &check))["allowed"], allowed, "{topic}");
+        assert_eq!(call(http::post(api, "/api/v1/acl/check", &check))["allowed"], allowed, "{topic}");
     }
 }
 
