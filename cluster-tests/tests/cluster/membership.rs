@@ -47,8 +47,8 @@ fn nodes_join_and_leave_under_load() {
     collector.expect_all(&acked, &old, DRAIN);
 }
 
-/// A node alone lets clients in before the log has them. Fails if the API does not show such a client, or if it takes its
-/// id back from a later connection to a node that has just joined.
+/// Fails if the API does not show a client that connects during the join, or if its claim takes the client id back from a
+/// later connection to the new node.
 #[test]
 fn clients_of_a_node_alone_can_go_to_the_first_node_that_joins() {
     let mut cluster = Cluster::start(1);
