@@ -82,6 +82,11 @@ pub fn has_secret(text: &str) -> bool {
     text.contains(BEGIN)
 }
 
+/// The names of the secrets that `text` refers to.
+pub fn secret_names(text: &str) -> impl Iterator<Item = &str> {
+    text.split(BEGIN).skip(1).filter_map(|rest| Some(rest.split_once('}')?.0))
+}
+
 /// The text with `secret` in place of each secret.
 ///
 /// # Errors

@@ -2,19 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use zeroize::Zeroizing;
 
 use super::Secrets;
-use super::pattern::escape_json;
+use super::redact::Redactor;
 
 /// The secrets that a target names, as read when its connection was made. It has no `Debug`: nothing may print them.
 #[derive(Default)]
 pub struct Keys {
     /// `None`: only their names are known.
     values: Option<BTreeMap<String, Zeroizing<String>>>,
-    /// How they may look in the text of a receiver, the longest first.
-    looks: Vec<Zeroizing<String>>,
+    /// Removes them from what the receiver answers.
+    pub redactor: Redactor,
 }
 
 impl Keys {
@@ -28,11 +27,7 @@ impl Keys {
             values.insert(name.to_owned(), secrets.read(name)?);
         }
         let mut keys = Self::default();
-        for value in values.values() {
-            keys.conceal(&escape_json(value));
-            keys.conceal(&utf8_percent_encode(value, NON_ALPHANUMERIC).to_string());
-            keys.conceal(value);
-        }
+        values.values().for_each(|value| keys.redactor.add(value));
         keys.values = Some(values);
         Ok(keys)
     }
@@ -40,19 +35,6 @@ impl Keys {
     /// The value of a secret; `None`: only its name is known, for a preview.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.values.as_ref()?.get(name).map(|value| value.as_str())
-    }
-
-    /// Hides another text that is made of secrets.
-    pub fn conceal(&mut self, look: &str) {
-        if !look.is_empty() && self.looks.iter().all(|known| **known != *look) {
-            let at = self.looks.partition_point(|known| known.len() >= look.len());
-            self.looks.insert(at, Zeroizing::new(look.to_owned()));
-        }
-    }
-
-    /// The text of a receiver, which may repeat what it was sent, without the secrets in it.
-    pub fn hide(&self, text: &str) -> String {
-        self.looks.iter().fold(text.to_owned(), |text, look| text.replace(look.as_str(), "***"))
     }
 }
 
@@ -68,7 +50,7 @@ mod tests {
         }
         let secrets = Secrets { folder: Some(folder.path().to_owned()) };
         let mut keys = Keys::read(["a", "b", "a"], &secrets).expect("there");
-        keys.conceal("cDp3");
+        keys.redactor.add("cDp3");
         assert_eq!(keys.get("a"), Some("p\"w d"));
         for (told, shown) in [
             ("no p\"w d", "no ***"),
@@ -77,7 +59,7 @@ mod tests {
             ("Basic cDp3", "Basic ***"),
             ("fine", "fine"),
         ] {
-            assert_eq!(keys.hide(told), shown);
+            assert_eq!(keys.redactor.redact(told), shown);
         }
         let error = Keys::read(["c"], &secrets).err().expect("there is no such secret");
         assert!(error.contains("ROOKERY_SECRET_C"), "{error}");

@@ -19,6 +19,7 @@ mod options;
 mod pattern;
 mod postgres;
 mod progress;
+mod redact;
 mod redis;
 mod servers;
 mod sources;
@@ -145,7 +146,7 @@ pub fn connector(
     columns: Option<&[&str]>,
 ) -> Result<Box<dyn Connector>, BadTarget> {
     let options = Options::of(target)?;
-    match target.scheme() {
+    let connector = match target.scheme() {
         "http" | "https" => webhook::connector(options, columns),
         "postgres" | "postgresql" => postgres::connector(options, flow, columns),
         "mysql" | "mariadb" => mysql::connector(options, flow, columns),
@@ -160,5 +161,6 @@ pub fn connector(
             "there is no action for {other:?}: use http, https, postgres, mysql, redis, kafka, opensearch, \
              elasticsearch, mqtt, mqtts, file or topic"
         ))),
-    }
+    };
+    Ok(redact::redacting_connector(connector?, target))
 }

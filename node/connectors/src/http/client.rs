@@ -26,6 +26,8 @@ use crate::{Context, dial};
 
 /// How much of an answer people are told, characters.
 const TOLD_MAX: usize = 200;
+/// How much of an answer is redacted before it is cut to [`TOLD_MAX`]. A body may have megabytes.
+const REDACTED_MAX_BYTES: usize = 4 << 10;
 
 /// Longest pause that a service can ask for.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -241,9 +243,10 @@ fn told(status: StatusCode, headers: &HeaderMap, body: &[u8], keys: &Keys) -> St
     let mut told = format!("status {status}");
     if let Some(to) = headers.get(header::LOCATION).filter(|_| status.is_redirection()) {
         let to = String::from_utf8_lossy(to.as_bytes());
-        told = format!("{told}: redirects are not followed, the service is at {}", keys.hide(&to));
+        told = format!("{told}: redirects are not followed, the service is at {}", keys.redactor.redact(&to));
     }
-    let text = keys.hide(&String::from_utf8_lossy(body));
+    let body = body.trim_ascii_start();
+    let text = keys.redactor.redact(&String::from_utf8_lossy(&body[..body.len().min(REDACTED_MAX_BYTES)]));
     let text = text.replace(char::is_control, " ");
     let text = text.trim();
     if text.is_empty() {

@@ -114,7 +114,7 @@ impl Service {
     pub(super) fn conceal_login(&self, keys: &mut Keys) {
         if let Some(login) = &self.login {
             let credentials = credentials(login, keys);
-            keys.conceal(credentials.trim_start_matches("Basic "));
+            keys.redactor.add(credentials.trim_start_matches("Basic "));
         }
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ::mqtt::{ForwardProperties, QoS, encode};
 
+use super::redact::redacting_source;
 use super::{BadTarget, Context, Options, Target};
 
 /// A message of another system.
@@ -65,7 +66,7 @@ pub fn source(
     context: &Arc<Context>,
 ) -> Result<Box<dyn Source>, BadTarget> {
     let options = Options::of(target)?;
-    match target.scheme() {
+    let source = match target.scheme() {
         "redis" | "rediss" => redis::source(options, only(names, "stream")?, flow, context),
         "kafka" | "kafkas" => kafka::source(options, only(names, "topic")?, flow, context),
         "mqtt" | "mqtts" | "ws" | "wss" => mqtt::source(options, names, flow, context),
@@ -73,7 +74,8 @@ pub fn source(
             let what = format!("there are no messages from {other:?}: use kafka://, mqtt:// or redis://");
             Err(BadTarget::url(what))
         }
-    }
+    };
+    Ok(redacting_source(source?, target, context))
 }
 
 /// The only name in FROM. `kind`: what it names.

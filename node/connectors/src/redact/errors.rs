@@ -1,0 +1,114 @@
+//! Redacts the errors of every connector and source in one place, so that no protocol can forget to. Redis, for
+//! example, echoes the arguments of an unknown `AUTH`, and databases echo the user name.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use util::env;
+
+use super::Redactor;
+use crate::context::secret_names;
+use crate::sources::{Done, Next};
+use crate::{Action, Batching, Connector, Context, Item, Sent, Source, Target};
+
+pub fn redacting_connector(inner: Box<dyn Connector>, target: &Target) -> Box<dyn Connector> {
+    Box::new(RedactingConnector { inner, names: names_in(target) })
+}
+
+pub fn redacting_source(inner: Box<dyn Source>, target: &Target, context: &Arc<Context>) -> Box<dyn Source> {
+    Box::new(Redacting {
+        inner,
+        secrets: TargetSecrets { names: names_in(target), context: context.clone() },
+    })
+}
+
+fn names_in(target: &Target) -> Arc<[String]> {
+    let texts = [&target.url].into_iter().chain(target.options.values());
+    texts.flat_map(|text| secret_names(text)).map(str::to_owned).collect()
+}
+
+/// The secrets that a target refers to.
+#[derive(Clone)]
+struct TargetSecrets {
+    names: Arc<[String]>,
+    context: Arc<Context>,
+}
+
+impl TargetSecrets {
+    /// Reads the secrets only if there is an error to redact.
+    async fn redact(&self, errors: Vec<&mut String>) {
+        if errors.is_empty() || self.names.is_empty() {
+            return;
+        }
+        let Self { names, context } = self.clone();
+        let redactor = env::blocking(move || {
+            let mut redactor = Redactor::default();
+            // A secret that cannot be read cannot be sent either.
+            for secret in names.iter().filter_map(|name| context.secrets.read(name).ok()) {
+                redactor.add(&secret);
+            }
+            redactor
+        });
+        let redactor = redactor.await;
+        for error in errors {
+            *error = redactor.redact(error);
+        }
+    }
+
+    async fn redacted<T>(&self, mut result: Result<T, String>) -> Result<T, String> {
+        let errors = result.as_mut().err().into_iter().collect();
+        self.redact(errors).await;
+        result
+    }
+}
+
+struct RedactingConnector {
+    inner: Box<dyn Connector>,
+    names: Arc<[String]>,
+}
+
+impl Connector for RedactingConnector {
+    fn batching(&self) -> Batching {
+        self.inner.batching()
+    }
+
+    fn open(&self, context: &Arc<Context>) -> Box<dyn Action> {
+        let secrets = TargetSecrets { names: self.names.clone(), context: context.clone() };
+        Box::new(Redacting { inner: self.inner.open(context), secrets })
+    }
+
+    fn preview(&self, items: &[Item]) -> Vec<String> {
+        self.inner.preview(items)
+    }
+}
+
+struct Redacting<T> {
+    inner: T,
+    secrets: TargetSecrets,
+}
+
+impl Action for Redacting<Box<dyn Action>> {
+    fn send<'a>(&'a mut self, items: &'a [Item]) -> Pin<Box<dyn Future<Output = Sent> + Send + 'a>> {
+        Box::pin(async move {
+            let mut sent = self.inner.send(items).await;
+            let (rejected, why) = match &mut sent {
+                Ok(rejected) => (rejected, None),
+                Err(unavailable) => (&mut unavailable.rejected, Some(&mut unavailable.why)),
+            };
+            let errors = rejected.iter_mut().map(|row| &mut row.why).chain(why).collect();
+            self.secrets.redact(errors).await;
+            sent
+        })
+    }
+}
+
+impl Source for Redacting<Box<dyn Source>> {
+    fn next(&mut self, max: usize) -> Next<'_> {
+        Box::pin(async move { self.secrets.redacted(self.inner.next(max).await).await })
+    }
+
+    fn done(&mut self, upto: u64) -> Done<'_> {
+        Box::pin(async move { self.secrets.redacted(self.inner.done(upto).await).await })
+    }
+}
