@@ -129,6 +129,11 @@ pub struct Batching {
 pub trait Connector: Send + Sync {
     fn batching(&self) -> Batching;
 
+    /// Whether rows take [`FLOW_HOPS`] along, so that the target can be part of a loop that the hop limit ends.
+    fn carries_hop_count(&self) -> bool {
+        false
+    }
+
     /// A connection for one lane.
     fn open(&self, context: &Arc<Context>) -> Box<dyn Action>;
 

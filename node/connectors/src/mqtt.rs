@@ -69,6 +69,10 @@ pub fn connector(
 }
 
 impl Connector for Checked {
+    fn carries_hop_count(&self) -> bool {
+        true
+    }
+
     fn batching(&self) -> Batching {
         self.bridge.batching
     }

@@ -10,6 +10,8 @@ use sql::{Input, Value};
 pub const CLIENT_PREFIX: &str = "$flow/";
 /// Counts the flows that a message has passed. The first one leaves it out.
 pub(crate) use connectors::FLOW_HOPS as HOPS;
+/// Most flows that may pass a message on, one after the other.
+pub(crate) const HOPS_MAX: u32 = 8;
 /// What a waiting message takes in memory besides its texts, bytes: a round number above what was measured.
 const OVERHEAD_BYTES: usize = 256;
 
@@ -82,13 +84,18 @@ impl Arrival {
         }
     }
 
-    /// How many flows have passed it on, one after the other.
+    /// How many flows have passed it on, one after the other. Other publishers' counts are believed, because a loop may
+    /// lead through a bridge, but only up to [`HOPS_MAX`]: a higher one would suppress the dead letter.
     pub fn hops(&self) -> u32 {
         let counted = Properties::new(&self.message.properties).find_map(|property| match property {
             Property::UserProperty(HOPS, count) => count.parse().ok(),
             _ => None,
         });
-        counted.unwrap_or_else(|| u32::from(self.message.publisher.starts_with(CLIENT_PREFIX)))
+        if self.message.publisher.starts_with(CLIENT_PREFIX) {
+            counted.unwrap_or(1)
+        } else {
+            counted.unwrap_or(0).min(HOPS_MAX)
+        }
     }
 }
 

@@ -10,11 +10,10 @@ use mqtt::{Message, QoS};
 use serde_json::json;
 use sql::Row;
 
+use super::arrival::HOPS_MAX;
 use super::republish::properties;
 use super::{Republish, Waiting};
 
-/// So many flows may pass a message on, one after the other.
-const HOPS_MAX: u32 = 8;
 const TOO_MANY_HOPS: &str =
     "8 flows have passed this message on, one after the other: they may form a circle";
 
@@ -86,7 +85,8 @@ impl Republish {
     }
 }
 
-/// Tells of a message that the target refuses for good.
+/// Tells of a message that the target refuses for good. A message at the hop limit gets a dead letter too; that one
+/// gets none, so loops of dead letters end.
 pub(crate) fn dead_letter(
     flow: &str,
     client_id: &str,
@@ -120,8 +120,16 @@ pub(crate) fn dead_letter(
         text.push_str(&row.to_json());
         text.push('}');
     }
-    let hops = next_hop(arrival.hops())?;
-    Ok(Arc::new(message(client_id, topic, text.into_bytes(), hops)))
+    let hops = arrival.hops();
+    if hops > HOPS_MAX {
+        return Err(TOO_MANY_HOPS);
+    }
+    let mut letter = message(client_id, topic, text.into_bytes(), hops + 1);
+    if hops == HOPS_MAX {
+        // Other clusters cap the count. The user properties record the bridges passed, which ends a loop there.
+        letter.properties = properties(&original.properties, false, hops + 1).into();
+    }
+    Ok(Arc::new(letter))
 }
 
 /// Tells of messages that were dropped.

@@ -17,7 +17,7 @@ use super::lane::{Lane, Route, batching};
 use super::plan::Plan;
 use super::publish::{Publish, next_hop};
 use super::republish::properties;
-use super::{Backlog, Checked, Waiting};
+use super::{Backlog, Checked, Destination, Waiting};
 
 /// Connections are closed when there was nothing to send for so long.
 const IDLE: Duration = Duration::from_secs(60);
@@ -203,7 +203,11 @@ fn rows(route: &Route<'_>, Waiting { id, arrival }: &Waiting, is_new: bool) -> R
     }
     let mut rows = checked.items(&input).map_err(|failed| failed.to_string())?;
     let hops = arrival.hops();
-    if hops > 0 && !rows.is_empty() {
+    let can_loop = match &checked.destination {
+        Destination::Outside(connector) => connector.carries_hop_count(),
+        Destination::Topic(_) => true,
+    };
+    if can_loop && hops > 0 && !rows.is_empty() {
         // Other systems may send it back.
         let properties: Arc<[u8]> = properties(&arrival.message.properties, true, next_hop(hops)?).into();
         rows.iter_mut().for_each(|row| row.properties = properties.clone());

@@ -131,6 +131,10 @@ fn body(row: &Row) -> Vec<u8> {
 }
 
 impl Connector for Arc<Kafka> {
+    fn carries_hop_count(&self) -> bool {
+        true
+    }
+
     fn batching(&self) -> Batching {
         self.batching
     }

@@ -69,6 +69,10 @@ struct RedactingConnector {
 }
 
 impl Connector for RedactingConnector {
+    fn carries_hop_count(&self) -> bool {
+        self.inner.carries_hop_count()
+    }
+
     fn batching(&self) -> Batching {
         self.inner.batching()
     }

@@ -55,6 +55,10 @@ pub fn connector(
 }
 
 impl Connector for Arc<Redis> {
+    fn carries_hop_count(&self) -> bool {
+        matches!(self.command, Command::Stream { .. })
+    }
+
     fn batching(&self) -> Batching {
         self.batching
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use connectors::{Context, Item};
 use futures::future::BoxFuture;
+use mqtt::Message;
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 use sql::{Statement, Template};
@@ -17,7 +18,9 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::flow::Flow;
 use crate::plan::Plan;
 use crate::queue::{Keeper, Origin, Reader};
-use crate::testing::{Answer, LIMITS, Published, ScriptedConnector, Target, keeper, number, queue, waiting};
+use crate::testing::{
+    Answer, LIMITS, Published, ScriptedConnector, Target, arrival, keeper, message, number, queue, waiting,
+};
 use crate::worker::Worker;
 use crate::{Backlog, Checked, Definition, Destination, NotPublished, Waiting};
 
@@ -68,6 +71,16 @@ impl Process {
             let client = CLIENTS[index as usize % CLIENTS.len()];
             self.flow.queue.push(waiting(self.keeper.origin(), index, client));
         }
+    }
+
+    /// A message with the user property `flow-hops`.
+    fn push_with_hops(&self, index: u64, publisher: &str, hops: &str) {
+        let mut properties = Vec::new();
+        mqtt::encode::user_property(&mut properties, connectors::FLOW_HOPS, hops).expect("short");
+        let message =
+            Message { publisher: publisher.into(), properties: properties.into(), ..message("t", hops) };
+        let id = waiting(self.keeper.origin(), index, publisher).id;
+        self.flow.queue.push(Waiting { id, arrival: Arc::new(arrival(message)) });
     }
 
     fn die(self) {
@@ -300,4 +313,45 @@ async fn a_worker_forgets_what_belongs_to_another_node() {
     assert_eq!(*shared.done.lock(), [3]);
     let status = flow.status();
     assert_eq!((status.received, status.matched, status.sent), (6, 6, 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_hop_limit_does_not_apply_to_a_target_that_cannot_loop() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let target = Target::new(1, 8, []);
+    let process = Process::start(&dir.path().join("f"), 1, plan(&target, |_, _| {}));
+    process.push_with_hops(0, "client", "8");
+    process.push_with_hops(1, "client", "4294967295");
+    process.push_with_hops(2, "$flow/other", "9");
+    process.wait_until_all_is_done().await;
+    assert_eq!(target.taken.lock().iter().map(number).collect::<Vec<_>>(), ["8", "4294967295", "9"]);
+    process.die();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_at_the_hop_limit_gets_one_dead_letter() {
+    // The limit is checked before anything connects.
+    for to in ["topic:out", "mqtt://127.0.0.1:1", "kafka://127.0.0.1:1", "redis://127.0.0.1:1"] {
+        let dir = tempfile::tempdir().expect("a folder");
+        let sql = r#"SELECT payload FROM "t""#.to_owned();
+        let definition = Definition { sql, to: to.to_owned(), ..Definition::default() };
+        let plan = Plan::new(&definition, definition.check("f").expect(to), Arc::default());
+        let process = Process::start(&dir.path().join("f"), 1, Arc::new(plan));
+        process.push_with_hops(0, "client", "8");
+        process.push_with_hops(1, "client", "9");
+        process.push_with_hops(2, "$flow/other", "8");
+        process.wait_until_all_is_done().await;
+        let letters = process.published.messages.lock().clone();
+        let payload = |letter: &Arc<Message>| {
+            serde_json::from_slice::<Json>(&letter.payload).expect("JSON")["payload"].clone()
+        };
+        assert_eq!(letters.iter().map(payload).collect::<Vec<_>>(), ["8", "9", "8"], "{to}");
+
+        let id = waiting(process.keeper.origin(), 3, "").id;
+        let letter = Message { topic: "t".into(), ..Message::clone(&letters[0]) };
+        process.flow.queue.push(Waiting { id, arrival: Arc::new(arrival(letter)) });
+        process.wait_until_all_is_done().await;
+        assert_eq!((process.flow.status().failed, process.published.messages.lock().len()), (4, 3), "{to}");
+        process.die();
+    }
 }
