@@ -40,7 +40,7 @@ pub struct Hosts(pub Vec<String>);
 
 impl Hosts {
     /// `host` is the value of a `Host` header, perhaps with a port.
-    fn allows(&self, host: &str) -> bool {
+    pub(super) fn allows(&self, host: &str) -> bool {
         if host.parse::<SocketAddr>().is_ok() {
             return true;
         }
@@ -150,6 +150,11 @@ impl Guard {
         let proxied = headers.contains_key(header::FORWARDED) || headers.contains_key("x-forwarded-for");
         let is_local = !proxied && from.ip().to_canonical().is_loopback();
         let stranger = Caller { name: format!("api from {from}"), is_local, admission: Admission::Stranger };
+        if request.uri.path() == mqtt::PATH {
+            mqtt::check_origin(&self.node, &self.access.hosts, is_local, headers).inspect_err(|why| {
+                self.refusals.note_request(from.ip(), None, mqtt::PATH, &why.message);
+            })?;
+        }
         let asks_who = request.extensions.get::<MatchedPath>().is_some_and(|path| path.as_str() == ME);
         let needed = match self.needed(request) {
             Some(needed) => needed,

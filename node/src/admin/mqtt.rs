@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, Response, StatusCode};
+use axum::http::{HeaderMap, Response, StatusCode, header};
 use axum::response::IntoResponse as _;
 use hyper_util::rt::TokioIo;
 use net::{AllowedOrigin, Metric, OriginPolicy, Piped, serve_websocket, websocket};
@@ -17,7 +17,8 @@ use util::env;
 use super::ErrorKind;
 use super::caller::{Caller, Via};
 use super::error::ApiError;
-use super::guard::forbidden;
+use super::guard::{Hosts, forbidden, text};
+use super::origin::is_member;
 use super::serve::Place;
 use crate::config::Config;
 use crate::server::Node;
@@ -36,6 +37,38 @@ impl Default for Room {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(CLIENTS_MAX)))
     }
+}
+
+/// Refuses a page that may have reached this port by DNS rebinding. The guard has refused cross-origin pages already,
+/// except those of members, but a rebound page is same-origin: only its host name gives it away.
+pub(super) fn check_origin(
+    node: &Node,
+    hosts: &Hosts,
+    is_local: bool,
+    headers: &HeaderMap,
+) -> Result<(), ApiError> {
+    // Only browsers send an origin.
+    let Some(origin) = text(headers, header::ORIGIN) else { return Ok(()) };
+    let host = text(headers, header::HOST).unwrap_or_default();
+    if hosts.allows(host) || is_member(node, origin) || admits_origin(&node.config(), is_local, origin, host)
+    {
+        return Ok(());
+    }
+    if let Some(context) = node.context() {
+        context.counters.increment(Metric::OriginsRefused);
+    }
+    Err(forbidden(format!(
+        "pages of {origin:?} may not use MQTT here: add the origin to listeners.ws.allowed_origins, or open the page by \
+         the node's IP address"
+    )))
+}
+
+/// Whether the configuration admits a page under a host name that the node does not know as its own.
+fn admits_origin(config: &Config, is_local: bool, origin: &str, host: &str) -> bool {
+    let allowed =
+        [&config.listeners.ws.allowed_origins[..], &config.listeners.wss.allowed_origins[..]].concat();
+    // Without a list, remote callers are treated as by the listeners, and local ones as by the rest of the API.
+    if allowed.is_empty() { !is_local } else { OriginPolicy(allowed).admits(origin, host) }
 }
 
 /// `GET /mqtt`
@@ -69,7 +102,7 @@ fn upgrade(
     if !context.service.admits_address(address.ip().to_canonical()) {
         return Err(forbidden("this address is banned"));
     }
-    // The guard has refused pages of others.
+    // The guard has called `check_origin`.
     let pages = OriginPolicy(vec![AllowedOrigin::Any]);
     let head = match websocket::answer(&head(request.headers()), &pages) {
         Ok(head) => head,
@@ -169,6 +202,31 @@ mod tests {
             tokio::task::yield_now().await;
         }
         serving.abort();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_rebound_host_name_is_refused() {
+        let here = Here::serving().await;
+        // 426: the request has passed the guard, but is no WebSocket upgrade.
+        for (host, status) in [("rebound.example:1", 403), ("node.example:1", 426), ("localhost:1", 426)] {
+            let page = call("GET", "/mqtt").header("host", host).header("origin", format!("http://{host}"));
+            assert_eq!(page.response(&here).await.status(), status, "{host}");
+        }
+        assert_eq!(here.node.context().expect("serving").counters.get(Metric::OriginsRefused), 1);
+        let program = call("GET", "/mqtt").header("host", "alias.example:1");
+        assert_eq!(program.response(&here).await.status(), 426);
+    }
+
+    #[test]
+    fn other_host_names_follow_allowed_origins() {
+        let mut config = Config::default();
+        let admits = |config: &Config, host: &str| {
+            [true, false].map(|is_local| admits_origin(config, is_local, &format!("https://{host}"), host))
+        };
+        assert_eq!(admits(&config, "other.example"), [false, true]);
+        config.listeners.wss.allowed_origins = vec!["https://app.example".parse().expect("an origin")];
+        assert_eq!(admits(&config, "other.example"), [false, false]);
+        assert_eq!(admits(&config, "app.example"), [true, true]);
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -44,10 +44,15 @@ pub(super) fn other_member(node: &Node, request: &Parts) -> Result<Option<Header
     if origin.split_once("://").is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(host)) {
         return Ok(None);
     }
-    if member_apis(node).iter().any(|api| is_at(origin, api)) {
+    if is_member(node, origin) {
         return Ok(Some(value.clone()));
     }
     Err(forbidden(format!("requests from pages of {origin:?} are refused")))
+}
+
+/// Whether a page of this origin comes from the API of a member, under its advertised address.
+pub(super) fn is_member(node: &Node, origin: &str) -> bool {
+    member_apis(node).iter().any(|api| is_at(origin, api))
 }
 
 /// Whether a page of this origin comes from the API. Browsers leave out the usual port, and take `localhost` for the
