@@ -199,7 +199,7 @@ impl Walker {
                     http::delete(api, &format!("/api/v1/clients/{}", self.name)).expect("answers");
                 assert!((200..300).contains(&status), "{row:?}: {status} {body}");
                 let ended = self.first.as_mut().expect("connected").ending(SOON);
-                assert!(matches!(ended, Ok(Error::Disconnected(0x8e) | Error::Closed)), "{row:?}: {ended:?}");
+                assert!(matches!(ended, Ok(Error::Disconnected(0x98) | Error::Closed)), "{row:?}: {ended:?}");
             }
             End::Disconnect(code, expiry_s) => {
                 let client = self.first.as_mut().expect("connected");

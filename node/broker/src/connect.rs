@@ -192,7 +192,7 @@ impl Broker {
     }
 
     /// Whether all nodes understand the commands that say who a client is.
-    fn knows_logins(&self) -> bool {
+    pub(super) fn knows_logins(&self) -> bool {
         self.state().feature_level() >= LOGINS_LEVEL
     }
 

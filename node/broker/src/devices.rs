@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use auth::DeviceRule;
 use mqtt::ReasonCode;
-use session::{Conn, Reason};
+use session::{Cause, Conn, Reason};
 use state::{Login, Rival, Rivals};
 use util::env;
 use util::settings::word_setting;
@@ -66,8 +66,12 @@ impl Broker {
         }
     }
 
-    /// Closes a connection of this node whose client id or place another one has now.
+    /// Closes a connection of this node whose client id or place another one has now, or that was kicked.
     pub(super) fn close_replaced(&self, conn: &Arc<Conn>, by: Option<Rival>) {
+        // Once connections claim by `LogIn`, an anonymous claim of a client's id is a kick. Presence says the same.
+        if by.is_none() && self.knows_logins() {
+            return conn.close(Cause::Server, ReasonCode::AdministrativeAction);
+        }
         if by != Some(Rival::Device) {
             self.conflicts.lost(conn);
         }

@@ -94,7 +94,7 @@ async fn a_second_connection_replaces_the_first_one_or_is_refused() {
     while !ended.is_finished() {
         bench.settle().await;
     }
-    assert_eq!(kicked.take(), ["DISCONNECT 8e"]);
+    assert_eq!(kicked.take(), ["DISCONNECT 98"]);
 }
 
 /// Fails if a client could come back, on any node, before the cluster knows that it has left.
