@@ -153,7 +153,7 @@ fn clients() -> Vec<Route> {
         get(VIEWER, "/api/v1/clients/{id}", clients::show).named("getClient", "A client and its connection"),
         delete(OPERATOR, "/api/v1/clients/{id}", clients::kick::one)
             .named("kickClient", "Disconnects a client and ends its session")
-            .fails(&[Timeout]),
+            .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/clients/{id}", clients::kick::some)
             .named("kickClients", "Disconnects the clients that match a filter and ends their sessions")
             .fails(&[Timeout]),

@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use state::{Added, Incarnation, Login, NodeId, PRESUBSCRIPTION_LEVEL};
 
+use super::clients::kick::refuse_flow_queue;
 use super::clients::no_such_client;
 use super::messages::levels_max;
 use super::settings::until_understood;
@@ -32,6 +33,7 @@ pub async fn subscribe(
     Path(id): Path<String>,
     Body(request): Body<SubscribeRequest>,
 ) -> Reply<Subscribed> {
+    refuse_flow_queue(&id)?;
     let templates = templates(&request.subscriptions)?;
     if templates.is_empty() || id.is_empty() || id.len() > CLIENT_ID_MAX_BYTES || id.contains('\0') {
         return Err(ApiError::invalid("a client id and at least one subscription are needed"));
@@ -74,6 +76,7 @@ pub async fn unsubscribe(
     Path(id): Path<String>,
     Query(Unsubscribing { filter }): Query<Unsubscribing>,
 ) -> Reply<()> {
+    refuse_flow_queue(&id)?;
     run_to_completion(async move {
         until_understood(&node, PRESUBSCRIPTION_LEVEL, "subscriptions by the server").await?;
         let member = member_of(&node)?;

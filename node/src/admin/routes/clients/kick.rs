@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use broker::audit;
+use broker::{CONSUMER_PREFIX, audit};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use state::{Incarnation, Span};
@@ -51,6 +51,14 @@ pub async fn one(
     .await
 }
 
+/// Refuses to change the queue of a flow. It is stored as a session, but only the flow may end or alter it.
+pub fn refuse_flow_queue(id: &str) -> Result<(), ApiError> {
+    let Some(flow) = id.strip_prefix(CONSUMER_PREFIX) else { return Ok(()) };
+    let what =
+        format!("{id:?} is reserved for the queue of the flow {flow:?}: change or remove the flow instead");
+    Err(ApiError::new(ErrorKind::Conflict, what))
+}
+
 /// Ends a connection, and the session unless `keep_session`. `listed`: only if the client still has this incarnation.
 async fn end_client(
     node: &Arc<Node>,
@@ -58,6 +66,7 @@ async fn end_client(
     listed: Option<Incarnation>,
     keep_session: bool,
 ) -> Result<(), ApiError> {
+    refuse_flow_queue(id)?;
     let member = member_of(node)?;
     let known = member.broker.state().client(id);
     let known = known.filter(|client| listed.is_none_or(|listed| client.incarnation == listed));

@@ -14,7 +14,7 @@ use std::time::Duration;
 use auth::Network;
 use axum::Json;
 use axum::extract::State;
-use broker::Broker;
+use broker::{Broker, CONSUMER_PREFIX};
 use mqtt::Version;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -293,12 +293,14 @@ pub async fn page(
     let about_connections = wanted.is_about_connections();
     let looks = wanted.clone();
     let (broker, looked_at) = (member.broker.clone(), span.clone());
+    // The queue of a flow can be inspected by its id, but no listing or bulk action includes it.
+    let is_by_id = matches!(span, Span::Only(_));
     let (mut found, walked) = env::blocking(move || {
         let (mut found, mut room) = (Vec::new(), PageBudget::new(limit));
         let walked = walk_clients(
             || broker.state(),
             &looked_at,
-            |client| looks.admits(client),
+            |client| looks.admits(client) && (is_by_id || !client.client.starts_with(CONSUMER_PREFIX)),
             |client| {
                 // The clients' nodes decide which of them match.
                 let has_room = about_connections || room.take(client.client.len());

@@ -154,3 +154,33 @@ fn the_audit_log_shows_no_path_and_no_user() {
         assert_eq!(host_of(url), shown);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_operations_leave_the_queue_of_a_flow_alone() {
+    const QUEUE: &str = "/api/v1/clients/%24flow%2Fhot";
+    let here = Here::serving().await;
+    let flow = json!({ "sql": "SELECT payload FROM \"s\"", "to": "topic:a", "guarantee": "cluster", "paused": true });
+    assert_eq!(call("PUT", "/api/v1/flows/hot").json(&flow).status(&here).await, 200);
+    while call("GET", QUEUE).send(&here).await.1["subscriptions"] != 1 {
+        tokio::task::yield_now().await;
+    }
+    let message = json!({ "topic": "s", "payload": "x", "qos": 1 });
+    assert_eq!(call("POST", "/api/v1/publish").json(&message).status(&here).await, 200);
+
+    for request in [
+        call("DELETE", QUEUE),
+        call("DELETE", format!("{QUEUE}?keep_session=true")),
+        call("DELETE", format!("{QUEUE}/subscriptions?filter=s")),
+        call("POST", format!("{QUEUE}/subscriptions")).json(&json!({ "subscriptions": ["other"] })),
+    ] {
+        let (status, answer) = request.text(&here).await;
+        assert!(status == 409 && answer.contains("remove the flow"), "{status} {answer}");
+    }
+    for filter in [json!({ "persistent": true }), json!({ "like": "$flow/hot" })] {
+        let (_, kicked) =
+            call("POST", "/api/v1/clients/kick").json(&json!({ "filter": filter })).send(&here).await;
+        assert_eq!(kicked["clients"], json!([]), "{kicked}");
+    }
+    assert_eq!(call("GET", "/api/v1/clients").send(&here).await.1["clients"], json!([]));
+    assert_has(&call("GET", QUEUE).send(&here).await.1, &json!({ "subscriptions": 1, "queued": 1 }));
+}
