@@ -15,6 +15,7 @@ use util::env;
 
 use super::Broker;
 use super::local::Matches;
+use super::presubscribe::SubscriptionAcl;
 use super::subscribers::Recipients;
 
 /// How long [`Broker::catch_up`] waits: without a quorum, reads must still be answered.
@@ -239,6 +240,7 @@ impl Broker {
                 if here(node, epoch)
                     && let Some(conn) = self.clients.owner(&client, incarnation)
                 {
+                    let replay = replay.filter(|_| SubscriptionAcl::new(self, &conn).permits_filter(&filter));
                     conn.set_replay(&filter, replay);
                     self.continue_retained(&conn);
                 }

@@ -13,6 +13,7 @@ use util::env;
 
 use super::claim::PendingClaim;
 use super::lease_loss::{LeaseCheck, refuse_without_lease};
+use super::presubscribe::SubscriptionAcl;
 use super::{Broker, ChangeFailed};
 
 /// Prefix of the client ids that the server assigns [MQTT-3.1.3-6].
@@ -114,7 +115,9 @@ impl Broker {
         }
         let of_servers = self.state().server_subscriptions(&client);
         for Subscription { filter, options, id } in of_servers {
-            self.sys_subscribers.join(conn, &filter, options, id, false);
+            if SubscriptionAcl::new(self, conn).permits_filter(&filter) {
+                self.sys_subscribers.join(conn, &filter, options, id, false);
+            }
         }
         self.client_log.connected(conn);
         self.publish_connected(conn);

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use super::Broker;
 use super::broadcast::Then;
 use super::local::Matches;
+use super::presubscribe::SubscriptionAcl;
 use super::publish::{Order, Plan, Request, refuse};
 use super::subscribers::{Recipients, Subscriber};
 
@@ -86,12 +87,20 @@ impl<'a> Fanout<'a> {
         member: &Subscriber,
         share: Option<GroupDelivery>,
     ) -> Result<Delivered, Metric> {
+        if member.conn.is_persistent() && !self.is_permitted(&member.conn) {
+            return Err(Metric::DroppedDenied);
+        }
         let options = member.options;
         let delivery = self.delivery(options.qos, options.retain_as_published, ids(&member.id), share);
         match member.conn.offer(&delivery, &self.copies, self.now_ms)? {
             Delivered::TooEarly => Ok(self.after_retained(&member.conn, &delivery)),
             delivered => Ok(delivered),
         }
+    }
+
+    /// For a persistent session. The subscriptions of a clean one are checked before they are made.
+    fn is_permitted(&self, conn: &Arc<Conn>) -> bool {
+        SubscriptionAcl::new(self.broker, conn).permits_message(self.publication.topic)
     }
 
     fn deliver_to(&self, subscriber: &Subscriber) -> bool {
@@ -110,7 +119,11 @@ impl<'a> Fanout<'a> {
         let clean = self.deliver_to_clean(matches);
         for to in online {
             if let Some(conn) = self.broker.clients.get(&to.client).filter(|conn| conn.is_persistent()) {
-                self.deliver(&conn, QoS::AtMostOnce, to.retain_as_published, &to.subscription_ids);
+                if self.is_permitted(&conn) {
+                    self.deliver(&conn, QoS::AtMostOnce, to.retain_as_published, &to.subscription_ids);
+                } else {
+                    conn.count_denied(self.publication);
+                }
             } else {
                 let copy = || self.copies.owned(self.publication);
                 self.broker.consumers.pass(&to.client, copy);

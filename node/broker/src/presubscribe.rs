@@ -4,12 +4,16 @@
 //! CONNACK waits in the outbox until they are live, like SUBACK: a message that is published after a client has
 //! its CONNACK reaches it.
 
+mod acl;
+
 use std::sync::Arc;
 
-use auth::{Ask, SubscriptionTemplate, TemplateValues};
+use auth::{SubscriptionTemplate, TemplateValues};
 use mqtt::{ReasonCode, SubOptions};
 use session::{Conn, SubscribeItem};
 use state::{Command, Maker, Outcome, PRESUBSCRIPTION_LEVEL, Subscription};
+
+pub(super) use acl::SubscriptionAcl;
 
 use super::{Broker, ChangeFailed};
 use crate::audit::Refusal;
@@ -34,13 +38,15 @@ impl Broker {
         !self.subscriptions.load().is_empty()
             || principal.is_some_and(|principal| !principal.subscriptions.is_empty())
             || principal.is_some_and(|principal| self.state().has_groups(&principal.name))
-            || (resumes && (self.has_group_rules(conn) || self.has_renewed_subscriptions(client)))
+            || (resumes && self.has_group_rules(conn))
+            || self.has_server_made_subscriptions(client)
     }
 
-    /// Whether a session has subscriptions that end now unless a source still names them.
-    fn has_renewed_subscriptions(&self, client: &str) -> bool {
-        let (_, unwanted) = self.state().subscriptions_due(client, Vec::new(), Maker::is_renewed);
-        !unwanted.is_empty()
+    /// Whether a session has subscriptions that are checked again at CONNECT. A prepared session may, although it is not
+    /// resumed.
+    fn has_server_made_subscriptions(&self, client: &str) -> bool {
+        let (_, made) = self.state().subscriptions_due(client, Vec::new(), |maker| maker != Maker::Client);
+        !made.is_empty()
     }
 
     /// Has a client that has just connected get its subscriptions, and then its CONNACK, as a task: the log must not wait
@@ -79,7 +85,7 @@ impl Broker {
         if !conn.is_persistent() {
             return self.change_subscriptions(conn, wanted, Vec::new(), done);
         }
-        let (add, mut remove) = {
+        let (add, obsolete) = {
             let state = self.state();
             if state.feature_level() < PRESUBSCRIPTION_LEVEL {
                 // Older nodes would misread who made them. So they stay, like the client's own.
@@ -87,7 +93,7 @@ impl Broker {
             }
             state.subscriptions_due(conn.client(), wanted, Maker::is_renewed)
         };
-        remove.extend(self.lost_with_groups(conn));
+        let remove = SubscriptionAcl::new(self, conn).filters_to_remove(obsolete);
         self.change_subscriptions(conn, add, remove, done);
     }
 
@@ -106,37 +112,22 @@ impl Broker {
         });
     }
 
-    /// What the client has subscribed to itself, and may have only as a member of a group that its user has left.
-    fn lost_with_groups(&self, conn: &Arc<Conn>) -> Vec<Box<str>> {
-        if !self.has_group_rules(conn) {
-            return Vec::new();
-        }
-        let present = match conn.is_persistent() {
-            true => self.state().subscriptions(conn.client()),
-            false => self.clean_subscriptions(conn.clone(), "").collect(),
-        };
-        let is_lost = |s: &Subscription| {
-            let ask = Ask::Subscribe { filter: &s.filter, qos: s.options.qos };
-            Maker::of(s.options) == Maker::Client && self.permits_members_only(conn, ask)
-        };
-        present.into_iter().filter(is_lost).map(|subscription| subscription.filter).collect()
-    }
-
     /// Gives a clean session of this node the subscriptions of its user's groups, and takes away what it had from them.
-    /// The log has done that for a persistent one. Both lose what only members may subscribe to.
+    /// The log has done that for a persistent one. Both lose what their ACL no longer allows.
     pub(super) fn follow_groups(self: &Arc<Self>, conn: Arc<Conn>) {
         let broker = self.clone();
         self.later(move || {
-            let lost = broker.lost_with_groups(&conn);
+            let acl = SubscriptionAcl::new(&broker, &conn);
             if conn.is_persistent() {
-                return broker.change_subscriptions(&conn, Vec::new(), lost, Box::new(|| {}));
+                let remove = acl.filters_to_remove(Vec::new());
+                return broker.change_subscriptions(&conn, Vec::new(), remove, Box::new(|| {}));
             }
             let wanted = broker.permitted_of(&conn, broker.group_subscriptions(&conn));
             let present: Vec<Subscription> = broker.clean_subscriptions(conn.clone(), "").collect();
             let is_in = |all: &[Subscription], filter: &str| all.iter().any(|known| *known.filter == *filter);
             let of_groups = present.iter().filter(|known| Maker::of(known.options) == Maker::Group);
             let left = of_groups.filter(|known| !is_in(&wanted, &known.filter));
-            let remove = left.map(|known| known.filter.clone()).chain(lost).collect();
+            let remove = acl.filters_to_remove(left.map(|known| known.filter.clone()).collect());
             let add = wanted.into_iter().filter(|wanted| !is_in(&present, &wanted.filter)).collect();
             broker.change_subscriptions(&conn, add, remove, Box::new(|| {}));
         });
@@ -257,6 +248,7 @@ impl Broker {
         }
         if !remove.is_empty() {
             let portion = split(&mut remove);
+            portion.iter().for_each(|filter| self.sys_subscribers.leave(conn, filter));
             let next = move |_| broker.change_subscriptions(&conn_then, add, remove, done);
             return self.unsubscribe_persistent(conn, portion, Box::new(next));
         }

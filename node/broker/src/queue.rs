@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use mqtt::{QoS, ReasonCode};
 use session::{Cause, Conn, Reason};
-use state::{Command, DeliveryStep, Incarnation, Outcome, QueueSeq};
+use state::{Command, DeliveryStep, Incarnation, Outcome, QueueSeq, Stored};
 
 use super::Broker;
 use super::lease_loss::WHY;
+use super::presubscribe::SubscriptionAcl;
 use super::progress::SessionProgress;
 
 /// Stored deliveries that are read from the state at a time.
@@ -30,8 +31,7 @@ impl Broker {
             if !expired.is_empty() {
                 self.note_progress(client, conn.incarnation(), &expired);
             }
-            let taken = conn.deliver_stored(&page.items, self.clock.now_ms());
-            if taken < page.items.len() {
+            if !self.deliver_page(conn, client, &page.items) {
                 return;
             }
             if !page.spilled.is_empty() {
@@ -42,6 +42,26 @@ impl Broker {
             }
             from = page.next;
         }
+    }
+
+    /// Sends the deliveries that the client's ACL allows, and drops the others. Returns whether there was room for all.
+    fn deliver_page(self: &Arc<Self>, conn: &Arc<Conn>, client: &Arc<str>, items: &[Stored]) -> bool {
+        let (acl, now_ms) = (SubscriptionAcl::new(self, conn), self.clock.now_ms());
+        if items.is_empty() || acl.is_unrestricted() {
+            return conn.deliver_stored(items, now_ms) == items.len();
+        }
+        let _batch = session::WriteBatch::begin();
+        // One at a time, so that the ACL is not evaluated for deliveries that the window has no room for.
+        items.iter().all(|item| {
+            if item.received || acl.permits_message(&item.message.topic) {
+                return conn.deliver_stored(std::slice::from_ref(item), now_ms) == 1;
+            }
+            if conn.skip_denied(item) {
+                // `Refused` hands a message of a shared subscription to another member.
+                self.note_progress(client, conn.incarnation(), &[(item.seq, DeliveryStep::Refused)]);
+            }
+            true
+        })
     }
 
     /// Continues what [`Self::pump`] held back while there was no lease.

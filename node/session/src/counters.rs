@@ -53,6 +53,8 @@ pub enum Metric {
     DroppedTooLarge,
     /// The connection was closing or closed.
     DroppedClosed,
+    /// The client's ACL denies the subscription that the server made for it.
+    DroppedDenied,
     /// Acknowledgements with an unknown packet id.
     UnknownPacketIds,
     /// Clients refused because they failed to authenticate.
@@ -70,7 +72,7 @@ impl Metric {
     pub const COUNT: usize = Self::ALL.len();
 
     /// In the order of the discriminants.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::Sockets,
         Self::Handshakes,
         Self::Connections,
@@ -97,6 +99,7 @@ impl Metric {
         Self::DroppedExpired,
         Self::DroppedTooLarge,
         Self::DroppedClosed,
+        Self::DroppedDenied,
         Self::UnknownPacketIds,
         Self::AuthenticationFailures,
         Self::AuthorizationsExpired,

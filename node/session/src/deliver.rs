@@ -197,6 +197,7 @@ pub fn drop_reason(metric: Metric) -> &'static str {
         Metric::DroppedOutboxFull => "the client does not read: its outbox is full",
         Metric::DroppedQueueFull => "the client does not acknowledge: its queue is full",
         Metric::DroppedTooLarge => "it is larger than the client takes",
+        Metric::DroppedDenied => "the rules do not let the client read the topic",
         _ => "the connection is not open",
     }
 }
@@ -464,6 +465,26 @@ impl Conn {
             self.wake();
         }
         taken
+    }
+
+    /// Takes a stored delivery without sending it, because the client's ACL denies it. All earlier ones must have been
+    /// taken. Returns false if it was taken before; otherwise the caller has to record that it is over.
+    pub fn skip_denied(&self, item: &Stored) -> bool {
+        let mut out = self.out.lock();
+        if out.is_closing() || item.seq < out.sending().window.next() {
+            return false;
+        }
+        out.sending().window.skip(item.seq);
+        drop(out);
+        self.count_denied(&item.message.borrow());
+        true
+    }
+
+    /// Counts and traces a message that is not sent because the client's ACL denies it.
+    pub fn count_denied(&self, publication: &Publication<'_>) {
+        let delivery =
+            Delivery { publication, qos: publication.qos, retain: false, subscription_ids: &[], share: None };
+        self.count(&delivery, Err(Metric::DroppedDenied));
     }
 
     /// The first queue position of a persistent session that this connection has not taken.

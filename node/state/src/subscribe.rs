@@ -3,15 +3,36 @@
 use std::sync::Arc;
 
 use mqtt::Message;
+use mqtt::topic::{matches, parse_share};
 
 use super::limits::REPLAY_VISITS_MAX;
 use super::machine::State;
 use super::replay::Part;
 use super::session::Session;
 use super::subscribers::Sub;
-use super::{Added, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq, Replay, Subscription};
+use super::{Added, DeliveryStep, Effect, Incarnation, Maker, Outcome, QueueSeq, Replay, Subscription};
 
 impl State {
+    /// Who made the subscription of a persistent session to exactly this filter.
+    pub fn subscription_maker(&self, client: &str, filter: &str) -> Option<Maker> {
+        Some(Maker::of(self.sessions.session(client)?.subs.get(filter)?.options))
+    }
+
+    /// Whether `topic` matches a subscription of a persistent session that one of `makers` has made.
+    pub fn has_matching_subscription(
+        &self,
+        client: &str,
+        topic: &str,
+        makers: impl Fn(Maker) -> bool,
+    ) -> bool {
+        let Some(session) = self.sessions.session(client) else { return false };
+        let counts = |sub: &Sub| makers(Maker::of(sub.options));
+        let is_match =
+            |filter: &str| matches(parse_share(filter).map_or(filter, |(_, filter)| filter), topic);
+        session.subs.get(topic).is_some_and(counts)
+            || session.subs.iter().any(|(filter, sub)| counts(sub) && is_match(filter))
+    }
+
     pub(super) fn subscribe(
         &mut self,
         client: &str,

@@ -1,13 +1,14 @@
-//! Rules with `${group}` follow the groups of a user at once.
+//! Rules with `${group}` follow the groups of a user at once, and rules hold for subscriptions that the server makes.
 
 use std::sync::Arc;
 
 use auth::{Access, Authenticator, Chain, Judge, Login, Principal, Rules, Verdict};
-use state::{Change, FEATURE_LEVEL, Outcome};
+use session::Metric;
+use state::{Change, FEATURE_LEVEL, Maker, Outcome, Subscription};
 
 use super::*;
 
-/// Believes every user name. Users whose name begins with "own" have a rule of their own.
+/// Believes every user name. Users whose name begins with "own" or "limited" have a rule of their own.
 struct Believing;
 
 impl Authenticator for Believing {
@@ -18,7 +19,8 @@ impl Authenticator for Believing {
     fn judge(&self, login: &Arc<Login>, judge: Judge) {
         let name = login.username.clone().unwrap_or_default();
         let own = name.starts_with("own").then(|| rules(&["allow publish im/${group}"]));
-        let rules = own.unwrap_or_default();
+        let limited = name.starts_with("limited").then(|| rules(&["deny any secret/#"]));
+        let rules = own.or(limited).unwrap_or_default();
         judge(Verdict::Allow(Arc::new(Principal { name, method: "fake", rules, ..Principal::default() })));
     }
 }
@@ -138,4 +140,162 @@ async fn a_delayed_message_needs_its_group_when_it_is_due() {
     let _delivered = bench.broker(A).deliver_delayed();
     bench.settle().await;
     assert_eq!(reader.take(), ["PUBLISH im/42 own q1 id 1"]);
+}
+
+/// A cluster whose own rules allow everything, and a publisher.
+async fn start_open() -> (Bench, Client) {
+    let mut bench = start().await;
+    change(&mut bench, Change::SetRules { rules: rules(&["allow any #"]), expected: None }).await;
+    let publisher = connect(&mut bench, B, "publisher", 0).await;
+    (bench, publisher)
+}
+
+fn subscribe_client(client: &str, filters: &[&str], qos: QoS) -> Command {
+    let options = Maker::Operator.sign(SubOptions { qos, ..SubOptions::default() });
+    let subscriptions =
+        filters.iter().map(|filter| Subscription { filter: (*filter).into(), options, id: 0 });
+    Command::SubscribeClient {
+        client: client.into(),
+        subscriptions: subscriptions.collect(),
+        expiry_s: Some(KEPT),
+    }
+}
+
+fn filters(bench: &Bench, client: &str) -> Vec<String> {
+    bench.broker(A).state().subscriptions(client).into_iter().map(|s| s.filter.into()).collect()
+}
+
+/// Without packet ids, which skipped deliveries use up.
+fn received(client: &mut Client) -> Vec<String> {
+    client.take().iter().map(|packet| packet.split(" q").next().unwrap_or_default().to_owned()).collect()
+}
+
+async fn flush(bench: &mut Bench) {
+    bench.settle().await;
+    bench.broker(B).flush_progress();
+    bench.settle().await;
+}
+
+#[tokio::test]
+async fn a_group_does_not_bypass_the_rules_of_a_connected_client() {
+    let (mut bench, mut publisher) = start_open().await;
+    for topic in ["secret/0", "secret/1", "open"] {
+        publisher.retain(topic, "retained", Q1);
+    }
+    let mut client = connect(&mut bench, B, "limited", KEPT).await;
+    let subscriptions =
+        ["secret/0 qos=0", "secret/1", "open"].map(|text| text.parse().expect("a subscription"));
+    change(&mut bench, Change::SetGroup { name: "42".into(), subscriptions: subscriptions.into() }).await;
+    members(&mut bench, &["limited"], &[]).await;
+    flush(&mut bench).await;
+    assert_eq!(received(&mut client), ["PUBLISH open retained"]);
+    assert_eq!(filters(&bench, "limited"), ["open"]);
+}
+
+/// The API asks the client's node first, but the client may connect between that and the command.
+#[tokio::test]
+async fn a_denied_subscription_delivers_nothing_while_it_exists() {
+    for (filter, qos) in
+        [("secret/x", Q0), ("secret/x", Q2), ("$share/g/secret/x", Q0), ("$share/g/secret/x", Q1)]
+    {
+        let (mut bench, mut publisher) = start_open().await;
+        let mut client = connect(&mut bench, B, "limited", KEPT).await;
+        bench.outcome(A, subscribe_client("limited", &[filter], qos)).await;
+        publisher.publish("secret/x", "x", qos);
+        flush(&mut bench).await;
+        assert_eq!(client.take(), [""; 0], "{filter} {qos:?}");
+        let conn = bench.broker(B).clients().get("limited").expect("connected");
+        assert_eq!(conn.context().counters.get(Metric::DroppedDenied), 1, "{filter} {qos:?}");
+        assert_eq!(bench.broker(A).state().client("limited").expect("a session").queued, 0);
+    }
+}
+
+#[tokio::test]
+async fn messages_queued_by_a_denied_subscription_are_dropped_at_connect() {
+    let (mut bench, mut publisher) = start_open().await;
+    for client in ["limited-away", "limited-removed"] {
+        connect(&mut bench, B, client, KEPT).await.lose();
+    }
+    bench.settle().await;
+    let clients = ["limited-away", "limited-removed", "limited-prepared"];
+    for client in clients {
+        bench.outcome(A, subscribe_client(client, &["secret/#", "open"], Q1)).await;
+    }
+    for (topic, payload) in [("secret/x", "1"), ("open", "2"), ("secret/x", "3"), ("open", "4")] {
+        publisher.publish(topic, payload, Q1);
+    }
+    bench.settle().await;
+    let filters_removed = vec!["secret/#".into()];
+    bench
+        .outcome(A, Command::UnsubscribeClient { client: clients[1].into(), filters: filters_removed })
+        .await;
+    for name in clients {
+        let mut client = connect(&mut bench, B, name, KEPT).await;
+        flush(&mut bench).await;
+        assert_eq!(received(&mut client), ["PUBLISH open 2", "PUBLISH open 4"], "{name}");
+        assert_eq!(filters(&bench, name), ["open"], "{name}");
+        assert_eq!(bench.broker(A).state().client(name).expect("a session").queued, 2, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_denied_member_of_a_shared_subscription_costs_the_others_nothing() {
+    let (mut bench, mut publisher) = start_open().await;
+    let mut members = Vec::new();
+    for name in ["limited", "other"] {
+        members.push(connect(&mut bench, B, name, KEPT).await);
+        bench.outcome(A, subscribe_client(name, &["$share/g/secret/x"], Q1)).await;
+    }
+    for _ in 0..4 {
+        publisher.publish("secret/x", "x", Q1);
+    }
+    flush(&mut bench).await;
+    assert_eq!(members.iter_mut().map(|member| member.take().len()).collect::<Vec<_>>(), [0, 4]);
+}
+
+#[tokio::test]
+async fn a_subscription_of_the_client_outlives_a_change_of_the_rules() {
+    let (mut bench, mut publisher) = start_open().await;
+    let mut client = connect(&mut bench, B, "c", KEPT).await;
+    client.subscribe("a/+", Q1);
+    bench.settle().await;
+    client.lose();
+    let denying = rules(&["deny subscribe #", "allow publish #"]);
+    change(&mut bench, Change::SetRules { rules: denying, expected: None }).await;
+    publish(&mut bench, &mut publisher, "a/b").await;
+    assert_eq!(received(&mut connect(&mut bench, B, "c", KEPT).await), ["PUBLISH a/b x"]);
+}
+
+#[tokio::test]
+async fn a_former_member_gets_its_backlog_but_a_non_member_does_not() {
+    let mut bench = start().await;
+    let subscriptions = ["im/${group}".parse().expect("a subscription")].into();
+    change(&mut bench, Change::SetGroup { name: "42".into(), subscriptions }).await;
+    members(&mut bench, &["former", "publisher"], &[]).await;
+    connect(&mut bench, B, "former", KEPT).await.lose();
+    bench.outcome(A, subscribe_client("never", &["im/42"], Q1)).await;
+    let mut publisher = connect(&mut bench, A, "publisher", 0).await;
+    publish(&mut bench, &mut publisher, "im/42").await;
+    members(&mut bench, &[], &["former"]).await;
+    assert_eq!(received(&mut connect(&mut bench, B, "former", KEPT).await), ["PUBLISH im/42 x"]);
+    let mut never = connect(&mut bench, B, "never", KEPT).await;
+    flush(&mut bench).await;
+    assert_eq!(never.take(), [""; 0]);
+    never.lose();
+    connect(&mut bench, B, "never", KEPT).await;
+    assert_eq!(filters(&bench, "never"), [""; 0], "removed once its backlog is gone");
+}
+
+#[tokio::test]
+async fn leaving_a_group_ends_what_the_api_subscribed_for_a_member() {
+    let mut bench = start().await;
+    members(&mut bench, &["clean", "publisher"], &[]).await;
+    let mut client = connect(&mut bench, B, "clean", 0).await;
+    let mut publisher = connect(&mut bench, B, "publisher", 0).await;
+    bench.outcome(A, subscribe_client("clean", &["im/42"], Q1)).await;
+    eventually(|| bench.broker(B).clean_subscribers("im/42") == 1).await;
+    members(&mut bench, &[], &["clean"]).await;
+    eventually(|| bench.broker(B).clean_subscribers("im/42") == 0).await;
+    publish(&mut bench, &mut publisher, "im/42").await;
+    assert_eq!(client.take(), [""; 0]);
 }

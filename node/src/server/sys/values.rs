@@ -13,12 +13,13 @@ use crate::server::Node;
 use crate::server::member::Member;
 
 const LEVELS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
-const DROPPED: [Metric; 5] = [
+const DROPPED: [Metric; 6] = [
     Metric::DroppedOutboxFull,
     Metric::DroppedQueueFull,
     Metric::DroppedExpired,
     Metric::DroppedTooLarge,
     Metric::DroppedClosed,
+    Metric::DroppedDenied,
 ];
 
 /// Totals since the node's start.

@@ -111,7 +111,12 @@ impl Totals {
         if let Some(counters) = node.counters() {
             let sum = |metrics: &[Metric]| metrics.iter().map(|metric| counters.get(*metric)).sum();
             let slow = [Metric::DroppedOutboxFull, Metric::DroppedQueueFull];
-            let others = [Metric::DroppedExpired, Metric::DroppedTooLarge, Metric::DroppedClosed];
+            let others = [
+                Metric::DroppedExpired,
+                Metric::DroppedTooLarge,
+                Metric::DroppedClosed,
+                Metric::DroppedDenied,
+            ];
             totals.received = LEVELS.iter().map(|qos| counters.received(PacketKind::publish(*qos))).sum();
             totals.sent = LEVELS.iter().map(|qos| counters.publishes_sent(*qos)).sum();
             totals.dropped_for_slow = sum(&slow);

@@ -173,7 +173,8 @@ pub(super) const FAMILIES: &[Entry] = &[
         "rookery_messages_dropped_total",
         "Deliveries to clients that were dropped. outbox_full: QoS 0 to a slow client; queue_full: the \
          queue of a clean session was full; expired: the message had expired; too_large: larger than the \
-         client accepts; closed: the connection was closing",
+         client accepts; closed: the connection was closing; denied: the rules deny a subscription that the \
+         server made",
         |c, to| {
             let reasons = [
                 ("outbox_full", Metric::DroppedOutboxFull),
@@ -181,6 +182,7 @@ pub(super) const FAMILIES: &[Entry] = &[
                 ("expired", Metric::DroppedExpired),
                 ("too_large", Metric::DroppedTooLarge),
                 ("closed", Metric::DroppedClosed),
+                ("denied", Metric::DroppedDenied),
             ];
             by(to, c, &reasons);
         },
