@@ -16,7 +16,8 @@ use super::{Effect, NodeId, NodeInfo};
 /// the server subscribes clients, and messages can be delayed. 9: what a session was sent counts for its limits, a
 /// client id can be claimed for nobody, and a step of a change of groups has a bounded number of subscriptions.
 /// 10: a retained message names the connection that published it. 11: a late claim displaces no newer connection,
-/// a node can be asked to flush its commands, the clock catches up after an outage, and delayed messages have quotas.
+/// a node can be asked to flush its commands, the clock catches up after an outage, delayed messages have quotas, and
+/// group members match in normalized form.
 pub const FEATURE_LEVEL: u32 = 11;
 /// Since this level there may be API keys.
 pub const API_KEYS_LEVEL: u32 = 2;
@@ -55,6 +56,8 @@ pub const FENCED_CLAIMS_LEVEL: u32 = 11;
 pub const CLOCK_LEVEL: u32 = 11;
 /// Since this level publishers have quotas of delayed messages.
 pub const DELAYED_QUOTA_LEVEL: u32 = 11;
+/// Since this level the name of a group member also stands for its normalized form.
+pub(super) const MEMBER_NAMES_LEVEL: u32 = 11;
 
 impl State {
     /// The cluster's level; 0: none has been agreed on yet.
@@ -76,6 +79,9 @@ impl State {
     pub(super) fn raise(&mut self, level: u32) {
         let all_understand = self.nodes.live().all(|(.., info)| info.feature_level >= level);
         if all_understand && level > self.feature_level {
+            if self.feature_level < MEMBER_NAMES_LEVEL && level >= MEMBER_NAMES_LEVEL {
+                self.settings.groups_mut().follow_normalized_names();
+            }
             self.feature_level = level;
         }
     }

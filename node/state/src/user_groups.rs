@@ -3,14 +3,15 @@
 //! `apply` changes the sessions itself. A change may concern very many clients, so the log remembers the users whose
 //! clients are not done, and each tick of the clock continues.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use auth::{SubscriptionTemplate, TemplateValues};
+use auth::{SubscriptionTemplate, TemplateValues, prepare};
 use serde::{Deserialize, Serialize};
 
 use super::cow::CowMap;
-use super::features::BOUNDED_FOLLOWING_LEVEL;
+use super::features::{BOUNDED_FOLLOWING_LEVEL, MEMBER_NAMES_LEVEL};
 use super::limits::{
     FOLLOWED_PER_STEP, FOLLOWED_SUBSCRIPTIONS_PER_STEP, GROUP_MEMBERS_MAX, GROUP_SUBSCRIPTIONS_MAX,
     GROUPS_MAX, GROUPS_PER_USER_MAX, MEMBERSHIPS_MAX,
@@ -23,7 +24,7 @@ use super::{Change, Effect, Maker, Subscription, Unchanged};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserGroup {
     pub subscriptions: Arc<[SubscriptionTemplate]>,
-    /// User names.
+    /// User names as they were given. Like a name in a rule, each also stands for its normalized form.
     pub members: Arc<BTreeSet<Arc<str>>>,
 }
 
@@ -32,9 +33,16 @@ pub(super) struct UserGroups {
     all: CowMap<UserGroup>,
     /// The groups of each user, in order.
     of_users: CowMap<Arc<[Arc<str>]>>,
+    /// The keys of `of_users` that are not normalized, by their normalized form.
+    spellings: CowMap<BTreeSet<Arc<str>>>,
     memberships: usize,
     /// Users whose clients may lack something of their groups, and the place among these clients at which it goes on.
     behind: BTreeMap<Arc<str>, Box<str>>,
+}
+
+/// The name that a user has after a login by password, if it differs from `name`.
+fn normalized(name: &str) -> Option<Arc<str>> {
+    prepare(name).ok().filter(|normal| normal != name).map(Arc::from)
 }
 
 impl UserGroups {
@@ -112,6 +120,11 @@ impl UserGroups {
             groups.insert(at, Arc::clone(name));
             self.of_users.insert(Arc::clone(user), groups.into());
             self.memberships += 1;
+            if let Some(normal) = normalized(user) {
+                let mut spellings = self.spellings.remove(&normal).unwrap_or_default();
+                spellings.insert(Arc::clone(user));
+                self.spellings.insert(normal, spellings);
+            }
         }
     }
 
@@ -121,6 +134,13 @@ impl UserGroups {
         self.memberships -= before.len() - groups.len();
         if groups.is_empty() {
             self.of_users.remove(user);
+            if let Some(normal) = normalized(user)
+                && let Some(spellings) = self.spellings.get_mut(&normal)
+                && spellings.remove(user)
+                && spellings.is_empty()
+            {
+                self.spellings.remove(&normal);
+            }
         } else {
             self.of_users.insert(Arc::clone(user), groups.into());
         }
@@ -129,6 +149,11 @@ impl UserGroups {
     /// Its clients are looked at again, from the first one on.
     fn fall_behind(&mut self, user: &Arc<str>) {
         self.behind.insert(Arc::clone(user), Box::default());
+    }
+
+    /// Updates the clients of users that become members at [`MEMBER_NAMES_LEVEL`].
+    pub(super) fn follow_normalized_names(&mut self) {
+        self.behind.extend(self.spellings.sorted().map(|(user, _)| (Arc::clone(user), Box::default())));
     }
 
     fn of_user(&self, user: &str) -> &[Arc<str>] {
@@ -166,6 +191,12 @@ impl State {
                 return;
             }
             let Some((user, from)) = self.settings.groups_mut().behind.pop_first() else { return };
+            if self.feature_level >= MEMBER_NAMES_LEVEL
+                && from.is_empty()
+                && let Some(normal) = normalized(&user)
+            {
+                self.settings.groups_mut().fall_behind(&normal);
+            }
             let (client, next) = self.sessions.logins().page(&user, &from, 1);
             for (client, device) in &client {
                 subscriptions += self.follow_groups_of(&user, client, device, effects);
@@ -215,7 +246,7 @@ impl State {
     ) -> Vec<Subscription> {
         let groups = self.settings.groups();
         let mut found: BTreeMap<Box<str>, Subscription> = BTreeMap::new();
-        for name in groups.of_user(user) {
+        for name in self.groups_of(user).iter() {
             let values = TemplateValues {
                 client_id,
                 username: Some(user),
@@ -239,7 +270,7 @@ impl State {
 
     /// Whether the user is a member of any group.
     pub fn has_groups(&self, user: &str) -> bool {
-        !self.settings.groups().of_user(user).is_empty()
+        !self.groups_of(user).is_empty()
     }
 
     /// Whether the user is a member of the group.
@@ -248,8 +279,16 @@ impl State {
     }
 
     /// The names of the user's groups, in order.
-    pub fn groups_of(&self, user: &str) -> &[Arc<str>] {
-        self.settings.groups().of_user(user)
+    pub fn groups_of(&self, user: &str) -> Cow<'_, [Arc<str>]> {
+        let groups = self.settings.groups();
+        match groups.spellings.get(user) {
+            Some(spellings) if self.feature_level >= MEMBER_NAMES_LEVEL => {
+                let names = spellings.iter().map(|name| &**name).chain([user]);
+                let all: BTreeSet<&Arc<str>> = names.flat_map(|name| groups.of_user(name)).collect();
+                all.into_iter().cloned().collect()
+            }
+            _ => groups.of_user(user).into(),
+        }
     }
 
     pub fn user_group(&self, name: &str) -> Option<&UserGroup> {

@@ -1,15 +1,16 @@
 //! Groups of users, whose clients all have the subscriptions of the group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use auth::SubscriptionTemplate;
+use auth::{SubscriptionTemplate, prepare};
 use axum::extract::State;
 use axum::{Extension, Json};
 use state::{Change, Login, PRESUBSCRIPTION_LEVEL, UserGroup};
 use util::env;
 
 use super::presubscriptions::{forbidden, templates, values};
-use super::settings::{NAME_MAX_BYTES, change, until_understood};
+use super::settings::{NAME_MAX_BYTES, change, until_understood, user_of_cluster};
 use crate::admin::ErrorKind;
 use crate::admin::caller::Caller;
 use crate::admin::error::ApiError;
@@ -112,14 +113,31 @@ pub async fn change_members(
         until_understood(&node, PRESUBSCRIPTION_LEVEL, "groups of users").await?;
         let member = member_of(&node)?;
         let group = find(&member, &name)?;
-        let names = |users: Vec<String>| users.into_iter().map(Into::into).collect::<Vec<Arc<str>>>();
-        let (add, remove) = (names(add), names(remove));
+        // Names of other authenticators are not normalized at login, so they are stored as given.
+        let stored = |user: String| user_of_cluster(&member, &user).unwrap_or(user).into();
+        let add: Vec<Arc<str>> = add.into_iter().map(stored).collect();
+        let remove = in_all_forms(&group, &remove, &add);
         refuse_forbidden(&member, &name, &group.subscriptions, add.clone()).await?;
         let wanted = Change::SetMembers { group: name.as_str().into(), add, remove };
         change(&node, &caller, "group_members_changed", wanted).await?;
         find(&member, &name).map(|group| info(&name, &group))
     })
     .await
+}
+
+/// The names to remove so that `leaving` users are no members in any Unicode form, except in one that is `joining`.
+fn in_all_forms(group: &UserGroup, leaving: &[String], joining: &[Arc<str>]) -> Vec<Arc<str>> {
+    if leaving.is_empty() {
+        return Vec::new();
+    }
+    let normal: BTreeSet<String> = leaving.iter().filter_map(|user| prepare(user).ok()).collect();
+    let is_leaving =
+        |user: &&Arc<str>| prepare(user).is_ok_and(|user| normal.contains(&user)) && !joining.contains(user);
+    let mut names: BTreeSet<Arc<str>> = group.members.iter().filter(is_leaving).cloned().collect();
+    names.extend(leaving.iter().map(|user| Arc::from(user.as_str())));
+    // This node may not have applied the latest join yet.
+    names.extend(normal.into_iter().map(Arc::from).filter(|user| !joining.contains(user)));
+    names.into_iter().collect()
 }
 
 fn find(member: &Member, name: &str) -> Result<UserGroup, ApiError> {
@@ -172,4 +190,32 @@ fn clients_of(member: &Member, user: &Arc<str>) -> Vec<(String, Login)> {
         known.push((String::new(), Login { user: user.clone(), ..Login::default() }));
     }
     known
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::admin::testing::{Here, call};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn members_join_and_leave_in_any_unicode_form() {
+        const MEMBERS: &str = "/api/v1/groups/g/members";
+        let here = Here::serving().await;
+        let user = call("PUT", "/api/v1/users/Zo%C3%AB").json(&json!({ "password": "secret" }));
+        assert_eq!(user.status(&here).await, 200);
+        let group = call("PUT", "/api/v1/groups/g").json(&json!({ "subscriptions": [] }));
+        assert_eq!(group.status(&here).await, 200);
+        for (request, members) in [
+            (
+                json!({ "add": ["Zoe\u{308}", "Zo\u{eb}", "Ann\u{a0}Lee"] }),
+                json!(["Ann\u{a0}Lee", "Zo\u{eb}"]),
+            ),
+            (json!({ "remove": ["Zoe\u{308}"] }), json!(["Ann\u{a0}Lee"])),
+            (json!({ "remove": ["Ann Lee"] }), json!([])),
+        ] {
+            assert_eq!(call("POST", MEMBERS).json(&request).status(&here).await, 200);
+            assert_eq!(call("GET", MEMBERS).send(&here).await.1["members"], members, "{request}");
+        }
+    }
 }

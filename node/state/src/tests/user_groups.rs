@@ -5,6 +5,7 @@ use super::limits::{
     GROUPS_PER_USER_MAX,
 };
 use super::*;
+use crate::features::MEMBER_NAMES_LEVEL;
 
 fn names(names: &[&str]) -> Vec<Arc<str>> {
     names.iter().map(|name| (*name).into()).collect()
@@ -144,4 +145,28 @@ fn groups_have_bounds() {
     rig.run(1, set("last", &[]));
     assert_eq!(rig.run(1, members("last", &["6", "7"], &[])), full);
     assert_eq!(rig.state.groups_of("6").len(), 1, "all or none");
+}
+
+/// Earlier releases stored members as they were written, and compared them bytewise.
+#[test]
+fn a_member_in_another_unicode_form_counts_from_its_feature_level_on() {
+    let (composed, decomposed) = ("Zo\u{eb}", "Zoe\u{308}");
+    let mut rig = Rig::new(1);
+    rig.state.feature_level = MEMBER_NAMES_LEVEL - 1;
+    connect(&mut rig, "password", composed);
+    connect(&mut rig, "token", decomposed);
+    rig.run(1, set("42", &["im/${group}"]));
+    rig.run(1, members("42", &[decomposed], &[]));
+    let subscribed = |rig: &Rig| ["password", "token"].map(|client| !filters(rig, client).is_empty());
+    assert_eq!(subscribed(&rig), [false, true], "nodes of the earlier release must agree");
+
+    rig.run(1, Command::Raise { level: MEMBER_NAMES_LEVEL });
+    rig.run(1, Command::Tick { elapsed_ms: 1 });
+    assert_eq!(subscribed(&rig), [true, true]);
+    assert!(rig.state.is_member(composed, "42"));
+
+    rig.run(1, members("42", &[], &[decomposed]));
+    assert_eq!(subscribed(&rig), [false, false]);
+    rig.run(1, members("42", &[composed], &[]));
+    assert_eq!(subscribed(&rig), [true, false], "another authenticator may tell the two apart");
 }

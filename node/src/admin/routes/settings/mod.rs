@@ -63,6 +63,6 @@ pub async fn until_understood(node: &Node, level: u32, what: &str) -> Result<(),
 }
 
 /// The normalised name of a user of the cluster; `None`: there is no such user.
-fn user_of_cluster(member: &Member, name: &str) -> Option<String> {
+pub fn user_of_cluster(member: &Member, name: &str) -> Option<String> {
     prepare(name).ok().filter(|name| member.broker.state().user(name).is_some())
 }
