@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
-use cluster_tests::mqtt::{self, Client, Error, Options, Version, Will};
+use cluster_tests::mqtt::{self, Client, Error, Options, Publish, Version, Will};
 use cluster_tests::{fresh, http};
 
 const SOON: Duration = Duration::from_secs(20);
@@ -77,4 +77,25 @@ fn a_client_that_disconnects_and_returns_at_once_leaves_no_will() {
     // It goes through the log, after every will.
     connect(&cluster, 1, "last").retain("status", "end", 1).expect("publishes");
     assert_eq!(watcher.texts(1, SOON).expect("a message"), ["end"]);
+}
+
+/// A client need not wait for CONNACK (MQTT 5.0, 3.1.4). Its closed socket answers CONNACK with a reset.
+#[test]
+fn packets_behind_connect_are_processed_although_the_client_has_closed() {
+    const CLIENTS: usize = 20;
+    let cluster = Cluster::start(1);
+    let mut watcher = connect(&cluster, 1, "watcher");
+    watcher.subscribe(&[("reading", 0)]).expect("subscribes");
+    let reading = Publish { topic: "reading".into(), payload: "21".into(), ..Publish::default() };
+    let kinds: [fn(Options) -> Options; 3] =
+        [|options| options, Options::persistent, |options| options.will(Will::new("reading", "will", 0))];
+    for kind in kinds {
+        for _ in 0..CLIENTS {
+            let mut bytes = mqtt::connect(&kind(Options::v5(&fresh("sensor"))));
+            bytes.extend(mqtt::publish(Version::V5, &reading));
+            bytes.extend(mqtt::disconnect(Version::V5, 0));
+            Client::open(cluster.mqtt(1), Version::V5).expect("opens").send(&bytes).expect("sent");
+        }
+        assert_eq!(watcher.texts(CLIENTS, SOON).expect("all readings"), ["21"; CLIENTS]);
+    }
 }

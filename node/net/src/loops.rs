@@ -243,8 +243,13 @@ impl Loop {
             // Reset, or closed on both sides: what was sent may still be read.
             slot.hung_up = true;
             if slot.reading == Reading::Held {
-                self.remove(token);
-                return;
+                // A client that sent packets behind CONNECT and closed answers CONNACK with a reset, which may arrive
+                // before the wake-up that resumes reading.
+                self.attend(token);
+                if self.slot(token).is_some_and(|slot| slot.reading == Reading::Held) {
+                    self.remove(token);
+                    return;
+                }
             }
         } else if event.is_writable() {
             slot.writable();
