@@ -89,6 +89,10 @@ impl Rules {
                 self.first(subject, Actions::SUBSCRIBE, qos, None, filter)
             }
             Ask::Delay { topic, qos, retain } => {
+                // Leading zeros must not get around a rule for one delay.
+                let canonical = mqtt::topic::delayed(topic).and_then(Result::ok);
+                let canonical = canonical.map(|delay| format!("$delayed/{}/{}", delay.seconds, delay.topic));
+                let topic = canonical.as_deref().unwrap_or(topic);
                 let mut rules = self.0.iter().filter(|rule| rule.names_delayed());
                 rules.find(|rule| rule.matches(subject, Actions::PUBLISH, qos, Some(retain), topic))
             }
@@ -218,6 +222,8 @@ mod tests {
         let some = rules(&["allow any #", "allow user alice publish $delayed/60/#", "deny any $delayed/#"]);
         assert_eq!(some.decide(&ALICE, delay), Some(Effect::Allow));
         assert_eq!(some.decide(&NOBODY, delay), Some(Effect::Deny));
+        let padded = Ask::Delay { topic: "$delayed/060/a", qos: QoS::AtMostOnce, retain: false };
+        assert_eq!(rules(&["deny publish $delayed/60/#"]).decide(&NOBODY, padded), Some(Effect::Deny));
         let everything = Rule::new(Effect::Deny, Actions::ANY, vec![TopicPattern::everything()]);
         for catch_all in [rules(&["deny any #", "deny any %u/#"]), Rules(Arc::new([everything]))] {
             assert_eq!(catch_all.decide(&NOBODY, delay), None);
