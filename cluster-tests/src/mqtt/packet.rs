@@ -2,7 +2,7 @@
 
 use super::Props;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Publish {
     pub topic: String,
     pub payload: Vec<u8>,
