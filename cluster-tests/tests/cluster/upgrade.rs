@@ -111,6 +111,11 @@ fn members_agree_on_the_feature_level() {
     expect_feature_level(&Cluster::start(3), FEATURE_LEVEL.into());
 }
 
+/// Retries a refused CONNECT: on a busy machine, a node may be without its lease for a moment.
+fn connect(address: SocketAddr, options: &Options) -> Client {
+    wait::eventually("a client connects", AGREE_TIMEOUT, || Client::connect(address, options).ok())
+}
+
 /// A cluster under load whose nodes change their version, and everything that it has acknowledged meanwhile.
 struct Rollout {
     /// Checks QoS 2 for duplicates across reconnects, which `traffic` cannot.
@@ -129,7 +134,7 @@ impl Rollout {
         let setup = Setup { toml: PATIENT.into(), binary: Some(release.into()), ..Setup::default() };
         let cluster = Cluster::set_up(3, setup).expect("plain processes work on every machine");
         let offline = Options::v5("offline").persistent();
-        let mut client = Client::connect(cluster.mqtt(1), &offline).expect("connects");
+        let mut client = connect(cluster.mqtt(1), &offline);
         assert_eq!(client.subscribe(&[("retained/#", 2)]).expect("SUBACK"), [2]);
         client.disconnect().expect("disconnects");
         let collector = Collector::subscribe(cluster.mqtt(1), "load");
@@ -154,7 +159,7 @@ impl Rollout {
         let topic = format!("retained/{}", fresh("will"));
         let will = Will { retain: true, ..Will::new(&topic, &topic, 2) };
         let options = Options::v5(&fresh("device")).will(will);
-        let _connected = Client::connect(self.cluster.mqtt(i), &options).expect("connects");
+        let _connected = connect(self.cluster.mqtt(i), &options);
         self.cluster.kill9(i);
         self.cluster.wait_up(i, false);
         self.retained.push(topic);
@@ -174,12 +179,12 @@ impl Rollout {
         self.traffic.wait_more(100);
         self.collector.collect(Duration::from_millis(200));
         let prefix = format!("retained/{}", fresh("round"));
-        let connect = |address| {
-            let mut client = Client::connect(address, &Options::v5(&fresh("clean"))).expect("connects");
+        let subscriber = |address| {
+            let mut client = connect(address, &Options::v5(&fresh("clean")));
             assert_eq!(client.subscribe(&[(&format!("{prefix}/+"), 2)]).expect("SUBACK"), [2]);
             client
         };
-        let mut clients: Vec<Client> = self.cluster.mqtt_all().into_iter().map(connect).collect();
+        let mut clients: Vec<Client> = self.cluster.mqtt_all().into_iter().map(subscriber).collect();
         for from in 0..clients.len() {
             let topic = format!("{prefix}/n{}", from + 1);
             assert_eq!(clients[from].retain(&topic, &topic, 2).expect("acknowledged"), 0);
@@ -206,11 +211,11 @@ impl Rollout {
             assert_eq!(texts, self.retained, "{what}");
             assert!(client.quiet().expect("connected"), "{what}: more than was published");
         };
-        let client = Client::connect(self.cluster.mqtt(2), &self.offline).expect("connects");
+        let client = connect(self.cluster.mqtt(2), &self.offline);
         assert!(client.session_present, "the offline session is lost");
         expect_each_once(client, "the queue of the offline session");
         for address in self.cluster.mqtt_all() {
-            let mut client = Client::connect(address, &Options::v5(&fresh("reader"))).expect("connects");
+            let mut client = connect(address, &Options::v5(&fresh("reader")));
             client.subscribe(&[("retained/#", 1)]).expect("SUBACK");
             expect_each_once(client, "the retained messages");
         }
