@@ -7,6 +7,8 @@
 //! The same holds for the queue of a flow, for delayed messages, for a subscription that the server makes at CONNECT,
 //! and for that of a group while the user is a member.
 //! Seen to fail when `send_logged` (broker/publish.rs) acknowledges a publish before it is committed: seeds 1 and 8.
+//! Also when a flow's messages leave the queue as soon as they are read (broker/consumer.rs): seeds 9 and 12; and when
+//! `follow_groups_of` (state/user_groups.rs) adds no subscription: seed 5.
 
 use std::collections::{BTreeMap, BTreeSet};
 

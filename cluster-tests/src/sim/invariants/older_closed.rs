@@ -2,6 +2,7 @@
 //!
 //! Once a later CONNECT with the same client id has its CONNACK, the older connection answers no PINGREQ: at once if
 //! both are on the same node, otherwise after the time that a node with a lease may lag.
+//! Seen to fail when `Effect::TakenOver` (broker/apply.rs) does not close the connection: seed 16.
 
 use std::collections::BTreeMap;
 

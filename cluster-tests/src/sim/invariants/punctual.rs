@@ -3,6 +3,7 @@
 //! Its delay counts in true time, including time without a leader. [`delivered`](super::delivered) checks that an
 //! acknowledged one is not lost, and [`once`](super::once) that it is published once.
 //! Only wall clocks can tell for how long all nodes were down. So the check ends when a crash meets a wrong clock.
+//! Seen to fail when the cluster's clock lost the time without a leader: seed 26.
 
 use std::collections::BTreeMap;
 

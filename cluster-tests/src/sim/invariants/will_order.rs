@@ -2,6 +2,7 @@
 //!
 //! Otherwise a device that has reconnected and announced itself looks offline. The wills have no delay. Excluded are
 //! the wills of CONNECTs without an answer: a node may read those after the next one.
+//! Seen to fail when a new connection's forwards did not wait for the entry that published the will.
 
 use std::collections::{BTreeMap, BTreeSet};
 
