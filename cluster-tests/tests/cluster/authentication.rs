@@ -10,7 +10,7 @@ use cluster_tests::mqtt::{
     self, AGAIN, CONTINUE, Client, Error, Options, Packet, Prop, Props, Publish, SCRAM, Scram, Transport,
     VERSIONS, Version, proof, prop,
 };
-use cluster_tests::wait::eventually;
+use cluster_tests::wait::{eventually, pass};
 use cluster_tests::{fresh, http};
 use serde_json::{Value, json};
 
@@ -399,4 +399,19 @@ fn a_session_resumes_after_authentication() {
     let mut ann = Client::connect_user(cluster.mqtt(1), &persistent, ANN.0, ANN.1).expect("connects");
     assert!(ann.session_present);
     assert_eq!(ann.recv(COMES).expect("a message").text(), "kept");
+}
+
+/// The client gives up on a slow authentication without a visible close, and connects to another node.
+#[test]
+fn a_slow_authentication_does_not_displace_a_newer_connection() {
+    let (cluster, ..) = cluster(2, "");
+    let options = options();
+    let (mut slow, mut scram, challenge) =
+        Client::challenged(cluster.mqtt(1), &options, ANN.0, ANN.1).expect("a challenge");
+    let mut newer = Client::connect(cluster.mqtt(2), &options.persistent()).expect("connects");
+    // Longer than a stale claim is retried.
+    pass(Duration::from_millis(1100));
+    slow.send_auth(CONTINUE, SCRAM, &scram.answer(&challenge)).expect("sent");
+    assert!(matches!(slow.await_connack(), Err(Error::Refused(0x88))));
+    newer.ping().expect("still connected");
 }

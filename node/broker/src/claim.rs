@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::raft::{Abandoned, Applied};
 use mqtt::ReasonCode;
-use session::{Conn, Reason};
+use session::{AuthenticationWait, Conn, Reason};
 use state::{Command, FENCED_CLAIMS_LEVEL, Incarnation, LOGINS_LEVEL, LogIn, NodeId, Outcome};
 use util::env::{self, Instant};
 
@@ -29,16 +29,24 @@ pub(super) struct PendingClaim {
     assigned: bool,
     /// The claim displaces no connection of another node that is newer than this.
     seen: Incarnation,
-    arrived: Instant,
+    retry_until: Instant,
     /// The node of the connection that it displaces has had its chance to commit a DISCONNECT.
     has_flushed: bool,
 }
 
 impl PendingClaim {
-    /// Call this when CONNECT arrives, before it waits for anything.
-    pub(super) fn new(broker: &Broker, conn: Arc<Conn>, log_in: LogIn, assigned: bool) -> Self {
-        let seen = broker.state().last_incarnation();
-        Self { conn, log_in, assigned, seen, arrived: env::now(), has_flushed: false }
+    /// Call this before CONNECT waits for anything but its authentication.
+    pub(super) fn new(
+        broker: &Broker,
+        conn: Arc<Conn>,
+        log_in: LogIn,
+        assigned: bool,
+        waited: Option<AuthenticationWait>,
+    ) -> Self {
+        let AuthenticationWait { seen, elapsed_ms } = waited
+            .unwrap_or_else(|| AuthenticationWait { seen: broker.state().last_incarnation(), elapsed_ms: 0 });
+        let retry_until = env::now() + RETRY_WINDOW.saturating_sub(Duration::from_millis(elapsed_ms));
+        Self { conn, log_in, assigned, seen, retry_until, has_flushed: false }
     }
 
     /// Proposes the claim, and answers CONNECT once it is applied.
@@ -94,7 +102,7 @@ impl PendingClaim {
                 self.claimed(broker, incarnation, session_present);
             }
             Outcome::Occupied(rival) => refuse_rival(&self.conn, rival),
-            Outcome::Stale if self.arrived.elapsed() < RETRY_WINDOW => {
+            Outcome::Stale if env::now() < self.retry_until => {
                 self.seen = broker.state().last_incarnation();
                 self.resume(broker);
             }

@@ -56,7 +56,7 @@ impl Broker {
         };
         let size = size_of(&claim);
         let log_in = LogIn { claim, login: self.login_of(conn, &client), rivals: self.rivals() };
-        let pending = PendingClaim::new(self, conn.clone(), log_in, assigned);
+        let pending = PendingClaim::new(self, conn.clone(), log_in, assigned, request.waited);
         if turn == LeaseCheck::Serve {
             return pending.propose(self);
         }

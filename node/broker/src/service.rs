@@ -353,6 +353,10 @@ impl Service for Front {
     fn monotonic_ms(&self) -> u64 {
         env::boot_ms()
     }
+
+    fn last_incarnation(&self) -> state::Incarnation {
+        self.broker.state().last_incarnation()
+    }
 }
 
 fn received<'a>(publication: &Publication<'a>, packet_id: u16) -> Event<'a> {

@@ -21,6 +21,16 @@ pub struct ConnectRequest<'a> {
     pub keep_alive_s: u16,
     pub receive_maximum: u16,
     pub will: Option<WillRequest<'a>>,
+    /// `None`: it has just arrived.
+    pub waited: Option<AuthenticationWait>,
+}
+
+/// The time that a CONNECT has spent in authentication, during which its client may have connected elsewhere.
+#[derive(Clone, Copy, Debug)]
+pub struct AuthenticationWait {
+    /// [`Service::last_incarnation`] when CONNECT arrived.
+    pub seen: Incarnation,
+    pub elapsed_ms: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -180,4 +190,9 @@ pub trait Service: Send + Sync + 'static {
 
     /// A monotonic clock of this node, milliseconds. May also be called with a connection locked.
     fn monotonic_ms(&self) -> u64;
+
+    /// The newest claim of any client id that this node knows of.
+    fn last_incarnation(&self) -> Incarnation {
+        0
+    }
 }

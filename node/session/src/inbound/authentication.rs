@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use auth::{Exchange, Failure, Outcome, Principal};
 use mqtt::{Auth, DecodeError, Packet, ReasonCode};
+use state::Incarnation;
 use zeroize::Zeroizing;
 
 use super::{Inbound, Phase};
 use crate::proof::Proof;
-use crate::{AuthStep, Conn, Limits, Metric, Reason};
+use crate::{AuthStep, AuthenticationWait, Conn, Limits, Metric, Reason};
 
 /// [MQTT-3.1.2-30]
 pub(super) const TOO_EARLY: DecodeError =
@@ -27,7 +28,9 @@ pub(super) struct Authentication {
     /// The CONNECT packet, which is processed after the authentication.
     connect: Zeroizing<Box<[u8]>>,
     stage: Stage,
-    /// When the last re-authentication began.
+    /// The newest claim that the node knew of when CONNECT arrived.
+    seen: Incarnation,
+    /// When CONNECT arrived, or the last re-authentication began.
     since_ms: u64,
     /// Why it failed, until that is reported.
     failure: Option<Failure>,
@@ -80,22 +83,23 @@ impl Inbound {
         packet: &[u8],
         now_ms: u64,
     ) {
-        self.keep_connect(Some(method), packet, now_ms);
+        self.keep_connect(conn, Some(method), packet, now_ms);
         conn.context().service.authenticate(conn, AuthStep::Begin { method, data });
         self.sync_phase(conn, now_ms);
     }
 
     /// Waits for the broker to authenticate the client. `packet` is the whole CONNECT.
     pub(super) fn await_log_in(&mut self, conn: &Arc<Conn>, packet: &[u8], now_ms: u64) {
-        self.keep_connect(None, packet, now_ms);
+        self.keep_connect(conn, None, packet, now_ms);
         self.sync_phase(conn, now_ms);
     }
 
-    fn keep_connect(&mut self, method: Option<&str>, packet: &[u8], now_ms: u64) {
+    fn keep_connect(&mut self, conn: &Conn, method: Option<&str>, packet: &[u8], now_ms: u64) {
         self.rare.get_or_insert_default().authentication = Some(Authentication {
             method: method.map(Into::into),
             connect: Zeroizing::new(packet.into()),
             stage: Stage::Ours,
+            seen: conn.context().service.last_incarnation(),
             since_ms: now_ms,
             failure: None,
         });
@@ -185,6 +189,8 @@ impl Inbound {
             Outcome::Success { data, principal, valid_for_ms } => {
                 authentication.stage = Stage::Over;
                 let packet = std::mem::take(&mut authentication.connect);
+                let elapsed_ms = now_ms.saturating_sub(authentication.since_ms);
+                let waited = AuthenticationWait { seen: authentication.seen, elapsed_ms };
                 let data = (!data.is_empty()).then(|| data.into());
                 let proof = authentication.method.clone().map(|method| Proof { method, data });
                 if proof.is_none()
@@ -196,7 +202,7 @@ impl Inbound {
                 self.expire_after(valid_for_ms, now_ms);
                 // It was decoded before, so this succeeds.
                 if let Ok(Packet::Connect(connect)) = mqtt::decode(&packet, None) {
-                    self.claim(conn, &connect, now_ms);
+                    self.claim(conn, &connect, Some(waited), now_ms);
                 }
             }
             Outcome::Failure(failure) => self.turn_away(conn, failure),

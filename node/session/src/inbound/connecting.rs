@@ -6,7 +6,7 @@ use mqtt::{Connect, DecodeError, ReasonCode, Version, topic};
 
 use super::{Inbound, Phase};
 use crate::overload::Level;
-use crate::{Conn, ConnectRequest, Event, LogIn, Reason, WillRequest};
+use crate::{AuthenticationWait, Conn, ConnectRequest, Event, LogIn, Reason, WillRequest};
 
 impl Inbound {
     pub(super) fn connect(
@@ -56,7 +56,7 @@ impl Inbound {
         }
         match connect.auth_method {
             None => match conn.context().service.log_in(conn, connect) {
-                LogIn::Anonymous => self.claim(conn, connect, now_ms),
+                LogIn::Anonymous => self.claim(conn, connect, None, now_ms),
                 LogIn::Refused(failure) => self.turn_away(conn, failure),
                 LogIn::Later => self.await_log_in(conn, bytes, now_ms),
             },
@@ -69,7 +69,13 @@ impl Inbound {
     }
 
     /// Passes CONNECT on to the broker.
-    pub(super) fn claim(&mut self, conn: &Arc<Conn>, connect: &Connect<'_>, now_ms: u64) {
+    pub(super) fn claim(
+        &mut self,
+        conn: &Arc<Conn>,
+        connect: &Connect<'_>,
+        waited: Option<AuthenticationWait>,
+        now_ms: u64,
+    ) {
         let limits = conn.limits();
         let expiry_s = match (connect.version == Version::V5, connect.clean_start) {
             (true, _) => connect.session_expiry_s.min(limits.session_expiry_max_s),
@@ -96,6 +102,7 @@ impl Inbound {
                 expiry_s: will.expiry_s,
                 delay_s: will.delay_s,
             }),
+            waited,
         };
         self.phase = Phase::Waiting;
         self.since_ms = now_ms;
