@@ -99,3 +99,19 @@ fn packets_behind_connect_are_processed_although_the_client_has_closed() {
         assert_eq!(watcher.texts(CLIENTS, SOON).expect("all readings"), ["21"; CLIENTS]);
     }
 }
+
+/// The paused node finds CONNECT and the close in its socket together.
+#[test]
+fn a_connect_that_was_closed_during_a_pause_displaces_nothing() {
+    let mut cluster = Cluster::start(3);
+    let paused = cluster.follower(&[]);
+    let (other, options) = (1 + paused % 3, Options::v5("device"));
+    cluster.freeze(paused);
+    let mut abandoned = Client::open(cluster.mqtt(paused), Version::V5).expect("the kernel accepts");
+    abandoned.send(&mqtt::connect(&options)).expect("sent");
+    drop(abandoned);
+    let mut newer = Client::connect(cluster.mqtt(other), &options.persistent()).expect("connects");
+    cluster.thaw(paused);
+    let stays = newer.ending(Duration::from_secs(2));
+    assert!(matches!(stays, Err(Error::Timeout)), "{stays:?}");
+}

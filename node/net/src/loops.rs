@@ -335,6 +335,10 @@ impl Loop {
             Flow::Held => {
                 if let Some(slot) = self.slot(token) {
                     slot.reading = Reading::Held;
+                    // After a stall of this loop, CONNECT and the client's close arrive as one event.
+                    if slot.hung_up && slot.closed_before_connack() {
+                        return self.remove(token);
+                    }
                 }
                 self.check(token);
             }
