@@ -1,5 +1,5 @@
-//! Redacts the errors of every connector and source in one place, so that no protocol can forget to. Redis, for
-//! example, echoes the arguments of an unknown `AUTH`, and databases echo the user name.
+//! Redacts the errors of every connector and source in one place, so that no protocol can forget to. Databases, for
+//! example, echo the user name, which may be a secret.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -75,7 +75,7 @@ async fn a_redis_server_that_echoes_auth_reveals_no_secret() {
     let url = format!("redis://:${{secret.pw}}@{}", listener.local_addr().expect("bound"));
     let server = tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let replies = b"-ERR unknown command 'AUTH', with args beginning with: 'hunter2'\r\n+PONG\r\n";
+            let replies = b"-ERR invalid password 'hunter2'\r\n+PONG\r\n";
             stream.write_all(replies).await.expect("connected");
             // The client may reset the connection.
             let _ = stream.read_to_end(&mut Vec::new()).await;
@@ -85,7 +85,7 @@ async fn a_redis_server_that_echoes_auth_reveals_no_secret() {
     let sent = connector(&url, &[]).expect("a target").open(&node).send(&items(["{}"])).await;
     let mut source = crate::source(&target(&url, &[]), &["s".into()], "f", &node).expect("a source");
     for error in [sent.expect_err("refused").why, source.next(1).await.expect_err("refused")] {
-        assert!(error.contains("beginning with: '***'"), "{error}");
+        assert!(error.contains("invalid password '***'"), "{error}");
     }
     server.abort();
 }

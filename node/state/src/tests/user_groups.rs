@@ -151,7 +151,8 @@ fn groups_have_bounds() {
 #[test]
 fn a_member_in_another_unicode_form_counts_from_its_feature_level_on() {
     let (composed, decomposed) = ("Zo\u{eb}", "Zoe\u{308}");
-    let mut rig = Rig::new(1);
+    let mut rig = Rig::default();
+    rig.up_as(1, NodeInfo { feature_level: MEMBER_NAMES_LEVEL, ..NodeInfo::default() });
     rig.state.feature_level = MEMBER_NAMES_LEVEL - 1;
     connect(&mut rig, "password", composed);
     connect(&mut rig, "token", decomposed);
