@@ -1,7 +1,7 @@
 //! **Presence reports every connection, in order, and its last message is the truth.**
 //!
 //! A persistent subscriber gets `connected` and `disconnected` in turn, for every connection that had a CONNACK. A clean
-//! subscriber begins with the current state, of the client or of its user, and never gets an older incarnation after a
+//! subscriber gets the current state, of the client or of its user, and never gets an older incarnation after a
 //! newer one. When all is quiet, the last message of both names the connection that is open, or none.
 //! Seen to fail when `settle` (state/ownership.rs) does not report the clients of a dead node: seeds 5, 9 and 19.
 
@@ -21,6 +21,8 @@ pub struct Presence {
     log: Vec<PresenceReport>,
     /// The last message on the current connection of the clean subscriber.
     watched: Option<PresenceReport>,
+    /// That connection got the current state. A change during its SUBSCRIBE may arrive first.
+    has_snapshot: bool,
 }
 
 impl Presence {
@@ -40,10 +42,8 @@ impl Presence {
 
     fn watched(&mut self, report: PresenceReport) -> Option<String> {
         let last = self.watched.replace(report);
-        let follows = match last {
-            None => report.is_snapshot,
-            Some(last) => report.incarnation >= last.incarnation,
-        };
+        self.has_snapshot |= report.is_snapshot;
+        let follows = last.is_none_or(|last| report.incarnation >= last.incarnation);
         (!follows).then(|| format!("presence: {PRESENCE_WATCHER} got {report:?} after {last:?}"))
     }
 }
@@ -56,7 +56,9 @@ impl Invariant for Presence {
                 self.online = Some(device);
             }
             Event::Closed { .. } if entry.client == ROAMER => self.online = None,
-            Event::Closed { .. } if entry.client == PRESENCE_WATCHER => self.watched = None,
+            Event::Closed { .. } if entry.client == PRESENCE_WATCHER => {
+                (self.watched, self.has_snapshot) = (None, false);
+            }
             Event::Presence(report) if entry.client == PRESENCE_WATCHER => return self.watched(report),
             Event::Presence(report) => return self.logged(report),
             _ => {}
@@ -81,6 +83,9 @@ impl Invariant for Presence {
                     self.online
                 ));
             }
+        }
+        if !self.has_snapshot {
+            owed.push(format!("presence: {PRESENCE_WATCHER} did not get the current state"));
         }
         owed
     }
