@@ -33,6 +33,25 @@ fn leader_and_follower_log_an_unreachable_peer_and_its_return() {
     }
 }
 
+/// As after the restart of a pod, while resolvers cache its previous address.
+#[test]
+fn nodes_serve_although_their_names_resolve_to_stale_addresses() {
+    let mut cluster = Cluster::start(3);
+    // The second of them has to learn from the third node where the first one is.
+    for i in [1, 2] {
+        cluster.kill9(i);
+        // This is a host name to the node, which getaddrinfo resolves to 127.0.0.9 without DNS. Nothing listens there.
+        let stale = format!("127.9:{}", cluster.node(i).peer().port());
+        cluster.node(i).set_variable("ROOKERY__CLUSTER__ADVERTISE", &stale);
+        cluster.restart(i);
+    }
+    cluster.kill9(3);
+    eventually("a quorum of the two nodes with stale names", AGREE_TIMEOUT, || {
+        let mut client = Client::connect(cluster.mqtt(2), &Options::v5("writer")).ok()?;
+        (client.retain("kept", "value", 1).ok()? < 0x80).then_some(())
+    });
+}
+
 /// Retains a message, and stops all nodes.
 fn stop_with_data(cluster: &mut Cluster) {
     let mut client = Client::connect(cluster.mqtt(1), &Options::v5("writer")).expect("connects");

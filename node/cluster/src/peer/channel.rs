@@ -20,6 +20,7 @@ use super::auth::{ANYONE, BadAddress, Credentials, Identity, Purpose, REMOVED};
 use super::connection::{PeerStream, warn_of_rejection};
 use super::introductions::Introductions;
 use super::keyring::Keyring;
+use super::recent_ips::RecentIps;
 use super::tls;
 
 /// Largest message on a peer connection, bytes, in either direction.
@@ -47,15 +48,17 @@ pub struct Connector {
     certified: bool,
 }
 
-type Connect = Arc<dyn Fn(Endpoint, NodeId) -> Channel + Send + Sync>;
+type Connect = Arc<dyn Fn(Endpoint, NodeId, RecentIps) -> Channel + Send + Sync>;
 
 impl Connector {
     /// Encrypted connections over the system's network.
     pub fn new(keyring: &Keyring) -> Self {
         let keyring = keyring.clone();
-        let connect = move |endpoint: Endpoint, whom| {
+        let connect = move |endpoint: Endpoint, whom, recent: RecentIps| {
             let keyring = keyring.clone();
-            endpoint.connect_with_connector_lazy(tower::service_fn(move |to| dial(keyring.clone(), to, whom)))
+            endpoint.connect_with_connector_lazy(tower::service_fn(move |to| {
+                dial(keyring.clone(), recent.clone(), to, whom)
+            }))
         };
         Self { connect: Arc::new(connect), certified: true }
     }
@@ -64,11 +67,11 @@ impl Connector {
     #[cfg(test)]
     pub(crate) fn counting(keyring: &Keyring, dials: Arc<std::sync::atomic::AtomicUsize>) -> Self {
         let keyring = keyring.clone();
-        let connect = move |endpoint: Endpoint, whom| {
+        let connect = move |endpoint: Endpoint, whom, recent: RecentIps| {
             let (keyring, dials) = (keyring.clone(), dials.clone());
             endpoint.connect_with_connector_lazy(tower::service_fn(move |to| {
                 dials.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-                dial(keyring.clone(), to, whom)
+                dial(keyring.clone(), recent.clone(), to, whom)
             }))
         };
         Self { connect: Arc::new(connect), certified: true }
@@ -77,14 +80,23 @@ impl Connector {
     /// Unencrypted connections, for a network without strangers such as a simulated one. Callers authenticate with the
     /// secret alone.
     pub fn plain(connect: impl Fn(Endpoint) -> Channel + Send + Sync + 'static) -> Self {
-        Self { connect: Arc::new(move |endpoint, _| connect(endpoint)), certified: false }
+        Self { connect: Arc::new(move |endpoint, _, _| connect(endpoint)), certified: false }
     }
 }
 
-/// Tries once to connect to the node `whom`, or with [`ANYONE`] to any member. A failure that only an operator can fix
-/// is logged.
-pub(super) async fn dial(keyring: Keyring, to: Uri, whom: NodeId) -> io::Result<TokioIo<PeerStream>> {
-    let dialled = PeerStream::dial(&keyring, to, whom).await;
+/// Tries once to connect to the node `whom`, or with [`ANYONE`] to any member.
+async fn dial(keyring: Keyring, recent: RecentIps, to: Uri, whom: NodeId) -> io::Result<TokioIo<PeerStream>> {
+    let advertised = dial_advertised(&keyring, to.clone(), whom);
+    let stream = recent.dial(whom, &to, advertised, |at| PeerStream::dial(&keyring, at, whom)).await?;
+    if whom != ANYONE {
+        recent.confirm(whom, stream.peer_addr()?.ip());
+    }
+    Ok(TokioIo::new(stream))
+}
+
+/// Logs a failure that only an operator can fix.
+async fn dial_advertised(keyring: &Keyring, to: Uri, whom: NodeId) -> io::Result<PeerStream> {
+    let dialled = PeerStream::dial(keyring, to, whom).await;
     // If no member is known at the address, a node that is not in a cluster yet may answer there.
     if let Err(error) = &dialled
         && whom != ANYONE
@@ -93,7 +105,7 @@ pub(super) async fn dial(keyring: Keyring, to: Uri, whom: NodeId) -> io::Result<
     {
         warn_of_rejection(whom, suppressed, error);
     }
-    dialled.map(TokioIo::new)
+    dialled
 }
 
 /// The addresses of the other nodes, and up to two connections to each: one for Raft and one for bulk data, so that
@@ -110,6 +122,7 @@ struct Inner {
     book: watch::Sender<u64>,
     removed: watch::Sender<Option<String>>,
     introductions: Introductions,
+    recent_ips: RecentIps,
     refusals: RateLimit,
 }
 
@@ -131,6 +144,7 @@ impl Channels {
             book: watch::channel(0).0,
             removed: watch::channel(None).0,
             introductions: Introductions::default(),
+            recent_ips: RecentIps::default(),
             refusals: RateLimit::new(REFUSED_LOG_INTERVAL_MS),
         }))
     }
@@ -142,6 +156,11 @@ impl Channels {
     /// Which process runs as which node.
     pub fn introductions(&self) -> &Introductions {
         &self.0.introductions
+    }
+
+    /// Where to find a node whose advertised name resolves to an old address.
+    pub fn recent_ips(&self) -> &RecentIps {
+        &self.0.recent_ips
     }
 
     /// The node itself has said that it is at `addr` (host:port). Replaces its known address and its connections.
@@ -187,6 +206,7 @@ impl Channels {
 
     /// The node is not a member any more.
     pub fn forget(&self, node: NodeId) {
+        self.0.recent_ips.forget(node);
         if self.0.peers.write().remove(&node).is_some() {
             self.0.book.send_modify(|n| *n += 1);
         }
@@ -294,7 +314,8 @@ impl Channels {
         let credentials = Credentials::new(self.0.me.clone(), target, purpose, self.0.introductions.run())?;
         let endpoint = endpoint(addr)?;
         let _in_runtime = self.0.runtime.enter();
-        Ok(InterceptedService::new((self.0.connector.connect)(endpoint, target), credentials))
+        let channel = (self.0.connector.connect)(endpoint, target, self.0.recent_ips.clone());
+        Ok(InterceptedService::new(channel, credentials))
     }
 }
 

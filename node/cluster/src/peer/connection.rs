@@ -43,7 +43,7 @@ pub struct Caller {
 
 impl Caller {
     /// The caller of a request; `None`: the connection is not encrypted.
-    pub(super) fn of<T>(request: &tonic::Request<T>) -> Option<Self> {
+    pub(crate) fn of<T>(request: &tonic::Request<T>) -> Option<Self> {
         request.extensions().get::<Option<Self>>().copied().flatten()
     }
 
@@ -197,6 +197,10 @@ impl PeerStream {
             return Err(io::Error::other("the keys were replaced during the handshake"));
         }
         Ok(Self { io, caller, whom, link, keyring: keyring.clone(), unproven })
+    }
+
+    pub(super) fn peer_addr(&self) -> io::Result<SocketAddr> {
+        self.io.get_ref().0.peer_addr()
     }
 
     /// Logs that a peer has refused this node's certificate. The operator of a node that a rotation left behind

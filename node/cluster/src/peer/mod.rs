@@ -17,6 +17,7 @@ mod join_secret;
 mod keyring;
 pub mod lease;
 mod member;
+mod recent_ips;
 pub(crate) mod rotation;
 mod seek;
 #[cfg(test)]
@@ -40,6 +41,7 @@ pub use join::{Admit, JoinError, JoinService, Joined, NotAdmitted, join, members
 pub use join_secret::JoinSecret;
 pub use keyring::{Grant, Keyring, Save, Step, StepError, TrustState};
 pub use member::Member;
+pub use recent_ips::RecentIps;
 pub use rotation::{KeysService, keys_server};
 pub use seek::{Found, Receive, SeekError, SeekService, Sought, formation_server, seek};
 pub use server::{incoming, listen, pausable, serve};

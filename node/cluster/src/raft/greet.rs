@@ -121,6 +121,11 @@ impl Node {
         for other in answer.members {
             channels.learn_from_other(other.node, &other.peer_addr);
         }
+        for other in answer.ips.iter().filter(|other| other.node != self.id()) {
+            if let Ok(ip) = other.ip.parse() {
+                channels.recent_ips().add(other.node, ip);
+            }
+        }
         if !answer.twin.is_empty() {
             self.note_twin(answer.twin);
             return None;

@@ -22,8 +22,8 @@ use super::transfer::{Damaged, Sink};
 use super::types::{Packed, SnapshotData, TypeConfig};
 use super::wire::{self, Malformed};
 use crate::peer::{
-    Admit, CallerRun, MAX_MESSAGE_BYTES, Member, NotAdmitted, PeerId, Verifier, caller_address, keys_server,
-    membership_server,
+    Admit, Caller, CallerRun, MAX_MESSAGE_BYTES, Member, NotAdmitted, PeerId, Verifier, caller_address,
+    keys_server, membership_server,
 };
 
 /// The Raft routes, for members only, and the route for joining. Others may be added.
@@ -248,6 +248,7 @@ impl Service for Handler {
     async fn hello(&self, request: Request<pb::HelloRequest>) -> Result<Response<pb::HelloResponse>, Status> {
         let from = PeerId::of(&request)?;
         let (run, addr) = (CallerRun::of(&request), caller_address(&request).unwrap_or_default().to_owned());
+        let caller = Caller::of(&request);
         let request = request.into_inner();
         wire::check(request.wire, request.group)?;
         let expected_voters = self.node.expected_voters(from).unwrap_or(0);
@@ -257,6 +258,9 @@ impl Service for Handler {
                 Ok(memory) => {
                     known = Some(memory.into());
                     self.node.zones().lock().insert(from, request.zone);
+                    if let Some(caller) = caller {
+                        self.node.channels().recent_ips().add(from, caller.from.ip());
+                    }
                 }
                 Err(at) => twin = at,
             }
@@ -287,6 +291,12 @@ impl Service for Handler {
             run: channels.introductions().run(),
             known,
             twin,
+            ips: status
+                .members()
+                .filter_map(|m| {
+                    Some(pb::MemberIp { node: m.node, ip: channels.recent_ips().newest(m.node)?.to_string() })
+                })
+                .collect(),
         }))
     }
 
