@@ -171,3 +171,31 @@ fn the_api_is_encrypted_and_its_certificate_is_renewed() {
     });
     assert_eq!(ask(&encrypted, tls::CA_FILE), Some(4));
 }
+
+#[test]
+fn a_rotated_token_replaces_the_old_one_and_an_invalid_one_does_not() {
+    let mut cluster = Cluster::start(1);
+    let [used, old, new] = ["used", "old", "new"].map(|name| cluster.path().join(name));
+    for (file, digit) in [(&used, "1"), (&old, "1"), (&new, "2")] {
+        std::fs::write(file, digit.repeat(32)).expect("written");
+    }
+    cluster.node(1).kill9();
+    cluster.node(1).set_variable("ROOKERY__API__TOKEN_FILE", used.to_str().expect("a path"));
+    cluster.node(1).spawn();
+    cluster.node(1).wait_ready();
+    let api = cluster.api(1);
+    let exit_code = |token: &std::path::Path| {
+        let args = ["users", "ls", "--api-token-file", token.to_str().expect("a path")];
+        cluster_tests::cluster::cli::run_json(api, &args, "").code
+    };
+    let mut logs = |text: &str| {
+        wait::eventually(text, AGREE_TIMEOUT, || cluster.node(1).log().contains(text).then_some(()));
+    };
+
+    std::fs::write(&used, "too short").expect("written");
+    logs("the previous token stays in force");
+    assert_eq!((exit_code(&old), exit_code(&new)), (Some(0), Some(7)));
+    std::fs::copy(&new, &used).expect("copied");
+    logs("api.token_file has changed");
+    assert_eq!((exit_code(&old), exit_code(&new)), (Some(7), Some(0)));
+}

@@ -2,11 +2,14 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use auth::{Role, SecretHash};
 use axum::http::{HeaderMap, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+
+use super::token::AdminToken;
 
 /// How a request arrived. Every request has it as an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +22,7 @@ pub enum Via {
 }
 
 /// The caller. Every admitted request has it as an extension.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) struct Caller {
     /// The name in the audit log.
     pub name: String,
@@ -29,7 +32,7 @@ pub(super) struct Caller {
 }
 
 /// Why a caller may use the API.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) enum Admission {
     /// It may not, but gets what is public.
     Stranger,
@@ -38,7 +41,10 @@ pub(super) enum Admission {
     /// It is a program on the node's machine, and there is no key or token.
     Open,
     /// It has the administrator's token.
-    Token,
+    Token {
+        token: Arc<AdminToken>,
+        secret: SecretHash,
+    },
     Key {
         name: String,
         role: Role,
@@ -50,7 +56,7 @@ impl Admission {
     pub fn role(&self) -> Option<Role> {
         match self {
             Self::Stranger => None,
-            Self::Socket | Self::Open | Self::Token => Some(Role::Admin),
+            Self::Socket | Self::Open | Self::Token { .. } => Some(Role::Admin),
             Self::Key { role, .. } => Some(*role),
         }
     }
@@ -59,7 +65,7 @@ impl Admission {
     pub fn key(&self) -> Option<&str> {
         match self {
             Self::Stranger | Self::Socket | Self::Open => None,
-            Self::Token => Some("api.token"),
+            Self::Token { .. } => Some("api.token"),
             Self::Key { name, .. } => Some(name),
         }
     }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{Guess, LoginFailures, Role, SecretHash};
+use auth::{Guess, LoginFailures, Role};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
@@ -19,7 +19,7 @@ use super::ErrorKind;
 use super::caller::{Admission, Caller, Credentials, Via};
 use super::error::ApiError;
 use super::members::member_of;
-use super::token::TOKEN_NAME;
+use super::token::{AdminToken, TOKEN_NAME};
 use super::{mqtt, origin, page, routes};
 use crate::server::Node;
 
@@ -61,8 +61,7 @@ impl Hosts {
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     pub hosts: Hosts,
-    /// The hash of the administrator's token.
-    pub token: Option<SecretHash>,
+    pub token: Option<Arc<AdminToken>>,
     /// Metrics need no key.
     pub metrics_public: bool,
 }
@@ -121,7 +120,8 @@ fn has_keys(node: &Node) -> bool {
 pub(super) fn is_still_admitted(node: &Node, caller: &Caller) -> bool {
     match &caller.admission {
         Admission::Stranger => false,
-        Admission::Socket | Admission::Token => true,
+        Admission::Socket => true,
+        Admission::Token { token, secret } => token.is(secret),
         Admission::Open => !has_keys(node),
         Admission::Key { secret, .. } => node.member().is_some_and(|member| {
             let now_ms = member.broker.clock().now_ms();
@@ -225,8 +225,10 @@ impl Guard {
     /// `None`: there is no such key, or it has expired.
     fn find_key(&self, Credentials { name, secret }: &Credentials) -> Option<Admission> {
         let is_called = |known: &str| name.as_ref().is_none_or(|name| name == known);
-        if self.access.token.as_ref().is_some_and(|token| token.is(secret)) && is_called(TOKEN_NAME) {
-            return Some(Admission::Token);
+        if let Some(token) =
+            self.access.token.as_ref().filter(|token| token.is(secret) && is_called(TOKEN_NAME))
+        {
+            return Some(Admission::Token { token: token.clone(), secret: secret.clone() });
         }
         let member = self.node.member()?;
         let now_ms = member.broker.clock().now_ms();

@@ -32,4 +32,4 @@ pub use routes::clients::client_address;
 pub use routes::router;
 pub use serve::{ApiSockets, SharedRouter, serve};
 pub use socket::{AdminSocket, SocketError};
-pub use token::load_token;
+pub use token::{AdminToken, load_token};

@@ -1,6 +1,13 @@
 //! The administrator's token from the configuration, which exists before the node first starts.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use auth::{BadSetting, SecretHash, read_secret};
+use parking_lot::RwLock;
+use tokio::sync::watch;
+use tracing::{error, info};
+use util::env;
 use zeroize::Zeroizing;
 
 use crate::config::ApiConfig;
@@ -12,6 +19,45 @@ const MAX_CHARS: usize = 1_024;
 
 /// The user name for the token in HTTP Basic.
 pub(super) const TOKEN_NAME: &str = "admin";
+
+/// How often `api.token_file` is read.
+const POLL: Duration = Duration::from_secs(2);
+
+/// The token in force.
+#[derive(Debug)]
+pub struct AdminToken(RwLock<SecretHash>);
+
+impl AdminToken {
+    pub fn new(hash: SecretHash) -> Arc<Self> {
+        Arc::new(Self(RwLock::new(hash)))
+    }
+
+    pub(super) fn is(&self, secret: &SecretHash) -> bool {
+        self.0.read().is(secret)
+    }
+
+    /// Follows changes of `api.token_file` until `stop`. While the file is unusable, the last token stays in force.
+    pub async fn follow(self: Arc<Self>, config: ApiConfig, mut stop: watch::Receiver<bool>) {
+        let mut logged = None;
+        while config.token_file.is_some()
+            && tokio::time::timeout(POLL, stop.wait_for(|stop| *stop)).await.is_err()
+        {
+            let config = config.clone();
+            let loaded = env::blocking(move || load_token(&config)).await;
+            match &loaded {
+                Ok(Some(hash)) if !self.is(hash) => {
+                    *self.0.write() = hash.clone();
+                    info!("api.token_file has changed: the previous token is no longer accepted");
+                }
+                Err(why) if logged.as_ref() != Some(why) => {
+                    error!("api.{why}; the previous token stays in force")
+                }
+                _ => {}
+            }
+            logged = loaded.err();
+        }
+    }
+}
 
 /// The hash of the token in `api.token_file` or `api.token`; `None`: neither is set. Blocks.
 ///

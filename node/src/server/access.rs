@@ -16,7 +16,7 @@ use tracing::info;
 use util::env;
 
 use super::error::StartError;
-use crate::admin::{self, Hosts, load_token};
+use crate::admin::{self, AdminToken, Hosts, load_token};
 use crate::config::{AuthConfig, AuthMethod, Config};
 
 impl From<&Config> for Permissions {
@@ -158,7 +158,7 @@ pub(super) async fn api_access(config: &Config) -> Result<admin::Access, StartEr
     let token = env::blocking(move || load_token(&api)).await.map_err(StartError::Api)?;
     Ok(admin::Access {
         hosts: Hosts(vec![config.advertised_peer().host]),
-        token,
+        token: token.map(AdminToken::new),
         metrics_public: config.api.metrics_public,
     })
 }

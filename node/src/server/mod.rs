@@ -195,6 +195,9 @@ impl Process {
             env::spawn(reload::tend(node.clone(), hangups));
         }
         let access = access::api_access(&node.config()).await?;
+        if let Some(token) = access.token.clone() {
+            env::spawn(token.follow(node.config().api.clone(), node.stopping()));
+        }
         self.api.put(admin::router(node.clone(), access));
         if let Some(before) = before {
             before.replace_by(node.clone());

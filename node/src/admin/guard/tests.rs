@@ -10,7 +10,7 @@ use crate::admin::testing::{Call, Here, LOCAL, SOCKET, STRANGER, call};
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 fn closed() -> Access {
-    Access { token: Some(SecretHash::of(TOKEN.as_bytes())), ..Access::default() }
+    Access { token: Some(AdminToken::new(SecretHash::of(TOKEN.as_bytes()))), ..Access::default() }
 }
 
 /// A request that needs an administrator and changes nothing.

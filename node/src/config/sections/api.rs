@@ -20,7 +20,8 @@ section! {
         /// (`--api unix:PATH`). Empty: api.sock in node.data_dir.
         socket: Option<PathBuf> = None;
         /// A file with an administrator's token of at least 32 characters, for installations that create
-        /// their secrets before the first node runs. Every node reads its own copy at its start.
+        /// their secrets before the first node runs. Every node reads its own copy, and notices a change
+        /// within seconds.
         token_file: Option<PathBuf> = None;
         /// That token itself, for the environment (ROOKERY__API__TOKEN).
         token: Option<Password> = None;
