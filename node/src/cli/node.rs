@@ -34,8 +34,12 @@ pub async fn run(command: NodeCommand, format: Format) -> Result<(), Failure> {
             }
             Err(Failure::new(Exit::Unhealthy, format!("not ready: {}", readiness.reasons.join("; "))))
         }
-        NodeCommand::Drain { api, node, rate, timeout, wait } => {
+        NodeCommand::Drain { api, node, rate, timeout, delay, wait } => {
             let api = Api::new(api.api);
+            if let Some(delay) = delay {
+                out::say(&format!("draining starts in {delay:?}"));
+                tokio::time::sleep(delay).await;
+            }
             let request = DrainRequest { rate_per_s: rate };
             let mut info: NodeInfo = api.post(&path(&or_self(node), "/drain"), &request).await?;
             let name = out::printable(&info.name);

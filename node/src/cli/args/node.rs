@@ -29,6 +29,9 @@ pub enum NodeCommand {
         /// continues.
         #[arg(long, default_value = "600s", value_parser = duration)]
         timeout: Duration,
+        /// Keep serving for this long first, so that load balancers can stop sending new clients.
+        #[arg(long, value_parser = duration)]
+        delay: Option<Duration>,
         /// Whether to wait until all clients are disconnected, or only until draining has begun.
         #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1, require_equals = true,
             default_missing_value = "true", action = clap::ArgAction::Set)]
