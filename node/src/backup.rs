@@ -6,6 +6,7 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 
+use cluster::peer::ClusterId;
 use cluster::store::{SnapshotReader, SnapshotWriter, StateFile};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,16 @@ pub struct Header {
     pub version: String,
     /// The feature level that a node needs to read it.
     pub feature_level: u32,
+}
+
+impl Header {
+    /// Whether `cluster` made this backup, or is related to the one that did by restores and recoveries.
+    pub fn shares_lineage(&self, cluster: &str) -> bool {
+        match (self.cluster.parse::<ClusterId>(), cluster.parse()) {
+            (Ok(own), Ok(other)) => own.shares_lineage(other),
+            _ => false,
+        }
+    }
 }
 
 /// Writes a backup of `state`.

@@ -227,6 +227,7 @@ fn settings(folder: &Path, operator: &mut Operator) {
     let backup = folder.join("backup").display().to_string();
     operator.run("backup", &format!("{backup} --overwrite"), "");
     operator.run("backup check", &backup, "");
+    operator.run("backup ls", &folder.display().to_string(), "");
 }
 
 /// Tries the commands for flows.

@@ -10,6 +10,7 @@ mod api_access;
 mod attack;
 mod authentication;
 mod backup;
+mod backup_generations;
 mod bad_input;
 mod bridge;
 mod cli;

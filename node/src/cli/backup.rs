@@ -1,5 +1,8 @@
 //! `rookery backup`, and reading the backup for `rookery cluster init --restore`.
 
+mod generations;
+pub(super) mod listing;
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -12,6 +15,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use util::env;
 
+use self::generations::{Generations, Stored};
 use super::args::{BackupArgs, BackupCommand, Format};
 use super::client::{Api, Download};
 use super::exit::{Exit, Failure};
@@ -19,6 +23,8 @@ use super::out;
 use crate::backup::{Backup, Header};
 
 const BUFFER_BYTES: usize = 256 << 10;
+/// The extension of a backup that is still being written.
+const PARTIAL: &str = "partial";
 
 /// A backup that was written.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -30,12 +36,22 @@ pub(super) struct Saved {
 pub async fn run(args: BackupArgs, format: Format) -> Result<(), Failure> {
     match (args.command, args.file) {
         (Some(BackupCommand::Check { file }), _) => out::show(format, &check(&file)?, describe),
+        (Some(BackupCommand::Ls { dir }), _) => {
+            out::show(format, &listing::list(&dir)?, |all| listing::table(all))
+        }
         (None, Some(file)) if file == Path::new("-") => {
+            if args.keep.is_some() {
+                return Err(Failure::new(Exit::Usage, "--keep needs a file, not stdout"));
+            }
             let mut backup = Api::new(args.api.api).download("/api/v1/backup").await?;
             copy(&mut backup, &mut io::stdout().lock()).await.map(drop)
         }
         (None, Some(file)) => {
-            let bytes = save(&Api::new(args.api.api), &file, args.overwrite).await?;
+            let api = Api::new(args.api.api);
+            let bytes = match args.keep {
+                Some(keep) => rotate(&api, &file, keep).await?,
+                None => save(&api, &file, args.overwrite).await?,
+            };
             out::say(&format!("{}: {bytes} bytes", file.display()));
             out::done(format, &Saved { file, bytes })
         }
@@ -68,17 +84,10 @@ impl Drop for Partial {
     }
 }
 
-/// Writes a backup to `file`, which appears only once it is complete. Returns its size.
-async fn save(api: &Api, file: &Path, overwrite: bool) -> Result<u64, Failure> {
-    let is_free = || match overwrite || fs::symlink_metadata(file).is_err() {
-        true => Ok(()),
-        false => {
-            Err(Failure::new(Exit::Usage, format!("{} exists; --overwrite replaces it", file.display())))
-        }
-    };
-    is_free()?;
+/// Downloads a backup next to `file`, and verifies it. Returns its size too.
+async fn download(api: &Api, file: &Path) -> Result<(Partial, Header, u64), Failure> {
     let mut name = file.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{:08x}.partial", env::random_u64() as u32));
+    name.push(format!(".{:08x}.{PARTIAL}", env::random_u64() as u32));
     let path = file.with_file_name(name);
     let mut to =
         OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(with_path(&path))?;
@@ -90,12 +99,57 @@ async fn save(api: &Api, file: &Path, overwrite: bool) -> Result<u64, Failure> {
     })?;
     to.sync_all().map_err(with_path(&partial.0))?;
     // Check what is on the disk, as a restore will read it.
-    open(&partial.0).and_then(Backup::contents).map_err(with_path(&partial.0))?;
+    let backup = open(&partial.0).map_err(with_path(&partial.0))?;
+    let header = backup.header().clone();
+    backup.contents().map_err(with_path(&partial.0))?;
+    Ok((partial, header, bytes))
+}
+
+/// Writes a backup to `file`, which appears only once it is complete. Returns its size.
+async fn save(api: &Api, file: &Path, overwrite: bool) -> Result<u64, Failure> {
+    let is_free = || match overwrite || fs::symlink_metadata(file).is_err() {
+        true => Ok(()),
+        false => {
+            Err(Failure::new(Exit::Usage, format!("{} exists; --overwrite replaces it", file.display())))
+        }
+    };
+    is_free()?;
+    let (partial, _, bytes) = download(api, file).await?;
     is_free()?;
     fs::rename(&partial.0, file).map_err(with_path(file))?;
-    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let folder = folder_of(file);
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(with_path(folder))?;
     Ok(bytes)
+}
+
+/// As [`save`], but keeps the previous backups as generations.
+async fn rotate(api: &Api, file: &Path, keep: u16) -> Result<u64, Failure> {
+    let (partial, header, bytes) = download(api, file).await?;
+    let generations = Generations { newest: file, keep: keep.into() };
+    match generations.store(&partial.0, &header).map_err(with_path(file))? {
+        Stored::Newest => Ok(bytes),
+        Stored::Aside { path, owner } => Err(Failure::new(
+            Exit::Unsafe,
+            format!(
+                "{} was not replaced: it is a backup of cluster {}, and this is the unrelated cluster {}\n\
+                 the new backup is {}\n\
+                 if this cluster has formed because data was lost, restore the old backup; otherwise back up under \
+                 another name",
+                file.display(),
+                out::printable(&owner),
+                out::printable(&header.cluster),
+                path.display()
+            ),
+        )),
+    }
+}
+
+pub(super) fn folder_of(file: &Path) -> &Path {
+    file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+pub(super) fn header_of(file: &Path) -> io::Result<Header> {
+    Ok(open(file)?.header().clone())
 }
 
 /// Opens a backup, or stdin for `-`, and reads its header.
@@ -163,7 +217,7 @@ pub async fn to_restore(file: &Path) -> Result<tokio::fs::File, Failure> {
     if file == Path::new("-") {
         return Ok(tokio::fs::File::open("/dev/stdin").await?);
     }
-    let header = open(file).map_err(usage_error(file))?.header().clone();
+    let header = header_of(file).map_err(usage_error(file))?;
     let cluster = out::printable(&header.cluster);
     out::say(&format!("restoring the backup of cluster {cluster} from {}", made_at(&header)));
     tokio::fs::File::open(file).await.map_err(with_path(file))

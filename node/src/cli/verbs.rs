@@ -126,6 +126,7 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("flow import", document::<FlowsImported>()),
     ("backup", document::<backup::Saved>()),
     ("backup check", document::<backup::Checked>()),
+    ("backup ls", document::<Vec<backup::listing::Listed>>()),
     ("log level", document::<InForce>()),
     ("trace start", document::<TraceInfo>()),
     ("trace ls", document::<Vec<TraceInfo>>()),

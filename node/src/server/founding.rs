@@ -10,12 +10,17 @@ use cluster::store::{ClusterKeys, Identity};
 use super::error::StartError;
 
 /// Founds a cluster. Its log begins when the node starts as a member. `is_alone`: the node founds it only because no
-/// cluster is configured.
+/// cluster is configured. `ancestor`: the cluster whose data it starts with.
 ///
 /// # Errors
 /// A disk error; the system gives no random numbers.
-pub(super) fn found(identity: &Arc<Identity>, is_alone: bool) -> Result<Keyring, StartError> {
-    let cluster = ClusterId::generate().map_err(|e| StartError::Runtime(io::Error::other(e)))?;
+pub(super) fn found(
+    identity: &Arc<Identity>,
+    is_alone: bool,
+    ancestor: Option<ClusterId>,
+) -> Result<Keyring, StartError> {
+    let cluster = ancestor.map_or_else(ClusterId::generate, ClusterId::descendant);
+    let cluster = cluster.map_err(|e| StartError::Runtime(io::Error::other(e)))?;
     let grant = Grant::generate(cluster).map_err(StepError::from)?;
     identity.set_founding(Some(cluster.0)).map_err(StartError::Runtime)?;
     identity.set_alone(is_alone.then_some(cluster.0)).map_err(StartError::Runtime)?;

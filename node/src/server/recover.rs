@@ -76,6 +76,6 @@ impl Survivor {
         let snapshots = Snapshots::in_folder(&successor.snapshots()).map_err(StartError::Open)?;
         snapshots.write_founding(&founder, &state.freeze()).map_err(StartError::Runtime)?;
         // The next start writes the first log entry, as after an interrupted `cluster init`.
-        Ok(founding::found(&identity, false)?.cluster())
+        Ok(founding::found(&identity, false, Some(self.cluster))?.cluster())
     }
 }

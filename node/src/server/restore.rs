@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::peer::Member;
+use cluster::peer::{ClusterId, Member};
 use cluster::raft::Snapshots;
 use cluster::store::{DataDir, QueueFiles, SnapshotFolder};
 use futures::stream::{BoxStream, StreamExt as _};
@@ -25,7 +25,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub type BackupStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// Writes the first state of the cluster that `founder` forms to `dir`: that of the `backup`, or none. Removes the
-/// remains of an earlier attempt.
+/// remains of an earlier attempt. Returns the cluster that made the backup.
 ///
 /// # Errors
 /// An error of the disk or the upload; see also [`Backup::open`].
@@ -34,7 +34,7 @@ pub async fn begin_with(
     founder: Member,
     memory_bytes: u64,
     backup: Option<BackupStream>,
-) -> io::Result<()> {
+) -> io::Result<Option<ClusterId>> {
     let received = match backup {
         Some(upload) => Some(receive(dir, upload).await?),
         None => None,
@@ -42,12 +42,15 @@ pub async fn begin_with(
     let dir = dir.clone();
     env::blocking(move || {
         SnapshotFolder::open(&dir.snapshots()).map_err(io::Error::other)?.clear()?;
-        let Some(file) = received else { return Ok(()) };
+        let Some(file) = received else { return Ok(None) };
         let queue_memory =
             Arc::new(QueueMemory::with_store(Arc::new(QueueFiles::open(&dir.queues())?), memory_bytes));
-        let state = Backup::open(BufReader::with_capacity(BUFFER_BYTES, file))?.restore(queue_memory)?;
+        let backup = Backup::open(BufReader::with_capacity(BUFFER_BYTES, file))?;
+        let ancestor = backup.header().cluster.parse().ok();
+        let state = backup.restore(queue_memory)?;
         let snapshots = Snapshots::in_folder(&dir.snapshots()).map_err(io::Error::other)?;
-        snapshots.write_founding(&founder, &state.freeze())
+        snapshots.write_founding(&founder, &state.freeze())?;
+        Ok(ancestor)
     })
     .await
 }

@@ -23,6 +23,8 @@ use super::keyring::Keyring;
 
 /// Length of the cluster's secret, bytes.
 pub const SECRET_LEN: usize = 32;
+/// Length of the lineage in a [`ClusterId`], bytes.
+const LINEAGE_LEN: usize = 8;
 /// At most one line per this long about refused callers.
 const REFUSAL_LOG_INTERVAL_MS: u64 = 10_000;
 /// Longest advertised address that is accepted, bytes.
@@ -83,7 +85,8 @@ pub(super) fn fill_random(bytes: &mut [u8]) -> Result<(), NoRandomness> {
     rand::fill(bytes).map_err(|_| NoRandomness)
 }
 
-/// Identifies a cluster.
+/// Identifies a cluster. The first half names its lineage, which a cluster shares with those that are restored or
+/// recovered from its data.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ClusterId(pub [u8; 16]);
 
@@ -94,6 +97,19 @@ impl ClusterId {
         let mut bytes = [0; 16];
         fill_random(&mut bytes)?;
         Ok(Self(bytes))
+    }
+
+    /// A new id in the same lineage.
+    ///
+    /// # Errors
+    /// The system gives no randomness.
+    pub fn descendant(mut self) -> Result<Self, NoRandomness> {
+        fill_random(&mut self.0[LINEAGE_LEN..])?;
+        Ok(self)
+    }
+
+    pub fn shares_lineage(self, other: Self) -> bool {
+        self.0[..LINEAGE_LEN] == other.0[..LINEAGE_LEN]
     }
 }
 

@@ -10,7 +10,7 @@ use super::ApiArgs;
 #[command(
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
-    after_long_help = "Example:\n  rookery backup cluster.backup --overwrite"
+    after_long_help = "Examples:\n  rookery backup cluster.backup --overwrite\n  rookery backup night.backup --keep 7"
 )]
 pub struct BackupArgs {
     #[command(subcommand)]
@@ -23,6 +23,11 @@ pub struct BackupArgs {
     /// Replace the file if it exists.
     #[arg(long)]
     pub overwrite: bool,
+    /// Keep this many backups of the cluster: FILE is the newest, and older ones are beside it. Backups of other
+    /// clusters are never deleted. If FILE belongs to an unrelated cluster, it stays, the new backup is written
+    /// beside it, and the exit code is 5.
+    #[arg(long, value_name = "COUNT", conflicts_with = "overwrite", value_parser = clap::value_parser!(u16).range(1..))]
+    pub keep: Option<u16>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -33,5 +38,10 @@ pub enum BackupCommand {
         /// The file, or - for stdin.
         #[arg(value_name = "FILE|-")]
         file: PathBuf,
+    },
+    /// List the backups in a directory, oldest first. Needs no node.
+    Ls {
+        /// The directory.
+        dir: PathBuf,
     },
 }

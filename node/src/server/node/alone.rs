@@ -85,8 +85,8 @@ impl Node {
         let founder = peer::Member { node: identity.node_id(), ..self.as_peer() };
         let memory_bytes = self.config().limits.max_queue_memory_bytes;
         let restored = restore::begin_with(&self.dir.successor(), founder, memory_bytes, Some(backup)).await;
-        restored.map_err(StartError::Backup)?;
-        env::blocking(move || founding::found(&identity, false).map(drop)).await?;
+        let ancestor = restored.map_err(StartError::Backup)?;
+        env::blocking(move || founding::found(&identity, false, ancestor).map(drop)).await?;
         self.restart_with_successor(&member).await
     }
 

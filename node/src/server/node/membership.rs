@@ -115,9 +115,9 @@ impl Node {
         is_alone: bool,
     ) -> Result<(), StartError> {
         self.search.stop_answering().await;
-        self.begin_with(backup).await?;
+        let ancestor = self.begin_with(backup).await?;
         let identity = self.identity.clone();
-        let keyring = env::blocking(move || founding::found(&identity, is_alone)).await?;
+        let keyring = env::blocking(move || founding::found(&identity, is_alone, ancestor)).await?;
         let member = self.start_member(keyring, Vec::new()).await?;
         self.found(&member).await
     }
@@ -184,7 +184,7 @@ impl Node {
         Ok(())
     }
 
-    async fn begin_with(&self, backup: Option<BackupStream>) -> Result<(), StartError> {
+    async fn begin_with(&self, backup: Option<BackupStream>) -> Result<Option<ClusterId>, StartError> {
         let wrong = if backup.is_some() { StartError::Backup } else { StartError::Runtime };
         let memory_bytes = self.config().limits.max_queue_memory_bytes;
         restore::begin_with(&self.dir, self.as_peer(), memory_bytes, backup).await.map_err(wrong)
