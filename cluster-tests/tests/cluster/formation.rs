@@ -192,3 +192,94 @@ fn another_secret_is_refused_by_both_sides() {
         assert!(!log.contains("of-this-test") && !log.contains("of-another-test"), "{log}");
     }
 }
+
+/// Three founders and a fourth node, all with `cluster.rejoin`. Returns the id of the cluster too.
+fn rejoining() -> (Cluster, Value) {
+    let mut cluster = Cluster::forming(4, 3);
+    for i in 1..=4 {
+        cluster.node(i).configure("rejoin = true");
+        cluster.node(i).spawn();
+    }
+    let id = one_cluster(&mut cluster, &[1, 2, 3, 4], 4, 3);
+    goes_on(&cluster, 1);
+    (cluster, id)
+}
+
+fn has_retained(cluster: &Cluster, i: usize) {
+    let mut client = Client::connect(cluster.mqtt(i), &Options::v5(&fresh("c"))).expect("connects");
+    client.subscribe(&[("t", 1)]).expect("SUBACK");
+    assert_eq!(client.texts(1, SOON).expect("delivered"), ["value"]);
+}
+
+#[test]
+fn a_decommissioned_node_stays_out_until_it_is_restarted_and_then_rejoins() {
+    let (mut cluster, id) = rejoining();
+    // The first seed is the one that could found a second cluster.
+    for (removed, others) in [(4, [1, 2, 3]), (1, [2, 3, 4])] {
+        let name = format!("n{removed}");
+        let said = cli::run_json(cluster.api(2), &["node", "decommission", &name, "--yes"], "");
+        assert_eq!(said.code, Some(0), "{said:?}");
+        eventually("it to report its removal", SOON, || {
+            let (code, body) = http::get(cluster.api(removed), "/readyz").ok()?;
+            (code == 503 && body.contains("was removed from its cluster")).then_some(())
+        });
+        assert!(cluster.node(removed).answers("/livez"));
+        assert!(Client::connect(cluster.mqtt(removed), &Options::v5(&fresh("c"))).is_err());
+        one_cluster(&mut cluster, &others, 3, 3);
+
+        cluster.node(removed).stop();
+        cluster.node(removed).spawn();
+        assert_eq!(one_cluster(&mut cluster, &[1, 2, 3, 4], 4, 3), id);
+        has_retained(&cluster, removed);
+    }
+}
+
+#[test]
+fn a_node_that_was_removed_while_it_was_down_rejoins_at_its_next_start() {
+    let (mut cluster, id) = rejoining();
+    cluster.kill9(4);
+    eventually("n4 to be forgotten", AGREE_TIMEOUT, || {
+        (cli::forget(cluster.api(1), "n4").code == Some(0)).then_some(())
+    });
+    cluster.node(4).spawn();
+    assert_eq!(one_cluster(&mut cluster, &[1, 2, 3, 4], 4, 3), id);
+    has_retained(&cluster, 4);
+}
+
+#[test]
+fn seeds_that_wait_for_a_restore_form_one_cluster_from_the_backup() {
+    let original = Cluster::start(1);
+    goes_on(&original, 1);
+    let (file, damaged) = (original.path().join("backup"), original.path().join("damaged"));
+    let said = cli::run_json(original.api(1), &["backup", file.to_str().expect("a path")], "");
+    assert_eq!(said.code, Some(0), "{said:?}");
+    let bytes = std::fs::read(&file).expect("the backup");
+    std::fs::write(&damaged, &bytes[..bytes.len() - 1]).expect("written");
+    let restore = |cluster: &Cluster, i, file: &std::path::Path| {
+        cli::cluster(cluster.api(i), &["init", "--restore", file.to_str().expect("a path")])
+    };
+
+    let mut cluster = Cluster::forming(3, 3);
+    (1..=3).for_each(|i| cluster.node(i).configure("wait_for_restore = true"));
+    (1..=2).for_each(|i| cluster.node(i).spawn());
+    wait_why(&cluster, 1, "waits for 1 of 3 seeds");
+    // The missing seed may be in a cluster.
+    assert_eq!(restore(&cluster, 1, &file).code, Some(4));
+    cluster.node(3).spawn();
+    wait_why(&cluster, 1, "cluster.wait_for_restore");
+    assert_eq!(restore(&cluster, 2, &file).code, Some(4));
+    assert_eq!(cli::cluster(cluster.api(1), &["init"]).code, Some(1));
+    assert_eq!(restore(&cluster, 1, &damaged).code, Some(2));
+    let said = restore(&cluster, 1, &file);
+    assert_eq!(said.code, Some(0), "{said:?}");
+    let id = one_cluster(&mut cluster, &[1, 2, 3], 3, 3);
+    has_retained(&cluster, 3);
+
+    // The first seed joins the others after losing its disk, even if the restore is repeated.
+    cluster.node(1).kill9();
+    std::fs::remove_dir_all(cluster.node(1).data_dir()).expect("the data directory is removed");
+    cluster.node(1).spawn();
+    cluster.node(1).wait_live();
+    assert_ne!(restore(&cluster, 1, &file).code, Some(0));
+    assert_eq!(one_cluster(&mut cluster, &[1, 2, 3], 3, 3), id);
+}

@@ -29,6 +29,7 @@ pub use documents::*;
 pub use guard::{Access, Hosts};
 pub use inquiry::answerer;
 pub use routes::clients::client_address;
+pub use routes::probes::{REMOVED, removed_router};
 pub use routes::router;
 pub use serve::{ApiSockets, SharedRouter, serve};
 pub use socket::{AdminSocket, SocketError};

@@ -76,6 +76,17 @@ struct Listeners {
 /// The sockets for clients and the one for other nodes.
 type Sockets = (Vec<Bound>, TcpListener);
 
+/// What the process does after a node has ended without an error.
+enum Next {
+    Exit,
+    /// Start a node on the sealed successor of the data directory.
+    Successor(Sockets),
+    /// Start a new node: the cluster had removed this one while it was down (`node/rejoin.rs`).
+    Rejoin(Sockets),
+    /// Stay up until stopped: the cluster has removed the node while it served.
+    Idle,
+}
+
 /// What the nodes of a process share. Usually there is one; a node that leaves its own cluster for another is followed
 /// by a second one (`node/alone.rs`).
 struct Process {
@@ -103,7 +114,8 @@ pub async fn run(
     util::sharded::expect_loops(loops);
     let listeners = bind(&config, loops).await?;
     let dir = DataDir::new(&config.node.data_dir);
-    let identity = node::leave_for_configured_cluster(open_identity(&dir).await?, &dir, &config).await?;
+    let identity =
+        node::leave_for_configured_cluster(open_identity(&dir, &config).await?, &dir, &config).await?;
     let info = node::describe(&config, &listeners.mqtt, &listeners.api, &listeners.peer)?;
     let mqtt = listeners.mqtt.iter().filter_map(|bound| bound.options().acceptor.clone());
     let acceptors: Vec<_> = mqtt.chain(listeners.api_tls.clone()).collect();
@@ -141,7 +153,9 @@ impl Process {
         let mut before = None;
         loop {
             let may_be_alone = identity.cluster_id().is_none() && !self.configuration.names_a_cluster();
-            let spare = (may_be_alone || identity.is_alone()).then(|| duplicate(&sockets)).transpose();
+            let may_be_followed =
+                may_be_alone || identity.is_alone() || self.configuration.now().cluster.rejoins();
+            let spare = may_be_followed.then(|| duplicate(&sockets)).transpose();
             let spare = spare.map_err(StartError::Runtime)?;
             let threads = consensus_threads(self.configuration.now().cluster.raft_threads, self.loops);
             let consensus = tokio::runtime::Builder::new_multi_thread()
@@ -162,23 +176,34 @@ impl Process {
             let lived = self.run_node(&node, before, spare, shutdown.as_mut()).await;
             // No task in it has to finish, and async code must not block on a runtime's shutdown.
             consensus.shutdown_background();
-            let Some(left) = lived? else { return Ok(()) };
-            sockets = left;
-            let dir = self.dir.clone();
-            let opened = env::blocking(move || identity.open_successor(&dir)).await;
-            identity = Arc::new(opened.map_err(StartError::Open)?);
+            (sockets, identity) = match lived? {
+                Next::Exit => return Ok(()),
+                Next::Successor(sockets) => {
+                    let dir = self.dir.clone();
+                    let opened = env::blocking(move || identity.open_successor(&dir)).await;
+                    (sockets, Arc::new(opened.map_err(StartError::Open)?))
+                }
+                Next::Rejoin(sockets) => (sockets, node::discard_membership(identity, &self.dir).await?),
+                Next::Idle => {
+                    warn!("{}", admin::REMOVED);
+                    self.api.put(admin::removed_router());
+                    drop(node);
+                    shutdown.await;
+                    return Ok(());
+                }
+            };
             before = Some(node);
         }
     }
 
-    /// Runs a node from start to end. If another one is to follow, returns `spare` for it.
+    /// Runs a node from start to end. `spare` is for the node that may follow it.
     async fn run_node(
         &self,
         node: &Arc<Node>,
         before: Option<Arc<Node>>,
         spare: Option<Sockets>,
         shutdown: Pin<&mut (impl Future<Output = ()> + Send)>,
-    ) -> Result<Option<Sockets>, StartError> {
+    ) -> Result<Next, StartError> {
         info!(
             node = self.info.name,
             id = format!("{:016x}", node.id()),
@@ -204,26 +229,33 @@ impl Process {
         }
         node.resume().await?;
         service_manager::started();
-        let ended = tokio::select! {
-            () = shutdown => Ok(()),
+        let rejoins = node.config().cluster.rejoins();
+        let hand_over = async |next: Option<Next>| {
+            node.stop(LAST_WORDS).await;
+            node.release().await.map(|()| next.unwrap_or(Next::Exit))
+        };
+        let next = tokio::select! {
+            () = shutdown => Ok(Next::Exit),
             why = node.ended() => match why {
-                Ended::Left => Ok(()),
+                Ended::Replaced => return hand_over(spare.map(Next::Successor)).await,
+                Ended::Forgotten(_) if rejoins && !node.has_started() => {
+                    return hand_over(spare.map(Next::Rejoin)).await;
+                }
+                Ended::Left | Ended::Forgotten(_) if rejoins => Ok(Next::Idle),
+                Ended::Left => Ok(Next::Exit),
                 Ended::Forgotten(why) => Err(StartError::Removed(why)),
                 Ended::Twin { id, at, dir } => Err(StartError::Twin { id, at, dir }),
                 Ended::Failed(why) => Err(StartError::Change(why)),
-                Ended::Replaced => {
-                    node.stop(LAST_WORDS).await;
-                    node.release().await?;
-                    return Ok(spare);
-                }
             },
         };
         info!("stopping");
-        service_manager::stopping();
+        if !matches!(next, Ok(Next::Idle)) {
+            service_manager::stopping();
+        }
         // From now on, new clients are refused and can try another node.
         drop(spare);
         node.stop(LAST_WORDS).await;
-        ended.map(|()| None)
+        next
     }
 }
 
@@ -285,13 +317,16 @@ async fn bind(config: &Config, loops: usize) -> Result<Listeners, StartError> {
     Ok(Listeners { mqtt, api, api_tls, peer })
 }
 
-async fn open_identity(dir: &DataDir) -> Result<Arc<Identity>, StartError> {
-    let dir = dir.clone();
-    let identity = env::blocking(move || Identity::open(&dir)).await.map_err(StartError::Open)?;
-    if identity.is_forgotten() {
-        return Err(StartError::Removed(format!("node {:016x} is no longer a member", identity.node_id())));
+async fn open_identity(dir: &DataDir, config: &Config) -> Result<Arc<Identity>, StartError> {
+    let opening = dir.clone();
+    let identity = Arc::new(env::blocking(move || Identity::open(&opening)).await.map_err(StartError::Open)?);
+    if !identity.is_forgotten() {
+        Ok(identity)
+    } else if config.cluster.rejoins() {
+        node::discard_membership(identity, dir).await
+    } else {
+        Err(StartError::Removed(format!("node {:016x} is no longer a member", identity.node_id())))
     }
-    Ok(Arc::new(identity))
 }
 
 /// The path as text, for messages.

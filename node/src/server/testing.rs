@@ -23,7 +23,7 @@ pub async fn node(dir: &Path) -> Arc<Node> {
     let config = configuration.now();
     let listeners = bind(&config, 1).await.expect("free ports");
     let dir = DataDir::new(&config.node.data_dir);
-    let identity = open_identity(&dir).await.expect("a new directory");
+    let identity = open_identity(&dir, &config).await.expect("a new directory");
     let info = node::describe(&config, &listeners.mqtt, &listeners.api, &listeners.peer).expect("addresses");
     let sockets = (listeners.mqtt, listeners.peer, Vec::new());
     Node::new(configuration, dir, identity, info, Handle::current(), 1, sockets)

@@ -14,7 +14,7 @@ mod messages;
 mod metrics;
 pub(super) mod nodes;
 pub(super) mod presubscriptions;
-mod probes;
+pub(super) mod probes;
 mod settings;
 pub(super) mod subscriptions;
 mod topics;

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::{Extension, Json};
+use axum::routing::get;
+use axum::{Extension, Json, Router};
 
 use super::cluster::status::{NO_LEASE, cluster_health};
 use crate::admin::caller::Caller;
-use crate::admin::{Health, Liveness, Readiness, Startup};
+use crate::admin::error::ApiError;
+use crate::admin::{ErrorKind, Health, Liveness, Readiness, Startup};
 use crate::server::Node;
 
 /// Replaces the reasons for callers from other machines.
@@ -53,6 +55,20 @@ pub async fn cluster_healthz(
 ) -> (StatusCode, Json<Health>) {
     let wrong = cluster_health(&node).await.problems();
     probe_response(caller, wrong, |healthy, reasons| Health { healthy, reasons })
+}
+
+/// Why a node that was removed is still running.
+pub const REMOVED: &str = "this node was removed from its cluster; it joins again as a new node when it is restarted (cluster.rejoin)";
+
+/// The whole API of a removed node that stays up: it is alive, so that nothing restarts it, but never ready.
+pub fn removed_router() -> Router {
+    let started = Startup { started: true, reasons: Vec::new() };
+    let not_ready = Readiness { ready: false, reasons: vec![REMOVED.to_owned()] };
+    Router::new()
+        .route("/livez", get(livez))
+        .route("/startupz", get(Json(started)))
+        .route("/readyz", get((StatusCode::SERVICE_UNAVAILABLE, Json(not_ready))))
+        .fallback(async || ApiError::new(ErrorKind::Unavailable, REMOVED))
 }
 
 /// Why clients should not be sent to this node. Never waits.

@@ -26,6 +26,13 @@ section! {
         /// have answered that they are in none. Needs join_secret_file or join_secret. 0: clusters are
         /// formed by `rookery cluster init`.
         expect: u32 = 0, range(0..=64);
+        /// With cluster.expect: a node that was removed from its cluster discards its data at its next start,
+        /// and joins as a new node. One that is removed while it serves stays up, outside the cluster, until
+        /// it is restarted. Off: a removed node exits, and does not start again.
+        rejoin: bool = false;
+        /// With cluster.expect: the first seed does not found an empty cluster, but waits for `rookery cluster
+        /// init --restore`. It has no effect once any seed is in a cluster.
+        wait_for_restore: bool = false;
         /// A file with the secret that lets nodes join by themselves, the same on every node: at least 32
         /// random characters; blanks and line breaks around them do not count.
         join_secret_file: Option<PathBuf> = None;
@@ -69,5 +76,12 @@ section! {
         /// How long CONNECT, SUBSCRIBE, UNSUBSCRIBE and PUBLISH at QoS 1 and 2 wait after the node was cut
         /// off, which is usually over soon, milliseconds.
         lease_patience_ms: u64 = LeaseLossRules::DEFAULT_PATIENCE_MS, range(0..=60_000);
+    }
+}
+
+impl ClusterConfig {
+    /// Whether a removed node joins again, which it can only through the seeds of `expect`.
+    pub fn rejoins(&self) -> bool {
+        self.rejoin && self.expect > 0
     }
 }

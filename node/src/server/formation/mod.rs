@@ -27,6 +27,11 @@ pub(super) use search::Search;
 const FIRST_PAUSE_MS: u64 = 100;
 const LAST_PAUSE_MS: u64 = 2_000;
 
+/// The configuration was checked, but the file may have gone since.
+fn no_join_secret() -> StartError {
+    StartError::Change("cluster.expect needs a join secret".to_owned())
+}
+
 impl Node {
     /// The secret with which nodes may join, if one is configured.
     pub(super) async fn join_secret(&self) -> Result<Option<JoinSecret>, StartError> {
@@ -43,10 +48,7 @@ impl Node {
     /// # Errors
     /// The join secret cannot be read.
     pub(super) async fn form(self: &Arc<Self>) -> Result<(), StartError> {
-        let secret = self.join_secret().await?;
-        // The configuration was checked, but the file may have gone since.
-        let secret =
-            secret.ok_or_else(|| StartError::Change("cluster.expect needs a join secret".to_owned()))?;
+        let secret = self.join_secret().await?.ok_or_else(no_join_secret)?;
         info!("this node is not in a cluster yet: it asks the seeds for one, or forms one with them");
         self.search.note("asking the seeds for a cluster");
         env::spawn(self.clone().search_until_member(secret));
@@ -80,14 +82,35 @@ impl Node {
 
     /// What this node waits for; `None`: it is in a cluster now.
     async fn next_step(self: &Arc<Self>, secret: &JoinSecret) -> Result<Option<String>, StartError> {
+        // A restore stops the answering. Resuming it meanwhile would take connections from the new member.
         if !self.search.is_answering() {
-            self.answer_others(secret.clone())?;
+            let Some(answering) = self.while_outside(|| self.answer_others(secret.clone())) else {
+                return Ok(Some("forms or joins a cluster".to_owned()));
+            };
+            answering?;
         }
         match self.ask_all(secret).await {
             Step::Join(token) => self.join(&token).await.map(|()| None),
+            Step::Found if self.config().cluster.wait_for_restore => {
+                Ok(Some("waits for `rookery cluster init --restore` (cluster.wait_for_restore)".to_owned()))
+            }
             Step::Found => self.init(None).await.map(|_| None),
             Step::Wait(why) => Ok(Some(why)),
         }
+    }
+
+    /// Why a backup must not be restored on this node now; `None`: it may. The conditions are those for founding an
+    /// empty cluster, so the seeds never end up in two.
+    ///
+    /// # Errors
+    /// The join secret cannot be read.
+    pub async fn why_not_restore(&self) -> Result<Option<String>, StartError> {
+        let secret = self.join_secret().await?.ok_or_else(no_join_secret)?;
+        Ok(match self.ask_all(&secret).await {
+            Step::Found => None,
+            Step::Join(_) => Some("has a seed that is in a cluster, and joins that".to_owned()),
+            Step::Wait(why) => Some(why),
+        })
     }
 
     async fn ask_all(&self, secret: &JoinSecret) -> Step {

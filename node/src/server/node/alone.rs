@@ -162,6 +162,13 @@ fn successor(dir: &DataDir, id: u64) -> Result<Arc<Identity>, StartError> {
     Identity::open_as(&dir.successor(), id).map(Arc::new).map_err(StartError::Open)
 }
 
+/// Commits to replacing the data directory by that of a node `id` that is in no cluster.
+pub(super) fn seal_empty_successor(dir: &DataDir, id: u64) -> Result<(), StartError> {
+    // An empty key file replaces the old one.
+    successor(dir, id)?.set_keys(ClusterKeys(Vec::new())).map_err(StartError::Runtime)?;
+    dir.seal_replacement().map_err(StartError::Runtime)
+}
+
 /// Runs before a node starts. If the node has a cluster of its own and the configuration now has it join or form
 /// another, it leaves its own, unless that holds something. It then continues as a new node.
 pub(in crate::server) async fn leave_for_configured_cluster(
@@ -177,11 +184,7 @@ pub(in crate::server) async fn leave_for_configured_cluster(
     env::blocking(move || match held_by_stopped(&dir, &identity, memory_bytes) {
         Ok(None) => {
             info!("this node leaves its own cluster, which is empty, for the configured one");
-            // An empty key file replaces the old one.
-            successor(&dir, identity.node_id())?
-                .set_keys(ClusterKeys(Vec::new()))
-                .map_err(StartError::Runtime)?;
-            dir.seal_replacement().map_err(StartError::Runtime)?;
+            seal_empty_successor(&dir, identity.node_id())?;
             identity.open_successor(&dir).map(Arc::new).map_err(StartError::Open)
         }
         Ok(Some(held)) => {

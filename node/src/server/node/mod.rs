@@ -2,6 +2,7 @@
 
 mod alone;
 mod membership;
+mod rejoin;
 mod start;
 
 use std::net::SocketAddr;
@@ -17,6 +18,7 @@ use cluster::store::{DataDir, Identity};
 use flows::{FlowStatus, Flows};
 use net::{Acceptor, Bound, Kind, ListenerOptions};
 use parking_lot::{Mutex, RwLock};
+pub(super) use rejoin::discard_membership;
 use session::{Context, Counters};
 use state::{Epoch, FEATURE_LEVEL, NodeId, NodeInfo};
 use tokio::net::TcpListener;
@@ -370,6 +372,12 @@ impl Node {
     /// Whether the node is forming or joining a cluster.
     pub(super) fn is_forming(&self) -> bool {
         self.forming.try_lock().is_err()
+    }
+
+    /// Runs `work` unless the node is in a cluster, or is forming or joining one.
+    pub(super) fn while_outside<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
+        let _not_forming = self.forming.try_lock().ok()?;
+        self.cluster_id().is_none().then(work)
     }
 
     /// Why this node is not a member yet.

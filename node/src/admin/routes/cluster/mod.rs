@@ -54,10 +54,19 @@ pub async fn init(
 /// # Errors
 /// `Conflict` if the node is in a cluster already; `Invalid` if the backup is damaged or of a newer version.
 pub async fn form(node: &Arc<Node>, backup: Option<BackupStream>) -> Result<ClusterStatus, ApiError> {
-    if node.config().cluster.expect > 0 && !node.is_alone() {
-        let message = "this node forms its cluster with its seeds, or joins theirs (cluster.expect); \
-                       /readyz says what it waits for";
-        return Err(ApiError::new(ErrorKind::Conflict, message));
+    let config = node.config();
+    if config.cluster.expect > 0 && !node.is_alone() {
+        if backup.is_none() || !config.cluster.wait_for_restore || node.cluster_id().is_some() {
+            let message = "this node forms its cluster with its seeds, or joins theirs (cluster.expect); \
+                           /readyz says what it waits for";
+            return Err(ApiError::new(ErrorKind::Conflict, message));
+        }
+        if let Some(why) = node.why_not_restore().await? {
+            return Err(ApiError::new(
+                ErrorKind::Unavailable,
+                format!("cannot restore now: this node {why}"),
+            ));
+        }
     }
     if !node.init(backup).await? {
         return Err(ApiError::new(ErrorKind::Conflict, "this node is in a cluster already"));
