@@ -9,6 +9,7 @@ use util::{env, text};
 
 use super::args::{ClusterCommand, Format, NodeArgs};
 use super::client::Api;
+use super::endpoint::Endpoint;
 use super::exit::{Exit, Failure};
 use super::{backup, node, out, recover};
 use crate::admin::nodes::NodeInfo;
@@ -36,7 +37,7 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
             }
             let status = match restore {
                 None => Api::new(api.api).post("/api/v1/cluster/init", &json!({})).await?,
-                Some(file) => init_from_backup(api.api, &file).await?,
+                Some(file) => init_from_backup(api.api.into(), &file).await?,
             };
             out::say("formed a new cluster");
             out::show(format, &status, describe)
@@ -113,7 +114,7 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
 }
 
 /// Forms a cluster from a backup.
-async fn init_from_backup(node: NodeArgs, file: &Path) -> Result<ClusterStatus, Failure> {
+pub(super) async fn init_from_backup(node: Endpoint, file: &Path) -> Result<ClusterStatus, Failure> {
     let api = Api::new(node).with_timeout(RESTORE_TIMEOUT);
     // Refuse before a large upload, not after it.
     let status = fetch(&api).await?;

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use auth::{BadSetting, Password, http as http_client};
 use axum::body::Body;
 use http::{HeaderValue, Request, Response, Uri, header};
-use hyper_rustls::HttpsConnector;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -29,6 +29,8 @@ pub struct Endpoint {
     address: String,
     key: Option<Password>,
     ca_file: Option<PathBuf>,
+    /// The name to expect in the certificate, instead of the host of `address`.
+    server_name: Option<String>,
     /// Neither an address nor a key was given: any node on this machine will do.
     pub(super) is_default: bool,
     /// Another node of the cluster answers instead of the default one.
@@ -105,6 +107,10 @@ impl Service<Uri> for UnixConnector {
 }
 
 impl Endpoint {
+    pub(super) fn with_server_name(self, server_name: Option<String>) -> Self {
+        Self { server_name, ..self }
+    }
+
     /// As the user gave it.
     pub fn address(&self) -> &str {
         &self.address
@@ -120,6 +126,15 @@ impl Endpoint {
             return Ok(Client::Unix(
                 builder.build(UnixConnector { path: path.to_owned(), owner: self.owner }),
             ));
+        }
+        if let Some(name) = self.server_name.clone() {
+            let name =
+                name.try_into().map_err(|_| BadSetting::new("server_name", "the server name is invalid"))?;
+            let config =
+                http_client::trusting(http_client::roots(self.ca_file.as_deref())?)?.with_no_client_auth();
+            let connector = HttpsConnectorBuilder::new().with_tls_config(config).https_or_http();
+            let connector = connector.with_server_name_resolver(FixedServerNameResolver::new(name));
+            return Ok(Client::Tcp(builder.build(connector.enable_http1().build())));
         }
         let is_encrypted = self.address.starts_with("https://");
         let connector = http_client::connector(is_encrypted, self.ca_file.as_deref())?;

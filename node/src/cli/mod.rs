@@ -4,6 +4,7 @@ mod apikey;
 mod args;
 mod backup;
 mod ban;
+mod chart;
 mod client;
 mod clients;
 mod cluster;
@@ -59,6 +60,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     let format = cli.output;
     match cli.command {
         Command::Serve(args) => serve::run(args),
+        Command::Chart(command) => chart::run(command),
         Command::Config(command) => block_on(config::run(command, format)),
         Command::Completions { shell } => completions::run(shell, format),
         Command::Man { dir } => man::run(dir.as_deref(), format),

@@ -13,7 +13,7 @@ use super::exit::{Exit, Failure};
 use super::{input, out};
 use crate::admin::settings::{CheckRequest, Checked, RuleList, RulesRequest};
 
-const PATH: &str = "/api/v1/rules";
+pub(super) const PATH: &str = "/api/v1/rules";
 
 /// The rules of an ACL file.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -75,7 +75,7 @@ pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
 }
 
 /// Parses the rules of a file: one on each line, or the output of `rules ls`.
-fn parse_file(text: &str) -> Result<Vec<Rule>, Vec<(usize, String)>> {
+pub(super) fn parse_file(text: &str) -> Result<Vec<Rule>, Vec<(usize, String)>> {
     if text.trim_start().starts_with('{') {
         let list: RuleList = text::json(text.as_bytes()).map_err(|error| vec![(1, error)])?;
         return read(list.rules.iter().map(String::as_str).zip(1..).map(|(rule, number)| (number, rule)));

@@ -105,7 +105,7 @@ warning: the cluster has users now, so all clients may do only what a rule allow
 messages are not delivered. Clients with an unknown user name are refused. To let all others continue as before:
   rookery rules add allow any '#' '$SYS/#'";
 
-fn path(name: &str) -> String {
+pub(super) fn path(name: &str) -> String {
     format!("/api/v1/users/{}", escape(name))
 }
 
@@ -113,7 +113,7 @@ fn usage(what: impl Into<String>) -> Failure {
     Failure::new(Exit::Usage, what)
 }
 
-fn text_password(file: &Path) -> Result<String, Failure> {
+pub(super) fn text_password(file: &Path) -> Result<String, Failure> {
     let password =
         String::from_utf8(password::read(file)?).map_err(|_| usage("the password is not UTF-8 text"))?;
     if password.is_empty() { Err(usage("the password is empty")) } else { Ok(password) }

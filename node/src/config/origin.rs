@@ -1,7 +1,7 @@
 //! The effective configuration, and the source of each value.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use util::settings::{Applies, Section};
@@ -88,8 +88,27 @@ impl Effective {
     /// # Errors
     /// All values that do not go together.
     pub fn check(&self) -> Result<(), ConfigError> {
+        self.check_except_files_in(&[])
+    }
+
+    /// As [`Self::check`], on a machine that lacks the directories `absent`: keys that name a file in one of them are
+    /// taken to be valid.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub fn check_except_files_in(&self, absent: &[PathBuf]) -> Result<(), ConfigError> {
+        let is_absent = |value: &str| {
+            absent.iter().any(|dir| Path::new(value.trim_matches(['"', '\''])).starts_with(dir))
+        };
+        let keys = self.keys();
+        let skipped: Vec<String> = keys
+            .iter()
+            .filter(|key| key.value.as_deref().is_some_and(is_absent))
+            .map(EffectiveKey::path)
+            .collect();
         let mut problems = Vec::new();
         check(&self.config, &mut problems);
+        problems.retain(|problem| !skipped.contains(&problem.place.to_string()));
         if problems.is_empty() { Ok(()) } else { Err(ConfigError { problems }) }
     }
 

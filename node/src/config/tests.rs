@@ -602,3 +602,19 @@ fn any_key_about_a_cluster_counts_even_with_its_default() {
     let secret = "z".repeat(32);
     assert!(read(&[("ROOKERY__CLUSTER__JOIN_SECRET", &secret)], &[]));
 }
+
+#[test]
+fn only_files_in_absent_directories_are_exempt_from_the_check() {
+    let assignments = [
+        "api.token_file=/absent/token",
+        "api.cert_file=/absent/tls/tls.crt",
+        "api.key_file=/absent/tls/tls.key",
+        "auth.scram_users_file=/absent-too/users",
+        "cluster.election_min_ms=400",
+    ];
+    let effective =
+        Config::read(None, std::iter::empty(), &assignments.map(String::from)).expect("valid keys");
+    let error = effective.check_except_files_in(&["/absent".into()]).expect_err("two problems remain");
+    let places: Vec<String> = error.problems.iter().map(|problem| problem.place.to_string()).collect();
+    assert_eq!(places, ["auth.scram_users_file", "cluster.election_max_ms"]);
+}

@@ -4,6 +4,7 @@ mod access;
 mod api;
 mod backup;
 mod bench;
+mod chart;
 mod clients;
 mod cluster;
 mod delayed;
@@ -28,6 +29,7 @@ pub use access::{AclCommand, BanCommand, GroupsCommand, RulesCommand, UsersComma
 pub use api::{ApiArgs, ApiKeyCommand, NodeArgs};
 pub use backup::{BackupArgs, BackupCommand};
 pub use bench::{BenchArgs, Work};
+pub use chart::ChartCommand;
 pub use clients::{
     ClientFilterArgs, ClientsCommand, ListenersCommand, SessionKind, SessionState, SubsCommand, TopicArgs,
     TopicsCommand,
@@ -149,6 +151,9 @@ pub enum Command {
         #[arg(long)]
         dir: Option<PathBuf>,
     },
+    /// Internal commands for the jobs of the Helm chart.
+    #[command(subcommand, hide = true)]
+    Chart(ChartCommand),
 }
 
 #[derive(Debug, Args)]
