@@ -27,6 +27,11 @@ commonLabels: {}
 # prints every key. The other values override it.
 config: ""
 
+configCheck:
+  # Before a rollout, a job checks `config` and `auth.rules` with the new image. If they are invalid, the upgrade fails
+  # and no pod is touched. Disable it for an upgrade that creates a Secret which extraEnv needs for a valid config.
+  enabled: true
+
 auth:
   # Let anyone who reaches the broker publish and subscribe.
   allowAnonymous: false
@@ -34,29 +39,42 @@ auth:
   # it, and an upgrade restores it if it was removed or changed. Empty: none.
   user: rookery
   # More users, by name. An upgrade adds those that are missing, and sets their passwords from the secret; it removes
-  # none.
+  # none. A rollback removes those that later revisions added.
   users: []
   # Your secret with the password of each of these users, under the user's name.
   usersSecret: ""
   # Rules for what they may do; the first match decides: ["allow user alice publish,subscribe home/#"]. If there are
-  # any, an upgrade replaces all rules of the cluster by these and the first user's. Empty: rules do not change.
+  # any, an upgrade or rollback replaces all rules of the cluster by these and the first user's. Empty: an upgrade does
+  # not change rules.
   rules: []
 
 # Your secret with the keys join-secret (at least 32 characters, with which pods join the cluster), api-token (with
-# which the chart's jobs administer it) and password (the first user's). Empty: the chart creates and keeps one, which
-# needs a Helm that talks to the cluster: with Argo CD, Flux or `helm template`, name your own.
+# which the chart's jobs administer it) and password (the first user's). Empty: the chart creates and keeps one.
 existingSecret: ""
 
 api:
   # The HTTP API on port 18083 accepts only TLS, so that nobody on the network can read a key.
   tls:
     # A secret with tls.crt and tls.key for the name of its service, such as rookery-api.mqtt.svc, and ca.crt, the CA
-    # that signed it. Empty: cert-manager creates it, or else the chart, which needs a Helm that talks to the cluster
-    # to keep it.
+    # that signed it. Empty: cert-manager creates it, or else the chart.
     existingSecret: ""
     certManager:
       # Your own issuer, {name: …, kind: ClusterIssuer}: public ones do not sign names within Kubernetes.
       issuerRef: {}
+  service:
+    # For the Service of the API, such as the annotations that tell an ingress controller to use TLS towards it.
+    annotations: {}
+
+dashboard:
+  ingress:
+    # An Ingress for the dashboard and the HTTP API, without /metrics. Its backend speaks only HTTPS.
+    enabled: false
+    className: ""
+    annotations: {}
+    # Required, such as rookery.example.org.
+    host: ""
+    # A secret with the certificate of the host. Empty: no TLS, so API tokens are readable on the network.
+    tlsSecret: ""
 
 # The address on which nodes listen. Use "[::]" if pods have IPv6 addresses, alone or besides others.
 bindAddress: 0.0.0.0
@@ -132,10 +150,9 @@ persistence:
   storageClass: ""
   # What happens to the volumes when the release is uninstalled, or the StatefulSet deleted.
   whenDeleted: Retain
-  # What happens to the volume of a node that was removed by scaling. The cluster never accepts it again: the disk is
-  # worthless, and a later node of that name would refuse to start from it. Use Retain if you scale without Helm, where
-  # nothing removes the node from the cluster first.
-  whenScaled: Delete
+  # What happens to the volumes of pods that a scale-down removes. With Delete, `kubectl scale --replicas=0` deletes
+  # all data.
+  whenScaled: Retain
 
 # For when most of the nodes are lost for good with their volumes (docs/how-to/recover.md). While it is set, no node
 # runs. The name of a node, such as rookery-2: a new cluster is made from the data on its volume. dry-run: prints for
@@ -144,8 +161,13 @@ recover: ""
 
 backup:
   # Regular backups: the name of the file and the schedule (cron, UTC), such as {hour: "0 * * * *", night:
-  # "30 2 * * *"}. Each backup replaces the previous one of that name. Empty: none.
+  # "30 2 * * *"}. Empty: none.
   schedules: {}
+  # How many backups each schedule keeps. The volume needs room for one more. Backups of other clusters are never deleted.
+  keep: 5
+  # Install the release from a scheduled backup: the name of a schedule for its newest one, or a file name. The release
+  # must have no data volumes. The value may stay set afterwards.
+  restore: ""
   # The size of the volume for backups, which stays when the release is uninstalled.
   size: 10Gi
   storageClass: ""
@@ -155,6 +177,9 @@ backup:
   containers: []
 
 drain:
+  # How long a terminating pod keeps serving before it drains, so that load balancers stop sending it clients first,
+  # seconds. null: 15 with a LoadBalancer or an ingress, otherwise 0.
+  delaySeconds: null
   # How many clients per second a pod disconnects before it stops, so that they do not reach the others all at once.
   rate: 1000
   # How long that may take, seconds. Then the remaining clients are disconnected at once.

@@ -43,6 +43,12 @@ ingress:
   tlsSecret: web
   annotations:
     nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"
+dashboard:
+  ingress:
+    enabled: true
+    className: nginx
+    host: rookery.example.org
+    tlsSecret: dashboard
 networkPolicy:
   api:
     - namespaceSelector:

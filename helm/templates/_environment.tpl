@@ -13,6 +13,17 @@
 {{- concat $entries .Values.extraEnv | toYaml }}
 {{- end }}
 
+{{/* The environment of a node, for a pod with another name: call with (list . NODE). */}}
+{{- define "rookery.environmentOf" -}}
+{{- $node := last . }}
+{{- $entries := list }}
+{{- range include "rookery.environment" (first .) | fromYamlArray }}
+{{- $isName := eq (dig "valueFrom" "fieldRef" "fieldPath" "" .) "metadata.name" }}
+{{- $entries = append $entries ($isName | ternary (dict "name" .name "value" $node) .) }}
+{{- end }}
+{{- toYaml $entries }}
+{{- end }}
+
 {{/* The variables that the chart sets: a YAML list. */}}
 {{- define "rookery.settings" -}}
 {{- $founders := min 3 (int .Values.replicas) }}
@@ -47,6 +58,13 @@
   value: {{ join "," $seeds }}
 - name: ROOKERY__CLUSTER__EXPECT
   value: {{ len $seeds | quote }}
+# Volumes outlive a scale-down, so a new pod may find the data of a decommissioned node.
+- name: ROOKERY__CLUSTER__REJOIN
+  value: "true"
+{{- if (.Values.backup | default dict).restore }}
+- name: ROOKERY__CLUSTER__WAIT_FOR_RESTORE
+  value: "true"
+{{- end }}
 - name: ROOKERY__CLUSTER__JOIN_SECRET_FILE
   value: /run/secrets/rookery/join-secret
 - name: ROOKERY__API__BIND

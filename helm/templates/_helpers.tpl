@@ -141,6 +141,37 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- printf "%s-api.%s.svc" (include "rookery.name" .) .Release.Namespace }}
 {{- end }}
 
+{{/* The names in the API's certificate: a YAML list. localhost is for `kubectl port-forward`. */}}
+{{- define "rookery.apiNames" -}}
+{{- $name := include "rookery.name" . -}}
+- {{ $name }}-api
+- {{ $name }}-api.{{ .Release.Namespace }}
+- {{ include "rookery.apiHost" . }}
+- "*.{{ $name }}-peers.{{ .Release.Namespace }}.svc"
+- localhost
+{{- end }}
+
+{{- define "rookery.backupClaim" -}}
+{{- (.Values.backup | default dict).existingClaim | default (printf "%s-backups" (include "rookery.name" .)) }}
+{{- end }}
+
+{{/* How long a terminating pod keeps serving before it drains, seconds. */}}
+{{- define "rookery.drainDelay" -}}
+{{- if kindIs "invalid" .Values.drain.delaySeconds }}
+{{- or (eq .Values.service.type "LoadBalancer") .Values.ingress.enabled | ternary 15 0 }}
+{{- else }}
+{{- int .Values.drain.delaySeconds }}
+{{- end }}
+{{- end }}
+
+{{/*
+Not empty if Helm can read the cluster, unlike `helm template` and Argo CD. With a connection, even an empty list has a
+kind.
+*/}}
+{{- define "rookery.connected" -}}
+{{- if lookup "v1" "Service" .Release.Namespace "" }}true{{ end }}
+{{- end }}
+
 {{/* The names of all nodes: a YAML list. */}}
 {{- define "rookery.nodes" -}}
 {{- range until (int .Values.replicas) }}

@@ -10,19 +10,13 @@ from the values.
 
 {{/* The node's container, for a pod with another name: call with (list . NODE IS-DRY). */}}
 {{- define "rookery.recoverContainer" -}}
-{{- $root := first . }}
-{{- $node := index . 1 }}
-{{- $environment := list }}
-{{- range include "rookery.environment" $root | fromYamlArray }}
-{{- $isName := eq (dig "valueFrom" "fieldRef" "fieldPath" "" .) "metadata.name" }}
-{{- $environment = append $environment ($isName | ternary (dict "name" .name "value" $node) .) }}
-{{- end -}}
+{{- $root := first . -}}
 name: rookery
 image: {{ include "rookery.image" $root | quote }}
 imagePullPolicy: {{ $root.Values.image.pullPolicy }}
 args: [cluster, recover, --config, /etc/rookery/rookery.toml, {{ last . | ternary "--dry-run" "--yes" }}]
 env:
-  {{- toYaml $environment | nindent 2 }}
+  {{- include "rookery.environmentOf" (list $root (index . 1)) | nindent 2 }}
 # It needs as much memory as the node.
 resources:
   {{- toYaml $root.Values.resources | nindent 2 }}

@@ -1,12 +1,10 @@
 {{- if not .Values.api.tls.existingSecret }}
 {{- $name := include "rookery.apiTlsSecret" . }}
 {{- $service := printf "%s-api" (include "rookery.name" .) }}
-{{- $pods := printf "*.%s-peers.%s.svc" (include "rookery.name" .) .Release.Namespace }}
-{{- /* localhost: for `kubectl port-forward`. */}}
-{{- $names := list $service (printf "%s.%s" $service .Release.Namespace) (include "rookery.apiHost" .) $pods "localhost" }}
-{{- with .Values.api.tls.certManager.issuerRef }}
-{{- include "rookery.certificate" (list $ $service $name . $names) }}
-{{- else }}
+{{- $names := include "rookery.apiNames" . | fromYamlArray }}
+{{- if .Values.api.tls.certManager.issuerRef }}
+{{- include "rookery.certificate" (list . $service $name .Values.api.tls.certManager.issuerRef $names) }}
+{{- else if include "rookery.connected" . }}
 {{- $certificate := (lookup "v1" "Secret" .Release.Namespace $name).data }}
 {{- if not $certificate }}
 {{- /* It is valid for a hundred years, since nothing renews it. */}}

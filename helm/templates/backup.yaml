@@ -1,5 +1,9 @@
 {{- $backup := .Values.backup | default dict }}
 {{- $name := include "rookery.name" . }}
+{{- $claim := dict "claimName" (include "rookery.backupClaim" .) }}
+{{- $volumes := list (dict "name" "backups" "persistentVolumeClaim" $claim "mountPath" "/backups") }}
+{{- $api := include "rookery.asAdministrator" . | fromYamlArray }}
+{{- $list := list "backup" "ls" "/backups" }}
 {{- if and $backup.schedules (not $backup.existingClaim) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -17,13 +21,15 @@ spec:
   resources:
     requests:
       storage: {{ $backup.size }}
+---
+# With WaitForFirstConsumer storage, a claim is pending until a pod uses it, and Helm and Argo CD wait for it.
+{{- $pod := include "rookery.commandPod" (dict "root" . "commands" (list $list) "volumes" $volumes) }}
+{{ include "rookery.oneOffJob" (dict "root" . "name" "bind-backups" "pod" $pod) }}
 {{- end }}
-{{- $claim := dict "claimName" ($backup.existingClaim | default (printf "%s-backups" $name)) }}
-{{- $volumes := list (dict "name" "backups" "persistentVolumeClaim" $claim "mountPath" "/backups") }}
+
 {{- range $file, $schedule := $backup.schedules }}
 {{- $path := printf "/backups/%s.backup" $file }}
-{{- $api := include "rookery.asAdministrator" $ | fromYamlArray }}
-{{- $steps := list (concat (list "backup" $path "--overwrite") $api) (list "backup" "check" $path) }}
+{{- $save := concat (list "backup" $path (printf "--keep=%v" ($backup.keep | default 5))) $api }}
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -38,7 +44,23 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 2
+      # The file belongs to another cluster. A retry would only add generations.
+      podFailurePolicy:
+        rules:
+          - action: FailJob
+            onExitCodes: { containerName: rookery, operator: In, values: [5] }
       template:
-        {{- $more := dict "volumes" $volumes "containers" $backup.containers }}
-        {{- include "rookery.jobPod" (list $ $steps $more) | nindent 8 }}
+        {{- include "rookery.commandPod" (dict "root" $ "commands" (list $save (list "backup" "check" $path) $list)
+            "credentials" true "retryOn" "7" "volumes" $volumes "after" $backup.containers) | nindent 8 }}
+{{- end }}
+
+{{- with $backup.restore }}
+{{- /* No node is ready yet, so the job calls the first pod. The certificate may name only the Service. */}}
+{{- $restore := concat (list "chart" "restore" (printf "/backups/%s.backup" (trimSuffix ".backup" .))
+    (printf "--api=https://%s:18083" (include "rookery.host" (list $ 0)))
+    (printf "--server-name=%s" (include "rookery.apiHost" $))) (rest $api) }}
+{{- $pod := include "rookery.commandPod" (dict "root" $ "commands" (list $restore) "credentials" true "retryOn" "4,6,7"
+    "volumes" $volumes) }}
+---
+{{ include "rookery.oneOffJob" (dict "root" $ "name" "restore" "pod" $pod) }}
 {{- end }}

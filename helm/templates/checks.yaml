@@ -59,6 +59,27 @@ cluster can check what exists there; others check the values.
 {{- end }}
 {{- end }}
 
+{{- /* A restore founds a new cluster. On existing data it would do nothing. */}}
+{{- with ($v.backup | default dict).restore }}
+{{- $claim := include "rookery.backupClaim" $ }}
+{{- $before := dig "metadata" "annotations" "rookery/restore" "" $set }}
+{{- $pending := and $before (not (include "rookery.succeededPod" (dict "root" $ "name" "restore"))) }}
+{{- if and (include "rookery.connected" $) (ne . $before) }}
+{{- if not (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim) }}
+{{- fail (printf "backup.restore: there is no volume claim %s with backups. Name yours in backup.existingClaim" $claim) }}
+{{- end }}
+{{- $volumes := list }}
+{{- range (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace "").items }}
+{{- if regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name }}
+{{- $volumes = append $volumes .metadata.name }}
+{{- end }}
+{{- end }}
+{{- if and $volumes (not $pending) }}
+{{- fail (printf "backup.restore needs a release without data. To give up the current data, uninstall the release, run `kubectl -n %s delete pvc %s`, and install it with backup.restore" $.Release.Namespace (join " " $volumes)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- /* `recover` stops all nodes, and the new cluster must never meet the old one. */}}
 {{- $nodes := include "rookery.nodes" . | fromYamlArray }}
 {{- $recovered := include "rookery.recovered" . }}

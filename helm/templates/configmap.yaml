@@ -6,13 +6,8 @@ metadata:
     {{- include "rookery.labels" . | nindent 4 }}
 data:
   rookery.toml: {{ .Values.config | quote }}
-  {{- with .Values.auth.rules }}
-  {{- $first := $.Values.auth.allowAnonymous | ternary "" $.Values.auth.user }}
-  rules.txt: |
-    {{- if $first }}
-    allow user {{ $first | quote }} any #
-    {{- end }}
-    {{- range . }}
-    {{ . }}
-    {{- end }}
-  {{- end }}
+  auth.json: {{ include "rookery.auth" . | quote }}
+---
+{{- /* As an ordinary object, Helm would delete the previous one while pods still use it. */}}
+{{ include "rookery.hookConfigMap" (dict "root" . "name" (include "rookery.pinnedConfig" .)
+    "hook" "pre-install,pre-upgrade,pre-rollback" "weight" -1 "data" (dict "rookery.toml" .Values.config)) }}

@@ -1,35 +1,19 @@
+{{- $name := include "rookery.name" . }}
 {{- if .Values.ingress.enabled }}
 {{- if not .Values.listeners.ws }}
 {{- fail "ingress.enabled needs listeners.ws" }}
 {{- end }}
-apiVersion: networking.k8s.io/v1
-kind: Ingress
-metadata:
-  name: {{ include "rookery.name" . }}
-  labels:
-    {{- include "rookery.labels" . | nindent 4 }}
-  {{- with .Values.ingress.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-spec:
-  {{- with .Values.ingress.className }}
-  ingressClassName: {{ . }}
-  {{- end }}
-  {{- with .Values.ingress.tlsSecret }}
-  tls:
-    - hosts: [{{ $.Values.ingress.host }}]
-      secretName: {{ . }}
-  {{- end }}
-  rules:
-    - host: {{ .Values.ingress.host }}
-      http:
-        paths:
-          - path: /mqtt
-            pathType: Exact
-            backend:
-              service:
-                name: {{ include "rookery.name" . }}
-                port:
-                  name: ws
+{{ include "rookery.ingress" (dict "root" . "name" $name "values" .Values.ingress "service" $name "port" "ws"
+    "paths" (dict "/mqtt" "Exact")) }}
+{{- end }}
+{{- $dashboard := dig "ingress" dict (.Values.dashboard | default dict) }}
+{{- if $dashboard.enabled }}
+{{- if not $dashboard.host }}
+{{- fail "dashboard.ingress.enabled needs dashboard.ingress.host" }}
+{{- end }}
+{{- $annotations := merge (dict) ($dashboard.annotations | default dict) (dict "nginx.ingress.kubernetes.io/backend-protocol" "HTTPS") }}
+---
+# /metrics and the probes need no key, so they are not routed.
+{{ include "rookery.ingress" (dict "root" . "name" (printf "%s-dashboard" $name) "service" (printf "%s-api" $name) "port" "api"
+    "values" (merge (dict "annotations" $annotations) $dashboard) "paths" (dict "/" "Exact" "/ui" "Prefix" "/api/v1" "Prefix")) }}
 {{- end }}

@@ -18,9 +18,8 @@ spec:
   backoffLimit: 100
   template:
     {{- $claim := dict "name" "data" "persistentVolumeClaim" (dict "claimName" (printf "data-%s" $node)) }}
-    {{- $config := dict "name" "config" "configMap" (dict "name" (include "rookery.name" $)) }}
-    {{- $volumes := concat (list $claim $config) (include "rookery.nodeVolumes" $ | fromYamlArray) }}
+    {{- $volumes := concat (list $claim (include "rookery.configVolume" $ | fromYaml))
+        (include "rookery.secretVolumes" $ | fromYamlArray) (include "rookery.nodeVolumes" $ | fromYamlArray) }}
     {{- $container := include "rookery.recoverContainer" (list $ $node $isDry) | fromYaml }}
-    {{- $more := dict "volumes" $volumes "containers" (list $container) "restartPolicy" "OnFailure" }}
-    {{- include "rookery.jobPod" (list $ list $more) | nindent 4 }}
+    {{- include "rookery.jobPod" (dict "root" $ "containers" (list $container) "volumes" $volumes "restartPolicy" "OnFailure") | nindent 4 }}
 {{- end }}

@@ -1,4 +1,5 @@
-{{- if not .Values.existingSecret }}
+{{- /* Without a connection, hooks/init-secrets.yaml creates it. */}}
+{{- if and (not .Values.existingSecret) (include "rookery.connected" .) }}
 {{- $name := include "rookery.name" . }}
 {{- $kept := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
 apiVersion: v1

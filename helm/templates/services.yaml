@@ -37,7 +37,7 @@ spec:
       {{- end }}
     {{- end }}
 ---
-# For Prometheus and for operators. It must not be reachable from outside.
+# For Prometheus and for operators. Only the dashboard's Ingress exposes it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -45,6 +45,10 @@ metadata:
   labels:
     {{- include "rookery.labels" . | nindent 4 }}
     app.kubernetes.io/component: api
+  {{- with dig "service" "annotations" dict .Values.api }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   selector:
     {{- include "rookery.selector" . | nindent 4 }}
@@ -52,6 +56,7 @@ spec:
     - name: api
       port: 18083
       targetPort: api
+      appProtocol: https
 ---
 # Gives each pod a DNS name, with which the nodes find each other before they are ready.
 apiVersion: v1

@@ -6,9 +6,16 @@ metadata:
   labels:
     {{- include "rookery.labels" . | nindent 4 }}
     app.kubernetes.io/component: node
+  {{- $annotations := dict }}
   {{- with include "rookery.recovered" . }}
+  {{- $_ := set $annotations "rookery/recovered" . }}
+  {{- end }}
+  {{- with (.Values.backup | default dict).restore }}
+  {{- $_ := set $annotations "rookery/restore" . }}
+  {{- end }}
+  {{- with $annotations }}
   annotations:
-    rookery/recovered: {{ . }}
+    {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
   replicas: {{ empty .Values.recover | ternary .Values.replicas 0 }}
@@ -27,11 +34,10 @@ spec:
     metadata:
       labels:
         {{- include "rookery.podLabels" (list . "rookery.selector" .Values.podLabels) | nindent 8 }}
+      {{- with .Values.podAnnotations }}
       annotations:
-        checksum/config: {{ .Values.config | sha256sum }}
-        {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
-        {{- end }}
+      {{- end }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -46,7 +52,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       # Time for the drain, and half a minute to hand leadership over and to close files.
-      terminationGracePeriodSeconds: {{ add .Values.drain.timeoutSeconds 30 }}
+      terminationGracePeriodSeconds: {{ add (include "rookery.drainDelay" .) .Values.drain.timeoutSeconds 30 }}
       securityContext:
         {{- toYaml .Values.podSecurityContext | nindent 8 }}
       {{- with .Values.nodeSelector }}
@@ -107,16 +113,16 @@ spec:
               path: /startupz
               port: api
               scheme: HTTPS
-            periodSeconds: 2
-            failureThreshold: 450
+            periodSeconds: 1
+            failureThreshold: 900
           readinessProbe:
             httpGet:
               path: /readyz
               port: api
               scheme: HTTPS
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 3
-            failureThreshold: 2
+            failureThreshold: 4
           livenessProbe:
             httpGet:
               path: /livez
@@ -133,7 +139,8 @@ spec:
                   - rookery
                   - node
                   - drain
-                  - --rate={{ .Values.drain.rate }}
+                  - --delay={{ include "rookery.drainDelay" . }}s
+                  - --rate={{ int .Values.drain.rate }}
                   - --timeout={{ .Values.drain.timeoutSeconds }}s
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
@@ -145,9 +152,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       volumes:
-        - name: config
-          configMap:
-            name: {{ $name }}
+        - {{- include "rookery.configVolume" . | nindent 10 }}
         {{- include "rookery.secretVolumes" . | nindent 8 }}
         {{- with include "rookery.nodeVolumes" . | fromYamlArray }}
         {{- toYaml . | nindent 8 }}

@@ -1,53 +1,47 @@
 {{- /*
-Upgrades create users and rules, too: the installation may have failed before that, or may have allowed anonymous
-clients. Those that exist do not change. With anonymous clients there is no first user: once there are users, what no
-rule allows is denied.
+Applies the users and rules of the values. Upgrades do so too: the installation may have failed before that, or may have
+allowed anonymous clients. With `recover`, no node runs.
 */}}
-{{- $auth := .Values.auth }}
-{{- $first := $auth.allowAnonymous | ternary "" $auth.user }}
+{{- if not .Values.recover }}
+{{- $name := include "rookery.name" . }}
+{{- $auth := include "rookery.auth" . }}
 {{- $api := include "rookery.asAdministrator" . | fromYamlArray }}
-{{- $steps := list }}
-{{- $volumes := list }}
-{{- with $first }}
-{{- $steps = append $steps (concat (list "users" "add" . "--password-file=/run/secrets/rookery/password") $api) }}
-{{- end }}
-{{- range $auth.users }}
-{{- $steps = append $steps (concat (list "users" "add" . (printf "--password-file=/run/secrets/users/%s" .)) $api) }}
-{{- end }}
-{{- if $auth.users }}
-{{- $secret := dict "secretName" $auth.usersSecret "defaultMode" 0440 }}
+{{- $apply := concat (list "chart" "apply-auth" "/etc/rookery/auth.json") $api }}
+{{- $volumes := list (dict "name" "config" "configMap" (dict "name" $name) "mountPath" "/etc/rookery") }}
+{{- if .Values.auth.users }}
+{{- /* Optional, so that a rollback revokes access even if this Secret is gone. */}}
+{{- $secret := dict "secretName" .Values.auth.usersSecret "defaultMode" 0440 "optional" true }}
 {{- $volumes = append $volumes (dict "name" "users" "secret" $secret "mountPath" "/run/secrets/users") }}
 {{- end }}
-{{- if $auth.rules }}
-{{- $steps = append $steps (concat (list "rules" "set" "/etc/rookery/rules.txt") $api) }}
-{{- $map := dict "name" (include "rookery.name" .) }}
-{{- $volumes = append $volumes (dict "name" "config" "configMap" $map "mountPath" "/etc/rookery") }}
-{{- else if $first }}
-{{- $steps = append $steps (concat (list "rules" "add" "allow" "user" $first "any" "#") $api) }}
+{{- /* Nodes restart meanwhile, so the API may be unavailable (4) or time out (6). */}}
+{{- $pod := dict "root" . "credentials" true "retryOn" "4,6,7" }}
+{{- /* One name for all hooks: each replaces a job that is still retrying for the previous revision. */}}
+{{- $job := dict "root" . "name" "first-user" "backoffLimit" 2 "inputs" $auth "ttl" 15 }}
+
+{{- if or (fromJson $auth).passwords .Values.auth.rules }}
+{{- $commands := list $apply }}
+{{- if .Release.IsInstall }}
+{{- /* Shorter than Helm's timeout, so that the log says in time what is missing. Upgrades work while a node is down. */}}
+{{- $wait := list "cluster" "status" "--wait" (printf "--nodes=%v" .Values.replicas) "--timeout=4m" }}
+{{- $commands = prepend $commands (concat $wait $api) }}
 {{- end }}
-{{- /* With `recover` no node runs. */}}
-{{- if and $steps (not .Values.recover) }}
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ include "rookery.name" . }}-first-user
-  labels:
-    {{- include "rookery.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: post-install,post-upgrade
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-spec:
-  backoffLimit: 5
-  template:
-    {{- /*
-    Shorter than Helm's timeout of five minutes, so that the log says in time what is missing. An upgrade does not
-    wait, since it would fail while any node is down; if it starts the nodes again, it waits for the first.
-    */}}
-    {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "rookery.name" .) }}
-    {{- $nodes := .Release.IsInstall | ternary (int .Values.replicas) 1 }}
-    {{- if or .Release.IsInstall (eq (dig "spec" "replicas" 1 $set | int) 0) }}
-    {{- $wait := list "cluster" "status" "--wait" (printf "--nodes=%v" $nodes) "--timeout=4m" }}
-    {{- $steps = prepend $steps (concat $wait $api) }}
-    {{- end }}
-    {{- include "rookery.jobPod" (list . $steps (dict "volumes" $volumes)) | nindent 4 }}
+{{- $template := include "rookery.commandPod" (merge (dict "commands" $commands "volumes" $volumes) $pod) }}
+{{ include "rookery.hookJob" (merge (dict "hook" "post-install,post-upgrade" "pod" $template) $job) }}
+{{- end }}
+
+{{- if include "rookery.connected" . }}
+{{- /*
+A rollback runs the stored hooks of the old revision, which cannot know what came later. This ConfigMap tells them: an
+upgrade replaces it before it changes anything, and a rollback only after its job has read it.
+*/}}
+{{- $applied := printf "%s-applied-auth" $name }}
+---
+{{ include "rookery.hookConfigMap" (dict "root" . "name" $applied "hook" "pre-install,pre-upgrade,post-rollback"
+    "weight" 1 "data" (dict "auth.json" $auth)) }}
+{{- $volumes = append $volumes (dict "name" "applied" "configMap" (dict "name" $applied "optional" true) "mountPath" "/run/applied") }}
+{{- $commands := list (append $apply "--revert=/run/applied/auth.json") }}
+{{- $template := include "rookery.commandPod" (merge (dict "commands" $commands "volumes" $volumes) $pod) }}
+---
+{{ include "rookery.hookJob" (merge (dict "hook" "post-rollback" "pod" $template) $job) }}
+{{- end }}
 {{- end }}

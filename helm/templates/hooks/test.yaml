@@ -37,16 +37,16 @@ If nodes accept only TLS, both use a name that the certificate has.
     (concat (list "mqtt" "sub" $last "--count=1" "--within=10s") $login (list $topic))
     (concat (list "mqtt" "pub" $first "--retain") $login (list $topic ""))) }}
 {{- end }}
-apiVersion: batch/v1
-kind: Job
+{{- $pod := include "rookery.commandPod" (dict "root" . "commands" $steps "credentials" true "volumes" $volumes) | fromYaml }}
+# A Pod that stays, since `helm test --logs` reads the log of the Pod with the hook's name.
+apiVersion: v1
+kind: Pod
 metadata:
-  name: {{ include "rookery.name" . }}-test
+  name: {{ include "rookery.name" . }}-test{{ if not (include "rookery.connected" .) }}-{{ toJson $pod | sha256sum | trunc 8 }}{{ end }}
   labels:
-    {{- include "rookery.labels" . | nindent 4 }}
+    {{- merge $pod.metadata.labels (include "rookery.labels" . | fromYaml) | toYaml | nindent 4 }}
   annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
+    {{- merge $hook ($pod.metadata.annotations | default dict) | toYaml | nindent 4 }}
 spec:
-  backoffLimit: 0
-  template:
-    {{- include "rookery.jobPod" (list . $steps (dict "volumes" $volumes)) | nindent 4 }}
+  {{- toYaml $pod.spec | nindent 2 }}

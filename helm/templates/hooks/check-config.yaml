@@ -1,0 +1,28 @@
+{{- /*
+Checks the configuration and the rules with the new image, before anything changes. Secrets and extra volumes are not
+mounted, since the same upgrade may be about to create them.
+*/}}
+{{- if dig "enabled" true (.Values.configCheck | default dict) }}
+{{- $name := printf "%s-check-config" (include "rookery.name" .) }}
+{{- /* Before the installation, a service account or pull secret that belongs to the release does not exist yet. */}}
+{{- $hook := empty (or .Values.serviceAccountName .Values.imagePullSecrets) | ternary "pre-install,pre-upgrade" "pre-upgrade" }}
+{{- $data := dict "rookery.toml" .Values.config "auth.json" (include "rookery.auth" .) }}
+{{- $check := list "chart" "check" "--config=/etc/rookery/rookery.toml" "--auth=/etc/rookery/auth.json" }}
+{{- range include "rookery.nodeMounts" . | fromYamlArray }}
+{{- if ne .name "config" }}
+{{- $check = append $check (printf "--unmounted=%s" .mountPath) }}
+{{- end }}
+{{- end }}
+{{- $env := include "rookery.environmentOf" (list . (printf "%s-0" (include "rookery.name" .))) | fromYamlArray }}
+{{- range $env }}
+{{- range pick (.valueFrom | default dict) "secretKeyRef" "configMapKeyRef" }}
+{{- $_ := set . "optional" true }}
+{{- end }}
+{{- end }}
+{{- $volume := dict "name" "config" "configMap" (dict "name" $name) "mountPath" "/etc/rookery" }}
+{{- $pod := include "rookery.commandPod" (dict "root" . "commands" (list $check) "env" $env "volumes" (list $volume)) }}
+{{ include "rookery.hookConfigMap" (dict "root" . "name" $name "hook" $hook "weight" -3 "temporary" true "data" $data) }}
+---
+{{ include "rookery.hookJob" (dict "root" . "name" "check-config" "hook" $hook "weight" -2 "backoffLimit" 0 "pod" $pod
+    "inputs" (toJson $data)) }}
+{{- end }}
