@@ -10,11 +10,14 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import kubernetes
 import links
 import mentions
+import page
 import quotes
 
 HERE = Path(__file__).parent
@@ -39,15 +42,14 @@ def main() -> None:
     for path, line, what in problems:
         print(f"{_name(path)}:{line}: {what}")
     not_run: list[tuple[Path, int, str]] = []
-    with ThreadPoolExecutor(os.cpu_count()) as pool:
-        for path, report, elapsed_s in pool.map(lambda path: _play(path, binary), pages):
-            not_run += [(path, line, reason) for line, reason in report["not_run"]]
-            if report["commands"]:
-                print(f"{elapsed_s:5.1f} s  {report['commands']:3} commands  {_name(path)}", flush=True)
-            if report["failure"]:
-                line, what, printed = report["failure"]
-                print(f"{_name(path)}:{line}: {what}\n--- printed last\n{printed}\n---", flush=True)
-                problems.append((path, line, what))
+    for path, report, elapsed_s in _play_all(pages, binary):
+        not_run += [(path, line, reason) for line, reason in report["not_run"]]
+        if report["commands"]:
+            print(f"{elapsed_s:5.1f} s  {report['commands']:3} commands  {_name(path)}", flush=True)
+        if report["failure"]:
+            line, what, printed = report["failure"]
+            print(f"{_name(path)}:{line}: {what}\n--- printed last\n{printed}\n---", flush=True)
+            problems.append((path, line, what))
     if not_run:
         print(f"\nnot run: {len(not_run)}")
     for path, line, reason in not_run:
@@ -62,6 +64,14 @@ def _give_up(number: int, _) -> None:
     for process in playing.copy():
         process.kill()
     sys.exit(128 + number)
+
+
+def _play_all(pages: list[Path], binary: str) -> Iterator[tuple[Path, dict, float]]:
+    # A Kubernetes keeps a small machine busy, so these pages run alone.
+    alone = [path for path in pages if kubernetes.is_needed(page.steps(path))]
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        yield from pool.map(lambda path: _play(path, binary), [path for path in pages if path not in alone])
+    yield from (_play(path, binary) for path in alone)
 
 
 def _play(path: Path, binary: str) -> tuple[Path, dict, float]:

@@ -14,6 +14,7 @@ BRIDGE = "machines"
 # The machines that a page names have the addresses 10.0.0.1 and up. The machine without a name is the reader's own.
 NETWORK = "10.0.0"
 HERE, OWN = "here", 100
+ROUTER = 200
 ENVIRONMENT = {
     "HOME": "/home/me",
     "LANG": "C.UTF-8",
@@ -41,6 +42,8 @@ class Machines:
         self._tools = tools
         self._homes = folder / "homes"
         self._machines: dict[str, int] = {}
+        # Networks behind the router.
+        self._routes: list[str] = []
         self._numbers = {name: number for number, name in enumerate((name for name in names if name), 1)} | {"": OWN}
         for name in self._numbers:
             (self.home(name) / "rookery").mkdir(parents=True)
@@ -57,6 +60,11 @@ class Machines:
             self._machines[name] = self._start(name, self._numbers[name])
         return Terminal(self._machines[name])
 
+    def add_router(self, pid: int, network: str) -> None:
+        """Machines that start later reach `network` through the network namespace of this process."""
+        _connect(pid, ROUTER, [])
+        self._routes.append(network)
+
     def _start(self, name: str, number: int) -> int:
         """Starts a machine and returns the PID of its first process."""
         root = self._folder / f"root{number}"
@@ -69,12 +77,7 @@ class Machines:
         if not process.stdout or process.stdout.readline() != "up\n":
             raise OSError(f"the machine {name or HERE} did not start")
         first = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
-        end = f"machine{number}"
-        _ip("link", "add", end, "type", "veth", "peer", "name", "eth0", "netns", str(first))
-        _ip("link", "set", end, "master", BRIDGE, "up")
-        inside = ["nsenter", f"--target={first}", "--net"]
-        _ip("address", "add", f"{NETWORK}.{number}/24", "dev", "eth0", inside=inside)
-        _ip("link", "set", "eth0", "up", inside=inside)
+        _connect(first, number, self._routes)
         return first
 
 
@@ -107,6 +110,18 @@ class Terminal:
 
     def type(self, text: str) -> None:
         os.write(self.screen, text.encode())
+
+
+def _connect(pid: int, number: int, routes: list[str]) -> None:
+    """Connects the network namespace of a process to the bridge."""
+    end = f"machine{number}"
+    _ip("link", "add", end, "type", "veth", "peer", "name", "eth0", "netns", str(pid))
+    _ip("link", "set", end, "master", BRIDGE, "up")
+    inside = ["nsenter", f"--target={pid}", "--net"]
+    _ip("address", "add", f"{NETWORK}.{number}/24", "dev", "eth0", inside=inside)
+    _ip("link", "set", "eth0", "up", inside=inside)
+    for network in routes:
+        _ip("route", "add", network, "via", f"{NETWORK}.{ROUTER}", inside=inside)
 
 
 def _ip(*arguments: str, inside: Sequence[str] = ()) -> None:

@@ -12,17 +12,19 @@ import selectors
 import subprocess
 import sys
 import time
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
+import kubernetes
 import page
 from machine import Machines, Terminal
 
 # The longest time that a command or its output may take, seconds.
 PATIENCE_S = 60
-# Commands that need Kubernetes.
-KUBERNETES = re.compile(r"^(kubectl|helm) ", re.MULTILINE)
+# The same on Kubernetes, where one command may replace all pods.
+KUBERNETES_PATIENCE_S = 300
 # Lines of output that a failure shows.
 SHOWN = 60
 # The reader's answers to questions of a program.
@@ -53,9 +55,9 @@ class Running(NamedTuple):
 class Reader:
     """Runs the steps of a page. The output of all terminals is collected in one text, in the order of arrival."""
 
-    def __init__(self, steps: list[page.Step], folder: Path, tools: list[Path]):
-        names = dict.fromkeys(step.machine for step in steps if isinstance(step, page.Commands | page.File))
-        self._machines = Machines(folder, list(names), tools)
+    def __init__(self, machines: Machines, patience_s: int):
+        self._machines = machines
+        self._patience_s = patience_s
         self._terminals: dict[str, Terminal] = {}
         # Commands that are still running, with their terminals.
         self._busy: list[Running] = []
@@ -92,7 +94,7 @@ class Reader:
                 continue
             said = re.search(r"#.*\bexit code (\d+)", command)
             expected = int(said[1]) if said else 0
-            deadline = time.monotonic() + PATIENCE_S
+            deadline = time.monotonic() + self._patience_s
             while (code := self._end_of(terminal, line, command)) != expected:
                 if time.monotonic() > deadline or not re.search(r"#.*\bafter a moment\b", command):
                     raise Failed(line, f"exit code {code} of: {command}")
@@ -141,11 +143,11 @@ class Reader:
             raise Failed(step.line, f"exit code {code} after Ctrl-C of: {running.command}")
 
     def _wait(self, holds, line: int, otherwise: str) -> None:
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + self._patience_s
         while not holds():
             left = deadline - time.monotonic()
             if left <= 0:
-                raise Failed(line, f"within {PATIENCE_S} s, {otherwise}")
+                raise Failed(line, f"within {self._patience_s} s, {otherwise}")
             self._read(left)
             for running in self._busy:
                 # A command that was killed or interrupted has another exit code.
@@ -189,36 +191,31 @@ def _commands(block: page.Commands) -> list[tuple[int, str]]:
     return found
 
 
-def _prepare(path: Path, steps: list[page.Step], binary: Path, folder: Path) -> str | None:
-    """Starts Kubernetes if the page needs it. Returns a reason if the page cannot run here."""
+def _obstacle(path: Path, needs_kubernetes: bool) -> str | None:
+    """Why the page cannot run here."""
     # Root in a user namespace is not enough: it has no other users.
     is_root = "4294967295" in Path("/proc/self/uid_map").read_text()
     if page.TAKES_ROOT in path.read_text() and not is_root:
         return "needs root"
-    if not any(isinstance(step, page.Commands) and KUBERNETES.search(step.text) for step in steps):
-        return None
-    python = Path(os.environ.get("ROOKERY_TEST_TOOLS", "")) / "helm/bin/python"
-    if not is_root or not python.exists():
-        return "needs root and the tools of `scripts/test-tools helm-linters`"
-    server = subprocess.Popen(
-        [python, Path(__file__).with_name("kubernetes.py"), binary, folder / "lab", folder / "homes/kubernetes"],
-        stdout=subprocess.PIPE, text=True,
-    )
-    if not server.stdout or server.stdout.readline() != "up\n":
-        raise OSError("Kubernetes for the page did not start")
-    return None
+    return kubernetes.obstacle() if needs_kubernetes else None
 
 
 def main() -> None:
     path, folder, tools = Path(sys.argv[1]), Path(sys.argv[2]), [Path(tool) for tool in sys.argv[3:]]
     subprocess.run(["mount", "-t", "tmpfs", "tmpfs", folder], check=True)
     steps = page.steps(path)
-    reader = Reader(steps, folder, tools)
+    needs_kubernetes = kubernetes.is_needed(steps)
+    if needs_kubernetes:
+        tools += kubernetes.clients()
+    names = dict.fromkeys(step.machine for step in steps if isinstance(step, page.Commands | page.File))
+    machines = Machines(folder, list(names), tools)
+    reader = Reader(machines, KUBERNETES_PATIENCE_S if needs_kubernetes else PATIENCE_S)
     try:
-        if reason := _prepare(path, steps, tools[0], folder):
+        if reason := _obstacle(path, needs_kubernetes):
             reader.report.not_run.append((1, reason))
         else:
-            reader.follow(steps)
+            with kubernetes.running(machines, tools[0]) if needs_kubernetes else nullcontext():
+                reader.follow(steps)
     except Failed as failed:
         last = "\n".join(reader.text.splitlines()[-SHOWN:])
         reader.report.failure = (failed.line, str(failed), last)

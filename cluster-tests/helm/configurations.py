@@ -4,15 +4,16 @@ import os
 import subprocess
 from pathlib import Path
 
-import lint
+import chart
+from harness.commands import self_signed_certificate
 
 
 def problems(binary: str, folder: Path) -> list[str]:
     """`folder` gets the files that the configurations refer to."""
     make_secrets(folder)
     found = []
-    for name, values in lint.values_files().items():
-        objects = {(value["kind"], value["metadata"]["name"]): value for value in lint.render(values)}
+    for name, values in chart.values_files().items():
+        objects = {(value["kind"], value["metadata"]["name"]): value for value in chart.render(values)}
         config = folder / "rookery.toml"
         config.write_text(objects["ConfigMap", "rookery"]["data"]["rookery.toml"])
         container, *_ = objects["StatefulSet", "rookery"]["spec"]["template"]["spec"]["containers"]
@@ -37,9 +38,4 @@ def environment(container: dict, folder: Path) -> dict[str, str]:
 def make_secrets(folder: Path) -> None:
     for name in ("join-secret", "api-token"):
         (folder / name).write_text(os.urandom(24).hex())
-    subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-noenc",
-         "-subj", "/CN=rookery", "-keyout", folder / "tls.key", "-out", folder / "tls.crt"],
-        check=True, capture_output=True,
-    )
-    (folder / "ca.crt").write_bytes((folder / "tls.crt").read_bytes())
+    self_signed_certificate(folder, "rookery")

@@ -1,7 +1,8 @@
-"""Renders the chart with many values and checks the output with Helm's linter, the schemas of several Kubernetes
-versions and checkov. Needs neither root nor a network.
+"""Renders the chart with many values, with Helm 3 and 4, and checks the output with `helm lint` and the schemas of
+several Kubernetes versions. Needs neither root nor a cluster.
 
-    lint.py CHECKOV
+    lint.py            everything but checkov, which is slow
+    lint.py CHECKOV    only checkov, with this executable
 """
 
 import re
@@ -14,13 +15,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import helm_python as helm
 import yaml
 
+import validation
 import values_table
-from lab import rules
+from chart import CHART, HELMS, Refused, lint, render, values_files
 
-CHART = Path(__file__).parents[2] / "helm"
 # The oldest version that Chart.yaml allows, a common one, and the newest.
 VERSIONS = ["1.27", "1.33", "1.37"]
 # Invalid values, with a word that the error must contain.
@@ -105,43 +105,35 @@ MEANINGS: list[tuple[dict | str, str, object]] = [
 ]
 
 
-def render(values: dict, path: Path = CHART) -> list[dict]:
-    """Renders all objects. Raises `helm.HelmError`."""
-    with helm.Chart.load(str(path)) as chart:
-        chart.validate_schema(values)
-        files = chart.render(values, name="rookery", namespace="mqtt")
-    manifests = [text for name, text in sorted(files.items()) if not name.endswith(".txt")]
-    return [value for text in manifests for value in yaml.safe_load_all(text) if value]
-
-
-def values_files() -> dict[str, dict]:
-    """The values to test the chart with, by name."""
-    files = sorted((CHART / "ci").glob("*.yaml"))
-    return {"defaults": {}} | {file.stem: yaml.safe_load(file.read_text()) for file in files}
-
-
 def findings(values: dict) -> list[str]:
-    linted = helm.lint(str(CHART), values, strict=True)
-    found = [f"{m['path']}: {m['error']}" for m in linted["messages"] if m["severity"] >= 2] + linted["errors"]
+    found = [f"{helm} lint: {output}" for helm in HELMS if (output := lint(values, helm))]
+    helm_4, helm_3 = (without_secrets(render(values, helm=helm)) for helm in HELMS)
+    if helm_3 != helm_4:
+        found.append("Helm 3 and Helm 4 render different objects")
     seen = set()
     for value in render(values):
         name = f"{value['kind']} {value['metadata']['name']}"
         if name in seen:
             found.append(f"{name} occurs twice")
         seen.add(name)
-        problems = ((version, rules.problem(value, version)) for version in VERSIONS)
+        problems = ((version, validation.problem(value, version)) for version in VERSIONS)
         found += [f"{name}: Kubernetes {version}: {problem}" for version, problem in problems if problem]
     print(f"  {len(seen)} objects, Kubernetes {', '.join(VERSIONS)}")
     return found
 
 
-def refusals() -> list[str]:
+def without_secrets(objects: list[dict]) -> list[dict]:
+    """Generated secrets differ with each rendering."""
+    return [value for value in objects if value["kind"] != "Secret"]
+
+
+def refusals(helm: str) -> list[str]:
     found = []
     for values, word in REFUSED:
         try:
-            render(values)
+            render(values, helm=helm)
             found.append(f"{values} was not refused")
-        except helm.HelmError as error:
+        except Refused as error:
             if word not in str(error):
                 found.append(f"{values} was refused for another reason: {error}")
     return found
@@ -175,8 +167,7 @@ def earlier_values() -> list[str]:
     with tempfile.TemporaryDirectory() as folder:
         shutil.copytree(CHART, folder, dirs_exist_ok=True)
         (Path(folder) / "values.yaml").write_text(yaml.safe_dump(defaults))
-        objects = {chart: render({}, chart) for chart in (CHART, Path(folder))}
-    now, then = ([value for value in made if value["kind"] != "Secret"] for made in objects.values())
+        now, then = (without_secrets(render({}, chart)) for chart in (CHART, Path(folder)))
     return [] if now == then else ["without the new values, the objects differ"]
 
 
@@ -204,12 +195,13 @@ def main() -> None:
     checks: dict[str, Callable[[], list[str]]] = {
         f"values: {name}": partial(findings, values) for name, values in values_files().items()
     }
-    checks["invalid values"] = refusals
+    checks |= {f"invalid values: {helm}": partial(refusals, helm) for helm in HELMS}
     checks["effects of values"] = meanings
     checks["values of an earlier chart"] = earlier_values
     checks["the version"] = versions
     checks["the table in docs/how-to/helm.md"] = values_table.differences
-    checks["checkov"] = lambda: best_practices(sys.argv[1])
+    if sys.argv[1:]:
+        checks = {"checkov": partial(best_practices, sys.argv[1])}
     failed = False
     for name, check in checks.items():
         print(name, flush=True)

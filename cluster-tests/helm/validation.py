@@ -1,4 +1,4 @@
-"""Finds errors for which a real API server would refuse an object."""
+"""Validates objects for Kubernetes versions and custom resources that the test cluster does not have."""
 
 import json
 from pathlib import Path
@@ -7,25 +7,19 @@ import jsonschema
 import kubernetes_validate
 
 # Custom resources, with the fields that the chart uses.
-EXTENSIONS = json.loads((Path(__file__).parent / "extensions.json").read_text())
-
-# The mutable fields in the spec of a StatefulSet.
-MUTABLE = {
-    "replicas", "ordinals", "template", "updateStrategy", "minReadySeconds",
-    "persistentVolumeClaimRetentionPolicy",
-}
+CUSTOM_RESOURCES = json.loads(Path(__file__).with_name("custom-resources.json").read_text())
 
 
-def problem(value: dict, version: str, before: dict | None = None) -> str | None:
-    """Why this version of Kubernetes would refuse the object, which may replace `before`."""
-    return _against_schema(value, version) or _in_itself(value) or _as_a_change(value, before)
+def problem(value: dict, version: str) -> str | None:
+    """Why this version of Kubernetes would refuse the object."""
+    return _against_schema(value, version) or _in_itself(value)
 
 
 def _against_schema(value: dict, version: str) -> str | None:
     value = {key: part for key, part in value.items() if key != "status"}
     try:
-        if value.get("kind") in EXTENSIONS:
-            jsonschema.validate(value, EXTENSIONS[value["kind"]])
+        if value.get("kind") in CUSTOM_RESOURCES:
+            jsonschema.validate(value, CUSTOM_RESOURCES[value["kind"]])
         else:
             kubernetes_validate.validate(value, version, strict=True)
     except (jsonschema.ValidationError, kubernetes_validate.ValidationError) as error:
@@ -54,20 +48,4 @@ def _in_itself(value: dict) -> str | None:
         for mount in container.get("volumeMounts", []):
             if mount["name"] not in volumes:
                 return f"{container['name']} mounts {mount['name']}, which is not a volume"
-    return None
-
-
-def _as_a_change(value: dict, before: dict | None) -> str | None:
-    if before is None:
-        return None
-    if value["kind"] == "Job" and value["spec"]["template"] != before["spec"]["template"]:
-        return "spec.template: field is immutable"
-    if value["kind"] != "StatefulSet":
-        return None
-
-    def frozen(spec):
-        return {key: part for key, part in spec.items() if key not in MUTABLE}
-
-    if frozen(value["spec"]) != frozen(before["spec"]):
-        return f"spec: Forbidden: only {', '.join(sorted(MUTABLE))} may change"
     return None

@@ -1,0 +1,1 @@
+"""Tests of the chart on Kubernetes, one module each. run.py runs them."""
