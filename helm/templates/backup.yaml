@@ -49,6 +49,8 @@ spec:
         rules:
           - action: FailJob
             onExitCodes: { containerName: rookery, operator: In, values: [5] }
+            # Required by the schema of Kubernetes 1.27.
+            onPodConditions: []
       template:
         {{- include "rookery.commandPod" (dict "root" $ "commands" (list $save (list "backup" "check" $path) $list)
             "credentials" true "retryOn" "7" "volumes" $volumes "after" $backup.containers) | nindent 8 }}
