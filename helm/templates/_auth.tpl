@@ -6,7 +6,11 @@ With anonymous clients there is no first user: once there are users, what no rul
 */}}
 {{- define "rookery.auth" -}}
 {{- $auth := .Values.auth }}
-{{- $before := dig "data" "auth.json" "{}" (lookup "v1" "ConfigMap" .Release.Namespace (include "rookery.name" .)) | fromJson }}
+{{- $before := dict }}
+{{- if not .Release.IsInstall }}
+{{- $applied := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-applied-auth" (include "rookery.name" .)) }}
+{{- $before = dig "data" "auth.json" "{}" $applied | fromJson }}
+{{- end }}
 {{- $passwords := dict }}
 {{- $own := list }}
 {{- with $auth.allowAnonymous | ternary "" $auth.user }}

@@ -26,17 +26,17 @@ allowed anonymous clients. With `recover`, no node runs.
 {{- $commands = prepend $commands (concat $wait $api) }}
 {{- end }}
 {{- $template := include "rookery.commandPod" (merge (dict "commands" $commands "volumes" $volumes) $pod) }}
-{{ include "rookery.hookJob" (merge (dict "hook" "post-install,post-upgrade" "pod" $template) $job) }}
+{{ include "rookery.hookJob" (merge (dict "hook" "post-install,post-upgrade" "weight" 2 "pod" $template) $job) }}
 {{- end }}
 
 {{- if include "rookery.connected" . }}
 {{- /*
 A rollback runs the stored hooks of the old revision, which cannot know what came later. This ConfigMap tells them: an
-upgrade replaces it before it changes anything, and a rollback only after its job has read it.
+upgrade replaces it just before its job, and a rollback only after its job has read it.
 */}}
 {{- $applied := printf "%s-applied-auth" $name }}
 ---
-{{ include "rookery.hookConfigMap" (dict "root" . "name" $applied "hook" "pre-install,pre-upgrade,post-rollback"
+{{ include "rookery.hookConfigMap" (dict "root" . "name" $applied "hook" "post-install,post-upgrade,post-rollback"
     "weight" 1 "data" (dict "auth.json" $auth)) }}
 {{- $volumes = append $volumes (dict "name" "applied" "configMap" (dict "name" $applied "optional" true) "mountPath" "/run/applied") }}
 {{- $commands := list (append $apply "--revert=/run/applied/auth.json") }}
