@@ -4,8 +4,8 @@
 {{- end }}
 
 {{/*
-The volume with the nodes' configuration. The later source wins, so a pod keeps the configuration of its own revision,
-even if it is recreated during a rollout. The first is the fallback for tools that skip hooks.
+The volume with the nodes' configuration. The later source wins, so a container that restarts during a rollout keeps
+the configuration of its pod's revision. The first is the fallback for tools that skip hooks.
 */}}
 {{- define "rookery.configVolume" -}}
 name: config
