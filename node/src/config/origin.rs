@@ -7,7 +7,7 @@ use std::sync::Arc;
 use util::settings::{Applies, Section};
 
 use super::check::check;
-use super::error::{ConfigError, Place};
+use super::error::{ConfigError, Place, Problem};
 use super::{Config, SECTIONS};
 
 /// Where each key was last set, by dotted path; absent keys have their defaults.
@@ -97,18 +97,31 @@ impl Effective {
     /// # Errors
     /// As [`Self::check`].
     pub fn check_except_files_in(&self, absent: &[PathBuf]) -> Result<(), ConfigError> {
-        let is_absent = |value: &str| {
-            absent.iter().any(|dir| Path::new(value.trim_matches(['"', '\''])).starts_with(dir))
-        };
         let keys = self.keys();
-        let skipped: Vec<String> = keys
-            .iter()
-            .filter(|key| key.value.as_deref().is_some_and(is_absent))
-            .map(EffectiveKey::path)
-            .collect();
+        let path_of = |key: &EffectiveKey<'_>| {
+            PathBuf::from(key.value.as_deref().unwrap_or_default().trim_matches(['"', '\'']))
+        };
+        let is_absent = |key: &EffectiveKey<'_>| absent.iter().any(|dir| path_of(key).starts_with(dir));
+        let mut found = Vec::new();
+        check(&self.config, &mut found);
         let mut problems = Vec::new();
-        check(&self.config, &mut problems);
-        problems.retain(|problem| !skipped.contains(&problem.place.to_string()));
+        for problem in found {
+            let Some(skipped) =
+                keys.iter().find(|key| is_absent(key) && key.path() == problem.place.to_string())
+            else {
+                problems.push(problem);
+                continue;
+            };
+            // Loading a section stops at its first unreadable file, so its other files have not been opened.
+            for key in keys.iter().filter(|key| key.section == skipped.section && key.name.ends_with("_file"))
+            {
+                let path = path_of(key);
+                if path != Path::new("") && !is_absent(key) && !path.exists() {
+                    let place = Place::KeyOf { section: key.section, key: key.name };
+                    problems.push(Problem::new(place, format!("{} does not exist", path.display())));
+                }
+            }
+        }
         if problems.is_empty() { Ok(()) } else { Err(ConfigError { problems }) }
     }
 

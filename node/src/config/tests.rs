@@ -610,11 +610,15 @@ fn only_files_in_absent_directories_are_exempt_from_the_check() {
         "api.cert_file=/absent/tls/tls.crt",
         "api.key_file=/absent/tls/tls.key",
         "auth.scram_users_file=/absent-too/users",
+        "listeners.tls.bind=127.0.0.1:8883",
+        "listeners.tls.cert_file=/absent/tls/tls.crt",
+        "listeners.tls.key_file=/absent/tls/tls.key",
+        "listeners.tls.ca_file=/nowhere/ca.crt",
         "cluster.election_min_ms=400",
     ];
     let effective =
         Config::read(None, std::iter::empty(), &assignments.map(String::from)).expect("valid keys");
-    let error = effective.check_except_files_in(&["/absent".into()]).expect_err("two problems remain");
+    let error = effective.check_except_files_in(&["/absent".into()]).expect_err("problems remain");
     let places: Vec<String> = error.problems.iter().map(|problem| problem.place.to_string()).collect();
-    assert_eq!(places, ["auth.scram_users_file", "cluster.election_max_ms"]);
+    assert_eq!(places, ["auth.scram_users_file", "cluster.election_max_ms", "listeners.tls.ca_file"]);
 }
