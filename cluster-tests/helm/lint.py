@@ -5,6 +5,7 @@ several Kubernetes versions. Needs neither root nor a cluster.
     lint.py CHECKOV    only checkov, with this executable
 """
 
+import json
 import re
 import shutil
 import subprocess
@@ -23,6 +24,16 @@ from chart import CHART, HELMS, Refused, lint, render, values_files
 
 # The oldest version that Chart.yaml allows, a common one, and the newest.
 VERSIONS = ["1.27", "1.33", "1.37"]
+# Values that earlier versions of the chart did not have.
+ADDED_LATER = [
+    "commonLabels", "recover", "backup", "test", "extraObjects", "configCheck", "dashboard", "image.registry",
+    "auth.users", "auth.usersSecret", "auth.rules", "api.service", "drain.delaySeconds",
+]
+# Rules of checkov that do not apply to an object, by its name without the hash.
+EXEMPT = {
+    "rookery-init-secrets": ["CKV_K8S_38=it needs its token to create the Secrets"],
+    "rookery-test": ["CKV_K8S_8=it runs to completion", "CKV_K8S_9=it runs to completion"],
+}
 # Invalid values, with a word that the error must contain.
 REFUSED: list[tuple[dict, str]] = [
     ({"replicas": 2}, "replicas"),
@@ -40,21 +51,28 @@ REFUSED: list[tuple[dict, str]] = [
     ({"recover": "yes"}, "recover"),
     ({"recover": "rookery-3"}, "not a node of this release"),
     ({"backup": {"schedules": {"every-night-at-two-and-once-more-at-noon": "0 2,12 * * *"}}}, "too long a name"),
+    ({"backup": {"keep": 0}}, "keep"),
+    ({"drain": {"delaySeconds": -1}}, "delaySeconds"),
+    ({"dashboard": {"ingress": {"enabled": True}}}, "dashboard.ingress.host"),
 ]
 POD = "StatefulSet rookery spec template spec"
-TEST = "Job rookery-test spec template spec"
+TEST = "Pod rookery-test spec"
 BACKUP = "CronJob rookery-backup-night spec jobTemplate spec template spec"
 JOB = "Job rookery-first-user spec template"
 RECOVER = "Job rookery-2-recover spec template spec"
 DRY_RUN = "Job rookery-0-dry-run spec template spec"
 ENV = f"{POD} containers rookery env"
+DRAIN = f"{POD} containers rookery lifecycle preStop exec command"
+DASHBOARD = "Ingress rookery-dashboard"
 PROXY = {"proxyProtocol": {"enabled": True, "trusted": ["10.0.0.0/8"]}}
 SECRET = "{apiVersion: v1, kind: Secret, metadata: {name: '{{ .Release.Name }}-more'}, stringData: {a: b}}"
-RULES = 'allow user "rookery" any #\ndeny any x\n'
+RULES = ['allow user "rookery" any #', "deny any x"]
 BACKUPS = {"schedules": {"night": "30 2 * * *"}}
 ISSUER = {"enabled": True, "certManager": {"issuerRef": {"name": "ours"}}}
 TLS_ALONE = {"listeners": {"tcp": False}, "tls": ISSUER}
-# What values lead to: the path of a part of an object, and its value. None: it does not exist.
+ANNOTATED = {"ingress": {"enabled": True, "host": "a.example.org", "annotations": {"a": "b"}}}
+# What values lead to: the path of a part of an object, and its value. None: it does not exist. A path continues into
+# strings that contain JSON, such as the commands of a job.
 MEANINGS: list[tuple[dict | str, str, object]] = [
     ({"service": {"type": "LoadBalancer"}}, "Service rookery spec externalTrafficPolicy", "Local"),
     ({"service": {"ports": {"mqtt": 2883}}}, "Service rookery spec ports mqtt port", 2883),
@@ -81,11 +99,12 @@ MEANINGS: list[tuple[dict | str, str, object]] = [
     ({"commonLabels": {"team": "iot"}}, "StatefulSet rookery spec selector matchLabels team", None),
     ({"commonLabels": {"helm.sh/chart": "x"}}, "Service rookery metadata labels helm.sh/chart", "rookery-0.1.0"),
     ({"extraObjects": [SECRET]}, "Secret rookery-more stringData a", "b"),
-    ({"auth": {"rules": ["deny any x"]}}, "ConfigMap rookery data rules.txt", RULES),
-    ({"backup": BACKUPS}, f"{BACKUP} containers rookery args 1", "check"),
+    ({"auth": {"rules": ["deny any x"]}}, "ConfigMap rookery data auth.json rules", RULES),
+    ({"backup": BACKUPS}, f"{BACKUP} containers rookery args 3 2", "--keep=5"),
+    ({"backup": BACKUPS}, f"{BACKUP} containers rookery args 4 1", "check"),
     ({"backup": BACKUPS}, f"{BACKUP} volumes backups persistentVolumeClaim claimName", "rookery-backups"),
     ({"backup": BACKUPS | {"containers": [{"name": "copy"}]}}, f"{BACKUP} containers 0 name", "copy"),
-    ({"backup": BACKUPS | {"containers": [{"name": "copy"}]}}, f"{BACKUP} initContainers step-2 args 1", "check"),
+    ({"backup": BACKUPS | {"containers": [{"name": "copy"}]}}, f"{BACKUP} initContainers rookery args 4 1", "check"),
     ({"recover": "rookery-2"}, "StatefulSet rookery spec replicas", 0),
     ({"recover": "rookery-2"}, "StatefulSet rookery spec persistentVolumeClaimRetentionPolicy whenScaled", "Retain"),
     ({"recover": "rookery-2"}, f"{RECOVER} containers rookery args 4", "--yes"),
@@ -94,11 +113,20 @@ MEANINGS: list[tuple[dict | str, str, object]] = [
     ("recover", "Job rookery-4-recover spec template spec volumes tls secret secretName", "rookery-tls"),
     ("recover", f"{ENV} ROOKERY__CLUSTER__EXPECT value", "4"),
     ({"recover": "dry-run"}, f"{DRY_RUN} containers rookery args 4", "--dry-run"),
+    ({}, "StatefulSet rookery spec persistentVolumeClaimRetentionPolicy whenScaled", "Retain"),
+    ({}, f"{DRAIN} 3", "--delay=0s"),
+    ({"service": {"type": "LoadBalancer"}}, f"{DRAIN} 3", "--delay=15s"),
+    ({"service": {"type": "LoadBalancer"}, "drain": {"delaySeconds": 0}}, f"{DRAIN} 3", "--delay=0s"),
+    ({"drain": {"delaySeconds": 40}}, f"{POD} terminationGracePeriodSeconds", 160),
+    ("production", f"{DASHBOARD} spec ingressClassName", "nginx"),
+    ("production", f"{DASHBOARD} spec tls 0", {"hosts": ["rookery.example.org"], "secretName": "dashboard"}),
+    ({"dashboard": ANNOTATED}, f"{DASHBOARD} metadata annotations a", "b"),
+    ({"dashboard": ANNOTATED}, f"{DASHBOARD} spec tls", None),
     # There is a suitable test for all listeners.
-    ({}, f"{TEST} initContainers step-2 args 2", "--url=mqtt://rookery-0.rookery-peers.mqtt.svc:1883"),
-    (TLS_ALONE, f"{TEST} initContainers step-2 args 2", "--url=mqtts://rookery.mqtt.svc:8883"),
-    ("production", f"{TEST} containers rookery args 1", "status"),
-    ("proxied", f"{TEST} containers rookery args 1", "status"),
+    ({}, f"{TEST} containers rookery args 3 2", "--url=mqtt://rookery-0.rookery-peers.mqtt.svc:1883"),
+    (TLS_ALONE, f"{TEST} containers rookery args 3 2", "--url=mqtts://rookery.mqtt.svc:8883"),
+    ("production", f"{TEST} containers rookery args -1 1", "status"),
+    ("proxied", f"{TEST} containers rookery args -1 1", "status"),
     (PROXY, f"{ENV} ROOKERY__LISTENERS__WS__PROXY_PROTOCOL value", "true"),
     (PROXY | {"ingress": {"enabled": True}}, f"{ENV} ROOKERY__LISTENERS__WS__PROXY_PROTOCOL", None),
     (PROXY | {"ingress": {"enabled": True}}, f"{ENV} ROOKERY__LISTENERS__TCP__PROXY_PROTOCOL value", "true"),
@@ -107,8 +135,8 @@ MEANINGS: list[tuple[dict | str, str, object]] = [
 
 def findings(values: dict) -> list[str]:
     found = [f"{helm} lint: {output}" for helm in HELMS if (output := lint(values, helm))]
-    helm_4, helm_3 = (without_secrets(render(values, helm=helm)) for helm in HELMS)
-    if helm_3 != helm_4:
+    # Also fails if rendering is not deterministic, which GitOps tools rely on.
+    if render(values, helm="helm3") != render(values):
         found.append("Helm 3 and Helm 4 render different objects")
     seen = set()
     for value in render(values):
@@ -120,11 +148,6 @@ def findings(values: dict) -> list[str]:
         found += [f"{name}: Kubernetes {version}: {problem}" for version, problem in problems if problem]
     print(f"  {len(seen)} objects, Kubernetes {', '.join(VERSIONS)}")
     return found
-
-
-def without_secrets(objects: list[dict]) -> list[dict]:
-    """Generated secrets differ with each rendering."""
-    return [value for value in objects if value["kind"] != "Secret"]
 
 
 def refusals(helm: str) -> list[str]:
@@ -142,33 +165,55 @@ def refusals(helm: str) -> list[str]:
 def meanings() -> list[str]:
     found = []
     for values, way, expected in MEANINGS:
-        kind, name, *steps = way.split()
         objects = render(values_files()[values] if isinstance(values, str) else values)
-        part: Any = next(value for value in objects if (value["kind"], value["metadata"]["name"]) == (kind, name))
-        for step in steps:
-            if isinstance(part, list):
-                part = dict(enumerate(part)) | {entry.get("name"): entry for entry in part if isinstance(entry, dict)}
-            part = part.get(int(step) if step.isdigit() else step)
-            if part is None:
-                break
-        if part != expected:
+        if (part := select(objects, way)) != expected:
             found.append(f"{values}: {way} is {part!r} instead of {expected!r}")
+    return found
+
+
+def select(objects: list[dict], way: str) -> object:
+    kind, name, *steps = way.split()
+    # The name of a job may end with a hash of its content.
+    named = re.compile(rf"{name}(-[0-9a-f]{{8}})?")
+    matches = [value for value in objects if value["kind"] == kind and named.fullmatch(value["metadata"]["name"])]
+    if len(matches) != 1:
+        return f"one of {len(matches)} objects"
+    part: Any = matches[0]
+    for step in steps:
+        if isinstance(part, str):
+            part = json.loads(part)
+        if isinstance(part, list):
+            by_name = {entry.get("name"): entry for entry in part if isinstance(entry, dict)}
+            part = {str(index): part[index] for index in range(-len(part), len(part))} | by_name
+        if (part := part.get(step)) is None:
+            break
+    return part
+
+
+def job_containers() -> list[str]:
+    """Each container adds seconds to a job, so their number must not grow with the number of users."""
+    users = [f"user-{number}" for number in range(100)]
+    found = []
+    for value in render({"auth": {"users": users, "usersSecret": "users"}, "backup": BACKUPS | {"restore": "night"}}):
+        if value["kind"] in ("CronJob", "Job", "Pod"):
+            spec = value["spec"].get("jobTemplate", value)["spec"]
+            pod = spec["template"]["spec"] if "template" in spec else spec
+            names = [container["name"] for container in pod.get("initContainers", []) + pod["containers"]]
+            if names != ["rookery"]:
+                found.append(f"{value['metadata']['name']} has the containers {names}")
     return found
 
 
 def earlier_values() -> list[str]:
     """`helm upgrade --reuse-values` from an earlier chart lacks the values that were added later."""
     defaults = yaml.safe_load((CHART / "values.yaml").read_text())
-    for name in ("commonLabels", "recover", "backup", "test", "extraObjects"):
-        del defaults[name]
-    del defaults["image"]["registry"]
-    for name in ("users", "usersSecret", "rules"):
-        del defaults["auth"][name]
+    for name in ADDED_LATER:
+        section, _, key = name.rpartition(".")
+        del (defaults[section] if section else defaults)[key]
     with tempfile.TemporaryDirectory() as folder:
         shutil.copytree(CHART, folder, dirs_exist_ok=True)
         (Path(folder) / "values.yaml").write_text(yaml.safe_dump(defaults))
-        now, then = (without_secrets(render({}, chart)) for chart in (CHART, Path(folder)))
-    return [] if now == then else ["without the new values, the objects differ"]
+        return [] if render({}) == render({}, Path(folder)) else ["without the new values, the objects differ"]
 
 
 def versions() -> list[str]:
@@ -183,6 +228,9 @@ def best_practices(checkov: str) -> list[str]:
     objects = render({"image": {"digest": "sha256:" + "0" * 64}})
     for value in objects:
         value["metadata"]["namespace"] = "mqtt"  # Where Helm puts them.
+        skipped = EXEMPT.get(value["metadata"]["name"].rpartition("-")[0], [])
+        annotations = value["metadata"].setdefault("annotations", {})
+        annotations |= {f"checkov.io/skip{number}": rule for number, rule in enumerate(skipped, 1)}
     with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
         yaml.safe_dump_all(objects, file)
         file.flush()
@@ -197,6 +245,7 @@ def main() -> None:
     }
     checks |= {f"invalid values: {helm}": partial(refusals, helm) for helm in HELMS}
     checks["effects of values"] = meanings
+    checks["containers of jobs"] = job_containers
     checks["values of an earlier chart"] = earlier_values
     checks["the version"] = versions
     checks["the table in docs/how-to/helm.md"] = values_table.differences
