@@ -75,7 +75,7 @@ cluster can check what exists there; others check the values.
 {{- end }}
 {{- end }}
 {{- if and $volumes (not $pending) }}
-{{- fail (printf "backup.restore needs a release without data. To give up the current data, uninstall the release, run `kubectl -n %s delete pvc %s`, and install it with backup.restore" $.Release.Namespace (join " " $volumes)) }}
+{{- fail (printf "backup.restore is set, but the release has data volumes. To keep their data, remove backup.restore from the values. To discard it and restore the backup, uninstall the release, run `kubectl -n %s delete pvc %s`, and install it with backup.restore" $.Release.Namespace (join " " $volumes)) }}
 {{- end }}
 {{- end }}
 {{- end }}
