@@ -6,17 +6,15 @@ metadata:
   labels:
     {{- include "rookery.labels" . | nindent 4 }}
     app.kubernetes.io/component: node
-  {{- $annotations := dict }}
+  {{- $annotations := dict "rookery/replicas" (toString .Values.replicas) }}
   {{- with include "rookery.recovered" . }}
   {{- $_ := set $annotations "rookery/recovered" . }}
   {{- end }}
   {{- with (.Values.backup | default dict).restore }}
   {{- $_ := set $annotations "rookery/restore" . }}
   {{- end }}
-  {{- with $annotations }}
   annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+    {{- toYaml $annotations | nindent 4 }}
 spec:
   replicas: {{ empty .Values.recover | ternary .Values.replicas 0 }}
   serviceName: {{ $name }}-peers

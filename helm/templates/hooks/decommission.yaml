@@ -4,9 +4,18 @@ fails, and with it the upgrade, before any pod is deleted. Nodes that were alrea
 attempt skips them.
 */}}
 {{- $name := include "rookery.name" . }}
-{{- $now := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) | int }}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $running := dig "spec" "replicas" 0 $set | int }}
+{{- $now := $running }}
+{{- /* `kubectl scale` stops pods, but they remain members. A recovered cluster has only one. */}}
+{{- if or $running (not (include "rookery.recovered" .)) }}
+{{- $now = max $running (dig "metadata" "annotations" "rookery/replicas" 0 $set | int) | int }}
+{{- end }}
 {{- $wanted := int .Values.replicas }}
 {{- if and (gt $now $wanted) (not .Values.recover) }}
+{{- if not $running }}
+{{- fail (printf "replicas: the release is stopped, so no node can be decommissioned. Start it with replicas=%v first, then scale down" $now) }}
+{{- end }}
 {{- $pace := list (printf "--rate=%v" (int .Values.drain.rate)) (printf "--timeout=%vs" .Values.drain.timeoutSeconds) }}
 {{- $options := concat (list "--yes" "--ignore-not-found") $pace
     (include "rookery.asAdministrator" . | fromYamlArray) }}
