@@ -19,7 +19,6 @@ use util::env;
 use super::authority::Roots;
 use super::testing::{CLUSTER, authority, identity, identity_by};
 use super::*;
-use crate::raft::wire;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -58,7 +57,7 @@ impl Server {
 }
 
 async fn look(channel: PeerChannel) -> Result<TrustState, Status> {
-    let look = pb::KeysLook { wire: wire::WIRE_VERSION, group: wire::GROUP, term: 0 };
+    let look = pb::KeysLook { wire: protocol::WIRE_VERSION, group: protocol::GROUP, term: 0 };
     let answer = tokio::time::timeout(PATIENCE, KeysClient::new(channel).look(look)).await;
     let answer = answer.map_err(|_| Status::deadline_exceeded("no answer"))??;
     Ok(rotation::standing_in(&answer.into_inner()).expect("makes sense"))

@@ -26,9 +26,9 @@ use super::channel::endpoint;
 use super::connection::Caller;
 use super::keyring::Grant;
 use super::member::Member;
+use super::protocol;
 use super::tls;
 use super::token::{JoinToken, member_key};
-use crate::raft::wire;
 
 const NONCE_LEN: usize = 32;
 /// Longest name and address of a newcomer, bytes.
@@ -111,8 +111,8 @@ async fn ask(token: &JoinToken, me: &Member, runtime: &Handle, seed: &str) -> Re
     let mut nonce = [0; NONCE_LEN];
     fill_random(&mut nonce)?;
     let mut request = pb::JoinRequest {
-        wire: wire::WIRE_VERSION,
-        group: wire::GROUP,
+        wire: protocol::WIRE_VERSION,
+        group: protocol::GROUP,
         cluster: token.cluster.0.to_vec().into(),
         expires_s: token.expires_s,
         token_id: token.id.to_vec().into(),
@@ -188,7 +188,7 @@ pub struct JoinService {
 impl JoinService {
     /// Checks a request. Returns the key of its token, and the newcomer.
     fn check(&self, request: &pb::JoinRequest) -> Result<(hmac::Key, Member), Status> {
-        wire::check(request.wire, request.group)?;
+        protocol::check(request.wire, request.group)?;
         if request.cluster[..] != self.member.cluster.0 {
             return Err(Status::permission_denied(format!(
                 "the join token is for another cluster than this node's, {}",

@@ -17,6 +17,7 @@ mod join_secret;
 mod keyring;
 pub mod lease;
 mod member;
+pub(crate) mod protocol;
 mod recent_ips;
 pub(crate) mod rotation;
 mod seek;

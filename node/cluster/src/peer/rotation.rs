@@ -9,7 +9,7 @@ use util::env;
 
 use super::authority::{Authority, Fingerprint};
 use super::keyring::{Keyring, Step, StepError, TrustState};
-use crate::raft::wire;
+use super::protocol;
 
 /// Largest request, bytes: an authority has about 1 KiB.
 const MAX_REQUEST: usize = 64 << 10;
@@ -115,7 +115,7 @@ impl From<StepError> for Status {
 impl Keys for KeysService {
     async fn look(&self, request: Request<pb::KeysLook>) -> Result<Response<pb::KeysStanding>, Status> {
         let pb::KeysLook { wire, group, term } = request.into_inner();
-        wire::check(wire, group)?;
+        protocol::check(wire, group)?;
         if term != 0 {
             self.keyring.promise_soon(term).await?;
         }
@@ -124,7 +124,7 @@ impl Keys for KeysService {
 
     async fn step(&self, request: Request<pb::KeysStep>) -> Result<Response<pb::KeysStanding>, Status> {
         let pb::KeysStep { wire, group, term, step } = request.into_inner();
-        wire::check(wire, group)?;
+        protocol::check(wire, group)?;
         let step = step.and_then(step_in).ok_or_else(|| Status::invalid_argument("not a rotation step"))?;
         self.keyring.carry_out(step, term).await?;
         Ok(Response::new(standing_out(&self.keyring, false)))

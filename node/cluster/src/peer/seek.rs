@@ -21,10 +21,10 @@ use super::connection::Caller;
 use super::join::{MAX_TEXT, REFUSAL_LOG_INTERVAL_MS, put, put_member, speak_over};
 use super::join_secret::JoinSecret;
 use super::member::Member;
+use super::protocol;
 use super::tls::{self, Binding};
 use super::token::JoinToken;
 use super::unreachable::root_cause;
-use crate::raft::wire;
 
 /// Largest request or answer, bytes: enough for many seeds with long names.
 const MAX_MESSAGE: usize = 32 << 10;
@@ -93,8 +93,8 @@ pub async fn seek(secret: &JoinSecret, asked: &Sought, seed: &str) -> Result<(No
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
     let (binding, channel) = connected.map_err(|_| unreachable(&"not in time"))??;
     let mut request = pb::SeekRequest {
-        wire: wire::WIRE_VERSION,
-        group: wire::GROUP,
+        wire: protocol::WIRE_VERSION,
+        group: protocol::GROUP,
         seeker: Some(asked.seeker.clone().into()),
         seeds: asked.seeds.clone(),
         proof: bytes::Bytes::new(),
@@ -139,7 +139,7 @@ pub struct SeekService {
 
 impl SeekService {
     fn check(&self, binding: &Binding, request: &pb::SeekRequest) -> Result<Sought, Status> {
-        wire::check(request.wire, request.group)?;
+        protocol::check(request.wire, request.group)?;
         // A comparison in constant time.
         hmac::verify(self.secret.key(), &request_bytes(binding, request), &request.proof)
             .map_err(|_| Status::permission_denied("it has another join secret than this node"))?;

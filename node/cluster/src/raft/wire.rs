@@ -10,11 +10,9 @@ use state::NodeId;
 
 use super::codec::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use super::types::{Packed, PeerNode, TypeConfig};
+use crate::peer::protocol::Unsupported;
+pub use crate::peer::protocol::{GROUP, WIRE_VERSION, check};
 
-/// Version of the messages. A node refuses any other.
-pub const WIRE_VERSION: u32 = 1;
-/// The only Raft group today.
-pub const GROUP: u32 = 0;
 /// A received pack below this many bytes is copied, because the slice it came in would keep the
 /// whole receive buffer alive for as long as the log keeps the entry.
 const COPY_BELOW_BYTES: usize = 16 * 1024;
@@ -29,10 +27,8 @@ type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
 pub enum Malformed {
     #[error("the message lacks {0}")]
     Missing(&'static str),
-    #[error("the message is of wire version {theirs}, this node speaks {WIRE_VERSION}")]
-    Version { theirs: u32 },
-    #[error("the message is for group {0}, which this node does not have")]
-    Group(u32),
+    #[error(transparent)]
+    Unsupported(#[from] Unsupported),
     #[error("the membership is invalid: {0}")]
     Membership(String),
 }
@@ -40,22 +36,10 @@ pub enum Malformed {
 impl From<Malformed> for tonic::Status {
     fn from(e: Malformed) -> Self {
         match e {
-            Malformed::Version { .. } | Malformed::Group(_) => Self::unimplemented(e.to_string()),
+            Malformed::Unsupported(unsupported) => unsupported.into(),
             _ => Self::invalid_argument(e.to_string()),
         }
     }
-}
-
-/// # Errors
-/// Another version, or a group that does not exist.
-pub fn check(wire: u32, group: u32) -> Result<(), Malformed> {
-    if wire != WIRE_VERSION {
-        return Err(Malformed::Version { theirs: wire });
-    }
-    if group != GROUP {
-        return Err(Malformed::Group(group));
-    }
-    Ok(())
 }
 
 pub fn log_id_out(id: &LogId) -> pb::LogId {
@@ -293,13 +277,6 @@ mod tests {
             let received = append_in(unchecked).expect("well-formed");
             assert_eq!(received.leader_commit, expected, "receiving {commit}");
         }
-    }
-
-    #[test]
-    fn other_versions_and_groups_are_refused() {
-        assert_eq!(check(2, 0), Err(Malformed::Version { theirs: 2 }));
-        assert_eq!(check(1, 5), Err(Malformed::Group(5)));
-        assert_eq!(check(1, 0), Ok(()));
     }
 
     #[test]
