@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use session::overload::{Controller, Inputs, Level, memory_limit_bytes, resident_bytes};
+use session::overload::{Controller, Inputs, Level};
 use session::{Context, Metric};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
@@ -15,6 +15,7 @@ use util::env::{self, Instant};
 
 use super::configuration::Configuration;
 use super::member::Member;
+use super::memory::{memory_limit_bytes, resident_bytes};
 
 /// Time between two samples while the node has no clients to protect, and little else to do.
 const IDLE_PERIOD: Duration = Duration::from_millis(5 * Controller::PERIOD_MS);

@@ -3,7 +3,6 @@
 use std::time::UNIX_EPOCH;
 
 use mqtt::QoS;
-use session::overload::resident_bytes;
 use session::{Counters, Metric, PacketKind};
 use util::env;
 use x509_parser::time::ASN1Time;
@@ -11,6 +10,7 @@ use x509_parser::time::ASN1Time;
 use super::loads::{Load, OVER};
 use crate::server::Node;
 use crate::server::member::Member;
+use crate::server::memory::resident_bytes;
 
 const LEVELS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
 const DROPPED: [Metric; 6] = [

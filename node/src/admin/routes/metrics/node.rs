@@ -5,10 +5,11 @@ use std::fs;
 use auth::Count;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
-use session::overload::{Level, resident_bytes};
+use session::overload::Level;
 
 use super::family::{Family, Series};
 use crate::server::Node;
+use crate::server::resident_bytes;
 
 /// Reads a counter of the authenticators; sets nothing if none has it.
 fn counted(node: &Node, count: Count, to: &mut Series) {
