@@ -173,8 +173,10 @@ mod tests {
     use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
     use super::*;
+    use crate::admin::serve::{ApiSockets, SharedRouter, serve};
+    use crate::admin::socket::AdminSocket;
     use crate::admin::testing::{Here, STRANGER, call};
-    use crate::admin::{Access, AdminSocket, ApiSockets, SharedRouter, router, serve};
+    use crate::admin::{Access, router};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_page_speaks_mqtt_with_its_own_server() {

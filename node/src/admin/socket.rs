@@ -3,7 +3,7 @@
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
-use std::os::unix::net::{SocketAddr, UnixStream};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
@@ -18,8 +18,6 @@ const BACKLOG: i32 = 128;
 /// Why the socket cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    #[error("{} has {} bytes, which is too long for a socket; set api.socket to a shorter path", .0.display(), .0.as_os_str().len())]
-    TooLong(PathBuf),
     #[error("another process listens on {}; stop it, or set api.socket to another path", .0.display())]
     InUse(PathBuf),
     #[error("{} exists and is not a socket; remove it, or set api.socket to another path", .0.display())]
@@ -35,20 +33,11 @@ pub struct AdminSocket {
 }
 
 impl AdminSocket {
-    /// Whether a socket can have this path.
-    ///
-    /// # Errors
-    /// [`SocketError::TooLong`].
-    pub fn check(path: &Path) -> Result<(), SocketError> {
-        SocketAddr::from_pathname(path).map(drop).map_err(|_| SocketError::TooLong(path.to_owned()))
-    }
-
     /// Listens at this path. Replaces the socket of a dead process, and nothing else.
     ///
     /// # Errors
     /// [`SocketError`].
     pub fn bind(path: &Path) -> Result<Self, SocketError> {
-        Self::check(path)?;
         let error = |source| SocketError::Io { path: path.to_owned(), source };
         // Without the lock, two processes that start at once would both find the same dead socket.
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());

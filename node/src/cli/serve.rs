@@ -10,9 +10,10 @@ use tokio::sync::oneshot;
 use super::args::ServeArgs;
 use super::config;
 use super::exit::{Exit, Failure};
+use crate::admin::{self, RunError};
 use crate::config::Sources;
 use crate::logging;
-use crate::server::{self, Configuration, StartError};
+use crate::server::{Configuration, StartError};
 
 /// How long a node may take to stop once its parent is gone.
 const ORPHAN_GRACE: Duration = Duration::from_secs(15);
@@ -39,9 +40,13 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
                 },
             }
         };
-        let ended = server::run(configuration, shutdown).await;
+        let ended = admin::run(configuration, shutdown).await;
         ended.map_err(|error| {
-            let exit = if matches!(error, StartError::Removed(_)) { Exit::Removed } else { Exit::Error };
+            let exit = if matches!(error, RunError::Node(StartError::Removed(_))) {
+                Exit::Removed
+            } else {
+                Exit::Error
+            };
             Failure::new(exit, error.to_string())
         })
     })

@@ -11,8 +11,7 @@ use cluster::peer::lease::{LeaseTimes, SWEEP_MS};
 use net::{Acceptor, Kind, TlsFileError};
 
 use super::error::{Place, Problem};
-use super::{AuthMethod, ClusterConfig, Config, ListenersConfig, TlsConfig};
-use crate::admin::{AdminSocket, load_token};
+use super::{AuthMethod, ClusterConfig, Config, ListenersConfig, TlsConfig, load_token};
 
 /// Least difference between the longest and the shortest election timeout, milliseconds.
 const SPREAD_MS: u64 = 10;
@@ -130,8 +129,14 @@ fn check_exposure(config: &Config, problems: &mut Vec<Problem>) {
 
 /// The administrator's socket and token must be usable.
 fn check_api(config: &Config, problems: &mut Vec<Problem>) {
-    if let Err(error) = AdminSocket::check(&config.api_socket()) {
-        problems.push(Problem::new(Place::Key("api.socket"), error.to_string()));
+    let socket = config.api_socket();
+    if std::os::unix::net::SocketAddr::from_pathname(&socket).is_err() {
+        let what = format!(
+            "{} has {} bytes, which is too long for a socket; set api.socket to a shorter path",
+            socket.display(),
+            socket.as_os_str().len()
+        );
+        problems.push(Problem::new(Place::Key("api.socket"), what));
     }
     if let Err(BadSetting { key, what }) = load_token(&config.api) {
         problems.push(Problem::new(Place::KeyOf { section: "api", key }, what));

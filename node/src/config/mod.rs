@@ -11,6 +11,7 @@ mod page;
 mod schema;
 mod sections;
 mod sources;
+mod token;
 mod value;
 mod warnings;
 
@@ -29,6 +30,7 @@ pub use sections::{
     ApiConfig, AuthConfig, ClientsConfig, ClusterConfig, DrainConfig, FlowsConfig, LimitsConfig, LogConfig,
     MqttConfig, NodeConfig, SharedConfig, TcpConfig, TelemetryConfig, TlsConfig, WsConfig,
 };
+pub use token::load_token;
 pub use value::{AuthMethod, LogFormat};
 
 use auth::{HttpAuthConfig, JwtConfig};

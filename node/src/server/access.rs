@@ -1,4 +1,4 @@
-//! Builds the authentication of clients and of the API from the configuration.
+//! Builds the authentication of clients from the configuration.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,7 +16,6 @@ use tracing::info;
 use util::env;
 
 use super::error::StartError;
-use crate::admin::{self, AdminToken, Hosts, load_token};
 use crate::config::{AuthConfig, AuthMethod, Config};
 
 impl From<&Config> for Permissions {
@@ -147,18 +146,4 @@ pub(super) async fn access(
         .with_client_ids(auth.client_ids)
         .with_throttle(auth.into());
     Ok((access, now))
-}
-
-/// Settings for who may use the API.
-///
-/// # Errors
-/// The administrator's token can no longer be used.
-pub(super) async fn api_access(config: &Config) -> Result<admin::Access, StartError> {
-    let api = config.api.clone();
-    let token = env::blocking(move || load_token(&api)).await.map_err(StartError::Api)?;
-    Ok(admin::Access {
-        hosts: Hosts(vec![config.advertised_peer().host]),
-        token: token.map(AdminToken::new),
-        metrics_public: config.api.metrics_public,
-    })
 }

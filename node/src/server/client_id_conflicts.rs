@@ -9,7 +9,6 @@ use tracing::warn;
 
 use super::member::Member;
 use super::node::Node;
-use crate::admin;
 
 /// How often, and at which interval, to look for the connection that has the client id now: it may not be accepted yet.
 const LOOKS: usize = 10;
@@ -42,7 +41,7 @@ impl Node {
     async fn rival_of(self: &Arc<Self>, client: &str, loser: Option<SocketAddr>) -> Option<SocketAddr> {
         let mut first = None;
         for _ in 0..LOOKS {
-            let found = admin::client_address(self, client).await;
+            let found = self.inquiries.client_address(self, client).await;
             if found.is_some_and(|found| loser.is_none_or(|loser| loser.ip() != found.ip())) {
                 return found;
             }

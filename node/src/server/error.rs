@@ -10,17 +10,11 @@ use cluster::store::OpenError;
 use net::{BindError, TlsFileError};
 use state::NodeId;
 
-use crate::admin::SocketError;
-
 /// Why a node does not start, or cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("{key}: cannot listen on {address}: {source}; stop what uses it, or choose another address")]
     Bind { address: SocketAddr, key: &'static str, source: io::Error },
-    #[error("api.socket: {0}")]
-    Socket(#[from] SocketError),
-    #[error("api.{0}")]
-    Api(BadSetting),
     #[error(transparent)]
     Mqtt(#[from] BindError),
     #[error(transparent)]

@@ -4,14 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use cluster::store::DataDir;
 use tokio::runtime::Handle;
 
-use super::{Configuration, Node, bind, node, open_identity};
+use super::{Configuration, Inquiries, Node, Process};
 use crate::config::Sources;
 
 /// A node that is in no cluster, with its data and its configuration, `rookery.toml`, in this directory.
-pub async fn node(dir: &Path) -> Arc<Node> {
+pub async fn node(dir: &Path, inquiries: Arc<dyn Inquiries>) -> Arc<Node> {
     let file = dir.join("rookery.toml");
     fs::OpenOptions::new().create(true).append(true).open(&file).expect("a file");
     let binds = ["listeners.tcp", "listeners.ws", "api", "cluster"];
@@ -19,12 +18,6 @@ pub async fn node(dir: &Path) -> Arc<Node> {
     assignments.push(format!("node.data_dir={}", dir.join("data").display()));
     let sources = Sources { file: Some(file), assignments };
     let read = sources.read().expect("a good configuration");
-    let configuration = Arc::new(Configuration::new(sources, read));
-    let config = configuration.now();
-    let listeners = bind(&config, 1).await.expect("free ports");
-    let dir = DataDir::new(&config.node.data_dir);
-    let identity = open_identity(&dir, &config).await.expect("a new directory");
-    let info = node::describe(&config, &listeners.mqtt, &listeners.api, &listeners.peer).expect("addresses");
-    let sockets = (listeners.mqtt, listeners.peer, Vec::new());
-    Node::new(configuration, dir, identity, info, Handle::current(), 1, sockets)
+    let (process, _) = Process::with_loops(Configuration::new(sources, read), 1).await.expect("free ports");
+    Node::new(&process.shared, process.identity, process.sockets, Handle::current(), inquiries)
 }

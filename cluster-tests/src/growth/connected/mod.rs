@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rookery::config::Sources;
-use rookery::server::{self, Configuration};
+use rookery::server::Configuration;
 
 pub use crowd::{Lap, People, Step, Turns};
 
@@ -79,8 +79,8 @@ impl Connected {
             let read = sources.read().expect("the node's configuration");
             rookery::logging::init(&read.config().log);
             let runtime = tokio::runtime::Runtime::new().expect("threads");
-            let ended =
-                runtime.block_on(server::run(Configuration::new(sources, read), std::future::pending()));
+            let ended = runtime
+                .block_on(rookery::admin::run(Configuration::new(sources, read), std::future::pending()));
             panic!("the node has ended: {ended:?}");
         });
         let answers = |path: &'static str| {

@@ -11,7 +11,7 @@ use super::cluster::status::{NO_LEASE, cluster_health};
 use crate::admin::caller::Caller;
 use crate::admin::error::ApiError;
 use crate::admin::{ErrorKind, Health, Liveness, Readiness, Startup};
-use crate::server::Node;
+use crate::server::{Node, REMOVED};
 
 /// Replaces the reasons for callers from other machines.
 const HIDDEN_REASONS: &str = "the reasons are shown only on the node's machine";
@@ -56,9 +56,6 @@ pub async fn cluster_healthz(
     let wrong = cluster_health(&node).await.problems();
     probe_response(caller, wrong, |healthy, reasons| Health { healthy, reasons })
 }
-
-/// Why a node that was removed is still running.
-pub const REMOVED: &str = "this node was removed from its cluster; it joins again as a new node when it is restarted (cluster.rejoin)";
 
 /// The whole API of a removed node that stays up: it is alive, so that nothing restarts it, but never ready.
 pub fn removed_router() -> Router {

@@ -31,8 +31,10 @@ use super::configuration::Configuration;
 use super::disk::Disk;
 use super::error::StartError;
 use super::formation::Search;
+use super::frontend::Inquiries;
 use super::member::Member;
 use super::overload::Overload;
+use super::process::{Shared, Sockets};
 use super::reach::Reach;
 use super::survey::Surveys;
 use super::sys::Sys;
@@ -120,6 +122,7 @@ pub struct Node {
     info: NodeInfo,
     runtime: Handle,
     loops: usize,
+    pub(super) inquiries: Arc<dyn Inquiries>,
     member: RwLock<Option<Arc<Member>>>,
     /// Held while the node forms or joins a cluster.
     forming: tokio::sync::Mutex<()>,
@@ -127,7 +130,7 @@ pub struct Node {
     peers_wait: watch::Sender<bool>,
     /// The search for a cluster, with `cluster.expect`.
     pub(super) search: Search,
-    listeners: Mutex<Option<(Vec<Bound>, TcpListener)>>,
+    listeners: Mutex<Option<Sockets>>,
     mqtt: OnceLock<Arc<net::Server>>,
     context: OnceLock<Arc<Context>>,
     front: OnceLock<Arc<Front>>,
@@ -156,30 +159,30 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn new(
-        configuration: Arc<Configuration>,
-        dir: DataDir,
+    pub(super) fn new(
+        shared: &Shared,
         identity: Arc<Identity>,
-        info: NodeInfo,
+        sockets: Sockets,
         runtime: Handle,
-        loops: usize,
-        (mqtt, peer, acceptors): (Vec<Bound>, TcpListener, Vec<Arc<Acceptor>>),
+        inquiries: Arc<dyn Inquiries>,
     ) -> Arc<Self> {
+        let (dir, info) = (shared.dir.clone(), shared.info.clone());
         let (disk, tracer) = (Arc::<Disk>::default(), Tracer::new(&info.name));
         let watched = disk.clone();
         let traces = Traces::start(dir.traces(), tracer.clone(), move || watched.is_short(), &runtime);
         Arc::new(Self {
-            configuration,
+            configuration: shared.configuration.clone(),
             dir,
             identity,
             info,
             runtime,
-            loops,
+            loops: shared.loops,
+            inquiries,
             member: RwLock::new(None),
             forming: tokio::sync::Mutex::new(()),
             peers_wait: watch::channel(false).0,
             search: Search::default(),
-            listeners: Mutex::new(Some((mqtt, peer))),
+            listeners: Mutex::new(Some(sockets)),
             mqtt: OnceLock::new(),
             context: OnceLock::new(),
             front: OnceLock::new(),
@@ -198,7 +201,7 @@ impl Node {
             surveys: Surveys::default(),
             flows: OnceLock::new(),
             flows_revision: watch::channel(0).0,
-            acceptors,
+            acceptors: shared.acceptors.clone(),
             started_at_s: env::wall_ms() / 1_000,
         })
     }

@@ -17,7 +17,6 @@ use tracing::{error, warn};
 use util::env;
 
 use super::{Ended, Node, session_limits};
-use crate::admin;
 use crate::server::access::{Authenticators, access};
 use crate::server::error::StartError;
 use crate::server::formation::receive;
@@ -78,7 +77,7 @@ impl Node {
         };
         let mut stopping = self.stopping.subscribe();
         let traces = member.for_members(traces_server(self.traces.clone()));
-        let inquiry = member.for_members(peer::inquiry_server(admin::answerer(self)));
+        let inquiry = member.for_members(peer::inquiry_server(self.inquiries.answerer(self)));
         let sys = member.for_members(sys::server(self));
         let mut routes = member.routes().add_service(traces).add_service(inquiry).add_service(sys);
         if let Some(secret) = secret {

@@ -1,0 +1,35 @@
+//! The administrator's token, which exists before the node first starts.
+
+use auth::{BadSetting, SecretHash, read_secret};
+use zeroize::Zeroizing;
+
+use super::ApiConfig;
+
+/// Shortest token, characters: nobody guesses 32 random ones.
+const MIN_CHARS: usize = 32;
+/// Longest token, characters: what fits into a header.
+const MAX_CHARS: usize = 1_024;
+
+/// The hash of the token in `api.token_file` or `api.token`; `None`: neither is set. Blocks.
+///
+/// # Errors
+/// Both are set, the file cannot be read, or what it holds cannot be a token.
+pub fn load_token(config: &ApiConfig) -> Result<Option<SecretHash>, BadSetting> {
+    let (key, token) = match (&config.token, &config.token_file) {
+        (None, None) => return Ok(None),
+        (Some(_), Some(_)) => {
+            let what = "is set, and api.token too: take one of them away";
+            return Err(BadSetting::new("token_file", what));
+        }
+        (Some(token), None) => ("token", Zeroizing::new(token.expose().to_owned())),
+        (None, Some(path)) => ("token_file", read_secret("token_file", path, MAX_CHARS)?),
+    };
+    let is_long = (MIN_CHARS..=MAX_CHARS).contains(&token.len());
+    if !is_long || !token.iter().all(u8::is_ascii_graphic) {
+        let what = format!(
+            "needs {MIN_CHARS} to {MAX_CHARS} characters without spaces, as `openssl rand -hex 32` prints them"
+        );
+        return Err(BadSetting::new(key, what));
+    }
+    Ok(Some(SecretHash::of(&token)))
+}
