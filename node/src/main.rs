@@ -1,8 +1,8 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use rookery::cli::Cli;
-use rookery::{cli, logging};
+use cli::Cli;
+use server::logging;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -315,7 +315,7 @@ fn every_command_has_a_manual_page() {
         all.push(format!("{name}.1"));
     }
     let mut expected = Vec::new();
-    names(&<rookery::cli::Cli as clap::CommandFactory>::command(), "", &mut expected);
+    names(&<cli::Cli as clap::CommandFactory>::command(), "", &mut expected);
     expected.sort();
     let home = tempfile::tempdir().expect("a directory");
     let dir = home.path().join("man1");

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use rookery::config::{Config, ConfigError, Effective};
+use config::{Config, ConfigError, Effective};
 
 /// Valid base64, so that it can be part of a PEM file.
 const SECRET: &str = "Zm9yZXN0IHJvb2tlcnkgdHJlZXRvcHMgYXQgZGF3bg";

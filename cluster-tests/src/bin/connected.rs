@@ -116,7 +116,7 @@ impl Task {
 }
 
 fn main() -> ExitCode {
-    rookery::logging::abort_on_panic();
+    server::logging::abort_on_panic();
     let mut task = Task { clients: 1_000_000, is_persistent: false };
     let mut part = None;
     let words: Vec<String> = std::env::args().skip(1).collect();

@@ -87,7 +87,7 @@ impl Curve {
 }
 
 fn main() -> ExitCode {
-    rookery::logging::abort_on_panic();
+    server::logging::abort_on_panic();
     let words: Vec<String> = std::env::args().skip(1).collect();
     let wanted = match words.as_slice() {
         [what, count] => count.parse().ok().filter(|count| *count >= FEW).zip(Some(what)),

@@ -13,7 +13,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     if std::env::var_os("RUST_LOG").is_some() {
-        rookery::logging::init(&rookery::config::Config::default().log);
+        server::logging::init(&config::Config::default().log);
     }
     match sim::run(seed) {
         Ok(report) => {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token};
 
-use rookery::histogram::Histogram;
+use util::histogram::Histogram;
 
 use super::frames::{
     Frame, Stamp, Template, connect_frame, connect_persistent_frame, split, subscribe_frame,

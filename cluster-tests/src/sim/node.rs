@@ -9,7 +9,7 @@ use cluster::peer::{self, Authority, ClusterId, Keyring, Secret};
 use cluster::raft::{self, Change, NodeConfig, Snapshots};
 use cluster::store::{Identity, LogStore, MemoryDisk, MemorySync};
 use futures_util::TryStreamExt;
-use rookery::server::{Member, Parts};
+use server::{Member, Parts};
 use session::{Context, Limits};
 use state::limits::{NodeLimits, QueueLimits};
 use state::{FEATURE_LEVEL, NodeId, NodeInfo};

@@ -10,11 +10,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use ::cli::verbs::{Prints, VERBS};
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, CommandOutput, PATIENT, binary, rookery, signal};
 use cluster_tests::mqtt::{Client, Options};
 use cluster_tests::tools::repository;
 use cluster_tests::wait::eventually;
-use rookery::cli::verbs::{Prints, VERBS};
 use rustix::fs::OFlags;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::{Value, json};

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rookery::config::Sources;
-use rookery::server::Configuration;
+use config::Sources;
+use server::Configuration;
 
 pub use crowd::{Lap, People, Step, Turns};
 
@@ -77,10 +77,9 @@ impl Connected {
         let sources = Sources { file: None, assignments: assignments.into() };
         std::thread::spawn(move || {
             let read = sources.read().expect("the node's configuration");
-            rookery::logging::init(&read.config().log);
+            server::logging::init(&read.config().log);
             let runtime = tokio::runtime::Runtime::new().expect("threads");
-            let ended = runtime
-                .block_on(rookery::admin::run(Configuration::new(sources, read), std::future::pending()));
+            let ended = runtime.block_on(api::run(Configuration::new(sources, read), std::future::pending()));
             panic!("the node has ended: {ended:?}");
         });
         let answers = |path: &'static str| {

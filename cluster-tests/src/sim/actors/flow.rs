@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use broker::{Broker, CONSUMER_PREFIX};
 use flows::Cluster;
-use rookery::server::flows::Queues;
+use server::flows::Queues;
 use util::env;
 
 use super::cast::FLOW;

@@ -1,0 +1,266 @@
+//! Decides who may use the API: anyone who can open the node's socket; callers with a key, as far as its role allows;
+//! programs on this machine, until a key or token exists. Web pages are refused, but for those of the cluster's members.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::{Guess, LoginFailures, Role};
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use broker::audit::Refusals;
+use parking_lot::Mutex;
+use server::Node;
+use util::env;
+
+use super::ErrorKind;
+use super::caller::{Admission, Caller, Credentials, Via};
+use super::error::ApiError;
+use super::members::member_of;
+use super::token::{AdminToken, TOKEN_NAME};
+use super::{mqtt, origin, page, routes};
+
+const METRICS: &str = "/metrics";
+const API: &str = "/api/v1/";
+/// Tells callers who they are, and strangers that they are strangers.
+const ME: &str = "/api/v1/me";
+const WRONG_KEY: &str = "the API key is wrong, expired or revoked";
+/// How long a node that has just started may take to apply what was committed while it was down.
+const CATCH_UP: Duration = Duration::from_secs(3);
+/// How often to check whether it has.
+const CATCH_UP_POLL: Duration = Duration::from_millis(10);
+
+/// Host names, besides IP addresses and `localhost`, that local programs may use for this node without a key. This
+/// stops DNS rebinding: a web page whose own name resolves to this node's address sends that name as `Host`.
+#[derive(Clone, Debug, Default)]
+pub struct Hosts(pub Vec<String>);
+
+impl Hosts {
+    /// `host` is the value of a `Host` header, perhaps with a port.
+    pub(super) fn allows(&self, host: &str) -> bool {
+        if host.parse::<SocketAddr>().is_ok() {
+            return true;
+        }
+        let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
+        if bare.parse::<IpAddr>().is_ok() {
+            return true;
+        }
+        let name = match host.rsplit_once(':') {
+            Some((name, port)) if port.parse::<u16>().is_ok() => name,
+            Some(_) => return false,
+            None => host,
+        };
+        name.eq_ignore_ascii_case("localhost") || self.0.iter().any(|h| h.eq_ignore_ascii_case(name))
+    }
+}
+
+/// Settings for who may use the API.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    pub hosts: Hosts,
+    pub token: Option<Arc<AdminToken>>,
+    /// Metrics need no key.
+    pub metrics_public: bool,
+}
+
+pub(super) struct Guard {
+    access: Access,
+    node: Arc<Node>,
+    guesses: Mutex<LoginFailures>,
+    refusals: Refusals,
+}
+
+/// Passes a request on with its [`Caller`], or refuses it.
+pub(super) async fn guard(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
+    let (mut parts, body) = request.into_parts();
+    // Browsers do not reach the socket.
+    let over_tcp = !matches!(parts.extensions.get(), Some(Via::Socket { .. }));
+    let page = match over_tcp.then(|| origin::other_member(&guard.node, &parts)).transpose() {
+        Ok(page) => page.flatten(),
+        Err(refusal) => return refusal.into_response(),
+    };
+    let mut response = if page.is_some() && origin::is_preflight(&parts) {
+        origin::preflight()
+    } else {
+        match guard.admit(&parts).await {
+            Ok(caller) => {
+                parts.extensions.insert(caller);
+                if let Some(member) = guard.node.member().filter(|_| parts.uri.path().starts_with(API)) {
+                    // Reads on a follower see what the cluster has acknowledged. Probes must not wait for the log.
+                    member.broker.catch_up().await;
+                }
+                next.run(Request::from_parts(parts, body)).await
+            }
+            Err(refusal) => refusal.into_response(),
+        }
+    };
+    if let Some(page) = page {
+        origin::allow(&mut response, page);
+    }
+    response
+}
+
+pub(super) fn text(headers: &HeaderMap, name: header::HeaderName) -> Option<&str> {
+    headers.get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+pub(super) fn forbidden(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorKind::Unauthorized, message)
+}
+
+/// Whether there is any key. An expired one counts too: the API must not open by itself when a key expires.
+fn has_keys(node: &Node) -> bool {
+    node.member().is_some_and(|member| member.broker.state().api_key_count() > 0)
+}
+
+/// Whether a caller whose request takes long would still be admitted.
+pub(super) fn is_still_admitted(node: &Node, caller: &Caller) -> bool {
+    match &caller.admission {
+        Admission::Stranger => false,
+        Admission::Socket => true,
+        Admission::Token { token, secret } => token.is(secret),
+        Admission::Open => !has_keys(node),
+        Admission::Key { secret, .. } => node.member().is_some_and(|member| {
+            let now_ms = member.broker.clock().now_ms();
+            let state = member.broker.state();
+            state.find_api_key(secret).is_some_and(|(_, key)| !key.is_over(now_ms))
+        }),
+    }
+}
+
+impl Guard {
+    pub fn new(access: Access, node: Arc<Node>) -> Self {
+        Self { access, node, guesses: Mutex::default(), refusals: Refusals::default() }
+    }
+
+    async fn admit(&self, request: &Parts) -> Result<Caller, ApiError> {
+        let from = match request.extensions.get::<Via>() {
+            Some(Via::Socket { uid }) => {
+                let name = format!("socket, user id {uid}");
+                return Ok(Caller { name, is_local: true, admission: Admission::Socket });
+            }
+            Some(Via::Tcp(from)) => *from,
+            None => return Err(ApiError::new(ErrorKind::Internal, "the request has no source")),
+        };
+        let headers = &request.headers;
+        // Behind a proxy on this machine everyone would look local.
+        let proxied = headers.contains_key(header::FORWARDED) || headers.contains_key("x-forwarded-for");
+        let is_local = !proxied && from.ip().to_canonical().is_loopback();
+        let stranger = Caller { name: format!("api from {from}"), is_local, admission: Admission::Stranger };
+        if request.uri.path() == mqtt::PATH {
+            mqtt::check_origin(&self.node, &self.access.hosts, is_local, headers).inspect_err(|why| {
+                self.refusals.note_request(from.ip(), None, mqtt::PATH, &why.message);
+            })?;
+        }
+        let asks_who = request.extensions.get::<MatchedPath>().is_some_and(|path| path.as_str() == ME);
+        let needed = match self.needed(request) {
+            Some(needed) => needed,
+            None if asks_who => Role::Viewer,
+            None => return Ok(stranger),
+        };
+        if needed > Role::Viewer {
+            // A revoked key must not start a change, even if this node has not heard of the revocation yet.
+            self.wait_for_keys().await?;
+        }
+        let Some(credentials) = Credentials::of(headers) else {
+            let admitted = self.admit_anonymous(headers, stranger.clone());
+            return if asks_who { Ok(admitted.unwrap_or(stranger)) } else { admitted };
+        };
+        let path = request.uri.path();
+        let Some(admission) = self.find_key(&credentials) else {
+            self.refusals.note_request(from.ip(), credentials.name.as_deref(), path, WRONG_KEY);
+            tokio::time::sleep(self.failed(from.ip())).await;
+            return Err(ApiError::new(ErrorKind::Unauthenticated, WRONG_KEY));
+        };
+        let name = admission.key().unwrap_or_default();
+        if let Some(role) = admission.role().filter(|role| *role < needed) {
+            let message = format!("this needs the role {needed}, but the key {name} has the role {role}");
+            self.refusals.note_request(from.ip(), Some(name), path, &message);
+            return Err(forbidden(message));
+        }
+        Ok(Caller { name: format!("key {name} from {from}"), is_local, admission })
+    }
+
+    /// Counts a wrong key from this address. Returns how long to delay the answer.
+    fn failed(&self, from: IpAddr) -> Duration {
+        let mut guesses = self.guesses.lock();
+        guesses.set_patience((&self.node.config().auth).into());
+        let (delay_ms, _) = guesses.failed(from, Guess::default(), env::boot_ms());
+        Duration::from_millis(delay_ms)
+    }
+
+    /// The role that a request needs; `None`: it needs no key.
+    fn needed(&self, request: &Parts) -> Option<Role> {
+        match request.extensions.get::<MatchedPath>().map(MatchedPath::as_str) {
+            Some(METRICS) if self.access.metrics_public => None,
+            Some(page::ROOT) if page::is_wanted(&request.headers) => None,
+            // Its clients log in by MQTT.
+            Some(page::FILES | mqtt::PATH) => None,
+            // A program gets the same answer as on any path that does not exist.
+            Some(page::ROOT) => Some(Role::Viewer),
+            Some(path) => routes::needed(&request.method, path),
+            // Only callers with a key learn that a path does not exist.
+            None => Some(Role::Viewer),
+        }
+    }
+
+    /// Admits a caller without a key. Programs on this machine may do everything until the first key exists.
+    fn admit_anonymous(&self, headers: &HeaderMap, caller: Caller) -> Result<Caller, ApiError> {
+        if !caller.is_local || self.access.token.is_some() || has_keys(&self.node) {
+            let what = "this needs an API key: `Authorization: Bearer KEY`, or --api-token-file or \
+                        ROOKERY_API_TOKEN of the command line; on the node's machine --api unix:PATH, with the \
+                        path of api.socket, does without";
+            return Err(ApiError::new(ErrorKind::Unauthenticated, what));
+        }
+        let host = text(headers, header::HOST).unwrap_or_default();
+        if !self.access.hosts.allows(host) {
+            return Err(forbidden(format!("this node does not answer to the host name {host:?}")));
+        }
+        Ok(Caller { admission: Admission::Open, ..caller })
+    }
+
+    /// `None`: there is no such key, or it has expired.
+    fn find_key(&self, Credentials { name, secret }: &Credentials) -> Option<Admission> {
+        let is_called = |known: &str| name.as_ref().is_none_or(|name| name == known);
+        if let Some(token) =
+            self.access.token.as_ref().filter(|token| token.is(secret) && is_called(TOKEN_NAME))
+        {
+            return Some(Admission::Token { token: token.clone(), secret: secret.clone() });
+        }
+        let member = self.node.member()?;
+        let now_ms = member.broker.clock().now_ms();
+        let state = member.broker.state();
+        let (name, key) = state.find_api_key(secret)?;
+        let is_it = !key.is_over(now_ms) && is_called(name);
+        is_it.then(|| Admission::Key { name: name.to_string(), role: key.role, secret: secret.clone() })
+    }
+
+    /// Waits until the node knows which keys exist. Right after its start it may have missed a revocation. Without a
+    /// quorum it uses what it knows after [`CATCH_UP`].
+    ///
+    /// # Errors
+    /// The node has not opened its data yet, or has not received the state of the cluster that it has just joined.
+    async fn wait_for_keys(&self) -> Result<(), ApiError> {
+        let node = &self.node;
+        if node.cluster_id().is_none() || node.has_started() {
+            return Ok(());
+        }
+        let caught_up = async {
+            while !node.member().is_some_and(|member| member.broker.is_alive()) {
+                tokio::time::sleep(CATCH_UP_POLL).await;
+            }
+        };
+        let _ = tokio::time::timeout(CATCH_UP, caught_up).await;
+        if member_of(node)?.broker.state().node(node.id()).is_none() {
+            let what = "this node has just joined the cluster and does not know its API keys yet";
+            return Err(ApiError::new(ErrorKind::Unavailable, what));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,208 @@
+//! Questions between nodes. The replicated state lists all clients, but only a client's node knows its connection and
+//! the subscriptions of its clean session.
+
+use std::sync::Arc;
+
+use cluster::peer::Answerer;
+use mqtt::ReasonCode;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use server::{Lag, Member, Node};
+use session::Cause;
+use state::{Incarnation, NodeId, Span};
+use tonic::Status;
+use util::env;
+
+use super::clients::ClientFilter;
+use super::routes::flows::counters;
+use super::routes::live::vitals::Vitals;
+use super::routes::{clients, nodes, presubscriptions, subscriptions};
+use super::subscriptions::SubscriptionFilter;
+
+/// Most bytes of names on one page; the last item may exceed it.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// A question from one node to another.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Question {
+    /// The connections of its clients in the span.
+    Connections {
+        span: Span,
+        filter: ClientFilter,
+        limit: usize,
+    },
+    /// The subscriptions of its clean sessions in the span, after a position in the listing.
+    Subscriptions {
+        span: Span,
+        after: subscriptions::Place,
+        filter: SubscriptionFilter,
+        limit: usize,
+    },
+    /// How many clean sessions subscribe to each of these filters.
+    CleanSubscribers {
+        filters: Vec<String>,
+    },
+    /// The queue of a client.
+    Queue {
+        client: String,
+        from: u64,
+        limit: usize,
+    },
+    /// Closes the connection with this claim, if it still exists.
+    Disconnect {
+        client: String,
+        incarnation: Incarnation,
+    },
+    /// Why the client with this claim may not have one of these subscriptions (filter and QoS), if it is connected.
+    Forbidden {
+        client: String,
+        incarnation: Incarnation,
+        filters: Vec<(String, u8)>,
+    },
+    Listeners,
+    /// Whether the node's flows are at least those of a revision, once they are, or after some seconds.
+    FlowsReach {
+        revision: u64,
+    },
+    /// The counters of these flows.
+    Flows {
+        flows: Vec<String>,
+    },
+    /// Its values for who watches the cluster.
+    Vitals,
+    /// Its clients that keep up worst.
+    Worst {
+        lag: Lag,
+        limit: usize,
+    },
+    /// What has happened to a client there.
+    ClientEvents {
+        client: String,
+    },
+}
+
+/// A node's part of a page.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Part<T, At> {
+    pub items: Vec<T>,
+    /// The part ends here, and there may be more; `None`: it covers the whole span.
+    pub upto: Option<At>,
+}
+
+/// The room that is left on a page.
+pub(super) struct PageBudget {
+    items: usize,
+    bytes: usize,
+}
+
+impl PageBudget {
+    pub fn new(items: usize) -> Self {
+        Self { items, bytes: PAGE_BYTES_MAX }
+    }
+
+    /// Takes room for one more item with names of this size; false: the page is full.
+    pub fn take(&mut self, bytes: usize) -> bool {
+        let has_room = self.items > 0 && self.bytes > 0;
+        if has_room {
+            self.items -= 1;
+            self.bytes = self.bytes.saturating_sub(bytes);
+        }
+        has_room
+    }
+}
+
+fn json<T: Serialize>(answer: &T) -> Result<Vec<u8>, Status> {
+    serde_json::to_vec(answer).map_err(|error| Status::internal(error.to_string()))
+}
+
+/// Answers questions of other nodes.
+pub fn answerer(node: &Arc<Node>) -> Answerer {
+    let node = node.clone();
+    Arc::new(move |question| {
+        let node = node.clone();
+        Box::pin(async move {
+            let question =
+                serde_json::from_slice(&question).map_err(|e| Status::invalid_argument(e.to_string()))?;
+            answer(node, question).await
+        })
+    })
+}
+
+async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> {
+    let member = node.member().ok_or_else(|| Status::unavailable("this node is still starting"))?;
+    if let Question::FlowsReach { revision } = question {
+        return json(&node.flows_reach(revision).await);
+    }
+    if let Question::Vitals = question {
+        return json(&Vitals::of(&node, &member));
+    }
+    if let Question::Worst { lag, limit } = question {
+        return json(&clients::worst::here(&node, &member, lag, limit).await);
+    }
+    // This may scan many clients, and read queued messages from disk.
+    env::blocking(move || match question {
+        Question::Connections { span, filter, limit } => {
+            json(&clients::connections(&member, &span, &filter, limit))
+        }
+        Question::Subscriptions { span, after, filter, limit } => {
+            json(&subscriptions::of_clean_sessions(&member, &span, &after, &filter, limit))
+        }
+        Question::CleanSubscribers { filters } => {
+            let count = |filter: &String| member.broker.clean_subscribers(filter) as u64;
+            json(&filters.iter().map(count).collect::<Vec<_>>())
+        }
+        Question::Queue { client, from, limit } => {
+            json(&clients::queue::queue_here(&member, &client, from, limit))
+        }
+        Question::Disconnect { client, incarnation } => {
+            if let Some(conn) = member.broker.clients().owner(&client, incarnation) {
+                conn.close(Cause::Server, ReasonCode::AdministrativeAction);
+            }
+            json(&())
+        }
+        Question::ClientEvents { client } => json(&clients::events::here(&member, &client)),
+        Question::Forbidden { client, incarnation, filters } => {
+            json(&presubscriptions::forbidden_here(&member, &client, incarnation, &filters))
+        }
+        Question::Listeners => json(&nodes::listeners_here(&node)),
+        Question::Flows { flows } => json(&counters::here(&node, &flows)),
+        // Answered above.
+        Question::FlowsReach { .. } | Question::Vitals | Question::Worst { .. } => json(&false),
+    })
+    .await
+}
+
+/// Asks these nodes, which may include this one. Returns the answers, and the nodes that did not answer.
+pub(super) async fn ask<T: DeserializeOwned>(
+    node: &Arc<Node>,
+    member: &Member,
+    whom: impl IntoIterator<Item = NodeId>,
+    question: &Question,
+) -> (Vec<(NodeId, T)>, Vec<NodeId>) {
+    let asked = whom.into_iter().map(|id| async move {
+        let answer = if id == node.id() {
+            let answer = answer(node.clone(), question.clone()).await;
+            answer.and_then(|json| {
+                serde_json::from_slice(&json).map_err(|error| Status::internal(error.to_string()))
+            })
+        } else {
+            tokio::select! {
+                answer = member.channels.inquire(id, question) => answer,
+                () = member.broker.gone(id) => Err(Status::unavailable("the node is down")),
+            }
+        };
+        (id, answer)
+    });
+    let (mut answers, mut unanswered) = (Vec::new(), Vec::new());
+    for (id, answer) in futures::future::join_all(asked).await {
+        match answer {
+            Ok(answer) => answers.push((id, answer)),
+            Err(status) => {
+                tracing::debug!("node {id:016x} did not answer a question: {status}");
+                unanswered.push(id);
+            }
+        }
+    }
+    (answers, unanswered)
+}

@@ -1,0 +1,36 @@
+//! The HTTP API of a node: health, metrics, and `/api/v1` for operators.
+//!
+//! `server` runs a node and knows nothing of HTTP. Handlers are in `routes`, in the file of their topic.
+
+// Unit tests run in real time and order their own tasks.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
+
+mod caller;
+mod documents;
+mod error;
+mod guard;
+mod inquiry;
+mod members;
+mod mqtt;
+mod openapi;
+mod origin;
+mod page;
+mod reply;
+mod request;
+mod route;
+mod routes;
+mod run;
+mod serve;
+mod sight;
+mod socket;
+#[cfg(test)]
+mod testing;
+mod token;
+mod visitors;
+
+pub use caller::Via;
+pub use documents::*;
+pub use guard::{Access, Hosts};
+pub use routes::router;
+pub use run::{RunError, run};
+pub use socket::SocketError;

@@ -1,0 +1,75 @@
+//! Finds the members that a request names.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use server::{Member, Node};
+use state::NodeId;
+
+use super::ErrorKind;
+use super::error::ApiError;
+use super::nodes::SELF;
+
+/// How long to wait until a change is committed.
+pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The node as a member of its cluster.
+///
+/// # Errors
+/// The node is in no cluster.
+pub(super) fn member_of(node: &Node) -> Result<Arc<Member>, ApiError> {
+    node.member().ok_or_else(|| {
+        ApiError::new(ErrorKind::Unavailable, "this node is not in a cluster yet, or is still starting")
+    })
+}
+
+/// The member of this name, or of this id of 16 hexadecimal digits.
+pub(super) fn find(member: &Member, wanted: &str) -> Result<NodeId, ApiError> {
+    let status = member.raft.status();
+    let found: Vec<NodeId> = status
+        .members()
+        .filter(|m| m.name == wanted || format!("{:016x}", m.node) == wanted)
+        .map(|m| m.node)
+        .collect();
+    match found.as_slice() {
+        [one] => Ok(*one),
+        [] => Err(ApiError::new(ErrorKind::NotFound, format!("no member is called {wanted:?}"))),
+        _ => Err(ApiError::invalid(format!("several members are called {wanted:?}; name one by its id"))),
+    }
+}
+
+/// The member of this name or id, or this node if it is [`SELF`]. Returns its id and its name.
+pub(super) fn named(member: &Member, wanted: &str) -> Result<(NodeId, String), ApiError> {
+    let id = if wanted == SELF { member.id() } else { find(member, wanted)? };
+    let name = member.raft.status().members().find(|m| m.node == id).map(|m| m.name.clone());
+    Ok((id, name.unwrap_or_else(|| format!("{id:016x}"))))
+}
+
+/// The names of the nodes that are up.
+pub(super) struct Names(pub BTreeMap<NodeId, String>);
+
+impl Names {
+    pub fn new(member: &Member) -> Self {
+        Self(member.broker.state().live_nodes().map(|(node, _, info)| (node, info.name.clone())).collect())
+    }
+
+    pub fn of(&self, node: NodeId) -> String {
+        self.0.get(&node).cloned().unwrap_or_else(|| format!("{node:016x}"))
+    }
+
+    pub fn of_all(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<String> {
+        nodes.into_iter().map(|node| self.of(node)).collect()
+    }
+}
+
+/// Waits until a change is committed, up to a timeout.
+pub(super) async fn wait_committed<T, E: Into<ApiError>>(
+    change: impl Future<Output = Result<T, E>>,
+) -> Result<T, ApiError> {
+    let unfinished = || {
+        let what = "the change was not committed in time, but may be later";
+        ApiError::new(ErrorKind::Timeout, what)
+    };
+    tokio::time::timeout(COMMIT_TIMEOUT, change).await.map_err(|_| unfinished())?.map_err(Into::into)
+}

@@ -1,0 +1,250 @@
+//! MQTT over WebSocket on the port of the API, so that a page reaches the broker wherever it was loaded from. Clients log
+//! in like those of other listeners.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, Response, StatusCode, header};
+use axum::response::IntoResponse as _;
+use config::Config;
+use hyper_util::rt::TokioIo;
+use net::{AllowedOrigin, Metric, OriginPolicy, Piped, serve_websocket, websocket};
+use server::Node;
+use session::Context;
+use tokio::sync::Semaphore;
+use util::env;
+
+use super::ErrorKind;
+use super::caller::{Caller, Via};
+use super::error::ApiError;
+use super::guard::{Hosts, forbidden, text};
+use super::origin::is_member;
+use super::serve::Place;
+
+pub(super) const PATH: &str = "/mqtt";
+
+/// The name of the listener for people who look at clients.
+const LISTENER: &str = "api";
+/// Most clients at a time. They take the place of other callers of the API.
+const CLIENTS_MAX: usize = 500;
+
+/// Room for clients.
+pub(super) struct Room(Arc<Semaphore>);
+
+impl Default for Room {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(CLIENTS_MAX)))
+    }
+}
+
+/// Refuses a page that may have reached this port by DNS rebinding. The guard has refused cross-origin pages already,
+/// except those of members, but a rebound page is same-origin: only its host name gives it away.
+pub(super) fn check_origin(
+    node: &Node,
+    hosts: &Hosts,
+    is_local: bool,
+    headers: &HeaderMap,
+) -> Result<(), ApiError> {
+    // Only browsers send an origin.
+    let Some(origin) = text(headers, header::ORIGIN) else { return Ok(()) };
+    let host = text(headers, header::HOST).unwrap_or_default();
+    if hosts.allows(host) || is_member(node, origin) || admits_origin(&node.config(), is_local, origin, host)
+    {
+        return Ok(());
+    }
+    if let Some(context) = node.context() {
+        context.counters.increment(Metric::OriginsRefused);
+    }
+    Err(forbidden(format!(
+        "pages of {origin:?} may not use MQTT here: add the origin to listeners.ws.allowed_origins, or open the page by \
+         the node's IP address"
+    )))
+}
+
+/// Whether the configuration admits a page under a host name that the node does not know as its own.
+fn admits_origin(config: &Config, is_local: bool, origin: &str, host: &str) -> bool {
+    let allowed =
+        [&config.listeners.ws.allowed_origins[..], &config.listeners.wss.allowed_origins[..]].concat();
+    // Without a list, remote callers are treated as by the listeners, and local ones as by the rest of the API.
+    if allowed.is_empty() { !is_local } else { OriginPolicy(allowed).admits(origin, host) }
+}
+
+/// `GET /mqtt`
+pub(super) async fn open(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Extension(room): Extension<Arc<Room>>,
+    request: Request,
+) -> Response<Body> {
+    let opened = upgrade(&node, &caller, &room, request);
+    opened.unwrap_or_else(|error| error.into_response())
+}
+
+fn upgrade(
+    node: &Node,
+    caller: &Caller,
+    room: &Room,
+    mut request: Request,
+) -> Result<Response<Body>, ApiError> {
+    let Some(Via::Tcp(address)) = request.extensions().get::<Via>().copied() else {
+        return Err(ApiError::invalid("MQTT is not spoken over this socket"));
+    };
+    if !caller.is_local && !is_open_to_others(&node.config()) {
+        return Err(forbidden(
+            "MQTT over WebSocket is closed to other machines: listeners.ws does not listen for them either",
+        ));
+    }
+    let unavailable = |what: &str| ApiError::new(ErrorKind::Unavailable, what);
+    let context = node.context().filter(|_| node.is_listening() && !node.is_stopping());
+    let context = context.ok_or_else(|| unavailable("this node does not serve clients"))?.clone();
+    if !context.service.admits_address(address.ip().to_canonical()) {
+        return Err(forbidden("this address is banned"));
+    }
+    // The guard has called `check_origin`.
+    let pages = OriginPolicy(vec![AllowedOrigin::Any]);
+    let head = match websocket::answer(&head(request.headers()), &pages) {
+        Ok(head) => head,
+        Err(refusal) => {
+            let status = refusal.status.split(' ').next().and_then(|code| code.parse().ok());
+            return Ok((status.unwrap_or(StatusCode::BAD_REQUEST), refusal.text).into_response());
+        }
+    };
+    let full = || unavailable("this node has no room for one more client");
+    let permit = room.0.clone().try_acquire_owned().map_err(|_| full())?;
+    if is_full(&context) {
+        return Err(full());
+    }
+    let from = Piped { address, listener: LISTENER, is_encrypted: node.config().api.tls_files().is_some() };
+    let place = request.extensions().get::<Place>().cloned();
+    let upgraded = hyper::upgrade::on(&mut request);
+    env::spawn(async move {
+        // It fails if the client has gone.
+        if let Ok(stream) = upgraded.await {
+            serve_websocket(TokioIo::new(stream), from, context).await;
+        }
+        drop((place, permit));
+    });
+    let mut response = Response::builder().status(StatusCode::SWITCHING_PROTOCOLS);
+    for (name, value) in head.lines().filter_map(|line| line.split_once(": ")) {
+        response = response.header(name, value);
+    }
+    response.body(Body::empty()).map_err(|error| ApiError::new(ErrorKind::Internal, error.to_string()))
+}
+
+/// Whether clients on other machines may use MQTT over WebSocket by the configuration of the listeners. The API may be
+/// open for other reasons, and must not let in whom they keep out.
+fn is_open_to_others(config: &Config) -> bool {
+    let (ws, wss) = (&config.listeners.ws, &config.listeners.wss);
+    let is_reachable = |bind: Option<std::net::SocketAddr>| {
+        bind.is_some_and(|address| !address.ip().to_canonical().is_loopback())
+    };
+    let by_ws = is_reachable(ws.bind) && !ws.proxy_protocol;
+    let by_wss = is_reachable(wss.bind) && !wss.proxy_protocol && !wss.require_client_cert;
+    by_ws || (by_wss && config.api.tls_files().is_some())
+}
+
+fn is_full(context: &Context) -> bool {
+    let limits = context.limits();
+    let most = u64::from(limits.connections_max) + u64::from(limits.surplus_max);
+    context.counters.get(Metric::Sockets) >= most
+}
+
+/// The request as it was sent.
+fn head(headers: &HeaderMap) -> Vec<u8> {
+    let mut head = format!("GET {PATH} HTTP/1.1\r\n").into_bytes();
+    for (name, value) in headers {
+        head.extend_from_slice(name.as_str().as_bytes());
+        head.extend_from_slice(b": ");
+        head.extend_from_slice(value.as_bytes());
+        head.extend_from_slice(b"\r\n");
+    }
+    head.extend_from_slice(b"\r\n");
+    head
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{SinkExt as _, StreamExt as _};
+    use serde_json::json;
+    use tokio::net::TcpListener;
+    use tokio_tungstenite::tungstenite::Message;
+    use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
+
+    use super::*;
+    use crate::serve::{ApiSockets, SharedRouter, serve};
+    use crate::socket::AdminSocket;
+    use crate::testing::{Here, STRANGER, call};
+    use crate::{Access, router};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_page_speaks_mqtt_with_its_own_server() {
+        let here = Here::serving().await;
+        let tcp = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = tcp.local_addr().expect("bound");
+        let socket = AdminSocket::bind(&here.dir.path().join("test.sock")).expect("bound");
+        let answering = SharedRouter::default();
+        answering.put(router(here.node.clone(), Access::default()));
+        let serving =
+            env::spawn(serve(ApiSockets { tcp, tls: None, socket }, answering, std::future::pending()));
+        let mut request = format!("ws://{address}/mqtt").into_client_request().expect("a request");
+        request.headers_mut().insert("Sec-WebSocket-Protocol", "mqtt".parse().expect("a value"));
+        request.headers_mut().insert("Origin", format!("http://{address}").parse().expect("a value"));
+        let (mut page, _) = tokio_tungstenite::connect_async(request).await.expect("opened");
+        let connect = b"\x10\x10\0\x04MQTT\x04\x02\0\x3c\0\x04page";
+        page.send(Message::binary(&connect[..])).await.expect("sent");
+        let answer = page.next().await.expect("an answer").expect("a message");
+        assert_eq!(answer.into_data(), &[0x20, 2, 0, 0][..]);
+        let (_, client) = call("GET", "/api/v1/clients/page").send(&here).await;
+        assert_eq!((&client["listener"], &client["connected"]), (&json!("api"), &json!(true)), "{client}");
+        assert!(client["address"].as_str().expect("an address").starts_with("127.0.0.1:"));
+        page.close(None).await.expect("closed");
+        while call("GET", "/api/v1/clients/page").status(&here).await != 404 {
+            tokio::task::yield_now().await;
+        }
+        serving.abort();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_rebound_host_name_is_refused() {
+        let here = Here::serving().await;
+        // 426: the request has passed the guard, but is no WebSocket upgrade.
+        for (host, status) in [("rebound.example:1", 403), ("node.example:1", 426), ("localhost:1", 426)] {
+            let page = call("GET", "/mqtt").header("host", host).header("origin", format!("http://{host}"));
+            assert_eq!(page.response(&here).await.status(), status, "{host}");
+        }
+        assert_eq!(here.node.context().expect("serving").counters.get(Metric::OriginsRefused), 1);
+        let program = call("GET", "/mqtt").header("host", "alias.example:1");
+        assert_eq!(program.response(&here).await.status(), 426);
+    }
+
+    #[test]
+    fn other_host_names_follow_allowed_origins() {
+        let mut config = Config::default();
+        let admits = |config: &Config, host: &str| {
+            [true, false].map(|is_local| admits_origin(config, is_local, &format!("https://{host}"), host))
+        };
+        assert_eq!(admits(&config, "other.example"), [false, true]);
+        config.listeners.wss.allowed_origins = vec!["https://app.example".parse().expect("an origin")];
+        assert_eq!(admits(&config, "other.example"), [false, false]);
+        assert_eq!(admits(&config, "app.example"), [true, true]);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_api_lets_in_nobody_whom_the_listeners_keep_out() {
+        let here = Here::serving().await;
+        let open = || call("GET", "/mqtt");
+        assert_eq!(open().from(STRANGER).response(&here).await.status(), 403);
+        assert_eq!(open().header("origin", "http://evil.example").response(&here).await.status(), 403);
+        assert_eq!(open().response(&here).await.status(), 426, "it is no WebSocket");
+        let mut config = Config::default();
+        assert!(!is_open_to_others(&config));
+        config.listeners.wss.bind = "0.0.0.0:8084".parse().ok();
+        assert!(!is_open_to_others(&config), "passwords would not be encrypted");
+        config.listeners.ws.bind = "0.0.0.0:8083".parse().ok();
+        assert!(is_open_to_others(&config));
+        config.listeners.ws.proxy_protocol = true;
+        assert!(!is_open_to_others(&config));
+    }
+}

@@ -1,0 +1,129 @@
+//! Backups of the cluster, and restoring them.
+
+use std::io::{self, BufWriter, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header;
+use axum::response::IntoResponse;
+use broker::audit;
+use bytes::Bytes;
+use futures::StreamExt as _;
+use server::Node;
+use server::backup::{self, Header};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use util::env;
+
+use super::cluster::form;
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::members::{COMMIT_TIMEOUT, member_of};
+use crate::reply::Octets;
+use crate::request::{Reply, run_to_completion};
+use crate::{ClusterStatus, ErrorKind};
+
+/// How long the rest of a refused backup is read.
+const REST: Duration = Duration::from_secs(5);
+/// A caller that reads nothing for this long is disconnected: while a backup is written, the node keeps the old version
+/// of everything that changes.
+const STALL: Duration = Duration::from_secs(60);
+/// Size of a chunk, and how many chunks may wait to be sent.
+const PIECE_BYTES: usize = 256 << 10;
+const PIECES: usize = 4;
+
+/// Sends the replicated state as of one moment after the request.
+pub async fn make(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Octets, ApiError> {
+    let member = member_of(&node)?;
+    let turn = node.backup_turn().ok_or_else(|| {
+        ApiError::new(ErrorKind::Conflict, "this node is making another backup; ask another node")
+    })?;
+    let frozen = tokio::time::timeout(COMMIT_TIMEOUT, member.broker.frozen()).await;
+    let state = frozen.ok().and_then(Result::ok).ok_or_else(|| {
+        let what =
+            "the cluster did not commit the start of the backup in time; check whether it has a quorum";
+        ApiError::new(ErrorKind::Unavailable, what)
+    })?;
+    let header = Header {
+        cluster: node.cluster_id().map(|id| id.to_string()).unwrap_or_default(),
+        made_at_ms: env::wall_ms(),
+        version: node.info().version.clone(),
+        feature_level: state.feature_level(),
+    };
+    let (sender, pieces) = mpsc::channel(PIECES);
+    let mut outgoing = Outgoing { to: sender, runtime: Handle::current(), bytes: 0 };
+    env::spawn(env::blocking(move || {
+        let _turn = turn;
+        let mut to = BufWriter::with_capacity(PIECE_BYTES, &mut outgoing);
+        let written = backup::write(&header, &state, &mut to).and_then(|()| to.flush());
+        // Dropping the writer would flush it, even after a failure.
+        drop(to.into_parts());
+        audit::operator(
+            &caller.name,
+            "backup",
+            &outgoing.bytes,
+            written.as_ref().copied().map_err(|e| e as _),
+        );
+        if let Err(error) = written {
+            // Abort the response, so that the caller sees that the backup is incomplete.
+            let _ = outgoing.runtime.block_on(outgoing.to.send(Err(error)));
+        }
+    }));
+    let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
+    Ok(Octets((kind, Body::from_stream(ReceiverStream::new(pieces))).into_response()))
+}
+
+/// Forms a new cluster of this node alone, with the content of the backup.
+pub async fn restore(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    body: Body,
+) -> Reply<ClusterStatus> {
+    let body = Arc::new(tokio::sync::Mutex::new(body.into_data_stream()));
+    let backup = futures::stream::unfold(body.clone(), |body| async move {
+        let piece = body.lock().await.next().await?;
+        Some((piece.map_err(io::Error::other), body))
+    });
+    run_to_completion(async move {
+        let formed = form(&node, Some(backup.boxed())).await;
+        if formed.is_err() {
+            // The caller reads the answer when it has sent everything.
+            let rest = async { while let Some(Ok(_)) = body.lock().await.next().await {} };
+            let _ = tokio::time::timeout(REST, rest).await;
+        }
+        audit::noted(&caller.name, "restore", &node.info().name, formed)
+    })
+    .await
+}
+
+/// Sends a backup to the caller. Blocks while the caller is slower.
+struct Outgoing {
+    to: mpsc::Sender<io::Result<Bytes>>,
+    runtime: Handle,
+    bytes: u64,
+}
+
+impl Write for Outgoing {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sending = tokio::time::timeout(STALL, self.to.send(Ok(Bytes::copy_from_slice(bytes))));
+        match self.runtime.block_on(sending) {
+            Ok(Ok(())) => {
+                self.bytes += bytes.len() as u64;
+                Ok(bytes.len())
+            }
+            Ok(Err(_)) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the caller has disconnected")),
+            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the caller does not read the backup")),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,356 @@
+//! Clients. The replicated state lists them; their nodes know their connections.
+
+pub mod events;
+pub mod kick;
+pub mod presence;
+pub mod queue;
+pub mod worst;
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::Network;
+use axum::Json;
+use axum::extract::State;
+use broker::{Broker, CONSUMER_PREFIX};
+use mqtt::Version;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use server::{Lag, Member, Node};
+use session::Conn;
+use state::{Incarnation, Listed, NodeId, Span, Walked, rank, walk_clients};
+use util::env;
+
+use crate::ErrorKind;
+use crate::clients::{ClientFilter, ClientInfo, ClientPage, ConnectionInfo};
+use crate::error::ApiError;
+use crate::inquiry::{PageBudget, Part, Question, ask};
+use crate::members::{Names, member_of, named};
+use crate::request::{Path, Query, Reply, page_limit};
+
+/// One request goes on looking for so long if few clients match.
+const LOOK_FOR: Duration = Duration::from_millis(300);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Listing {
+    /// Only clients that are connected to this node, by name or id.
+    node: Option<String>,
+    /// Only clients that are authenticated as this user.
+    user: Option<String>,
+    /// Only clients that connect from this address or network, such as `10.0.0.0/8`.
+    address: Option<String>,
+    /// Only connected clients, or only disconnected ones.
+    connected: Option<bool>,
+    /// Only clients whose sessions outlive their connections, or only the others.
+    persistent: Option<bool>,
+    /// Only clients whose ids contain this text.
+    like: Option<String>,
+    /// Only clients whose ids, users or addresses contain this text.
+    search: Option<String>,
+    /// One page with the clients that keep up worst, the worst first: by deliveries that wait, by dropped messages, or by
+    /// how long they have been slow. It takes no filters.
+    sort: Option<Lag>,
+    cursor: Option<String>,
+    limit: Option<usize>,
+}
+
+pub async fn list(State(node): State<Arc<Node>>, Query(listing): Query<Listing>) -> Reply<ClientPage> {
+    let Listing { node: on, user, address, connected, persistent, like, search, sort, cursor, limit } =
+        listing;
+    let filter = ClientFilter { node: on, user, address, connected, persistent, like, search };
+    let limit = page_limit(limit);
+    if let Some(lag) = sort {
+        if filter != ClientFilter::default() || cursor.is_some() {
+            return Err(ApiError::invalid("sort: takes neither filters nor a cursor"));
+        }
+        return worst::page(&node, lag, limit).await.map(Json);
+    }
+    let began = env::now();
+    let mut found = page(&node, &filter, Span::after(cursor), limit).await?;
+    while let Some(next) = found.next.clone().filter(|_| found.clients.len() < limit)
+        && began.elapsed() < LOOK_FOR
+    {
+        let more = page(&node, &filter, Span::after(Some(next)), limit - found.clients.len()).await?;
+        found.clients.extend(more.clients);
+        found.next = more.next;
+        found.unanswered.extend(more.unanswered);
+    }
+    found.unanswered.sort_unstable();
+    found.unanswered.dedup();
+    Ok(Json(found))
+}
+
+pub async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) -> Reply<ClientInfo> {
+    find(&node, &id).await.map(Json)
+}
+
+pub async fn find(node: &Arc<Node>, id: &str) -> Result<ClientInfo, ApiError> {
+    let page = page(node, &ClientFilter::default(), Span::Only(id.to_owned()), 1).await?;
+    page.clients.into_iter().next().ok_or_else(|| no_such_client(id))
+}
+
+/// The address of a client that is connected to any node; `None`: it is not connected, or its node does not answer.
+pub async fn client_address(node: &Arc<Node>, id: &str) -> Option<SocketAddr> {
+    find(node, id).await.ok()?.connection.address?.parse().ok()
+}
+
+pub fn no_such_client(id: &str) -> ApiError {
+    ApiError::new(ErrorKind::NotFound, format!("no client or session has the id {id:?}"))
+}
+
+/// What only the client's node knows.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Connected {
+    id: String,
+    incarnation: Incarnation,
+    /// For clean sessions only, like `queued`.
+    subscriptions: u64,
+    queued: u64,
+    /// Messages that the client did not get since it connected.
+    #[serde(default)]
+    dropped: u64,
+    connection: ConnectionInfo,
+}
+
+/// A parsed filter.
+struct Wanted {
+    node: Option<NodeId>,
+    network: Option<Network>,
+    filter: ClientFilter,
+}
+
+impl Wanted {
+    fn new(member: &Member, filter: &ClientFilter) -> Result<Self, ApiError> {
+        let invalid = |why: String| ApiError::invalid(format!("address: {why}"));
+        let network = filter.address.as_deref().map(str::parse).transpose().map_err(invalid)?;
+        let node = filter.node.as_deref().map(|node| named(member, node)).transpose()?.map(|(node, _)| node);
+        Ok(Self { node, network, filter: filter.clone() })
+    }
+
+    /// Whether only the clients' nodes can apply the filter.
+    fn is_about_connections(&self) -> bool {
+        self.network.is_some() || self.filter.user.is_some() || self.filter.search.is_some()
+    }
+
+    /// Whether it is found although its node says nothing about it.
+    fn admits_unseen(&self, client: &str) -> bool {
+        self.network.is_none()
+            && self.filter.user.is_none()
+            && self.filter.search.as_deref().is_none_or(|text| client.contains(text))
+    }
+
+    fn admits(&self, client: &Listed<'_>) -> bool {
+        let ClientFilter { connected, persistent, like, .. } = &self.filter;
+        self.node.is_none_or(|node| client.owner.is_some_and(|(owner, _)| owner == node))
+            && connected.is_none_or(|connected| client.owner.is_some() == connected)
+            && persistent.is_none_or(|persistent| client.is_persistent() == persistent)
+            && like.as_deref().is_none_or(|like| client.client.contains(like))
+    }
+
+    fn admits_connection(&self, conn: &Conn) -> bool {
+        let is_found = |text: &str| {
+            conn.client().contains(text)
+                || conn.principal().is_some_and(|principal| principal.name.contains(text))
+                || conn.address().is_some_and(|address| address.to_string().contains(text))
+        };
+        let is_user = |user: &str| conn.principal().is_some_and(|principal| &*principal.name == user);
+        self.filter.user.as_deref().is_none_or(is_user)
+            && self.filter.search.as_deref().is_none_or(is_found)
+            && self.network.is_none_or(|network| conn.address().is_some_and(|at| network.contains(at.ip())))
+    }
+}
+
+fn connection_info(broker: &Broker, conn: &Conn) -> ConnectionInfo {
+    let backlog = conn.backlog();
+    let protocol = match conn.version() {
+        Version::V31 => "3.1",
+        Version::V311 => "3.1.1",
+        Version::V5 => "5.0",
+    };
+    ConnectionInfo {
+        address: Some(conn.peer()),
+        username: conn.principal().map(|principal| principal.name.to_string()),
+        device: known(&broker.device_of(conn, conn.client())),
+        protocol: Some(protocol.to_owned()),
+        listener: Some(conn.listener().to_owned()),
+        connected_for_s: Some(conn.accepted_for_s().into()),
+        keep_alive_s: Some(conn.keep_alive_s()),
+        clean_start: Some(conn.asked_clean_start()),
+        in_flight: Some(backlog.in_flight),
+        window: Some(conn.window()),
+        unsent_bytes: Some(backlog.outbox_bytes as u64),
+        slow_ms: Some(conn.behind_for_ms()),
+    }
+}
+
+fn connected_info(broker: &Broker, conn: &Conn) -> Connected {
+    let backlog = conn.backlog();
+    Connected {
+        id: conn.client().to_owned(),
+        incarnation: conn.incarnation(),
+        subscriptions: broker.clean_subscription_count(conn) as u64,
+        queued: u64::from(backlog.in_flight) + backlog.waiting as u64,
+        dropped: broker.client_log().drops(conn).map_or(0, |drops| drops.count),
+        connection: connection_info(broker, conn),
+    }
+}
+
+/// `None` for an empty name.
+fn known(name: &str) -> Option<String> {
+    Some(name).filter(|name| !name.is_empty()).map(str::to_owned)
+}
+
+/// `now_ms`: the session clock.
+fn client_info(
+    info: state::ClientInfo,
+    node: Option<String>,
+    connected: Option<Connected>,
+    now_ms: u64,
+) -> ClientInfo {
+    let (mut subscriptions, mut queued) = (info.subscriptions as u64, info.queued as u64);
+    if let Some(connected) = connected.as_ref().filter(|_| !info.persistent) {
+        (subscriptions, queued) = (connected.subscriptions, connected.queued);
+    }
+    ClientInfo {
+        id: info.client.to_string(),
+        connected: info.owner.is_some(),
+        node,
+        persistent: info.persistent,
+        incarnation: info.incarnation,
+        expiry_s: info.expiry_s,
+        expires_in_s: info.expires_at_ms.map(|at_ms| at_ms.saturating_sub(now_ms) / 1_000),
+        subscriptions,
+        queued,
+        queued_bytes: info.queued_bytes as u64,
+        dropped: info.dropped + connected.as_ref().map_or(0, |connected| connected.dropped),
+        connection: connected.map(|connected| connected.connection).unwrap_or_default(),
+    }
+}
+
+/// Adds what the log knows of clients whose connection does not say it: they are away, or their node does not answer.
+fn add_logins(state: &state::State, clients: &mut [ClientInfo]) {
+    for client in clients.iter_mut().filter(|client| client.connection.address.is_none()) {
+        if let Some(login) = state.login(&client.id) {
+            client.connection.username = known(&login.user);
+            client.connection.device = known(&login.device);
+        }
+    }
+}
+
+/// The connections of this node's clients in the span. Blocks for long: call it outside the runtime's threads.
+pub fn connections(
+    member: &Member,
+    span: &Span,
+    filter: &ClientFilter,
+    limit: usize,
+) -> Part<Connected, String> {
+    let broker = &member.broker;
+    // The asking node has checked the filter.
+    let Ok(wanted) = Wanted::new(member, filter) else {
+        return Part { items: Vec::new(), upto: None };
+    };
+    let conn = |client: &Listed<'_>| broker.clients().owner(client.client, client.incarnation());
+    let is_wanted = |client: &Listed<'_>| {
+        client.owner.is_some_and(|(node, _)| node == member.id())
+            && wanted.admits(client)
+            && (!wanted.is_about_connections()
+                || conn(client).is_some_and(|conn| wanted.admits_connection(&conn)))
+    };
+    let (mut items, mut room, mut last) = (Vec::new(), PageBudget::new(limit), None);
+    let walked = walk_clients(
+        || broker.state(),
+        span,
+        is_wanted,
+        |client| {
+            if !room.take(client.client.len()) {
+                return false;
+            }
+            last = Some(client.client.to_string());
+            items.extend(conn(client).map(|conn| connected_info(broker, &conn)));
+            true
+        },
+    );
+    let upto = match walked {
+        Walked::End => None,
+        Walked::Paused(at) => Some(at),
+        Walked::Stopped => last,
+    };
+    Part { items, upto }
+}
+
+/// A page of the clients in a span.
+pub async fn page(
+    node: &Arc<Node>,
+    filter: &ClientFilter,
+    span: Span,
+    limit: usize,
+) -> Result<ClientPage, ApiError> {
+    let member = member_of(node)?;
+    let wanted = Arc::new(Wanted::new(&member, filter)?);
+    let about_connections = wanted.is_about_connections();
+    let looks = wanted.clone();
+    let (broker, looked_at) = (member.broker.clone(), span.clone());
+    // The queue of a flow can be inspected by its id, but no listing or bulk action includes it.
+    let is_by_id = matches!(span, Span::Only(_));
+    let (mut found, walked) = env::blocking(move || {
+        let (mut found, mut room) = (Vec::new(), PageBudget::new(limit));
+        let walked = walk_clients(
+            || broker.state(),
+            &looked_at,
+            |client| looks.admits(client) && (is_by_id || !client.client.starts_with(CONSUMER_PREFIX)),
+            |client| {
+                // The clients' nodes decide which of them match.
+                let has_room = about_connections || room.take(client.client.len());
+                if has_room {
+                    found.push(client.info());
+                }
+                has_room
+            },
+        );
+        (found, walked)
+    })
+    .await;
+    let mut end = match walked {
+        Walked::End => None,
+        Walked::Paused(at) => Some(at),
+        Walked::Stopped => found.last().map(|client| client.client.to_string()),
+    };
+    let owners: BTreeSet<NodeId> =
+        found.iter().filter_map(|client| client.owner.map(|(node, _)| node)).collect();
+    let question = Question::Connections {
+        span: end.as_ref().map_or_else(|| span.clone(), |end| span.until(end.clone())),
+        filter: ClientFilter { node: None, ..filter.clone() },
+        limit,
+    };
+    let (parts, unanswered) = ask::<Part<Connected, String>>(node, &member, owners, &question).await;
+    let mut connected = HashMap::new();
+    for (_, part) in parts {
+        connected.extend(part.items.into_iter().map(|client| (client.id.clone(), client)));
+        if let Some(upto) = part.upto
+            && end.as_deref().is_none_or(|end| rank(&upto) < rank(end))
+        {
+            end = Some(upto);
+        }
+    }
+    if let Some(end) = end.as_deref() {
+        found.retain(|client| rank(&client.client) <= rank(end));
+    }
+    let (names, now_ms) = (Names::new(&member), member.broker.session_clock_ms());
+    let shown = found.into_iter().filter_map(|info| {
+        let connected =
+            connected.remove(&*info.client).filter(|client| client.incarnation == info.incarnation);
+        let node = info.owner.map(|(node, _)| names.of(node));
+        (connected.is_some() || wanted.admits_unseen(&info.client))
+            .then(|| client_info(info, node, connected, now_ms))
+    });
+    let mut clients: Vec<ClientInfo> = shown.collect();
+    if clients.len() > limit {
+        clients.truncate(limit);
+        end = clients.last().map(|client| client.id.clone());
+    }
+    add_logins(&member.broker.state(), &mut clients);
+    Ok(ClientPage { clients, next: end, unanswered: names.of_all(unanswered) })
+}

@@ -1,0 +1,39 @@
+//! Who is online. Any node can tell: the log says who is behind each client id.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use server::Node;
+
+use super::known;
+use crate::members::{Names, member_of};
+use crate::presence::{UserClient, UserPresence};
+use crate::request::{Path, Reply};
+
+/// Clients that an answer lists.
+const CLIENTS_MAX: usize = 1_000;
+
+pub async fn show(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Reply<UserPresence> {
+    let member = member_of(&node)?;
+    let names = Names::new(&member);
+    let state = member.broker.state();
+    let devices = state.online_devices(&name);
+    let clients = state.clients_of_user(&name).take(CLIENTS_MAX).map(|client| {
+        let login = state.login(client.client).unwrap_or_default();
+        let owner = state.owner(client.client).filter(|_| client.connected);
+        UserClient {
+            clientid: client.client.to_owned(),
+            online: client.connected,
+            device: known(client.device),
+            node: owner.map(|(node, ..)| names.of(node)),
+            ipaddress: login.address.map(|address| address.to_string()),
+            listener: Some(login.listener.to_string()),
+            since_ms: client.connected.then_some(login.at_ms),
+        }
+    });
+    let clients = clients.collect();
+    let online = devices.is_some();
+    let devices = devices.into_iter().flatten().map(str::to_owned).collect();
+    Ok(Json(UserPresence { username: name.clone(), online, devices, clients }))
+}

@@ -1,0 +1,136 @@
+//! The queue of a client: deliveries at QoS 1 and 2 that are not complete.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use server::{Member, Node};
+use session::{Unsettled, packet_id_of};
+use state::{Pending, Span, walk_clients};
+use util::env;
+
+use super::no_such_client;
+use crate::ErrorKind;
+use crate::clients::{QueuePage, QueuedInfo};
+use crate::error::ApiError;
+use crate::inquiry::{PageBudget, Question, ask};
+use crate::members::member_of;
+use crate::request::{Path, Query, Reply, page_limit};
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Listing {
+    cursor: Option<u64>,
+    limit: Option<usize>,
+}
+
+pub async fn list(
+    State(node): State<Arc<Node>>,
+    Path(id): Path<String>,
+    Query(Listing { cursor, limit }): Query<Listing>,
+) -> Reply<QueuePage> {
+    queue_page(&node, id, cursor.unwrap_or(0), page_limit(limit)).await.map(Json)
+}
+
+async fn queue_page(
+    node: &Arc<Node>,
+    client: String,
+    from: u64,
+    limit: usize,
+) -> Result<QueuePage, ApiError> {
+    let member = member_of(node)?;
+    let known = member.broker.state().client(&client).ok_or_else(|| no_such_client(&client))?;
+    let owner = known.owner.map_or(node.id(), |(node, _)| node);
+    let question = Question::Queue { client: client.clone(), from, limit };
+    let (answers, _) = ask::<Option<QueuePage>>(node, &member, [owner], &question).await;
+    if let Some((_, answer)) = answers.into_iter().next() {
+        return answer.ok_or_else(|| no_such_client(&client));
+    }
+    if !known.persistent {
+        let what = format!("the node of {client:?} does not answer, and only it knows the queue");
+        return Err(ApiError::new(ErrorKind::Unavailable, what));
+    }
+    // The replicated state has the queue too, but not which messages were sent.
+    let page = env::blocking(move || queue_here(&member, &client, from, limit)).await;
+    Ok(page.unwrap_or_default())
+}
+
+/// The queue of a client as this node knows it; `None`: there is no such client. Blocks for long: call it outside the
+/// runtime's threads.
+pub fn queue_here(member: &Member, client: &str, from: u64, limit: usize) -> Option<QueuePage> {
+    let (broker, now_ms) = (&member.broker, member.broker.clock().now_ms());
+    let mut page = None;
+    walk_clients(
+        || broker.state(),
+        &Span::Only(client.to_owned()),
+        |_| true,
+        |client| {
+            let conn = broker.clients().owner(client.client, client.incarnation());
+            let (mut found, mut room) = (QueuePage::default(), PageBudget::new(limit));
+            // `read_bytes`: the size of a message that is read from disk for its topic.
+            let mut add = |message: QueuedInfo, read_bytes: usize| {
+                let has_room = room.take(read_bytes + message.topic.as_ref().map_or(0, String::len));
+                if has_room {
+                    found.messages.push(message);
+                } else {
+                    found.next = Some(message.position.to_string());
+                }
+                has_room
+            };
+            if client.is_persistent() {
+                let next = conn.map(|conn| conn.next_seq());
+                for pending in client.queue(from) {
+                    let queued_message = &pending.queued_message;
+                    let read_bytes =
+                        if queued_message.is_in_memory() { 0 } else { queued_message.size_bytes() };
+                    if !add(pending_info(&pending, next, client.owner.is_none(), now_ms), read_bytes) {
+                        break;
+                    }
+                }
+            } else if let Some(conn) = conn {
+                for unsettled in conn.unsettled(from, limit + 1) {
+                    if !add(unsettled_info(&unsettled), 0) {
+                        break;
+                    }
+                }
+            }
+            page = Some(found);
+            true
+        },
+    );
+    page
+}
+
+/// An entry of a persistent session. `next`: the position to be sent next, if known; `is_away`: the client is not
+/// connected.
+fn pending_info(pending: &Pending, next: Option<u64>, is_away: bool, now_ms: u64) -> QueuedInfo {
+    let message = pending.queued_message.read().ok();
+    QueuedInfo {
+        position: pending.position,
+        packet_id: pending.reserved.then(|| packet_id_of(pending.position)),
+        topic: message.as_ref().map(|message| message.topic.to_string()),
+        qos: pending.qos as u8,
+        bytes: message.as_ref().map(|message| message.payload.len() as u64),
+        age_s: Some(pending.queued_message.held_for_s(now_ms)),
+        sent: match next {
+            Some(next) => Some(pending.dup || pending.position < next),
+            None => is_away.then_some(pending.dup),
+        },
+    }
+}
+
+/// An entry of a clean session.
+fn unsettled_info(unsettled: &Unsettled) -> QueuedInfo {
+    let message = unsettled.message.as_ref();
+    QueuedInfo {
+        position: unsettled.position,
+        packet_id: unsettled.sent.then(|| packet_id_of(unsettled.position)),
+        topic: message.map(|message| message.topic.to_string()),
+        qos: unsettled.qos as u8,
+        bytes: message.map(|message| message.payload.len() as u64),
+        age_s: None,
+        sent: Some(unsettled.sent),
+    }
+}

@@ -1,0 +1,209 @@
+//! Forming, joining and leaving a cluster, and its leader.
+
+pub mod ca;
+pub mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use broker::audit;
+use cluster::peer;
+use cluster::peer::forward::round_trip;
+use cluster::raft::Change;
+use server::{BackupStream, Ended, Member, Node};
+use state::NodeId;
+use util::env;
+use util::settings::HostPort;
+
+use self::status::{NO_LEASE, cluster_health, cluster_status};
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::members::{COMMIT_TIMEOUT, find, member_of};
+use crate::request::{Body, Optional, Reply, check_bounds, run_to_completion};
+use crate::{
+    ClusterStatus, ErrorKind, ForgetRequest, JoinRequest, JoinToken, NewLeader, TokenRequest, TransferRequest,
+};
+
+/// Bounds for the life of a join token, seconds: a minute to a month.
+const TOKEN_TTL_S: std::ops::RangeInclusive<u64> = 60..=2_592_000;
+/// How often to check whether a node serves clients or is down.
+const LOOK: Duration = Duration::from_millis(20);
+/// How long `init` and `join` wait for this node to serve clients.
+const SERVING_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for the new leader.
+const HANDED_OVER: Duration = Duration::from_secs(3);
+
+pub async fn status(State(node): State<Arc<Node>>) -> Reply<ClusterStatus> {
+    Ok(Json(cluster_health(&node).await))
+}
+
+pub async fn init(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Reply<ClusterStatus> {
+    run_to_completion(async move {
+        audit::noted(&caller.name, "cluster_init", &node.info().name, form(&node, None).await)
+    })
+    .await
+}
+
+/// Forms a cluster of this node alone, with the content of the `backup` if there is one.
+///
+/// # Errors
+/// `Conflict` if the node is in a cluster already; `Invalid` if the backup is damaged or of a newer version.
+pub async fn form(node: &Arc<Node>, backup: Option<BackupStream>) -> Result<ClusterStatus, ApiError> {
+    let config = node.config();
+    if config.cluster.expect > 0 && !node.is_alone() {
+        if backup.is_none() || !config.cluster.wait_for_restore || node.cluster_id().is_some() {
+            let message = "this node forms its cluster with its seeds, or joins theirs (cluster.expect); \
+                           /readyz says what it waits for";
+            return Err(ApiError::new(ErrorKind::Conflict, message));
+        }
+        if let Some(why) = node.why_not_restore().await? {
+            return Err(ApiError::new(
+                ErrorKind::Unavailable,
+                format!("cannot restore now: this node {why}"),
+            ));
+        }
+    }
+    if !node.init(backup).await? {
+        return Err(ApiError::new(ErrorKind::Conflict, "this node is in a cluster already"));
+    }
+    wait_until_serving(&node.current()).await
+}
+
+/// Waits until clients can connect to this node and have their messages acknowledged.
+async fn wait_until_serving(node: &Node) -> Result<ClusterStatus, ApiError> {
+    let deadline = env::now() + SERVING_TIMEOUT;
+    loop {
+        let has_lease = node.member().is_some_and(|member| member.lease.is_valid());
+        let why = match (node.is_listening(), has_lease) {
+            (true, true) => return Ok(cluster_status(node)),
+            (false, _) => node.why_not_listening(),
+            (true, false) => NO_LEASE.to_owned(),
+        };
+        if env::now() >= deadline {
+            let what = "the node is a member but does not serve clients yet; it continues on its own";
+            return Err(ApiError::new(ErrorKind::Timeout, format!("{what}: {why}")));
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+pub async fn token(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(TokenRequest { ttl_s }): Body<TokenRequest>,
+) -> Reply<JoinToken> {
+    check_bounds("ttl_s", &ttl_s, &TOKEN_TTL_S)?;
+    let made = member_of(&node).and_then(|member| {
+        let token =
+            member.join_token(ttl_s).map_err(|e| ApiError::new(ErrorKind::Internal, e.to_string()))?;
+        Ok(JoinToken { token: token.to_string(), expires_in_s: ttl_s })
+    });
+    audit::noted(&caller.name, "join_token", &ttl_s, made).map(Json)
+}
+
+/// Returns when this node serves clients, and votes if it is to be a voter.
+pub async fn join(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(JoinRequest { seeds, token }): Body<JoinRequest>,
+) -> Reply<ClusterStatus> {
+    if let Some(error) = seeds.iter().find_map(|seed| seed.parse::<HostPort>().err()) {
+        return Err(ApiError::invalid(error));
+    }
+    run_to_completion(async move {
+        let what = (node.info().name.clone(), seeds.clone());
+        audit::noted(&caller.name, "cluster_join", &what, join_by(&node, seeds, &token).await)
+    })
+    .await
+}
+
+async fn join_by(node: &Arc<Node>, seeds: Vec<String>, token: &str) -> Result<ClusterStatus, ApiError> {
+    let damaged = |error: peer::BadToken| ApiError::new(ErrorKind::Unauthorized, error.to_string());
+    let mut token: peer::JoinToken = token.parse().map_err(damaged)?;
+    if !seeds.is_empty() {
+        token.seeds = seeds;
+    }
+    node.join(&token).await?;
+    wait_until_serving(&node.current()).await
+}
+
+pub async fn leave(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Reply<()> {
+    run_to_completion(async move {
+        let left = async { Ok::<_, ApiError>(member_of(&node)?.raft.leave().await?) };
+        audit::noted(&caller.name, "cluster_leave", &node.info().name, left.await)?;
+        node.end_membership(Ended::Left).await;
+        Ok(())
+    })
+    .await
+}
+
+pub async fn forget(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(ForgetRequest { node: wanted, force }): Body<ForgetRequest>,
+) -> Reply<()> {
+    run_to_completion(async move {
+        let removed = async {
+            let member = member_of(&node)?;
+            let id = find(&member, &wanted)?;
+            if !force {
+                wait_until_down(&member, id, &wanted).await?;
+            }
+            Ok::<_, ApiError>(member.raft.change(Change::Remove(id)).await?)
+        };
+        audit::noted(&caller.name, "node_forget", &(&wanted, force), removed.await)
+    })
+    .await
+}
+
+/// Waits until the cluster has declared a member down. If the leader has just died, the others elect another one first.
+///
+/// # Errors
+/// The member answers, or the cluster has no quorum.
+async fn wait_until_down(member: &Member, node: NodeId, name: &str) -> Result<(), ApiError> {
+    let deadline = env::now() + COMMIT_TIMEOUT;
+    while member.broker.state().node(node).is_some_and(|known| known.up) {
+        if round_trip(&member.channels, node).await.is_ok() {
+            let what = format!("{name} is up; run `rookery cluster leave` on it, or stop it first");
+            return Err(ApiError::new(ErrorKind::Unsafe, what));
+        }
+        if env::now() >= deadline {
+            let what = format!("{name} does not answer, but no majority has declared it down");
+            return Err(ApiError::new(ErrorKind::Unavailable, what));
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+    Ok(())
+}
+
+pub async fn transfer_leader(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Optional(TransferRequest { to }): Optional<TransferRequest>,
+) -> Reply<NewLeader> {
+    run_to_completion(async move {
+        audit::noted(&caller.name, "leader_transfer", &to, hand_over(&node, to.as_deref()).await)
+    })
+    .await
+}
+
+async fn hand_over(node: &Node, to: Option<&str>) -> Result<NewLeader, ApiError> {
+    let member = member_of(node)?;
+    let to = to.map(|to| find(&member, to)).transpose()?;
+    let mut leader = member.raft.leader_changes();
+    let old = *leader.borrow_and_update();
+    member.raft.change(Change::TransferLeader(to)).await?;
+    let wanted =
+        |now: &Option<NodeId>| now.is_some() && (to.is_none_or(|to| *now == Some(to)) || *now != old);
+    let _ = tokio::time::timeout(HANDED_OVER, leader.wait_for(wanted)).await;
+    let unseen =
+        || ApiError::new(ErrorKind::Timeout, "the transfer was started, but this node sees no leader yet");
+    let (leader, status) = (member.raft.leader().ok_or_else(unseen)?, member.raft.status());
+    let name = status.members().find(|m| m.node == leader).map(|m| m.name.clone());
+    Ok(NewLeader { leader: name.ok_or_else(unseen)? })
+}

@@ -1,0 +1,58 @@
+//! The configuration of a running node.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use config::Effective;
+use server::Node;
+
+use crate::caller::Caller;
+use crate::configuration::{ChangedKey, ConfigKey, Pending, Reloaded, RunningConfig};
+use crate::request::{Reply, run_to_completion};
+
+/// The node's configuration, without secrets.
+pub async fn show(State(node): State<Arc<Node>>) -> Reply<RunningConfig> {
+    let loaded = node.configuration().loaded();
+    let waiting = loaded.in_force.config().changed(loaded.read.config());
+    let both = ConfigKey::all(&loaded.in_force).into_iter().zip(ConfigKey::all(&loaded.read));
+    let keys = both.map(|(key, read)| {
+        let pending =
+            waiting.contains(&key.key).then_some(Pending { value: read.value, origin: read.origin });
+        ConfigKey { pending, ..key }
+    });
+    Ok(Json(RunningConfig {
+        node: node.info().name.clone(),
+        file: node.configuration().file().map(|path| path.display().to_string()),
+        read_at_s: loaded.read_at_s,
+        error: loaded.error,
+        keys: keys.collect(),
+    }))
+}
+
+/// Reads the configuration again and applies what can change while the node runs. If anything is wrong, nothing
+/// changes.
+pub async fn reload(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Reply<Reloaded> {
+    run_to_completion(async move {
+        let reload = node.reload(&caller.name).await?;
+        Ok(Reloaded {
+            node: node.info().name.clone(),
+            in_force: changes(&reload.before, &reload.in_force),
+            needs_restart: changes(&reload.in_force, &reload.read),
+        })
+    })
+    .await
+}
+
+fn changes(before: &Effective, after: &Effective) -> Vec<ChangedKey> {
+    let changed = before.config().changed(after.config());
+    let both = ConfigKey::all(before).into_iter().zip(ConfigKey::all(after));
+    both.filter(|(key, _)| changed.contains(&key.key))
+        .map(|(before, after)| ChangedKey {
+            key: before.key,
+            before: before.value,
+            after: after.value,
+            applies: after.applies,
+        })
+        .collect()
+}

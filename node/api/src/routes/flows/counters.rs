@@ -1,0 +1,78 @@
+//! The counters of flows, asked from all nodes.
+
+use std::sync::Arc;
+
+use flows::FlowStatus;
+use server::{Member, Node};
+
+use crate::flows::FlowOnNode;
+use crate::inquiry::{Question, ask};
+use crate::members::Names;
+
+/// The counters of some flows.
+pub struct Counters {
+    /// By the node's name: for each flow in the order in which they were asked for. `None`: it does not run there.
+    pub nodes: Vec<(String, Vec<Option<FlowStatus>>)>,
+    /// Names of the nodes that did not answer.
+    pub unanswered: Vec<String>,
+}
+
+impl Counters {
+    pub async fn of(node: &Arc<Node>, member: &Member, flows: Vec<String>) -> Self {
+        if flows.is_empty() {
+            return Self { nodes: Vec::new(), unanswered: Vec::new() };
+        }
+        let names = Names::new(member);
+        let live = names.0.keys().copied();
+        let (answers, unanswered) = ask(node, member, live, &Question::Flows { flows }).await;
+        let mut nodes: Vec<_> = answers.into_iter().map(|(node, flows)| (names.of(node), flows)).collect();
+        nodes.sort_by(|(one, _), (other, _)| one.cmp(other));
+        Self { nodes, unanswered: names.of_all(unanswered) }
+    }
+}
+
+/// The counters of flows on this node.
+pub fn here(node: &Node, flows: &[String]) -> Vec<Option<FlowStatus>> {
+    flows.iter().map(|flow| node.flow_status(flow)).collect()
+}
+
+/// The counters of the first flow that was asked for, on the nodes that run it.
+pub fn of_each_node(nodes: Vec<(String, Vec<Option<FlowStatus>>)>) -> Vec<FlowOnNode> {
+    let first = |(node, flows): (String, Vec<Option<FlowStatus>>)| {
+        Some(FlowOnNode { node, status: flows.into_iter().next()?? })
+    };
+    nodes.into_iter().filter_map(first).collect()
+}
+
+/// The counters of one flow on several nodes together; `None`: there are none. The latest error stands for all.
+pub fn sum<'a>(nodes: impl Iterator<Item = &'a FlowStatus>) -> Option<FlowStatus> {
+    nodes.cloned().reduce(|sum, node| {
+        let last = if node.last_error_at_ms > sum.last_error_at_ms { &node } else { &sum };
+        FlowStatus {
+            received: sum.received + node.received,
+            matched: sum.matched + node.matched,
+            sent: sum.sent + node.sent,
+            failed: sum.failed + node.failed,
+            dropped: sum.dropped + node.dropped,
+            waiting: sum.waiting + node.waiting,
+            waiting_bytes: sum.waiting_bytes + node.waiting_bytes,
+            oldest_ms: sum.oldest_ms.max(node.oldest_ms),
+            last_error: last.last_error.clone(),
+            last_error_at_ms: last.last_error_at_ms,
+        }
+    })
+}
+
+#[test]
+fn counters_are_added_and_the_latest_error_stays() {
+    let status = |sent, oldest_ms, last_error_at_ms| FlowStatus {
+        sent,
+        oldest_ms,
+        last_error: Some(format!("at {last_error_at_ms}")),
+        last_error_at_ms,
+        ..FlowStatus::default()
+    };
+    assert_eq!(sum([].iter()), None);
+    let all = [status(1, 50, 7), status(2, 90, 9), status(4, 10, 8)];
+    assert_eq!(sum(all.iter()), Some(status(7, 90, 9)));
+}

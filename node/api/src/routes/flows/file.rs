@@ -1,0 +1,197 @@
+//! All flows as one text file (TOML), with a table for each flow.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::header;
+use axum::response::IntoResponse;
+use flows::Definition;
+use futures::{StreamExt as _, stream};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use server::Node;
+use state::{Change, FLOWS_LEVEL, Flow};
+use util::env;
+
+use super::{checked, in_force, read, store};
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::flows::FlowsImported;
+use crate::members::member_of;
+use crate::reply::Text;
+use crate::request::{Query, Reply, TextBody, run_to_completion};
+use crate::routes::settings::{change_shown, until_understood};
+
+const HEAD: &str = "# Flows of Rookery. `rookery flow import` reads this file.\n";
+/// Changes under way at the same time.
+const AT_A_TIME: usize = 64;
+/// Most errors of a file that are told.
+const ERRORS: usize = 10;
+
+type All = BTreeMap<Arc<str>, Flow>;
+
+fn all(node: &Node) -> Result<All, ApiError> {
+    Ok(member_of(node)?.broker.state().flows(None, usize::MAX).into_iter().collect())
+}
+
+pub async fn export(State(node): State<Arc<Node>>) -> Result<Text, ApiError> {
+    let flows = all(&node)?;
+    let text = env::blocking(move || written(&flows)).await?;
+    let headers = [
+        (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
+        (header::CONTENT_DISPOSITION, "attachment; filename=\"flows.toml\""),
+    ];
+    Ok(Text((headers, text).into_response()))
+}
+
+/// Sorted by name, so that two files can be compared.
+fn written(flows: &All) -> Result<String, ApiError> {
+    let mut text = HEAD.to_owned();
+    for (name, flow) in flows {
+        let table = BTreeMap::from([(name, read(name, &flow.text)?)]);
+        let table = toml::to_string_pretty(&table).map_err(|error| ApiError::invalid(error.to_string()))?;
+        let _ = write!(text, "\n{table}");
+    }
+    Ok(text)
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Importing {
+    /// Also remove the flows that the file does not have.
+    #[serde(default)]
+    prune: bool,
+    /// Only say what would change.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Checks the whole file before anything changes. A request that fails later can be repeated.
+pub async fn import(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Query(Importing { prune, dry_run }): Query<Importing>,
+    TextBody(text): TextBody,
+) -> Reply<FlowsImported> {
+    run_to_completion(async move {
+        let wanted = env::blocking(move || parsed(&text)).await?;
+        if prune && wanted.is_empty() {
+            return Err(ApiError::invalid("the file has no flows, and would remove all of the cluster"));
+        }
+        let before = all(&node)?;
+        let is_same = |name: &str, text: &str| before.get(name).is_some_and(|flow| *flow.text == *text);
+        let gone = before.keys().filter(|name| prune && !wanted.contains_key(&***name));
+        let removed: Vec<String> = gone.map(ToString::to_string).collect();
+        let count = wanted.len();
+        let changed: Vec<_> = wanted.into_iter().filter(|(name, (_, text))| !is_same(name, text)).collect();
+        let imported = FlowsImported {
+            set: changed.iter().map(|(name, _)| name.clone()).collect(),
+            unchanged: (count - changed.len()) as u64,
+            removed: removed.clone(),
+        };
+        if dry_run {
+            return Ok(imported);
+        }
+        until_understood(&node, FLOWS_LEVEL, "flows").await?;
+        let (node, caller) = (&node, &caller);
+        let new: Vec<(String, Definition)> =
+            changed.iter().map(|(name, (definition, _))| (name.clone(), definition.clone())).collect();
+        let sets = stream::iter(changed).map(async |(name, (definition, text))| {
+            let stored = store(node, caller, "flow_set", &name, &definition, text, None).await;
+            stored.map_err(|error| of_flow(&name, &error))
+        });
+        let removes = stream::iter(removed).map(async |name| {
+            let remove = Change::RemoveFlow { name: name.as_str().into() };
+            let removed = change_shown(node, caller, "flow_removed", remove, &name).await;
+            removed.map_err(|error| of_flow(&name, &error))
+        });
+        let (mut sets, mut removes) = (sets.buffer_unordered(AT_A_TIME), removes.buffer_unordered(AT_A_TIME));
+        while let Some(result) = sets.next().await {
+            result?;
+        }
+        while let Some(result) = removes.next().await {
+            result?;
+        }
+        in_force(node, &new).await?;
+        Ok(imported)
+    })
+    .await
+}
+
+fn of_flow(name: &str, error: &ApiError) -> ApiError {
+    ApiError::new(error.kind, format!("{name}: {error}"))
+}
+
+/// The flows of a file, each with its text as the cluster stores it.
+fn parsed(text: &str) -> Result<BTreeMap<String, (Definition, String)>, ApiError> {
+    let flows: BTreeMap<String, Definition> = toml::from_str(text).map_err(|error| {
+        let line = error.span().map_or(1, |span| 1 + text[..span.start].matches('\n').count());
+        ApiError::invalid(format!("line {line}: {}", error.message()))
+    })?;
+    let (mut good, mut wrong) = (BTreeMap::new(), Vec::new());
+    for (name, definition) in flows {
+        match checked(&name, &definition) {
+            Ok(text) => {
+                good.insert(name, (definition, text));
+            }
+            Err(error) => wrong.push(format!("{name}: {error}")),
+        }
+    }
+    if wrong.is_empty() {
+        return Ok(good);
+    }
+    if let Some(more) = wrong.len().checked_sub(ERRORS + 1) {
+        wrong.truncate(ERRORS);
+        wrong.push(format!("and {} more", more + 1));
+    }
+    Err(ApiError::invalid(wrong.join("\n")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_exported_can_be_imported() {
+        let definition = |sql: &str, with: &[(&str, &str)]| Definition {
+            sql: sql.to_owned(),
+            to: "topic:a/${t}".to_owned(),
+            with: with.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            ..Definition::default()
+        };
+        let flows = [
+            ("hot", definition("SELECT payload.t AS t FROM \"s/+\" WHERE payload.x = 'y'", &[("qos", "2")])),
+            ("a.b", definition("SELECT topic AS t\nFROM \"#\"", &[])),
+            (
+                "0",
+                Definition {
+                    paused: true,
+                    ..definition("SELECT topic AS t FROM \"#\"", &[("retain", "true")])
+                },
+            ),
+        ];
+        let stored = flows.iter().map(|(name, definition)| {
+            ((*name).into(), Flow { text: definition.to_text().into(), revision: 1 })
+        });
+        let text = written(&stored.collect()).expect("readable");
+        let read = parsed(&text).expect(&text);
+        assert_eq!(read.len(), flows.len(), "{text}");
+        for (name, definition) in flows {
+            assert_eq!(read[name], (definition.clone(), definition.to_text()), "{text}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_line_or_the_flow() {
+        let refused = |text: &str| parsed(text).expect_err(text).message;
+        let text = "[hot]\nsql = 'SELECT * FROM \"a\"'\nto = 'topic:b'\nwhen = 1\n";
+        assert!(refused(text).starts_with("line 4: unknown field `when`"), "{}", refused(text));
+        assert!(refused("[hot]\nsql = 'SELECT").starts_with("line 2: "));
+        let both = "[hot]\nsql = 'SELECT * FROM \"a\"'\nto = 'nowhere:'\n['a b']\nsql = ''\nto = 'topic:b'\n";
+        let both = refused(both);
+        assert!(both.contains("a b: name: must begin") && both.contains("\nhot: to: "), "{both}");
+    }
+}

@@ -1,0 +1,238 @@
+//! Flows. Each node has the definitions. Only the nodes that run a flow know its counters.
+
+pub mod counters;
+pub mod file;
+pub mod samples;
+
+use std::fmt;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use flows::{Definition, FlowStatus, check_name};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use server::Node;
+use server::flows::is_subscribed;
+use sql::Statement;
+use state::limits::FLOW_BYTES_MAX;
+use state::{Change, FLOWS_LEVEL, Flow};
+
+use super::settings::{change_shown, until_understood};
+use crate::ErrorKind;
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::flows::{FlowDetails, FlowInfo, FlowPage};
+use crate::inquiry::{Question, ask};
+use crate::members::member_of;
+use crate::request::{Body, Paging, Path, Query, Reply, next_cursor, page_limit, run_to_completion};
+use counters::Counters;
+
+/// Statements, targets and errors are private: this has none of them.
+pub async fn list(
+    State(node): State<Arc<Node>>,
+    Query(Paging { cursor, limit }): Query<Paging>,
+) -> Reply<FlowPage> {
+    let limit = page_limit(limit);
+    let member = member_of(&node)?;
+    let page = member.broker.state().flows(cursor.as_deref(), limit);
+    let next = next_cursor(&page, limit);
+    let names = page.iter().map(|(name, _)| name.to_string()).collect();
+    let Counters { nodes, unanswered } = Counters::of(&node, &member, names).await;
+    let flows = page.into_iter().enumerate().map(|(at, (name, Flow { text, .. }))| {
+        let status = counters::sum(nodes.iter().filter_map(|(_, flows)| flows.get(at)?.as_ref()));
+        let status = status.map(|status| FlowStatus { last_error: None, ..status });
+        FlowInfo { name: name.to_string(), paused: is_paused(&text), status }
+    });
+    Ok(Json(FlowPage { flows: flows.collect(), next, unanswered }))
+}
+
+/// Reads nothing else of the definition, which a newer release may have written.
+fn is_paused(text: &str) -> bool {
+    #[derive(Deserialize)]
+    struct Part {
+        #[serde(default)]
+        paused: bool,
+    }
+    serde_json::from_str::<Part>(text).is_ok_and(|part| part.paused)
+}
+
+pub async fn show(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Reply<FlowDetails> {
+    details(&node, &name).await.map(Json)
+}
+
+async fn details(node: &Arc<Node>, name: &str) -> Result<FlowDetails, ApiError> {
+    let (definition, revision) = find(node, name)?;
+    let Counters { nodes, unanswered } = Counters::of(node, &*member_of(node)?, vec![name.to_owned()]).await;
+    let nodes = counters::of_each_node(nodes);
+    let status = counters::sum(nodes.iter().map(|on| &on.status));
+    let warnings =
+        Statement::parse(&definition.sql).map(|statement| warnings(&statement)).unwrap_or_default();
+    Ok(FlowDetails { name: name.to_owned(), revision, definition, status, nodes, warnings, unanswered })
+}
+
+fn warnings(statement: &Statement) -> Vec<String> {
+    statement.warnings().iter().map(ToString::to_string).collect()
+}
+
+fn stored(node: &Node, name: &str) -> Result<Flow, ApiError> {
+    let flow = member_of(node)?.broker.state().flow(name).cloned();
+    flow.ok_or_else(|| ApiError::new(ErrorKind::NotFound, format!("there is no flow {name:?}")))
+}
+
+/// The definition and its revision.
+fn find(node: &Node, name: &str) -> Result<(Definition, u64), ApiError> {
+    let Flow { text, revision } = stored(node, name)?;
+    Ok((read(name, &text)?, revision))
+}
+
+fn read(name: &str, text: &str) -> Result<Definition, ApiError> {
+    serde_json::from_str(text).map_err(|error| {
+        let what = format!("this release cannot read the flow {name}, which a newer one has set: {error}");
+        ApiError::new(ErrorKind::Conflict, what)
+    })
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Expected {
+    /// Set the flow only if it still has this revision; 0: only if there is none of this name.
+    revision: Option<u64>,
+}
+
+/// Adds or replaces a flow. Messages that wait are then sent by the new definition.
+pub async fn set(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Query(Expected { revision }): Query<Expected>,
+    Body(definition): Body<Definition>,
+) -> Reply<FlowDetails> {
+    run_to_completion(async move {
+        let text = checked(&name, &definition)?;
+        until_understood(&node, FLOWS_LEVEL, "flows").await?;
+        store(&node, &caller, "flow_set", &name, &definition, text, revision).await?;
+        let new = [(name, definition)];
+        in_force(&node, &new).await?;
+        let [(name, _)] = new;
+        details(&node, &name).await
+    })
+    .await
+}
+
+pub async fn remove(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<()> {
+    run_to_completion(async move {
+        // A cluster without the flow may be too old for the command.
+        stored(&node, &name)?;
+        let removed = Change::RemoveFlow { name: name.as_str().into() };
+        change_shown(&node, &caller, "flow_removed", removed, &name).await
+    })
+    .await
+}
+
+pub async fn pause(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<FlowDetails> {
+    set_paused(node, caller, name, true).await
+}
+
+pub async fn resume(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<FlowDetails> {
+    set_paused(node, caller, name, false).await
+}
+
+async fn set_paused(node: Arc<Node>, caller: Caller, name: String, paused: bool) -> Reply<FlowDetails> {
+    run_to_completion(async move {
+        let (definition, revision) = find(&node, &name)?;
+        let definition = Definition { paused, ..definition };
+        let action = if paused { "flow_paused" } else { "flow_resumed" };
+        let text = definition.to_text();
+        store(&node, &caller, action, &name, &definition, text, Some(revision)).await?;
+        details(&node, &name).await
+    })
+    .await
+}
+
+/// Checks a definition, and returns it as the cluster stores it.
+fn checked(name: &str, definition: &Definition) -> Result<String, ApiError> {
+    check_name(name)?;
+    definition.check(name)?;
+    let text = definition.to_text();
+    if text.len() > FLOW_BYTES_MAX {
+        let what = format!("a flow has at most {FLOW_BYTES_MAX} bytes as JSON, not {}", text.len());
+        return Err(ApiError::invalid(what));
+    }
+    Ok(text)
+}
+
+async fn store(
+    node: &Node,
+    caller: &Caller,
+    action: &'static str,
+    name: &str,
+    definition: &Definition,
+    text: String,
+    expected: Option<u64>,
+) -> Result<(), ApiError> {
+    let set = Change::SetFlow { name: name.into(), text: text.into(), expected };
+    change_shown(node, caller, action, set, &Shown { name, definition }).await
+}
+
+/// Waits until every live node runs these flows, so that they get all messages that are published from now on.
+async fn in_force(node: &Arc<Node>, flows: &[(String, Definition)]) -> Result<(), ApiError> {
+    let member = member_of(node)?;
+    let late = || ApiError::new(ErrorKind::Timeout, "the flow is stored, but not yet in force on all nodes");
+    let (live, revision) = {
+        let state = member.broker.state();
+        (state.live_nodes().map(|(node, ..)| node).collect::<Vec<_>>(), state.flows_revision())
+    };
+    let (answers, _) = ask::<bool>(node, &member, live, &Question::FlowsReach { revision }).await;
+    if answers.iter().any(|(_, reached)| !reached) {
+        return Err(late());
+    }
+    for (name, definition) in flows {
+        let filters = definition.check(name)?.cluster_filters(definition);
+        if !is_subscribed(&member.broker, name, &filters).await {
+            return Err(late());
+        }
+    }
+    Ok(())
+}
+
+/// A flow in the audit log. Paths and user names of URLs may be secret, and so may options.
+struct Shown<'a> {
+    name: &'a str,
+    definition: &'a Definition,
+}
+
+impl fmt::Debug for Shown<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Definition { sql, to, from, .. } = self.definition;
+        let mut shown = f.debug_struct("Flow");
+        shown.field("name", &self.name).field("sql", sql).field("to", &host_of(to));
+        if let Some(from) = from {
+            shown.field("from", &host_of(from));
+        }
+        shown.finish()
+    }
+}
+
+/// A URL up to its host, without a user; the whole text if it is no URL.
+fn host_of(url: &str) -> String {
+    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
+    format!("{scheme}://{host}")
+}
+
+#[cfg(test)]
+mod tests;

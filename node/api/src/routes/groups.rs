@@ -1,0 +1,221 @@
+//! Groups of users, whose clients all have the subscriptions of the group.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use auth::{SubscriptionTemplate, prepare};
+use axum::extract::State;
+use axum::{Extension, Json};
+use server::{Member, Node};
+use state::{Change, Login, PRESUBSCRIPTION_LEVEL, UserGroup};
+use util::env;
+
+use super::presubscriptions::{forbidden, templates, values};
+use super::settings::{NAME_MAX_BYTES, change, until_understood, user_of_cluster};
+use crate::ErrorKind;
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::members::member_of;
+use crate::presubscriptions::{GroupInfo, GroupPage, GroupRequest, MemberPage, MembersRequest};
+use crate::request::{Body, Paging, Path, Query, Reply, next_cursor, page_limit, run_to_completion};
+
+/// Most users who join or leave by one request.
+const MEMBERS_PER_REQUEST: usize = 1_000;
+/// Most clients of a user for which the rules are asked. They are asked again for each client that connects.
+const CLIENTS_JUDGED: usize = 16;
+
+pub async fn list(
+    State(node): State<Arc<Node>>,
+    Query(Paging { cursor, limit }): Query<Paging>,
+) -> Reply<GroupPage> {
+    let limit = page_limit(limit);
+    let page = member_of(&node)?.broker.state().user_groups(cursor.as_deref(), limit);
+    let next = next_cursor(&page, limit);
+    Ok(Json(GroupPage { groups: page.iter().map(|(name, group)| info(name, group)).collect(), next }))
+}
+
+pub async fn show(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Reply<GroupInfo> {
+    find(&*member_of(&node)?, &name).map(|group| Json(info(&name, &group)))
+}
+
+pub async fn set(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Body(request): Body<GroupRequest>,
+) -> Reply<GroupInfo> {
+    let is_level = !name.contains(['/', '+', '#']) && !name.contains(char::is_control);
+    if name.is_empty() || name.len() > NAME_MAX_BYTES || !is_level {
+        let what = format!("the name of a group is one topic level of at most {NAME_MAX_BYTES} bytes");
+        return Err(ApiError::invalid(what));
+    }
+    let subscriptions = templates(&request.subscriptions)?;
+    if let Some(template) = subscriptions.iter().find(|template| !template.suits_groups()) {
+        let what = "a group also concerns clients that are away, whose certificate and token nobody knows";
+        return Err(ApiError::invalid(format!("{:?}: {what}", template.filter())));
+    }
+    run_to_completion(async move {
+        until_understood(&node, PRESUBSCRIPTION_LEVEL, "groups of users").await?;
+        let member = member_of(&node)?;
+        let members =
+            member.broker.state().user_group(&name).map(|group| group.members.clone()).unwrap_or_default();
+        refuse_forbidden(&member, &name, &subscriptions, members.iter().cloned().collect()).await?;
+        let wanted = Change::SetGroup { name: name.as_str().into(), subscriptions };
+        change(&node, &caller, "group_set", wanted).await?;
+        find(&member, &name).map(|group| info(&name, &group))
+    })
+    .await
+}
+
+pub async fn remove(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<()> {
+    run_to_completion(async move {
+        until_understood(&node, PRESUBSCRIPTION_LEVEL, "groups of users").await?;
+        find(&*member_of(&node)?, &name)?;
+        change(&node, &caller, "group_removed", Change::RemoveGroup { name: name.into() }).await
+    })
+    .await
+}
+
+pub async fn members(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+    Query(Paging { cursor, limit }): Query<Paging>,
+) -> Reply<MemberPage> {
+    let group = find(&*member_of(&node)?, &name)?;
+    let (limit, after) = (page_limit(limit), cursor.unwrap_or_default());
+    let behind = group.members.iter().filter(|user| ***user > *after).take(limit);
+    let members: Vec<String> = behind.map(ToString::to_string).collect();
+    let next = members.last().filter(|_| members.len() == limit).cloned();
+    Ok(Json(MemberPage { members, next }))
+}
+
+pub async fn change_members(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Body(MembersRequest { add, remove }): Body<MembersRequest>,
+) -> Reply<GroupInfo> {
+    if add.len() + remove.len() > MEMBERS_PER_REQUEST {
+        return Err(ApiError::invalid(format!(
+            "at most {MEMBERS_PER_REQUEST} users may join and leave at a time"
+        )));
+    }
+    let is_name =
+        |user: &String| !user.is_empty() && user.len() <= NAME_MAX_BYTES && !user.contains(char::is_control);
+    if let Some(wrong) = add.iter().chain(&remove).find(|user| !is_name(user)) {
+        return Err(ApiError::invalid(format!("{wrong:?} is not the name of a user")));
+    }
+    run_to_completion(async move {
+        until_understood(&node, PRESUBSCRIPTION_LEVEL, "groups of users").await?;
+        let member = member_of(&node)?;
+        let group = find(&member, &name)?;
+        // Names of other authenticators are not normalized at login, so they are stored as given.
+        let stored = |user: String| user_of_cluster(&member, &user).unwrap_or(user).into();
+        let add: Vec<Arc<str>> = add.into_iter().map(stored).collect();
+        let remove = in_all_forms(&group, &remove, &add);
+        refuse_forbidden(&member, &name, &group.subscriptions, add.clone()).await?;
+        let wanted = Change::SetMembers { group: name.as_str().into(), add, remove };
+        change(&node, &caller, "group_members_changed", wanted).await?;
+        find(&member, &name).map(|group| info(&name, &group))
+    })
+    .await
+}
+
+/// The names to remove so that `leaving` users are no members in any Unicode form, except in one that is `joining`.
+fn in_all_forms(group: &UserGroup, leaving: &[String], joining: &[Arc<str>]) -> Vec<Arc<str>> {
+    if leaving.is_empty() {
+        return Vec::new();
+    }
+    let normal: BTreeSet<String> = leaving.iter().filter_map(|user| prepare(user).ok()).collect();
+    let is_leaving =
+        |user: &&Arc<str>| prepare(user).is_ok_and(|user| normal.contains(&user)) && !joining.contains(user);
+    let mut names: BTreeSet<Arc<str>> = group.members.iter().filter(is_leaving).cloned().collect();
+    names.extend(leaving.iter().map(|user| Arc::from(user.as_str())));
+    // This node may not have applied the latest join yet.
+    names.extend(normal.into_iter().map(Arc::from).filter(|user| !joining.contains(user)));
+    names.into_iter().collect()
+}
+
+fn find(member: &Member, name: &str) -> Result<UserGroup, ApiError> {
+    let group = member.broker.state().user_group(name).cloned();
+    group.ok_or_else(|| ApiError::new(ErrorKind::NotFound, format!("there is no group {name:?}")))
+}
+
+fn info(name: &str, group: &UserGroup) -> GroupInfo {
+    GroupInfo {
+        name: name.to_owned(),
+        subscriptions: group.subscriptions.iter().map(ToString::to_string).collect(),
+        members: group.members.len() as u64,
+    }
+}
+
+/// Refuses subscriptions that a rule does not allow one of the users. Whoever has no client yet is judged without a
+/// client id.
+async fn refuse_forbidden(
+    member: &Arc<Member>,
+    group: &str,
+    subscriptions: &Arc<[SubscriptionTemplate]>,
+    users: Vec<Arc<str>>,
+) -> Result<(), ApiError> {
+    let (member, group, subscriptions) = (member.clone(), group.to_owned(), subscriptions.clone());
+    // There may be ten thousand users.
+    let refused = env::blocking(move || {
+        users.iter().find_map(|user| {
+            clients_of(&member, user).into_iter().find_map(|(client, login)| {
+                let values = auth::TemplateValues { group: Some(&group), ..values(&client, &login) };
+                subscriptions.iter().find_map(|template| {
+                    // What cannot be filled is left out for this client.
+                    let filter = template.fill(&values).ok()?;
+                    forbidden(&member, &client, &login, Some(&group), &filter, template.options.qos)
+                })
+            })
+        })
+    });
+    match refused.await {
+        Some(why) => Err(ApiError::new(ErrorKind::Conflict, why)),
+        None => Ok(()),
+    }
+}
+
+fn clients_of(member: &Member, user: &Arc<str>) -> Vec<(String, Login)> {
+    let state = member.broker.state();
+    let clients = state.clients_of_user(user).take(CLIENTS_JUDGED);
+    let mut known: Vec<(String, Login)> =
+        clients.filter_map(|found| Some((found.client.to_owned(), state.login(found.client)?))).collect();
+    if known.is_empty() {
+        known.push((String::new(), Login { user: user.clone(), ..Login::default() }));
+    }
+    known
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::testing::{Here, call};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn members_join_and_leave_in_any_unicode_form() {
+        const MEMBERS: &str = "/api/v1/groups/g/members";
+        let here = Here::serving().await;
+        let user = call("PUT", "/api/v1/users/Zo%C3%AB").json(&json!({ "password": "secret" }));
+        assert_eq!(user.status(&here).await, 200);
+        let group = call("PUT", "/api/v1/groups/g").json(&json!({ "subscriptions": [] }));
+        assert_eq!(group.status(&here).await, 200);
+        for (request, members) in [
+            (
+                json!({ "add": ["Zoe\u{308}", "Zo\u{eb}", "Ann\u{a0}Lee"] }),
+                json!(["Ann\u{a0}Lee", "Zo\u{eb}"]),
+            ),
+            (json!({ "remove": ["Zoe\u{308}"] }), json!(["Ann\u{a0}Lee"])),
+            (json!({ "remove": ["Ann Lee"] }), json!([])),
+        ] {
+            assert_eq!(call("POST", MEMBERS).json(&request).status(&here).await, 200);
+            assert_eq!(call("GET", MEMBERS).send(&here).await.1["members"], members, "{request}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! API keys.
+
+use std::sync::Arc;
+
+use auth::SecretHash;
+use axum::extract::State;
+use axum::{Extension, Json};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use server::Node;
+use state::{API_KEYS_LEVEL, ApiKey, Change};
+
+use super::settings::{change, until_understood};
+use crate::ErrorKind;
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::keys::{ApiKeyInfo, ApiKeyPage, ApiKeyRequest, Me, NewApiKey};
+use crate::members::member_of;
+use crate::request::{Body, Paging, Path, Query, Reply, next_cursor, page_limit, run_to_completion};
+
+/// Prefix of every secret, by which scanners find leaked ones.
+const PREFIX: &str = "rookery_";
+/// Number of random bytes in a secret.
+const SECRET_BYTES: usize = 32;
+/// Longest name, bytes.
+const NAME_MAX_BYTES: usize = 64;
+
+/// Who the caller is.
+pub async fn me(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Me> {
+    let (role, key) = (caller.admission.role(), caller.admission.key());
+    let info = role.map(|_| node.info());
+    Json(Me {
+        name: info.map(|info| info.name.clone()),
+        version: info.map(|info| info.version.clone()),
+        role,
+        key: key.map(str::to_owned),
+        open: role.is_some() && key.is_none(),
+    })
+}
+
+pub async fn list(
+    State(node): State<Arc<Node>>,
+    Query(Paging { cursor, limit }): Query<Paging>,
+) -> Reply<ApiKeyPage> {
+    let limit = page_limit(limit);
+    let member = member_of(&node)?;
+    let now_ms = member.broker.clock().now_ms();
+    let page = member.broker.state().api_keys(cursor.as_deref(), limit);
+    let next = next_cursor(&page, limit);
+    let shown = |(name, ApiKey { role, until_ms, .. }): (Arc<str>, ApiKey)| ApiKeyInfo {
+        name: name.to_string(),
+        role,
+        ends_in_s: until_ms.map(|until_ms| until_ms.saturating_sub(now_ms).div_ceil(1_000)),
+    };
+    Ok(Json(ApiKeyPage { keys: page.into_iter().map(shown).collect(), next }))
+}
+
+pub async fn add(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(ApiKeyRequest { name, role, for_s }): Body<ApiKeyRequest>,
+) -> Reply<NewApiKey> {
+    let name = name_of(name)?;
+    run_to_completion(async move {
+        until_understood(&node, API_KEYS_LEVEL, "API keys").await?;
+        let secret = new_secret()?;
+        let hash = SecretHash::of(secret.as_bytes());
+        let for_ms = for_s.map(|for_s| for_s.saturating_mul(1_000));
+        let added = Change::AddApiKey { name: name.clone(), role, hash, for_ms };
+        change(&node, &caller, "api_key_added", added).await?;
+        Ok(NewApiKey { key: ApiKeyInfo { name: name.to_string(), role, ends_in_s: for_s }, secret })
+    })
+    .await
+}
+
+pub async fn remove(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<()> {
+    let name = name_of(name)?;
+    run_to_completion(async move {
+        until_understood(&node, API_KEYS_LEVEL, "API keys").await?;
+        change(&node, &caller, "api_key_removed", Change::RemoveApiKey { name }).await
+    })
+    .await
+}
+
+fn name_of(name: String) -> Result<Arc<str>, ApiError> {
+    let good = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-' | b'@');
+    if (1..=NAME_MAX_BYTES).contains(&name.len()) && name.bytes().all(good) {
+        return Ok(name.into());
+    }
+    let what = format!("a key's name has 1 to {NAME_MAX_BYTES} letters, digits, '.', '_', '-' and '@'");
+    Err(ApiError::invalid(what))
+}
+
+fn new_secret() -> Result<String, ApiError> {
+    let mut random = [0; SECRET_BYTES];
+    aws_lc_rs::rand::fill(&mut random)
+        .map_err(|_| ApiError::new(ErrorKind::Internal, "the system gives no random numbers"))?;
+    Ok(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(random)))
+}

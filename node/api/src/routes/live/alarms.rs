@@ -1,0 +1,349 @@
+//! What needs somebody's attention, in words. `helm/files/alerts.yaml` has the same for Prometheus, with a longer memory.
+
+use std::fmt::Display;
+
+use server::{Member, Node};
+use session::overload::Level;
+use util::env;
+
+use super::track::Track;
+use super::vitals::Totals;
+use crate::live::{Alarm, Severity};
+
+/// With less than this many times `node.disk_free_min_bytes`, a disk counts as nearly full.
+const DISK_LOW: u64 = 16;
+/// Shares of a limit from which it counts as near.
+const MEMORY_HIGH: f64 = 0.85;
+const CONNECTIONS_HIGH: f64 = 0.9;
+/// Certificates that end within this time are reported, seconds.
+const CERTIFICATE_S: i64 = 14 * 24 * 3600;
+/// A node counts as cut off after this time without a lease, milliseconds.
+const CUT_OFF_MS: u64 = 1_500;
+/// Messages may wait so long for the target of a flow, milliseconds.
+const FLOW_WAITS_MS: u64 = 300_000;
+/// Flows that are reported by name.
+const FLOWS_MAX: usize = 20;
+/// So many log entries may be committed and not applied.
+const LAG_MAX: u64 = 10_000;
+/// How long the slowest writes of the log may take, microseconds.
+const WRITE_SLOW_US: u64 = 250_000;
+
+fn alarm(severity: Severity, code: &str, text: String, help: impl Into<String>) -> Alarm {
+    let (code, help) = (code.to_owned(), help.into());
+    Alarm { severity, code, node: None, subject: None, value: None, text, help }
+}
+
+fn critical(code: &str, text: String, help: impl Into<String>) -> Alarm {
+    alarm(Severity::Critical, code, text, help)
+}
+
+fn warning(code: &str, text: String, help: impl Into<String>) -> Alarm {
+    alarm(Severity::Warning, code, text, help)
+}
+
+impl Alarm {
+    fn on(self, node: &str) -> Self {
+        Self { node: Some(node.to_owned()), ..self }
+    }
+
+    fn about(self, subject: impl Display) -> Self {
+        Self { subject: Some(subject.to_string()), ..self }
+    }
+
+    fn at(self, value: f64) -> Self {
+        Self { value: Some(value), ..self }
+    }
+}
+
+/// A duration, in its largest unit.
+fn lasting(seconds: u64) -> String {
+    let (n, unit) = match seconds {
+        0..120 => (seconds, "second"),
+        120..7_200 => (seconds / 60, "minute"),
+        7_200..172_800 => (seconds / 3_600, "hour"),
+        _ => (seconds / 86_400, "day"),
+    };
+    format!("{n} {unit}{}", if n == 1 { "" } else { "s" })
+}
+
+/// What a node knows to be wrong with itself.
+pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
+    let mut alarms = Vec::new();
+    alarms.extend(disk(node));
+    alarms.extend(load(node));
+    alarms.extend(access_to_cluster(node, member));
+    alarms.extend(certificates(node));
+    alarms.extend(flows(node));
+    if !node.configuration().last_read().1 {
+        let name = &node.info().name;
+        let text = format!("the configuration of {name} was wrong when it was last reloaded");
+        let help = "see what is wrong with `rookery config reload`; the node would not start with it";
+        alarms.push(warning("config_refused", text, help));
+    }
+    alarms.into_iter().map(|alarm| alarm.on(&node.info().name)).collect()
+}
+
+fn disk(node: &Node) -> Option<Alarm> {
+    let (name, free_bytes) = (&node.info().name, node.disk().free_bytes());
+    let help = "make room on the disk, or enlarge the volume of node.data_dir";
+    if let Some(trouble) = node.disk().trouble() {
+        return Some(critical("disk_full", format!("{name}: {trouble}"), help).at(free_bytes as f64));
+    }
+    let is_low = free_bytes > 0 && free_bytes < DISK_LOW * node.config().node.disk_free_min_bytes;
+    is_low.then(|| {
+        let text = format!("the disk of {name} has only {} MiB left", free_bytes >> 20);
+        warning("disk_low", text, help).at(free_bytes as f64)
+    })
+}
+
+fn load(node: &Node) -> Vec<Alarm> {
+    let name = &node.info().name;
+    let mut alarms = Vec::new();
+    if node.overload().level() >= Level::Pause {
+        let text = format!("{name} is overloaded and accepts no new clients");
+        let help = "see the cause in its log; add nodes, or lower limits.accept_rate";
+        alarms.push(critical("overloaded", text, help));
+    }
+    let (used, limit) = node.overload().memory_bytes();
+    let share = used as f64 / limit.max(1) as f64;
+    if limit > 0 && share > MEMORY_HIGH {
+        let text = format!("{name} uses {:.0} % of the memory that it may use", share * 100.0);
+        let help = "add nodes or memory; see limits.max_memory_bytes";
+        alarms.push(warning("memory_high", text, help).at(share * 100.0));
+    }
+    let clients = node.counters().map_or(0, |counters| counters.get(session::Metric::Connections));
+    let share = clients as f64 / f64::from(node.connections_max().max(1));
+    if share > CONNECTIONS_HIGH {
+        let text = format!("{name} has {:.0} % of the clients that it may have", share * 100.0);
+        let help = "add a node, or raise limits.max_connections and the limit of open files";
+        alarms.push(warning("connections_high", text, help).at(share * 100.0));
+    }
+    alarms
+}
+
+fn access_to_cluster(node: &Node, member: &Member) -> Vec<Alarm> {
+    let name = &node.info().name;
+    let mut alarms = Vec::new();
+    if node.is_listening() && member.broker.without_lease_ms() >= CUT_OFF_MS {
+        let text = format!("{name} is cut off from the majority and acknowledges nothing");
+        let help = "check its network to the cluster ports of the others, and its load";
+        alarms.push(critical("no_lease", text, help));
+    }
+    let status = member.raft.status();
+    let behind = status.committed.unwrap_or(0).saturating_sub(member.raft.applied_index());
+    if behind > LAG_MAX {
+        let text = format!("{name} still has to apply {behind} log entries");
+        let help = "it catches up after a start, or is too slow: check its CPU and disk";
+        alarms.push(warning("node_lags", text, help).at(behind as f64));
+    }
+    let heard = node.reach().heard();
+    for other in status.members() {
+        let is_up = member.broker.state().node(other.node).is_some_and(|other| other.up);
+        let is_silent = heard.get(&other.node).is_some_and(|heard| heard.round_trip.is_none());
+        if is_up && is_silent {
+            let text = format!("{name} does not reach {}", other.name);
+            let help = "check the network and firewalls between the two: they use each other's cluster port";
+            alarms.push(warning("peer_unreachable", text, help).about(&other.name));
+        }
+    }
+    alarms
+}
+
+fn certificates(node: &Node) -> Vec<Alarm> {
+    let (name, now_s) = (&node.info().name, (env::wall_ms() / 1_000) as i64);
+    let soon = node.acceptors().iter().filter_map(|acceptor| {
+        let (section, left_s) = (acceptor.section(), acceptor.expires_at_s() - now_s);
+        let help = "replace the file: the node loads the new one by itself, and connections stay";
+        let alarm = if left_s <= 0 {
+            let text = format!("the certificate of {section} on {name} has expired");
+            critical("certificate_expired", text, help)
+        } else if left_s < CERTIFICATE_S {
+            let left = lasting(left_s.unsigned_abs());
+            warning(
+                "certificate_expires",
+                format!("the certificate of {section} on {name} expires in {left}"),
+                help,
+            )
+        } else {
+            return None;
+        };
+        Some(alarm.about(section).at(left_s as f64))
+    });
+    soon.collect()
+}
+
+/// Targets and errors are private: this has none of them.
+fn flows(node: &Node) -> Vec<Alarm> {
+    let mut waiting: Vec<_> = node.flow_statuses();
+    waiting.retain(|(_, flow)| flow.oldest_ms > FLOW_WAITS_MS);
+    waiting.sort_by(|(one, _), (other, _)| one.cmp(other));
+    let alarms = waiting.into_iter().take(FLOWS_MAX).map(|(flow, status)| {
+        let seconds = status.oldest_ms / 1_000;
+        let text = format!("messages have waited {} for the target of the flow {flow}", lasting(seconds));
+        let help =
+            format!("see why with `rookery flow show {flow}`: it may be paused, too slow or out of reach");
+        warning("flow_waits", text, help).about(flow).at(seconds as f64)
+    });
+    alarms.collect()
+}
+
+/// What the last minute of a node shows.
+pub fn of_track(name: &str, track: &Track) -> Vec<Alarm> {
+    let rate = |total: fn(&Totals) -> u64| track.steady_rate(total).unwrap_or(0.0);
+    let mut alarms = Vec::new();
+    let mut check = |per_s: f64, above: f64, code: &str, text: String, help: &str| {
+        if per_s > above {
+            alarms.push(warning(code, text, help).on(name).at(per_s));
+        }
+    };
+    let per_s = rate(|totals| totals.dropped_for_slow);
+    let text = format!("{name} drops {per_s} messages a second for clients that are too slow");
+    let help = "the dashboard lists them (Clients, Slow); make them faster, or use shared subscriptions";
+    check(per_s, 1.0, "messages_dropped", text, help);
+    let per_s = rate(|totals| totals.dropped_by_flows);
+    let text = format!("flows on {name} lose {per_s} messages a second, because too many wait");
+    check(
+        per_s,
+        0.0,
+        "flow_loses",
+        text,
+        "see `rookery flow ls`; raise flows.buffer_bytes if the disk has room",
+    );
+    let per_s = rate(|totals| totals.failed_logins);
+    let text = format!("{name} refuses {per_s} log-ins a second");
+    check(
+        per_s,
+        1.0,
+        "logins_refused",
+        text,
+        "the audit lines of its log name addresses and users: correct the clients, or ban them",
+    );
+    let per_s = rate(|totals| totals.key_failures);
+    let text = format!("{name} cannot read the keys for tokens (auth.jwt)");
+    check(per_s, 0.0, "token_keys", text, "its log says why; clients with tokens of a new key are refused");
+    let per_s = rate(|totals| totals.forwards_refused);
+    let text = format!("{name} has no room for {per_s} messages a second to another node");
+    check(
+        per_s,
+        0.0,
+        "forwards_refused",
+        text,
+        "look at the network between the nodes, and at the load of the slower one",
+    );
+    let per_s = rate(|totals| totals.connects);
+    let clients = track.last().map_or(0, |last| last.clients) as f64;
+    if per_s * 300.0 > clients {
+        let text = format!("clients of {name} connect again and again, {per_s} a second");
+        check(
+            per_s,
+            50.0,
+            "reconnects",
+            text,
+            "see why their connections end; two clients with one client id disconnect each other",
+        );
+    }
+    let (asked, failed) = (rate(|totals| totals.auth_requests), rate(|totals| totals.auth_failures));
+    if failed > 0.1 * asked {
+        let percent = 100.0 * failed / asked.max(failed);
+        let text = format!("the service of auth.http fails {percent:.0} % of the requests of {name}");
+        let help = "these clients are refused; the node's log says what is wrong with the answers";
+        alarms.push(critical("auth_service", text, help).on(name).at(percent));
+    }
+    let slowest_us = track.quantile_us(|vitals| &vitals.log_writes, 0.99, 60_000).unwrap_or(0);
+    if slowest_us > WRITE_SLOW_US {
+        let text = format!("the disk of {name} takes {} ms for a write", slowest_us / 1_000);
+        let help = "give node.data_dir a faster disk, or one of its own";
+        alarms.push(warning("disk_slow", text, help).on(name).at(slowest_us as f64 / 1e6));
+    }
+    alarms
+}
+
+/// A member, as the cluster sees it.
+pub struct Standing<'a> {
+    pub name: &'a str,
+    pub up: bool,
+    pub voter: bool,
+}
+
+/// What is wrong with the cluster as a whole. `has_leader`: a majority follows one.
+pub fn of_cluster(members: &[Standing<'_>], has_leader: bool) -> Vec<Alarm> {
+    let mut alarms = Vec::new();
+    if !has_leader {
+        let text =
+            "no leader has a majority: nobody can connect, subscribe or publish at QoS 1 and 2".to_owned();
+        let help = "start nodes until more than half of the voters are up, and check that they reach each other's \
+                    cluster port";
+        alarms.push(critical("no_quorum", text, help));
+    }
+    for member in members.iter().filter(|member| !member.up) {
+        let name = member.name;
+        let help =
+            format!("see its log and start it again, or remove it with `rookery cluster forget {name}`");
+        alarms.push(critical("node_down", format!("{name} is down"), help).on(name));
+    }
+    let voters = members.iter().filter(|member| member.voter).count();
+    let up = members.iter().filter(|member| member.voter && member.up).count();
+    if has_leader && up < voters && up == voters / 2 + 1 {
+        let text = format!("{up} of {voters} voters are up: if one more fails, the cluster stops");
+        alarms.push(critical("quorum_at_risk", text, "start the others again, or add nodes").at(up as f64));
+    }
+    alarms
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::routes::live::vitals::Vitals;
+
+    fn codes(alarms: Vec<Alarm>) -> Vec<String> {
+        alarms.into_iter().map(|alarm| alarm.code).collect()
+    }
+
+    #[test]
+    fn a_cluster_reports_dead_nodes_and_what_the_next_death_would_mean() {
+        let of = |up: &[bool], has_leader| {
+            let members: Vec<_> = up.iter().map(|up| Standing { name: "n", up: *up, voter: true }).collect();
+            codes(of_cluster(&members, has_leader))
+        };
+        assert!(
+            of(&[true; 3], true).is_empty()
+                && of(&[true], true).is_empty()
+                && of(&[true; 2], true).is_empty()
+        );
+        assert_eq!(of(&[true, true, false], true), ["node_down", "quorum_at_risk"]);
+        assert_eq!(of(&[true, true, true, true, false], true), ["node_down"]);
+        assert_eq!(of(&[true, false, false], false), ["no_quorum", "node_down", "node_down"]);
+    }
+
+    #[test]
+    fn a_minute_of_bad_numbers_is_reported() {
+        let mut track = Track::default();
+        assert!(of_track("n1", &track).is_empty());
+        let mut vitals = Vitals { clients: 10, ..Vitals::default() };
+        for second in 0..30 {
+            let n = second * 100;
+            vitals.at_ms = second * 1_000;
+            vitals.totals = Totals {
+                dropped_for_slow: n,
+                connects: n,
+                auth_requests: n,
+                auth_failures: n,
+                ..Totals::default()
+            };
+            vitals.log_writes = vec![(250_000, 0), (500_000, n), (u64::MAX, n)];
+            track.add(vitals.clone());
+        }
+        let alarms = of_track("n1", &track);
+        assert_eq!(alarms[0].text, "n1 drops 100 messages a second for clients that are too slow");
+        assert_eq!(codes(alarms), ["messages_dropped", "reconnects", "auth_service", "disk_slow"]);
+    }
+
+    #[test]
+    fn durations_have_one_unit() {
+        for (seconds, text) in
+            [(1, "1 second"), (300, "5 minutes"), (90_000, "25 hours"), (200_000, "2 days")]
+        {
+            assert_eq!(lasting(seconds), text);
+        }
+    }
+}

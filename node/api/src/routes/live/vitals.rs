@@ -1,0 +1,147 @@
+//! What a node says about itself when somebody watches the cluster.
+
+use std::sync::Arc;
+
+use auth::Count;
+use mqtt::QoS;
+use prometheus::core::Metric as _;
+use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+use server::{Member, Node};
+use session::{Metric, PacketKind};
+use util::durations::Durations;
+use util::env;
+
+use super::alarms;
+use crate::live::Alarm;
+use crate::origin::api_url;
+
+const LEVELS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
+
+/// A histogram: upper bounds in microseconds, and how many values are not above them.
+pub type Buckets = Vec<(u64, u64)>;
+
+/// The values of one node. Nodes of other releases may leave out some.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Vitals {
+    /// A clock of the node, milliseconds.
+    pub at_ms: u64,
+    /// When the process began, Unix time in seconds. The totals begin with it.
+    pub started_at_s: u64,
+    /// URL of its HTTP API; empty: it does not listen.
+    pub api: String,
+    pub clients: u64,
+    pub sessions: u64,
+    /// `None`: nobody has counted yet.
+    pub waiting: Option<u64>,
+    pub memory_bytes: u64,
+    pub disk_free_bytes: u64,
+    /// The last log entry that the node has applied.
+    pub applied: u64,
+    pub totals: Totals,
+    /// How long clients wait for the acknowledgement of a publish.
+    pub publishes: Buckets,
+    /// How long writes of the log take.
+    pub log_writes: Buckets,
+    /// What the node knows to be wrong.
+    pub alarms: Vec<Alarm>,
+}
+
+/// Counts since the process began.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Totals {
+    pub cpu_us: u64,
+    pub received: u64,
+    pub sent: u64,
+    pub dropped: u64,
+    /// Messages dropped because clients are too slow.
+    pub dropped_for_slow: u64,
+    pub dropped_by_flows: u64,
+    pub connects: u64,
+    pub failed_logins: u64,
+    pub auth_requests: u64,
+    pub auth_failures: u64,
+    pub key_failures: u64,
+    pub forwards_refused: u64,
+}
+
+impl Vitals {
+    pub fn of(node: &Arc<Node>, member: &Arc<Member>) -> Self {
+        // The state must not stay locked while the rest is read.
+        let sessions = member.broker.state().claims_of(node.id()) as u64;
+        Self {
+            at_ms: env::boot_ms(),
+            started_at_s: node.started_at_s(),
+            api: api_url(node, &node.info().api_addr),
+            clients: node.counters().map_or(0, |counters| counters.get(Metric::Connections)),
+            sessions,
+            waiting: waiting(node, member),
+            memory_bytes: node.overload().memory_bytes().0,
+            disk_free_bytes: node.disk().free_bytes(),
+            applied: member.raft.applied_index(),
+            totals: Totals::of(node, member),
+            publishes: buckets(member.broker.publish_times()),
+            log_writes: buckets(&member.log_writes),
+            alarms: alarms::of_node(node, member),
+        }
+    }
+}
+
+/// The last known number. Does not wait for a new one, but asks for it.
+fn waiting(node: &Arc<Node>, member: &Arc<Member>) -> Option<u64> {
+    if node.surveys().fresh().is_none() {
+        let (node, member) = (node.clone(), member.clone());
+        env::spawn(async move { node.surveys().recent(&member).await });
+    }
+    node.surveys().last().map(|survey| survey.waiting)
+}
+
+impl Totals {
+    fn of(node: &Node, member: &Member) -> Self {
+        let cpu = clock_gettime(ClockId::ProcessCPUTime);
+        let forward = member.forwarder.stats();
+        let mut totals = Self {
+            cpu_us: cpu.tv_sec as u64 * 1_000_000 + cpu.tv_nsec as u64 / 1_000,
+            dropped_by_flows: node.flow_statuses().iter().map(|(_, flow)| flow.dropped).sum(),
+            forwards_refused: forward.dropped_qos0 + forward.congested,
+            ..Self::default()
+        };
+        if let Some(counters) = node.counters() {
+            let sum = |metrics: &[Metric]| metrics.iter().map(|metric| counters.get(*metric)).sum();
+            let slow = [Metric::DroppedOutboxFull, Metric::DroppedQueueFull];
+            let others = [
+                Metric::DroppedExpired,
+                Metric::DroppedTooLarge,
+                Metric::DroppedClosed,
+                Metric::DroppedDenied,
+            ];
+            totals.received = LEVELS.iter().map(|qos| counters.received(PacketKind::publish(*qos))).sum();
+            totals.sent = LEVELS.iter().map(|qos| counters.publishes_sent(*qos)).sum();
+            totals.dropped_for_slow = sum(&slow);
+            totals.dropped = totals.dropped_for_slow + sum(&others);
+            totals.connects = counters.get(Metric::ConnectAccepted);
+            totals.failed_logins = counters.get(Metric::AuthenticationFailures);
+        }
+        for (of, n) in node.chain().iter().flat_map(|chain| chain.metrics()) {
+            match of {
+                Count::HttpRequests => totals.auth_requests = n,
+                Count::HttpFailures => totals.auth_failures = n,
+                Count::KeyFailures => totals.key_failures = n,
+                _ => {}
+            }
+        }
+        totals
+    }
+}
+
+fn buckets(durations: &Durations) -> Buckets {
+    let metric = durations.histogram().metric();
+    let histogram = metric.get_histogram();
+    let bounded = histogram.get_bucket().iter();
+    let mut buckets: Buckets =
+        bounded.map(|bucket| ((bucket.upper_bound() * 1e6) as u64, bucket.cumulative_count())).collect();
+    buckets.push((u64::MAX, histogram.get_sample_count()));
+    buckets
+}

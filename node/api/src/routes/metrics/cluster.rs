@@ -1,0 +1,283 @@
+//! Metrics of the cluster as this node sees it, and of the replicated state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cluster::peer::forward::ForwardStats;
+use cluster::raft::{SnapshotStats, Status};
+use server::{Member, Node};
+use state::{Counts, Seen};
+
+use super::family::Family;
+
+/// Values that are read once for all metrics.
+pub(super) struct Cluster {
+    member: Arc<Member>,
+    status: Status,
+    counts: Counts,
+    seen: Seen,
+    forward: ForwardStats,
+    snapshots: SnapshotStats,
+    /// The members' names, and whether they are up.
+    members: Vec<(String, bool)>,
+    others: Vec<Other>,
+}
+
+/// Another member.
+struct Other {
+    name: String,
+    /// Seconds until it answered; `None`: it did not.
+    round_trip: Option<f64>,
+}
+
+impl Cluster {
+    /// `None`: the node is not in a cluster yet.
+    pub fn of(node: &Node) -> Option<Self> {
+        let member = node.member()?;
+        let status = member.raft.status();
+        let heard = node.reach().heard();
+        let (counts, seen, members) = {
+            let state = member.broker.state();
+            let up = |node| state.node(node).is_some_and(|node| node.up);
+            let members = status.members().map(|member| (member.name.clone(), up(member.node)));
+            (state.counts(), state.seen(), members.collect())
+        };
+        let others = status.members().filter_map(|other| {
+            let round_trip = heard.get(&other.node)?.round_trip.map(|took| took.as_secs_f64());
+            Some(Other { name: other.name.clone(), round_trip })
+        });
+        Some(Self {
+            forward: member.forwarder.stats(),
+            snapshots: member.raft.snapshots(),
+            others: others.collect(),
+            member,
+            status,
+            counts,
+            seen,
+            members,
+        })
+    }
+}
+
+type Entry = Family<Cluster>;
+
+pub(super) const FAMILIES: &[Entry] = &[
+    Entry::gauge("rookery_members", "Members of the cluster, as this node sees them", |c, to| {
+        let up = c.members.iter().filter(|(_, up)| *up).count();
+        to.set_of(["up"], up);
+        to.set_of(["down"], c.members.len() - up);
+    })
+    .by(&["state"]),
+    Entry::gauge("rookery_member_up", "1 while the member is up, as this node sees it", |c, to| {
+        // After a node has lost its disk, its old and its new self may both be members, with the same name.
+        let mut all_up = BTreeMap::new();
+        for (name, up) in &c.members {
+            *all_up.entry(name).or_insert(true) &= *up;
+        }
+        for (name, up) in all_up {
+            to.set_of([name], up);
+        }
+    })
+    .by(&["member"]),
+    Entry::gauge(
+        "rookery_epoch",
+        "This node's epoch, which grows with every start and when the cluster has declared the node down",
+        |c, to| to.set(c.member.broker.epoch()),
+    ),
+    Entry::gauge("rookery_leader", "1 on the leader", |c, to| to.set(c.member.raft.is_leader())),
+    Entry::gauge("rookery_leader_known", "1 while this node knows the leader", |c, to| {
+        to.set(c.member.raft.present_leader().is_some());
+    }),
+    Entry::gauge("rookery_term", "The Raft term, which grows with every election", |c, to| {
+        to.set(c.status.term);
+    }),
+    Entry::gauge("rookery_lease_valid", "1 while this node has a lease, and may acknowledge", |c, to| {
+        to.set(c.member.lease.is_valid());
+    }),
+    Entry::gauge("rookery_draining", "1 while this node drains", |c, to| {
+        to.set(c.member.broker.is_draining());
+    }),
+    Entry::counter(
+        "rookery_connections_drained_total",
+        "Connections closed because this node drains",
+        |c, to| to.set(c.member.broker.drained_clients()),
+    ),
+    Entry::gauge("rookery_peer_up", "1 if the other node answered this one when last asked", |c, to| {
+        for other in &c.others {
+            to.set_of([&other.name], other.round_trip.is_some());
+        }
+    })
+    .by(&["peer"]),
+    Entry::gauge("rookery_peer_round_trip_seconds", "How long the other node took to answer", |c, to| {
+        for other in &c.others {
+            if let Some(took) = other.round_trip {
+                to.set_of([&other.name], took);
+            }
+        }
+    })
+    .by(&["peer"]),
+    Entry::gauge("rookery_committed_index", "Last log position known to be committed", |c, to| {
+        to.set(c.status.committed.unwrap_or(0));
+    }),
+    Entry::gauge("rookery_applied_index", "Last log position applied here", |c, to| {
+        to.set(c.member.raft.applied_index());
+    }),
+    Entry::gauge(
+        "rookery_proposals_waiting",
+        "Commands of this node that wait to be committed and applied",
+        |c, to| {
+            to.set(c.member.raft.proposer().waiting());
+        },
+    ),
+    Entry::histogram(
+        "rookery_publish_duration_seconds",
+        "Time from a PUBLISH at QoS 1 or 2 until it is acknowledged: a sample of them",
+        |c, to| to.set_durations(c.member.broker.publish_times()),
+    ),
+    Entry::histogram(
+        "rookery_commit_duration_seconds",
+        "Time from proposing a command of this node until it is applied here",
+        |c, to| to.set_durations(&c.member.raft.proposer().commits()),
+    ),
+    Entry::histogram(
+        "rookery_applied_everywhere_duration_seconds",
+        "Time from applying a command here until every live node has applied it. SUBACKs and PUBACKs of \
+         retained messages wait for it",
+        |c, to| to.set_durations(c.member.lease.waits()),
+    ),
+    Entry::histogram(
+        "rookery_log_write_duration_seconds",
+        "Duration of log writes, including fsync",
+        |c, to| to.set_durations(&c.member.log_writes),
+    ),
+    Entry::gauge("rookery_snapshot_bytes", "Size of the newest snapshot of the state", |c, to| {
+        to.set(c.snapshots.bytes);
+    }),
+    Entry::gauge("rookery_snapshot_writing", "1 while a snapshot is written", |c, to| {
+        to.set(c.snapshots.writing);
+    }),
+    Entry::counter("rookery_snapshots_written_total", "Snapshots of the state that were written", |c, to| {
+        to.set(c.snapshots.written);
+    }),
+    Entry::counter(
+        "rookery_snapshots_received_total",
+        "Snapshots installed from other nodes because this node lagged too far behind",
+        |c, to| to.set(c.snapshots.received),
+    ),
+    Entry::gauge(
+        "rookery_sessions",
+        "Client ids in the whole cluster. connected: connected to some node; offline: a session without a \
+         connection",
+        |c, to| {
+            to.set_of(["connected"], c.counts.connected);
+            to.set_of(["offline"], c.counts.claims - c.counts.connected);
+        },
+    )
+    .by(&["state"]),
+    Entry::gauge(
+        "rookery_persistent_sessions",
+        "Persistent sessions in the whole cluster, connected or not",
+        |c, to| to.set(c.counts.persistent_sessions),
+    ),
+    Entry::counter(
+        "rookery_sessions_expired_total",
+        "Sessions that expired, in the whole cluster",
+        |c, to| to.set(c.seen.sessions_expired),
+    ),
+    Entry::counter("rookery_wills_published_total", "Wills published in the whole cluster", |c, to| {
+        to.set(c.seen.wills_published);
+    }),
+    Entry::gauge(
+        "rookery_subscriptions",
+        "Subscriptions. clean: those of clean sessions on this node; persistent: those of persistent \
+         sessions in the whole cluster",
+        |c, to| {
+            to.set_of(["clean"], c.member.broker.local_subscriptions());
+            to.set_of(["persistent"], c.counts.subscriptions);
+        },
+    )
+    .by(&["session"]),
+    Entry::gauge(
+        "rookery_local_filters",
+        "Filters that clean sessions on this node subscribe to",
+        |c, to| {
+            to.set(c.member.broker.local_filters());
+        },
+    ),
+    Entry::gauge("rookery_routes", "Filters that clean sessions on any node subscribe to", |c, to| {
+        to.set(c.counts.routes);
+    }),
+    Entry::gauge("rookery_retained_messages", "Retained messages", |c, to| {
+        to.set(c.counts.retained_messages);
+    }),
+    Entry::gauge("rookery_retained_message_bytes", "Bytes of retained messages", |c, to| {
+        to.set(c.counts.retained_bytes);
+    }),
+    Entry::counter(
+        "rookery_retained_refused_total",
+        "Publishes in the whole cluster that were not retained because of a limit",
+        |c, to| to.set(c.counts.retained_refused),
+    ),
+    Entry::gauge("rookery_delayed_messages", "Delayed messages that are not due yet", |c, to| {
+        to.set(c.counts.delayed_messages);
+    }),
+    Entry::gauge("rookery_delayed_message_bytes", "Bytes of delayed messages", |c, to| {
+        to.set(c.counts.delayed_bytes);
+    }),
+    Entry::counter(
+        "rookery_delayed_dropped_total",
+        "Delayed messages in the whole cluster that are never published. limit: there was no room for them; \
+         quota: their publisher had used up its quota; \
+         rules: their client might not publish them any more when they were due",
+        |c, to| {
+            to.set_of(["limit"], c.seen.delayed_refused);
+            to.set_of(["quota"], c.seen.delayed_over_quota);
+            to.set_of(["rules"], c.seen.delayed_forbidden);
+        },
+    )
+    .by(&["reason"]),
+    Entry::gauge(
+        "rookery_shared_waiting",
+        "Messages that wait for a member of a shared subscription, in the whole cluster",
+        |c, to| to.set(c.counts.shared_waiting),
+    ),
+    Entry::gauge(
+        "rookery_queued_messages",
+        "Messages queued for persistent sessions in the whole cluster; one in several queues counts once",
+        |c, to| to.set(c.member.broker.queued_messages()),
+    ),
+    Entry::counter(
+        "rookery_session_messages_dropped_total",
+        "Deliveries to persistent sessions in the whole cluster that were dropped because the queue was \
+         full",
+        |c, to| to.set(c.member.broker.session_messages_dropped()),
+    ),
+    Entry::gauge(
+        "rookery_queue_memory_bytes",
+        "Bytes of persistent sessions' messages held in memory",
+        |c, to| to.set(c.member.broker.queue_memory_bytes()),
+    ),
+    Entry::gauge("rookery_forward_queue_bytes", "Bytes waiting to be sent to other nodes", |c, to| {
+        to.set(c.forward.queued_bytes);
+    }),
+    Entry::gauge(
+        "rookery_forward_lanes_relayed",
+        "Streams to other nodes that go through a third node because there is no direct connection",
+        |c, to| to.set(c.forward.relayed_lanes),
+    ),
+    Entry::counter("rookery_forwards_sent_total", "Publishes sent to other nodes", |c, to| {
+        to.set(c.forward.sent);
+    }),
+    Entry::counter("rookery_forwards_received_total", "Publishes received from other nodes", |c, to| {
+        to.set(c.forward.received);
+    }),
+    Entry::counter(
+        "rookery_forwards_refused_total",
+        "Publishes to other nodes that did not fit into the queue: dropped at QoS 0, refused at 1 and 2",
+        |c, to| {
+            to.set_of(["0"], c.forward.dropped_qos0);
+            to.set_of(["1, 2"], c.forward.congested);
+        },
+    )
+    .by(&["qos"]),
+];

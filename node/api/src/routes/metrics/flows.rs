@@ -1,0 +1,72 @@
+//! Metrics of the flows on this node.
+
+use std::sync::Arc;
+
+use flows::FlowStatus;
+use server::Node;
+
+use super::family::{Family, Series, Value};
+use crate::routes::flows::counters::sum;
+
+/// So many flows have series of their own.
+const NAMED_MAX: usize = 1_000;
+
+/// The flows that run on this node, by name; the last one may stand for all others.
+pub(super) struct Flows(Vec<(Arc<str>, FlowStatus)>);
+
+impl Flows {
+    pub fn of(node: &Node) -> Self {
+        let Some(member) = node.member() else { return Self(Vec::new()) };
+        let names = member.broker.state().flows(None, usize::MAX).into_iter().map(|(name, _)| name);
+        let mut flows: Vec<_> =
+            names.filter_map(|name| Some((name.clone(), node.flow_status(&name)?))).collect();
+        let others = flows.split_off(flows.len().min(NAMED_MAX));
+        flows.extend(sum(others.iter().map(|(_, status)| status)).map(|all| ("".into(), all)));
+        Self(flows)
+    }
+
+    fn each<V: Value>(&self, to: &mut Series, value: fn(&FlowStatus) -> V) {
+        self.0.iter().for_each(|(name, status)| to.set_of([name], value(status)));
+    }
+}
+
+type Entry = Family<Flows>;
+
+pub(super) const FAMILIES: &[Entry] = &[
+    Entry::counter("rookery_flow_received_total", "Messages and events that FROM names", |flows, to| {
+        flows.each(to, |flow| flow.received);
+    })
+    .by(&["flow"]),
+    Entry::counter("rookery_flow_matched_total", "Those of them for which WHERE is true", |flows, to| {
+        flows.each(to, |flow| flow.matched);
+    })
+    .by(&["flow"]),
+    Entry::counter("rookery_flow_sent_total", "Rows that the target has taken", |flows, to| {
+        flows.each(to, |flow| flow.sent);
+    })
+    .by(&["flow"]),
+    Entry::counter(
+        "rookery_flow_failed_total",
+        "Messages that the statement cannot be evaluated for, and rows that the target refuses for good",
+        |flows, to| flows.each(to, |flow| flow.failed),
+    )
+    .by(&["flow"]),
+    Entry::counter(
+        "rookery_flow_dropped_total",
+        "Messages that were lost because there was no room for them",
+        |flows, to| flows.each(to, |flow| flow.dropped),
+    )
+    .by(&["flow"]),
+    Entry::gauge("rookery_flow_waiting", "Messages that wait for the target", |flows, to| {
+        flows.each(to, |flow| flow.waiting);
+    })
+    .by(&["flow"]),
+    Entry::gauge("rookery_flow_waiting_bytes", "Their size, roughly", |flows, to| {
+        flows.each(to, |flow| flow.waiting_bytes);
+    })
+    .by(&["flow"]),
+    Entry::gauge("rookery_flow_oldest_seconds", "How long the oldest of them has waited", |flows, to| {
+        flows.each(to, |flow| flow.oldest_ms as f64 / 1_000.0);
+    })
+    .by(&["flow"]),
+];

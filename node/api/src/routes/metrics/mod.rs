@@ -1,0 +1,47 @@
+//! The metrics at `/metrics`. Each is one entry of a table here, with its name, help, labels and how to read it.
+//! `docs/reference/metrics.md` is generated from the tables.
+
+mod clients;
+mod cluster;
+mod family;
+mod flows;
+mod node;
+#[cfg(test)]
+mod page;
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::header;
+use axum::response::IntoResponse;
+use prometheus::{TEXT_FORMAT, TextEncoder};
+use server::Node;
+use util::env;
+
+use self::cluster::Cluster;
+use self::family::Family;
+use self::flows::Flows;
+use crate::reply::Text;
+
+pub async fn show(State(node): State<Arc<Node>>) -> Text {
+    // On older kernels, counting open descriptors reads a directory.
+    let text = env::blocking(move || text(&node)).await;
+    Text(([(header::CONTENT_TYPE, TEXT_FORMAT)], text).into_response())
+}
+
+/// All metrics in the text format of Prometheus. A node that does not serve clients yet, or is not in a cluster, leaves
+/// out the metrics that it does not have.
+fn text(node: &Node) -> String {
+    let mut families = Family::read_all(node::FAMILIES, node);
+    if let Some(counters) = node.counters() {
+        families.extend(Family::read_all(clients::FAMILIES, counters));
+    }
+    if let Some(cluster) = Cluster::of(node) {
+        families.extend(Family::read_all(cluster::FAMILIES, &cluster));
+    }
+    families.extend(Family::read_all(flows::FAMILIES, &Flows::of(node)));
+    TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| {
+        tracing::error!(%error, "cannot encode the metrics");
+        String::new()
+    })
+}

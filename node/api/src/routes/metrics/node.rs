@@ -1,0 +1,159 @@
+//! Metrics of the process: resources, configuration, overload and authentication.
+
+use std::fs;
+
+use auth::Count;
+use rustix::process::{Resource, getrlimit};
+use rustix::time::{ClockId, clock_gettime};
+use server::Node;
+use server::resident_bytes;
+use session::overload::Level;
+
+use super::family::{Family, Series};
+
+/// Reads a counter of the authenticators; sets nothing if none has it.
+fn counted(node: &Node, count: Count, to: &mut Series) {
+    let Some(chain) = node.chain() else { return };
+    if let Some((_, n)) = chain.metrics().find(|(of, _)| *of == count) {
+        to.set(n);
+    }
+}
+
+/// The number of open descriptors. Before Linux 6.2 they have to be listed.
+fn open_descriptors() -> Option<u64> {
+    let folder = "/proc/self/fd";
+    match fs::metadata(folder).ok()?.len() {
+        0 => Some(fs::read_dir(folder).ok()?.count() as u64),
+        open => Some(open),
+    }
+}
+
+type Entry = Family<Node>;
+
+pub(super) const FAMILIES: &[Entry] = &[
+    Entry::gauge("rookery_build_info", "1, with the running version as a label", |_, to| {
+        to.set_of([env!("CARGO_PKG_VERSION")], true);
+    })
+    .by(&["version"]),
+    Entry::gauge("process_start_time_seconds", "When the node was started, Unix time", |node, to| {
+        to.set(node.started_at_s());
+    }),
+    Entry::counter("process_cpu_seconds_total", "CPU time of all threads", |_, to| {
+        let spent = clock_gettime(ClockId::ProcessCPUTime);
+        to.set(spent.tv_sec as f64 + spent.tv_nsec as f64 / 1e9);
+    }),
+    Entry::gauge("process_resident_memory_bytes", "Resident memory", |_, to| {
+        if let Some(bytes) = resident_bytes() {
+            to.set(bytes);
+        }
+    }),
+    Entry::gauge("process_open_fds", "Open descriptors: sockets and files", |_, to| {
+        if let Some(open) = open_descriptors() {
+            to.set(open);
+        }
+    }),
+    Entry::gauge("process_max_fds", "Limit of open descriptors", |_, to| {
+        if let Some(most) = getrlimit(Resource::Nofile).current {
+            to.set(most);
+        }
+    }),
+    Entry::gauge("rookery_connections_limit", "Limit of connected clients", |node, to| {
+        to.set(u64::from(node.connections_max()));
+    }),
+    Entry::gauge(
+        "rookery_config_last_reload_successful",
+        "0 if the configuration was invalid when it was last read, and nothing was changed",
+        |node, to| to.set(node.configuration().last_read().1),
+    ),
+    Entry::gauge(
+        "rookery_config_last_reload_success_timestamp_seconds",
+        "When a valid configuration was last read, at the start or by a reload, Unix time",
+        |node, to| to.set(node.configuration().last_read().0),
+    ),
+    Entry::gauge(
+        "rookery_tls_certificate_expiry_timestamp_seconds",
+        "When the certificate of a listener expires, Unix time",
+        |node, to| {
+            for acceptor in node.acceptors() {
+                to.set_of([acceptor.section()], acceptor.expires_at_s() as f64);
+            }
+        },
+    )
+    .by(&["listener"]),
+    Entry::gauge(
+        "rookery_overload_level",
+        "0 normal, 1 windows shrink, 2 accepting pauses, 3 clients are refused",
+        |node, to| to.set(node.overload().level() as u64),
+    ),
+    Entry::counter("rookery_accept_pauses_total", "Times that overload paused accepting", |node, to| {
+        to.set(node.overload().reached(Level::Pause));
+    }),
+    Entry::gauge(
+        "rookery_memory_bytes",
+        "Resident memory as the overload controller measures it",
+        |node, to| {
+            to.set(node.overload().memory_bytes().0);
+        },
+    ),
+    Entry::gauge("rookery_memory_limit_bytes", "Memory that this node may use; 0: unknown", |node, to| {
+        to.set(node.overload().memory_bytes().1);
+    }),
+    Entry::gauge(
+        "rookery_event_loop_lag_seconds",
+        "Longest turn of an event loop in the last 100 ms",
+        |node, to| to.set(node.overload().lag().0),
+    ),
+    Entry::gauge(
+        "rookery_consensus_lag_seconds",
+        "Longest delay of a task on the Raft runtime in the last 100 ms",
+        |node, to| to.set(node.overload().lag().1),
+    ),
+    Entry::histogram(
+        "rookery_event_loop_lag_duration_seconds",
+        "Longest turns of event loops, one of each 100 ms",
+        |node, to| to.set_durations(node.overload().lags().0),
+    ),
+    Entry::histogram(
+        "rookery_consensus_lag_duration_seconds",
+        "Longest delays of tasks on the Raft runtime, one for each 100 ms",
+        |node, to| to.set_durations(node.overload().lags().1),
+    ),
+    Entry::gauge("rookery_disk_free_bytes", "Bytes free for this node's data", |node, to| {
+        to.set(node.disk().free_bytes());
+    }),
+    Entry::gauge("rookery_disk_short", "1 while the disk has too little free space", |node, to| {
+        to.set(node.disk().is_short());
+    }),
+    Entry::gauge("rookery_log_waits_for_disk", "1 while the log waits for free space", |node, to| {
+        to.set(node.disk().is_waiting());
+    }),
+    Entry::counter(
+        "rookery_auth_http_requests_total",
+        "Requests to the HTTP authentication service",
+        |node, to| counted(node, Count::HttpRequests, to),
+    ),
+    Entry::counter(
+        "rookery_auth_http_failures_total",
+        "Requests to the HTTP authentication service without a valid answer",
+        |node, to| counted(node, Count::HttpFailures, to),
+    ),
+    Entry::counter("rookery_auth_http_cached_total", "Log-ins decided by a cached answer", |node, to| {
+        counted(node, Count::HttpCached, to);
+    }),
+    Entry::counter(
+        "rookery_auth_http_joined_total",
+        "Log-ins that shared the request of another log-in",
+        |node, to| counted(node, Count::HttpJoined, to),
+    ),
+    Entry::counter(
+        "rookery_auth_http_busy_total",
+        "Log-ins refused because too many waited for the HTTP authentication service",
+        |node, to| counted(node, Count::HttpBusy, to),
+    ),
+    Entry::counter("rookery_auth_jwks_refreshes_total", "Times that the JWKS was fetched", |node, to| {
+        counted(node, Count::KeyRefreshes, to);
+    }),
+    Entry::counter("rookery_auth_jwks_failures_total", "Fetches of the JWKS that failed", |node, to| {
+        counted(node, Count::KeyFailures, to);
+    }),
+];

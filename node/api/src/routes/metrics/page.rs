@@ -1,0 +1,82 @@
+//! `docs/reference/metrics.md`, which is generated from the tables.
+
+use std::fmt::Write as _;
+
+use prometheus::proto::MetricType;
+
+use super::family::Family;
+use super::{clients, cluster, flows, node};
+
+const HEAD: &str = "# Metrics
+
+The metrics that each node serves at `GET /metrics` of its HTTP API, in the text format of Prometheus. This page is
+generated: after a change, run `WRITE_PAGE=1 cargo test -p rookery-api metrics::page`. [Monitoring](../how-to/monitoring.md)
+says what to watch, and has alerts and a dashboard.
+
+Metrics of the whole cluster are the same on all nodes: do not add them up. A metric appears once it has a value: those
+by reason with the first case, those of an authentication method where it is configured, most others when the node
+serves clients.
+";
+
+/// The expected content of the page.
+fn page() -> String {
+    let mut page = HEAD.to_owned();
+    section(&mut page, "Clients and messages", clients::FAMILIES);
+    section(&mut page, "Cluster and state", cluster::FAMILIES);
+    section(&mut page, "Flows on this node", flows::FAMILIES);
+    section(&mut page, "Node and process", node::FAMILIES);
+    page
+}
+
+fn section<R>(page: &mut String, title: &str, families: &[Family<R>]) {
+    let _ = write!(page, "\n## {title}\n\n| name | type | labels | |\n|---|---|---|---|\n");
+    for Family { name, kind, labels, help, .. } in families {
+        let kind = match kind {
+            MetricType::COUNTER => "counter",
+            MetricType::HISTOGRAM => "histogram",
+            _ => "gauge",
+        };
+        let labels: Vec<_> = labels.iter().map(|label| format!("`{label}`")).collect();
+        let _ = writeln!(page, "| `{name}` | {kind} | {} | {help} |", labels.join(", "));
+    }
+}
+
+#[test]
+fn the_page_is_up_to_date() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
+    if std::env::var_os("WRITE_PAGE").is_some() {
+        std::fs::write(path, page()).expect("the page can be written");
+    }
+    let found = std::fs::read_to_string(path).unwrap_or_default();
+    assert!(
+        found == page(),
+        "docs/reference/metrics.md is out of date: WRITE_PAGE=1 cargo test -p rookery-api metrics::page"
+    );
+}
+
+#[test]
+fn alerts_and_dashboard_name_existing_metrics() {
+    fn names<R>(families: &[Family<R>]) -> impl Iterator<Item = String> {
+        families.iter().flat_map(|family| {
+            let suffixes: &[&str] =
+                if family.kind == MetricType::HISTOGRAM { &["_bucket", "_sum", "_count"] } else { &[""] };
+            suffixes.iter().map(|suffix| format!("{}{suffix}", family.name))
+        })
+    }
+    let known: std::collections::BTreeSet<String> = names(clients::FAMILIES)
+        .chain(names(cluster::FAMILIES))
+        .chain(names(flows::FAMILIES))
+        .chain(names(node::FAMILIES))
+        .collect();
+    for file in ["alerts.yaml", "dashboard.json"] {
+        let path = format!("{}/../../helm/files/{file}", env!("CARGO_MANIFEST_DIR"));
+        let text = std::fs::read_to_string(path).expect("the file is there");
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let named: Vec<&str> =
+            words.filter(|word| word.starts_with("rookery_") || word.starts_with("process_")).collect();
+        assert!(named.len() > 10, "{file} names metrics");
+        for name in named {
+            assert!(known.contains(name), "{file} names {name}, which does not exist");
+        }
+    }
+}

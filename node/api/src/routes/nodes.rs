@@ -1,0 +1,244 @@
+//! Nodes and their listeners; draining and decommissioning.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use broker::{ChangeFailed, audit};
+use cluster::raft::Change;
+use server::{Ended, Member, Node};
+use state::{Drain, NodeId, Unchanged};
+use util::env;
+
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::inquiry::{Question, ask};
+use crate::members::{Names, member_of, named, wait_committed};
+use crate::nodes::{
+    DecommissionRequest, DrainInfo, DrainRequest, ListenerInfo, ListenerList, NodeInfo, NodeList,
+};
+use crate::request::{Body, Optional, Path, Reply, check_bounds, run_to_completion};
+use crate::sight::MemberView;
+use crate::{ErrorKind, MemberState, Role};
+
+/// Bounds for how long a node may take to drain, seconds: up to a day.
+const TIMEOUT_S: RangeInclusive<u64> = 0..=86_400;
+/// How often to check whether a node has drained.
+const LOOK: Duration = Duration::from_millis(50);
+
+pub async fn nodes(State(node): State<Arc<Node>>) -> Reply<NodeList> {
+    Ok(Json(NodeList { nodes: node_infos(&node, &*member_of(&node)?, |_| true).await }))
+}
+
+pub async fn node(State(node): State<Arc<Node>>, Path(wanted): Path<String>) -> Reply<NodeInfo> {
+    let member = member_of(&node)?;
+    let (id, _) = named(&member, &wanted)?;
+    node_info(&node, &member, id).await.map(Json)
+}
+
+/// The wanted members, sorted by name.
+async fn node_infos(node: &Node, member: &Member, wanted: impl Fn(NodeId) -> bool) -> Vec<NodeInfo> {
+    let sight = MemberView::fresh(member, node.reach()).await;
+    let status = member.raft.status();
+    let leader = member.raft.present_leader();
+    let state = member.broker.state();
+    let shown = status.members().filter(|peer| wanted(peer.node)).map(|peer| {
+        let known = state.node(peer.node);
+        let up = sight.is_up(peer.node, known.as_ref().is_some_and(|n| n.up));
+        let info = known.map(|n| n.info).unwrap_or_default();
+        NodeInfo {
+            id: format!("{:016x}", peer.node),
+            name: peer.name.clone(),
+            role: if status.is_voter(peer.node) { Role::Voter } else { Role::Learner },
+            state: if up { MemberState::Up } else { MemberState::Down },
+            heard_s_ago: sight.heard_s_ago(peer.node),
+            leader: leader == Some(peer.node),
+            draining: state.draining(peer.node).map(drain_info),
+            clients: state.claims_of(peer.node) as u64,
+            mqtt_addr: info.mqtt_addr,
+            api_addr: info.api_addr,
+            server_reference: info.server_reference,
+            version: info.version,
+        }
+    });
+    let mut shown: Vec<NodeInfo> = shown.collect();
+    shown.sort_by(|a, b| a.name.cmp(&b.name));
+    shown
+}
+
+async fn node_info(node: &Node, member: &Member, id: NodeId) -> Result<NodeInfo, ApiError> {
+    let mut found = node_infos(node, member, |other| other == id).await;
+    found.pop().ok_or_else(|| ApiError::new(ErrorKind::NotFound, "the node is no longer a member"))
+}
+
+fn drain_info(Drain { rate_per_s, for_good }: Drain) -> DrainInfo {
+    DrainInfo { rate_per_s, for_good }
+}
+
+/// Clients to disconnect per second: as requested, else `drain.rate` of this node.
+fn rate(node: &Node, asked: Option<u32>) -> Result<u32, ApiError> {
+    let Some(rate) = asked else { return Ok(node.config().drain.rate) };
+    check_bounds("rate_per_s", &rate, &Drain::RATES).map(|()| rate)
+}
+
+/// Starts a drain, or changes the rate of one. Returns when all nodes have applied the command.
+pub async fn drain(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(wanted): Path<String>,
+    Optional(request): Optional<DrainRequest>,
+) -> Reply<NodeInfo> {
+    let drain = Drain { rate_per_s: rate(&node, request.rate_per_s)?, for_good: false };
+    set_drain(node, caller, "node_drain", wanted, Some(drain)).await
+}
+
+pub async fn undrain(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(wanted): Path<String>,
+) -> Reply<NodeInfo> {
+    set_drain(node, caller, "node_undrain", wanted, None).await
+}
+
+async fn set_drain(
+    node: Arc<Node>,
+    caller: Caller,
+    action: &'static str,
+    wanted: String,
+    drain: Option<Drain>,
+) -> Reply<NodeInfo> {
+    run_to_completion(async move {
+        let changed = async {
+            let member = member_of(&node)?;
+            let (id, name) = named(&member, &wanted)?;
+            propose_drain(&member, id, &name, drain).await?;
+            node_info(&node, &member, id).await
+        };
+        audit::noted(&caller.name, action, &(&wanted, drain), changed.await)
+    })
+    .await
+}
+
+/// Starts or ends the drain of a member. Returns when all nodes have applied it.
+async fn propose_drain(
+    member: &Member,
+    id: NodeId,
+    name: &str,
+    drain: Option<Drain>,
+) -> Result<(), ApiError> {
+    wait_committed(async {
+        member.broker.drain_node(id, drain).await.map_err(|failed| match failed {
+            ChangeFailed::Unchanged(Unchanged::NotFound) => {
+                ApiError::new(ErrorKind::Conflict, format!("{name} is down"))
+            }
+            failed => failed.into(),
+        })
+    })
+    .await
+}
+
+/// Drains a node and removes it from the cluster. After a timeout, another request continues.
+pub async fn decommission(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(wanted): Path<String>,
+    Body(request): Body<DecommissionRequest>,
+) -> Reply<()> {
+    let drain = Drain { rate_per_s: rate(&node, request.rate_per_s)?, for_good: true };
+    check_bounds("timeout_s", &request.timeout_s, &TIMEOUT_S)?;
+    let timeout = Duration::from_secs(request.timeout_s);
+    run_to_completion(async move {
+        let taken_out = drain_and_remove(&node, &wanted, drain, timeout).await;
+        audit::noted(&caller.name, "node_decommission", &wanted, taken_out)
+    })
+    .await
+}
+
+async fn drain_and_remove(
+    node: &Node,
+    wanted: &str,
+    drain: Drain,
+    timeout: Duration,
+) -> Result<(), ApiError> {
+    let member = member_of(node)?;
+    let (id, name) = named(&member, wanted)?;
+    member.raft.change(Change::CheckRemoval(id)).await?;
+    let is_up = || member.broker.state().node(id).is_some_and(|n| n.up);
+    // A node that is down has no clients.
+    if is_up() {
+        propose_drain(&member, id, &name, Some(drain)).await?;
+        wait_until_drained(&member, id, &name, timeout).await?;
+    }
+    let removed = member.raft.change(Change::Remove(id)).await.map_err(ApiError::from);
+    if let Err(error) = &removed
+        && error.kind == ErrorKind::Unsafe
+        && is_up()
+    {
+        // The cluster needs this node after all: let it serve clients again.
+        propose_drain(&member, id, &name, None).await?;
+    }
+    removed?;
+    if id == node.id() {
+        node.end_membership(Ended::Left).await;
+    }
+    Ok(())
+}
+
+async fn wait_until_drained(
+    member: &Member,
+    id: NodeId,
+    name: &str,
+    timeout: Duration,
+) -> Result<(), ApiError> {
+    let deadline = env::now() + timeout;
+    loop {
+        let (clients, draining) = {
+            let state = member.broker.state();
+            (state.claims_of(id), state.draining(id))
+        };
+        if clients == 0 {
+            return Ok(());
+        }
+        if draining.is_none_or(|drain| !drain.for_good) {
+            let message = format!("the drain of {name} was cancelled, or the node has restarted");
+            return Err(ApiError::new(ErrorKind::Conflict, message));
+        }
+        if env::now() >= deadline {
+            let message = format!(
+                "{name} still has {clients} clients and continues to drain; repeat the request to wait longer, or \
+                 cancel the drain with `rookery node undrain`"
+            );
+            return Err(ApiError::new(ErrorKind::Timeout, message));
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// The listeners for clients on all live nodes.
+pub async fn listeners(State(node): State<Arc<Node>>) -> Reply<ListenerList> {
+    let member = member_of(&node)?;
+    let names = Names::new(&member);
+    let live_nodes = names.0.keys().copied();
+    let (answers, unanswered) =
+        ask::<Vec<ListenerInfo>>(&node, &member, live_nodes, &Question::Listeners).await;
+    let mut listeners: Vec<ListenerInfo> = answers.into_iter().flat_map(|(_, listeners)| listeners).collect();
+    listeners.sort_by(|a, b| (&a.node, &a.name).cmp(&(&b.node, &b.name)));
+    Ok(Json(ListenerList { listeners, unanswered: names.of_all(unanswered) }))
+}
+
+/// The listeners for clients on this node.
+pub fn listeners_here(node: &Node) -> Vec<ListenerInfo> {
+    let listeners = node.listeners().into_iter().map(|(address, options)| ListenerInfo {
+        node: node.info().name.clone(),
+        name: options.name().to_owned(),
+        address: address.to_string(),
+        connections: options.share.clients().into(),
+        connections_max: options.share.connections_max(),
+        accept_rate_per_s: options.share.accept_rate().map(|rate| rate.per_s()),
+        durability: options.durability.name().to_owned(),
+        proxy_protocol: options.proxies.is_some(),
+    });
+    listeners.collect()
+}

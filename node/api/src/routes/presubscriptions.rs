@@ -1,0 +1,223 @@
+//! Subscriptions that operators make for clients, connected or away.
+
+use std::sync::Arc;
+
+use auth::{Ask, Effect, Membership, Subject, SubscriptionTemplate, TemplateValues, read_subscriptions};
+use axum::Extension;
+use axum::extract::State;
+use broker::audit;
+use mqtt::{QoS, SubOptions, topic};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use server::{Member, Node};
+use state::{Added, Incarnation, Login, NodeId, PRESUBSCRIPTION_LEVEL};
+
+use super::clients::kick::refuse_flow_queue;
+use super::clients::no_such_client;
+use super::messages::levels_max;
+use super::settings::until_understood;
+use crate::ErrorKind;
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::inquiry::{Question, ask};
+use crate::members::{member_of, wait_committed};
+use crate::presubscriptions::{SubscribeRequest, Subscribed, SubscribedFilter, SubscriptionRequest};
+use crate::request::{Body, Path, Query, Reply, run_to_completion};
+
+/// Longest client id [MQTT-1.5.4].
+const CLIENT_ID_MAX_BYTES: usize = 65_535;
+
+pub async fn subscribe(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+    Body(request): Body<SubscribeRequest>,
+) -> Reply<Subscribed> {
+    refuse_flow_queue(&id)?;
+    let templates = templates(&request.subscriptions)?;
+    if templates.is_empty() || id.is_empty() || id.len() > CLIENT_ID_MAX_BYTES || id.contains('\0') {
+        return Err(ApiError::invalid("a client id and at least one subscription are needed"));
+    }
+    run_to_completion(async move {
+        until_understood(&node, PRESUBSCRIPTION_LEVEL, "subscriptions by the server").await?;
+        let (member, longest_s) = (member_of(&node)?, node.config().limits.session_expiry_max_s);
+        let expiry_s = request.session_expiry_s.map(|expiry_s| expiry_s.min(longest_s));
+        let filled = fill(&member, &id, &templates, levels_max(&node))?;
+        refuse_forbidden(&node, &member, &id, &filled).await?;
+        let change = async { wait_committed(member.broker.subscribe_client(&id, &filled, expiry_s)).await };
+        let added = change.await.map_err(|error| not_found(error, &id));
+        let shown = (&id, filled.iter().map(|(filter, _)| filter).collect::<Vec<_>>());
+        let added = audit::noted(&caller.name, "client_subscribed", &shown, added)?;
+        let result = |at: usize| match added.as_ref().map(|all| all.get(at)) {
+            None => "passed_on",
+            Some(Some(Added::New)) => "added",
+            Some(Some(Added::Replaced)) => "replaced",
+            Some(_) => "refused",
+        };
+        let of = |(at, (filter, _)): (usize, &(Box<str>, SubOptions))| SubscribedFilter {
+            filter: filter.to_string(),
+            result: result(at).to_owned(),
+        };
+        Ok(Subscribed { subscriptions: filled.iter().enumerate().map(of).collect() })
+    })
+    .await
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Unsubscribing {
+    /// Exactly this filter.
+    filter: String,
+}
+
+pub async fn unsubscribe(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+    Query(Unsubscribing { filter }): Query<Unsubscribing>,
+) -> Reply<()> {
+    refuse_flow_queue(&id)?;
+    run_to_completion(async move {
+        until_understood(&node, PRESUBSCRIPTION_LEVEL, "subscriptions by the server").await?;
+        let member = member_of(&node)?;
+        let filters = vec![filter.as_str().into()];
+        let ended = wait_committed(member.broker.unsubscribe_client(&id, filters)).await;
+        let ended = match ended {
+            Ok(Some(existed)) if !existed.contains(&true) => {
+                let what = format!("{id:?} has no subscription to {filter:?}");
+                Err(ApiError::new(ErrorKind::NotFound, what))
+            }
+            ended => ended.map(drop).map_err(|error| not_found(error, &id)),
+        };
+        audit::noted(&caller.name, "client_unsubscribed", &(&id, &filter), ended)
+    })
+    .await
+}
+
+fn not_found(error: ApiError, id: &str) -> ApiError {
+    if error.kind == ErrorKind::NotFound { no_such_client(id) } else { error }
+}
+
+/// The subscriptions of a request.
+pub fn templates(requested: &[SubscriptionRequest]) -> Result<Arc<[SubscriptionTemplate]>, ApiError> {
+    let list = serde_json::to_value(requested).map_err(|error| ApiError::invalid(error.to_string()))?;
+    let templates = read_subscriptions(&list).map_err(ApiError::invalid)?;
+    // Nodes answer these to their own clients, not by the log.
+    match templates.iter().find(|template| template.filter().split('/').next() == Some("$SYS")) {
+        Some(template) => {
+            let what = "only clients themselves, and clients.subscriptions, subscribe to $SYS";
+            Err(ApiError::invalid(format!("{:?}: {what}", template.filter())))
+        }
+        None => Ok(templates),
+    }
+}
+
+/// The topic filters for one client.
+fn fill(
+    member: &Member,
+    id: &str,
+    templates: &[SubscriptionTemplate],
+    levels_max: usize,
+) -> Result<Vec<(Box<str>, SubOptions)>, ApiError> {
+    let login = member.broker.state().login(id).unwrap_or_default();
+    let values = values(id, &login);
+    let fill = |template: &SubscriptionTemplate| {
+        let wrong = |why: String| ApiError::invalid(format!("{:?}: {why}", template.filter()));
+        let filter = template.fill(&values).map_err(wrong)?;
+        topic::valid_filter(&filter, levels_max).map_err(|error| wrong(error.to_string()))?;
+        Ok((filter, template.options))
+    };
+    templates.iter().map(fill).collect()
+}
+
+/// What the cluster knows of a client, connected or not.
+pub fn values<'a>(id: &'a str, login: &'a Login) -> TemplateValues<'a> {
+    TemplateValues {
+        client_id: id,
+        username: Some(&*login.user).filter(|user| !user.is_empty()),
+        device: Some(&*login.device).filter(|device| !device.is_empty()),
+        ..TemplateValues::default()
+    }
+}
+
+/// Refuses what a rule does not allow the client. The node of a connected client judges: only it knows the client's own
+/// rules.
+async fn refuse_forbidden(
+    node: &Arc<Node>,
+    member: &Arc<Member>,
+    id: &str,
+    subscriptions: &[(Box<str>, SubOptions)],
+) -> Result<(), ApiError> {
+    let owner: Option<(NodeId, _, Incarnation)> = member.broker.state().owner(id);
+    if let Some((owner, _, incarnation)) = owner {
+        let filters = subscriptions.iter().map(|(filter, options)| (filter.to_string(), options.qos as u8));
+        let question = Question::Forbidden { client: id.to_owned(), incarnation, filters: filters.collect() };
+        let (answers, _) = ask::<Option<Option<String>>>(node, member, [owner], &question).await;
+        if let Some((_, Some(judged))) = answers.into_iter().next() {
+            return judged.map_or(Ok(()), |why| Err(ApiError::new(ErrorKind::Conflict, why)));
+        }
+    }
+    let login = member.broker.state().login(id).unwrap_or_default();
+    match subscriptions
+        .iter()
+        .find_map(|(filter, options)| forbidden(member, id, &login, None, filter, options.qos))
+    {
+        Some(why) => Err(ApiError::new(ErrorKind::Conflict, why)),
+        None => Ok(()),
+    }
+}
+
+/// Why the cluster's rules do not allow a client a subscription; `None`: they do. `joins`: a group that its user will be
+/// a member of.
+pub fn forbidden(
+    member: &Member,
+    id: &str,
+    login: &Login,
+    joins: Option<&str>,
+    filter: &str,
+    qos: QoS,
+) -> Option<String> {
+    let values = values(id, login);
+    let is_member = |group: &str| joins == Some(group) || member.broker.state().is_member(&login.user, group);
+    let subject = Subject {
+        client_id: id,
+        user: values.username,
+        common_name: None,
+        address: login.address,
+        groups: Membership(Some(&is_member)),
+    };
+    let policy = member.broker.policy();
+    let decided = policy.rules.deciding(&subject, Ask::Subscribe { filter, qos });
+    match decided {
+        Some(rule) if rule.effect == Effect::Allow => None,
+        None if policy.permits_unmatched() => None,
+        rule => {
+            // A user without a client has no client id yet.
+            let who = if id.is_empty() { &*login.user } else { id };
+            Some(not_allowed(who, filter, rule.map(ToString::to_string)))
+        }
+    }
+}
+
+fn not_allowed(who: &str, filter: &str, rule: Option<String>) -> String {
+    match rule {
+        Some(rule) => format!("the rule {rule:?} does not let {who:?} subscribe to {filter:?}"),
+        None => format!("no rule lets {who:?} subscribe to {filter:?}"),
+    }
+}
+
+/// Why a client of this node may not have one of these subscriptions; `Some(None)`: it may have them. `None`: it is not
+/// connected here.
+pub fn forbidden_here(
+    member: &Member,
+    client: &str,
+    incarnation: Incarnation,
+    filters: &[(String, u8)],
+) -> Option<Option<String>> {
+    let conn = member.broker.clients().owner(client, incarnation)?;
+    Some(filters.iter().find_map(|(filter, qos)| {
+        let qos = QoS::from_u8(*qos).unwrap_or(QoS::AtLeastOnce);
+        let (allowed, rule) = member.broker.judged(&conn, Ask::Subscribe { filter, qos });
+        (!allowed).then(|| not_allowed(client, filter, rule))
+    }))
+}

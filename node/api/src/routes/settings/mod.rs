@@ -1,0 +1,68 @@
+//! Users, rules and bans, and how all settings are changed. A change is in force on every node when the request returns.
+
+pub mod bans;
+pub mod rules;
+pub mod users;
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use auth::prepare;
+use broker::audit;
+use server::{Member, Node};
+use state::Change;
+
+use crate::ErrorKind;
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::members::{member_of, wait_committed};
+
+/// Longest name of a user, and longest client id and reason of a ban, bytes.
+pub const NAME_MAX_BYTES: usize = 1_024;
+/// How long the members of a new cluster may take to agree on a feature level.
+const AGREED: Duration = Duration::from_secs(5);
+/// How often that is checked.
+const AGREED_LOOK: Duration = Duration::from_millis(50);
+
+/// Makes a change, and records it in the audit log.
+pub async fn change(
+    node: &Node,
+    caller: &Caller,
+    action: &'static str,
+    change: Change,
+) -> Result<(), ApiError> {
+    let shown = change.clone();
+    change_shown(node, caller, action, change, &shown).await
+}
+
+/// As [`change`]. The audit log gets `shown`.
+pub async fn change_shown(
+    node: &Node,
+    caller: &Caller,
+    action: &'static str,
+    change: Change,
+    shown: &(dyn Debug + Sync),
+) -> Result<(), ApiError> {
+    let changed = async { wait_committed(member_of(node)?.broker.change_settings(change)).await };
+    audit::noted(&caller.name, action, shown, changed.await)
+}
+
+/// Waits until all members understand a feature level: an older release would stop at the first of its commands.
+/// `what`: what such a release does not have.
+pub async fn until_understood(node: &Node, level: u32, what: &str) -> Result<(), ApiError> {
+    let member = member_of(node)?;
+    let agreed = async {
+        while member.broker.state().feature_level() < level {
+            tokio::time::sleep(AGREED_LOOK).await;
+        }
+    };
+    tokio::time::timeout(AGREED, agreed).await.map_err(|_| {
+        let what = format!("some member runs a release without {what}: upgrade all members first");
+        ApiError::new(ErrorKind::Conflict, what)
+    })
+}
+
+/// The normalised name of a user of the cluster; `None`: there is no such user.
+pub fn user_of_cluster(member: &Member, name: &str) -> Option<String> {
+    prepare(name).ok().filter(|name| member.broker.state().user(name).is_some())
+}

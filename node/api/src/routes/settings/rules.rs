@@ -1,0 +1,102 @@
+//! The rules for what clients may publish and subscribe to.
+
+use std::sync::Arc;
+
+use auth::{Ask, Effect, Membership, Rule, Rules, Subject};
+use axum::extract::State;
+use axum::{Extension, Json};
+use mqtt::{QoS, topic};
+use server::Node;
+use state::{Change, PRESUBSCRIPTION_LEVEL};
+
+use super::{change, until_understood, user_of_cluster};
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::members::member_of;
+use crate::request::{Body, Reply, run_to_completion};
+use crate::routes::messages::levels_max;
+use crate::settings::{CheckRequest, Checked, RuleList, RulesRequest};
+
+pub async fn show(State(node): State<Arc<Node>>) -> Reply<RuleList> {
+    rule_list(&node).map(Json)
+}
+
+fn rule_list(node: &Node) -> Result<RuleList, ApiError> {
+    let member = member_of(node)?;
+    let state = member.broker.state();
+    let (rules, revision) = state.rules();
+    Ok(RuleList { revision, rules: rules.0.iter().map(ToString::to_string).collect() })
+}
+
+/// Replaces all rules. If the request names a revision, they must still have it.
+pub async fn set(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(RulesRequest { rules, revision }): Body<RulesRequest>,
+) -> Reply<RuleList> {
+    let rules = rules_of(&rules)?;
+    run_to_completion(async move {
+        if rules.names_groups() {
+            until_understood(&node, PRESUBSCRIPTION_LEVEL, "${group} in rules").await?;
+        }
+        let wanted = Change::SetRules { rules, expected: revision };
+        change(&node, &caller, "rules_set", wanted).await?;
+        rule_list(&node)
+    })
+    .await
+}
+
+fn rules_of(lines: &[String]) -> Result<Rules, ApiError> {
+    let rules: Result<Vec<Rule>, _> = lines
+        .iter()
+        .zip(1..)
+        .map(|(line, number)| {
+            Rule::read(line).map_err(|error| ApiError::invalid(format!("rule {number}: {error}")))
+        })
+        .collect();
+    Ok(Rules(rules?.into()))
+}
+
+/// Checks whether the rules allow a client an action.
+pub async fn check(State(node): State<Arc<Node>>, Body(check): Body<CheckRequest>) -> Reply<Checked> {
+    let levels_max = levels_max(&node);
+    let qos = QoS::from_u8(check.qos).ok_or_else(|| ApiError::invalid("qos is 0, 1 or 2"))?;
+    let wrong = |error: topic::TopicError| ApiError::invalid(format!("topic: {error}"));
+    let ask = match &*check.action {
+        "publish" => {
+            topic::valid_name(&check.topic, levels_max).map_err(wrong)?;
+            Ask::Publish { topic: &check.topic, qos, retain: check.retain }
+        }
+        "subscribe" => {
+            topic::valid_filter(&check.topic, levels_max).map_err(wrong)?;
+            Ask::Subscribe { filter: &check.topic, qos }
+        }
+        other => return Err(ApiError::invalid(format!("action is publish or subscribe, not {other:?}"))),
+    };
+    let address = check.address.as_deref().map(str::parse).transpose();
+    let member = member_of(&node)?;
+    let known = check.user.as_deref().and_then(|user| user_of_cluster(&member, user));
+    let user = known.as_deref().or(check.user.as_deref());
+    let is_member = |group: &str| user.is_some_and(|user| member.broker.state().is_member(user, group));
+    let subject = Subject {
+        client_id: &check.client_id,
+        user,
+        common_name: check.common_name.as_deref(),
+        address: address.map_err(|_| ApiError::invalid("address is no IP address"))?,
+        groups: Membership(Some(&is_member)),
+    };
+    let policy = member.broker.policy();
+    let decided = match (ask, topic::delayed(&check.topic)) {
+        (Ask::Publish { topic, qos, retain }, Some(delay)) => {
+            let target = delay.map_err(|error| ApiError::invalid(format!("topic: {error}")))?.topic;
+            let of_delay = policy.rules.deciding(&subject, Ask::Delay { topic, qos, retain });
+            let denial = of_delay.filter(|rule| rule.effect == Effect::Deny);
+            denial.or_else(|| policy.rules.deciding(&subject, Ask::Publish { topic: target, qos, retain }))
+        }
+        _ => policy.rules.deciding(&subject, ask),
+    };
+    Ok(Json(match decided {
+        Some(rule) => Checked { allowed: rule.effect == Effect::Allow, rule: Some(rule.to_string()) },
+        None => Checked { allowed: policy.permits_unmatched(), rule: None },
+    }))
+}

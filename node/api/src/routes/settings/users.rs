@@ -1,0 +1,184 @@
+//! The users that clients log in as.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use auth::scram::{SALT_BYTES as SCRAM_SALT_BYTES, Verifier, iterations_of};
+use auth::{PasswordHash, User, prepare};
+use axum::extract::State;
+use axum::{Extension, Json};
+use server::Node;
+use state::{Change, VERIFIERS_LEVEL};
+use util::env;
+
+use super::{NAME_MAX_BYTES, change};
+use crate::ErrorKind;
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::members::member_of;
+use crate::request::{Body, Paging, Path, Query, Reply, next_cursor, page_limit, run_to_completion};
+use crate::settings::{UserInfo, UserPage, UserRequest};
+
+/// Longest password that fits into a CONNECT, bytes.
+const PASSWORD_MAX_BYTES: usize = 65_535;
+
+pub async fn list(
+    State(node): State<Arc<Node>>,
+    Query(Paging { cursor, limit }): Query<Paging>,
+) -> Reply<UserPage> {
+    let limit = page_limit(limit);
+    let page = member_of(&node)?.broker.state().users(cursor.as_deref(), limit);
+    let next = next_cursor(&page, limit);
+    let shown = |(name, user): (Arc<str>, User)| UserInfo {
+        name: name.to_string(),
+        password: user.password.map(|hash| hash.scheme().to_owned()),
+        scram: user.scram.is_some(),
+        scram_iterations: user.scram.as_deref().and_then(iterations_of),
+    };
+    Ok(Json(UserPage { users: page.into_iter().map(shown).collect(), next }))
+}
+
+/// Adds or replaces a user.
+pub async fn set(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Body(user): Body<UserRequest>,
+) -> Reply<()> {
+    let name = name_of(&name)?;
+    run_to_completion(async move {
+        let (before, renewable) = {
+            let member = member_of(&node)?;
+            let state = member.broker.state();
+            (state.user(&name).cloned(), state.feature_level() >= VERIFIERS_LEVEL)
+        };
+        let verifiers = Verifiers { iterations: node.config().auth.scram_iterations, renewable };
+        let wanted = env::blocking(move || change_of(name, user, before.as_ref(), verifiers)).await?;
+        change(&node, &caller, "user_set", wanted).await
+    })
+    .await
+}
+
+pub async fn remove(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<()> {
+    let name = name_of(&name)?;
+    run_to_completion(
+        async move { change(&node, &caller, "user_removed", Change::RemoveUser { name }).await },
+    )
+    .await
+}
+
+fn name_of(name: &str) -> Result<Arc<str>, ApiError> {
+    let name = prepare(name).map_err(|error| ApiError::invalid(format!("the user name {error}")))?;
+    if name.len() > NAME_MAX_BYTES {
+        return Err(ApiError::invalid(format!("a user name has at most {NAME_MAX_BYTES} bytes")));
+    }
+    Ok(name.into())
+}
+
+/// Settings for SCRAM verifiers.
+#[derive(Clone, Copy)]
+struct Verifiers {
+    /// 0: no verifier is stored.
+    iterations: u32,
+    /// All nodes support the command that replaces only a verifier.
+    renewable: bool,
+}
+
+/// Converts a request to a change. Slow if it has a password.
+fn change_of(
+    name: Arc<str>,
+    request: UserRequest,
+    before: Option<&User>,
+    verifiers: Verifiers,
+) -> Result<Change, ApiError> {
+    let scram = request.scram.map(|text| {
+        let verifier: Verifier =
+            text.parse().map_err(|error| ApiError::invalid(format!("scram: {error}")))?;
+        Ok::<_, ApiError>(verifier.to_string().into())
+    });
+    let scram = scram.transpose()?;
+    match (request.password, request.password_hash) {
+        (Some(_), Some(_)) => Err(ApiError::invalid("set password or password_hash, not both")),
+        (None, None) if scram.is_none() => Err(ApiError::invalid("set password, password_hash or scram")),
+        (None, hash) => {
+            let hash = hash.map(|text| {
+                text.parse().map_err(|error| ApiError::invalid(format!("password_hash {error}")))
+            });
+            Ok(Change::SetUser { name, user: User { password: hash.transpose()?, scram } })
+        }
+        (Some(password), None) => {
+            if password.is_empty() || password.len() > PASSWORD_MAX_BYTES {
+                return Err(ApiError::invalid(format!("a password has 1 to {PASSWORD_MAX_BYTES} bytes")));
+            }
+            // If the password stays the same, connected clients stay connected.
+            let same = before.filter(|user| {
+                user.password.as_ref().is_some_and(|hash| hash.verifies(password.as_bytes()))
+                    && (scram.is_none() || user.scram == scram)
+            });
+            let Some(same) = same else {
+                let scram = if scram.is_some() { scram } else { verifier(&password, verifiers.iterations)? };
+                let hash = PasswordHash::derive(password.as_bytes(), &random()?);
+                return Ok(Change::SetUser { name, user: User { password: Some(hash), scram } });
+            };
+            let outdated = |has: u32| has < verifiers.iterations || verifiers.iterations == 0;
+            let renewed = scram.is_none()
+                && verifiers.renewable
+                && same.scram.as_deref().and_then(iterations_of).is_some_and(outdated);
+            if !renewed {
+                return Ok(Change::SetUser { name, user: same.clone() });
+            }
+            let scram = verifier(&password, verifiers.iterations)?;
+            Ok(Change::RenewVerifier { name, user: User { scram, ..same.clone() } })
+        }
+    }
+}
+
+/// The SCRAM verifier of a password. `None`: SCRAM is off, or SASLprep does not allow the password, which then works
+/// only as a plain one.
+fn verifier(password: &str, iterations: u32) -> Result<Option<Box<str>>, ApiError> {
+    let Some(iterations) = NonZeroU32::new(iterations) else { return Ok(None) };
+    let salt: [u8; SCRAM_SALT_BYTES] = random()?;
+    Ok(Verifier::derive(password, &salt, iterations).ok().map(|verifier| verifier.to_string().into()))
+}
+
+fn random<const N: usize>() -> Result<[u8; N], ApiError> {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes)
+        .map_err(|_| ApiError::new(ErrorKind::Internal, "the system gives no random numbers"))?;
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(password: &str, before: Option<&User>, iterations: u32, renewable: bool) -> Change {
+        let request = UserRequest { password: Some(password.into()), ..UserRequest::default() };
+        change_of("ann".into(), request, before, Verifiers { iterations, renewable }).expect("a user")
+    }
+
+    fn iterations(user: &User) -> Option<u32> {
+        user.scram.as_deref().and_then(iterations_of)
+    }
+
+    #[test]
+    fn setting_the_same_password_changes_only_the_verifier() {
+        let Change::SetUser { user: old, .. } = set("secret", None, 4_096, true) else { panic!("a user") };
+        assert_eq!(iterations(&old), Some(4_096));
+        let unchanged = Change::SetUser { name: "ann".into(), user: old.clone() };
+        assert_eq!(set("secret", Some(&old), 4_096, true), unchanged);
+        assert_eq!(set("secret", Some(&old), 5_000, false), unchanged, "some node would not understand it");
+        for (wanted, kept) in [(5_000, Some(5_000)), (0, None)] {
+            let Change::RenewVerifier { user, .. } = set("secret", Some(&old), wanted, true) else {
+                panic!("{wanted}: its clients would have to go")
+            };
+            assert_eq!((iterations(&user), &user.password), (kept, &old.password));
+        }
+        let Change::SetUser { user: other, .. } = set("other", Some(&old), 0, true) else { panic!("a user") };
+        assert!(other.scram.is_none() && other.password != old.password);
+    }
+}

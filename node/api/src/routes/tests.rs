@@ -1,0 +1,247 @@
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::testing::{Here, LOCAL, SOCKET, call};
+
+#[test]
+fn no_two_routes_have_the_same_name() {
+    let routes = || ROUTES.iter().flat_map(|(_, routes)| routes);
+    let names: BTreeSet<&str> = routes().map(|route| route.id).collect();
+    assert_eq!(names.len(), routes().count());
+}
+
+#[test]
+fn unknown_routes_need_an_administrator() {
+    for method in [Method::GET, Method::POST, Method::PUT, Method::DELETE, Method::PATCH] {
+        assert_eq!(needed(&method, "/api/v1/nothing"), ADMIN);
+    }
+    assert_eq!(needed(&Method::HEAD, "/api/v1/clients"), VIEWER);
+}
+
+/// A request for every route, in an order in which each succeeds: the route's name, path and body, the status, and a
+/// part of the answer.
+fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static str)> {
+    let none = Value::Null;
+    vec![
+        ("getLiveness", "/livez", none.clone(), 200, "true"),
+        ("getStartup", "/startupz", none.clone(), 200, "true"),
+        ("getReadiness", "/readyz", none.clone(), 200, "true"),
+        ("getHealth", "/cluster/healthz", none.clone(), 200, "true"),
+        ("getMetrics", "/metrics", none.clone(), 200, "\nrookery_connections 1\n"),
+        ("getMe", "/api/v1/me", none.clone(), 200, r#""role":"admin""#),
+        ("getOpenApi", "/api/v1/openapi.json", none.clone(), 200, "getOpenApi"),
+        ("getCluster", "/api/v1/cluster", none.clone(), 200, r#""state":"up""#),
+        ("watchCluster", "/api/v1/live?events=1", none.clone(), 200, r#""leader":true"#),
+        ("initCluster", "/api/v1/cluster/init", none.clone(), 409, "in a cluster already"),
+        ("addJoinToken", "/api/v1/cluster/token", json!({ "ttl_s": 60 }), 200, r#""expires_in_s":60"#),
+        ("getCa", "/api/v1/cluster/ca", none.clone(), 200, r#""rotating":false"#),
+        ("rotateCa", "/api/v1/cluster/rotate-ca", none.clone(), 200, r#""state":"settled""#),
+        ("listNodes", "/api/v1/nodes", none.clone(), 200, r#""clients":1"#),
+        ("getNode", "/api/v1/nodes/@self", none.clone(), 200, r#""role":"voter""#),
+        ("listListeners", "/api/v1/listeners", none.clone(), 200, r#""connections":1"#),
+        ("getConfig", "/api/v1/config", none.clone(), 200, "node.data_dir"),
+        ("reloadConfig", "/api/v1/config/reload", none.clone(), 200, r#""in_force":[]"#),
+        // A test process does not log.
+        ("getLog", "/api/v1/log", none.clone(), 503, "logs nothing"),
+        ("setLog", "/api/v1/log", json!({ "filter": "info" }), 503, "logs nothing"),
+        ("resetLog", "/api/v1/log", none.clone(), 503, "logs nothing"),
+        (
+            "publish",
+            "/api/v1/publish",
+            json!([
+                { "topic": "t/1", "payload": "x", "qos": 1, "retain": true },
+                { "topic": "t/2", "payload": "x", "delay_s": 600 },
+            ]),
+            200,
+            r#""id":""#,
+        ),
+        ("listRetained", "/api/v1/retained?filter=%2B/1", none.clone(), 200, r#""topic":"t/1""#),
+        ("getTopicTree", "/api/v1/topics/tree?under=t", none.clone(), 200, r#""topic":"t/1""#),
+        ("getRetained", "/api/v1/retained/t%2F1", none.clone(), 200, r#""qos":1"#),
+        ("removeRetained", "/api/v1/retained/t/1", none.clone(), 200, "null"),
+        ("clearRetained", "/api/v1/retained?filter=t/%23&expected=1", none.clone(), 409, "0 messages"),
+        ("listDelayed", "/api/v1/delayed", none.clone(), 200, r#""topic":"t/2""#),
+        ("getDelayed", "/api/v1/delayed/7", none.clone(), 404, "no delayed message"),
+        ("cancelDelayed", "/api/v1/delayed/x", none.clone(), 404, "no delayed message"),
+        ("clearDelayed", "/api/v1/delayed?filter=t/%2B", none.clone(), 200, r#""cancelled":1"#),
+        ("listClients", "/api/v1/clients?persistent=true", none.clone(), 200, r#""id":"a/b""#),
+        ("getClient", "/api/v1/clients/a%2Fb", none.clone(), 200, r#""protocol":"3.1.1""#),
+        ("listClientEvents", "/api/v1/clients/a%2Fb/events", none.clone(), 200, r#""event":"connected""#),
+        ("listClientQueue", "/api/v1/clients/a%2Fb/queue", none.clone(), 200, r#""topic":"t/1""#),
+        ("listClientSubscriptions", "/api/v1/clients/a%2Fb/subscriptions", none.clone(), 200, "t/#"),
+        ("getUserPresence", "/api/v1/users/ann/presence", none.clone(), 200, r#""online":false"#),
+        (
+            "subscribeClient",
+            "/api/v1/clients/later/subscriptions",
+            json!({ "subscriptions": ["to/%c qos=0", { "filter": "t/#" }], "session_expiry_s": 60 }),
+            200,
+            r#"{"filter":"to/later","result":"added"}"#,
+        ),
+        ("unsubscribeClient", "/api/v1/clients/later/subscriptions?filter=t/%23", none.clone(), 200, "null"),
+        ("setGroup", "/api/v1/groups/42", json!({ "subscriptions": ["im/${group}"] }), 200, r#""members":0"#),
+        ("changeMembers", "/api/v1/groups/42/members", json!({ "add": ["ann"] }), 200, r#""members":1"#),
+        ("listMembers", "/api/v1/groups/42/members", none.clone(), 200, r#"["ann"]"#),
+        ("getGroup", "/api/v1/groups/42", none.clone(), 200, "im/${group}"),
+        ("listGroups", "/api/v1/groups", none.clone(), 200, r#""name":"42""#),
+        ("removeGroup", "/api/v1/groups/42", none.clone(), 200, "null"),
+        ("listSubscriptions", "/api/v1/subscriptions?matches=t/1", none.clone(), 200, "t/#"),
+        ("listTopics", "/api/v1/topics?matches=t/1", none.clone(), 200, "t/#"),
+        (
+            "startTrace",
+            "/api/v1/traces",
+            json!({ "kind": "client", "value": "a/b", "name": "t" }),
+            200,
+            "true",
+        ),
+        ("listTraces", "/api/v1/traces", none.clone(), 200, r#""name":"t""#),
+        ("stopTrace", "/api/v1/traces/t/stop", none.clone(), 200, r#""running":false"#),
+        ("listTraceLines", "/api/v1/traces/t/lines", none.clone(), 200, r#""lines":["#),
+        ("getTraceText", "/api/v1/traces/t/text", none.clone(), 200, ""),
+        ("removeTrace", "/api/v1/traces/t", none.clone(), 200, "null"),
+        ("kickClients", "/api/v1/clients/kick", json!({ "filter": { "like": "x" } }), 200, r#""clients":[]"#),
+        ("kickClient", "/api/v1/clients/a%2Fb", none.clone(), 200, "null"),
+        ("setUser", "/api/v1/users/ann", json!({ "password": "secret" }), 200, "null"),
+        ("listUsers", "/api/v1/users", none.clone(), 200, r#""name":"ann""#),
+        ("removeUser", "/api/v1/users/ann", none.clone(), 200, "null"),
+        ("setRules", "/api/v1/rules", json!({ "rules": ["deny any a"] }), 200, r#""revision":1"#),
+        ("getRules", "/api/v1/rules", none.clone(), 200, r#""revision":1"#),
+        ("checkRules", "/api/v1/acl/check", json!({ "action": "publish", "topic": "a" }), 200, "false"),
+        ("ban", "/api/v1/bans/client/c", json!({ "reason": "loud" }), 200, "null"),
+        ("listBans", "/api/v1/bans", none.clone(), 200, "loud"),
+        ("liftBan", "/api/v1/bans/client/c", none.clone(), 200, "null"),
+        (
+            "setFlow",
+            "/api/v1/flows/hot",
+            json!({ "sql": "SELECT payload.temp AS t FROM \"s/+\"", "to": "topic:hot/${t}" }),
+            200,
+            r#""revision":1"#,
+        ),
+        ("listFlows", "/api/v1/flows", none.clone(), 200, r#""name":"hot""#),
+        ("getFlow", "/api/v1/flows/hot", none.clone(), 200, "topic:hot/${t}"),
+        ("pauseFlow", "/api/v1/flows/hot/pause", none.clone(), 200, r#""paused":true"#),
+        ("resumeFlow", "/api/v1/flows/hot/resume", none.clone(), 200, r#""revision":3"#),
+        (
+            "testFlow",
+            "/api/v1/flows/test",
+            json!({ "flow": "hot", "samples": [{ "topic": "s/1", "payload": { "temp": 31 } }] }),
+            200,
+            r#""results":[{"#,
+        ),
+        ("exportFlows", "/api/v1/flows.toml", none.clone(), 200, "[hot]"),
+        ("importFlows", "/api/v1/flows.toml", json!("no TOML"), 400, "line 1"),
+        ("removeFlow", "/api/v1/flows/hot", none.clone(), 200, "null"),
+        ("addApiKey", "/api/v1/apikeys", json!({ "name": "ci", "role": "viewer" }), 200, "rookery_"),
+        ("listApiKeys", "/api/v1/apikeys", none.clone(), 200, r#""name":"ci""#),
+        ("removeApiKey", "/api/v1/apikeys/ci", none.clone(), 200, "null"),
+        ("getBackup", "/api/v1/backup", none.clone(), 200, ""),
+        ("drainNode", "/api/v1/nodes/@self/drain", none.clone(), 200, r#""for_good":false"#),
+        ("undrainNode", "/api/v1/nodes/@self/undrain", none.clone(), 200, r#""draining":null"#),
+        // A single node refuses these.
+        ("restoreCluster", "/api/v1/cluster/restore", json!("a backup"), 409, "in a cluster already"),
+        ("joinCluster", "/api/v1/cluster/join", json!({ "token": "x" }), 403, "token"),
+        ("transferLeader", "/api/v1/cluster/transfer-leader", json!({ "to": "n2" }), 404, "n2"),
+        ("forgetNode", "/api/v1/cluster/forget", json!({ "node": "n2" }), 404, "n2"),
+        ("decommissionNode", "/api/v1/nodes/@self/decommission", json!({ "timeout_s": 0 }), 412, "unsafe"),
+        ("leaveCluster", "/api/v1/cluster/leave", none, 412, "unsafe"),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_route_answers_as_the_document_says() {
+    let here = Here::serving().await;
+    let _client = here.connect("a/b", "t/#").await;
+    let mut wrong = Vec::new();
+    let mut missing: BTreeSet<&str> =
+        ROUTES.iter().flat_map(|(_, routes)| routes).map(|route| route.id).collect();
+    for (id, path, body, status, part) in calls() {
+        assert!(missing.remove(id), "{id}");
+        let route = ROUTES.iter().flat_map(|(_, routes)| routes).find(|route| route.id == id);
+        let call = call(route.expect("known").method.as_str(), path).from(SOCKET);
+        let call = if body.is_null() { call } else { call.json(&body) };
+        let (got, text) = call.text(&here).await;
+        if got != status || !text.contains(part) {
+            wrong.push(format!("{id}: {got} {text}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(missing.is_empty(), "routes without a request in `calls`: {missing:?}");
+}
+
+#[tokio::test]
+async fn invalid_requests_are_refused() {
+    // A valid request gets 503, since the node is in no cluster.
+    let here = Here::new().await;
+    let filter = |filter: Value| json!({ "filter": filter });
+    for (request, body, status) in [
+        ("POST /api/v1/cluster/token", json!({}), 400),
+        ("POST /api/v1/cluster/token", json!({ "ttl_s": 1 }), 400),
+        ("POST /api/v1/cluster/token", json!({ "ttl_s": 3600, "x": 1 }), 400),
+        ("POST /api/v1/cluster/token", json!({ "ttl_s": 3600 }), 503),
+        ("POST /api/v1/cluster/token", Value::Null, 400),
+        ("POST /api/v1/cluster/join", json!({ "seeds": ["a:1"] }), 400),
+        ("POST /api/v1/cluster/join", json!({ "seeds": ["nowhere"], "token": "" }), 400),
+        ("POST /api/v1/nodes/n2/drain", json!({ "rate_per_s": 0 }), 400),
+        ("POST /api/v1/nodes/n2/drain", json!({ "rate_per_s": 1_000_001 }), 400),
+        ("POST /api/v1/nodes/n2/drain", json!({ "rate": 1 }), 400),
+        ("POST /api/v1/nodes/n2/drain", json!({ "rate_per_s": 50 }), 503),
+        ("POST /api/v1/nodes/n2/decommission", Value::Null, 400),
+        ("POST /api/v1/nodes/n2/decommission", json!({ "timeout_s": 86_401 }), 400),
+        ("POST /api/v1/apikeys", json!({ "name": "ci", "role": "root" }), 400),
+        ("GET /api/v1/clients?limit=x", Value::Null, 400),
+        ("GET /api/v1/clients?name=x", Value::Null, 400),
+        ("GET /api/v1/clients?connected=maybe", Value::Null, 400),
+        ("GET /api/v1/clients?connected=true&limit=5000", Value::Null, 503),
+        ("GET /api/v1/clients/a/queue?cursor=x", Value::Null, 400),
+        ("GET /api/v1/subscriptions?topic=x", Value::Null, 400),
+        ("GET /api/v1/topics?client=x", Value::Null, 400),
+        ("POST /api/v1/clients/a/subscriptions", json!({ "subscriptions": [] }), 400),
+        ("POST /api/v1/clients/a/subscriptions", json!({ "subscriptions": ["a/#/b"] }), 400),
+        ("POST /api/v1/clients/a/subscriptions", json!({ "subscriptions": ["$SYS/#"] }), 400),
+        ("POST /api/v1/clients/a/subscriptions", json!({ "subscriptions": [{ "topic": "a" }] }), 400),
+        ("POST /api/v1/clients/a/subscriptions", json!({ "subscriptions": ["a"] }), 503),
+        ("DELETE /api/v1/clients/a/subscriptions", Value::Null, 400),
+        ("PUT /api/v1/groups/a%2Fb", json!({ "subscriptions": ["a"] }), 400),
+        ("PUT /api/v1/groups/a", json!({ "subscriptions": ["a/${claim.org}"] }), 400),
+        ("POST /api/v1/groups/a/members", json!({ "add": [""] }), 400),
+        ("POST /api/v1/groups/a/members", json!({ "join": ["ann"] }), 400),
+        ("POST /api/v1/clients/kick", Value::Null, 400),
+        ("POST /api/v1/clients/kick", filter(json!({})), 400),
+        ("POST /api/v1/clients/kick", filter(json!({ "name": "x" })), 400),
+        ("POST /api/v1/clients/kick", filter(json!({ "like": "", "node": "n1" })), 400),
+        ("POST /api/v1/clients/kick", json!({ "filter": { "user": "x" }, "rate_per_s": 0 }), 400),
+        ("POST /api/v1/clients/a", filter(json!({ "user": "x" })), 400),
+        ("DELETE /api/v1/clients/a?keep=true", Value::Null, 400),
+        ("GET /api/v1/retained?limit=x", Value::Null, 400),
+        ("GET /api/v1/retained?topic=x", Value::Null, 400),
+        ("GET /api/v1/delayed?cursor=x", Value::Null, 400),
+        ("GET /api/v1/delayed?topic=x", Value::Null, 400),
+        ("DELETE /api/v1/delayed", Value::Null, 400),
+        ("DELETE /api/v1/delayed?filter=a/%23/b", Value::Null, 400),
+        ("DELETE /api/v1/delayed?filter=$delayed/%23", Value::Null, 400),
+        ("POST /api/v1/publish", Value::Null, 400),
+        ("POST /api/v1/publish", json!([]), 400),
+        ("POST /api/v1/publish", json!({ "topic": "a", "text": "x" }), 400),
+        ("POST /api/v1/publish", json!(vec![json!({ "topic": "a" }); 1_001]), 400),
+        ("PUT /api/v1/log", json!({ "filter": "debug", "for_s": 0 }), 400),
+        ("PUT /api/v1/log", json!({ "filter": "debug", "for_s": 86_401 }), 400),
+        ("PUT /api/v1/flows/hot", Value::Null, 400),
+        ("PUT /api/v1/flows/hot", json!({ "sql": "" }), 400),
+        ("PUT /api/v1/flows/hot", json!({ "sql": "", "to": "topic:a", "when": 1 }), 400),
+        ("POST /api/v1/flows/hot", json!({ "sql": "", "samples": [] }), 400),
+        ("GET /api/v1/flows?name=x", Value::Null, 400),
+        ("GET /api/v1/flows", Value::Null, 503),
+        ("GET /api/v1/nothing", Value::Null, 404),
+        ("GET /nothing", Value::Null, 404),
+        ("GET /api/v1/cluster/init", Value::Null, 405),
+        ("POST /livez", Value::Null, 405),
+    ] {
+        let (method, path) = request.split_once(' ').expect("both");
+        let call = call(method, path).from(LOCAL);
+        let call = if body.is_null() { call } else { call.json(&body) };
+        let (got, answer) = call.send(&here).await;
+        assert_eq!(got, status, "{request} {body}: {answer}");
+        assert!(answer["error"]["message"].is_string(), "{answer}");
+    }
+}

@@ -1,0 +1,95 @@
+//! Runs a node together with its HTTP API.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use auth::BadSetting;
+use cluster::peer::Answerer;
+use config::load_token;
+use futures::future::BoxFuture;
+use server::{ApiListener, Configuration, Frontend, Inquiries, Node, Process, StartError};
+use tracing::warn;
+use util::env;
+
+use super::guard::{Access, Hosts};
+use super::serve::{ApiSockets, SharedRouter, serve};
+use super::socket::{AdminSocket, SocketError};
+use super::token::AdminToken;
+use super::{inquiry, routes};
+
+/// Why a node with its API does not start, or cannot continue.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    #[error(transparent)]
+    Node(#[from] StartError),
+    #[error("api.socket: {0}")]
+    Socket(#[from] SocketError),
+    #[error("api.{0}")]
+    Token(BadSetting),
+}
+
+/// Runs a node and serves its API until `shutdown` completes.
+///
+/// # Errors
+/// The node could not start, or had to end.
+pub async fn run(
+    configuration: Configuration,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<(), RunError> {
+    let config = configuration.now();
+    let (process, ApiListener { tcp, tls }) = Process::open(configuration).await?;
+    let (path, settings) = (config.api_socket(), config.api.clone());
+    let socket = env::blocking(move || AdminSocket::bind(&path)).await?;
+    let token =
+        env::blocking(move || load_token(&settings)).await.map_err(RunError::Token)?.map(AdminToken::new);
+    let rotation = token.clone().map(|token| env::spawn(token.follow(config.api.clone())));
+    let hosts = Hosts(vec![config.advertised_peer().host]);
+    let access = Access { hosts, token, metrics_public: config.api.metrics_public };
+    let api = Api { router: SharedRouter::default(), access };
+
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let serving = env::spawn(serve(ApiSockets { tcp, tls, socket }, api.router.clone(), async {
+        // Dropped or sent: both mean stop.
+        let _ = stopped.await;
+    }));
+    let ended = process.run(&api, shutdown).await;
+    drop(stop);
+    if let Some(rotation) = rotation {
+        rotation.abort();
+    }
+    if let Err(error) = serving.await {
+        warn!(%error, "the HTTP API ended");
+    }
+    Ok(ended?)
+}
+
+struct Api {
+    router: SharedRouter,
+    access: Access,
+}
+
+impl Frontend for Api {
+    fn attach(&self, node: Arc<Node>) {
+        self.router.put(routes::router(node, self.access.clone()));
+    }
+
+    fn detach(&self) {
+        self.router.put(routes::probes::removed_router());
+    }
+
+    fn inquiries(&self) -> Arc<dyn Inquiries> {
+        Arc::new(ApiInquiries)
+    }
+}
+
+pub(super) struct ApiInquiries;
+
+impl Inquiries for ApiInquiries {
+    fn answerer(&self, node: &Arc<Node>) -> Answerer {
+        inquiry::answerer(node)
+    }
+
+    fn client_address<'a>(&self, node: &'a Arc<Node>, client: &'a str) -> BoxFuture<'a, Option<SocketAddr>> {
+        Box::pin(routes::clients::client_address(node, client))
+    }
+}

@@ -1,0 +1,319 @@
+//! A client of a node's HTTP API.
+
+use std::fmt::Write as _;
+use std::io;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use api::{ErrorBody, ErrorKind, Readiness};
+use auth::BadSetting;
+use axum::body::{Body, BodyDataStream, to_bytes};
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt as _, stream};
+use http::{Method, Request, StatusCode, header};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::fs::File;
+use tokio::io::AsyncReadExt as _;
+
+use super::endpoint::{Client, Endpoint};
+use super::exit::{Exit, Failure};
+use super::local::{self, Candidate};
+use super::out;
+
+/// Largest response body, bytes.
+const MAX_ANSWER_BYTES: usize = 16 * 1024 * 1024;
+/// Timeout of a request; a join returns only once the node has caught up.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the default address may take to say whether it requires a key.
+const PROBE: Duration = Duration::from_secs(2);
+/// Longest pause between two chunks of a download.
+const STALL: Duration = Duration::from_secs(60);
+/// Chunk size of an upload, bytes.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// A client of one node's API.
+pub struct Api {
+    given: NodeEndpoint,
+    /// The node found on this machine if the user named none. `None`: `given` is asked.
+    found: OnceLock<Option<NodeEndpoint>>,
+    /// The socket of a node that this user has no permission to open.
+    denied: OnceLock<PathBuf>,
+    timeout: Duration,
+}
+
+/// A node's address and the HTTP client for it.
+struct NodeEndpoint {
+    endpoint: Endpoint,
+    client: Result<Client, BadSetting>,
+}
+
+impl From<Endpoint> for NodeEndpoint {
+    fn from(endpoint: Endpoint) -> Self {
+        Self { client: endpoint.client(), endpoint }
+    }
+}
+
+impl Api {
+    pub fn new(endpoint: impl Into<Endpoint>) -> Self {
+        let given = endpoint.into().into();
+        Self { given, found: OnceLock::new(), denied: OnceLock::new(), timeout: TIMEOUT }
+    }
+
+    /// Sets the timeout of requests.
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        self.json(Method::GET, path, Body::empty()).await
+    }
+
+    pub async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, Failure> {
+        let body = serde_json::to_vec(body).map_err(|e| Failure::new(Exit::Error, e.to_string()))?;
+        self.json(Method::POST, path, Body::from(body)).await
+    }
+
+    pub async fn put<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, Failure> {
+        let body = serde_json::to_vec(body).map_err(|e| Failure::new(Exit::Error, e.to_string()))?;
+        self.json(Method::PUT, path, Body::from(body)).await
+    }
+
+    /// As [`Self::put`], with a text as the body.
+    pub async fn put_text<T: DeserializeOwned>(&self, path: &str, text: String) -> Result<T, Failure> {
+        self.json(Method::PUT, path, Body::from(text)).await
+    }
+
+    pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        self.json(Method::DELETE, path, Body::empty()).await
+    }
+
+    /// Sends a file as the body of a POST.
+    pub async fn upload<T: DeserializeOwned>(&self, path: &str, file: File) -> Result<T, Failure> {
+        let pieces = stream::try_unfold(file, |mut file| async move {
+            let mut piece = BytesMut::with_capacity(PIECE_BYTES);
+            let read = file.read_buf(&mut piece).await?;
+            Ok::<_, io::Error>((read > 0).then(|| (piece.freeze(), file)))
+        });
+        self.json(Method::POST, path, Body::from_stream(pieces)).await
+    }
+
+    /// Streams the response to a GET, which may be large.
+    pub async fn download(&self, path: &str) -> Result<Download, Failure> {
+        let way = self.node().await;
+        let request = way.request(Method::GET, path, Body::empty())?;
+        let answer = tokio::time::timeout(self.timeout, way.client()?.request(request)).await;
+        let response = answer.map_err(|_| self.timed_out(way))?.map_err(|error| way.unreachable(&error))?;
+        let (parts, body) = response.into_parts();
+        if !parts.status.is_success() {
+            let bytes = to_bytes(body, MAX_ANSWER_BYTES).await.map_err(|error| way.unreachable(&error))?;
+            return Err(self.failure(way, parts.status, &bytes));
+        }
+        Ok(Download { body: body.into_data_stream(), from: way.endpoint.address().to_owned() })
+    }
+
+    /// Whether the node is ready for clients, or why not.
+    pub async fn readiness(&self) -> Result<Readiness, Failure> {
+        let way = self.node().await;
+        let (status, answer) = self.send(way, Method::GET, "/readyz", Body::empty()).await?;
+        serde_json::from_slice(&answer).map_err(|_| way.unexpected_response(status))
+    }
+
+    pub async fn is_ready(&self) -> bool {
+        self.readiness().await.is_ok_and(|readiness| readiness.ready)
+    }
+
+    async fn json<T: DeserializeOwned>(&self, method: Method, path: &str, body: Body) -> Result<T, Failure> {
+        let way = self.node().await;
+        if way.endpoint.stands_in && method != Method::GET && changes_one_node(path) {
+            let meant = self.given.endpoint.address();
+            let what =
+                format!("no node answers at {meant}, and this changes a single node: name it with --api");
+            return Err(Failure::new(Exit::Unhealthy, what));
+        }
+        let (status, bytes) = self.send(way, method, path, body).await?;
+        if status.is_success() {
+            return serde_json::from_slice(&bytes).map_err(|_| way.unexpected_response(status));
+        }
+        Err(self.failure(way, status, &bytes))
+    }
+
+    /// The node to ask. If the user named none: the default address, or if that does not answer or requires a key,
+    /// the socket of a node on this machine, if there is one.
+    async fn node(&self) -> &NodeEndpoint {
+        if !self.given.endpoint.is_default {
+            return &self.given;
+        }
+        if self.found.get().is_none() {
+            self.find_local(local::candidates()).await;
+        }
+        self.found.get().and_then(Option::as_ref).unwrap_or(&self.given)
+    }
+
+    async fn find_local(&self, candidates: Vec<Candidate>) {
+        let local::Found { socket, denied } = local::find(candidates).await;
+        if let Some(denied) = denied {
+            let _ = self.denied.set(denied);
+        }
+        // Without a socket, the next request looks again: a node may be about to start.
+        let Some(socket) = socket else { return };
+        let asked = self.given.endpoint.address();
+        let found = match tokio::time::timeout(PROBE, self.given.is_closed()).await {
+            Ok(Ok(true)) => Some(Endpoint::from(socket).into()),
+            Ok(Err(_)) => {
+                out::say(&format!("no node answers at {asked}: asking {}", socket.path.display()));
+                Some(Endpoint::from(socket).into())
+            }
+            // It answers without a key, or is slow: asking another node would not help.
+            Ok(Ok(false)) | Err(_) => None,
+        };
+        let _ = self.found.set(found);
+    }
+
+    /// Turns an error response into a failure.
+    fn failure(&self, way: &NodeEndpoint, status: StatusCode, answer: &[u8]) -> Failure {
+        let Ok(ErrorBody { error }) = serde_json::from_slice(answer) else {
+            return way.unexpected_response(status);
+        };
+        let mut message = error.message;
+        if let (ErrorKind::Unauthenticated, Some(denied)) = (error.code, self.denied.get()) {
+            let _ =
+                write!(message, "\nonly root and the node's user may open {}: try sudo", denied.display());
+        }
+        Failure { place: error.field.zip(error.at), ..Failure::new(error.code.into(), message) }
+    }
+
+    fn timed_out(&self, way: &NodeEndpoint) -> Failure {
+        let address = way.endpoint.address();
+        let message = format!("{address} did not answer in {} s", self.timeout.as_secs());
+        Failure::new(Exit::Timeout, message)
+    }
+
+    async fn send(
+        &self,
+        way: &NodeEndpoint,
+        method: Method,
+        path: &str,
+        body: Body,
+    ) -> Result<(StatusCode, Vec<u8>), Failure> {
+        let (client, request) = (way.client()?, way.request(method, path, body)?);
+        let exchange = async {
+            let response = client.request(request).await.map_err(|error| way.unreachable(&error))?;
+            let status = response.status();
+            let body = to_bytes(response.into_body(), MAX_ANSWER_BYTES)
+                .await
+                .map_err(|error| way.unreachable(&error))?;
+            Ok((status, body.to_vec()))
+        };
+        match tokio::time::timeout(self.timeout, exchange).await {
+            Ok(result) => result,
+            Err(_) => Err(self.timed_out(way)),
+        }
+    }
+}
+
+impl NodeEndpoint {
+    /// Whether a node answers that requires a key.
+    async fn is_closed(&self) -> Result<bool, Failure> {
+        let request = self.request(Method::GET, "/api/v1/cluster", Body::empty())?;
+        let response = self.client()?.request(request).await.map_err(|error| self.unreachable(&error))?;
+        Ok(response.status() == StatusCode::UNAUTHORIZED)
+    }
+
+    fn client(&self) -> Result<&Client, Failure> {
+        let usage = |error: &BadSetting| Failure::new(Exit::Usage, format!("--api-ca-file: {}", error.what));
+        self.client.as_ref().map_err(usage)
+    }
+
+    fn request(&self, method: Method, path: &str, body: Body) -> Result<Request<Body>, Failure> {
+        let request = Request::builder().method(method).header(header::CONTENT_TYPE, "application/json");
+        self.endpoint.request(request, path, body)
+    }
+
+    fn unexpected_response(&self, status: StatusCode) -> Failure {
+        let message = format!("{} does not answer like a Rookery node ({status})", self.endpoint.address());
+        Failure::new(Exit::Error, message)
+    }
+
+    fn unreachable(&self, error: &dyn std::error::Error) -> Failure {
+        let mut cause = error;
+        while let Some(source) = cause.source() {
+            cause = source;
+        }
+        Failure::new(
+            Exit::Unhealthy,
+            format!("no answer from the node at {}: {cause}", self.endpoint.address()),
+        )
+    }
+}
+
+/// Whether a request changes the asked node instead of the whole cluster.
+fn changes_one_node(path: &str) -> bool {
+    ["/cluster/leave", "/nodes/@self/", "/config/", "/log"].iter().any(|part| path.contains(part))
+}
+
+/// A response body that is still being received.
+pub struct Download {
+    body: BodyDataStream,
+    from: String,
+}
+
+impl Download {
+    /// The next chunk; `None` at the end.
+    ///
+    /// # Errors
+    /// The connection broke, or nothing came for a minute.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+        match tokio::time::timeout(STALL, self.body.next()).await {
+            Ok(piece) => piece.transpose().map_err(|error| {
+                let message = format!("the response of {} is incomplete: {error}", self.from);
+                Failure::new(Exit::Unhealthy, message)
+            }),
+            Err(_) => {
+                let message = format!("{} sent nothing for {} s", self.from, STALL.as_secs());
+                Err(Failure::new(Exit::Timeout, message))
+            }
+        }
+    }
+}
+
+/// Percent-encodes `text` for a path segment or a query value.
+pub fn escape(text: &str) -> String {
+    use std::fmt::Write as _;
+    let mut out = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
+            out.push(byte.into());
+        } else {
+            let _ = write!(out, "%{byte:02X}");
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_client_id_fits_a_path() {
+        assert_eq!(escape("a/b c?ü%"), "a%2Fb%20c%3F%C3%BC%25");
+    }
+
+    #[tokio::test]
+    async fn an_unreachable_node_is_told_apart_from_an_invalid_address() {
+        let exit = |address: &'static str| async move {
+            Api::new(address.to_owned()).get::<()>("/livez").await.expect_err("fails").exit
+        };
+        // The port of a closed listener: nobody listens there.
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("bound").to_string();
+        drop(listener);
+        let failure = Api::new(address).get::<()>("/livez").await.expect_err("fails");
+        assert_eq!(failure.exit, Exit::Unhealthy, "{failure}");
+        assert_eq!(exit("not an address").await, Exit::Usage);
+        assert_eq!(exit("unix:/nonexistent/api.sock").await, Exit::Unhealthy);
+    }
+}

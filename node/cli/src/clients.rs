@@ -1,0 +1,213 @@
+//! `rookery clients …`
+
+use std::time::Duration;
+
+use api::clients::{ClientFilter, ClientInfo, KickRequest, Kicked, QueuedInfo};
+use api::presubscriptions::{SubscribeRequest, Subscribed, SubscriptionRequest};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::args::{ClientFilterArgs, ClientsCommand, Format, SessionKind, SessionState};
+use super::client::{Api, escape};
+use super::exit::Failure;
+use super::listing::{ensure_complete, list, query};
+use super::out;
+
+/// Clients that were disconnected, or would be with --dry-run.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+pub(super) struct Ended {
+    /// Client ids.
+    clients: Vec<String>,
+    /// Names of nodes that did not answer: their clients may be missing.
+    unanswered: Vec<String>,
+}
+
+pub async fn run(command: ClientsCommand, format: Format) -> Result<(), Failure> {
+    match command {
+        ClientsCommand::Ls { api, filter, limit } => {
+            let listing = list::<ClientInfo>(&Api::new(api.api), &path_of(&filter.into()), limit).await?;
+            out::show(format, &listing.items, |clients| client_table(clients))?;
+            listing.ensure_complete()
+        }
+        ClientsCommand::Show { api, client } => {
+            let info: ClientInfo = Api::new(api.api).get(&path(&client)).await?;
+            out::show(format, &info, describe)
+        }
+        ClientsCommand::Queue { api, client, limit } => {
+            let path = format!("{}/queue?", path(&client));
+            let listing = list::<QueuedInfo>(&Api::new(api.api), &path, limit).await?;
+            out::show(format, &listing.items, |messages| queue_table(messages))
+        }
+        ClientsCommand::Subscribe { api, client, subscriptions, session_expiry } => {
+            let seconds = |time: Duration| u32::try_from(time.as_secs().max(1)).unwrap_or(u32::MAX);
+            let request = SubscribeRequest {
+                subscriptions: subscriptions.into_iter().map(SubscriptionRequest::Text).collect(),
+                session_expiry_s: session_expiry.map(seconds),
+            };
+            let path = format!("{}/subscriptions", path(&client));
+            let Subscribed { subscriptions } = Api::new(api.api).post(&path, &request).await?;
+            out::show(format, &subscriptions, |all| {
+                out::table(["FILTER", "RESULT"], all.iter().map(|s| [s.filter.clone(), s.result.clone()]))
+            })
+        }
+        ClientsCommand::Unsubscribe { api, client, filters } => {
+            let api = Api::new(api.api);
+            for filter in &filters {
+                let path = format!("{}/subscriptions?filter={}", path(&client), escape(filter));
+                api.delete::<()>(&path).await?;
+                let (client, filter) = (out::printable(&client), out::printable(filter));
+                out::say(&format!("{client} is no longer subscribed to {filter}"));
+            }
+            out::done(format, &out::Removed { removed: filters })
+        }
+        ClientsCommand::Kick { api, client: Some(client), keep_session, .. } => {
+            let path = format!("{}?keep_session={keep_session}", path(&client));
+            Api::new(api.api).delete::<()>(&path).await?;
+            let session = if keep_session { "" } else { " and its session ended" };
+            out::say(&format!("{} is disconnected{session}", out::printable(&client)));
+            out::done(format, &Ended { clients: vec![client], ..Ended::default() })
+        }
+        ClientsCommand::Kick { api, client: None, filter, keep_session, rate, dry_run, yes } => {
+            if !dry_run {
+                let sessions = if keep_session { "" } else { ", and end their sessions" };
+                out::confirm(&format!("disconnect all clients that match{sessions}?"), yes)?;
+            }
+            let request =
+                KickRequest { filter: filter.into(), keep_session, rate_per_s: rate, dry_run, cursor: None };
+            let (ended, result) = kick(&Api::new(api.api), request).await;
+            // Show who was disconnected, also after a failure.
+            if result.is_ok() || !ended.clients.is_empty() {
+                out::show(format, &ended, |ended| {
+                    out::table(["CLIENT"], ended.clients.iter().map(|client| [client.clone()]))
+                })?;
+            }
+            result?;
+            ensure_complete(&ended.unanswered)
+        }
+    }
+}
+
+impl From<ClientFilterArgs> for ClientFilter {
+    fn from(args: ClientFilterArgs) -> Self {
+        Self {
+            node: args.node,
+            user: args.user,
+            address: args.address,
+            connected: args.state.map(|state| state == SessionState::Connected),
+            persistent: args.session.map(|session| session == SessionKind::Persistent),
+            like: args.like,
+            search: None,
+        }
+    }
+}
+
+fn path(client: &str) -> String {
+    format!("/api/v1/clients/{}", escape(client))
+}
+
+fn path_of(filter: &ClientFilter) -> String {
+    let flag = |flag: Option<bool>| flag.map(|flag| if flag { "true" } else { "false" });
+    let parameters = [
+        ("node", filter.node.as_deref()),
+        ("user", filter.user.as_deref()),
+        ("address", filter.address.as_deref()),
+        ("connected", flag(filter.connected)),
+        ("persistent", flag(filter.persistent)),
+        ("like", filter.like.as_deref()),
+    ];
+    query("/api/v1/clients", &parameters)
+}
+
+/// Disconnects the clients in batches. Returns those that were disconnected, also after a failure.
+async fn kick(api: &Api, mut request: KickRequest) -> (Ended, Result<(), Failure>) {
+    let mut all = Ended::default();
+    loop {
+        let kicked: Kicked = match api.post("/api/v1/clients/kick", &request).await {
+            Ok(kicked) => kicked,
+            Err(failure) => return (all, Err(failure)),
+        };
+        all.clients.extend(kicked.clients);
+        all.unanswered.extend(kicked.unanswered.into_iter().filter(|_| kicked.next.is_none()));
+        if kicked.next.is_none() {
+            let what = if request.dry_run { "would be disconnected" } else { "have been disconnected" };
+            out::say(&format!("{} clients {what}", all.clients.len()));
+            return (all, Ok(()));
+        }
+        request.cursor = kicked.next;
+    }
+}
+
+fn or_empty(text: Option<&str>) -> String {
+    text.unwrap_or_default().to_owned()
+}
+
+fn number<N: ToString>(number: Option<N>) -> String {
+    number.map_or_else(String::new, |number| number.to_string())
+}
+
+fn client_table(clients: &[ClientInfo]) -> String {
+    let rows = clients.iter().map(|c| {
+        [
+            c.id.clone(),
+            or_empty(c.node.as_deref()),
+            if c.connected { "connected" } else { "away" }.to_owned(),
+            if c.persistent { "persistent" } else { "clean" }.to_owned(),
+            or_empty(c.connection.username.as_deref()),
+            or_empty(c.connection.address.as_deref()),
+            c.queued.to_string(),
+            c.subscriptions.to_string(),
+            or_empty(c.connection.protocol.as_deref()),
+        ]
+    });
+    let head =
+        ["CLIENT", "NODE", "STATE", "SESSION", "USER", "ADDRESS", "QUEUED", "SUBSCRIPTIONS", "PROTOCOL"];
+    out::listing(head, rows)
+}
+
+fn queue_table(messages: &[QueuedInfo]) -> String {
+    let rows = messages.iter().map(|m| {
+        [
+            m.position.to_string(),
+            or_empty(m.topic.as_deref()),
+            m.qos.to_string(),
+            number(m.bytes),
+            or_empty(m.sent.map(|sent| if sent { "yes" } else { "no" })),
+            number(m.age_s),
+            number(m.packet_id),
+        ]
+    });
+    out::listing(["POSITION", "TOPIC", "QOS", "BYTES", "SENT", "AGE (S)", "PACKET ID"], rows)
+}
+
+fn describe(client: &ClientInfo) -> String {
+    let connection = &client.connection;
+    let expiry = match client.expiry_s {
+        u32::MAX => "never".to_owned(),
+        seconds => format!("{seconds} s"),
+    };
+    let seconds = |seconds: Option<u64>| seconds.map_or_else(String::new, |seconds| format!("{seconds} s"));
+    let in_flight = connection.in_flight.zip(connection.window);
+    let rows = [
+        ("client", client.id.clone()),
+        ("state", if client.connected { "connected" } else { "away" }.to_owned()),
+        ("node", or_empty(client.node.as_deref())),
+        ("address", or_empty(connection.address.as_deref())),
+        ("user", or_empty(connection.username.as_deref())),
+        ("device", or_empty(connection.device.as_deref())),
+        ("protocol", or_empty(connection.protocol.as_deref())),
+        ("listener", or_empty(connection.listener.as_deref())),
+        ("connected for", seconds(connection.connected_for_s)),
+        ("keep-alive", seconds(connection.keep_alive_s.map(u64::from))),
+        ("clean start", or_empty(connection.clean_start.map(|clean| if clean { "yes" } else { "no" }))),
+        ("session", if client.persistent { "persistent" } else { "clean" }.to_owned()),
+        ("expiry", expiry),
+        ("expires in", seconds(client.expires_in_s)),
+        ("incarnation", client.incarnation.to_string()),
+        ("subscriptions", client.subscriptions.to_string()),
+        ("queued", format!("{} ({} bytes)", client.queued, client.queued_bytes)),
+        ("dropped", client.dropped.to_string()),
+        ("in flight", in_flight.map_or_else(String::new, |(now, most)| format!("{now} of {most}"))),
+        ("unsent bytes", number(connection.unsent_bytes)),
+    ];
+    rows.iter().map(|(name, value)| format!("{name:<14} {}\n", out::printable(value))).collect()
+}

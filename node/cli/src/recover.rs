@@ -1,0 +1,167 @@
+//! `rookery cluster recover`
+
+use std::path::{Path, PathBuf};
+
+use cluster::peer::Member;
+use cluster::store::DataDir;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use server::{StartError, Survivor};
+
+use super::args::{Format, SourceArgs};
+use super::exit::{Exit, Failure};
+use super::{backup, config, out};
+
+/// What a stopped node has of its cluster, and the new cluster made from it.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct Recovery {
+    /// The node's name.
+    node: String,
+    /// The id of its old cluster.
+    cluster: String,
+    /// The term of the last entry in its log.
+    term: u64,
+    /// The index of that entry.
+    index: u64,
+    /// The cluster's time at that entry, RFC 3339; null if unknown.
+    time: Option<String>,
+    /// The names of the voters.
+    voters: Vec<String>,
+    /// The names of the learners.
+    learners: Vec<String>,
+    /// Whether this node was a voter. A learner may lack the latest acknowledged data.
+    voted: bool,
+    sessions: usize,
+    retained_messages: usize,
+    users: usize,
+    /// The id of the new cluster; null with --dry-run.
+    new_cluster: Option<String>,
+    /// The directory that keeps the node's old data.
+    kept: Option<PathBuf>,
+}
+
+pub fn run(sources: SourceArgs, dry_run: bool, yes: bool, format: Format) -> Result<(), Failure> {
+    let loaded = config::load(&sources.into())?;
+    let config = loaded.config();
+    let dir = DataDir::new(&config.node.data_dir);
+    if let Some(note) = dir.sealed_recovery()? {
+        let recovery = serde_json::from_slice(&note).map_err(|e| Failure::new(Exit::Error, e.to_string()))?;
+        out::say("resuming an interrupted recovery");
+        return finish(&dir, &recovery, format);
+    }
+    check_owner(&dir.meta())?;
+    let mut survivor = Survivor::open(dir.clone(), config.limits.max_queue_memory_bytes).map_err(failed)?;
+    let mut recovery = Recovery::of(&survivor, config.node_name());
+    if dry_run {
+        return out::show(format, &recovery, describe);
+    }
+    if format == Format::Table {
+        out::print(&describe(&recovery))?;
+    }
+    out::confirm("Make a new cluster from this node's data? The old one must never run again.", yes)?;
+    let address = config.advertised_peer().to_string();
+    let cluster = survivor.found_successor(config.node_name(), address).map_err(failed)?;
+    recovery.kept = Some(dir.root().join(format!("cluster-{}", recovery.cluster)));
+    recovery.new_cluster = Some(cluster.to_string());
+    let note = serde_json::to_vec(&recovery).map_err(|e| Failure::new(Exit::Error, e.to_string()))?;
+    dir.seal_successor(&note)?;
+    // Unlocks the directory.
+    drop(survivor);
+    finish(&dir, &recovery, format)
+}
+
+fn finish(dir: &DataDir, recovery: &Recovery, format: Format) -> Result<(), Failure> {
+    let kept = recovery.kept.as_deref().unwrap_or(Path::new("before"));
+    dir.install_successor(kept).map_err(|e| failed(StartError::Open(e)))?;
+    out::say(&format!(
+        "{} is a cluster of its own now. Start it; other nodes join it with empty data directories, with a token from \
+         `rookery cluster token` or through the seeds in their configuration.\nIts old data is kept in {}: remove it \
+         when you are sure that nothing is missing.",
+        out::printable(&recovery.node),
+        kept.display()
+    ));
+    out::done(format, recovery)
+}
+
+fn failed(error: StartError) -> Failure {
+    Failure::new(Exit::Error, error.to_string())
+}
+
+/// Refuses to run as another user than the node's, since the node could not open the files. `dir` was made by the
+/// node itself: the root of a volume often belongs to another user.
+fn check_owner(dir: &Path) -> Result<(), Failure> {
+    use std::os::unix::fs::MetadataExt as _;
+    // A missing directory is reported when it is read.
+    let Ok(metadata) = std::fs::metadata(dir) else { return Ok(()) };
+    let me = rustix::process::geteuid().as_raw();
+    if metadata.uid() == me {
+        return Ok(());
+    }
+    let what = format!(
+        "{} belongs to user {}, and this is user {me}: run this as its owner (sudo -u '#{}' …)",
+        dir.display(),
+        metadata.uid(),
+        metadata.uid()
+    );
+    Err(Failure::new(Exit::Usage, what))
+}
+
+impl Recovery {
+    fn of(survivor: &Survivor, node: String) -> Self {
+        let stopped = survivor.stopped();
+        let counts = stopped.state.counts();
+        // The log has them in the order of their ids, which users do not know.
+        let names = |members: &[Member]| {
+            let mut names: Vec<String> = members.iter().map(|member| member.name.clone()).collect();
+            names.sort_unstable();
+            names
+        };
+        Self {
+            node,
+            cluster: survivor.cluster().to_string(),
+            term: stopped.term,
+            index: stopped.index,
+            time: survivor.ended_at_ms().map(backup::shown_time),
+            voters: names(&stopped.voters),
+            learners: names(&stopped.learners),
+            voted: stopped.voters.iter().any(|member| member.node == survivor.node()),
+            sessions: counts.persistent_sessions,
+            retained_messages: counts.retained_messages,
+            users: stopped.state.user_count(),
+            new_cluster: None,
+            kept: None,
+        }
+    }
+}
+
+fn describe(recovery: &Recovery) -> String {
+    let names = |names: &[String]| out::printable(&names.join(", "));
+    let rows = [
+        ("node", out::printable(&recovery.node)),
+        ("cluster", recovery.cluster.clone()),
+        (
+            "log ends",
+            format!(
+                "in term {} at index {}, {}",
+                recovery.term,
+                recovery.index,
+                recovery.time.as_deref().unwrap_or("-")
+            ),
+        ),
+        ("voters", names(&recovery.voters)),
+        ("learners", names(&recovery.learners)),
+        ("sessions", recovery.sessions.to_string()),
+        ("retained", recovery.retained_messages.to_string()),
+        ("users", recovery.users.to_string()),
+    ];
+    let table: String = rows.iter().map(|(name, value)| format!("{name:<9} {value}\n")).collect();
+    let missing = if recovery.voted {
+        "What the other voters acknowledged after that without this node is missing."
+    } else {
+        "This node was no voter: the latest acknowledged data may be missing."
+    };
+    format!(
+        "{table}\n{missing}\nIf other nodes are left, run this with --dry-run on each, and recover the one whose log \
+         ends in the\nhighest term and, if terms are equal, at the highest index. Clean sessions end.\n"
+    )
+}

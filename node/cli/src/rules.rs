@@ -1,0 +1,176 @@
+//! `rookery rules …` and `rookery acl …`
+
+use std::path::Path;
+
+use api::settings::{CheckRequest, Checked, RuleList, RulesRequest};
+use auth::{Rule, mosquitto};
+use schemars::JsonSchema;
+use serde::Serialize;
+use util::text;
+
+use super::args::{AclCommand, Format, RulesCommand};
+use super::client::Api;
+use super::exit::{Exit, Failure};
+use super::{input, out};
+
+pub(super) const PATH: &str = "/api/v1/rules";
+
+/// The rules of an ACL file.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Imported {
+    /// How often the cluster's rules have been replaced; absent with --dry-run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
+    /// In order; the first match decides.
+    rules: Vec<String>,
+}
+
+pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
+    match command {
+        RulesCommand::Ls(api) => {
+            let list: RuleList = Api::new(api.api).get(PATH).await?;
+            out::show(format, &list, table)
+        }
+        RulesCommand::Set { api, file, allow_empty } => {
+            let rules =
+                parse_file(&input::text(&file)?).map_err(|lines| input::usage_error(&file, &lines))?;
+            replace(&Api::new(api.api), &rules, &file, allow_empty, format).await
+        }
+        RulesCommand::Add { api, at, rule } => {
+            let rule = parse_arguments(&rule)?;
+            let api = Api::new(api.api);
+            let RuleList { revision, mut rules } = api.get(PATH).await?;
+            // A second copy would never decide anything, and a script may run this again.
+            if at.is_none() && rules.contains(&rule) {
+                return out::show(format, &RuleList { revision, rules }, table);
+            }
+            let at = at.map_or(rules.len(), |at| at - 1);
+            if at > rules.len() {
+                return Err(no_such_rule(at + 1, rules.len()));
+            }
+            rules.insert(at, rule);
+            set(&api, rules, Some(revision), format).await
+        }
+        RulesCommand::Rm { api, number } => {
+            let api = Api::new(api.api);
+            let RuleList { revision, mut rules } = api.get(PATH).await?;
+            if number > rules.len() {
+                return Err(no_such_rule(number, rules.len()));
+            }
+            rules.remove(number - 1);
+            set(&api, rules, Some(revision), format).await
+        }
+        RulesCommand::Import { api, file, dry_run, allow_empty } => {
+            let read =
+                mosquitto::rules(&input::text(&file)?).map_err(|lines| input::usage_error(&file, &lines))?;
+            input::note(&file, &read.skipped);
+            if dry_run {
+                let rules = read.found.iter().map(ToString::to_string).collect();
+                let imported = Imported { revision: None, rules };
+                return out::show(format, &imported, |imported| imported.rules.join("\n") + "\n");
+            }
+            replace(&Api::new(api.api), &read.found, &file, allow_empty, format).await
+        }
+    }
+}
+
+/// Parses the rules of a file: one on each line, or the output of `rules ls`.
+pub(super) fn parse_file(text: &str) -> Result<Vec<Rule>, Vec<(usize, String)>> {
+    if text.trim_start().starts_with('{') {
+        let list: RuleList = text::json(text.as_bytes()).map_err(|error| vec![(1, error)])?;
+        return read(list.rules.iter().map(String::as_str).zip(1..).map(|(rule, number)| (number, rule)));
+    }
+    read(text::lines(text).map(|(number, line)| {
+        // A row of the table begins with the rule's number.
+        let rule = line.trim_start_matches(|c: char| c.is_ascii_digit());
+        (number, if rule.starts_with(char::is_whitespace) { rule.trim_start() } else { line })
+    }))
+}
+
+fn read<'a>(lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Vec<Rule>, Vec<(usize, String)>> {
+    let (mut rules, mut wrong) = (Vec::new(), Vec::new());
+    for (number, line) in lines {
+        match Rule::read(line) {
+            Ok(rule) => rules.push(rule),
+            Err(error) => wrong.push((number, error.to_string())),
+        }
+    }
+    if wrong.is_empty() { Ok(rules) } else { Err(wrong) }
+}
+
+/// Replaces all rules by those of a file. A file without rules is probably the wrong one, or truncated.
+async fn replace(
+    api: &Api,
+    rules: &[Rule],
+    file: &Path,
+    allow_empty: bool,
+    format: Format,
+) -> Result<(), Failure> {
+    if rules.is_empty() && !allow_empty {
+        let what =
+            "has no rules, and nothing was changed: to remove all rules of the cluster, add --allow-empty";
+        return Err(Failure::new(Exit::Usage, format!("{}: {what}", file.display())));
+    }
+    set(api, rules.iter().map(ToString::to_string).collect(), None, format).await
+}
+
+pub async fn run_acl(command: AclCommand, format: Format) -> Result<(), Failure> {
+    let AclCommand::Check { api, client_id, user, common_name, address, qos, retain, action, topic } =
+        command;
+    let action = action.name().to_owned();
+    let request = CheckRequest { client_id, user, common_name, address, action, topic, qos, retain };
+    let checked: Checked = Api::new(api.api).post("/api/v1/acl/check", &request).await?;
+    out::show(format, &checked, |checked| {
+        let verdict = if checked.allowed { "allowed" } else { "denied" };
+        let by = checked.rule.as_deref().map_or("no rule matches".to_owned(), |rule| format!("by: {rule}"));
+        format!("{verdict}; {by}\n")
+    })?;
+    if checked.allowed { Ok(()) } else { Err(Failure::new(Exit::Unauthorized, "not allowed")) }
+}
+
+/// Parses a rule given as one argument, or as one argument per word.
+fn parse_arguments(words: &[String]) -> Result<String, Failure> {
+    let rule: Result<Rule, _> = match words {
+        [line] => Rule::read(line),
+        words => Rule::from_words(words),
+    };
+    Ok(rule.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?.to_string())
+}
+
+fn no_such_rule(number: usize, count: usize) -> Failure {
+    Failure::new(Exit::NotFound, format!("there is no rule number {number}; there are {count} rules"))
+}
+
+async fn set(api: &Api, rules: Vec<String>, revision: Option<u64>, format: Format) -> Result<(), Failure> {
+    let list: RuleList = api.put(PATH, &RulesRequest { rules, revision }).await?;
+    out::show(format, &list, table)
+}
+
+fn table(list: &RuleList) -> String {
+    let rows = list.rules.iter().zip(1..).map(|(rule, number)| [number.to_string(), rule.clone()]);
+    out::table(["#", "RULE"], rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_output_of_rules_ls_can_be_read_back() {
+        let lines =
+            ["allow user \"a b\" publish x # y", "deny any #", "allow any $SYS/# #", "allow any \"#\" \"a\""];
+        let rules: Vec<Rule> = lines.iter().map(|line| line.parse().expect("a rule")).collect();
+        let list = RuleList { revision: 3, rules: rules.iter().map(ToString::to_string).collect() };
+        let json = out::rendered(Format::Json, &list, table).expect("JSON");
+        for shown in [list.rules.join("\n"), table(&list), json] {
+            assert_eq!(parse_file(&shown).as_ref(), Ok(&rules), "{shown}");
+        }
+    }
+
+    #[test]
+    fn all_invalid_lines_are_reported() {
+        let wrong = parse_file("# rules\nallow any # # all\n\npermit any #\n7allow any #\n")
+            .expect_err("two are wrong");
+        assert_eq!(wrong.iter().map(|(line, _)| *line).collect::<Vec<_>>(), [4, 5]);
+    }
+}

@@ -1,0 +1,179 @@
+//! `rookery users …`
+
+use std::num::NonZeroU32;
+use std::path::Path;
+
+use api::presence::UserPresence;
+use api::settings::{CheckRequest, Checked, UserInfo, UserPage, UserRequest};
+use auth::scram::{SALT_BYTES, Verifier};
+use auth::{UserTable, mosquitto};
+use schemars::JsonSchema;
+use serde::Serialize;
+use util::env;
+
+use super::args::{Format, UsersCommand};
+use super::client::{Api, escape};
+use super::exit::{Exit, Failure};
+use super::{input, out, password};
+
+/// Users per request.
+const PAGE: usize = 1_000;
+
+/// A user who can log in now.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Added {
+    user: String,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Imported {
+    /// How many users the file has.
+    imported: usize,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct ScramLine {
+    user: String,
+    /// The line for the file; keep it secret.
+    line: String,
+}
+
+pub async fn run(command: UsersCommand, format: Format) -> Result<(), Failure> {
+    match command {
+        UsersCommand::Ls(api) => {
+            let users = list(&Api::new(api.api)).await?;
+            out::show(format, &users, |users| table(users))
+        }
+        UsersCommand::Add { api, name, password_file } => {
+            let password = Some(text_password(&password_file)?);
+            let user = UserRequest { password, ..UserRequest::default() };
+            let api = Api::new(api.api);
+            let was_open = allows_by_default(&api).await;
+            api.put::<()>(&path(&name), &user).await?;
+            out::say(&format!("{} can log in", out::printable(&name)));
+            warn_if_restricted(&api, was_open).await;
+            out::done(format, &Added { user: name })
+        }
+        UsersCommand::Rm { api, name } => {
+            Api::new(api.api).delete::<()>(&path(&name)).await?;
+            out::say(&format!("{} is removed, and its clients are disconnected", out::printable(&name)));
+            out::done(format, &out::Removed { removed: name })
+        }
+        UsersCommand::Presence { api, name } => {
+            let presence: UserPresence = Api::new(api.api).get(&format!("{}/presence", path(&name))).await?;
+            out::show(format, &presence, presence_text)
+        }
+        UsersCommand::Import { api, file } => {
+            let read =
+                mosquitto::users(&input::text(&file)?).map_err(|lines| input::usage_error(&file, &lines))?;
+            input::note(&file, &read.skipped);
+            let users = read.found;
+            let api = Api::new(api.api);
+            let was_open = allows_by_default(&api).await;
+            for (name, hash) in &users {
+                let password_hash = Some(hash.expose().to_owned());
+                api.put::<()>(&path(name), &UserRequest { password_hash, ..UserRequest::default() }).await?;
+            }
+            out::say(&format!("{} users can log in", users.len()));
+            warn_if_restricted(&api, was_open).await;
+            out::done(format, &Imported { imported: users.len() })
+        }
+        UsersCommand::Scram { name, password_file, iterations } => {
+            scram(&name, &password_file, iterations, format)
+        }
+    }
+}
+
+/// Whether clients may do what no rule matches. That ends when the first user is added. False if the node does not
+/// answer.
+async fn allows_by_default(api: &Api) -> bool {
+    let anybody =
+        CheckRequest { action: "publish".to_owned(), topic: "a".to_owned(), ..CheckRequest::default() };
+    let checked = api.post::<Checked>("/api/v1/acl/check", &anybody).await;
+    checked.is_ok_and(|checked| checked.allowed && checked.rule.is_none())
+}
+
+/// Warns if clients could do everything until this first user was added.
+async fn warn_if_restricted(api: &Api, was_open: bool) {
+    if was_open && !allows_by_default(api).await {
+        out::say(FIRST_USER_WARNING);
+    }
+}
+
+const FIRST_USER_WARNING: &str = "\
+warning: the cluster has users now, so all clients may do only what a rule allows, also those without a user: other
+messages are not delivered. Clients with an unknown user name are refused. To let all others continue as before:
+  rookery rules add allow any '#' '$SYS/#'";
+
+pub(super) fn path(name: &str) -> String {
+    format!("/api/v1/users/{}", escape(name))
+}
+
+fn usage(what: impl Into<String>) -> Failure {
+    Failure::new(Exit::Usage, what)
+}
+
+pub(super) fn text_password(file: &Path) -> Result<String, Failure> {
+    let password =
+        String::from_utf8(password::read(file)?).map_err(|_| usage("the password is not UTF-8 text"))?;
+    if password.is_empty() { Err(usage("the password is empty")) } else { Ok(password) }
+}
+
+async fn list(api: &Api) -> Result<Vec<UserInfo>, Failure> {
+    let mut users = Vec::new();
+    let mut cursor = String::new();
+    loop {
+        let page: UserPage = api.get(&format!("/api/v1/users?limit={PAGE}{cursor}")).await?;
+        users.extend(page.users);
+        let Some(next) = page.next else { return Ok(users) };
+        cursor = format!("&cursor={}", escape(&next));
+    }
+}
+
+fn table(users: &[UserInfo]) -> String {
+    let rows = users.iter().map(|user| {
+        let scram = if user.scram { "yes" } else { "no" };
+        let iterations = user.scram_iterations.map_or_else(String::new, |iterations| iterations.to_string());
+        [user.name.clone(), user.password.clone().unwrap_or_default(), scram.to_owned(), iterations]
+    });
+    out::table(["USER", "PASSWORD", "SCRAM", "ITERATIONS"], rows)
+}
+
+fn presence_text(presence: &UserPresence) -> String {
+    let devices = match presence.devices.as_slice() {
+        [] => String::new(),
+        devices => format!(" ({})", devices.join(", ")),
+    };
+    let state = if presence.online { "online" } else { "offline" };
+    let summary = out::printable(&format!("{} is {state}{devices}", presence.username));
+    if presence.clients.is_empty() {
+        return format!("{summary}\n");
+    }
+    let text = |text: &Option<String>| text.clone().unwrap_or_default();
+    let now_ms = env::wall_ms();
+    let rows = presence.clients.iter().map(|client| {
+        let state = if client.online { "connected" } else { "away" }.to_owned();
+        let for_s = client.since_ms.map(|since_ms| now_ms.saturating_sub(since_ms) / 1_000);
+        [
+            client.clientid.clone(),
+            state,
+            text(&client.device),
+            text(&client.node),
+            text(&client.ipaddress),
+            for_s.map_or_else(String::new, |seconds| seconds.to_string()),
+        ]
+    });
+    format!("{summary}\n{}", out::listing(["CLIENT", "STATE", "DEVICE", "NODE", "ADDRESS", "FOR (S)"], rows))
+}
+
+fn scram(name: &str, password_file: &Path, iterations: u32, format: Format) -> Result<(), Failure> {
+    let password = text_password(password_file)?;
+    let mut salt = [0; SALT_BYTES];
+    aws_lc_rs::rand::fill(&mut salt)
+        .map_err(|_| Failure::new(Exit::Error, "the system has no random numbers"))?;
+    let iterations = NonZeroU32::new(iterations).ok_or_else(|| usage("--iterations must not be 0"))?;
+    let verifier = Verifier::derive(&password, &salt, iterations)
+        .map_err(|error| usage(format!("the password {error}")))?;
+    let line = UserTable::line(name, &verifier).map_err(usage)?;
+    out::show(format, &ScramLine { user: name.to_owned(), line }, |scram| format!("{}\n", scram.line))
+}

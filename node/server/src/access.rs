@@ -1,0 +1,126 @@
+//! Builds the authentication of clients from the configuration.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use auth::http::HttpCallback;
+use auth::jwt::Jwt;
+use auth::scram::{Decoys, Scram};
+use auth::{
+    Access, Authenticator, BadSetting, CertificateAuthenticator, Chain, FileAndClusterUsers, HttpAuthConfig,
+    JwtConfig, Passwords, Stamp, SubscriptionTemplate, UserTable, stamp,
+};
+use broker::{Broker, NoticeTemplate};
+use config::{AuthMethod, Config};
+use tokio::runtime::Handle;
+use tracing::info;
+use util::env;
+
+use super::error::StartError;
+
+/// The authenticators that have state. A reload keeps them unless their settings or files have changed.
+#[derive(Default)]
+pub(super) struct Authenticators {
+    passwords: Option<Arc<Passwords>>,
+    jwt: Option<Made<JwtSettings, Jwt>>,
+    http: Option<Made<HttpAuthConfig, HttpCallback>>,
+}
+
+/// The section, and the claims that subscriptions name.
+type JwtSettings = (JwtConfig, Vec<Box<str>>);
+
+struct Made<C, A> {
+    config: C,
+    files: Vec<Stamp>,
+    authenticator: Arc<A>,
+}
+
+/// Keeps the authenticator if its settings and files are unchanged. Otherwise `make` creates a new one, and may use the
+/// old.
+fn keep_or_make<C: Clone + PartialEq, A>(
+    before: Option<&Made<C, A>>,
+    config: &C,
+    files: &[&Option<PathBuf>],
+    make: impl FnOnce(Option<&A>) -> Result<A, BadSetting>,
+) -> Result<Made<C, A>, BadSetting> {
+    let files: Vec<Stamp> = files.iter().map(|path| stamp(path.as_deref())).collect();
+    if let Some(same) = before.filter(|before| before.config == *config && before.files == files) {
+        let Made { config, files, authenticator } = same;
+        return Ok(Made {
+            config: config.clone(),
+            files: files.clone(),
+            authenticator: authenticator.clone(),
+        });
+    }
+    let authenticator = Arc::new(make(before.map(|before| &*before.authenticator))?);
+    Ok(Made { config: config.clone(), files, authenticator })
+}
+
+/// `secret`: the cluster's, so that all nodes answer alike for a user that does not exist. `before`: the authenticators
+/// that the last call returned.
+///
+/// # Errors
+/// A file can no longer be used, or the system gives no threads or random numbers.
+pub(super) async fn access(
+    config: &Config,
+    broker: &Arc<Broker>,
+    secret: &[u8],
+    runtime: &Handle,
+    before: &Authenticators,
+) -> Result<(Access, Authenticators), StartError> {
+    let (auth, node) = (&config.auth, config.node_name());
+    let file = match auth.scram_users_file.clone() {
+        None => None,
+        Some(path) => {
+            let users = env::blocking(move || UserTable::load(&path)).await?;
+            info!(users = users.len(), "clients may authenticate themselves by SCRAM-SHA-256");
+            Some(users)
+        }
+    };
+    let users = Arc::new(FileAndClusterUsers::new(file, broker.clone()));
+    let mut now = Authenticators::default();
+    let mut chain: Vec<Box<dyn Authenticator>> = Vec::new();
+    for method in &auth.chain {
+        match method {
+            AuthMethod::Certificate => chain.push(Box::new(CertificateAuthenticator(auth.certificate_name))),
+            AuthMethod::Users => {
+                let passwords = match &before.passwords {
+                    Some(passwords) => passwords.clone(),
+                    None => {
+                        let passwords = Passwords::new(broker.clone(), auth.scram_iterations);
+                        Arc::new(passwords.map_err(StartError::Runtime)?)
+                    }
+                };
+                passwords.set_iterations(auth.scram_iterations);
+                chain.push(Box::new(now.passwords.insert(passwords).clone()));
+            }
+            AuthMethod::Jwt => {
+                let jwt = &config.auth_jwt;
+                // `Jwt` reads changes of a JWKS by itself.
+                let files = [&jwt.secret_file, &jwt.public_key_file, &jwt.ca_file];
+                let clients = &config.clients;
+                let notice = clients.replaced_topic.iter().chain([&clients.replaced_payload]);
+                let kept = clients.subscriptions.iter().flat_map(SubscriptionTemplate::claims);
+                let kept: Vec<_> = kept.chain(notice.flat_map(NoticeTemplate::claims).cloned()).collect();
+                let settings = (jwt.clone(), kept.clone());
+                let make = |before: Option<&Jwt>| Jwt::open(jwt, &kept, runtime, before);
+                let jwt = keep_or_make(before.jwt.as_ref(), &settings, &files, make)?;
+                chain.push(Box::new(now.jwt.insert(jwt).authenticator.clone()));
+            }
+            AuthMethod::Http => {
+                let http = &config.auth_http;
+                let files = [&http.header_file, &http.ca_file];
+                let make = |_: Option<&HttpCallback>| HttpCallback::new(http, &node, runtime);
+                let http = keep_or_make(before.http.as_ref(), http, &files, make)?;
+                chain.push(Box::new(now.http.insert(http).authenticator.clone()));
+            }
+        }
+    }
+    let access = Access::new(auth.required)
+        .with(Scram::new(users, Decoys::new(secret)))
+        .with_authenticators(Chain::new(chain))
+        .with_denied(auth.denied)
+        .with_client_ids(auth.client_ids)
+        .with_throttle(auth.into());
+    Ok((access, now))
+}

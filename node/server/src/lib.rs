@@ -1,0 +1,59 @@
+//! Starts and stops a node: wires together all parts below the HTTP API.
+
+// Unit tests run in real time and order their own tasks.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
+
+mod access;
+pub mod backup;
+mod client_id_conflicts;
+mod configuration;
+mod descriptors;
+mod disk;
+mod drain;
+mod error;
+pub mod flows;
+mod formation;
+mod founding;
+mod frontend;
+mod host;
+mod listeners;
+pub mod logging;
+mod member;
+mod memory;
+mod node;
+mod overload;
+mod process;
+mod reach;
+mod recover;
+mod reload;
+mod restore;
+mod service_manager;
+mod steady_clock;
+mod survey;
+mod sys;
+#[cfg(feature = "testing")]
+pub mod testing;
+pub mod traces;
+
+use std::path::Path;
+
+pub use configuration::{Configuration, LoadedConfig, Reload};
+pub use descriptors::raise_limit as raise_descriptors;
+pub use disk::Disk;
+pub use error::StartError;
+pub use frontend::{Frontend, Inquiries};
+pub use member::{Member, Parts};
+pub use memory::resident_bytes;
+pub use node::{Ended, Node};
+pub use overload::Overload;
+pub use process::{ApiListener, Process, REMOVED};
+pub use reach::{Heard, Reach};
+pub use recover::Survivor;
+pub use reload::ReloadError;
+pub use restore::BackupStream;
+pub use survey::{Lag, Laggard, Surveys};
+
+/// The path as text, for messages.
+fn shown(path: &Path) -> String {
+    path.display().to_string()
+}

@@ -1,0 +1,289 @@
+//! A node that formed a cluster of its own because none was configured. While it stores nothing, it can move to another
+//! cluster: it prepares a successor of its data directory, and the next [`Node`] of the process starts with that.
+//! Whenever the process ends, the disk has either the old cluster or the new one.
+
+use std::sync::Arc;
+
+use cluster::peer::{self, JoinToken};
+use cluster::raft::{Snapshots, Stopped};
+use cluster::store::{ClusterKeys, DataDir, Identity, KnownPeer, LogOptions, LogStore, QueueFiles};
+use config::Config;
+use state::{Holding, QueueMemory, State};
+use tracing::{error, info, warn};
+use util::env;
+
+use super::{Ended, Node};
+use crate::error::StartError;
+use crate::member::Member;
+use crate::restore::BackupStream;
+use crate::{founding, restore};
+
+/// Lists what would be lost with a cluster that has this state and so many `others` as members; `None`: nothing. Clean
+/// sessions do not count, since any restart ends them. A flow's backlog on disk exists only as long as the flow does.
+fn held(state: &State, others: usize) -> Option<String> {
+    let members = (others > 0).then(|| Holding::new(others, "other member"));
+    let named: Vec<String> = state.holdings().iter().chain(&members).map(Holding::to_string).collect();
+    (!named.is_empty()).then(|| named.join(", "))
+}
+
+fn refusal(held: &str) -> String {
+    format!(
+        "this node is a cluster of its own, with {held}, which would be lost. To keep that, join the other nodes to \
+         this one with a token of `rookery cluster token`; to give it up, stop this node, empty its data directory \
+         and start it again"
+    )
+}
+
+impl Node {
+    /// Whether this node formed a cluster of its own that no operator has confirmed and no other node has joined.
+    pub fn is_alone(&self) -> bool {
+        self.identity.is_alone() && self.member().is_none_or(|member| others(&member) == 0)
+    }
+
+    /// Keeps the cluster, as an operator has asked: the node no longer moves to another one.
+    pub(super) async fn keep_own_cluster(&self) -> Result<(), StartError> {
+        let identity = self.identity.clone();
+        env::blocking(move || identity.set_alone(None)).await.map_err(StartError::Runtime)
+    }
+
+    /// Moves from the node's own cluster to that of the token.
+    pub(super) async fn move_to(self: &Arc<Self>, token: &JoinToken) -> Result<(), StartError> {
+        let member = self.empty_member()?;
+        // The members of the other cluster connect as soon as this node has joined. They must reach the next `Node`.
+        self.peers_wait.send_replace(true);
+        let moved = self.join_and_begin_again(token, &member).await;
+        self.peers_wait.send_replace(false);
+        moved
+    }
+
+    async fn join_and_begin_again(&self, token: &JoinToken, member: &Member) -> Result<(), StartError> {
+        let joined = peer::join(token, &self.as_peer(), &self.runtime).await?;
+        let (dir, me) = (self.dir.clone(), self.id());
+        env::blocking(move || {
+            let identity = successor(&dir, me)?;
+            let others = joined.members.into_iter().filter(|member| member.node != me);
+            let others = others
+                .map(|member| (member.node, KnownPeer { name: member.name, peer_addr: member.peer_addr }));
+            identity.set_peers(&others.collect()).map_err(StartError::Runtime)?;
+            founding::enter(&identity, joined.cluster, joined.grant).map(drop)
+        })
+        .await?;
+        self.restart_with_successor(member).await.map_err(|error| {
+            let name = &self.info.name;
+            StartError::Change(format!(
+                "{error}. The other cluster has admitted it already: remove it there by `rookery cluster forget {name}`"
+            ))
+        })
+    }
+
+    /// Replaces the node's own cluster by a new one from the backup.
+    pub(super) async fn restore(self: &Arc<Self>, backup: BackupStream) -> Result<(), StartError> {
+        let member = self.empty_member()?;
+        let dir = self.dir.clone();
+        // The node gets a new id, since the backup may contain the present one.
+        let identity = env::blocking(move || successor(&dir, env::random_u64().max(1))).await?;
+        let founder = peer::Member { node: identity.node_id(), ..self.as_peer() };
+        let memory_bytes = self.config().limits.max_queue_memory_bytes;
+        let restored = restore::begin_with(&self.dir.successor(), founder, memory_bytes, Some(backup)).await;
+        let ancestor = restored.map_err(StartError::Backup)?;
+        env::blocking(move || founding::found(&identity, false, ancestor).map(drop)).await?;
+        self.restart_with_successor(&member).await
+    }
+
+    fn empty_member(&self) -> Result<Arc<Member>, StartError> {
+        let starting = || StartError::Change("this node is still starting".to_owned());
+        let member = self.member().ok_or_else(starting)?;
+        check_is_empty(&member).map(|()| member)
+    }
+
+    /// Replaces this node by one that starts with the successor of its data, unless this one holds acknowledged data.
+    /// Returns once that node exists.
+    async fn restart_with_successor(&self, member: &Member) -> Result<(), StartError> {
+        // From here on, nothing is acknowledged and no node can join.
+        let rest = member.raft.pause_commands().await;
+        let sealed = match &rest {
+            Err(error) => Err(StartError::Change(error.to_string())),
+            Ok(_) => match check_is_empty(member) {
+                Ok(()) => self.seal().await,
+                refused => refused,
+            },
+        };
+        if let Err(error) = sealed {
+            drop(rest);
+            if self.ended.borrow().is_none() {
+                member.raft.resume_commands();
+                member.broker.restart_epoch();
+            }
+            return Err(error);
+        }
+        info!("this node leaves its own cluster and starts again");
+        self.end(Ended::Replaced);
+        let mut next = self.next.subscribe();
+        // This cannot fail: `self` holds the sender.
+        let _ = next.wait_for(Option::is_some).await;
+        Ok(())
+    }
+
+    async fn seal(&self) -> Result<(), StartError> {
+        let dir = self.dir.clone();
+        let sealed =
+            env::blocking(move || dir.seal_replacement().map_err(|error| (error, dir.unseal_replacement())));
+        sealed.await.map_err(|(error, unsealed)| {
+            if let Err(why) = unsealed {
+                // The next start may use the successor, and would lose what is acknowledged from now on.
+                self.end(Ended::Failed(format!("{}: {why}", self.dir.root().display())));
+            }
+            StartError::Runtime(error)
+        })
+    }
+
+    /// The node that has replaced this one in the process, or this one.
+    pub fn current(self: &Arc<Self>) -> Arc<Self> {
+        self.next.borrow().clone().unwrap_or_else(|| self.clone())
+    }
+
+    pub(crate) fn replace_by(&self, next: Arc<Self>) {
+        self.next.send_replace(Some(next));
+    }
+}
+
+fn check_is_empty(member: &Member) -> Result<(), StartError> {
+    let held = held(&member.broker.state(), others(member));
+    held.map_or(Ok(()), |held| Err(StartError::Change(refusal(&held))))
+}
+
+fn others(member: &Member) -> usize {
+    member.raft.status().members().filter(|other| other.node != member.id()).count()
+}
+
+/// Creates an empty successor of the data directory and returns its identity.
+fn successor(dir: &DataDir, id: u64) -> Result<Arc<Identity>, StartError> {
+    dir.clear_successor().map_err(StartError::Runtime)?;
+    Identity::open_as(&dir.successor(), id).map(Arc::new).map_err(StartError::Open)
+}
+
+/// Commits to replacing the data directory by that of a node `id` that is in no cluster.
+pub(super) fn seal_empty_successor(dir: &DataDir, id: u64) -> Result<(), StartError> {
+    // An empty key file replaces the old one.
+    successor(dir, id)?.set_keys(ClusterKeys(Vec::new())).map_err(StartError::Runtime)?;
+    dir.seal_replacement().map_err(StartError::Runtime)
+}
+
+/// Runs before a node starts. If the node has a cluster of its own and the configuration now has it join or form
+/// another, it leaves its own, unless that holds something. It then continues as a new node.
+pub(crate) async fn leave_for_configured_cluster(
+    identity: Arc<Identity>,
+    dir: &DataDir,
+    config: &Config,
+) -> Result<Arc<Identity>, StartError> {
+    let cluster = &config.cluster;
+    if !identity.is_alone() || (cluster.expect == 0 && cluster.token_file.is_none()) {
+        return Ok(identity);
+    }
+    let (dir, memory_bytes) = (dir.clone(), config.limits.max_queue_memory_bytes);
+    env::blocking(move || match held_by_stopped(&dir, &identity, memory_bytes) {
+        Ok(None) => {
+            info!("this node leaves its own cluster, which is empty, for the configured one");
+            seal_empty_successor(&dir, identity.node_id())?;
+            identity.open_successor(&dir).map(Arc::new).map_err(StartError::Open)
+        }
+        Ok(Some(held)) => {
+            error!("this node joins no other cluster, and continues to serve: {}", refusal(&held));
+            Ok(identity)
+        }
+        Err(why) => {
+            warn!("this node joins no other cluster, because its data cannot be read: {why}");
+            Ok(identity)
+        }
+    })
+    .await
+}
+
+fn held_by_stopped(
+    dir: &DataDir,
+    identity: &Identity,
+    memory_bytes: u64,
+) -> Result<Option<String>, StartError> {
+    let options = LogOptions::new(identity.node_id());
+    let log = LogStore::open(&dir.log(), &dir.log_mark(), options).map_err(StartError::Open)?;
+    if let Some(missing) = log.missing() {
+        return Err(StartError::Change(missing.to_string()));
+    }
+    let snapshots = Snapshots::in_folder(&dir.snapshots()).map_err(StartError::Open)?;
+    let queues = QueueFiles::open(&dir.queues()).map_err(StartError::Runtime)?;
+    let queue_memory = Arc::new(QueueMemory::with_store(Arc::new(queues), memory_bytes));
+    let stopped = Stopped::read(log, &snapshots, queue_memory).map_err(StartError::Runtime)?;
+    // The node itself is one of them, unless its log is empty.
+    let members = stopped.voters.len() + stopped.learners.len();
+    Ok(held(&stopped.state, members.saturating_sub(1)))
+}
+
+#[cfg(test)]
+mod tests {
+    use auth::{Banned, Role, Rules, SecretHash, User};
+    use mqtt::{Message, QoS};
+    use state::{Change, Claim, Command, NodeInfo, Pack};
+
+    use super::*;
+
+    fn state(commands: Vec<Command>) -> State {
+        let mut state = State::default();
+        let up = Command::NodeUp { info: NodeInfo::default() };
+        let pack = Pack { origin: 1, epoch: 1, seq: 0, commands: [vec![up], commands].concat() };
+        state.apply(1, 1, &pack, &mut Vec::new()).expect("known commands").expect("in sequence");
+        state
+    }
+
+    fn claim(client: &str, expiry_s: u32) -> Command {
+        let client = client.into();
+        Command::Claim(Claim { client, clean_start: true, expiry_s, will: None, receive_maximum: 1 })
+    }
+
+    #[test]
+    fn everything_that_would_be_lost_is_listed() {
+        let retained = Message {
+            topic: "a".into(),
+            payload: b"b".as_slice().into(),
+            properties: Box::default(),
+            qos: QoS::AtLeastOnce,
+            retain: true,
+            expires_at_ms: 0,
+            publisher: "p".into(),
+        };
+        let publish = Command::Publish { message: Arc::new(retained), exactly_once: None, or_refuse: false };
+        let user = User { password: None, scram: Some("scram".into()) };
+        let rules = Rules(Arc::new(["allow any #".parse().expect("a rule")]));
+        let ban = |name: &str| {
+            let banned = Banned::parse("client", name).expect("a ban");
+            Command::Settings(Change::Ban { banned, reason: "".into(), for_ms: None })
+        };
+        let key = Change::AddApiKey {
+            name: "k".into(),
+            role: Role::Viewer,
+            hash: SecretHash::of(b"secret"),
+            for_ms: None,
+        };
+        let flow = Change::SetFlow { name: "f".into(), text: "{}".into(), expected: None };
+        let group = Change::SetGroup { name: "g".into(), subscriptions: Arc::new([]) };
+        let table = [
+            (vec![], 0, None),
+            (vec![claim("clean", 0)], 0, None),
+            (vec![claim("a", 60)], 0, Some("1 persistent session")),
+            (vec![publish.clone()], 0, Some("1 retained message")),
+            (vec![Command::Settings(Change::SetUser { name: "u".into(), user })], 0, Some("1 user")),
+            (vec![Command::Settings(Change::SetRules { rules, expected: None })], 0, Some("1 rule")),
+            (vec![ban("a"), ban("b")], 0, Some("2 bans")),
+            (vec![Command::Settings(key)], 0, Some("1 API key")),
+            (vec![Command::Settings(flow), Command::Settings(group)], 0, Some("1 group, 1 flow")),
+            (vec![], 2, Some("2 other members")),
+            (
+                vec![claim("a", 60), publish],
+                1,
+                Some("1 persistent session, 1 retained message, 1 other member"),
+            ),
+        ];
+        for (commands, others, expected) in table {
+            assert_eq!(held(&state(commands), others).as_deref(), expected);
+        }
+    }
+}

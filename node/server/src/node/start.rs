@@ -1,0 +1,295 @@
+//! Starts a member: opens its data, starts Raft, and opens the listeners for clients.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker::telemetry::Spans;
+use broker::trace::traces_server;
+use broker::{Front, LeaseLossRules};
+use cluster::peer::{self, Connector, Keyring};
+use cluster::raft::{self, NodeConfig, Snapshots};
+use cluster::store::{DataDir, Identity, KnownPeer, LogOptions, LogStore, OpenError, QueueFiles};
+use net::Bound;
+use session::Context;
+use state::{NodeId, QueueMemory};
+use tracing::{error, warn};
+use util::env;
+
+use super::{Ended, Node, session_limits};
+use crate::access::{Authenticators, access};
+use crate::error::StartError;
+use crate::formation::receive;
+use crate::listeners::offered;
+use crate::member::{Member, Parts};
+use crate::overload::{self, Watched};
+use crate::{disk, reach, shown, sys};
+
+impl Node {
+    /// Starts Raft and the peer listener. Opens the clients' listeners once this node's epoch has started.
+    pub(super) async fn start_member(
+        self: &Arc<Self>,
+        keyring: Keyring,
+        known: Vec<(NodeId, String)>,
+    ) -> Result<Arc<Member>, StartError> {
+        let secret = self.join_secret().await?;
+        let (log, snapshots, queue_memory, incoming) = self.open_stores().await?;
+        let written = log.clone();
+        let config = self.config();
+        let cluster_config = &config.cluster;
+        let consensus = NodeConfig {
+            heartbeat_ms: config.heartbeat_ms(),
+            election_min_ms: cluster_config.election_min_ms,
+            election_max_ms: cluster_config.election_max_ms,
+            voters: cluster_config.voters as usize,
+            dead_after_ms: cluster_config.voter_timeout_ms,
+            zone: config.node.zone.clone(),
+            founders: self.founders(&snapshots).await?,
+            snapshot_log_bytes: cluster_config.snapshot_log_bytes,
+            kept_log_bytes: cluster_config.kept_log_bytes,
+            incoming_dir: Some(incoming),
+            seeds: cluster_config.seeds.iter().map(ToString::to_string).collect(),
+            ..NodeConfig::default()
+        };
+        let member = Member::start(Parts {
+            identity: self.identity.clone(),
+            keyring: keyring.clone(),
+            info: self.info.clone(),
+            consensus,
+            log,
+            snapshots,
+            queue_memory,
+            connector: Connector::new(&keyring),
+            known,
+            disk: self.disk.clone(),
+            lease_loss: LeaseLossRules::new(
+                cluster_config.minority,
+                cluster_config.lease_patience_ms,
+                config.worst_election_ms(),
+            ),
+            permissions: (&*config).into(),
+            delayed_limits: (&config.limits).into(),
+            runtime: self.runtime.clone(),
+        })
+        .await?;
+        let Some((mqtt, peer)) = self.listeners.lock().take() else {
+            return Err(StartError::Change("this node is stopping".to_owned()));
+        };
+        let mut stopping = self.stopping.subscribe();
+        let traces = member.for_members(traces_server(self.traces.clone()));
+        let inquiry = member.for_members(peer::inquiry_server(self.inquiries.answerer(self)));
+        let sys = member.for_members(sys::server(self));
+        let mut routes = member.routes().add_service(traces).add_service(inquiry).add_service(sys);
+        if let Some(secret) = secret {
+            routes = routes.add_service(peer::formation_server(self.id(), secret, receive(&member)));
+        }
+        self.member.write().replace(member.clone());
+        let paused = self.peers_wait.subscribe();
+        // Set this before another member can ask for it.
+        member.raft.set_trouble(self.trouble());
+        self.runtime.spawn(async move {
+            // The peer listener stays open until Raft has stopped.
+            let stopped = async move {
+                let _ = stopping.wait_for(|stop| *stop).await;
+            };
+            let incoming = peer::pausable(peer::incoming(peer, keyring), paused);
+            if let Err(error) = peer::serve(routes, incoming, stopped).await {
+                error!(%error, "the peer listener ended");
+            }
+        });
+        member.start_epoch();
+        let (on, stop) = (self.dir.root().to_owned(), self.stopping.subscribe());
+        self.runtime.spawn(disk::watch(self.clone(), on, written, member.clone(), stop));
+        self.runtime.spawn(reach::watch(self.reach.clone(), member.clone(), self.stopping.subscribe()));
+        self.runtime.spawn(remember_peers(member.clone(), self.identity.clone()));
+        self.runtime.spawn(self.clone().share_traces(member.clone()));
+        self.runtime.spawn(self.clone().notice_removal(member.clone()));
+        self.runtime.spawn(self.clone().tell_of_client_id_conflicts(member.clone()));
+        self.runtime.spawn(self.clone().notice_failure(member.clone()));
+        self.runtime.spawn(self.clone().notice_twin(member.clone()));
+        let node = self.clone();
+        let serving = member.clone();
+        env::spawn(async move {
+            // Accept clients once this node has applied the start of its epoch, all expected voters vote, and the
+            // cluster uses the features of its members.
+            serving.broker.begun().await;
+            let mut stopping = node.stopping.subscribe();
+            tokio::select! {
+                () = node.wait_for_voters(&serving) => {}
+                _ = stopping.wait_for(|stop| *stop) => return,
+            }
+            // Flows come first: they must see the first message of the first client.
+            let opened = match node.start_flows(&serving) {
+                Ok(()) => node.open(&serving, mqtt).await,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = opened {
+                error!(%error, "cannot serve clients");
+                node.ended.send_replace(Some(Ended::Failed(error.to_string())));
+            }
+            let interval = Duration::from_secs(node.config().mqtt.sys_interval_s.into());
+            if !interval.is_zero() {
+                let stop = node.stopping.subscribe();
+                sys::tell(node, serving, interval, stop).await;
+            }
+        });
+        Ok(member)
+    }
+
+    /// How many voters a new cluster with `cluster.expect` must have before it serves clients. 0: it serves at once, as
+    /// a cluster that starts with a backup or recovered data does.
+    async fn founders(&self, snapshots: &Snapshots) -> Result<usize, StartError> {
+        if !self.identity.is_founding() {
+            return Ok(0);
+        }
+        let (snapshots, config) = (snapshots.clone(), self.config());
+        let is_new = env::blocking(move || snapshots.is_empty()).await.map_err(StartError::Open)?;
+        let founders = raft::voters_among(config.cluster.expect as usize, config.cluster.voters as usize);
+        Ok(if is_new { founders } else { 0 })
+    }
+
+    async fn wait_for_voters(&self, member: &Member) {
+        member.raft.wait_for_voters(|why| self.set_waits_for(Some(why))).await;
+        self.set_waits_for(Some("the members are agreeing on a feature level".to_owned()));
+        member.feature_level_agreed().await;
+        self.set_waits_for(None);
+        member.raft.set_founded();
+        if self.identity.is_founding()
+            && let Err(error) = self.note_founded().await
+        {
+            // The next start checks again whether the cluster is complete.
+            warn!(%error, "cannot record on disk that the cluster is complete");
+        }
+    }
+
+    async fn open_stores(&self) -> Result<(LogStore, Snapshots, Arc<QueueMemory>, PathBuf), StartError> {
+        let (dir, identity) = (self.dir.clone(), self.identity.clone());
+        let memory_bytes = self.config().limits.max_queue_memory_bytes;
+        env::blocking(move || {
+            let log = open_log(&dir, &identity)?;
+            let snapshots = Snapshots::in_folder(&dir.snapshots())?;
+            let queues = QueueFiles::open(&dir.queues())
+                .map_err(|source| OpenError::Io { path: dir.queues(), source })?;
+            let queue_memory = Arc::new(QueueMemory::with_store(Arc::new(queues), memory_bytes));
+            Ok((log, snapshots, queue_memory, dir.snapshots()))
+        })
+        .await
+        .map_err(StartError::Open)
+    }
+
+    async fn open(&self, member: &Arc<Member>, mqtt: Vec<Bound>) -> Result<(), StartError> {
+        // A reload waits for this, and then finds everything that it has to update.
+        let mut authenticators = self.configuration.turn.lock().await;
+        let config = self.config();
+        let seed = member.channels.identity().keyring.seed();
+        // Authenticators of an earlier `Node` would use its broker.
+        let none = Authenticators::default();
+        let (access, made) = access(&config, &member.broker, &seed, &self.runtime, &none).await?;
+        *authenticators = made;
+        member.broker.set_log_in_rules((&config.clients).into());
+        member.broker.set_subscriptions(config.clients.subscriptions.clone());
+        let front = Arc::new(Front::new(member.broker.clone(), access).traced_by(self.tracer.clone()));
+        let _ = self.front.set(front.clone());
+        let context = Context::new(session_limits(&config), front);
+        if let Some(spans) = Spans::start(config.telemetry.otlp_endpoint.as_ref(), &self.info.name)
+            .map_err(StartError::Telemetry)?
+        {
+            self.tracer.tell(spans);
+        }
+        let broker = member.broker.clone();
+        self.tracer.attend(&context, move || broker.clients().all());
+        let server = net::Server::start(&context, self.loops).map_err(StartError::Runtime)?;
+        let _ = self.context.set(context.clone());
+        for bound in mqtt {
+            bound.change(|options| offered(&config.listeners, options));
+            server.open(bound).map_err(StartError::Runtime)?;
+        }
+        let server = Arc::new(server);
+        let watched = Watched {
+            overload: self.overload.clone(),
+            context,
+            server: Arc::downgrade(&server),
+            member: member.clone(),
+            configuration: self.configuration.clone(),
+        };
+        overload::watch(watched, &self.runtime, self.stopping.subscribe()).map_err(StartError::Runtime)?;
+        let _ = self.mqtt.set(server);
+        // Update this first, so that a ready node reports no trouble.
+        member.raft.set_trouble(self.disk.trouble());
+        self.listening.send_replace(true);
+        Ok(())
+    }
+
+    async fn notice_removal(self: Arc<Self>, member: Arc<Member>) {
+        let mut removed = member.channels.removed();
+        let Ok(why) = removed.wait_for(Option::is_some).await.map(|why| why.clone()) else { return };
+        let wanted = member.broker.is_leaving();
+        let forgotten = || Ended::Forgotten(why.unwrap_or_default());
+        self.end_membership(if wanted { Ended::Left } else { forgotten() }).await;
+    }
+
+    /// Ends this process if another one runs as the same node: the later one must stop.
+    async fn notice_twin(self: Arc<Self>, member: Arc<Member>) {
+        let mut twin = member.raft.twin();
+        let Ok(at) = twin.wait_for(Option::is_some).await.map(|at| at.clone().unwrap_or_default()) else {
+            return;
+        };
+        let (id, dir) = (self.id(), shown(self.dir.root()));
+        self.end(Ended::Twin { id, at, dir });
+    }
+
+    /// Ends the node if Raft has failed: it would serve no clients, and the other nodes would not miss it.
+    async fn notice_failure(self: Arc<Self>, member: Arc<Member>) {
+        let mut stopping = self.stopping.subscribe();
+        let why = tokio::select! {
+            why = member.raft.failed() => why,
+            _ = stopping.wait_for(|stop| *stop) => return,
+        };
+        if !member.broker.is_stopping() {
+            error!(why, "Raft has stopped on this node");
+            self.end(Ended::Failed(why));
+        }
+    }
+}
+
+/// Opens the log. If the log has lost its end, the other nodes must readmit this one.
+fn open_log(dir: &DataDir, identity: &Identity) -> Result<LogStore, OpenError> {
+    let log = LogStore::open(&dir.log(), &dir.log_mark(), LogOptions::new(identity.node_id()))?;
+    let path = dir.incomplete();
+    if let Some(missing) = log.missing() {
+        error!("{missing}: this node neither votes nor acknowledges until the others have readmitted it");
+        let noted = identity.set_incomplete(Some(&missing.to_string())).and_then(|()| log.accept_missing());
+        noted.map_err(|source| OpenError::Io { path: path.clone(), source })?;
+    }
+    match identity.incomplete() {
+        Some(why) if identity.peers().is_empty() => Err(OpenError::Incomplete { path, why }),
+        _ => Ok(log),
+    }
+}
+
+/// Saves the addresses of the other nodes, to find the cluster again after a restart.
+async fn remember_peers(member: Arc<Member>, identity: Arc<Identity>) {
+    let mut changes = member.channels.changes();
+    // Some addresses may be known already.
+    changes.mark_changed();
+    while changes.changed().await.is_ok() {
+        changes.borrow_and_update();
+        let names: std::collections::BTreeMap<_, _> =
+            member.broker.state().nodes().into_iter().map(|n| (n.node, n.info.name)).collect();
+        let peers = member
+            .channels
+            .known()
+            .into_iter()
+            .map(|(id, peer_addr)| {
+                (id, KnownPeer { name: names.get(&id).cloned().unwrap_or_default(), peer_addr })
+            })
+            .collect();
+        if peers == identity.peers() {
+            continue;
+        }
+        let identity = identity.clone();
+        if let Err(error) = env::blocking(move || identity.set_peers(&peers)).await {
+            warn!(%error, "cannot save the addresses of the other nodes");
+        }
+    }
+}
