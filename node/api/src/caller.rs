@@ -35,7 +35,7 @@ pub(super) struct Caller {
 #[derive(Clone, Debug)]
 pub(super) enum Admission {
     /// It may not, but gets what is public.
-    Stranger,
+    Unauthenticated,
     /// It came through the node's Unix socket.
     Socket,
     /// It is a program on the node's machine, and there is no key or token.
@@ -55,7 +55,7 @@ pub(super) enum Admission {
 impl Admission {
     pub fn role(&self) -> Option<Role> {
         match self {
-            Self::Stranger => None,
+            Self::Unauthenticated => None,
             Self::Socket | Self::Open | Self::Token { .. } => Some(Role::Admin),
             Self::Key { role, .. } => Some(*role),
         }
@@ -64,7 +64,7 @@ impl Admission {
     /// The name of the key or token that the caller has shown.
     pub fn key(&self) -> Option<&str> {
         match self {
-            Self::Stranger | Self::Socket | Self::Open => None,
+            Self::Unauthenticated | Self::Socket | Self::Open => None,
             Self::Token { .. } => Some("api.token"),
             Self::Key { name, .. } => Some(name),
         }

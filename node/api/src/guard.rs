@@ -25,7 +25,7 @@ use super::{mqtt, origin, page, routes};
 
 const METRICS: &str = "/metrics";
 const API: &str = "/api/v1/";
-/// Tells callers who they are, and strangers that they are strangers.
+/// Tells callers who they are, also unauthenticated ones.
 const ME: &str = "/api/v1/me";
 const WRONG_KEY: &str = "the API key is wrong, expired or revoked";
 /// How long a node that has just started may take to apply what was committed while it was down.
@@ -119,7 +119,7 @@ fn has_keys(node: &Node) -> bool {
 /// Whether a caller whose request takes long would still be admitted.
 pub(super) fn is_still_admitted(node: &Node, caller: &Caller) -> bool {
     match &caller.admission {
-        Admission::Stranger => false,
+        Admission::Unauthenticated => false,
         Admission::Socket => true,
         Admission::Token { token, secret } => token.is(secret),
         Admission::Open => !has_keys(node),
@@ -149,7 +149,8 @@ impl Guard {
         // Behind a proxy on this machine everyone would look local.
         let proxied = headers.contains_key(header::FORWARDED) || headers.contains_key("x-forwarded-for");
         let is_local = !proxied && from.ip().to_canonical().is_loopback();
-        let stranger = Caller { name: format!("api from {from}"), is_local, admission: Admission::Stranger };
+        let anonymous =
+            Caller { name: format!("api from {from}"), is_local, admission: Admission::Unauthenticated };
         if request.uri.path() == mqtt::PATH {
             mqtt::check_origin(&self.node, &self.access.hosts, is_local, headers).inspect_err(|why| {
                 self.refusals.note_request(from.ip(), None, mqtt::PATH, &why.message);
@@ -159,15 +160,15 @@ impl Guard {
         let needed = match self.needed(request) {
             Some(needed) => needed,
             None if asks_who => Role::Viewer,
-            None => return Ok(stranger),
+            None => return Ok(anonymous),
         };
         if needed > Role::Viewer {
             // A revoked key must not start a change, even if this node has not heard of the revocation yet.
             self.wait_for_keys().await?;
         }
         let Some(credentials) = Credentials::of(headers) else {
-            let admitted = self.admit_anonymous(headers, stranger.clone());
-            return if asks_who { Ok(admitted.unwrap_or(stranger)) } else { admitted };
+            let admitted = self.admit_anonymous(headers, anonymous.clone());
+            return if asks_who { Ok(admitted.unwrap_or(anonymous)) } else { admitted };
         };
         let path = request.uri.path();
         let Some(admission) = self.find_key(&credentials) else {

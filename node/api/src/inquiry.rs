@@ -35,7 +35,7 @@ pub(super) enum Question {
     /// The subscriptions of its clean sessions in the span, after a position in the listing.
     Subscriptions {
         span: Span,
-        after: subscriptions::Place,
+        after: subscriptions::Position,
         filter: SubscriptionFilter,
         limit: usize,
     },

@@ -21,7 +21,7 @@ use super::caller::{Caller, Via};
 use super::error::ApiError;
 use super::guard::{Hosts, forbidden, text};
 use super::origin::is_member;
-use super::serve::Place;
+use super::serve::ConnectionPermit;
 
 pub(super) const PATH: &str = "/mqtt";
 
@@ -117,7 +117,7 @@ fn upgrade(
         return Err(full());
     }
     let from = Piped { address, listener: LISTENER, is_encrypted: node.config().api.tls_files().is_some() };
-    let place = request.extensions().get::<Place>().cloned();
+    let place = request.extensions().get::<ConnectionPermit>().cloned();
     let upgraded = hyper::upgrade::on(&mut request);
     env::spawn(async move {
         // It fails if the client has gone.

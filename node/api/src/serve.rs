@@ -42,10 +42,10 @@ const DRAIN: Duration = Duration::from_secs(2);
 /// Pause after `accept` has failed, for example for want of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The place of a TCP connection among those that may be open. Every request has it as an extension; what outlives the
+/// Counts a TCP connection against the limits. Every request has it as an extension; what outlives the
 /// HTTP of a connection keeps it.
 #[derive(Clone)]
-pub(super) struct Place(
+pub(super) struct ConnectionPermit(
     #[expect(dead_code, reason = "it counts until it is dropped")]
     Arc<(LimitedConnection, OwnedSemaphorePermit)>,
 );
@@ -75,14 +75,14 @@ impl SharedRouter {
 }
 
 /// Serves until `shutdown` completes, then gives running requests a moment to finish.
-pub async fn serve(doors: ApiSockets, answering: SharedRouter, shutdown: impl Future<Output = ()>) {
+pub async fn serve(sockets: ApiSockets, answering: SharedRouter, shutdown: impl Future<Output = ()>) {
     let visits = Connections { answering, stop: watch::channel(false).0 };
     tokio::select! {
         () = shutdown => {}
-        () = over_tcp(&doors.tcp, doors.tls.as_ref(), &visits) => {}
-        () = over_socket(&doors.socket, &visits) => {}
+        () = over_tcp(&sockets.tcp, sockets.tls.as_ref(), &visits) => {}
+        () = over_socket(&sockets.socket, &visits) => {}
     }
-    drop(doors);
+    drop(sockets);
     visits.stop.send_replace(true);
     // Connections that are still open end with the process.
     let _ = tokio::time::timeout(DRAIN, visits.stop.closed()).await;
@@ -97,7 +97,7 @@ async fn over_tcp(listener: &TcpListener, tls: Option<&Arc<Acceptor>>, visits: &
         // If the system does not support this, a stalled connection stays until the client closes it.
         let _ = SockRef::from(&tcp).set_tcp_user_timeout(Some(READ_STALL_MAX));
         let handshake_after = tls.map(|_| visitor.handshake_after());
-        let visit = visits.begin(Via::Tcp(from), Some(Place(Arc::new((visitor, permit)))));
+        let visit = visits.begin(Via::Tcp(from), Some(ConnectionPermit(Arc::new((visitor, permit)))));
         let acceptor = tls.map(|tls| TlsAcceptor::from(tls.config()));
         env::spawn(async move {
             match acceptor {
@@ -147,12 +147,12 @@ struct Connections {
 struct Connection {
     answering: SharedRouter,
     via: Via,
-    place: Option<Place>,
+    place: Option<ConnectionPermit>,
     stop: watch::Receiver<bool>,
 }
 
 impl Connections {
-    fn begin(&self, via: Via, place: Option<Place>) -> Connection {
+    fn begin(&self, via: Via, place: Option<ConnectionPermit>) -> Connection {
         Connection { answering: self.answering.clone(), via, place, stop: self.stop.subscribe() }
     }
 }

@@ -12,7 +12,7 @@ use super::exit::Failure;
 use super::out;
 
 /// How often `--follow` polls.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(command: TraceCommand, format: Format) -> Result<(), Failure> {
     match command {
@@ -72,7 +72,7 @@ async fn show(api: &Api, name: &str, follow: bool, format: Format) -> Result<(),
         cursor = format!("?cursor={}", escape(&page.next));
         match (page.more, follow && page.running) {
             (true, _) => {}
-            (false, true) => tokio::time::sleep(LOOK_EVERY).await,
+            (false, true) => tokio::time::sleep(POLL_INTERVAL).await,
             (false, false) => return Ok(()),
         }
     }

@@ -10,7 +10,7 @@ use cluster::peer::JoinSecret;
 use cluster::peer::lease::{LeaseTimes, SWEEP_MS};
 use net::{Acceptor, Kind, TlsFileError};
 
-use super::error::{Place, Problem};
+use super::error::{Location, Problem};
 use super::{AuthMethod, ClusterConfig, Config, ListenersConfig, TlsConfig, load_token};
 
 /// Least difference between the longest and the shortest election timeout, milliseconds.
@@ -39,7 +39,7 @@ fn check_flows(config: &Config, problems: &mut Vec<Problem>) {
         [("flows.secrets_dir", &config.flows.secrets_dir), ("flows.files_dir", &config.flows.files_dir)];
     for (key, folder) in folders {
         if let Some(folder) = folder.as_ref().filter(|folder| !folder.is_dir()) {
-            problems.push(Problem::new(Place::Key(key), format!("{} is not a folder", folder.display())));
+            problems.push(Problem::new(Location::Key(key), format!("{} is not a folder", folder.display())));
         }
     }
 }
@@ -49,14 +49,14 @@ fn check_telemetry(config: &Config, problems: &mut Vec<Problem>) {
     if config.telemetry.otlp_endpoint.is_some() && !telemetry::IS_BUILT_IN {
         let what = "this program was built without OpenTelemetry: remove the key, or build it with \
                     `--features otel`";
-        problems.push(Problem::new(Place::Key("telemetry.otlp_endpoint"), what.to_owned()));
+        problems.push(Problem::new(Location::Key("telemetry.otlp_endpoint"), what.to_owned()));
     }
 }
 
 /// A cluster that is to form by itself must be able to, and must not form twice.
 fn check_formation(config: &Config, problems: &mut Vec<Problem>) {
     let ClusterConfig { seeds, expect, .. } = &config.cluster;
-    let mut refuse = |key, what: String| problems.push(Problem::new(Place::Key(key), what));
+    let mut refuse = |key, what: String| problems.push(Problem::new(Location::Key(key), what));
     let secret = JoinSecret::configured(
         config.cluster.join_secret_file.as_deref(),
         config.cluster.join_secret.as_ref(),
@@ -122,7 +122,7 @@ fn check_exposure(config: &Config, problems: &mut Vec<Problem>) {
                 "{bind} can be reached from other machines{by} and there is no authentication. Either \
                  {keep}{OR_REQUIRE_AUTH}, or set auth.allow_anonymous = true to accept anyone who can reach it"
             );
-            problems.push(Problem::new(Place::Key(key), what));
+            problems.push(Problem::new(Location::Key(key), what));
         }
     }
 }
@@ -136,10 +136,10 @@ fn check_api(config: &Config, problems: &mut Vec<Problem>) {
             socket.display(),
             socket.as_os_str().len()
         );
-        problems.push(Problem::new(Place::Key("api.socket"), what));
+        problems.push(Problem::new(Location::Key("api.socket"), what));
     }
     if let Err(BadSetting { key, what }) = load_token(&config.api) {
-        problems.push(Problem::new(Place::KeyOf { section: "api", key }, what));
+        problems.push(Problem::new(Location::KeyOf { section: "api", key }, what));
     }
 }
 
@@ -149,7 +149,7 @@ fn check_users(config: &Config, problems: &mut Vec<Problem>) {
     if let Err(error) = UserTable::load(path) {
         problems.push(match error.line {
             Some(line) => Problem::in_file(&error.path, line, error.what),
-            None => Problem::new(Place::Key("auth.scram_users_file"), error.to_string()),
+            None => Problem::new(Location::Key("auth.scram_users_file"), error.to_string()),
         });
     }
 }
@@ -160,7 +160,7 @@ fn check_authenticators(config: &Config, problems: &mut Vec<Problem>) {
     let http = config.auth_http.url.is_some().then(|| ("auth.http", HttpCallback::check(&config.auth_http)));
     for (section, checked) in jwt.into_iter().chain(http) {
         if let Err(BadSetting { key, what }) = checked {
-            problems.push(Problem::new(Place::KeyOf { section, key }, what));
+            problems.push(Problem::new(Location::KeyOf { section, key }, what));
         }
     }
 }
@@ -180,16 +180,16 @@ fn check_chain(config: &Config, problems: &mut Vec<Problem>) {
             }
             _ => continue,
         };
-        problems.push(Problem::new(Place::Key("auth.chain"), what));
+        problems.push(Problem::new(Location::Key("auth.chain"), what));
     }
     let named = |method| config.auth.chain.iter().filter(|named| **named == method).count();
     let twice = config.auth.chain.iter().any(|method| named(*method) > 1);
     if twice {
-        problems.push(Problem::new(Place::Key("auth.chain"), "names a method twice"));
+        problems.push(Problem::new(Location::Key("auth.chain"), "names a method twice"));
     }
     if config.auth.required && config.auth.chain.is_empty() && config.auth.scram_users_file.is_none() {
         let what = "lets nobody in while auth.chain is empty";
-        problems.push(Problem::new(Place::Key("auth.required"), what));
+        problems.push(Problem::new(Location::Key("auth.required"), what));
     }
     if named(AuthMethod::Certificate) == config.auth.chain.len()
         && config.auth.required
@@ -197,21 +197,21 @@ fn check_chain(config: &Config, problems: &mut Vec<Problem>) {
         && config.auth.scram_users_file.is_none()
     {
         let what = "lets nobody in: auth.chain names certificate alone, and no listener has a ca_file";
-        problems.push(Problem::new(Place::Key("auth.required"), what));
+        problems.push(Problem::new(Location::Key("auth.required"), what));
     }
 }
 
 fn check_advertised(config: &Config, problems: &mut Vec<Problem>) {
     match &config.cluster.advertise {
         None if config.cluster.bind.ip().is_unspecified() => problems.push(Problem::new(
-            Place::Key("cluster.advertise"),
+            Location::Key("cluster.advertise"),
             format!(
                 "is needed when cluster.bind is {}: the HOST:PORT at which other nodes reach this one",
                 config.cluster.bind
             ),
         )),
         Some(address) if address.port == 0 => {
-            problems.push(Problem::new(Place::Key("cluster.advertise"), "needs a port other than 0"));
+            problems.push(Problem::new(Location::Key("cluster.advertise"), "needs a port other than 0"));
         }
         _ => {}
     }
@@ -224,7 +224,7 @@ fn check_timing(config: &Config, problems: &mut Vec<Problem>) {
     let least_max_ms = cluster.election_min_ms + SPREAD_MS;
     if cluster.election_max_ms < least_max_ms {
         problems.push(Problem::new(
-            Place::Key("cluster.election_max_ms"),
+            Location::Key("cluster.election_max_ms"),
             format!("must be {least_max_ms} or more, above cluster.election_min_ms, or elections tie"),
         ));
     }
@@ -232,7 +232,7 @@ fn check_timing(config: &Config, problems: &mut Vec<Problem>) {
     let total = lease.worst_ms(config.worst_election_ms());
     if total > cluster.failover_promise_ms {
         problems.push(Problem::new(
-            Place::Key("cluster.election_max_ms"),
+            Location::Key("cluster.election_max_ms"),
             format!(
                 "the worst election ({} ms), the new leader's first {} ms and {SWEEP_MS} ms add up to \
                  {total} ms, but cluster.failover_promise_ms is {}: lower election_max_ms or raise that",
@@ -261,7 +261,7 @@ fn check_ports(config: &Config, problems: &mut Vec<Problem>) {
             bind.port() != 0 && other.port() == bind.port() && overlap
         });
         if let Some((other, _)) = clash {
-            problems.push(Problem::new(Place::Key(key), format!("has the same port as {other}: {bind}")));
+            problems.push(Problem::new(Location::Key(key), format!("has the same port as {other}: {bind}")));
         }
         taken.push((key, bind));
     }
@@ -273,7 +273,7 @@ fn check_certificates(config: &Config, problems: &mut Vec<Problem>) {
     let api = config.api.tls_files().map(|files| (files, Kind::WebSocket));
     for (files, kind) in listeners.chain(api) {
         if let Err(TlsFileError { section, key, what }) = Acceptor::load(files, kind) {
-            problems.push(Problem::new(Place::KeyOf { section, key }, what));
+            problems.push(Problem::new(Location::KeyOf { section, key }, what));
         }
     }
 }
@@ -289,7 +289,7 @@ fn check_proxies(config: &Config, problems: &mut Vec<Problem>) {
     ] {
         if used && trusted.is_empty() {
             problems.push(Problem::new(
-                Place::Key(key),
+                Location::Key(key),
                 "is needed by proxy_protocol, or anyone could claim any address: list the addresses or networks of \
                  your proxies, such as [\"10.0.0.7\", \"fd00::/8\"]",
             ));
@@ -300,7 +300,7 @@ fn check_proxies(config: &Config, problems: &mut Vec<Problem>) {
 fn check_origins(config: &Config, problems: &mut Vec<Problem>) {
     if !config.listeners.tls.allowed_origins.is_empty() {
         problems.push(Problem::new(
-            Place::Key("listeners.tls.allowed_origins"),
+            Location::Key("listeners.tls.allowed_origins"),
             "has no effect: browsers speak MQTT over WebSocket alone; set listeners.wss.allowed_origins",
         ));
     }

@@ -27,13 +27,13 @@ impl ConfigError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {what}")]
 pub struct Problem {
-    pub place: Place,
+    pub place: Location,
     pub what: String,
 }
 
 /// Where a value was given.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     /// Line numbers start at 1.
     File { path: PathBuf, line: usize },
     /// The whole file, when it could not be read.
@@ -48,7 +48,7 @@ pub enum Place {
     KeyOf { section: &'static str, key: &'static str },
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for Location {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::File { path, line } => write!(f, "{}:{line}", path.display()),
@@ -62,12 +62,12 @@ impl std::fmt::Display for Place {
 }
 
 impl Problem {
-    pub(super) fn new(place: Place, what: impl Into<String>) -> Self {
+    pub(super) fn new(place: Location, what: impl Into<String>) -> Self {
         Self { place, what: what.into() }
     }
 
     pub(super) fn in_file(path: &Path, line: usize, what: impl Into<String>) -> Self {
-        Self::new(Place::File { path: path.to_owned(), line }, what)
+        Self::new(Location::File { path: path.to_owned(), line }, what)
     }
 }
 

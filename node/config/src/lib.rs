@@ -26,7 +26,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use error::{ConfigError, Place, Problem};
+pub use error::{ConfigError, Location, Problem};
 pub use origin::{Effective, EffectiveKey, Sources};
 pub use sections::log_level;
 pub use sections::{
@@ -145,7 +145,7 @@ impl Config {
             });
             match text {
                 Ok(text) => reader.file(path, &text),
-                Err(what) => reader.problems.push(Problem::new(Place::WholeFile(path.to_owned()), what)),
+                Err(what) => reader.problems.push(Problem::new(Location::WholeFile(path.to_owned()), what)),
             }
         }
         reader.environment(environment);

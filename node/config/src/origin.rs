@@ -7,11 +7,11 @@ use std::sync::Arc;
 use util::settings::{Applies, Section};
 
 use super::check::check;
-use super::error::{ConfigError, Place, Problem};
+use super::error::{ConfigError, Location, Problem};
 use super::{Config, SECTIONS};
 
 /// Where each key was last set, by dotted path; absent keys have their defaults.
-pub(super) type Origins = BTreeMap<String, Place>;
+pub(super) type Origins = BTreeMap<String, Location>;
 
 /// Setting any of these keys means that the node is to be in a cluster with others.
 const CLUSTER_KEYS: [&str; 7] = [
@@ -62,7 +62,7 @@ pub struct EffectiveKey<'a> {
     /// The value as TOML; `None` if it is a secret.
     pub value: Option<String>,
     /// `None` if it is the default.
-    pub origin: Option<&'a Place>,
+    pub origin: Option<&'a Location>,
     pub applies: Applies,
 }
 
@@ -117,7 +117,7 @@ impl Effective {
             {
                 let path = path_of(key);
                 if path != Path::new("") && !is_absent(key) && !path.exists() {
-                    let place = Place::KeyOf { section: key.section, key: key.name };
+                    let place = Location::KeyOf { section: key.section, key: key.name };
                     problems.push(Problem::new(place, format!("{} does not exist", path.display())));
                 }
             }

@@ -5,7 +5,7 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 use util::settings::{Input, Section};
 
-use super::error::{Place, Problem, nearest};
+use super::error::{Location, Problem, nearest};
 use super::origin::Origins;
 use super::{Config, SECTIONS};
 
@@ -35,11 +35,11 @@ impl Reader {
         named.sort();
         for (name, value) in named {
             if value.contains(char::REPLACEMENT_CHARACTER) {
-                self.problems.push(Problem::new(Place::Environment(name), "is not UTF-8"));
+                self.problems.push(Problem::new(Location::Environment(name), "is not UTF-8"));
                 continue;
             }
             let key = name[ENV_PREFIX.len()..].to_ascii_lowercase().replace("__", ".");
-            self.set_text(&key, &value, Place::Environment(name), |key| {
+            self.set_text(&key, &value, Location::Environment(name), |key| {
                 format!("{ENV_PREFIX}{}", key.to_ascii_uppercase().replace('.', "__"))
             });
         }
@@ -49,10 +49,10 @@ impl Reader {
     pub fn assignments(&mut self, assignments: &[String]) {
         for assignment in assignments {
             let Some((key, value)) = assignment.split_once('=') else {
-                self.problems.push(Problem::new(Place::Set(assignment.clone()), "expected key=value"));
+                self.problems.push(Problem::new(Location::Set(assignment.clone()), "expected key=value"));
                 continue;
             };
-            let place = Place::Set(key.trim().to_owned());
+            let place = Location::Set(key.trim().to_owned());
             if is_secret(&self.config, key.trim()) {
                 let what = "is a secret, and everyone on this machine can read arguments: put it into the \
                             environment or into a file";
@@ -63,7 +63,7 @@ impl Reader {
         }
     }
 
-    fn set_text(&mut self, path: &str, value: &str, place: Place, spell: impl Fn(&str) -> String) {
+    fn set_text(&mut self, path: &str, value: &str, place: Location, spell: impl Fn(&str) -> String) {
         let result = self.set(path, &Input::Text(value), || place.clone());
         if let Err(what) = result.unwrap_or_else(|| Err(unknown(&self.config, path, spell))) {
             self.problems.push(Problem::new(place, what));
@@ -75,7 +75,7 @@ impl Reader {
         &mut self,
         path: &str,
         input: &Input<'_>,
-        place: impl FnOnce() -> Place,
+        place: impl FnOnce() -> Location,
     ) -> Option<Result<(), String>> {
         let (section, key) = path.rsplit_once('.')?;
         let result = self.config.section_mut(section)?.set(key, input)?;
@@ -130,7 +130,7 @@ impl Walk<'_> {
                 }
                 other => {
                     let (file, line) = (self.path, line_of(self.text, value.span().start));
-                    let place = || Place::File { path: file.to_owned(), line };
+                    let place = || Location::File { path: file.to_owned(), line };
                     match self.reader.set(&path, &Input::Toml(other), place) {
                         Some(Ok(())) => None,
                         Some(Err(what)) => Some((value.span().start, format!("{path}: {what}"))),

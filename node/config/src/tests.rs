@@ -20,7 +20,7 @@ fn problem(text: &str) -> (usize, String) {
     let error = from_file(text).expect_err("refused");
     assert_eq!(error.problems.len(), 1, "{error}");
     match &error.problems[0] {
-        Problem { place: Place::File { line, .. }, what } => (*line, what.clone()),
+        Problem { place: Location::File { line, .. }, what } => (*line, what.clone()),
         Problem { what, .. } => (0, what.clone()),
     }
 }
@@ -511,7 +511,7 @@ fn a_reload_changes_what_it_can_and_keeps_the_origins_of_the_rest() {
     let next = running.reloaded(&new);
     assert_eq!(next.config().changed(new.config()), ["node.name", "cluster.voters"]);
     let origin = |path: &str| match next.origins.get(path) {
-        Some(Place::File { line, .. }) => Some(*line),
+        Some(Location::File { line, .. }) => Some(*line),
         _ => None,
     };
     let origins = ["limits.max_connections", "cluster.voters", "node.name"].map(origin);

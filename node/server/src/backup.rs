@@ -88,13 +88,13 @@ impl<R: Read> Backup<R> {
         Ok(contents)
     }
 
-    /// Reads the state for a new cluster. Queued messages that exceed the memory of `stock` are spilled to disk.
+    /// Reads the state for a new cluster. Queued messages that exceed the memory of `queue_memory` are spilled to disk.
     /// Blocks.
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub fn restore(mut self, stock: Arc<QueueMemory>) -> io::Result<State> {
-        let mut state = State::read(&mut self.state, stock)?;
+    pub fn restore(mut self, queue_memory: Arc<QueueMemory>) -> io::Result<State> {
+        let mut state = State::read(&mut self.state, queue_memory)?;
         self.state.verify()?;
         // If this node's clock is behind the backup's, no time has passed.
         state.prepare_for_new_cluster(env::wall_ms().saturating_sub(self.header.made_at_ms));

@@ -11,12 +11,12 @@ use super::member::Member;
 use super::node::Node;
 
 /// How often, and at which interval, to look for the connection that has the client id now: it may not be accepted yet.
-const LOOKS: usize = 10;
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const LOOKUP_ATTEMPTS: usize = 10;
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Node {
     /// Logs conflicts until this node stops.
-    pub(super) async fn tell_of_client_id_conflicts(self: Arc<Self>, member: Arc<Member>) {
+    pub(super) async fn log_client_id_conflicts(self: Arc<Self>, member: Arc<Member>) {
         let Some(mut disputes) = member.broker.disputes() else { return };
         let mut stopping = self.stopping();
         loop {
@@ -25,7 +25,7 @@ impl Node {
                 _ = stopping.wait_for(|stop| *stop) => return,
             };
             let Some(ClientIdConflict { client, address }) = dispute else { return };
-            let other = self.rival_of(&client, address).await;
+            let other = self.conflicting_address(&client, address).await;
             warn!(
                 // Debug format: a client id must not end the line or look like another field.
                 ?client,
@@ -38,15 +38,19 @@ impl Node {
 
     /// The address of the connection, on any node, that took the client id from the one at `loser`. The loser may have
     /// reconnected already, so an address of another host is preferred.
-    async fn rival_of(self: &Arc<Self>, client: &str, loser: Option<SocketAddr>) -> Option<SocketAddr> {
+    async fn conflicting_address(
+        self: &Arc<Self>,
+        client: &str,
+        loser: Option<SocketAddr>,
+    ) -> Option<SocketAddr> {
         let mut first = None;
-        for _ in 0..LOOKS {
+        for _ in 0..LOOKUP_ATTEMPTS {
             let found = self.inquiries.client_address(self, client).await;
             if found.is_some_and(|found| loser.is_none_or(|loser| loser.ip() != found.ip())) {
                 return found;
             }
             first = first.or(found);
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(LOOKUP_INTERVAL).await;
         }
         first
     }

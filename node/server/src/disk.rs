@@ -17,7 +17,7 @@ use super::member::Member;
 use super::node::Node;
 
 /// How often to check the disk.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause between attempts to hand over leadership: the successor's disk may be full too.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
 
@@ -82,7 +82,7 @@ pub(super) async fn watch(
     member: Arc<Member>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let mut ticks = env::ticks(LOOK);
+    let mut ticks = env::ticks(POLL_INTERVAL);
     let mut handed_over: Option<env::Instant> = None;
     loop {
         tokio::select! {

@@ -17,7 +17,7 @@ const BURST_MS: u64 = 50;
 /// Shortest pause between two groups of clients: writing to a group at once costs less.
 const STEP: Duration = Duration::from_millis(10);
 /// How often to check for clients that were still connecting when the drain began.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for the handover of leadership before clients are disconnected.
 const HAND_OVER: Duration = Duration::from_secs(2);
 /// Pause between attempts to hand over leadership.
@@ -39,7 +39,7 @@ impl RemainingClients {
 
     /// Disconnects as many clients as the rate allows now. Returns how long to wait for the next.
     fn step(&mut self, drain: Drain) -> Duration {
-        let Some(rate) = Rate::new(drain.rate_per_s.into(), BURST_MS) else { return LOOK };
+        let Some(rate) = Rate::new(drain.rate_per_s.into(), BURST_MS) else { return POLL_INTERVAL };
         if self.waiting.is_empty() {
             self.waiting = self.broker.clients().all();
             self.waiting.retain(|conn| !conn.is_closing());
@@ -47,7 +47,7 @@ impl RemainingClients {
         }
         let now_ns = u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let mut group = Vec::new();
-        let mut pause = LOOK;
+        let mut pause = POLL_INTERVAL;
         while let Some(next) = self.waiting.pop() {
             if next.is_closing() {
                 continue;
@@ -67,7 +67,7 @@ impl RemainingClients {
 }
 
 /// Disconnects the clients whenever the node drains, until `stop`.
-pub(super) async fn tend(broker: Arc<Broker>, raft: raft::Node, mut stop: watch::Receiver<bool>) {
+pub(super) async fn run(broker: Arc<Broker>, raft: raft::Node, mut stop: watch::Receiver<bool>) {
     let mut drains = broker.drains();
     loop {
         let begun = async { drains.wait_for(Option::is_some).await.is_ok() };

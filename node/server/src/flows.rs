@@ -24,13 +24,13 @@ use super::node::Node;
 /// How often a node checks again whether a queue is its own to read, besides when nodes come or go.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// How often a node checks whether it may still read another system. Another one may do so 0.3 s after it may not.
-const LEASE_LOOK: Duration = Duration::from_millis(100);
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause after a queue could not be opened.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a change may take until it is in force.
 const IN_FORCE_WITHIN: Duration = Duration::from_secs(10);
 /// How often to check whether a queue has its subscriptions.
-const SUBSCRIBED_LOOK: Duration = Duration::from_millis(10);
+const SUBSCRIPTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Node {
     /// Starts the flows of this node, once it serves clients.
@@ -247,7 +247,7 @@ impl Claim for Session {
             if let Some(consumer) = &self.consumer {
                 let cut_off = async {
                     while self.broker.may_acknowledge() {
-                        tokio::time::sleep(LEASE_LOOK).await;
+                        tokio::time::sleep(LEASE_POLL_INTERVAL).await;
                     }
                 };
                 tokio::select! {
@@ -337,7 +337,7 @@ pub async fn is_subscribed(broker: &Arc<Broker>, flow: &str, filters: &[Box<str>
     let client = client_of(flow);
     let subscribed = async {
         while !filters.iter().all(|filter| broker.state().is_subscribed(&client, filter)) {
-            tokio::time::sleep(SUBSCRIBED_LOOK).await;
+            tokio::time::sleep(SUBSCRIPTION_POLL_INTERVAL).await;
         }
         broker.applied_everywhere().await
     };

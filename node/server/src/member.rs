@@ -72,7 +72,7 @@ pub struct Member {
     verifier: Verifier,
     stop: watch::Sender<bool>,
     /// Held while an epoch is drawn and proposed.
-    rebirth: Mutex<()>,
+    epoch_lock: Mutex<()>,
 }
 
 impl Member {
@@ -140,7 +140,7 @@ impl Member {
             clock: clock.clone(),
             runtime: parts.runtime.clone(),
             stop,
-            rebirth: Mutex::default(),
+            epoch_lock: Mutex::default(),
         });
         let reborn = Arc::downgrade(&member);
         let runtime = parts.runtime;
@@ -173,7 +173,7 @@ impl Member {
             },
             stopped.clone(),
         )));
-        env::spawn(clock.tend(stopped.clone()));
+        env::spawn(clock.watch(stopped.clone()));
         env::spawn(raft::scoped(broker.clone().tend(stopped.clone())));
         env::spawn({
             let (mut leader, lease) = (raft.leader_changes(), lease.clone());
@@ -184,7 +184,7 @@ impl Member {
             }
         });
         env::spawn(raft::scoped(broker.clone().spill_queues(stopped.clone())));
-        env::spawn(raft::scoped(drain::tend(broker, raft.clone(), stopped)));
+        env::spawn(raft::scoped(drain::run(broker, raft.clone(), stopped)));
         // What was applied before the broker could tell.
         lease.applied(raft.applied_index(), false);
         Ok(member)
@@ -256,7 +256,7 @@ impl Member {
     /// Takes an epoch from `draw` and proposes its start.
     async fn propose_epoch(&self, draw: fn(&Identity) -> std::io::Result<Epoch>) {
         // Lock before drawing the epoch: two starts must not get the same one, nor be proposed in the wrong order.
-        let _one_at_a_time = self.rebirth.lock().await;
+        let _one_at_a_time = self.epoch_lock.lock().await;
         let mut stop = self.stop.subscribe();
         loop {
             let identity = self.identity.clone();

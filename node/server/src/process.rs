@@ -21,7 +21,7 @@ use super::node::{self, Ended, Node};
 use super::{Configuration, Frontend, StartError, reload, service_manager};
 
 /// How long notifying the remaining clients of a stop may take.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a node that was removed is still running.
 pub const REMOVED: &str = "this node was removed from its cluster; it joins again as a new node when it is restarted (cluster.rejoin)";
@@ -71,7 +71,7 @@ pub(super) struct Shared {
     /// The certificates of the listeners and of the API.
     pub acceptors: Vec<Arc<Acceptor>>,
     /// SIGHUP reloads the configuration.
-    hears_hangups: bool,
+    handles_sighup: bool,
 }
 
 impl Process {
@@ -99,9 +99,10 @@ impl Process {
         let acceptors: Vec<_> = acceptors.chain(api.tls.clone()).collect();
         // On a terminal and with nothing to reload, SIGHUP ends the process as usual: the terminal has closed. Under a
         // service manager it never does.
-        let hears_hangups = configuration.file().is_some() || !acceptors.is_empty() || !stdin().is_terminal();
+        let handles_sighup =
+            configuration.file().is_some() || !acceptors.is_empty() || !stdin().is_terminal();
         let shared =
-            Shared { configuration: Arc::new(configuration), dir, info, loops, acceptors, hears_hangups };
+            Shared { configuration: Arc::new(configuration), dir, info, loops, acceptors, handles_sighup };
         Ok((Self { shared, identity, sockets: (mqtt, peer) }, api))
     }
 
@@ -187,9 +188,9 @@ impl Shared {
             raft_threads = node.runtime().metrics().num_workers(),
             "starting"
         );
-        if self.hears_hangups {
+        if self.handles_sighup {
             let hangups = signal(SignalKind::hangup()).map_err(StartError::Runtime)?;
-            env::spawn(reload::tend(node.clone(), hangups));
+            env::spawn(reload::run(node.clone(), hangups));
         }
         frontend.attach(node.clone());
         if let Some(before) = before {
@@ -199,7 +200,7 @@ impl Shared {
         service_manager::started();
         let rejoins = node.config().cluster.rejoins();
         let hand_over = async |next: Option<Next>| {
-            node.stop(LAST_WORDS).await;
+            node.stop(DISCONNECT_TIMEOUT).await;
             node.release().await.map(|()| next.unwrap_or(Next::Exit))
         };
         let next = tokio::select! {
@@ -222,7 +223,7 @@ impl Shared {
         }
         // From now on, new clients are refused and can try another node.
         drop(spare);
-        node.stop(LAST_WORDS).await;
+        node.stop(DISCONNECT_TIMEOUT).await;
         next
     }
 }

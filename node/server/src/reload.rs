@@ -20,7 +20,7 @@ use super::node::{Node, session_limits};
 use crate::logging;
 
 /// How often to check whether certificates have been renewed.
-const CERTIFICATES_LOOK: Duration = Duration::from_secs(10);
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a node keeps its old configuration.
 #[derive(Debug, thiserror::Error)]
@@ -160,7 +160,7 @@ fn renewed(acceptor: &Acceptor) {
 }
 
 /// Reloads at every SIGHUP, and renews changed certificates, until the node has stopped. Connections stay.
-pub(super) async fn tend(node: Arc<Node>, mut hangups: Signal) {
+pub(super) async fn run(node: Arc<Node>, mut hangups: Signal) {
     let mut stopping = node.stopping();
     let mut stopped = pin!(async move { drop(stopping.wait_for(|stop| *stop).await) });
     loop {
@@ -171,7 +171,7 @@ pub(super) async fn tend(node: Arc<Node>, mut hangups: Signal) {
                 None => return,
             },
             () = stopped.as_mut() => return,
-            () = tokio::time::sleep(CERTIFICATES_LOOK), if !node.acceptors().is_empty() => {
+            () = tokio::time::sleep(CERTIFICATE_POLL_INTERVAL), if !node.acceptors().is_empty() => {
                 node.renew_certificates().await;
             }
         }

@@ -26,7 +26,7 @@ use crate::{ErrorKind, MemberState, Role};
 /// Bounds for how long a node may take to drain, seconds: up to a day.
 const TIMEOUT_S: RangeInclusive<u64> = 0..=86_400;
 /// How often to check whether a node has drained.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub async fn nodes(State(node): State<Arc<Node>>) -> Reply<NodeList> {
     Ok(Json(NodeList { nodes: node_infos(&node, &*member_of(&node)?, |_| true).await }))
@@ -212,7 +212,7 @@ async fn wait_until_drained(
             );
             return Err(ApiError::new(ErrorKind::Timeout, message));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -64,7 +64,7 @@ async fn page(
     filter.topics.check(levels_max(node))?;
     let on = filter.node.as_deref().map(|node| named(&member, node)).transpose()?.map(|(node, _)| node);
     let after =
-        cursor.map_or(Some(Place::default()), |cursor| Place::read(&cursor)).ok_or_else(bad_cursor)?;
+        cursor.map_or(Some(Position::default()), |cursor| Position::read(&cursor)).ok_or_else(bad_cursor)?;
     let span = filter.client.clone().map_or_else(|| after.span(), Span::Only);
     let (names, look) = (Names::new(&member), (member.clone(), span.clone(), after.clone(), filter.clone()));
     let (own, owners) = env::blocking(move || {
@@ -88,7 +88,7 @@ async fn page(
         limit,
     };
     let asked = names.0.keys().copied().filter(|node| on.is_none_or(|on| on == *node));
-    let (parts, unanswered) = ask::<Part<SubscriptionInfo, Place>>(node, &member, asked, &question).await;
+    let (parts, unanswered) = ask::<Part<SubscriptionInfo, Position>>(node, &member, asked, &question).await;
     for (node, part) in parts {
         let of_node = part.items.into_iter();
         all.extend(
@@ -120,13 +120,13 @@ async fn page(
 
 /// A position in the listing of subscriptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct Position {
     pub client: String,
     /// Empty: after all filters of the client.
     pub filter: String,
 }
 
-impl Place {
+impl Position {
     fn rank(&self) -> ((usize, &str), bool, &str) {
         (rank(&self.client), self.filter.is_empty(), &self.filter)
     }
@@ -198,12 +198,12 @@ fn subscription_info(client: &Listed<'_>, subscription: &Subscription) -> Subscr
 fn collect(
     member: &Member,
     span: &Span,
-    after: &Place,
+    after: &Position,
     filter: &SubscriptionFilter,
     limit: usize,
     wanted: impl Fn(&Listed<'_>) -> bool,
     each: impl Fn(&Listed<'_>, &str, &mut dyn FnMut(Subscription) -> bool) -> bool,
-) -> (Part<SubscriptionInfo, Place>, Vec<Option<NodeId>>) {
+) -> (Part<SubscriptionInfo, Position>, Vec<Option<NodeId>>) {
     let (mut items, mut owners, mut room) = (Vec::new(), Vec::new(), PageBudget::new(limit));
     let walked = walk_clients(
         || member.broker.state(),
@@ -225,24 +225,24 @@ fn collect(
     );
     let upto = match walked {
         Walked::End => None,
-        Walked::Paused(client) => Some(Place { client, filter: String::new() }),
+        Walked::Paused(client) => Some(Position { client, filter: String::new() }),
         Walked::Stopped => items.last().map(place_of),
     };
     (Part { items, upto }, owners)
 }
 
-fn place_of(subscription: &SubscriptionInfo) -> Place {
-    Place { client: subscription.client.clone(), filter: subscription.filter.clone() }
+fn place_of(subscription: &SubscriptionInfo) -> Position {
+    Position { client: subscription.client.clone(), filter: subscription.filter.clone() }
 }
 
 /// The subscriptions of clean sessions on this node. Blocks for long: call it outside the runtime's threads.
 pub fn of_clean_sessions(
     member: &Member,
     span: &Span,
-    after: &Place,
+    after: &Position,
     filter: &SubscriptionFilter,
     limit: usize,
-) -> Part<SubscriptionInfo, Place> {
+) -> Part<SubscriptionInfo, Position> {
     let broker = &member.broker;
     let is_own = |client: &Listed<'_>| {
         !client.is_persistent() && client.owner.is_some_and(|(node, _)| node == member.id())
@@ -261,11 +261,11 @@ mod tests {
     #[test]
     fn a_cursor_leads_back_to_its_place() {
         for (client, filter) in [("a:b", "7:+/#"), ("ü", "a/ü"), ("c", "")] {
-            let place = Place { client: client.to_owned(), filter: filter.to_owned() };
-            assert_eq!(Place::read(&place.cursor()), Some(place));
+            let place = Position { client: client.to_owned(), filter: filter.to_owned() };
+            assert_eq!(Position::read(&place.cursor()), Some(place));
         }
         for wrong in ["", "c", "x:c", "9:c", "1:ü", "-1:c"] {
-            assert_eq!(Place::read(wrong), None, "{wrong:?}");
+            assert_eq!(Position::read(wrong), None, "{wrong:?}");
         }
     }
 

@@ -147,7 +147,7 @@ fn info(trace: Trace, unreached: Vec<String>) -> TraceInfo {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Place {
+pub struct PageQuery {
     /// `next` of the previous page; without it, from the beginning.
     cursor: Option<String>,
 }
@@ -156,7 +156,7 @@ pub async fn page(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Query(Place { cursor }): Query<Place>,
+    Query(PageQuery { cursor }): Query<PageQuery>,
 ) -> Reply<TracePage> {
     let is_first = cursor.is_none();
     let cursor = Cursor::parse(&cursor.unwrap_or_default());

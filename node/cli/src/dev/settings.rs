@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use config::{Effective, Place};
+use config::{Effective, Location};
 
 use super::ports::Ports;
 
@@ -91,7 +91,7 @@ pub fn ignored_variables(effective: &Effective) -> Vec<String> {
     let keys = effective.keys();
     let warning = |(own, instead): &(&str, &str)| {
         let key = keys.iter().find(|key| key.path() == *own)?;
-        let Some(Place::Environment(name)) = key.origin else { return None };
+        let Some(Location::Environment(name)) = key.origin else { return None };
         Some(format!("the environment variable {name} is ignored: {instead}"))
     };
     PER_NODE_KEYS.iter().filter_map(warning).collect()

@@ -17,10 +17,10 @@ pub(in super::super) fn receive(member: &Arc<Member>) -> Receive {
     Arc::new(move |sought| Box::pin(answer(member.clone(), sought.seeker)))
 }
 
-async fn answer(member: Weak<Member>, newcomer: peer::Member) -> Found {
+async fn answer(member: Weak<Member>, joining: peer::Member) -> Found {
     let Some(member) = member.upgrade() else { return Found::Refused("is stopping".to_owned()) };
     let admitted = async {
-        make_room(&member, &newcomer).await?;
+        make_room(&member, &joining).await?;
         member.join_token(TOKEN_TTL_S).map_err(|error| error.to_string())
     };
     match admitted.await {
@@ -29,22 +29,22 @@ async fn answer(member: Weak<Member>, newcomer: peer::Member) -> Found {
     }
 }
 
-/// Removes a member that is down and has the newcomer's name: that node has lost its disk, and the newcomer replaces
+/// Removes a member that is down and has the joining node's name: that node has lost its disk, and the joining node replaces
 /// it.
-async fn make_room(member: &Member, newcomer: &peer::Member) -> Result<(), String> {
+async fn make_room(member: &Member, joining: &peer::Member) -> Result<(), String> {
     let status = member.raft.status();
-    let lost = status.members().filter(|m| m.name == newcomer.name && m.node != newcomer.node);
+    let lost = status.members().filter(|m| m.name == joining.name && m.node != joining.node);
     for lost in lost.cloned().collect::<Vec<_>>() {
         let is_up = || member.broker.state().node(lost.node).is_some_and(|known| known.up);
         if !member.raft.is_missing(lost.node, is_up).await {
             return Err(name_is_taken(&lost));
         }
         let removed = member.raft.change(Change::Remove(lost.node)).await;
-        let by = format!("the node at {}", newcomer.peer_addr);
+        let by = format!("the node at {}", joining.peer_addr);
         audit::noted(&by, "node_replace", &lost.name, removed).map_err(|why| {
             format!("its member {}, which is down, cannot be replaced by this node now: {why}", lost.name)
         })?;
-        info!("node {:016x} replaces {:016x}, which had the same name", newcomer.node, lost.node);
+        info!("node {:016x} replaces {:016x}, which had the same name", joining.node, lost.node);
     }
     Ok(())
 }

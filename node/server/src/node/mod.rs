@@ -42,13 +42,13 @@ use super::{descriptors, drain};
 use config::Config;
 
 /// How often to check whether all clients have gone.
-const GONE_LOOK: Duration = Duration::from_millis(10);
+const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a planned stop waits until its farewell is committed.
 const FAREWELL: Duration = Duration::from_secs(1);
 /// How long Raft may take to hand over leadership and stop.
 const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long sending the last spans may take.
-const LAST_SPANS: Duration = Duration::from_secs(1);
+const SPAN_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The information on this node that it gives to the other members.
 ///
@@ -429,9 +429,9 @@ impl Node {
         }
     }
 
-    /// A planned stop. Disconnects clients at the pace of a drain, notifies those that remain within `last_words`, ends
+    /// A planned stop. Disconnects clients at the pace of a drain, notifies those that remain within `disconnect_timeout`, ends
     /// the node's epoch in the log, and hands over leadership.
-    pub async fn stop(&self, last_words: Duration) {
+    pub async fn stop(&self, disconnect_timeout: Duration) {
         let is_replaced = *self.ended.borrow() == Some(Ended::Replaced);
         if let Some(member) = self.member() {
             member.broker.stop();
@@ -440,7 +440,8 @@ impl Node {
                 self.disconnect_clients(&member).await;
             }
         }
-        let _ = tokio::task::block_in_place(|| self.mqtt.get().map(|server| server.drain(last_words)));
+        let _ =
+            tokio::task::block_in_place(|| self.mqtt.get().map(|server| server.drain(disconnect_timeout)));
         self.listening.send_replace(false);
         if let Some(flows) = self.flows.get() {
             flows.stop().await;
@@ -459,7 +460,7 @@ impl Node {
         // Write the trace lines recorded so far.
         self.traces.exchange(Vec::new()).await;
         let tracer = self.tracer.clone();
-        env::blocking(move || tracer.finish(LAST_SPANS)).await;
+        env::blocking(move || tracer.finish(SPAN_FLUSH_TIMEOUT)).await;
         self.stopping.send_replace(true);
     }
 
@@ -485,7 +486,7 @@ impl Node {
         member.broker.drain_to_stop(drain::rate_to_end_within(clients, self.config().drain.rate, within));
         let deadline = env::now() + within;
         while !member.broker.clients().is_empty() && env::now() < deadline {
-            tokio::time::sleep(GONE_LOOK).await;
+            tokio::time::sleep(DISCONNECT_POLL_INTERVAL).await;
         }
     }
 }

@@ -104,7 +104,7 @@ impl Node {
         self.runtime.spawn(remember_peers(member.clone(), self.identity.clone()));
         self.runtime.spawn(self.clone().share_traces(member.clone()));
         self.runtime.spawn(self.clone().notice_removal(member.clone()));
-        self.runtime.spawn(self.clone().tell_of_client_id_conflicts(member.clone()));
+        self.runtime.spawn(self.clone().log_client_id_conflicts(member.clone()));
         self.runtime.spawn(self.clone().notice_failure(member.clone()));
         self.runtime.spawn(self.clone().notice_twin(member.clone()));
         let node = self.clone();

@@ -21,7 +21,7 @@ use util::env;
 use self::mark::{Clocks, Elapsed, Mark};
 
 /// How often to check whether the machine's wall clock was set.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to store the mark while nothing happens. A later start recognises a wrong date by it.
 const WRITE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -85,8 +85,8 @@ impl SteadyClock {
     }
 
     /// Watches the machine's wall clock until `stop`.
-    pub async fn tend(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
-        let mut ticks = env::ticks(LOOK_INTERVAL);
+    pub async fn watch(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
+        let mut ticks = env::ticks(POLL_INTERVAL);
         let mut written = env::now();
         loop {
             tokio::select! {

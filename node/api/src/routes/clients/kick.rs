@@ -28,7 +28,7 @@ const KICK_RATES: RangeInclusive<u32> = 1..=10_000;
 const KICKED_MAX: usize = 1_000;
 const KICKED_WITHIN_S: usize = 10;
 /// How often to check whether a client has gone.
-const GONE_LOOK: Duration = Duration::from_millis(20);
+const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -89,7 +89,7 @@ async fn end_client(
     };
     let gone = async {
         while is_there() {
-            tokio::time::sleep(GONE_LOOK).await;
+            tokio::time::sleep(DISCONNECT_POLL_INTERVAL).await;
         }
         Ok::<_, ApiError>(())
     };

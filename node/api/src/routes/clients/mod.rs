@@ -31,7 +31,7 @@ use crate::members::{Names, member_of, named};
 use crate::request::{Path, Query, Reply, page_limit};
 
 /// One request goes on looking for so long if few clients match.
-const LOOK_FOR: Duration = Duration::from_millis(300);
+const SCAN_BUDGET: Duration = Duration::from_millis(300);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -71,7 +71,7 @@ pub async fn list(State(node): State<Arc<Node>>, Query(listing): Query<Listing>)
     let began = env::now();
     let mut found = page(&node, &filter, Span::after(cursor), limit).await?;
     while let Some(next) = found.next.clone().filter(|_| found.clients.len() < limit)
-        && began.elapsed() < LOOK_FOR
+        && began.elapsed() < SCAN_BUDGET
     {
         let more = page(&node, &filter, Span::after(Some(next)), limit - found.clients.len()).await?;
         found.clients.extend(more.clients);

@@ -29,7 +29,7 @@ use crate::{
 /// Bounds for the life of a join token, seconds: a minute to a month.
 const TOKEN_TTL_S: std::ops::RangeInclusive<u64> = 60..=2_592_000;
 /// How often to check whether a node serves clients or is down.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long `init` and `join` wait for this node to serve clients.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for the new leader.
@@ -88,7 +88,7 @@ async fn wait_until_serving(node: &Node) -> Result<ClusterStatus, ApiError> {
             let what = "the node is a member but does not serve clients yet; it continues on its own";
             return Err(ApiError::new(ErrorKind::Timeout, format!("{what}: {why}")));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -176,7 +176,7 @@ async fn wait_until_down(member: &Member, node: NodeId, name: &str) -> Result<()
             let what = format!("{name} does not answer, but no majority has declared it down");
             return Err(ApiError::new(ErrorKind::Unavailable, what));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

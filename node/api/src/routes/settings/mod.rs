@@ -20,9 +20,9 @@ use crate::members::{member_of, wait_committed};
 /// Longest name of a user, and longest client id and reason of a ban, bytes.
 pub const NAME_MAX_BYTES: usize = 1_024;
 /// How long the members of a new cluster may take to agree on a feature level.
-const AGREED: Duration = Duration::from_secs(5);
+const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often that is checked.
-const AGREED_LOOK: Duration = Duration::from_millis(50);
+const FEATURE_LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Makes a change, and records it in the audit log.
 pub async fn change(
@@ -53,10 +53,10 @@ pub async fn until_understood(node: &Node, level: u32, what: &str) -> Result<(),
     let member = member_of(node)?;
     let agreed = async {
         while member.broker.state().feature_level() < level {
-            tokio::time::sleep(AGREED_LOOK).await;
+            tokio::time::sleep(FEATURE_LEVEL_POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(AGREED, agreed).await.map_err(|_| {
+    tokio::time::timeout(FEATURE_LEVEL_TIMEOUT, agreed).await.map_err(|_| {
         let what = format!("some member runs a release without {what}: upgrade all members first");
         ApiError::new(ErrorKind::Conflict, what)
     })

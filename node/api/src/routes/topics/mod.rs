@@ -16,7 +16,7 @@ use state::{Span, Walked, walk_clients, walk_routes};
 use util::env;
 
 use super::messages::levels_max;
-use super::subscriptions::{Place, bad_cursor};
+use super::subscriptions::{Position, bad_cursor};
 use crate::inquiry::{PageBudget, Question, ask};
 use crate::members::{Names, member_of};
 use crate::request::{Query, Reply, page_limit};
@@ -83,14 +83,14 @@ pub async fn list(State(node): State<Arc<Node>>, Query(listing): Query<Listing>)
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
     Clean(Option<String>),
-    Persistent(Place),
+    Persistent(Position),
 }
 
 impl Stage {
     fn read(cursor: &str) -> Option<Self> {
         match cursor.split_at_checked(1)? {
             ("c", filter) => Some(Self::Clean(Some(filter.to_owned()))),
-            ("p", place) => Place::read(place).map(Self::Persistent),
+            ("p", place) => Position::read(place).map(Self::Persistent),
             _ => None,
         }
     }
@@ -128,7 +128,7 @@ fn look(broker: &Broker, wanted: &TopicFilter, from: Stage, limit: usize) -> (Ve
             if next.is_some() {
                 return (found, Some(Stage::Clean(next)));
             }
-            Place::default()
+            Position::default()
         }
     };
     let mut last = after.clone();
@@ -150,7 +150,7 @@ fn look(broker: &Broker, wanted: &TopicFilter, from: Stage, limit: usize) -> (Ve
                         return false;
                     }
                     found.push(filter.to_string());
-                    last = Place { client: client.client.to_string(), filter: filter.to_string() };
+                    last = Position { client: client.client.to_string(), filter: filter.to_string() };
                 }
             }
             true
@@ -158,7 +158,7 @@ fn look(broker: &Broker, wanted: &TopicFilter, from: Stage, limit: usize) -> (Ve
     );
     let next = match walked {
         Walked::End => None,
-        Walked::Paused(client) => Some(Place { client, filter: String::new() }),
+        Walked::Paused(client) => Some(Position { client, filter: String::new() }),
         Walked::Stopped => Some(last),
     };
     (found, next.map(Stage::Persistent))
@@ -170,11 +170,11 @@ mod tests {
 
     #[test]
     fn a_cursor_leads_back_to_its_place() {
-        let place = Place { client: "c".to_owned(), filter: "a/+".to_owned() };
+        let place = Position { client: "c".to_owned(), filter: "a/+".to_owned() };
         let stages = [
             Stage::Clean(Some("p1:".to_owned())),
             Stage::Persistent(place),
-            Stage::Persistent(Place::default()),
+            Stage::Persistent(Position::default()),
         ];
         for stage in stages {
             assert_eq!(Stage::read(&stage.cursor()), Some(stage));
