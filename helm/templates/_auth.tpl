@@ -21,10 +21,12 @@ With anonymous clients there is no first user: once there are users, what no rul
 {{- $_ := set $passwords . (printf "/run/secrets/users/%s" .) }}
 {{- end }}
 {{- $rules := concat ($before.rules | default list) $own | uniq }}
+{{- $replacedIn := $before.replacedIn | default 0 | int }}
 {{- if $auth.rules }}
+{{- $replacedIn = .Release.Revision }}
 {{- $rules = concat $own $auth.rules }}
 {{- end }}
 {{- $users := concat ($before.users | default list) (keys $passwords) | uniq | sortAlpha }}
 {{- dict "passwords" $passwords "users" ($users | default list) "rules" ($rules | default list)
-    "replaceRules" (not (empty $auth.rules)) "firstUserRule" (first $own) | toJson }}
+    "replaceRules" (not (empty $auth.rules)) "replacedIn" $replacedIn "firstUserRule" (first $own) | toJson }}
 {{- end }}

@@ -27,6 +27,8 @@ struct Revision {
     rules: Vec<String>,
     /// Whether the values list rules. If so, `rules` replaces all others.
     replace_rules: bool,
+    /// The number of the last revision whose values listed rules; 0: none did.
+    replaced_in: u64,
     first_user_rule: Option<String>,
 }
 
@@ -52,18 +54,15 @@ impl Revision {
         if self.replace_rules {
             return own;
         }
-        let mut wanted = match reverted.map(|reverted| normalized(&reverted.rules)) {
-            Some(later) if later != own => {
-                let manual = current.iter().filter(|rule| !later.contains(rule) && !own.contains(rule));
-                own.iter().chain(manual).cloned().collect()
-            }
-            _ => current.to_vec(),
-        };
-        for rule in normalized(self.first_user_rule.as_slice()) {
-            if !wanted.contains(&rule) {
-                wanted.push(rule);
-            }
+        let first_user = normalized(self.first_user_rule.as_slice());
+        let mut wanted = current.to_vec();
+        if let Some(reverted) = reverted {
+            // Rules that were replaced are not restored: they may have been restricted by hand before that.
+            let kept = if reverted.replaced_in == self.replaced_in { &own } else { &first_user };
+            let later = normalized(&reverted.rules);
+            wanted.retain(|rule| kept.contains(rule) || !later.contains(rule));
         }
+        wanted.extend(first_user.into_iter().filter(|rule| !current.contains(rule)));
         wanted
     }
 }
@@ -146,7 +145,8 @@ mod tests {
 
     fn revision(rules: &[&str], replace_rules: bool) -> Revision {
         let first_user_rule = Some("allow user \"rookery\" any #".to_owned());
-        Revision { rules: strings(rules), replace_rules, first_user_rule, ..Revision::default() }
+        let replaced_in = replace_rules.into();
+        Revision { rules: strings(rules), replace_rules, replaced_in, first_user_rule, ..Revision::default() }
     }
 
     #[test]
@@ -164,14 +164,16 @@ mod tests {
         assert_eq!(rolled_back(revision(&[FIRST, NEWS], true)), [FIRST, NEWS]);
         assert_eq!(rolled_back(revision(&[FIRST], false)), [FIRST, MANUAL]);
         assert_eq!(rolled_back(Revision::default()), [MANUAL]);
-        // The revision inherited these rules. Without its deny rule, more would be allowed than it did.
-        assert_eq!(rolled_back(revision(&[FIRST, DENY, ALL], false)), [FIRST, DENY, ALL, MANUAL]);
+        // Keeping the allow rule without the deny rule, which was replaced, would grant more than the revision did.
+        assert_eq!(rolled_back(revision(&[FIRST, DENY, ALL], false)), [FIRST, MANUAL]);
     }
 
     #[test]
-    fn a_rollback_keeps_manual_changes_if_no_later_revision_changed_the_rules() {
-        let inherited = || revision(&[FIRST, NEWS], false);
-        assert_eq!(inherited().wanted_rules(&strings(&[DENY, FIRST]), Some(&inherited())), [DENY, FIRST]);
+    fn a_rollback_keeps_manual_changes_in_place_if_no_later_revision_replaced_the_rules() {
+        const ADMIN: &str = "allow user admin any #";
+        let target = Revision { first_user_rule: None, ..revision(&[FIRST, NEWS], false) };
+        let later = revision(&[FIRST, NEWS, ADMIN], false);
+        assert_eq!(target.wanted_rules(&strings(&[DENY, NEWS, ADMIN]), Some(&later)), [DENY, NEWS]);
     }
 
     #[test]
