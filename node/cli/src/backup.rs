@@ -124,8 +124,11 @@ async fn save(api: &Api, file: &Path, overwrite: bool) -> Result<u64, Failure> {
 
 /// As [`save`], but keeps the previous backups as generations.
 async fn rotate(api: &Api, file: &Path, keep: u16) -> Result<u64, Failure> {
-    let (partial, header, bytes) = download(api, file).await?;
     let generations = Generations { newest: file, keep: keep.into() };
+    if let Some(id) = super::cluster::fetch(api).await?.cluster_id {
+        generations.make_room(&id).map_err(with_path(file))?;
+    }
+    let (partial, header, bytes) = download(api, file).await?;
     match generations.store(&partial.0, &header).map_err(with_path(file))? {
         Stored::Newest => Ok(bytes),
         Stored::Aside { path, owner } => Err(Failure::new(

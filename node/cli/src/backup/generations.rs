@@ -50,8 +50,17 @@ impl Generations<'_> {
         fs::rename(new, path)?;
         // The new backup must be durable before an old one is deleted.
         folder.sync_all()?;
-        self.prune(header, path)?;
+        self.prune(&header.cluster, path)?;
         Ok(stored)
+    }
+
+    /// Prunes before a backup is made, so that lowering `keep` helps on a full disk. Blocks.
+    pub fn make_room(&self, cluster: &str) -> io::Result<()> {
+        match header_of(self.newest) {
+            Ok(newest) if newest.cluster == cluster => self.prune(cluster, self.newest),
+            // All backups of this cluster are generations then, so one more of them stays.
+            _ => Generations { keep: self.keep + 1, ..*self }.prune(cluster, self.newest),
+        }
     }
 
     /// Turns the newest file into a generation, unless an unrelated cluster owns it.
@@ -73,7 +82,7 @@ impl Generations<'_> {
     }
 
     /// `added` is exempt even if it looks old, since the clocks of nodes may differ.
-    fn prune(&self, header: &Header, added: &Path) -> io::Result<()> {
+    fn prune(&self, cluster: &str, added: &Path) -> io::Result<()> {
         let mut own = Vec::new();
         for entry in fs::read_dir(folder_of(self.newest))? {
             let path = self.newest.with_file_name(entry?.file_name());
@@ -82,7 +91,7 @@ impl Generations<'_> {
             } else if path != added
                 && path.is_file()
                 && let Ok(found) = header_of(&path)
-                && found.cluster == header.cluster
+                && found.cluster == cluster
                 && self.path_of(&found) == path
             {
                 own.push((Reverse(found.made_at_ms), path));
@@ -211,6 +220,19 @@ mod tests {
             "hour.backup",
         ];
         assert_eq!(folder.names(), expected);
+    }
+
+    #[test]
+    fn making_room_leaves_as_many_backups_as_are_to_be_kept() {
+        let folder = Folder::new();
+        for (cluster, second) in [(ORIGINAL, 1), (ORIGINAL, 2), (UNRELATED, 3), (UNRELATED, 4)] {
+            folder.back_up(cluster, second);
+        }
+        let generations = Generations { newest: &folder.0.path().join("hour.backup"), keep: 1 };
+        generations.make_room(UNRELATED).expect("pruned");
+        assert_eq!(folder.names().len(), 3);
+        generations.make_room(ORIGINAL).expect("pruned");
+        assert_eq!(folder.names(), ["hour.19700101T000004.000Z.cccccccc.backup", "hour.backup"]);
     }
 
     #[test]
