@@ -2,10 +2,21 @@
 Checks the configuration and the rules with the new image, before anything changes. Secrets and extra volumes are not
 mounted, since the same upgrade may be about to create them.
 */}}
-{{- if dig "enabled" true (.Values.configCheck | default dict) }}
+{{- $enabled := dig "enabled" true (.Values.configCheck | default dict) }}
+{{- $hook := "pre-install,pre-upgrade" }}
+{{- /* The job's pod could not start before a service account or pull secret that this revision creates. */}}
+{{- if include "rookery.connected" . }}
+{{- with .Values.serviceAccountName }}
+{{- $enabled = and $enabled (lookup "v1" "ServiceAccount" $.Release.Namespace .) }}
+{{- end }}
+{{- range .Values.imagePullSecrets }}
+{{- $enabled = and $enabled (lookup "v1" "Secret" $.Release.Namespace .name) }}
+{{- end }}
+{{- else if or .Values.serviceAccountName .Values.imagePullSecrets }}
+{{- $hook = "pre-upgrade" }}
+{{- end }}
+{{- if $enabled }}
 {{- $name := printf "%s-check-config" (include "rookery.name" .) }}
-{{- /* Before the installation, a service account or pull secret that belongs to the release does not exist yet. */}}
-{{- $hook := empty (or .Values.serviceAccountName .Values.imagePullSecrets) | ternary "pre-install,pre-upgrade" "pre-upgrade" }}
 {{- $data := dict "rookery.toml" .Values.config "auth.json" (include "rookery.auth" .) }}
 {{- $check := list "chart" "check" "--config=/etc/rookery/rookery.toml" "--auth=/etc/rookery/auth.json" }}
 {{- range include "rookery.nodeMounts" . | fromYamlArray }}
