@@ -55,7 +55,8 @@ spec:
 The pod template of a job that runs `rookery` commands in one container. Takes a dict:
   root            the chart's context
   commands        the argument lists of the commands
-  retryOn         optional: the exit codes after which a command is retried for up to four minutes
+  retryOn         optional: the exit codes after which a command is retried
+  retryFor        optional; default: 4m
   credentials     optional: whether to mount the Secrets that rookery.asAdministrator names
   volumes         optional; each also has a mountPath
   env             optional
@@ -67,6 +68,9 @@ The pod template of a job that runs `rookery` commands in one container. Takes a
 {{- $args := list "chart" "run" }}
 {{- with .retryOn }}
 {{- $args = append $args (printf "--retry-on=%s" .) }}
+{{- end }}
+{{- with .retryFor }}
+{{- $args = append $args (printf "--retry-for=%s" .) }}
 {{- end }}
 {{- range .commands }}
 {{- $args = append $args (toJson .) }}

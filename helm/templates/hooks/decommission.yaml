@@ -23,6 +23,7 @@ attempt skips them.
 {{- range $ordinal := untilStep (sub $now 1 | int) (sub $wanted 1 | int) -1 }}
 {{- $steps = append $steps (concat (list "node" "decommission" (printf "%s-%v" $name $ordinal)) $options) }}
 {{- end }}
-{{- $pod := include "rookery.commandPod" (dict "root" . "commands" $steps "credentials" true "retryOn" "7") }}
-{{ include "rookery.hookJob" (dict "root" . "name" "decommission" "hook" "pre-upgrade" "backoffLimit" 2 "pod" $pod) }}
+{{- /* A node that was just removed stays in the Service for a few seconds, and answers that it is unavailable (4). */}}
+{{- $pod := include "rookery.commandPod" (dict "root" . "commands" $steps "credentials" true "retryOn" "4,7" "retryFor" "2m") }}
+{{ include "rookery.hookJob" (dict "root" . "name" "decommission" "hook" "pre-upgrade" "backoffLimit" 1 "pod" $pod) }}
 {{- end }}
