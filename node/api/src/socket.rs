@@ -116,6 +116,6 @@ mod tests {
         assert_eq!(fs::read(&path).expect("there"), b"dear");
         let long = dir.path().join("x".repeat(200));
         let error = AdminSocket::bind(&long).map(drop).expect_err("too long").to_string();
-        assert!(error.contains("too long for a socket; set api.socket"), "{error}");
+        assert!(error.contains("shorter") && error.contains("set api.socket"), "{error}");
     }
 }

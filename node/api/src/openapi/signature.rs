@@ -23,14 +23,14 @@ pub(crate) trait Signature<I> {
 
 /// An argument of a handler. By default, callers send nothing for it.
 #[diagnostic::on_unimplemented(
-    note = "admin/openapi/signature.rs describes what each argument takes from a request"
+    note = "openapi/signature.rs describes what each argument takes from a request"
 )]
 pub(crate) trait Input {
     fn describe(_: &mut Operation<'_>) {}
 }
 
 /// The response type of a handler.
-#[diagnostic::on_unimplemented(note = "admin/openapi/signature.rs describes the response types")]
+#[diagnostic::on_unimplemented(note = "openapi/signature.rs describes the response types")]
 pub(crate) trait Output {
     fn describe(operation: &mut Operation<'_>);
 }
