@@ -309,7 +309,7 @@ fn a_shell_completes_commands_and_options() {
 fn every_command_has_a_manual_page() {
     fn names(command: &clap::Command, prefix: &str, all: &mut Vec<String>) {
         let name = format!("{prefix}{}", command.get_name());
-        for below in command.get_subcommands() {
+        for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
             names(below, &format!("{name}-"), all);
         }
         all.push(format!("{name}.1"));
