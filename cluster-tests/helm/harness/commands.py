@@ -1,6 +1,7 @@
 """Runs programs."""
 
 import os
+import re
 import shlex
 import subprocess
 import time
@@ -11,6 +12,8 @@ from pathlib import Path
 from .checks import POLL_S, TIMEOUT_S, Failed, expect_in
 
 KUBE = Path(__file__).parents[1] / "kube"
+# Failures to connect, after which nothing has been published.
+UNAVAILABLE = re.compile("refuses the connection: Server unavailable|Connection refused")
 
 
 class CommandFailed(Failed):
@@ -34,15 +37,15 @@ def run(*command: str | Path, stdin: str = "") -> str:
     return done.stdout
 
 
-def run_client(*command: str | Path) -> str:
+def run_client(*command: str | Path, stdin: str = "") -> str:
     """Like `run`, for an MQTT client. A node that is starved of CPU loses its lease and refuses connections for a
-    moment, so this retries as real clients do. Nothing was published in that case."""
+    moment, and kube-proxy learns of a ready pod late, so this retries as real clients do."""
     deadline = time.monotonic() + TIMEOUT_S
     while True:
         try:
-            return run(*command)
+            return run(*command, stdin=stdin)
         except CommandFailed as error:
-            if "refuses the connection: Server unavailable" not in error.output or time.monotonic() > deadline:
+            if not UNAVAILABLE.search(error.output) or time.monotonic() > deadline:
                 raise
         time.sleep(POLL_S)
 

@@ -82,6 +82,12 @@ class Namespace:
         container = self.container_status(pod)["containerID"].removeprefix("containerd://")
         run("ctr", "--namespace=k8s.io", "tasks", "kill", f"--signal={number.name}", container)
 
+    def crash(self, pod: str) -> None:
+        """Kills the main process of a pod and waits until the kubelet has restarted it."""
+        restarts = self.container_status(pod)["restartCount"]
+        self.send(pod, signal.SIGKILL)
+        eventually(f"{pod} has restarted", lambda: self.container_status(pod)["restartCount"] > restarts)
+
     def volume(self, claim: str) -> Path:
         """The directory behind a bound claim."""
         return Path(self.get("pv", self.get("pvc", claim)["spec"]["volumeName"])["spec"]["local"]["path"])

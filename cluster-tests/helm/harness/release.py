@@ -7,11 +7,12 @@ from typing import Any
 from chart import CHART
 
 from .checks import TIMEOUT_S, eventually, expect_equal
-from .commands import run, run_client
+from .commands import binary, run, run_client
 from .namespace import Namespace
 
 NODES = "--selector=app.kubernetes.io/component=node"
 LOGIN = ("--username=rookery", "--password-file=/run/secrets/rookery/password")
+CLIENT = ("--qos=1", "--timeout=60s")
 # Pods are replaced within seconds, and any number of them fits on two cores.
 FAST = {"minReadySeconds": 1, "drain": {"timeoutSeconds": 20}, "resources": {"requests": {"cpu": "10m"}}}
 
@@ -28,7 +29,8 @@ class Release(Namespace):
 
     def helm(self, verb: str, *arguments: str | Path, stdin: str = "") -> str:
         command = [self.helm_executable, *verb.split(), "rookery", *arguments, f"--namespace={self.name}"]
-        return run(*command, stdin=stdin)
+        # By default, Helm keeps only ten revisions to roll back to.
+        return run("env", "HELM_MAX_HISTORY=0", *command, stdin=stdin)
 
     def install(self, *options: str, **values: Any) -> str:
         return self._deploy("install", options, values)
@@ -47,14 +49,23 @@ class Release(Namespace):
         self.helm("uninstall")
         eventually("all nodes have stopped", lambda: not self.names("pods", NODES))
 
-    def rookery(self, ordinal: int, *arguments: str) -> str:
+    def rookery(self, ordinal: int, *arguments: str, stdin: str = "") -> str:
         """Runs the CLI in the pod of a node."""
-        return self.kubectl("exec", f"rookery-{ordinal}", "--container=rookery", "--", "rookery", *arguments)
+        return run(*self._cli(ordinal), *arguments, stdin=stdin)
 
     def mqtt(self, ordinal: int, verb: str, *arguments: str) -> str:
-        """Publishes or subscribes at QoS 1 in the pod of a node, as the first user."""
-        execute = ["kubectl", f"--namespace={self.name}", "exec", f"rookery-{ordinal}", "--container=rookery", "--"]
-        return run_client(*execute, "rookery", "mqtt", verb, "--qos=1", "--timeout=60s", *LOGIN, *arguments)
+        """Publishes or subscribes in the pod of a node, as the first user."""
+        return run_client(*self._cli(ordinal), "mqtt", verb, *CLIENT, *LOGIN, *arguments)
+
+    def _cli(self, ordinal: int) -> list[str]:
+        pod = f"rookery-{ordinal}"
+        return ["kubectl", f"--namespace={self.name}", "exec", "--stdin", pod, "--container=rookery", "--", "rookery"]
+
+    def publish_as(self, user: str, password: str, topic: str) -> None:
+        """Publishes from outside the pods, through the Service."""
+        login = (f"--username={user}", "--password-file=-")
+        host = f"--host={self.service_address()}"
+        run_client(binary(), "mqtt", "pub", host, *CLIENT, *login, topic, "hello", stdin=f"{password}\n")
 
     def query(self, *arguments: str) -> Any:
         return json.loads(self.rookery(0, *arguments, "--output=json"))
@@ -67,6 +78,9 @@ class Release(Namespace):
 
     def data_claims(self) -> list[str]:
         return [name for name in self.names("pvc") if name.startswith("data-")]
+
+    def delete_data(self) -> None:
+        self.kubectl("delete", "pvc", *self.data_claims())
 
     def pod_uids(self) -> dict[str, str]:
         return {pod["metadata"]["name"]: pod["metadata"]["uid"] for pod in self.items("pods", NODES)}
@@ -84,6 +98,10 @@ class Release(Namespace):
             return status.get("observedGeneration") == nodes["metadata"]["generation"] and counts == {count}
 
         eventually(f"{count} pods are up to date and ready", is_rolled_out)
+        expect_equal("members", self.members(count), [f"rookery-{ordinal}" for ordinal in range(count)])
+
+    def members(self, count: int) -> list[str]:
+        """Waits until the cluster is healthy with this many nodes."""
         wait = ("cluster", "status", "--wait", f"--nodes={count}", "--timeout=20s")
-        members = eventually("the cluster is healthy", lambda: self.query(*wait))["members"]
-        expect_equal("members", sorted(member["name"] for member in members), [f"rookery-{n}" for n in range(count)])
+        status = eventually("the cluster is healthy", lambda: self.query(*wait))
+        return sorted(member["name"] for member in status["members"])

@@ -1,9 +1,7 @@
 """Crashes, a lost volume, a rollout and a reinstallation lose nothing."""
 
-import signal
-
 from harness import data
-from harness.checks import eventually, expect, expect_equal, step
+from harness.checks import expect, expect_equal, step
 from harness.load import under_load
 from harness.release import Release
 
@@ -15,9 +13,7 @@ def run(release: Release) -> None:
         data.fill(release)
     with under_load(release):
         with step("kill -9 a node"):
-            restarts = release.container_status("rookery-2")["restartCount"]
-            release.send("rookery-2", signal.SIGKILL)
-            eventually("it has restarted", lambda: release.container_status("rookery-2")["restartCount"] > restarts)
+            release.crash("rookery-2")
             release.expect_nodes(3)
         with step("replace a volume"):
             release.replace_volume("rookery-1")

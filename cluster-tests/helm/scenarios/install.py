@@ -1,14 +1,14 @@
-"""What a new installation offers: its notes, metrics, `helm test`, and checks of later values."""
+"""What a new installation offers: its notes, dashboard, metrics, `helm test`, and checks of later values."""
 
-import http.client
 import re
 import shlex
-import socket
-import ssl
 from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlsplit
 
-from harness.checks import TIMEOUT_S, eventually, expect, expect_equal, step
-from harness.commands import refused, run_client, self_signed_certificate
+from harness.api import Api
+from harness.checks import eventually, expect_equal, expect_in, step
+from harness.commands import background, refused, run_client, self_signed_certificate
+from harness.commands import run as run_command
 from harness.release import Release
 
 
@@ -20,8 +20,10 @@ def run(release: Release) -> None:
         release.expect_nodes(3)
     with step("send a first message as the notes say"):
         send_first_message(release, notes)
-    with step("helm test"):
-        release.helm("test")
+    with step("open the dashboard as the notes say"):
+        open_dashboard(release, notes)
+    with step("helm test --logs"):
+        expect_in("it works", release.helm("test", "--logs"))
     with step("scrape every node as the ServiceMonitor says"):
         scrape(release)
     with step("refuse values that cannot be rolled out"):
@@ -32,6 +34,8 @@ def run(release: Release) -> None:
             release.upgrade(existingSecret="half")
         # The same size in another unit.
         release.upgrade("--dry-run=server", "--set=persistence.size=10240Mi")
+    with step("the Ingress of the dashboard leads to the dashboard"):
+        follow_ingress(release)
     with step("helm test with TLS listeners only"):
         test_over_tls(release)
 
@@ -64,23 +68,48 @@ def send_first_message(release: Release, notes: str) -> None:
     expect_equal("output of the subscriber", received.result(), "hello/world it works\n")
 
 
+def open_dashboard(release: Release, notes: str) -> None:
+    (url,) = re.findall(r"https://localhost:\d+/", notes)
+    (forward,) = re.findall(r"kubectl .* port-forward service/rookery-api .*", notes)
+    (print_token,) = re.findall(r"kubectl .*api-token.*", notes)
+    token = run_command("bash", "-o", "pipefail", "-c", print_token)
+    output = release.folder / "port-forward.log"
+    with background(*shlex.split(forward), output=output):
+        eventually("the port is forwarded", lambda: "Forwarding from" in output.read_text())
+        api = Api("127.0.0.1", urlsplit(url).port or 443, "localhost", release.secret("rookery-api-tls", "ca.crt"))
+        expect_in("<html", api.get("/"))
+        expect_in("rookery", api.get("/api/v1/users", token))
+
+
+def follow_ingress(release: Release) -> None:
+    """There is no ingress controller, so this does its part."""
+    host = "rookery.example.org"
+    release.upgrade(dashboard={"ingress": {"enabled": True, "host": host, "tlsSecret": "dashboard-tls"}})
+    (rule,) = release.get("ingress", "rookery-dashboard")["spec"]["rules"]
+    expect_equal("host", rule["host"], host)
+    backends = {path["path"]: path["backend"]["service"] for path in rule["http"]["paths"]}
+    for prefix, path in (("/", "/"), ("/api/v1", "/api/v1/users")):
+        name = backends[prefix]["name"]
+        address = release.get("service", name)["spec"]["clusterIP"]
+        port = service_port(release, name, backends[prefix]["port"]["name"])
+        api = Api(address, port, f"{name}.{release.name}.svc", release.secret("rookery-api-tls", "ca.crt"))
+        api.get(path, release.secret("rookery", "api-token"))
+
+
 def scrape(release: Release) -> None:
     """Scrapes like Prometheus: by pod IP, trusting only the configured CA."""
     (endpoint,) = release.get("servicemonitor", "rookery")["spec"]["endpoints"]
     expect_equal("scheme", endpoint["scheme"], "https")
-    ports = release.get("service", "rookery-api")["spec"]["ports"]
-    (port,) = (port["port"] for port in ports if port["name"] == endpoint["port"])
-    tls = endpoint["tlsConfig"]
-    context = ssl.create_default_context(cadata=release.secret(tls["ca"]["secret"]["name"], tls["ca"]["secret"]["key"]))
+    port, tls = service_port(release, "rookery-api", endpoint["port"]), endpoint["tlsConfig"]
+    authority = release.secret(tls["ca"]["secret"]["name"], tls["ca"]["secret"]["key"])
     for ordinal in range(3):
-        tcp = socket.create_connection((release.address(f"rookery-{ordinal}"), port), TIMEOUT_S)
-        node = http.client.HTTPConnection(tls["serverName"])
-        node.sock = context.wrap_socket(tcp, server_hostname=tls["serverName"])
-        node.request("GET", endpoint["path"])
-        response = node.getresponse()
-        text = response.read().decode()
-        expect(response.status == 200 and "rookery_leader" in text, f"the response is {response.status}: {text}")
-        node.close()
+        api = Api(release.address(f"rookery-{ordinal}"), port, tls["serverName"], authority)
+        expect_in("rookery_leader", api.get(endpoint["path"]))
+
+
+def service_port(release: Release, service: str, name: str) -> int:
+    (port,) = (port["port"] for port in release.get("service", service)["spec"]["ports"] if port["name"] == name)
+    return port
 
 
 def test_over_tls(release: Release) -> None:
