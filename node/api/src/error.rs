@@ -27,8 +27,8 @@ impl ApiError {
         Self { kind, message: message.into(), place: None }
     }
 
-    pub fn invalid(message: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Invalid, message)
+    pub fn invalid(message: impl std::fmt::Display) -> Self {
+        Self::new(ErrorKind::Invalid, message.to_string())
     }
 }
 

@@ -70,33 +70,27 @@ pub fn read_acl(acl: &Value) -> Result<Rules, RuleError> {
             items.iter().map(rule).collect::<Result<_, _>>()?
         }
         Value::Object(_) => lists(&Lists::deserialize(acl).map_err(unreadable)?)?,
-        Value::Array(items) => return Err(too_many(items.len())),
-        _ => return Err(RuleError("rules are a list or an object with pub, sub and all".to_owned())),
+        Value::Array(items) => return Err(RuleError::TooMany(items.len())),
+        _ => return Err(RuleError::NotAnAcl),
     };
     Ok(Rules(rules.into()))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "as map_err wants it")]
 fn unreadable(error: serde_json::Error) -> RuleError {
-    RuleError(error.to_string())
-}
-
-fn too_many(count: usize) -> RuleError {
-    RuleError(format!("{count} rules; at most {RULES_MAX} are allowed"))
+    RuleError::Json(error.to_string())
 }
 
 fn rule(item: &Value) -> Result<Rule, RuleError> {
     if let Value::String(line) = item {
         let rule = Rule::read(line)?;
         if !rule.is_for_everybody() {
-            return Err(RuleError(format!(
-                "{line:?} has a condition on the client, but it applies to this client alone"
-            )));
+            return Err(RuleError::ClientCondition(line.clone()));
         }
         return Ok(rule);
     }
     if !item.is_object() {
-        return Err(RuleError("a rule is a line or an object".to_owned()));
+        return Err(RuleError::NotARule);
     }
     let entry = Entry::deserialize(item).map_err(unreadable)?;
     let (effect, publish) = match entry.permission {
@@ -111,7 +105,7 @@ fn rule(item: &Value) -> Result<Rule, RuleError> {
     };
     let topics = entry.topic.map_or(entry.topics, |topic| vec![topic]);
     if topics.is_empty() {
-        return Err(RuleError("a rule without a topic".to_owned()));
+        return Err(RuleError::NoTopic);
     }
     let topics = topics.iter().map(|text| topic(text)).collect::<Result<_, _>>()?;
     Ok(Rule::new(effect, actions, topics).at_qos(&qos(&entry.qos)?).of_retained(retained(&entry.retain)?))
@@ -122,7 +116,7 @@ fn qos(value: &Value) -> Result<Vec<QoS>, RuleError> {
     let level = |level: &Value| {
         let number = level.as_u64().or_else(|| level.as_str()?.trim().parse().ok());
         let qos = number.and_then(|number| QoS::from_u8(number.try_into().ok()?));
-        qos.ok_or_else(|| RuleError(format!("there is no QoS {level}")))
+        qos.ok_or_else(|| RuleError::Qos(level.clone()))
     };
     match value {
         Value::Null => Ok(Vec::new()),
@@ -139,14 +133,14 @@ fn retained(value: &Value) -> Result<Option<bool>, RuleError> {
         "null" | "all" => Ok(None),
         "true" | "1" => Ok(Some(true)),
         "false" | "0" => Ok(Some(false)),
-        _ => Err(RuleError(format!("retain is true, false or all, not {value}"))),
+        _ => Err(RuleError::Retain(value.clone())),
     }
 }
 
 fn lists(lists: &Lists) -> Result<Vec<Rule>, RuleError> {
     let count = lists.publish.len() + lists.subscribe.len() + lists.all.len();
     if count > RULES_MAX {
-        return Err(too_many(count));
+        return Err(RuleError::TooMany(count));
     }
     let publish = Actions::PUBLISH.and(Actions::RETAIN);
     let mut rules = Vec::new();

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use util::settings::Unexpected;
 
 use super::{Network, canonical, is_same_name};
 
@@ -16,18 +17,29 @@ pub enum Banned {
     Network(Network),
 }
 
+/// Why a ban cannot be parsed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BanError {
+    #[error("{0:?} cannot be banned, but client, user and address can")]
+    UnknownKind(String),
+    #[error("a {kind} has a name")]
+    EmptyName { kind: String },
+    #[error(transparent)]
+    Address(#[from] Unexpected),
+}
+
 impl Banned {
     /// `kind`: `client`, `user` or `address`.
     ///
     /// # Errors
-    /// The kind is unknown, or the value does not fit it; for a person.
-    pub fn parse(kind: &str, value: &str) -> Result<Self, String> {
+    /// The kind is unknown, or the value does not fit it.
+    pub fn parse(kind: &str, value: &str) -> Result<Self, BanError> {
         match kind {
-            "client" | "user" if value.is_empty() => Err(format!("a {kind} has a name")),
+            "client" | "user" if value.is_empty() => Err(BanError::EmptyName { kind: kind.into() }),
             "client" => Ok(Self::Client(value.into())),
             "user" => Ok(Self::User(value.into())),
-            "address" => value.parse().map(Self::Network),
-            _ => Err(format!("{kind:?} cannot be banned, but client, user and address can")),
+            "address" => Ok(Self::Network(value.parse()?)),
+            _ => Err(BanError::UnknownKind(kind.into())),
         }
     }
 
@@ -63,10 +75,10 @@ impl Banned {
 }
 
 impl TryFrom<String> for Banned {
-    type Error = String;
+    type Error = BanError;
 
     /// The reverse of `Display`.
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, BanError> {
         let (kind, value) = text.split_once(' ').unwrap_or((&text, ""));
         Self::parse(kind, value)
     }

@@ -10,16 +10,31 @@ use util::text::glob;
 /// Longest word for a kind of device.
 const DEVICE_MAX_BYTES: usize = 32;
 
+const EXPECTED_RULE: &str = "expected KIND=PATTERN such as \"web=web-*\"";
+
+/// Why a kind of device, or a [`DeviceRule`], cannot be parsed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DeviceError {
+    #[error("a kind of device is a word of at most {DEVICE_MAX_BYTES} letters, digits, '.', '_' and '-'")]
+    BadKind,
+    #[error("{why} in {0:?}: {EXPECTED_RULE}", why = Self::BadKind)]
+    BadKindInRule(String),
+    #[error("no '=' in {0:?}: {EXPECTED_RULE}")]
+    NoSeparator(String),
+    #[error("no pattern of client ids in {0:?}: {EXPECTED_RULE}")]
+    NoPattern(String),
+}
+
 /// Checks a word for a kind of device.
 ///
 /// # Errors
 /// It has characters that do not fit into topics and logs everywhere, or is too long.
-pub fn read_device(word: &str) -> Result<Arc<str>, String> {
+pub fn read_device(word: &str) -> Result<Arc<str>, DeviceError> {
     let fits = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
     if !word.is_empty() && word.len() <= DEVICE_MAX_BYTES && word.bytes().all(fits) {
         return Ok(word.into());
     }
-    Err(format!("a kind of device is a word of at most {DEVICE_MAX_BYTES} letters, digits, '.', '_' and '-'"))
+    Err(DeviceError::BadKind)
 }
 
 /// `KIND=PATTERN`: clients whose id matches have this kind of device. `*` stands for any text.
@@ -37,16 +52,16 @@ impl DeviceRule {
 }
 
 impl FromStr for DeviceRule {
-    type Err = String;
+    type Err = DeviceError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = |what: &str| format!("{what} in {text:?}: expected KIND=PATTERN such as \"web=web-*\"");
-        let (kind, pattern) = text.split_once('=').ok_or_else(|| wrong("no '='"))?;
+    fn from_str(text: &str) -> Result<Self, DeviceError> {
+        let (kind, pattern) = text.split_once('=').ok_or_else(|| DeviceError::NoSeparator(text.into()))?;
         let pattern = pattern.trim();
         if pattern.is_empty() {
-            return Err(wrong("no pattern of client ids"));
+            return Err(DeviceError::NoPattern(text.into()));
         }
-        Ok(Self { kind: read_device(kind.trim()).map_err(|why| wrong(&why))?, pattern: pattern.into() })
+        let kind = read_device(kind.trim()).map_err(|_| DeviceError::BadKindInRule(text.into()))?;
+        Ok(Self { kind, pattern: pattern.into() })
     }
 }
 
@@ -76,7 +91,7 @@ mod tests {
         assert_eq!(rules[0].to_string(), "web=web-*");
         for (wrong, why) in [("web", "no '='"), ("web=", "no pattern"), ("=x", "a word"), ("a b=x", "a word")]
         {
-            let error = wrong.parse::<DeviceRule>().expect_err(wrong);
+            let error = wrong.parse::<DeviceRule>().expect_err(wrong).to_string();
             assert!(error.contains(why), "{error}");
         }
         assert!(read_device(&"x".repeat(33)).is_err());

@@ -39,11 +39,11 @@ mod users;
 pub use access::{Access, ClientIds, Denied};
 pub use acl::{RULES_MAX, read_acl};
 pub use authenticator::{Authenticator, Count, Judge, Login, Password, Principal, Verdict};
-pub use bans::Banned;
+pub use bans::{BanError, Banned};
 pub use certificate::{Certificate, UnreadableCertificate};
 pub use certified::{CertificateAuthenticator, CertificateName};
 pub use chain::Chain;
-pub use device::{DeviceRule, read_device};
+pub use device::{DeviceError, DeviceRule, read_device};
 pub use directory::{Directory, User};
 pub use exchange::{Exchange, Failure, Mechanism, NONCE_BYTES, Nonce, Outcome, Reply};
 pub use guesses::{FailureHistory, Guess, LoginFailures, LoginThrottle, TOO_MANY};
@@ -51,10 +51,13 @@ pub use network::Network;
 pub use passwords::{BadHash, PasswordHash, Passwords, SALT_BYTES};
 pub use prepare::{NotPrepared, canonical, is_same_name, prepare};
 pub use role::Role;
-pub use rules::{Actions, Ask, Effect, Membership, Rule, RuleError, Rules, Subject, TopicPattern};
+pub use rules::{
+    Actions, Ask, Effect, Membership, Rule, RuleError, RuleSyntaxError, Rules, Subject, TopicPattern,
+};
 pub use secret::SecretHash;
-pub use setting::BadSetting;
-pub use setting::{Stamp, read_secret, stamp};
+pub use setting::{BadSetting, Stamp, read_secret, stamp};
 pub use settings::{AllowedAlgorithm, HttpAuthConfig, JwtConfig};
-pub use subscriptions::{Claim, SUBSCRIPTIONS_MAX, SubscriptionTemplate, TemplateValues, read_subscriptions};
-pub use users::{FileAndClusterUsers, UserTable, Users, UsersFileError};
+pub use subscriptions::{
+    Claim, SUBSCRIPTIONS_MAX, SubscriptionError, SubscriptionTemplate, TemplateValues, read_subscriptions,
+};
+pub use users::{FileAndClusterUsers, UserLineError, UserTable, Users, UsersFileError};

@@ -4,10 +4,42 @@ use std::collections::HashSet;
 
 use util::text;
 
-use super::{Actions, Effect, PasswordHash, Rule, TopicPattern};
+use super::{Actions, BadHash, Effect, PasswordHash, Rule, RuleError, TopicPattern};
 
-/// A line's number, from 1, and a message about it. Never contains a hash.
-pub type Line = (usize, String);
+/// A line's number, from 1, and why it is skipped or refused.
+pub type Line = (usize, LineError);
+
+/// Why a line cannot be converted. Never contains a hash.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LineError {
+    #[error("skipped, since it is not of the form NAME:HASH")]
+    NoSeparator,
+    #[error("skipped, since it has no name")]
+    NoName,
+    #[error("skipped, since an earlier line has the same user")]
+    DuplicateUser,
+    #[error(
+        "what follows the name {name:?} {error}; `mosquitto_passwd FILE NAME` sets a new password, or take the \
+         line away and use `rookery users add` (not mosquitto_passwd -U, which would hash the hashes of the \
+         other users)"
+    )]
+    Hash { name: String, error: BadHash },
+    #[error("expected user, topic or pattern, not {0:?}")]
+    UnknownKeyword(String),
+    #[error("nothing after {0:?}")]
+    NoValue(String),
+    #[error("the user {0:?}: in a rule '*' stands for any text")]
+    WildcardUser(String),
+    #[error("{0:?} is not an access type of mosquitto: read, write, readwrite or deny")]
+    UnknownAccess(String),
+    #[error(
+        "{0:?} is skipped: to mosquitto this is plain text, but in a rule it would stand for the client's name \
+         or id, as after \"pattern\" (%u, %c)"
+    )]
+    LiteralPlaceholder(String),
+    #[error(transparent)]
+    Topic(RuleError),
+}
 
 /// The content of a file.
 #[derive(Debug, PartialEq, Eq)]
@@ -23,35 +55,28 @@ pub struct Read<T> {
 /// All lines that are wrong.
 pub fn users(text: &str) -> Result<Read<(String, PasswordHash)>, Vec<Line>> {
     let (mut found, mut names) = (Vec::new(), HashSet::new());
-    let (mut passed_over, mut wrong) = (Vec::new(), Vec::new());
+    let (mut skipped, mut errors) = (Vec::new(), Vec::new());
     for (number, line) in text::lines(text) {
         let Some((name, hash)) = line.split_once(':') else {
-            passed_over.push((number, "skipped, since it is not of the form NAME:HASH".to_owned()));
+            skipped.push((number, LineError::NoSeparator));
             continue;
         };
         let (name, hash) = (name.trim(), hash.split(':').next().unwrap_or_default().trim());
         if name.is_empty() || !names.insert(name) {
-            let why = if name.is_empty() { "it has no name" } else { "an earlier line has the same user" };
-            passed_over.push((number, format!("skipped, since {why}")));
+            let why = if name.is_empty() { LineError::NoName } else { LineError::DuplicateUser };
+            skipped.push((number, why));
             continue;
         }
         match hash.parse() {
             Ok(hash) => found.push((name.to_owned(), hash)),
-            Err(error) => wrong.push((
-                number,
-                format!(
-                    "what follows the name {name:?} {error}; `mosquitto_passwd FILE NAME` sets a new password, or take \
-                     the line away and use `rookery users add` (not mosquitto_passwd -U, which would hash the hashes of \
-                     the other users)"
-                ),
-            )),
+            Err(error) => errors.push((number, LineError::Hash { name: name.into(), error })),
         }
     }
     if found.is_empty() {
-        wrong.append(&mut passed_over);
-        wrong.sort();
+        errors.append(&mut skipped);
+        errors.sort_by_key(|(number, _)| *number);
     }
-    if wrong.is_empty() { Ok(Read { found, skipped: passed_over }) } else { Err(wrong) }
+    if errors.is_empty() { Ok(Read { found, skipped }) } else { Err(errors) }
 }
 
 /// The rules of an ACL file, in the order in which mosquitto decides: a user's own topics before patterns,
@@ -65,24 +90,22 @@ pub fn users(text: &str) -> Result<Read<(String, PasswordHash)>, Vec<Line>> {
 pub fn rules(text: &str) -> Result<Read<Rule>, Vec<Line>> {
     let mut user: Option<&str> = None;
     let mut rules: [Vec<Rule>; 4] = Default::default();
-    let (mut passed_over, mut wrong) = (Vec::new(), Vec::new());
+    let (mut skipped, mut errors) = (Vec::new(), Vec::new());
     for (number, line) in text::lines(text) {
         let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
         let rest = rest.trim();
         let is_pattern = word == "pattern";
         match word {
             "user" | "topic" | "pattern" if rest.is_empty() => {
-                wrong.push((number, format!("nothing after {word:?}")));
+                errors.push((number, LineError::NoValue(word.into())));
             }
             "user" if rest.contains('*') => {
-                wrong.push((number, format!("the user {rest:?}: in a rule '*' stands for any text")));
+                errors.push((number, LineError::WildcardUser(rest.into())));
             }
             "user" => user = Some(rest),
             "topic" | "pattern" => match access(rest) {
                 Ok((.., topic)) if is_literal(topic, is_pattern) => {
-                    let what = "skipped: to mosquitto this is plain text, but in a rule it would stand for \
-                                the client's name or id, as after \"pattern\" (%u, %c)";
-                    passed_over.push((number, format!("{topic:?} is {what}")));
+                    skipped.push((number, LineError::LiteralPlaceholder(topic.into())));
                 }
                 Ok((effect, actions, topic)) => match topic.parse::<TopicPattern>() {
                     Ok(topic) => {
@@ -94,14 +117,14 @@ pub fn rules(text: &str) -> Result<Read<Rule>, Vec<Line>> {
                         };
                         rules[2 * usize::from(is_pattern) + usize::from(effect == Effect::Allow)].push(rule);
                     }
-                    Err(error) => wrong.push((number, error.to_string())),
+                    Err(error) => errors.push((number, LineError::Topic(error))),
                 },
-                Err(error) => wrong.push((number, error)),
+                Err(error) => errors.push((number, error)),
             },
-            _ => wrong.push((number, format!("expected user, topic or pattern, not {word:?}"))),
+            _ => errors.push((number, LineError::UnknownKeyword(word.into()))),
         }
     }
-    if wrong.is_empty() { Ok(Read { found: rules.concat(), skipped: passed_over }) } else { Err(wrong) }
+    if errors.is_empty() { Ok(Read { found: rules.concat(), skipped }) } else { Err(errors) }
 }
 
 /// Whether the topic has a placeholder of our rules that is plain text to mosquitto.
@@ -111,7 +134,7 @@ fn is_literal(topic: &str, is_pattern: bool) -> bool {
 
 /// Parses `read`, `write`, `readwrite` or `deny`, and the topic after it, which may contain blanks. A single
 /// word is a topic.
-fn access(rest: &str) -> Result<(Effect, Actions, &str), String> {
+fn access(rest: &str) -> Result<(Effect, Actions, &str), LineError> {
     let Some((word, topic)) = rest.split_once(char::is_whitespace) else {
         return Ok((Effect::Allow, Actions::ANY, rest));
     };
@@ -120,11 +143,7 @@ fn access(rest: &str) -> Result<(Effect, Actions, &str), String> {
         "write" => (Effect::Allow, Actions::PUBLISH.and(Actions::RETAIN)),
         "readwrite" => (Effect::Allow, Actions::ANY),
         "deny" => (Effect::Deny, Actions::ANY),
-        _ => {
-            return Err(format!(
-                "{word:?} is not an access type of mosquitto: read, write, readwrite or deny"
-            ));
-        }
+        _ => return Err(LineError::UnknownAccess(word.into())),
     };
     Ok((effect, actions, topic.trim_start()))
 }
@@ -183,7 +202,7 @@ mod tests {
             let found = rules(text).expect_err(text);
             assert_eq!(found.len(), wrong.len(), "{found:?}");
             for ((number, said), (line, what)) in found.iter().zip(wrong) {
-                assert!(*number == line && said.contains(what), "{found:?}");
+                assert!(*number == line && said.to_string().contains(what), "{found:?}");
             }
         }
     }
@@ -191,12 +210,12 @@ mod tests {
     #[test]
     fn placeholders_that_are_text_to_mosquitto_are_skipped() {
         let text = "user ann\ntopic readwrite %u/x\ntopic a/${username}\ntopic b\npattern ${clientid}/c\npattern %c/d";
-        let Read { found, skipped: passed_over } = rules(text).expect("an ACL file");
+        let Read { found, skipped } = rules(text).expect("an ACL file");
         assert_eq!(
             found.iter().map(ToString::to_string).collect::<Vec<_>>(),
             ["allow user ann any b", "allow any %c/d"]
         );
-        assert_eq!(passed_over.iter().map(|(line, _)| *line).collect::<Vec<_>>(), [2, 3, 5]);
+        assert_eq!(skipped.iter().map(|(line, _)| *line).collect::<Vec<_>>(), [2, 3, 5]);
     }
 
     #[test]
@@ -206,13 +225,14 @@ mod tests {
         let text = format!(
             "# users\n\n  ann : {shown} \n  # more: of them\nbob\nann:{shown}\n:{shown}\nb c:{shown}:\n"
         );
-        let Read { found, skipped: passed_over } = users(&text).expect("a password file");
+        let Read { found, skipped } = users(&text).expect("a password file");
         assert_eq!(found, [("ann".to_owned(), hash.clone()), ("b c".to_owned(), hash)]);
-        assert_eq!(passed_over.iter().map(|(line, _)| *line).collect::<Vec<_>>(), [5, 6, 7]);
+        assert_eq!(skipped.iter().map(|(line, _)| *line).collect::<Vec<_>>(), [5, 6, 7]);
         let wrong = users("ann:plain\nx\nbob:plain").expect_err("passwords");
         assert_eq!(wrong.iter().map(|(line, _)| *line).collect::<Vec<_>>(), [1, 2, 3]);
         assert!(
-            wrong[0].1.contains("\"ann\"") && wrong.iter().all(|(_, said)| !said.contains("plain")),
+            wrong[0].1.to_string().contains("\"ann\"")
+                && wrong.iter().all(|(_, said)| !format!("{said} {said:?}").contains("plain")),
             "{wrong:?}"
         );
         assert_eq!(users("# nobody").map(|read| read.found.len()), Ok(0));

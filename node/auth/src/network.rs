@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use ipnet::{IpNet, Ipv4Net};
+use util::settings::Unexpected;
 
 /// An IP address or network. An IPv4-mapped IPv6 address counts as IPv4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,12 +38,12 @@ impl From<IpAddr> for Network {
 }
 
 impl FromStr for Network {
-    type Err = String;
+    type Err = Unexpected;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, Unexpected> {
         let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
         let network = network.map_err(|_| {
-            format!("expected an address or a network such as 10.1.2.3, 10.0.0.0/8 or fd00::/8, not {text:?}")
+            Unexpected::text("an address or a network such as 10.1.2.3, 10.0.0.0/8 or fd00::/8", text)
         })?;
         Ok(Self(canonical(network.trunc())))
     }
@@ -98,7 +99,7 @@ mod tests {
         assert_eq!(network("10.1.2.3/8").to_string(), "10.0.0.0/8");
         assert_eq!(network("10.1.2.3/32").to_string(), "10.1.2.3");
         for wrong in ["", "10.0.0", "10.0.0.0/33", "10.0.0.0/", "host", "::/129", "10.0.0.0/8 "] {
-            assert!(wrong.parse::<Network>().is_err_and(|e| e.contains("10.0.0.0/8")), "{wrong}");
+            assert!(wrong.parse::<Network>().is_err_and(|e| e.to_string().contains("10.0.0.0/8")), "{wrong}");
         }
     }
 }

@@ -1,12 +1,13 @@
-//! The roles of those who operate the cluster.
+//! The roles of the cluster's operators.
 
 use std::fmt;
 use std::str::FromStr;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use util::settings::Unexpected;
 
-/// Each may do what those before it may.
+/// Each role includes the permissions of the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -37,10 +38,10 @@ impl fmt::Display for Role {
 }
 
 impl FromStr for Role {
-    type Err = String;
+    type Err = Unexpected;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, Unexpected> {
         let role = Self::ALL.into_iter().find(|role| role.name() == text);
-        role.ok_or_else(|| format!("expected viewer, operator or admin, not {text:?}"))
+        role.ok_or_else(|| Unexpected::text("viewer, operator or admin", text))
     }
 }

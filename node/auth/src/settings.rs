@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use jsonwebtoken::Algorithm;
 use util::settings::{
-    Input, Setting, Values, quote, range, rule, section, text_of, unquoted, word_setting, written_setting,
+    Input, Setting, SettingError, Unexpected, Values, quote, range, rule, section, text_of, unquoted,
+    word_setting, written_setting,
 };
 use util::text;
 
@@ -137,8 +138,8 @@ section! {
     }
 }
 
-fn not_empty(name: &str) -> Result<(), String> {
-    if name.is_empty() { Err("must not be empty".to_owned()) } else { Ok(()) }
+fn not_empty(name: &str) -> Result<(), SettingError> {
+    if name.is_empty() { Err(SettingError::Empty) } else { Ok(()) }
 }
 
 word_setting!(CertificateName {
@@ -159,12 +160,11 @@ impl Setting for Password {
         Values::Text("a secret")
     }
 
-    fn read(input: &Input<'_>) -> Result<Self, String> {
+    fn read(input: &Input<'_>) -> Result<Self, SettingError> {
         match input {
             Input::Text(text) => Ok(Self::new(&text::secret(unquoted(text).as_bytes()))),
-            // The error does not repeat the value, which may be the secret.
             Input::Toml(value) => {
-                let text = value.as_str().ok_or("expected a string")?;
+                let text = value.as_str().ok_or(SettingError::SecretNotString)?;
                 Ok(Self::new(&text::secret(text.as_bytes())))
             }
         }
@@ -184,11 +184,11 @@ impl Setting for AllowedAlgorithm {
         Values::Text("an algorithm")
     }
 
-    fn read(input: &Input<'_>) -> Result<Self, String> {
+    fn read(input: &Input<'_>) -> Result<Self, SettingError> {
         let name = text_of(input, "the name of an algorithm in quotes")?;
         algorithm_of(name)
             .map(Self)
-            .ok_or_else(|| format!("expected an algorithm such as RS256, not {name:?}"))
+            .ok_or_else(|| Unexpected::text("an algorithm such as RS256", name).into())
     }
 
     fn show(&self) -> String {

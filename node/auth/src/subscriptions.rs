@@ -6,14 +6,15 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use mqtt::topic::{MAX_TOPIC_BYTES, parse_share, valid_filter};
+use mqtt::topic::{MAX_TOPIC_BYTES, TopicError, parse_share, valid_filter};
 use mqtt::{QoS, SubOptions};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 use util::settings::written_setting;
+use util::text::JsonError;
 
-use crate::rules::{value, words};
+use crate::rules::{RuleError, value, words};
 
 /// Most subscriptions of one list.
 pub const SUBSCRIPTIONS_MAX: usize = 256;
@@ -24,6 +25,46 @@ const DEFAULT: SubOptions =
 
 const FORM: &str =
     "FILTER [qos=0|1|2] [no_local] [retain_as_published] [retain_handling=0|1|2] such as \"inbox/%u qos=2\"";
+
+/// Why a [`SubscriptionTemplate`] cannot be parsed or filled.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SubscriptionError {
+    #[error(transparent)]
+    Quoting(#[from] RuleError),
+    #[error("no topic filter in {0:?}: expected {FORM}")]
+    NoFilter(String),
+    #[error("an unknown QoS in {0:?}: expected {FORM}")]
+    Qos(String),
+    #[error("an unknown retain_handling in {0:?}: expected {FORM}")]
+    RetainHandling(String),
+    #[error("an unknown option {option:?} in {text:?}: expected {FORM}")]
+    UnknownOption { option: String, text: String },
+    #[error("{0:?} is not a topic filter: {1}")]
+    BadFilter(String, TopicError),
+    #[error("{0:?} is a shared subscription, which cannot have no_local")]
+    SharedNoLocal(String),
+    #[error(
+        "{0:?} has an unknown placeholder; known are {known}, ${{claim.NAME}}",
+        known = PLACEHOLDERS.map(|(written, _)| written).join(", ")
+    )]
+    UnknownPlaceholder(String),
+    #[error("{placeholder} has no value")]
+    NoValue { placeholder: String },
+    #[error("the value {value:?} of {placeholder} is not a plain topic level")]
+    NotALevel { placeholder: String, value: String },
+    #[error("{0:?} begins with a value with '$'")]
+    ReservedPrefix(String),
+    #[error("subscriptions are a list")]
+    NotAList,
+    #[error("{0} subscriptions; at most {SUBSCRIPTIONS_MAX} are allowed")]
+    TooMany(usize),
+    #[error(transparent)]
+    Entry(JsonError),
+    #[error("a subscription with an unknown QoS")]
+    EntryQos,
+    #[error("retain_handling is 0, 1 or 2")]
+    EntryRetainHandling,
+}
 
 /// `FILTER [qos=1] [no_local] [retain_as_published] [retain_handling=1]`. The filter may have placeholders.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,22 +108,18 @@ const PLACEHOLDERS: [(&str, Placeholder<'_>); 7] = [
 ];
 const CLAIM: &str = "${claim.";
 
-/// The placeholder that `text` begins with, and its length. An error for one that nobody knows.
-fn placeholder(text: &str) -> Result<Option<(Placeholder<'_>, usize)>, String> {
+/// The placeholder that `text` begins with, and its length.
+fn placeholder(text: &str) -> Option<(Placeholder<'_>, usize)> {
     if let Some((written, found)) = PLACEHOLDERS.iter().find(|(written, _)| text.starts_with(written)) {
-        return Ok(Some((*found, written.len())));
+        return Some((*found, written.len()));
     }
-    if !text.starts_with("${") {
-        return Ok(None);
-    }
-    let claim = text.strip_prefix(CLAIM).and_then(|rest| rest.split_once('}')).map(|(name, _)| name);
-    match claim.filter(|name| !name.is_empty()) {
-        Some(name) => Ok(Some((Placeholder::Claim(name), CLAIM.len() + name.len() + 1))),
-        None => {
-            let known = PLACEHOLDERS.map(|(written, _)| written).join(", ");
-            Err(format!("an unknown placeholder; known are {known}, ${{claim.NAME}}"))
-        }
-    }
+    let (name, _) = text.strip_prefix(CLAIM)?.split_once('}')?;
+    (!name.is_empty()).then_some((Placeholder::Claim(name), CLAIM.len() + name.len() + 1))
+}
+
+fn check_filter(filter: &str) -> Result<(), SubscriptionError> {
+    let checked = valid_filter(filter, MAX_TOPIC_BYTES);
+    checked.map(drop).map_err(|error| SubscriptionError::BadFilter(filter.into(), error))
 }
 
 impl<'a> TemplateValues<'a> {
@@ -102,16 +139,14 @@ impl<'a> TemplateValues<'a> {
 
 impl SubscriptionTemplate {
     /// # Errors
-    /// The filter is none, or has an unknown placeholder.
-    pub fn new(filter: &str, options: SubOptions) -> Result<Self, String> {
-        let wrong = |what: String| format!("{filter:?} {what}");
-        valid_filter(filter, MAX_TOPIC_BYTES)
-            .map_err(|error| wrong(format!("is not a topic filter: {error}")))?;
+    /// The filter is invalid, or has an unknown placeholder.
+    pub fn new(filter: &str, options: SubOptions) -> Result<Self, SubscriptionError> {
+        check_filter(filter)?;
         if options.no_local && parse_share(filter).is_some() {
-            return Err(wrong("is a shared subscription, which cannot have no_local".to_owned()));
+            return Err(SubscriptionError::SharedNoLocal(filter.into()));
         }
         let template = Self { filter: filter.into(), options };
-        template.each(|_, _| Ok(())).map_err(|what| wrong(format!("has {what}")))?;
+        template.each(|_, _| Ok(()))?;
         Ok(template)
     }
 
@@ -149,7 +184,7 @@ impl SubscriptionTemplate {
     ///
     /// # Errors
     /// A placeholder has no value, or one that does not stay within its level.
-    pub fn fill(&self, values: &TemplateValues<'_>) -> Result<Box<str>, String> {
+    pub fn fill(&self, values: &TemplateValues<'_>) -> Result<Box<str>, SubscriptionError> {
         if !self.filter.contains(['%', '$']) {
             return Ok(self.filter.clone());
         }
@@ -160,36 +195,38 @@ impl SubscriptionTemplate {
                 return Ok(());
             };
             let value = values.of(placeholder).filter(|value| !value.is_empty());
-            let value = value.ok_or_else(|| format!("{text} has no value"))?;
+            let value = value.ok_or_else(|| SubscriptionError::NoValue { placeholder: text.into() })?;
             let is_level = !value.contains(['/', '+', '#']) && !value.contains(char::is_control);
             if !is_level {
-                return Err(format!("the value {value:?} of {text} is not a plain topic level"));
+                return Err(SubscriptionError::NotALevel { placeholder: text.into(), value: value.into() });
             }
             filter.push_str(value);
             Ok(())
         })?;
         // A value must not turn it into a filter of the server's topics, or a shared subscription.
-        let begins_anew = |part: fn(&str) -> &str| {
+        let gains_dollar = |part: fn(&str) -> &str| {
             let written = part(&self.filter);
             part(&filter).starts_with('$') && (!written.starts_with('$') || written.starts_with("${"))
         };
-        if begins_anew(|filter| filter) || begins_anew(inner) {
-            return Err(format!("{filter:?} begins with a value with '$'"));
+        if gains_dollar(|filter| filter) || gains_dollar(inner) {
+            return Err(SubscriptionError::ReservedPrefix(filter));
         }
-        valid_filter(&filter, MAX_TOPIC_BYTES)
-            .map_err(|error| format!("{filter:?} is not a topic filter: {error}"))?;
+        check_filter(&filter)?;
         Ok(filter.into())
     }
 
     /// Calls `f` with each piece of plain text and each placeholder, in their order.
     fn each<'a>(
         &'a self,
-        mut f: impl FnMut(&'a str, Option<Placeholder<'a>>) -> Result<(), String>,
-    ) -> Result<(), String> {
+        mut f: impl FnMut(&'a str, Option<Placeholder<'a>>) -> Result<(), SubscriptionError>,
+    ) -> Result<(), SubscriptionError> {
         let (mut rest, mut plain) = (&*self.filter, 0);
         while let Some(next) = rest[plain..].find(['%', '$']) {
             plain += next;
-            match placeholder(&rest[plain..])? {
+            match placeholder(&rest[plain..]) {
+                None if rest[plain..].starts_with("${") => {
+                    return Err(SubscriptionError::UnknownPlaceholder(self.filter().into()));
+                }
                 None => plain += 1,
                 Some((found, length)) => {
                     if plain > 0 {
@@ -214,24 +251,27 @@ fn qos(level: &str) -> Option<QoS> {
 }
 
 impl FromStr for SubscriptionTemplate {
-    type Err = String;
+    type Err = SubscriptionError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = |what: &str| format!("{what} in {text:?}: expected {FORM}");
-        let words = words(text).map_err(|error| error.to_string())?;
-        let Some((filter, words)) = words.split_first() else { return Err(wrong("no topic filter")) };
+    fn from_str(text: &str) -> Result<Self, SubscriptionError> {
+        let words = words(text)?;
+        let (filter, words) = words.split_first().ok_or_else(|| SubscriptionError::NoFilter(text.into()))?;
         let mut options = DEFAULT;
         for word in words {
             let handling = |level: &str| level.parse().ok().filter(|handling| *handling <= 2);
             match word.split_once('=') {
                 None if *word == "no_local" => options.no_local = true,
                 None if *word == "retain_as_published" => options.retain_as_published = true,
-                Some(("qos", level)) => options.qos = qos(level).ok_or_else(|| wrong("an unknown QoS"))?,
+                Some(("qos", level)) => {
+                    options.qos = qos(level).ok_or_else(|| SubscriptionError::Qos(text.into()))?
+                }
                 Some(("retain_handling", level)) => {
                     options.retain_handling =
-                        handling(level).ok_or_else(|| wrong("an unknown retain_handling"))?;
+                        handling(level).ok_or_else(|| SubscriptionError::RetainHandling(text.into()))?;
                 }
-                _ => return Err(wrong(&format!("an unknown option {word:?}"))),
+                _ => {
+                    return Err(SubscriptionError::UnknownOption { option: word.clone(), text: text.into() });
+                }
             }
         }
         Self::new(filter, options)
@@ -291,24 +331,23 @@ struct Entry {
 ///
 /// # Errors
 /// It has another form, or more than [`SUBSCRIPTIONS_MAX`] entries.
-pub fn read_subscriptions(list: &Value) -> Result<Arc<[SubscriptionTemplate]>, String> {
-    let Value::Array(items) = list else { return Err("subscriptions are a list".to_owned()) };
+pub fn read_subscriptions(list: &Value) -> Result<Arc<[SubscriptionTemplate]>, SubscriptionError> {
+    let Value::Array(items) = list else { return Err(SubscriptionError::NotAList) };
     if items.len() > SUBSCRIPTIONS_MAX {
-        return Err(format!("{} subscriptions; at most {SUBSCRIPTIONS_MAX} are allowed", items.len()));
+        return Err(SubscriptionError::TooMany(items.len()));
     }
     items.iter().map(read_one).collect()
 }
 
-fn read_one(item: &Value) -> Result<SubscriptionTemplate, String> {
+fn read_one(item: &Value) -> Result<SubscriptionTemplate, SubscriptionError> {
     if let Value::String(text) = item {
         return text.parse();
     }
-    let entry = Entry::deserialize(item).map_err(|error| util::text::without_values(&error.to_string()))?;
-    let qos =
-        entry.qos.map_or(Some(DEFAULT.qos), QoS::from_u8).ok_or("a subscription with an unknown QoS")?;
+    let entry = Entry::deserialize(item).map_err(|error| SubscriptionError::Entry(error.into()))?;
+    let qos = entry.qos.map_or(Some(DEFAULT.qos), QoS::from_u8).ok_or(SubscriptionError::EntryQos)?;
     let retain_handling = entry.retain_handling.unwrap_or(DEFAULT.retain_handling);
     if retain_handling > 2 {
-        return Err("retain_handling is 0, 1 or 2".to_owned());
+        return Err(SubscriptionError::EntryRetainHandling);
     }
     let Entry { filter, no_local, retain_as_published, .. } = entry;
     SubscriptionTemplate::new(&filter, SubOptions { qos, no_local, retain_as_published, retain_handling })
@@ -361,7 +400,7 @@ mod tests {
             ("a/${claim.x", "unknown placeholder"),
             ("$share/g/a no_local", "no_local"),
         ] {
-            let error = text.parse::<SubscriptionTemplate>().expect_err(text);
+            let error = text.parse::<SubscriptionTemplate>().expect_err(text).to_string();
             assert!(error.contains(what), "{text}: {error}");
         }
     }
@@ -399,7 +438,7 @@ mod tests {
             ("$share/g/%u/a", Some("$SYS")),
             ("a/${claim.org}", Some("ann")),
         ] {
-            let error = template(text).fill(&user(username)).expect_err(text);
+            let error = template(text).fill(&user(username)).expect_err(text).to_string();
             let named = ["${claim.org}", "%u", "${username}", "'$'"];
             assert!(named.iter().any(|name| error.contains(name)), "{error}");
         }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use util::text;
 
-use super::scram::{self, Shapes, Verifier};
-use super::{Directory, prepare};
+use super::scram::{self, BadVerifier, Shapes, Verifier};
+use super::{Directory, NotPrepared, prepare};
 
 /// Largest file of users that is read, bytes.
 const FILE_MAX_BYTES: u64 = 256 << 20;
@@ -72,6 +72,21 @@ pub struct UsersFileError {
     pub what: String,
 }
 
+/// Why a line of a users file is invalid. Never contains the verifier.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UserLineError {
+    #[error("expected NAME:{}$ITERATIONS:SALT$STOREDKEY:SERVERKEY", scram::NAME)]
+    Syntax,
+    #[error("the user name {0}")]
+    Name(NotPrepared),
+    #[error("a user name cannot begin with '#', which makes the line a comment")]
+    NameIsComment,
+    #[error("the user {name:?}: {error}")]
+    Verifier { name: String, error: BadVerifier },
+    #[error("the user {name:?} is in line {first} already")]
+    Duplicate { name: String, first: usize },
+}
+
 impl UserTable {
     /// Reads a file; see [`UserTable::parse`]. Blocks.
     ///
@@ -89,7 +104,7 @@ impl UserTable {
             return Err(error(None, format!("is larger than {FILE_MAX_BYTES} bytes")));
         }
         let text = text::decode_lines(&file).map_err(|e| error(None, e.to_string()))?;
-        Self::parse(&text).map_err(|(line, what)| error(Some(line), what))
+        Self::parse(&text).map_err(|(line, what)| error(Some(line), what.to_string()))
     }
 
     /// One user per line: the name, a colon and the [`Verifier`]. Empty lines and those that begin with `#`
@@ -97,12 +112,12 @@ impl UserTable {
     ///
     /// # Errors
     /// The number of the first line that is wrong, from 1, and what is wrong with it.
-    pub fn parse(text: &str) -> Result<Self, (usize, String)> {
+    pub fn parse(text: &str) -> Result<Self, (usize, UserLineError)> {
         let mut users: HashMap<Box<str>, (usize, Arc<Verifier>)> = HashMap::new();
         for (number, line) in text::lines(text) {
             let (name, verifier) = user(line).map_err(|what| (number, what))?;
-            if let Some((first, _)) = users.get(&*name) {
-                return Err((number, format!("the user {name:?} is in line {first} already")));
+            if let Some(&(first, _)) = users.get(&*name) {
+                return Err((number, UserLineError::Duplicate { name, first }));
             }
             users.insert(name.into(), (number, Arc::new(verifier)));
         }
@@ -124,24 +139,21 @@ impl UserTable {
     ///
     /// # Errors
     /// It is not a valid user name.
-    pub fn line(name: &str, verifier: &Verifier) -> Result<String, String> {
-        let name = prepare(name).map_err(|e| format!("the user name {e}"))?;
+    pub fn line(name: &str, verifier: &Verifier) -> Result<String, UserLineError> {
+        let name = prepare(name).map_err(UserLineError::Name)?;
         if name.starts_with('#') {
-            return Err("a user name cannot begin with '#', which makes the line a comment".to_owned());
+            return Err(UserLineError::NameIsComment);
         }
         Ok(format!("{name}:{verifier}"))
     }
 }
 
-/// Errors never repeat the verifier.
-fn user(line: &str) -> Result<(String, Verifier), String> {
+fn user(line: &str) -> Result<(String, Verifier), UserLineError> {
     // The name may hold colons, the verifier begins with its mechanism.
-    let Some((name, _)) = line.rsplit_once(&format!(":{}$", scram::NAME)) else {
-        return Err(format!("expected NAME:{}$ITERATIONS:SALT$STOREDKEY:SERVERKEY", scram::NAME));
-    };
-    let prepared = prepare(name).map_err(|e| format!("the user name {e}"))?;
-    let verifier = line[name.len() + 1..].parse().map_err(|e| format!("the user {name:?}: {e}"))?;
-    Ok((prepared, verifier))
+    let (name, _) = line.rsplit_once(&format!(":{}$", scram::NAME)).ok_or(UserLineError::Syntax)?;
+    let prepared = prepare(name).map_err(UserLineError::Name)?;
+    let verifier = line[name.len() + 1..].parse();
+    Ok((prepared, verifier.map_err(|error| UserLineError::Verifier { name: name.into(), error })?))
 }
 
 impl Users for UserTable {
@@ -184,6 +196,7 @@ mod tests {
             (format!("a:{VERIFIER}="), 1, "ServerKey must"),
         ] {
             let (number, said) = UserTable::parse(&text).expect_err(&text);
+            let said = format!("{said} {said:?}");
             assert_eq!(number, line, "{said}");
             assert!(said.contains(what) && !said.contains("WG5d"), "{said}");
         }

@@ -173,7 +173,7 @@ impl Broker {
                         id: 0,
                     });
                 }
-                Err(why) => self.note_skipped(conn, template.filter(), &why),
+                Err(why) => self.note_skipped(conn, template.filter(), &why.to_string()),
             }
         }
         // Those of groups differ from each other, and may be many.

@@ -1,6 +1,7 @@
 //! Text files that commands read.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::io::Read as _;
 use std::path::Path;
 
@@ -17,8 +18,7 @@ const MAX_BYTES: u64 = 64 << 20;
 /// # Errors
 /// It cannot be read, or is not text.
 pub fn text(path: &Path) -> Result<String, Failure> {
-    let failure =
-        |what: &dyn std::fmt::Display| Failure::new(Exit::Usage, format!("{}: {what}", path.display()));
+    let failure = |what: &dyn Display| Failure::new(Exit::Usage, format!("{}: {what}", path.display()));
     let mut file = Vec::new();
     let read = if path == Path::new("-") {
         std::io::stdin().lock().take(MAX_BYTES + 1).read_to_end(&mut file)
@@ -34,15 +34,15 @@ pub fn text(path: &Path) -> Result<String, Failure> {
 }
 
 /// A usage error about lines of a file, given with their numbers.
-pub fn usage_error(path: &Path, lines: &[(usize, String)]) -> Failure {
+pub fn usage_error(path: &Path, lines: &[(usize, impl Display)]) -> Failure {
     Failure::new(Exit::Usage, about(path, lines).join("\n"))
 }
 
 /// Prints notes about lines of a file.
-pub fn note(path: &Path, lines: &[(usize, String)]) {
+pub fn note(path: &Path, lines: &[(usize, impl Display)]) {
     about(path, lines).iter().for_each(|line| out::say(line));
 }
 
-fn about(path: &Path, lines: &[(usize, String)]) -> Vec<String> {
+fn about(path: &Path, lines: &[(usize, impl Display)]) -> Vec<String> {
     lines.iter().map(|(number, what)| format!("{}:{number}: {what}", path.display())).collect()
 }

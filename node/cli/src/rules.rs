@@ -77,7 +77,7 @@ pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
 /// Parses the rules of a file: one on each line, or the output of `rules ls`.
 pub(super) fn parse_file(text: &str) -> Result<Vec<Rule>, Vec<(usize, String)>> {
     if text.trim_start().starts_with('{') {
-        let list: RuleList = text::json(text.as_bytes()).map_err(|error| vec![(1, error)])?;
+        let list: RuleList = text::json(text.as_bytes()).map_err(|error| vec![(1, error.to_string())])?;
         return read(list.rules.iter().map(String::as_str).zip(1..).map(|(rule, number)| (number, rule)));
     }
     read(text::lines(text).map(|(number, line)| {

@@ -174,6 +174,6 @@ fn scram(name: &str, password_file: &Path, iterations: u32, format: Format) -> R
     let iterations = NonZeroU32::new(iterations).ok_or_else(|| usage("--iterations must not be 0"))?;
     let verifier = Verifier::derive(&password, &salt, iterations)
         .map_err(|error| usage(format!("the password {error}")))?;
-    let line = UserTable::line(name, &verifier).map_err(usage)?;
+    let line = UserTable::line(name, &verifier).map_err(|error| usage(error.to_string()))?;
     out::show(format, &ScramLine { user: name.to_owned(), line }, |scram| format!("{}\n", scram.line))
 }

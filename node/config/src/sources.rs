@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
-use util::settings::{Input, Section};
+use util::settings::{Input, Section, SettingError};
 
 use super::error::{Location, Problem, nearest};
 use super::origin::Origins;
@@ -64,10 +64,12 @@ impl Reader {
     }
 
     fn set_text(&mut self, path: &str, value: &str, place: Location, spell: impl Fn(&str) -> String) {
-        let result = self.set(path, &Input::Text(value), || place.clone());
-        if let Err(what) = result.unwrap_or_else(|| Err(unknown(&self.config, path, spell))) {
-            self.problems.push(Problem::new(place, what));
-        }
+        let what = match self.set(path, &Input::Text(value), || place.clone()) {
+            Some(Ok(())) => return,
+            Some(Err(error)) => error.to_string(),
+            None => unknown(&self.config, path, spell),
+        };
+        self.problems.push(Problem::new(place, what));
     }
 
     /// `None`: there is no such key.
@@ -76,7 +78,7 @@ impl Reader {
         path: &str,
         input: &Input<'_>,
         place: impl FnOnce() -> Location,
-    ) -> Option<Result<(), String>> {
+    ) -> Option<Result<(), SettingError>> {
         let (section, key) = path.rsplit_once('.')?;
         let result = self.config.section_mut(section)?.set(key, input)?;
         if result.is_ok() {

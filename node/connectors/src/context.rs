@@ -38,7 +38,7 @@ impl Secrets {
     ///
     /// # Errors
     /// This node does not have it. Says where it was looked for.
-    pub fn read(&self, name: &str) -> Result<Zeroizing<String>, String> {
+    pub(crate) fn read(&self, name: &str) -> Result<Zeroizing<String>, String> {
         check_name(name)?;
         let variable = format!("ROOKERY_SECRET_{}", name.to_ascii_uppercase().replace(['-', '.'], "_"));
         let bytes = if let Some(value) = env::var_os(&variable) {
@@ -63,7 +63,7 @@ impl Secrets {
     ///
     /// # Errors
     /// See [`Self::read`].
-    pub fn fill(&self, text: &str, encode: fn(&str) -> String) -> Result<Zeroizing<String>, String> {
+    pub(crate) fn fill(&self, text: &str, encode: fn(&str) -> String) -> Result<Zeroizing<String>, String> {
         replace(text, |name| Ok(encode(&self.read(name)?))).map(Zeroizing::new)
     }
 }
@@ -131,7 +131,7 @@ const METADATA: [&str; 8] = [
 impl Reach {
     /// # Errors
     /// The address is inside this machine or belongs to a metadata service, and the configuration does not allow it.
-    pub fn check(&self, address: IpAddr) -> Result<(), String> {
+    pub(crate) fn check(&self, address: IpAddr) -> Result<(), String> {
         let address = address.to_canonical();
         if self.allowed.iter().any(|network| network.contains(address)) {
             return Ok(());

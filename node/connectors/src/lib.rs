@@ -41,7 +41,7 @@ use sql::Row;
 pub use context::{Context, Reach, Secrets};
 pub use dial::dial;
 pub use options::{BadTarget, Options};
-pub use sources::{NAMES, Record, Source, source};
+pub use sources::{NAMES, Record, Source, SourceError, source};
 pub use target::Target;
 
 /// The user property that counts the flows that have passed a message on. It also goes through Kafka and Redis, so that

@@ -112,10 +112,7 @@ impl Options {
     /// It cannot be read, or names a column that the SELECT does not have.
     pub fn template(&mut self, name: &str, columns: Option<&[&str]>) -> Result<Option<Template>, BadTarget> {
         let read = |text: String| {
-            let template = Template::parse(&text).map_err(|error| error.to_string());
-            template
-                .and_then(|template| template.check(columns).map(|()| template))
-                .map_err(|error| BadTarget::option(name, error))
+            Template::checked(&text, columns).map_err(|e| BadTarget::option(name, e.to_string()))
         };
         self.text(name).map(read).transpose()
     }

@@ -109,8 +109,7 @@ impl Pattern {
                 without_secrets(placeholder)?;
                 pattern.parts.push(Part::Secret { name: name.into(), quoted });
             } else {
-                let template = Template::parse(placeholder).map_err(|error| error.to_string())?;
-                template.check(columns)?;
+                let template = Template::checked(placeholder, columns).map_err(|error| error.to_string())?;
                 if template.has_columns() {
                     pattern.parts.push(Part::Column { template, quoted });
                 } else {

@@ -227,9 +227,7 @@ impl Definition {
         let columns = statement.columns();
         let columns = columns.as_deref();
         let template = |field: &str, text: &str| {
-            let template = Template::parse(text).map_err(|error| BadFlow::new(field, error.to_string()))?;
-            template.check(columns).map_err(|error| BadFlow::new(field, error))?;
-            Ok(template)
+            Template::checked(text, columns).map_err(|error| BadFlow::new(field, error.to_string()))
         };
         let destination = match self.to.strip_prefix(TOPIC) {
             Some(topic) => {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{self, SHA256};
-use connectors::{BadTarget, Context, Record, Source, Target, source};
+use connectors::{BadTarget, Context, Record, Source, SourceError, Target, source};
 use futures::future::BoxFuture;
 use mqtt::Message;
 use tokio::time::sleep;
@@ -102,7 +102,7 @@ impl Backlog for Inflow {
         Box::pin(async move {
             self.reader.settle(count);
             if let Err(why) = self.reader.tell().await {
-                self.reader.flow.counters.trouble(&why);
+                self.reader.flow.counters.trouble(&why.to_string());
             }
         })
     }
@@ -139,7 +139,7 @@ impl Reader {
                     }
                 }
                 Err(why) => {
-                    self.flow.counters.trouble(&why);
+                    self.flow.counters.trouble(&why.to_string());
                     if !std::mem::replace(&mut self.is_away, true) {
                         tracing::warn!(flow = %self.flow.name, %why, "the flow cannot read: it tries again");
                     }
@@ -149,11 +149,11 @@ impl Reader {
         }
     }
 
-    async fn read(&mut self, max: usize) -> Result<Vec<Record>, String> {
+    async fn read(&mut self, max: usize) -> Result<Vec<Record>, SourceError> {
         self.tell().await?;
         let source = match &mut self.source {
             Some(source) => source,
-            none => none.insert((self.open_source)().map_err(|error| error.to_string())?),
+            none => none.insert((self.open_source)()?),
         };
         source.next(max).await
     }
@@ -196,7 +196,7 @@ impl Reader {
     }
 
     /// Tells the other system what is done.
-    async fn tell(&mut self) -> Result<(), String> {
+    async fn tell(&mut self) -> Result<(), SourceError> {
         if let (Some(upto), Some(source)) = (self.untold, &mut self.source) {
             source.done(upto).await?;
         }

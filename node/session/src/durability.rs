@@ -1,6 +1,7 @@
 //! How safe a publish through the log is when it is acknowledged.
 
-use util::settings::{Input, Setting, Values, quote, text_of};
+use util::settings::word_setting;
+
 /// How safe a message for persistent sessions is when its PUBACK or PUBREC is sent. A message for clean
 /// sessions only is not stored; it is acknowledged when their nodes have it. QoS 2 from a persistent session
 /// always uses [`Durability::Quorum`].
@@ -27,19 +28,4 @@ impl Durability {
     }
 }
 
-impl Setting for Durability {
-    fn values() -> Values {
-        Values::Word([Self::Quorum, Self::Leader, Self::Memory].map(Self::name).into())
-    }
-
-    fn read(input: &Input<'_>) -> Result<Self, String> {
-        let expected = "expected one of: quorum, leader, memory";
-        let word = text_of(input, expected).map_err(|_| expected.to_owned())?;
-        let all = [Self::Quorum, Self::Leader, Self::Memory];
-        all.into_iter().find(|level| level.name() == word).ok_or_else(|| expected.to_owned())
-    }
-
-    fn show(&self) -> String {
-        quote(self.name())
-    }
-}
+word_setting!(Durability { Quorum = "quorum", Leader = "leader", Memory = "memory" });

@@ -3,7 +3,8 @@
 use std::fmt;
 
 /// What is wrong with a statement, and where.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{what}")]
 pub struct SyntaxError {
     /// Offset in the text, bytes.
     pub at: usize,
@@ -15,14 +16,6 @@ impl SyntaxError {
         Self { at, what: what.into() }
     }
 }
-
-impl fmt::Display for SyntaxError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.what)
-    }
-}
-
-impl std::error::Error for SyntaxError {}
 
 /// A part of a statement that works, but hardly as it was meant.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -22,5 +22,5 @@ mod value;
 pub use error::{SyntaxError, Warning};
 pub use input::Input;
 pub use statement::{Failed, Source, Statement};
-pub use template::Template;
+pub use template::{Template, TemplateError};
 pub use value::{Row, Value};

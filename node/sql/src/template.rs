@@ -19,6 +19,15 @@ enum Part {
     Place(Vec<Step>),
 }
 
+/// Why a template does not fit a statement.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TemplateError {
+    #[error(transparent)]
+    Syntax(#[from] SyntaxError),
+    #[error("there is no column {name}: the SELECT has {}", columns.join(", "))]
+    UnknownColumn { name: String, columns: Vec<String> },
+}
+
 impl Template {
     /// Reads a template. `${$}` stands for a dollar sign.
     ///
@@ -58,20 +67,23 @@ impl Template {
         Ok(Self(parts))
     }
 
+    /// Parses a template for rows with these columns. `None`: they depend on the message.
+    ///
     /// # Errors
-    /// It names a column that the statement does not have. `None`: they depend on the message.
-    pub fn check(&self, columns: Option<&[&str]>) -> Result<(), String> {
-        let Some(columns) = columns else { return Ok(()) };
-        for part in &self.0 {
+    /// It cannot be parsed, or names another column.
+    pub fn checked(text: &str, columns: Option<&[&str]>) -> Result<Self, TemplateError> {
+        let template = Self::parse(text)?;
+        let Some(columns) = columns else { return Ok(template) };
+        for part in &template.0 {
             if let Part::Place(steps) = part
                 && let Some(Step::Key(name)) = steps.first()
                 && !columns.contains(&&**name)
             {
-                let columns = columns.join(", ");
-                return Err(format!("there is no column {name}: the SELECT has {columns}"));
+                let columns = columns.iter().map(ToString::to_string).collect();
+                return Err(TemplateError::UnknownColumn { name: name.to_string(), columns });
             }
         }
-        Ok(())
+        Ok(template)
     }
 
     /// The text for a row. Missing values and null are `null`.

@@ -261,7 +261,7 @@ impl State {
                         let subscription = Subscription { filter: filter.clone(), options, id: 0 };
                         found.entry(filter).or_insert(subscription);
                     }
-                    Err(why) => skipped(template, why),
+                    Err(why) => skipped(template, why.to_string()),
                 }
             }
         }

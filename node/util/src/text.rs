@@ -97,13 +97,28 @@ pub fn secret(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(secret.to_vec())
 }
 
+/// Why a JSON document cannot be read. Shows none of its strings.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JsonError {
+    #[error(transparent)]
+    NotText(#[from] NotText),
+    /// The parser's message after [`without_values`]. Its error is not kept, since it may quote a secret.
+    #[error("{0}")]
+    Parse(String),
+}
+
+impl From<serde_json::Error> for JsonError {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Parse(without_values(&error.to_string()))
+    }
+}
+
 /// Reads a JSON document.
 ///
 /// # Errors
-/// The bytes are not JSON, or not of the expected type. The error shows no texts of the document.
-pub fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    let text = decode(bytes).map_err(|error| error.to_string())?;
-    serde_json::from_str(&text).map_err(|error| without_values(&error.to_string()))
+/// The bytes are not JSON, or not of the expected type.
+pub fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, JsonError> {
+    Ok(serde_json::from_str(&decode(bytes)?)?)
 }
 
 /// Removes from serde's error the value that it found instead of the expected one: it may be secret.
@@ -232,11 +247,12 @@ mod tests {
             "s3cret",
         ] {
             let error = json::<Vec<u8>>(text.as_bytes()).expect_err(text);
+            let error = format!("{error} {error:?}");
             assert!(!error.contains("s3") && !error.contains("cret"), "{error}");
         }
         let error = json::<Vec<u8>>(b"[1, \"x\"]").expect_err("no number");
-        assert_eq!(error, "invalid type: string, expected u8 at line 1 column 7");
+        assert_eq!(error.to_string(), "invalid type: string, expected u8 at line 1 column 7");
         let error = json::<String>(b"20261220").expect_err("no text");
-        assert_eq!(error, "invalid type: integer, expected a string at line 1 column 8");
+        assert_eq!(error.to_string(), "invalid type: integer, expected a string at line 1 column 8");
     }
 }

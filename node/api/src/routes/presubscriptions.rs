@@ -100,7 +100,7 @@ fn not_found(error: ApiError, id: &str) -> ApiError {
 
 /// The subscriptions of a request.
 pub fn templates(requested: &[SubscriptionRequest]) -> Result<Arc<[SubscriptionTemplate]>, ApiError> {
-    let list = serde_json::to_value(requested).map_err(|error| ApiError::invalid(error.to_string()))?;
+    let list = serde_json::to_value(requested).map_err(ApiError::invalid)?;
     let templates = read_subscriptions(&list).map_err(ApiError::invalid)?;
     // Nodes answer these to their own clients, not by the log.
     match templates.iter().find(|template| template.filter().split('/').next() == Some("$SYS")) {
@@ -123,7 +123,7 @@ fn fill(
     let values = values(id, &login);
     let fill = |template: &SubscriptionTemplate| {
         let wrong = |why: String| ApiError::invalid(format!("{:?}: {why}", template.filter()));
-        let filter = template.fill(&values).map_err(wrong)?;
+        let filter = template.fill(&values).map_err(|error| wrong(error.to_string()))?;
         topic::valid_filter(&filter, levels_max).map_err(|error| wrong(error.to_string()))?;
         Ok((filter, template.options))
     };

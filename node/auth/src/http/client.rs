@@ -51,19 +51,32 @@ impl Url {
     }
 }
 
-impl FromStr for Url {
-    type Err = String;
+const EXPECTED_URL: &str = "expected a URL such as https://auth.example/mqtt";
 
-    /// Errors do not repeat the text, which may have a secret.
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = "expected a URL such as https://auth.example/mqtt";
-        let uri: Uri = text.parse().map_err(|error| format!("{wrong}: {error}"))?;
-        let authority = uri.authority().ok_or_else(|| format!("{wrong}, with a host"))?;
+/// Why a text is not a [`Url`]. Omits the text, which may contain a secret.
+#[derive(Debug, thiserror::Error)]
+pub enum UrlError {
+    #[error("{EXPECTED_URL}: {0}")]
+    Syntax(http::uri::InvalidUri),
+    #[error("{EXPECTED_URL}, with a host")]
+    NoAuthority,
+    #[error("a URL must not hold a user or a password")]
+    Credentials,
+    #[error("{EXPECTED_URL}")]
+    NotHttp,
+}
+
+impl FromStr for Url {
+    type Err = UrlError;
+
+    fn from_str(text: &str) -> Result<Self, UrlError> {
+        let uri: Uri = text.parse().map_err(UrlError::Syntax)?;
+        let authority = uri.authority().ok_or(UrlError::NoAuthority)?;
         if authority.as_str().contains('@') {
-            return Err("a URL must not hold a user or a password".to_owned());
+            return Err(UrlError::Credentials);
         }
         if !matches!(uri.scheme_str(), Some("http" | "https")) || authority.host().is_empty() {
-            return Err(wrong.to_owned());
+            return Err(UrlError::NotHttp);
         }
         Ok(Self(uri))
     }
@@ -253,7 +266,7 @@ mod tests {
             "http://u:secret@a/",
         ] {
             let error = text.parse::<Url>().expect_err(text);
-            assert!(!error.contains("secret"), "{error}");
+            assert!(!format!("{error} {error:?}").contains("secret"), "{error}");
         }
     }
 

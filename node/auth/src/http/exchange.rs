@@ -114,10 +114,7 @@ pub fn retry_after(status: StatusCode, headers: &HeaderMap, now_ms: u64) -> Opti
 pub fn verdict(status: StatusCode, body: &[u8], login: &Login, now_ms: u64) -> Result<Verdict, String> {
     let answer = match status {
         StatusCode::OK => text::json::<Map<String, Value>>(body)
-            .and_then(|answer| {
-                serde_json::from_value(Value::Object(answer))
-                    .map_err(|e| text::without_values(&e.to_string()))
-            })
+            .and_then(|answer| Ok(serde_json::from_value(Value::Object(answer))?))
             .map_err(|error| format!("an answer that cannot be read: {error}"))?,
         StatusCode::NO_CONTENT => Answer::default(),
         StatusCode::UNAUTHORIZED => return Ok(Verdict::Deny(REFUSED)),
@@ -139,7 +136,7 @@ pub fn verdict(status: StatusCode, body: &[u8], login: &Login, now_ms: u64) -> R
         }
         None => Arc::default(),
     };
-    let device = answer.device.as_deref().map(read_device).transpose()?;
+    let device = answer.device.as_deref().map(read_device).transpose().map_err(|error| error.to_string())?;
     let named: Vec<Box<str>> = answer.claims.keys().map(|name| name.as_str().into()).collect();
     let claims = kept_claims(&named, &answer.claims);
     // Never the client id, which anyone can choose.

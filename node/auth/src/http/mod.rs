@@ -20,9 +20,8 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use zeroize::Zeroizing;
 
-pub use client::Url;
 pub(super) use client::{Client, NoAnswer};
-pub use client::{connector, roots, trusting};
+pub use client::{Url, UrlError, connector, roots, trusting};
 pub use exchange::retry_after;
 
 use mqtt::ReasonCode;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use mqtt::ReasonCode;
 use serde_json::{Map, Value};
+use util::settings::Unexpected;
 
 use crate::acl::read_acl;
 use crate::subscriptions::kept_claims;
@@ -49,12 +50,12 @@ pub struct Requirement {
 }
 
 impl FromStr for Requirement {
-    type Err = String;
+    type Err = Unexpected;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, Unexpected> {
         let wrong = || {
             let fields = FIELDS.map(|(name, _)| name).join(", ");
-            format!("expected FIELD=CLAIM such as client_id=sub, with a field of {fields}, not {text:?}")
+            Unexpected::text(format!("FIELD=CLAIM such as client_id=sub, with a field of {fields}"), text)
         };
         let (field, claim) = text.split_once('=').ok_or_else(wrong)?;
         let (_, field) = *FIELDS.iter().find(|(name, _)| *name == field.trim()).ok_or_else(wrong)?;
@@ -380,7 +381,7 @@ mod tests {
             assert_eq!(text.parse::<Requirement>().expect("one").to_string(), text);
         }
         for text in ["", "client_id", "client_id=", "=sub", "clientid=sub"] {
-            let error = text.parse::<Requirement>().expect_err(text);
+            let error = text.parse::<Requirement>().expect_err(text).to_string();
             assert!(error.contains("client_id=sub"), "{error}");
         }
     }

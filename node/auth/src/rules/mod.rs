@@ -7,6 +7,7 @@
 //! deny client "old *" any #
 //! ```
 
+mod error;
 mod name;
 mod pattern;
 mod rule;
@@ -16,10 +17,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+pub use error::{RuleError, RuleSyntaxError};
 pub use pattern::TopicPattern;
 pub use rule::{Actions, Effect, Rule};
 use serde::{Deserialize, Serialize};
-pub use text::RuleError;
 pub(crate) use text::{value, words};
 
 use mqtt::QoS;

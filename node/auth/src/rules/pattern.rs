@@ -16,7 +16,7 @@ const PLACEHOLDERS: [(&str, Placeholder); 5] = [
     ("${cert.cn}", Placeholder::CommonName),
 ];
 /// A whole level: the name of a group that the user is a member of.
-const GROUP: &str = "${group}";
+pub(super) const GROUP: &str = "${group}";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Placeholder {
@@ -139,7 +139,7 @@ impl TopicPattern {
     pub(super) fn check_placeholders(&self) -> Result<(), RuleError> {
         let mut words = self.text.split('/').filter(|word| *word != GROUP);
         let is_known = |word: &str| word.match_indices("${").all(|(at, _)| begins_placeholder(&word[at..]));
-        if words.all(is_known) { Ok(()) } else { Err(unknown_placeholder(&self.text)) }
+        if words.all(is_known) { Ok(()) } else { Err(RuleError::UnknownPlaceholder(self.as_str().into())) }
     }
 
     /// As it is written.
@@ -252,9 +252,8 @@ fn begins_placeholder(text: &str) -> bool {
     PLACEHOLDERS.iter().any(|(written, _)| text.starts_with(written))
 }
 
-fn unknown_placeholder(text: &str) -> RuleError {
-    let known = PLACEHOLDERS.map(|(written, _)| written).join(", ");
-    RuleError(format!("{text:?} has an unknown placeholder; known are {known}, and {GROUP} as a whole level"))
+pub(super) fn known_placeholders() -> String {
+    PLACEHOLDERS.map(|(written, _)| written).join(", ")
 }
 
 /// Whether `${group}` is only a part of a level.
@@ -264,8 +263,8 @@ pub(super) fn splits_group(text: &str) -> bool {
 
 fn check(filter: &str) -> Result<(), RuleError> {
     valid_filter(filter, MAX_TOPIC_BYTES)
-        .map(|_| ())
-        .map_err(|error| RuleError(format!("{filter:?} is not a topic filter: {error}")))
+        .map(drop)
+        .map_err(|error| RuleError::BadFilter(filter.into(), error))
 }
 
 /// Parses a stored pattern.
@@ -275,16 +274,13 @@ impl FromStr for TopicPattern {
     fn from_str(text: &str) -> Result<Self, RuleError> {
         check(text)?;
         if text.starts_with("$share/") {
-            return Err(RuleError(format!(
-                "{text:?}: a rule names topics; shared subscriptions are matched by their filter, without \
-                 \"$share/GROUP/\""
-            )));
+            return Err(RuleError::SharedFilter(text.into()));
         }
         if let Some(at) = text.find("${")
             && !begins_placeholder(&text[at..])
             && (!text[at..].starts_with(GROUP) || splits_group(text))
         {
-            return Err(unknown_placeholder(text));
+            return Err(RuleError::UnknownPlaceholder(text.into()));
         }
         Ok(Self { text: text.into(), levels: text.split('/').map(level).collect() })
     }

@@ -9,18 +9,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::pattern::splits_group;
 use super::rule::Who;
-use super::{Actions, Effect, Rule, TopicPattern};
-
-/// What is wrong with a rule.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct RuleError(pub String);
+use super::{Actions, Effect, Rule, RuleError, RuleSyntaxError as Syntax, TopicPattern};
 
 /// All QoS levels.
 const ALL_QOS: u8 = 7;
-
-const FORM: &str = "allow|deny [user NAME] [client ID] [address NETWORK] [anonymous] \
-                    publish|subscribe|retain|any[,…] [qos=0,1,2] TOPIC…";
 
 /// A word of a rule.
 #[derive(Clone, Debug)]
@@ -49,7 +41,7 @@ fn split_words(line: &str) -> Result<Vec<Word>, RuleError> {
         chars.next();
         loop {
             match chars.next() {
-                None => return Err(RuleError(format!("a quote is not closed in {line:?}"))),
+                None => return Err(RuleError::UnclosedQuote(line.into())),
                 Some('"') => break,
                 Some('\\') => word.extend(chars.next()),
                 Some(c) => word.push(c),
@@ -169,18 +161,16 @@ impl Rule {
     /// `commented`: a comment may follow the topics.
     fn of(all: &[Word], commented: bool) -> Result<Self, RuleError> {
         let line = || all.iter().map(|word| &*word.text).collect::<Vec<_>>().join(" ");
-        let wrong = |what: String| RuleError(format!("{what} in {:?}; a rule is {FORM}", line()));
+        let wrong = |error| RuleError::Syntax { line: line(), error };
         let mut words = all.iter().map(|word| &*word.text).peekable();
         let effect = match words.next() {
             Some("allow") => Effect::Allow,
             Some("deny") => Effect::Deny,
-            other => {
-                return Err(wrong(format!("neither allow nor deny but {:?}", other.unwrap_or_default())));
-            }
+            other => return Err(wrong(Syntax::Effect(other.unwrap_or_default().into()))),
         };
         let mut who = Who::default();
         let actions = loop {
-            let Some(word) = words.next() else { return Err(wrong("no action".to_owned())) };
+            let Some(word) = words.next() else { return Err(wrong(Syntax::NoAction)) };
             if let Some(actions) = actions(word) {
                 break actions;
             }
@@ -188,27 +178,27 @@ impl Rule {
                 who.anonymous = true;
                 continue;
             }
-            let value = words.next().ok_or_else(|| wrong(format!("nothing after {word:?}")))?;
+            let value = words.next().ok_or_else(|| wrong(Syntax::NoValue(word.into())))?;
             let twice = match word {
                 "user" => who.user.replace(value.into()).is_some(),
                 "client" => who.client.replace(value.into()).is_some(),
                 "address" => {
-                    let network = value.parse().map_err(wrong)?;
+                    let network = value.parse().map_err(|error| wrong(Syntax::Address(error)))?;
                     who.network.replace(network).is_some()
                 }
-                _ => return Err(wrong(format!("{word:?} is neither a condition nor an action"))),
+                _ => return Err(wrong(Syntax::UnknownWord(word.into()))),
             };
             if twice {
-                return Err(wrong(format!("{word:?} twice")));
+                return Err(wrong(Syntax::DuplicateCondition(word.into())));
             }
         };
         if who.anonymous && who.user.is_some() {
-            return Err(wrong("a user who is anonymous".to_owned()));
+            return Err(wrong(Syntax::AnonymousUser));
         }
         let mut levels = 0;
         let list = words.next_if(|word| word.starts_with("qos="));
         if let Some(list) = list.and_then(|word| word.strip_prefix("qos=")) {
-            levels = qos(list).ok_or_else(|| wrong(format!("{list:?} is not a list of QoS levels")))?;
+            levels = qos(list).ok_or_else(|| wrong(Syntax::Qos(list.into())))?;
             if levels == ALL_QOS {
                 levels = 0;
             }
@@ -223,26 +213,20 @@ impl Rule {
             all[..first + count].iter().enumerate().filter(|(_, word)| !word.quoted)
         {
             if has_stray_comma(text) {
-                let what = "begins or ends with a comma: lists such as publish,subscribe have no blanks, and topics no \
-                            commas between them; in quotes, it belongs to the word";
-                return Err(wrong(format!("{text:?} {what}")));
+                return Err(wrong(Syntax::StrayComma(text.clone())));
             }
             // Stored rules may have it as plain text.
             if at >= first && splits_group(text) {
-                return Err(wrong(format!(
-                    "{text:?} has ${{group}} as a part of a level; it is a whole one"
-                )));
+                return Err(wrong(Syntax::PartialGroupLevel(text.clone())));
             }
             if at >= first && (is_keyword(text, actions) || list.is_none() && text.starts_with("qos=")) {
-                let what =
-                    "is among the topics: it comes before them; a topic of that name is written in quotes";
-                return Err(wrong(format!("{text:?} {what}")));
+                return Err(wrong(Syntax::KeywordAsTopic(text.clone())));
             }
         }
         let topics: Box<[TopicPattern]> =
             topics[..count].iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
         if topics.is_empty() {
-            return Err(wrong("no topic".to_owned()));
+            return Err(wrong(Syntax::NoTopic));
         }
         Ok(Self { effect, who, actions, qos: levels, retained: None, topics })
     }

@@ -39,7 +39,7 @@ impl Target {
                 Ok(()) => Ok(Self::Topic(value.into())),
                 Err(error) => Err(format!("{value:?} is not a topic filter: {error}")),
             },
-            "address" => value.parse().map(Self::Address),
+            "address" => value.parse().map(Self::Address).map_err(|error| error.to_string()),
             _ => Err(format!("{kind:?} cannot be traced: use client, topic or address")),
         }
     }

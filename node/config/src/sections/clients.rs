@@ -3,9 +3,9 @@
 use auth::{DeviceRule, SUBSCRIPTIONS_MAX, SubscriptionTemplate};
 use broker::{DevicesPerUser, LogInRules, NoticeTemplate, ReplacedNotice, WhenRivals};
 use state::Rivals;
-use util::settings::{rule, section};
+use util::settings::{SettingError, at_most, rule, section};
 
-/// Most rules for kinds of devices: all are looked at for each client that connects.
+/// Device rules are bounded, like subscriptions, because every CONNECT evaluates all of them.
 const DEVICE_RULES_MAX: usize = 256;
 
 section! {
@@ -17,12 +17,12 @@ section! {
         /// ${username}, ${device}, ${cert.cn}, ${claim.NAME} (of a JSON Web Token or the answer of auth.http).
         /// A client for which one of them has no value does not get the subscription. Use the same list on all nodes.
         #[applies(NewConnections)]
-        subscriptions: Vec<SubscriptionTemplate> = Vec::new(), rule(at_most);
+        subscriptions: Vec<SubscriptionTemplate> = Vec::new(), at_most(SUBSCRIPTIONS_MAX, "subscriptions");
         /// Kinds of devices by client id, as "KIND=PATTERN"; '*' stands for any text, and the first match
         /// decides: ["web=web-*", "phone=ios-*", "phone=android-*"]. What the client's authentication says
         /// comes first. Use the same list on all nodes.
         #[applies(NewConnections)]
-        device_kinds: Vec<DeviceRule> = Vec::new(), rule(devices_at_most);
+        device_kinds: Vec<DeviceRule> = Vec::new(), at_most(DEVICE_RULES_MAX, "rules");
         /// What happens if a client connects while another one with its client id is connected. replace: the
         /// older connection is closed, as MQTT wants it. refuse: the new connection is refused, also while the
         /// older one is broken and its keep-alive has not run out.
@@ -44,25 +44,8 @@ section! {
     }
 }
 
-/// Bounded, since all of them are looked at for each client that connects.
-fn at_most(subscriptions: &[SubscriptionTemplate]) -> Result<(), String> {
-    if subscriptions.len() <= SUBSCRIPTIONS_MAX {
-        Ok(())
-    } else {
-        Err(format!("at most {SUBSCRIPTIONS_MAX} subscriptions are possible, not {}", subscriptions.len()))
-    }
-}
-
-fn devices_at_most(rules: &[DeviceRule]) -> Result<(), String> {
-    if rules.len() <= DEVICE_RULES_MAX {
-        Ok(())
-    } else {
-        Err(format!("at most {DEVICE_RULES_MAX} rules are possible, not {}", rules.len()))
-    }
-}
-
-fn topic_name(topic: &Option<NoticeTemplate>) -> Result<(), String> {
-    topic.as_ref().map_or(Ok(()), NoticeTemplate::is_topic)
+fn topic_name(topic: &Option<NoticeTemplate>) -> Result<(), SettingError> {
+    topic.as_ref().map_or(Ok(()), NoticeTemplate::is_topic).map_err(SettingError::invalid)
 }
 
 impl From<&ClientsConfig> for LogInRules {

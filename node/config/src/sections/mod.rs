@@ -15,7 +15,7 @@ use ::auth::http::Url;
 use state::Drain;
 use state::limits::WhenFull;
 use state::sharing::{GroupRule, Sharing, Strategy};
-use util::settings::{range, rule, section};
+use util::settings::{SettingError, Unexpected, range, rule, section};
 
 use super::value::LogFormat;
 
@@ -134,41 +134,43 @@ section! {
 }
 
 /// Node names appear in metrics, file names and addresses. Kubernetes' names of zones fit, too.
-fn plain_name(name: &str) -> Result<(), String> {
+fn plain_name(name: &str) -> Result<(), SettingError> {
     let good = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
     if name.len() <= 63 && name.bytes().all(good) {
         Ok(())
     } else {
-        Err(format!("must be at most 63 letters, digits, '.', '_' and '-', not {name:?}"))
+        let allowed = "at most 63 letters, digits, '.', '_' and '-'".to_owned();
+        Err(SettingError::OutOfBounds { allowed, found: format!("{name:?}") })
     }
 }
 
 /// Clients receive it unchanged.
-fn server_reference(reference: &str) -> Result<(), String> {
-    const MOST: usize = 255;
+fn server_reference(reference: &str) -> Result<(), SettingError> {
+    const MAX_BYTES: usize = 255;
     let good = |c: char| c.is_ascii_graphic() && !matches!(c, '/' | '?' | '#' | '@');
-    if reference.len() <= MOST && reference.chars().all(good) {
+    if reference.len() <= MAX_BYTES && reference.chars().all(good) {
         Ok(())
     } else {
-        Err(format!(
-            "expected HOST:PORT or HOST without spaces, at most {MOST} characters, not {reference:?}"
-        ))
+        let expected = format!("HOST:PORT or HOST without spaces, at most {MAX_BYTES} characters");
+        Err(Unexpected::text(expected, reference).into())
     }
 }
 
 /// Bounded, since a message for a group without a rule is compared with all of them.
-fn rules_at_most(rules: &[GroupRule]) -> Result<(), String> {
-    const MOST: usize = 1_000;
-    if rules.len() <= MOST {
-        Ok(())
-    } else {
-        Err(format!("at most {MOST} groups may be named, not {}; '*' stands for any text", rules.len()))
-    }
+const GROUP_RULES_MAX: usize = 1_000;
+
+#[derive(Debug, thiserror::Error)]
+#[error("at most {GROUP_RULES_MAX} groups may be named, not {0}; '*' stands for any text")]
+struct TooManyGroups(usize);
+
+fn rules_at_most(rules: &[GroupRule]) -> Result<(), SettingError> {
+    let count = rules.len();
+    if count <= GROUP_RULES_MAX { Ok(()) } else { Err(SettingError::invalid(TooManyGroups(count))) }
 }
 
 /// Checks a log filter: levels and `TARGET=LEVEL`, separated by commas. A word alone must be a level: the
 /// filter itself would take a misspelt level for a module.
-pub fn log_level(level: &str) -> Result<(), String> {
+pub fn log_level(level: &str) -> Result<(), SettingError> {
     let is_level = |word: &str| ["error", "warn", "info", "debug", "trace", "off"].contains(&word.trim());
     let is_word = |word: &str| !word.trim().contains(char::is_whitespace);
     let each = |part: &str| part.split('=').all(is_word) && is_level(part.rsplit('=').next().unwrap_or(part));
@@ -177,6 +179,6 @@ pub fn log_level(level: &str) -> Result<(), String> {
     if level.split(',').all(each) && filter.parse::<tracing_subscriber::filter::Targets>().is_ok() {
         Ok(())
     } else {
-        Err(format!("expected a level (error, warn, info, debug, trace, off), not {level:?}"))
+        Err(Unexpected::text("a level (error, warn, info, debug, trace, off)", level).into())
     }
 }

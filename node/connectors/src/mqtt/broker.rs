@@ -74,7 +74,7 @@ impl Broker {
         let url: Url = format!("{scheme}://{host}{path}")
             .parse()
             .map_err(|error: client::Error| BadTarget::url(error.message))?;
-        let place = url.address.parse().map_err(BadTarget::url)?;
+        let place = url.address.parse::<HostPort>().map_err(|error| BadTarget::url(error.to_string()))?;
         let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let login = login.map(|login| match login.split_once(':') {
             None => (decode(login), None),

@@ -10,7 +10,7 @@ use util::env;
 use super::Redactor;
 use crate::context::secret_names;
 use crate::sources::{Done, Next};
-use crate::{Action, Batching, Connector, Context, Item, Sent, Source, Target};
+use crate::{Action, BadTarget, Batching, Connector, Context, Item, Sent, Source, SourceError, Target};
 
 pub fn redacting_connector(inner: Box<dyn Connector>, target: &Target) -> Box<dyn Connector> {
     Box::new(RedactingConnector { inner, names: names_in(target) })
@@ -56,9 +56,12 @@ impl TargetSecrets {
         }
     }
 
-    async fn redacted<T>(&self, mut result: Result<T, String>) -> Result<T, String> {
-        let errors = result.as_mut().err().into_iter().collect();
-        self.redact(errors).await;
+    async fn redacted<T>(&self, mut result: Result<T, SourceError>) -> Result<T, SourceError> {
+        use SourceError::{Acknowledge, Read, Target};
+        if let Err(error) = &mut result {
+            let (Read(what) | Acknowledge(what) | Target(BadTarget { what, .. })) = error;
+            self.redact(vec![what]).await;
+        }
         result
     }
 }

@@ -84,7 +84,7 @@ async fn a_redis_server_that_echoes_auth_reveals_no_secret() {
     let (_folder, node) = context(&[("pw", "hunter2")]);
     let sent = connector(&url, &[]).expect("a target").open(&node).send(&items(["{}"])).await;
     let mut source = crate::source(&target(&url, &[]), &["s".into()], "f", &node).expect("a source");
-    for error in [sent.expect_err("refused").why, source.next(1).await.expect_err("refused")] {
+    for error in [sent.expect_err("refused").why, source.next(1).await.expect_err("refused").to_string()] {
         assert!(error.contains("invalid password '***'"), "{error}");
     }
     server.abort();

@@ -112,8 +112,7 @@ impl Command {
 }
 
 fn template(text: &str, columns: Option<&[&str]>) -> Result<Template, String> {
-    let template = Template::parse(text).map_err(|error| error.to_string())?;
-    template.check(columns).map(|()| template)
+    Template::checked(text, columns).map_err(|error| error.to_string())
 }
 
 /// Appends a command in the form of the protocol.

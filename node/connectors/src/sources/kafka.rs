@@ -11,7 +11,7 @@ use krafka::consumer::{AutoOffsetReset, Consumer, ConsumerRecord, TopicPartition
 use krafka::{CloseOptions, KrafkaError};
 use tokio::time::timeout;
 
-use super::{Done, Group, NAMES, Next, Record, Source, user_properties};
+use super::{Done, Group, NAMES, Next, Record, Source, SourceError, user_properties};
 use crate::kafka::check_topic;
 use crate::kafka::cluster::{Cluster, Open, Place, close_later};
 use crate::{BadTarget, Context, Options};
@@ -181,7 +181,7 @@ impl Topic {
 
 impl Source for Topic {
     fn next(&mut self, max: usize) -> Next<'_> {
-        Box::pin(self.read(max))
+        Box::pin(async move { self.read(max).await.map_err(SourceError::Read) })
     }
 
     fn done(&mut self, upto: u64) -> Done<'_> {
@@ -193,11 +193,11 @@ impl Source for Topic {
                     (TopicPartition::new(&*self.topic, *partition), offset + 1)
                 };
                 let offsets = self.open.iter().take(count).map(place).collect();
-                self.consumer().await?;
+                self.consumer().await.map_err(SourceError::Acknowledge)?;
                 let cluster = self.reader.as_ref().map(|reader| reader.cluster.clone());
                 if let Some(cluster) = cluster {
                     let committed = self.commit(&cluster, offsets).await;
-                    self.checked(committed)?;
+                    self.checked(committed).map_err(SourceError::Acknowledge)?;
                 }
                 self.open.drain(..count);
             }

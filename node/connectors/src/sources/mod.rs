@@ -35,10 +35,22 @@ pub struct Record {
     pub at_ms: u64,
 }
 
+/// Why a [`Source`] failed. The texts come from the other system or its client library, with secrets redacted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SourceError {
+    #[error(transparent)]
+    Target(#[from] BadTarget),
+    #[error("{0}")]
+    Read(String),
+    /// The records may be delivered again.
+    #[error("{0}")]
+    Acknowledge(String),
+}
+
 /// What `next` returns.
-pub type Next<'a> = Pin<Box<dyn Future<Output = Result<Vec<Record>, String>> + Send + 'a>>;
+pub type Next<'a> = Pin<Box<dyn Future<Output = Result<Vec<Record>, SourceError>> + Send + 'a>>;
 /// What `done` returns.
-pub type Done<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>>;
+pub type Done<'a> = Pin<Box<dyn Future<Output = Result<(), SourceError>> + Send + 'a>>;
 
 /// A topic or stream that is read from where its group stands. Only one may read for a group at a time.
 pub trait Source: Send {

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use util::env;
 
-use super::{Done, Next, Record, Source};
+use super::{Done, Next, Record, Source, SourceError};
 use crate::mqtt::broker::{Broker, NODE, Opening};
 use crate::mqtt::form::Hops;
 use crate::tls;
@@ -320,11 +320,11 @@ impl Topics {
 
 impl Source for Topics {
     fn next(&mut self, max: usize) -> Next<'_> {
-        Box::pin(self.read(max))
+        Box::pin(async move { self.read(max).await.map_err(SourceError::Read) })
     }
 
     fn done(&mut self, upto: u64) -> Done<'_> {
-        Box::pin(self.acknowledge(upto))
+        Box::pin(async move { self.acknowledge(upto).await.map_err(SourceError::Acknowledge) })
     }
 }
 

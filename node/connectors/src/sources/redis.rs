@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ::mqtt::QoS;
 
-use super::{Done, Group, Next, Record, Source, user_properties};
+use super::{Done, Group, Next, Record, Source, SourceError, user_properties};
 use crate::redis::command::write;
 use crate::redis::reply::Reply;
 use crate::redis::wire::{Place, Wire};
@@ -142,7 +142,7 @@ async fn exchange(wire: &mut Wire, command: &[String], patience: Duration) -> Re
 
 impl Source for Stream {
     fn next(&mut self, max: usize) -> Next<'_> {
-        Box::pin(self.read(max))
+        Box::pin(async move { self.read(max).await.map_err(SourceError::Read) })
     }
 
     fn done(&mut self, upto: u64) -> Done<'_> {
@@ -150,7 +150,7 @@ impl Source for Stream {
             let count = self.open.partition_point(|(number, _)| *number <= upto);
             if count > 0 {
                 let ids: Vec<_> = self.open.iter().take(count).map(|(_, id)| id.clone()).collect();
-                self.acknowledge(&ids).await?;
+                self.acknowledge(&ids).await.map_err(SourceError::Acknowledge)?;
                 self.open.drain(..count);
             }
             Ok(())

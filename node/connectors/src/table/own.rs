@@ -71,8 +71,7 @@ impl Own {
     }
 
     fn column(&mut self, name: &str, dialect: Dialect, columns: Option<&[&str]>) -> Result<(), String> {
-        let template = Template::parse(name).map_err(|error| error.to_string())?;
-        template.check(columns)?;
+        let template = Template::checked(name, columns).map_err(|error| error.to_string())?;
         self.columns.push(Place { name: name.to_owned(), template });
         self.sql.push_str(&dialect.parameter(self.columns.len()));
         Ok(())

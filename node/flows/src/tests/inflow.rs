@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{Record, Source};
+use connectors::{Record, Source, SourceError};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -51,10 +51,10 @@ struct Topic {
 }
 
 impl Source for Topic {
-    fn next(&mut self, max: usize) -> BoxFuture<'_, Result<Vec<Record>, String>> {
+    fn next(&mut self, max: usize) -> BoxFuture<'_, Result<Vec<Record>, SourceError>> {
         Box::pin(async move {
             sleep(Duration::from_millis(5)).await;
-            self.system.call()?;
+            self.system.call().map_err(SourceError::Read)?;
             let end = self.system.records.min(self.next + max.min(20) as u64);
             let records = (self.next..end).map(|number| Record {
                 number: number - self.begin + 1,
@@ -71,9 +71,9 @@ impl Source for Topic {
         })
     }
 
-    fn done(&mut self, upto: u64) -> BoxFuture<'_, Result<(), String>> {
+    fn done(&mut self, upto: u64) -> BoxFuture<'_, Result<(), SourceError>> {
         Box::pin(async move {
-            self.system.call()?;
+            self.system.call().map_err(SourceError::Acknowledge)?;
             let mut position = self.system.position.lock();
             *position = (*position).max(self.begin + upto);
             Ok(())

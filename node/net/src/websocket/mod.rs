@@ -11,7 +11,7 @@ mod tests;
 use std::sync::Arc;
 
 pub use frame::{Control, Event, FrameReader};
-pub use origin::{AllowedOrigin, Origin, OriginPolicy};
+pub use origin::{AllowedOrigin, BadOrigin, Origin, OriginPolicy};
 pub use upgrade::{Refusal, answer};
 
 use mqtt::{DecodeError, ReasonCode};

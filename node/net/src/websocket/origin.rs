@@ -108,20 +108,25 @@ pub enum AllowedOrigin {
     One(Origin),
 }
 
-impl FromStr for AllowedOrigin {
-    type Err = String;
+/// The text is neither `*` nor the origin of a web page.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "expected an origin: scheme, host and perhaps a port, but no path, such as \"https://chat.example.org\", \
+     or \"*\" for any page; not {text:?}"
+)]
+pub struct BadOrigin {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for AllowedOrigin {
+    type Err = BadOrigin;
+
+    fn from_str(text: &str) -> Result<Self, BadOrigin> {
         if text == "*" {
             return Ok(Self::Any);
         }
         let origin = text.parse::<Origin>().ok().filter(|origin| !matches!(&*origin.scheme, "ws" | "wss"));
-        origin.map(Self::One).ok_or_else(|| {
-            format!(
-                "expected an origin: scheme, host and perhaps a port, but no path, such as \
-                 \"https://chat.example.org\", or \"*\" for any page; not {text:?}"
-            )
-        })
+        origin.map(Self::One).ok_or_else(|| BadOrigin { text: text.into() })
     }
 }
 

@@ -116,7 +116,7 @@ fn parse(text: &str) -> Result<(String, EnvFilter), FilterError> {
     if text.len() > FILTER_MAX_BYTES {
         return Err(FilterError::TooLong);
     }
-    log_level(text).map_err(FilterError::Unusable)?;
+    log_level(text).map_err(|error| FilterError::Unusable(error.to_string()))?;
     // Otherwise an operator who can change the filter could act without being logged.
     if text.split(',').any(|part| part.split('=').next().is_some_and(|name| name.trim() == audit::TARGET)) {
         return Err(FilterError::Unusable(format!(

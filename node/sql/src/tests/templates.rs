@@ -58,11 +58,8 @@ fn mistakes_have_a_place() {
 
 #[test]
 fn columns_are_checked() {
-    let template = Template::parse("${a.b} ${.} ${c}").expect("a template");
-    assert_eq!(template.check(Some(&["a", "c"])), Ok(()));
-    assert_eq!(template.check(None), Ok(()));
-    assert_eq!(
-        template.check(Some(&["a", "b"])),
-        Err("there is no column c: the SELECT has a, b".to_owned())
-    );
+    let check = |columns| Template::checked("${a.b} ${.} ${c}", columns).map(drop).map_err(|e| e.to_string());
+    assert_eq!(check(Some(&["a", "c"])), Ok(()));
+    assert_eq!(check(None), Ok(()));
+    assert_eq!(check(Some(&["a", "b"])), Err("there is no column c: the SELECT has a, b".to_owned()));
 }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use mqtt::Publication;
 use serde::{Deserialize, Serialize};
-use util::settings::{Input, Setting, Values, quote, text_of};
+use util::settings::{Input, Setting, SettingError, Values, quote, text_of};
 
 use super::hash::key_of;
 
@@ -81,8 +81,8 @@ impl Setting for Strategy {
         Values::Word(Self::ALL.map(Self::name).into())
     }
 
-    fn read(input: &Input<'_>) -> Result<Self, String> {
-        text_of(input, "the name of a strategy in quotes")?.parse()
+    fn read(input: &Input<'_>) -> Result<Self, SettingError> {
+        text_of(input, "the name of a strategy in quotes")?.parse().map_err(SettingError::invalid)
     }
 
     fn show(&self) -> String {

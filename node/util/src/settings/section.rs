@@ -4,7 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Input, Values};
+use super::{Input, SettingError, Values};
 
 /// When a change of a key takes effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -43,7 +43,7 @@ pub trait Section {
     fn keys(&self) -> Vec<Key>;
 
     /// Sets `key`; `None`: the section has no such key.
-    fn set(&mut self, key: &str, input: &Input<'_>) -> Option<Result<(), String>>;
+    fn set(&mut self, key: &str, input: &Input<'_>) -> Option<Result<(), SettingError>>;
 }
 
 /// Declares a section: `field: type = default, rule;`, with `#[applies(…)]` before it if a change needs no
@@ -105,7 +105,7 @@ macro_rules! section {
                 &mut self,
                 key: &str,
                 input: &$crate::settings::Input<'_>,
-            ) -> Option<Result<(), String>> {
+            ) -> Option<Result<(), $crate::settings::SettingError>> {
                 match key {
                     $( stringify!($field) => Some(
                         <$ty as $crate::settings::Setting>::read(input).and_then(|value| {

@@ -7,12 +7,28 @@ use std::str::FromStr;
 
 use toml::de::DeValue;
 
-use super::Values;
+use super::{SettingError, Unexpected, Values};
 
 /// Where a value comes from: a TOML file, or the text of an environment variable or `--set`.
 pub enum Input<'a> {
     Toml(&'a DeValue<'a>),
     Text(&'a str),
+}
+
+impl Input<'_> {
+    fn unexpected(&self, expected: &str) -> SettingError {
+        let found = match self {
+            Self::Text(text) => format!("{text:?}"),
+            Self::Toml(DeValue::Integer(n)) => format!("the integer {}", n.as_str()),
+            Self::Toml(DeValue::Float(n)) => format!("the float {}", n.as_str()),
+            Self::Toml(DeValue::Boolean(b)) => b.to_string(),
+            Self::Toml(DeValue::String(s)) => format!("the string {s:?}"),
+            Self::Toml(DeValue::Array(_)) => "an array".to_owned(),
+            Self::Toml(DeValue::Table(_)) => "a table".to_owned(),
+            Self::Toml(DeValue::Datetime(_)) => "a date".to_owned(),
+        };
+        Unexpected { expected: expected.to_owned(), found }.into()
+    }
 }
 
 /// A type that configuration keys can have.
@@ -25,8 +41,8 @@ pub trait Setting: Sized {
     fn values() -> Values;
 
     /// # Errors
-    /// What was expected instead, for a person.
-    fn read(input: &Input<'_>) -> Result<Self, String>;
+    /// The input is not a value of this type.
+    fn read(input: &Input<'_>) -> Result<Self, SettingError>;
 
     /// The value as TOML.
     fn show(&self) -> String;
@@ -41,10 +57,10 @@ pub struct HostPort {
 }
 
 impl FromStr for HostPort {
-    type Err = String;
+    type Err = Unexpected;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("expected HOST:PORT such as 10.0.0.5:17883, not {text:?}");
+    fn from_str(text: &str) -> Result<Self, Unexpected> {
+        let wrong = || Unexpected::text("HOST:PORT such as 10.0.0.5:17883", text);
         if let Ok(address) = text.parse::<SocketAddr>() {
             return Ok(Self { host: address.ip().to_string(), port: address.port() });
         }
@@ -75,13 +91,10 @@ pub fn quote(text: &str) -> String {
 }
 
 /// The text of a value, without the blanks around it.
-pub fn text_of<'a>(input: &'a Input<'_>, expected: &str) -> Result<&'a str, String> {
+pub fn text_of<'a>(input: &'a Input<'_>, expected: &str) -> Result<&'a str, SettingError> {
     match input {
         Input::Text(text) => Ok(unquoted(text)),
-        Input::Toml(value) => {
-            let text = value.as_str().ok_or_else(|| format!("expected {expected}, not {}", describe(value)));
-            text.map(str::trim)
-        }
+        Input::Toml(value) => value.as_str().map(str::trim).ok_or_else(|| input.unexpected(expected)),
     }
 }
 
@@ -93,35 +106,18 @@ pub fn unquoted(text: &str) -> &str {
 }
 
 /// Reads a path. One that looks like a mistake is refused, not corrected: data may already be stored there.
-pub fn path(text: &str) -> Result<PathBuf, String> {
+pub fn path(text: &str) -> Result<PathBuf, SettingError> {
     let first = text.split('/').next().unwrap_or_default();
-    let what = if text.is_empty() {
-        "expected a path, not an empty string".to_owned()
+    if text.is_empty() {
+        Err(SettingError::EmptyPath)
     } else if text.contains('\n') || text.contains("-----BEGIN") {
-        // It may be a key, which an error must not show.
-        "expected the path of a file, not its content".to_owned()
+        Err(SettingError::ContentAsPath)
     } else if text != text.trim() || text != unquoted(text) {
-        format!(
-            "{text:?} begins or ends with a blank or a quote, which would be part of the path: remove it, and move \
-             what was stored there"
-        )
+        Err(SettingError::PaddedPath(text.into()))
     } else if first == "~" || first.starts_with('~') && text.contains('/') {
-        format!("only a shell expands {first}: write the whole path (or ./{text}, if a folder has that name)")
+        Err(SettingError::UnexpandedTilde { tilde: first.into(), path: text.into() })
     } else {
-        return Ok(text.into());
-    };
-    Err(what)
-}
-
-fn describe(value: &DeValue<'_>) -> String {
-    match value {
-        DeValue::Integer(n) => format!("the integer {}", n.as_str()),
-        DeValue::Float(n) => format!("the float {}", n.as_str()),
-        DeValue::Boolean(b) => b.to_string(),
-        DeValue::String(s) => format!("the string {s:?}"),
-        DeValue::Array(_) => "an array".to_owned(),
-        DeValue::Table(_) => "a table".to_owned(),
-        DeValue::Datetime(_) => "a date".to_owned(),
+        Ok(text.into())
     }
 }
 
@@ -130,7 +126,7 @@ impl Setting for String {
         Values::Text("text")
     }
 
-    fn read(input: &Input<'_>) -> Result<Self, String> {
+    fn read(input: &Input<'_>) -> Result<Self, SettingError> {
         text_of(input, "a string").map(str::to_owned)
     }
 
@@ -144,14 +140,10 @@ impl Setting for PathBuf {
         Values::Text("path")
     }
 
-    fn read(input: &Input<'_>) -> Result<Self, String> {
+    fn read(input: &Input<'_>) -> Result<Self, SettingError> {
         match input {
             Input::Text(text) => path(text),
-            Input::Toml(value) => path(
-                value
-                    .as_str()
-                    .ok_or_else(|| format!("expected a path in quotes, not {}", describe(value)))?,
-            ),
+            Input::Toml(value) => path(value.as_str().ok_or_else(|| input.unexpected("a path in quotes"))?),
         }
     }
 
@@ -165,14 +157,12 @@ impl Setting for bool {
         Values::Bool
     }
 
-    fn read(input: &Input<'_>) -> Result<Self, String> {
-        match input {
-            Input::Toml(DeValue::Boolean(b)) => Ok(*b),
-            Input::Toml(other) => Err(format!("expected true or false, not {}", describe(other))),
-            Input::Text(text) => {
-                unquoted(text).parse().map_err(|_| format!("expected true or false, not {text:?}"))
-            }
-        }
+    fn read(input: &Input<'_>) -> Result<Self, SettingError> {
+        let value = match input {
+            Input::Toml(value) => value.as_bool(),
+            Input::Text(text) => unquoted(text).parse().ok(),
+        };
+        value.ok_or_else(|| input.unexpected("true or false"))
     }
 
     fn show(&self) -> String {
@@ -187,16 +177,13 @@ macro_rules! integer_setting {
                 Values::Integer(0, <$ty>::MAX.into())
             }
 
-            fn read(input: &Input<'_>) -> Result<Self, String> {
-                let (digits, radix, shown) = match input {
-                    Input::Text(text) => (unquoted(text).replace('_', ""), 10, format!("{text:?}")),
-                    Input::Toml(DeValue::Integer(n)) => {
-                        (n.as_str().to_owned(), n.radix(), format!("the integer {}", n.as_str()))
-                    }
-                    Input::Toml(other) => return Err(format!("expected an integer, not {}", describe(other))),
+            fn read(input: &Input<'_>) -> Result<Self, SettingError> {
+                let value = match input {
+                    Input::Text(text) => unquoted(text).replace('_', "").parse(),
+                    Input::Toml(DeValue::Integer(n)) => <$ty>::from_str_radix(n.as_str(), n.radix()),
+                    Input::Toml(_) => return Err(input.unexpected("an integer")),
                 };
-                <$ty>::from_str_radix(&digits, radix)
-                    .map_err(|_| format!("expected an integer from 0 to {}, not {shown}", <$ty>::MAX))
+                value.map_err(|_| input.unexpected(&format!("an integer from 0 to {}", <$ty>::MAX)))
             }
 
             fn show(&self) -> String {
@@ -212,10 +199,10 @@ impl Setting for SocketAddr {
         Values::Text("IP:PORT")
     }
 
-    fn read(input: &Input<'_>) -> Result<Self, String> {
+    fn read(input: &Input<'_>) -> Result<Self, SettingError> {
         let expected = "an IP address and port in quotes such as \"127.0.0.1:1883\"";
         let text = text_of(input, expected)?;
-        text.parse().map_err(|_| format!("expected {expected}, not {text:?}"))
+        text.parse().map_err(|_| Unexpected::text(expected, text).into())
     }
 
     fn show(&self) -> String {
@@ -231,7 +218,7 @@ impl<T: Setting> Setting for Option<T> {
         T::values()
     }
 
-    fn read(input: &Input<'_>) -> Result<Self, String> {
+    fn read(input: &Input<'_>) -> Result<Self, SettingError> {
         match input {
             Input::Text(text) if unquoted(text).is_empty() => Ok(None),
             Input::Toml(DeValue::String(s)) if s.is_empty() => Ok(None),
@@ -250,12 +237,12 @@ impl<T: Setting> Setting for Vec<T> {
         Values::List(Box::new(T::values()))
     }
 
-    fn read(input: &Input<'_>) -> Result<Self, String> {
+    fn read(input: &Input<'_>) -> Result<Self, SettingError> {
         match input {
             Input::Toml(DeValue::Array(items)) => {
                 items.iter().map(|item| T::read(&Input::Toml(item.get_ref()))).collect()
             }
-            Input::Toml(other) => Err(format!("expected an array, not {}", describe(other))),
+            Input::Toml(_) => Err(input.unexpected("an array")),
             Input::Text(text) => {
                 let text = unquoted(text);
                 let inner = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
@@ -284,11 +271,10 @@ macro_rules! word_setting {
                 $crate::settings::Values::Word(vec![$($word),+])
             }
 
-            fn read(input: &$crate::settings::Input<'_>) -> Result<Self, String> {
-                let expected = || format!("expected one of: {}", [$($word),+].join(", "));
-                match $crate::settings::text_of(input, "a word").map_err(|_| expected())? {
-                    $($word => Ok(Self::$variant),)+
-                    _ => Err(expected()),
+            fn read(input: &$crate::settings::Input<'_>) -> Result<Self, $crate::settings::SettingError> {
+                match $crate::settings::text_of(input, "a word") {
+                    $(Ok($word) => Ok(Self::$variant),)+
+                    _ => Err($crate::settings::SettingError::UnknownWord(&[$($word),+])),
                 }
             }
 
@@ -307,8 +293,9 @@ macro_rules! written_setting {
                 $crate::settings::Values::Text($what)
             }
 
-            fn read(input: &$crate::settings::Input<'_>) -> Result<Self, String> {
-                $crate::settings::text_of(input, concat!($what, " in quotes"))?.parse()
+            fn read(input: &$crate::settings::Input<'_>) -> Result<Self, $crate::settings::SettingError> {
+                let text = $crate::settings::text_of(input, concat!($what, " in quotes"))?;
+                text.parse().map_err($crate::settings::SettingError::invalid)
             }
 
             fn show(&self) -> String {

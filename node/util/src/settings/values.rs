@@ -5,6 +5,8 @@ use std::ops::RangeInclusive;
 
 use serde_json::{Value, json};
 
+use super::SettingError;
+
 /// The values of a key, for people and for editors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Values {
@@ -49,8 +51,7 @@ impl Display for Values {
     }
 }
 
-/// Returns what is wrong with a value, for a person.
-type Test<T> = Box<dyn Fn(&T) -> Result<(), String>>;
+type Test<T> = Box<dyn Fn(&T) -> Result<(), SettingError>>;
 
 /// A check of a value beyond its type.
 pub struct Rule<T: ?Sized> {
@@ -61,8 +62,8 @@ pub struct Rule<T: ?Sized> {
 
 impl<T: ?Sized> Rule<T> {
     /// # Errors
-    /// What is wrong with the value, for a person.
-    pub fn check(&self, value: &T) -> Result<(), String> {
+    /// The rule does not accept the value.
+    pub fn check(&self, value: &T) -> Result<(), SettingError> {
         (self.test)(value)
     }
 
@@ -73,42 +74,42 @@ impl<T: ?Sized> Rule<T> {
 }
 
 /// A rule that is a function.
-pub fn rule<T: ?Sized + 'static>(test: fn(&T) -> Result<(), String>) -> Rule<T> {
+pub fn rule<T: ?Sized + 'static>(test: fn(&T) -> Result<(), SettingError>) -> Rule<T> {
+    Rule { test: Box::new(test), values: None }
+}
+
+/// Accepts lists of at most `max` items. `items` names them in the error.
+pub fn at_most<T>(max: usize, items: &'static str) -> Rule<[T]> {
+    let test = move |list: &[T]| match list.len() {
+        count if count > max => Err(SettingError::TooMany { max, items, count }),
+        _ => Ok(()),
+    };
     Rule { test: Box::new(test), values: None }
 }
 
 /// Accepts values within `bounds`.
 pub fn range<T: Copy + PartialOrd + Display + Into<u64> + 'static>(bounds: RangeInclusive<T>) -> Rule<T> {
-    let all = Some(Values::Integer((*bounds.start()).into(), (*bounds.end()).into()));
-    let test = move |value: &T| {
-        if bounds.contains(value) {
-            Ok(())
-        } else {
-            Err(format!("must be from {} to {}, not {value}", bounds.start(), bounds.end()))
-        }
-    };
-    Rule { test: Box::new(test), values: all }
+    let (min, max) = ((*bounds.start()).into(), (*bounds.end()).into());
+    bounded(Values::Integer(min, max), format!("from {min} to {max}"), move |value| bounds.contains(value))
 }
 
 /// Accepts 0, which switches something off, and values within `bounds`.
 pub fn zero_or(bounds: RangeInclusive<u32>) -> Rule<u32> {
-    let all = Some(Values::Integer(0, (*bounds.end()).into()));
-    let test = move |value: &u32| {
-        if *value == 0 || bounds.contains(value) {
-            Ok(())
-        } else {
-            Err(format!("must be 0 or from {} to {}, not {value}", bounds.start(), bounds.end()))
-        }
-    };
-    Rule { test: Box::new(test), values: all }
+    let all = Values::Integer(0, (*bounds.end()).into());
+    let allowed = format!("0 or from {} to {}", bounds.start(), bounds.end());
+    bounded(all, allowed, move |value| *value == 0 || bounds.contains(value))
 }
 
 /// Accepts only the values listed.
 pub fn one_of<T: Copy + PartialEq + Display + Into<u64>>(values: &'static [T]) -> Rule<T> {
     let all = Values::Number(values.iter().map(|value| (*value).into()).collect());
-    let shown = all.to_string();
+    bounded(all.clone(), all.to_string(), move |value| values.contains(value))
+}
+
+fn bounded<T: Display>(values: Values, allowed: String, accepts: impl Fn(&T) -> bool + 'static) -> Rule<T> {
     let test = move |value: &T| {
-        if values.contains(value) { Ok(()) } else { Err(format!("must be {shown}, not {value}")) }
+        let error = || SettingError::OutOfBounds { allowed: allowed.clone(), found: value.to_string() };
+        accepts(value).then_some(()).ok_or_else(error)
     };
-    Rule { test: Box::new(test), values: Some(all) }
+    Rule { test: Box::new(test), values: Some(values) }
 }

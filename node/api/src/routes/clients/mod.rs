@@ -124,7 +124,7 @@ struct Wanted {
 
 impl Wanted {
     fn new(member: &Member, filter: &ClientFilter) -> Result<Self, ApiError> {
-        let invalid = |why: String| ApiError::invalid(format!("address: {why}"));
+        let invalid = |why| ApiError::invalid(format!("address: {why}"));
         let network = filter.address.as_deref().map(str::parse).transpose().map_err(invalid)?;
         let node = filter.node.as_deref().map(|node| named(member, node)).transpose()?.map(|(node, _)| node);
         Ok(Self { node, network, filter: filter.clone() })

@@ -52,7 +52,7 @@ fn written(flows: &All) -> Result<String, ApiError> {
     let mut text = HEAD.to_owned();
     for (name, flow) in flows {
         let table = BTreeMap::from([(name, read(name, &flow.text)?)]);
-        let table = toml::to_string_pretty(&table).map_err(|error| ApiError::invalid(error.to_string()))?;
+        let table = toml::to_string_pretty(&table).map_err(ApiError::invalid)?;
         let _ = write!(text, "\n{table}");
     }
     Ok(text)

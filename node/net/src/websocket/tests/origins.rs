@@ -91,7 +91,7 @@ fn valid_and_invalid_entries_of_the_list() {
         "https://bücher.example",
         "wss://a",
     ] {
-        let error = wrong.parse::<AllowedOrigin>().expect_err(wrong);
+        let error = wrong.parse::<AllowedOrigin>().expect_err(wrong).to_string();
         assert!(error.contains("https://chat.example.org") && error.contains(wrong), "{error}");
     }
 }
