@@ -175,7 +175,7 @@ mod tests {
     use super::*;
     use crate::serve::{ApiSockets, SharedRouter, serve};
     use crate::socket::AdminSocket;
-    use crate::testing::{Here, STRANGER, call};
+    use crate::testing::{Here, REMOTE, call};
     use crate::{Access, router};
 
     #[tokio::test(flavor = "multi_thread")]
@@ -235,7 +235,7 @@ mod tests {
     async fn the_api_lets_in_nobody_whom_the_listeners_keep_out() {
         let here = Here::serving().await;
         let open = || call("GET", "/mqtt");
-        assert_eq!(open().from(STRANGER).response(&here).await.status(), 403);
+        assert_eq!(open().from(REMOTE).response(&here).await.status(), 403);
         assert_eq!(open().header("origin", "http://evil.example").response(&here).await.status(), 403);
         assert_eq!(open().response(&here).await.status(), 426, "it is no WebSocket");
         let mut config = Config::default();

@@ -103,14 +103,14 @@ mod tests {
     use axum::body::to_bytes;
 
     use super::*;
-    use crate::testing::{Here, STRANGER, call};
+    use crate::testing::{Here, REMOTE, call};
 
     const BROWSER: &str = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8";
 
     #[tokio::test]
     async fn a_browser_gets_the_page_and_a_program_the_old_answer() {
         let here = Here::new().await;
-        let page = || call("GET", "/").from(STRANGER).header("accept", BROWSER);
+        let page = || call("GET", "/").from(REMOTE).header("accept", BROWSER);
         let answer = page().response(&here).await;
         assert_eq!(answer.status(), 200);
         assert_eq!(answer.headers()["content-type"], "text/html; charset=utf-8");
@@ -126,9 +126,9 @@ mod tests {
         assert!(body.starts_with(&[0x1f, 0x8b]));
         for accept in ["*/*", "application/json", ""] {
             assert_eq!(call("GET", "/").header("accept", accept).status(&here).await, 404);
-            assert_eq!(call("GET", "/").header("accept", accept).from(STRANGER).status(&here).await, 401);
+            assert_eq!(call("GET", "/").header("accept", accept).from(REMOTE).status(&here).await, 401);
         }
-        assert_eq!(call("GET", "/ui/nothing.js").from(STRANGER).status(&here).await, 404);
+        assert_eq!(call("GET", "/ui/nothing.js").from(REMOTE).status(&here).await, 404);
     }
 
     #[test]

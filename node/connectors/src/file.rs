@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use util::env;
 
 use super::keys::Keys;
-use super::pattern::{Pattern, Place};
+use super::pattern::{Encoding, Pattern};
 use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, Sent, Unavailable};
 
 const BATCHING: Batching = Batching { rows: 1_000, lanes: 1 };
@@ -56,9 +56,10 @@ pub fn connector(mut options: Options, columns: Option<&[&str]>) -> Result<Box<d
         )
     })?;
     let line = options.text("line").map(|text| {
-        let place = if text.trim_start().starts_with(['{', '[']) { Place::Json } else { Place::Line };
+        let encoding =
+            if text.trim_start().starts_with(['{', '[']) { Encoding::Json } else { Encoding::Line };
         let one_line = Some(text).filter(|text| !text.contains(['\n', '\r'])).ok_or("has to be one line")?;
-        let line = Pattern::parse(&one_line, place, columns)?;
+        let line = Pattern::parse(&one_line, encoding, columns)?;
         if line.secrets().next().is_some() {
             Err("cannot have secrets".to_owned())
         } else {

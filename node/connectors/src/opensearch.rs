@@ -14,7 +14,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::http::{Client, Draft, Failure, KNOWN, REQUEST_MAX_BYTES, Service, Verdict};
 use super::keys::Keys;
-use super::pattern::{Pattern, Place, escape_json};
+use super::pattern::{Encoding, Pattern, escape_json};
 use super::progress::Progress;
 use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, Sent, tls};
 
@@ -63,7 +63,7 @@ pub fn connector(
         (Some(_), _) => return Err(BadTarget::option("index", "is in the URL already")),
     };
     let index =
-        Pattern::parse(&index, Place::Plain, columns).map_err(|error| BadTarget::option(part, error))?;
+        Pattern::parse(&index, Encoding::Plain, columns).map_err(|error| BadTarget::option(part, error))?;
     if index.secrets().next().is_some() {
         return Err(BadTarget::option(part, "an index is no secret"));
     }

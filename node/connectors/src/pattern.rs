@@ -1,4 +1,4 @@
-//! Text with columns and secrets in it. Each value is written as its place needs, so that it stays one value there.
+//! Text with columns and secrets in it. Each value is escaped for its context, so that it stays one value there.
 
 use std::borrow::Cow;
 
@@ -26,9 +26,9 @@ const URL: &AsciiSet = &CONTROLS
     .add(b'|')
     .add(b'}');
 
-/// Where a text goes.
+/// How values are escaped in a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Encoding {
     /// Values are written as they are.
     Plain,
     /// One line of a file or a header: values have no control characters.
@@ -41,8 +41,8 @@ pub enum Place {
     Xml,
 }
 
-impl Place {
-    /// The place that a body of this type is.
+impl Encoding {
+    /// The encoding for a body with this content type.
     pub fn of_type(content_type: &str) -> Self {
         let kind = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
         match kind.as_str() {
@@ -73,7 +73,7 @@ impl Place {
 #[derive(Clone, Debug)]
 pub struct Pattern {
     parts: Vec<Part>,
-    place: Place,
+    encoding: Encoding,
 }
 
 #[derive(Clone, Debug)]
@@ -96,8 +96,8 @@ impl Pattern {
     ///
     /// # Errors
     /// A placeholder cannot be read, names a column that the SELECT does not have, or leaves no JSON behind.
-    pub fn parse(text: &str, place: Place, columns: Option<&[&str]>) -> Result<Self, String> {
-        let mut pattern = Self { parts: Vec::new(), place };
+    pub fn parse(text: &str, encoding: Encoding, columns: Option<&[&str]>) -> Result<Self, String> {
+        let mut pattern = Self { parts: Vec::new(), encoding };
         let (mut rest, mut quoted) = (text, false);
         while let Some(at) = rest.find("${") {
             let (before, placeholder) = rest.split_at(at);
@@ -120,7 +120,7 @@ impl Pattern {
             rest = after;
         }
         pattern.push_text(rest, &mut quoted);
-        if place == Place::Json && !matches!(*pattern.parts, [Part::Column { .. }]) {
+        if encoding == Encoding::Json && !matches!(*pattern.parts, [Part::Column { .. }]) {
             let sample = pattern.render(&Row::default(), &Keys::default());
             serde_json::from_str::<serde_json::Value>(&sample)
                 .map_err(|error| format!("is no JSON: {error} of {sample}"))?;
@@ -145,8 +145,8 @@ impl Pattern {
             }
             escaped = false;
         }
-        self.parts.push(Part::Text(match self.place {
-            Place::Url => utf8_percent_encode(text, URL).to_string().into(),
+        self.parts.push(Part::Text(match self.encoding {
+            Encoding::Url => utf8_percent_encode(text, URL).to_string().into(),
             _ => text.into(),
         }));
     }
@@ -170,14 +170,14 @@ impl Pattern {
             match part {
                 Part::Text(text) => out.push_str(text),
                 Part::Secret { name, quoted } => {
-                    let value = keys.get(name).map(|value| self.place.encode(value));
+                    let value = keys.get(name).map(|value| self.encoding.encode(value));
                     let value = value.unwrap_or_else(|| format!("${{{SECRET}{name}}}").into());
-                    let quote = if self.place == Place::Json && !quoted { "\"" } else { "" };
+                    let quote = if self.encoding == Encoding::Json && !quoted { "\"" } else { "" };
                     out.extend([quote, &value, quote]);
                 }
                 Part::Column { template, quoted } => match template.value(row).unwrap_or_default() {
-                    value if self.place == Place::Json && !quoted => value.write_json(&mut out),
-                    value => out.push_str(&self.place.encode(&value.to_text())),
+                    value if self.encoding == Encoding::Json && !quoted => value.write_json(&mut out),
+                    value => out.push_str(&self.encoding.encode(&value.to_text())),
                 },
             }
         }
@@ -216,43 +216,43 @@ mod tests {
         let secrets = Secrets { folder: Some(folder.path().to_owned()) };
         let keys = Keys::read(["key"], &secrets).expect("there");
         let row = row(r#"{"t": 30.5, "who": "a\"b\n<../c> &ü", "in": {"x": [1, "2"]}, "no": null}"#);
-        for (place, text, expected) in [
-            (Place::Plain, "${t} ${who} ${secret.key}", "30.5 a\"b\n<../c> &ü k\"&/"),
-            (Place::Line, "${who}\t!", "a\"b <../c> &ü\t!"),
+        for (encoding, text, expected) in [
+            (Encoding::Plain, "${t} ${who} ${secret.key}", "30.5 a\"b\n<../c> &ü k\"&/"),
+            (Encoding::Line, "${who}\t!", "a\"b <../c> &ü\t!"),
             (
-                Place::Url,
+                Encoding::Url,
                 "/a b/${who}?t=${t}&k=${secret.key}",
                 "/a%20b/a%22b%0A%3C..%2Fc%3E%20%26%C3%BC?t=30.5&k=k%22%26%2F",
             ),
-            (Place::Xml, "<a b='${who}'/>", "<a b='a&quot;b\n&lt;../c&gt; &amp;ü'/>"),
+            (Encoding::Xml, "<a b='${who}'/>", "<a b='a&quot;b\n&lt;../c&gt; &amp;ü'/>"),
             (
-                Place::Json,
+                Encoding::Json,
                 r#"{"t": ${t}, "a \"${who}\" ${no}": ${in.x}, "w": ${who}, "k": ["${secret.key}", ${secret.key}]}"#,
                 r#"{"t": 30.5, "a \"a\"b\n<../c> &ü\" null": [1,"2"], "w": "a\"b\n<../c> &ü", "k": ["k\"&/", "k\"&/"]}"#,
             ),
-            (Place::Json, "${who}", "\"a\\\"b\\n<../c> &ü\""),
+            (Encoding::Json, "${who}", "\"a\\\"b\\n<../c> &ü\""),
         ] {
-            let pattern = Pattern::parse(text, place, None).expect(text);
+            let pattern = Pattern::parse(text, encoding, None).expect(text);
             let rendered = pattern.render(&row, &keys);
             assert_eq!(rendered, expected, "{text}");
         }
-        let alone = Pattern::parse("${who}", Place::Json, None).expect("a column");
+        let alone = Pattern::parse("${who}", Encoding::Json, None).expect("a column");
         assert_eq!(alone.render_bytes(&row, &keys), "a\"b\n<../c> &ü".as_bytes());
     }
 
     #[test]
     fn bad_texts_are_refused() {
-        for (place, text, named) in [
-            (Place::Plain, "a ${b", "closing brace"),
-            (Place::Json, "{\"a\": ${b}", "no JSON"),
-            (Place::Json, "hot: ${b}", "no JSON"),
-            (Place::Json, "{\"a\": \"${b}}", "no JSON"),
-            (Place::Plain, "${other}", "other"),
+        for (encoding, text, named) in [
+            (Encoding::Plain, "a ${b", "closing brace"),
+            (Encoding::Json, "{\"a\": ${b}", "no JSON"),
+            (Encoding::Json, "hot: ${b}", "no JSON"),
+            (Encoding::Json, "{\"a\": \"${b}}", "no JSON"),
+            (Encoding::Plain, "${other}", "other"),
         ] {
-            let error = Pattern::parse(text, place, Some(&["b"])).expect_err(text);
+            let error = Pattern::parse(text, encoding, Some(&["b"])).expect_err(text);
             assert!(error.contains(named), "{error}");
         }
-        assert_eq!(Place::of_type("application/vnd.api+JSON; charset=utf-8"), Place::Json);
-        assert_eq!(Place::of_type("text/plain"), Place::Plain);
+        assert_eq!(Encoding::of_type("application/vnd.api+JSON; charset=utf-8"), Encoding::Json);
+        assert_eq!(Encoding::of_type("text/plain"), Encoding::Plain);
     }
 }

@@ -10,7 +10,7 @@ use sql::Row;
 
 use super::http::{Answer, Client, Draft, Failure, KNOWN, REQUEST_MAX_BYTES, Service, Verdict};
 use super::keys::Keys;
-use super::pattern::{Pattern, Place};
+use super::pattern::{Encoding, Pattern};
 use super::progress::Progress;
 use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, Sent, tls};
 
@@ -55,7 +55,7 @@ pub fn connector(mut options: Options, columns: Option<&[&str]>) -> Result<Box<d
     let is_encrypted = options.shape.scheme() == "https";
     let (service, path) = Service::take(&mut options, is_encrypted, 80, columns)?;
     let path = if path.starts_with('/') { path } else { format!("/{path}") };
-    let path = Pattern::parse(&path, Place::Url, columns).map_err(BadTarget::url)?;
+    let path = Pattern::parse(&path, Encoding::Url, columns).map_err(BadTarget::url)?;
     if leaves_its_folder(&path.render(&Row::default(), &Keys::default())) {
         return Err(BadTarget::url("has a . or .. in its path: write the path without it"));
     }
@@ -76,7 +76,7 @@ pub fn connector(mut options: Options, columns: Option<&[&str]>) -> Result<Box<d
             return Err(BadTarget::option("body", "cannot be used with batch: a batch is an array of rows"));
         }
         Some(text) => {
-            let body = Pattern::parse(&text, Place::of_type(&content_type), columns);
+            let body = Pattern::parse(&text, Encoding::of_type(&content_type), columns);
             Body::Own(body.map_err(|error| {
                 let hint = if error.contains("no JSON") { "; set content_type if it is none" } else { "" };
                 BadTarget::option("body", format!("{error}{hint}"))

@@ -21,11 +21,11 @@ pub type Found<'a> = SmallVec<[Val<'a>; 8]>;
 pub struct Members {
     root: Node,
     /// By the number of the member.
-    places: Box<[Place]>,
+    lookups: Box<[Lookup]>,
 }
 
 #[derive(Debug)]
-struct Place {
+struct Lookup {
     way: Box<[Step]>,
     slot: usize,
     /// How many steps lead to what is in the slot.
@@ -57,8 +57,8 @@ impl Members {
             (0..=way.len()).find_map(|walked| slots.get(&way[..walked]).map(|slot| (*slot, walked)))
         };
         let slots: Vec<_> = ways.iter().map(|way| slot_of(way).unwrap_or_default()).collect();
-        let places = ways.into_iter().zip(slots).map(|(way, (slot, walked))| Place { way, slot, walked });
-        Self { root, places: places.collect() }
+        let lookups = ways.into_iter().zip(slots).map(|(way, (slot, walked))| Lookup { way, slot, walked });
+        Self { root, lookups: lookups.collect() }
     }
 
     /// # Errors
@@ -85,12 +85,12 @@ impl Members {
             Step::Index(index) => format!("[{index}]"),
             Step::Slice(from, to) => format!("[{from}..{to}]"),
         };
-        self.places[number].way.iter().map(step).collect()
+        self.lookups[number].way.iter().map(step).collect()
     }
 
     pub fn get<'a>(&self, number: usize, found: &'a Found<'_>) -> Val<'a> {
-        let place = &self.places[number];
-        found.get(place.slot).map_or(Val::Null, Val::borrow).walk(&place.way[place.walked..])
+        let lookup = &self.lookups[number];
+        found.get(lookup.slot).map_or(Val::Null, Val::borrow).walk(&lookup.way[lookup.walked..])
     }
 }
 

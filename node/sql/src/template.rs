@@ -10,13 +10,13 @@ const STEPS_MAX: usize = 50;
 
 /// A checked template.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Template(Vec<Part>);
+pub struct Template(Vec<Segment>);
 
 #[derive(Clone, Debug, PartialEq)]
-enum Part {
+enum Segment {
     Text(Box<str>),
-    /// The way to a value, beginning with its column. Empty: the whole row.
-    Place(Vec<Step>),
+    /// The path to a value, beginning with its column. Empty: the whole row.
+    Path(Vec<Step>),
 }
 
 /// Why a template does not fit a statement.
@@ -34,7 +34,7 @@ impl Template {
     /// # Errors
     /// A placeholder has no end or no name.
     pub fn parse(text: &str) -> Result<Self, SyntaxError> {
-        let mut parts = Vec::new();
+        let mut segments = Vec::new();
         let mut literal = String::new();
         let mut rest = text;
         while let Some(at) = rest.find("${") {
@@ -49,22 +49,22 @@ impl Template {
                 "$" => literal.push('$'),
                 name => {
                     if !literal.is_empty() {
-                        parts.push(Part::Text(std::mem::take(&mut literal).into()));
+                        segments.push(Segment::Text(std::mem::take(&mut literal).into()));
                     }
                     let steps = steps(name).ok_or_else(|| {
                         let what =
                             format!("${{{name}}} names no column: write ${{NAME}} or ${{NAME.MEMBER}}");
                         SyntaxError::new(start, what)
                     })?;
-                    parts.push(Part::Place(steps));
+                    segments.push(Segment::Path(steps));
                 }
             }
         }
         literal.push_str(rest);
         if !literal.is_empty() {
-            parts.push(Part::Text(literal.into()));
+            segments.push(Segment::Text(literal.into()));
         }
-        Ok(Self(parts))
+        Ok(Self(segments))
     }
 
     /// Parses a template for rows with these columns. `None`: they depend on the message.
@@ -74,8 +74,8 @@ impl Template {
     pub fn checked(text: &str, columns: Option<&[&str]>) -> Result<Self, TemplateError> {
         let template = Self::parse(text)?;
         let Some(columns) = columns else { return Ok(template) };
-        for part in &template.0 {
-            if let Part::Place(steps) = part
+        for segment in &template.0 {
+            if let Segment::Path(steps) = segment
                 && let Some(Step::Key(name)) = steps.first()
                 && !columns.contains(&&**name)
             {
@@ -94,10 +94,10 @@ impl Template {
     /// As [`Self::render`], with each value encoded for the place where it stands, such as a URL.
     pub fn render_with(&self, row: &Row, encode: impl Fn(&str) -> Cow<'_, str>) -> String {
         let mut out = String::new();
-        for part in &self.0 {
-            match part {
-                Part::Text(text) => out.push_str(text),
-                Part::Place(steps) => out.push_str(&encode(&find(row, steps).to_text())),
+        for segment in &self.0 {
+            match segment {
+                Segment::Text(text) => out.push_str(text),
+                Segment::Path(steps) => out.push_str(&encode(&find(row, steps).to_text())),
             }
         }
         out
@@ -106,10 +106,10 @@ impl Template {
     /// As [`Self::render`], with bytes as they are, not in base64.
     pub fn render_bytes(&self, row: &Row) -> Vec<u8> {
         let mut out = Vec::new();
-        for part in &self.0 {
-            match part {
-                Part::Text(text) => out.extend_from_slice(text.as_bytes()),
-                Part::Place(steps) => out.extend_from_slice(&find(row, steps).to_bytes()),
+        for segment in &self.0 {
+            match segment {
+                Segment::Text(text) => out.extend_from_slice(text.as_bytes()),
+                Segment::Path(steps) => out.extend_from_slice(&find(row, steps).to_bytes()),
             }
         }
         out
@@ -118,14 +118,14 @@ impl Template {
     /// The value itself, if the template is a single placeholder.
     pub fn value<'a>(&self, row: &'a Row) -> Option<Cow<'a, Value>> {
         match &*self.0 {
-            [Part::Place(steps)] => Some(find(row, steps)),
+            [Segment::Path(steps)] => Some(find(row, steps)),
             _ => None,
         }
     }
 
     /// Whether it has a placeholder.
     pub fn has_columns(&self) -> bool {
-        self.0.iter().any(|part| matches!(part, Part::Place(_)))
+        self.0.iter().any(|segment| matches!(segment, Segment::Path(_)))
     }
 }
 

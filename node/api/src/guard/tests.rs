@@ -5,7 +5,7 @@ use serde_json::json;
 use tower::ServiceExt as _;
 
 use super::*;
-use crate::testing::{Call, Here, LOCAL, SOCKET, STRANGER, call};
+use crate::testing::{Call, Here, LOCAL, REMOTE, SOCKET, call};
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
@@ -21,7 +21,7 @@ fn reload() -> Call {
 #[tokio::test]
 async fn other_machines_need_a_key_except_for_probes() {
     let here = Here::new().await;
-    for peer in [STRANGER, "[2001:db8::1]:5000"] {
+    for peer in [REMOTE, "[2001:db8::1]:5000"] {
         for (method, path, status) in [
             ("GET", "/livez", 200),
             ("GET", "/startupz", 503),
@@ -44,7 +44,7 @@ async fn other_machines_need_a_key_except_for_probes() {
         }
     }
     let private = Access { metrics_public: false, ..Access::default() };
-    assert_eq!(call("GET", "/metrics").of(&private).from(STRANGER).status(&here).await, 401);
+    assert_eq!(call("GET", "/metrics").of(&private).from(REMOTE).status(&here).await, 401);
     assert_eq!(reload().header("x-forwarded-for", "192.0.2.1").status(&here).await, 401);
     assert_eq!(reload().from("[::ffff:127.0.0.1]:5000").status(&here).await, 200);
 }
@@ -57,7 +57,7 @@ async fn with_a_token_only_the_socket_needs_no_credentials() {
     // What `curl -u admin:TOKEN` and `curl -u other:TOKEN` send.
     let basic = "Basic YWRtaW46MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
     let other = "Basic b3RoZXI6MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
-    for peer in [LOCAL, STRANGER] {
+    for peer in [LOCAL, REMOTE] {
         assert_eq!(reload().from(peer).status(&here).await, 401);
         for (shown, status) in [
             (bearer, 200),
@@ -116,7 +116,7 @@ async fn each_role_is_limited_to_its_routes() {
                 call = call.json(body);
             }
             if let Some(key) = key {
-                call = call.header("authorization", format!("Bearer {key}")).from(STRANGER);
+                call = call.header("authorization", format!("Bearer {key}")).from(REMOTE);
             }
             assert_eq!(call.status(&here).await, status, "{method} {path} by {role}");
         }
@@ -134,7 +134,7 @@ async fn wrong_keys_are_answered_with_growing_delays() {
         std::fs::write(here.dir.path().join("rookery.toml"), config).expect("written");
         here.node.reload("a test").await.expect("it is good");
         let request = Request::get("/api/v1/cluster").header("authorization", "Bearer guess");
-        let request = request.extension(Via::Tcp(STRANGER.parse().expect("an address")));
+        let request = request.extension(Via::Tcp(REMOTE.parse().expect("an address")));
         let asked = env::now();
         let request = request.body(Body::empty()).expect("a request");
         let response = router.clone().oneshot(request).await;

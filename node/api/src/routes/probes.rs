@@ -120,7 +120,7 @@ fn not_started(node: &Node) -> Vec<String> {
 mod tests {
     use serde_json::json;
 
-    use crate::testing::{Here, STRANGER, call};
+    use crate::testing::{Here, REMOTE, call};
 
     #[tokio::test]
     async fn reasons_are_hidden_from_other_machines() {
@@ -134,7 +134,7 @@ mod tests {
             // Probes need no `Host`.
             let answer = call("GET", path).header("host", "").send(&here).await;
             assert_eq!(answer, (503, json!({ key: false, "reasons": [why] })));
-            let answer = call("GET", path).from(STRANGER).send(&here).await;
+            let answer = call("GET", path).from(REMOTE).send(&here).await;
             assert_eq!(answer, (503, json!({ key: false, "reasons": [super::HIDDEN_REASONS] })));
         }
     }

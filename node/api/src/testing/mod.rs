@@ -18,7 +18,7 @@ use tower::ServiceExt;
 use super::{Access, Hosts, Via, router};
 
 pub const LOCAL: &str = "127.0.0.1:5000";
-pub const STRANGER: &str = "192.0.2.1:5000";
+pub const REMOTE: &str = "192.0.2.1:5000";
 pub const SOCKET: &str = "socket";
 
 /// A node with its own data directory.

@@ -13,7 +13,7 @@ use sql::Row;
 use url::Host;
 
 use crate::keys::Keys;
-use crate::pattern::{Pattern, Place};
+use crate::pattern::{Encoding, Pattern};
 use crate::tls::TlsOptions;
 use crate::{BadTarget, Options};
 
@@ -83,7 +83,7 @@ impl Service {
         let login = login.map(|login| {
             let login = percent_decode_str(login).decode_utf8_lossy();
             let login = if login.contains(':') { login } else { format!("{login}:").into() };
-            Pattern::parse(&login, Place::Plain, Some(&[])).map_err(BadTarget::url)
+            Pattern::parse(&login, Encoding::Plain, Some(&[])).map_err(BadTarget::url)
         });
         let path = path.to_owned();
         let (login, headers) = (login.transpose()?, take_headers(options, columns)?);
@@ -182,7 +182,7 @@ fn take_headers(
             let what = "a secret must not be stored: write ${secret.NAME} in its place, and give each node the secret";
             return Err(bad(what.to_owned()));
         }
-        headers.push((name, Pattern::parse(&value, Place::Line, columns).map_err(bad)?));
+        headers.push((name, Pattern::parse(&value, Encoding::Line, columns).map_err(bad)?));
     }
     Ok(headers)
 }

@@ -22,7 +22,7 @@ const REQUEST: Duration = Duration::from_secs(10);
 
 /// Where brokers are, and how they are reached.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct Endpoint {
     pub servers: Servers,
     /// `None`: not encrypted.
     tls: Option<TlsOptions>,
@@ -55,7 +55,7 @@ impl FromStr for Sasl {
     }
 }
 
-impl Place {
+impl Endpoint {
     /// Takes the options that all connections to Kafka have.
     ///
     /// # Errors
@@ -135,8 +135,8 @@ impl Drop for Running {
 impl Cluster {
     /// # Errors
     /// Says why there is no connection. Holds no secret.
-    pub async fn connect(place: &Place, context: &Arc<Context>) -> Result<Self, String> {
-        let (target, node) = (place.clone(), Arc::clone(context));
+    pub async fn connect(endpoint: &Endpoint, context: &Arc<Context>) -> Result<Self, String> {
+        let (target, node) = (endpoint.clone(), Arc::clone(context));
         let security = env::blocking(move || target.security(&node)).await?;
         let failure = Failure::new(Mutex::new(None));
         let relay = Relay::open(Arc::clone(context), Arc::clone(&failure)).await;
@@ -144,14 +144,14 @@ impl Cluster {
         let (proxy, relay) = relay.map_err(|error| format!("a relay on loopback: {error}"))?;
         let relay = Arc::new(Running(env::spawn(relay.run())));
         let servers: Vec<_> =
-            place.servers.list.iter().map(|(host, port)| format!("{host}:{port}")).collect();
-        let request = REQUEST.min(place.patience);
+            endpoint.servers.list.iter().map(|(host, port)| format!("{host}:{port}")).collect();
+        let request = REQUEST.min(endpoint.patience);
         let kafka = Kafka::builder(servers.join(","))
             .client_id(format!("rookery-{}", context.flow))
             .security(security)
             .request_timeout(request)
             .connect_timeout(request)
-            .allow_auto_create_topics(place.create)
+            .allow_auto_create_topics(endpoint.create)
             .proxy(proxy)
             .connect()
             .await

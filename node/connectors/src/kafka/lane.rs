@@ -26,24 +26,24 @@ pub struct Lane {
 
 struct Row {
     id: Arc<str>,
-    place: Place,
+    state: RowState,
 }
 
-enum Place {
-    Here,
+enum RowState {
+    Pending,
     /// Brokers refuse whole requests. This row was in one, and goes again in a request of its own.
-    HereAlone,
-    UnderWay {
+    PendingAlone,
+    InFlight {
         answer: DeliveryHandle,
         is_alone: bool,
     },
-    Taken,
+    Acknowledged,
     Rejected(String),
 }
 
 impl Row {
     fn is_done(&self) -> bool {
-        matches!(self.place, Place::Taken | Place::Rejected(_))
+        matches!(self.state, RowState::Acknowledged | RowState::Rejected(_))
     }
 }
 
@@ -60,9 +60,9 @@ impl Lane {
             self.rows.clear();
         }
         for item in items.iter().skip(self.rows.len()) {
-            self.rows.push_back(Row { id: Arc::clone(&item.id), place: Place::Here });
+            self.rows.push_back(Row { id: Arc::clone(&item.id), state: RowState::Pending });
         }
-        let patience = self.kafka.place.patience;
+        let patience = self.kafka.endpoint.patience;
         let end = match timeout(patience, self.deliver_all(items)).await {
             Ok(end) => end,
             Err(_) => self.settle().map_err(|trouble| self.told(&trouble)).and_then(|()| {
@@ -72,14 +72,14 @@ impl Lane {
             }),
         };
         let taken = self.rows.iter().position(|row| !row.is_done()).unwrap_or(self.rows.len());
-        let rejected = self.rows.drain(..taken).enumerate().filter_map(|(index, row)| match row.place {
-            Place::Rejected(why) => Some(Rejected { index, why }),
+        let rejected = self.rows.drain(..taken).enumerate().filter_map(|(index, row)| match row.state {
+            RowState::Rejected(why) => Some(Rejected { index, why }),
             _ => None,
         });
         let rejected = rejected.collect();
         match end {
             Err(why) if !self.rows.is_empty() => {
-                let (host, port) = &self.kafka.place.servers.list[0];
+                let (host, port) = &self.kafka.endpoint.servers.list[0];
                 let why = format!("kafka {host}:{port}: {why}");
                 Err(Unavailable { taken, rejected, why, retry_after: None })
             }
@@ -108,16 +108,16 @@ impl Lane {
     fn settle(&mut self) -> Result<(), Trouble> {
         let mut end = Ok(());
         for row in &mut self.rows {
-            let Place::UnderWay { answer, is_alone } = &mut row.place else { continue };
+            let RowState::InFlight { answer, is_alone } = &mut row.state else { continue };
             // Tokio would show only the first hundred answers to a task that does not pause.
             let Some(answer) = unconstrained(answer).now_or_never() else { continue };
-            row.place = match answer.map_err(|error| trouble(&error)) {
-                Ok(_) => Place::Taken,
-                Err(Trouble::Refused(why)) if *is_alone => Place::Rejected(why),
-                Err(Trouble::Refused(_)) => Place::HereAlone,
+            row.state = match answer.map_err(|error| trouble(&error)) {
+                Ok(_) => RowState::Acknowledged,
+                Err(Trouble::Refused(why)) if *is_alone => RowState::Rejected(why),
+                Err(Trouble::Refused(_)) => RowState::PendingAlone,
                 Err(trouble) => {
                     end = end.and(Err(trouble));
-                    Place::Here
+                    RowState::Pending
                 }
             };
         }
@@ -136,8 +136,8 @@ impl Lane {
     fn disconnect(&mut self) {
         self.sender = None;
         for row in &mut self.rows {
-            if matches!(row.place, Place::UnderWay { .. }) {
-                row.place = Place::Here;
+            if matches!(row.state, RowState::InFlight { .. }) {
+                row.state = RowState::Pending;
             }
         }
     }
@@ -150,10 +150,13 @@ async fn hand_over(
     rows: &mut VecDeque<Row>,
     items: &[Item],
 ) -> Result<(), Trouble> {
-    let is_alone = !rows.iter().any(|row| matches!(row.place, Place::Here));
+    let is_alone = !rows.iter().any(|row| matches!(row.state, RowState::Pending));
     for (row, item) in rows.iter_mut().zip(items) {
-        let is_next =
-            if is_alone { matches!(row.place, Place::HereAlone) } else { matches!(row.place, Place::Here) };
+        let is_next = if is_alone {
+            matches!(row.state, RowState::PendingAlone)
+        } else {
+            matches!(row.state, RowState::Pending)
+        };
         if !is_next {
             continue;
         }
@@ -161,9 +164,9 @@ async fn hand_over(
             Ok(record) => sender.enqueue(record).await,
             Err(why) => Err(Trouble::Refused(why)),
         };
-        row.place = match handed {
-            Ok(answer) => Place::UnderWay { answer, is_alone },
-            Err(Trouble::Refused(why)) => Place::Rejected(why),
+        row.state = match handed {
+            Ok(answer) => RowState::InFlight { answer, is_alone },
+            Err(Trouble::Refused(why)) => RowState::Rejected(why),
             Err(trouble) => return Err(trouble),
         };
         if is_alone {

@@ -15,7 +15,7 @@ use krafka::{Compression, Record};
 use sql::{Row, Template};
 
 use super::{Action, BadTarget, Batching, Connector, Context, FLOW_HOPS, Item, Options};
-use cluster::Place;
+use cluster::Endpoint;
 use lane::Lane;
 
 /// The header with the id of a row, which stays the same when the row comes again.
@@ -27,7 +27,7 @@ const KNOWN: [&str; 6] = ["topic", "record_key", "value", "compression", "batch"
 /// A checked target.
 #[derive(Debug)]
 struct Kafka {
-    place: Place,
+    endpoint: Endpoint,
     topic: Template,
     /// `None`: that of the row.
     key: Option<Template>,
@@ -57,7 +57,7 @@ pub fn connector(
             "with TLS this is the node's own key, and needs cert; the key of the records is record_key";
         return Err(BadTarget::option("key", what));
     }
-    let place = Place::take(&mut options)?;
+    let endpoint = Endpoint::take(&mut options)?;
     // Without TLS, `key` is an older name.
     let key = match (options.template("record_key", columns)?, options.template("key", columns)?) {
         (Some(_), Some(_)) => return Err(BadTarget::option("key", "means record_key, which is there too")),
@@ -83,8 +83,8 @@ pub fn connector(
         rows: options.number("batch", 1000, 1..=10_000)?,
         lanes: options.number("lanes", 1, 1..=64)?,
     };
-    options.finish(&[&KNOWN[..], &place.known()].concat())?;
-    Ok(Box::new(Arc::new(Kafka { place, topic, key, value, compression, batching })))
+    options.finish(&[&KNOWN[..], &endpoint.known()].concat())?;
+    Ok(Box::new(Arc::new(Kafka { endpoint, topic, key, value, compression, batching })))
 }
 
 /// Brokers refuse other names, and a name that users have made may be any text.

@@ -45,7 +45,7 @@ impl Sender {
     /// # Errors
     /// Says why there is no connection. Holds no secret.
     pub async fn connect(target: &Kafka, context: &Arc<Context>) -> Result<Self, String> {
-        let cluster = Cluster::connect(&target.place, context).await?;
+        let cluster = Cluster::connect(&target.endpoint, context).await?;
         let producer = cluster.kafka.producer();
         let producer = producer
             .compression(target.compression)
@@ -53,7 +53,7 @@ impl Sender {
             .linger(LINGER)
             .delivery_timeout(DELIVERY)
             // Earlier than the batch, so that the reason is told.
-            .max_block(TOPIC.min(target.place.patience / 2))
+            .max_block(TOPIC.min(target.endpoint.patience / 2))
             .metrics_push(false)
             .build()
             .await;

@@ -5,7 +5,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::keys::Keys;
-use crate::pattern::{Pattern, Place, escape_json};
+use crate::pattern::{Encoding, Pattern, escape_json};
 use crate::testing::{Reply, Server, connector, context, items, target};
 
 fn redact(secret: &str, text: &str) -> String {
@@ -51,8 +51,8 @@ proptest! {
     fn a_secret_is_redacted_as_it_was_sent(secret in "[!-~][ -~ü🔑]{0,20}[!-~]") {
         let (_folder, node) = context(&[("key", &secret)]);
         let keys = Keys::read(["key"], &node.secrets).expect("the secret");
-        for place in [Place::Plain, Place::Line, Place::Url, Place::Xml] {
-            let pattern = Pattern::parse("${secret.key}", place, None).expect("a pattern");
+        for encoding in [Encoding::Plain, Encoding::Line, Encoding::Url, Encoding::Xml] {
+            let pattern = Pattern::parse("${secret.key}", encoding, None).expect("a pattern");
             let sent = pattern.render(&Row::default(), &keys);
             prop_assert_eq!(keys.redactor.redact(&sent), MASK);
             prop_assert_eq!(keys.redactor.redact(&escape_json(&sent)), MASK);

@@ -58,7 +58,7 @@ enum Verdict {
 
 impl Lane {
     pub fn new(redis: Arc<Redis>, context: Arc<Context>) -> Self {
-        let home = redis.place.servers.list[0].clone();
+        let home = redis.endpoint.servers.list[0].clone();
         Self { redis, context, home, wires: HashMap::new() }
     }
 
@@ -102,7 +102,7 @@ impl Lane {
         }
         // Another server may have the name by now, as after a failover.
         self.wires.clear();
-        self.home = self.redis.place.servers.list[0].clone();
+        self.home = self.redis.endpoint.servers.list[0].clone();
         let ((host, port), why) = failure.unwrap_or_else(|| {
             (self.home.clone(), "the nodes of the cluster do not agree on who has the key".to_owned())
         });
@@ -116,7 +116,7 @@ impl Lane {
         commands: &[u8],
         count: usize,
     ) -> (Vec<Reply>, Option<String>) {
-        let patience = self.redis.place.patience;
+        let patience = self.redis.endpoint.patience;
         let mut replies = Vec::with_capacity(count);
         // It comes back when it is whole: a caller that stops waiting leaves answers behind.
         let mut kept = self.wires.remove(server);
@@ -124,7 +124,7 @@ impl Lane {
             let was_open = kept.is_some();
             let mut wire = match kept.take() {
                 Some(wire) => wire,
-                None => match Wire::connect(&self.redis.place, &self.context, server).await {
+                None => match Wire::connect(&self.redis.endpoint, &self.context, server).await {
                     Ok(wire) => wire,
                     Err(why) => return (replies, Some(why)),
                 },
@@ -156,7 +156,7 @@ fn verdict(reply: Reply, server: &Server) -> Verdict {
     let mut words = why.split(' ');
     let code = words.next().unwrap_or_default();
     if code == "MOVED"
-        && let Some((host, port)) = words.nth(1).and_then(|place| place.rsplit_once(':'))
+        && let Some((host, port)) = words.nth(1).and_then(|address| address.rsplit_once(':'))
         && let Ok(port) = port.parse()
     {
         // Without a host it is the one that answered.

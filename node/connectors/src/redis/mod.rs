@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::{Action, BadTarget, Batching, Connector, Context, Item, Options};
 use command::Command;
 use lane::Lane;
-use wire::Place;
+use wire::Endpoint;
 
 /// Entries that a stream keeps by default, about.
 const MAXLEN: usize = 1_000_000;
@@ -22,7 +22,7 @@ const KNOWN: [&str; 5] = ["stream", "maxlen", "command", "batch", "lanes"];
 /// A checked target.
 #[derive(Debug)]
 struct Redis {
-    place: Place,
+    endpoint: Endpoint,
     command: Command,
     batching: Batching,
 }
@@ -32,7 +32,7 @@ pub fn connector(
     flow: &str,
     columns: Option<&[&str]>,
 ) -> Result<Box<dyn Connector>, BadTarget> {
-    let place = Place::take(&mut options)?;
+    let endpoint = Endpoint::take(&mut options)?;
     let command = match options.text("command") {
         Some(text) => {
             if let Some(name) = ["stream", "maxlen"].into_iter().find(|name| options.text(name).is_some()) {
@@ -50,8 +50,8 @@ pub fn connector(
         rows: options.number("batch", 1000, 1..=10_000)?,
         lanes: options.number("lanes", 1, 1..=64)?,
     };
-    options.finish(&[&KNOWN[..], &place.known()].concat())?;
-    Ok(Box::new(Arc::new(Redis { place, command, batching })))
+    options.finish(&[&KNOWN[..], &endpoint.known()].concat())?;
+    Ok(Box::new(Arc::new(Redis { endpoint, command, batching })))
 }
 
 impl Connector for Arc<Redis> {

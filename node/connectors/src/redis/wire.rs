@@ -22,7 +22,7 @@ const PORT: u16 = 6379;
 
 /// Where a server is, and how it is reached.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct Endpoint {
     pub servers: Servers,
     database: u32,
     /// `None`: not encrypted.
@@ -31,7 +31,7 @@ pub struct Place {
     pub patience: Duration,
 }
 
-impl Place {
+impl Endpoint {
     /// Takes the options that all connections to Redis have.
     ///
     /// # Errors
@@ -72,15 +72,19 @@ impl Wire {
     ///
     /// # Errors
     /// Says why there is no connection. Holds no secret.
-    pub async fn connect(place: &Place, context: &Arc<Context>, server: &Server) -> Result<Self, String> {
-        match timeout(place.patience, Self::open(place, context, server)).await {
+    pub async fn connect(
+        endpoint: &Endpoint,
+        context: &Arc<Context>,
+        server: &Server,
+    ) -> Result<Self, String> {
+        match timeout(endpoint.patience, Self::open(endpoint, context, server)).await {
             Ok(opened) => opened,
-            Err(_) => Err(no_answer(place.patience).to_string()),
+            Err(_) => Err(no_answer(endpoint.patience).to_string()),
         }
     }
 
-    async fn open(place: &Place, context: &Arc<Context>, server: &Server) -> Result<Self, String> {
-        let (target, node) = (place.clone(), Arc::clone(context));
+    async fn open(endpoint: &Endpoint, context: &Arc<Context>, server: &Server) -> Result<Self, String> {
+        let (target, node) = (endpoint.clone(), Arc::clone(context));
         let (login, tls) = env::blocking(move || {
             let tls = target.tls.as_ref().map(|tls| tls.load(&node.secrets)).transpose()?;
             Ok::<_, String>((target.servers.login(&node.secrets)?, tls))
@@ -94,7 +98,7 @@ impl Wire {
         };
         let (reader, writer) = split(stream);
         let mut wire = Self { reader: BufReader::new(reader), writer };
-        wire.greet(login.as_ref(), place.database, place.patience).await?;
+        wire.greet(login.as_ref(), endpoint.database, endpoint.patience).await?;
         Ok(wire)
     }
 

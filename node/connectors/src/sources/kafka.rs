@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::{Done, Group, NAMES, Next, Record, Source, SourceError, user_properties};
 use crate::kafka::check_topic;
-use crate::kafka::cluster::{Cluster, Open, Place, close_later};
+use crate::kafka::cluster::{Cluster, Endpoint, Open, close_later};
 use crate::{BadTarget, Context, Options};
 
 /// How long to wait for records.
@@ -22,7 +22,7 @@ const MOMENT: Duration = Duration::from_millis(500);
 const CLOSING: Duration = Duration::from_secs(5);
 
 struct Topic {
-    place: Place,
+    endpoint: Endpoint,
     context: Arc<Context>,
     topic: String,
     group: String,
@@ -49,15 +49,15 @@ pub fn source(
     flow: &str,
     context: &Arc<Context>,
 ) -> Result<Box<dyn Source>, BadTarget> {
-    let place = Place::take(&mut options)?;
+    let endpoint = Endpoint::take(&mut options)?;
     if !options.shape.path().trim_matches('/').is_empty() {
         return Err(BadTarget::url("ends with the servers: FROM names the topic"));
     }
     check_topic(topic).map_err(|error| BadTarget::option(NAMES, error))?;
     let Group { name, from_start } = Group::take(&mut options, flow)?;
-    options.finish(&[&Group::KNOWN[..], &place.known()].concat())?;
+    options.finish(&[&Group::KNOWN[..], &endpoint.known()].concat())?;
     Ok(Box::new(Topic {
-        place,
+        endpoint,
         context: Arc::clone(context),
         topic: topic.to_owned(),
         group: name,
@@ -93,9 +93,9 @@ impl Topic {
 
     async fn consumer(&mut self) -> Result<Arc<Consumer>, String> {
         if self.reader.is_none() {
-            let connected = timeout(self.place.patience, self.connect()).await;
+            let connected = timeout(self.endpoint.patience, self.connect()).await;
             let connected = connected
-                .unwrap_or_else(|_| Err(format!("no answer in {} ms", self.place.patience.as_millis())));
+                .unwrap_or_else(|_| Err(format!("no answer in {} ms", self.endpoint.patience.as_millis())));
             self.reader = Some(connected.map_err(|why| self.told(&why))?);
             let open = self.open.iter().map(|(_, partition, offset)| (*partition, *offset));
             let ahead = self.ahead.iter().map(|record| (record.partition, record.offset));
@@ -106,7 +106,7 @@ impl Topic {
     }
 
     async fn connect(&self) -> Result<Reader, String> {
-        let cluster = Cluster::connect(&self.place, &self.context).await?;
+        let cluster = Cluster::connect(&self.endpoint, &self.context).await?;
         let told = |error: krafka::KrafkaError| cluster.failure().unwrap_or_else(|| error.to_string());
         // Partitions that are added later are read from their start.
         let consumer = cluster.kafka.consumer_without_group().auto_offset_reset(AutoOffsetReset::Earliest);
@@ -131,8 +131,8 @@ impl Topic {
         let known = cluster.kafka.admin().list_consumer_group_offsets(&self.group, options).await?;
         let mut begun = HashMap::new();
         for partition in partitions {
-            let place = TopicPartition::new(&*self.topic, partition);
-            let offset = match known.get(&place) {
+            let key = TopicPartition::new(&*self.topic, partition);
+            let offset = match known.get(&key) {
                 Some(Ok(known)) => known.offset,
                 Some(Err(error)) => return Err(error.clone()),
                 None => None,
@@ -142,7 +142,7 @@ impl Topic {
                 None => {
                     let (first, end) = consumer.fetch_watermarks(&self.topic, partition).await?;
                     let offset = if self.from_start { first } else { end };
-                    begun.insert(place, offset);
+                    begun.insert(key, offset);
                     offset
                 }
             };
@@ -174,7 +174,7 @@ impl Topic {
     }
 
     fn told(&self, why: &str) -> String {
-        let (host, port) = &self.place.servers.list[0];
+        let (host, port) = &self.endpoint.servers.list[0];
         format!("kafka {host}:{port}: {why}")
     }
 }
@@ -189,10 +189,10 @@ impl Source for Topic {
             let count = self.open.partition_point(|(number, ..)| *number <= upto);
             if count > 0 {
                 // The last offset of each partition counts.
-                let place = |(_, partition, offset): &(u64, i32, i64)| {
+                let next_offset = |(_, partition, offset): &(u64, i32, i64)| {
                     (TopicPartition::new(&*self.topic, *partition), offset + 1)
                 };
-                let offsets = self.open.iter().take(count).map(place).collect();
+                let offsets = self.open.iter().take(count).map(next_offset).collect();
                 self.consumer().await.map_err(SourceError::Acknowledge)?;
                 let cluster = self.reader.as_ref().map(|reader| reader.cluster.clone());
                 if let Some(cluster) = cluster {

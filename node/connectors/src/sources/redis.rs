@@ -11,7 +11,7 @@ use ::mqtt::QoS;
 use super::{Done, Group, Next, Record, Source, SourceError, user_properties};
 use crate::redis::command::write;
 use crate::redis::reply::Reply;
-use crate::redis::wire::{Place, Wire};
+use crate::redis::wire::{Endpoint, Wire};
 use crate::{BadTarget, Context, FLOW_HOPS, Options};
 
 /// How long a server waits for entries.
@@ -20,7 +20,7 @@ const MOMENT: Duration = Duration::from_millis(500);
 const PAYLOAD: &str = "payload";
 
 struct Stream {
-    place: Place,
+    endpoint: Endpoint,
     context: Arc<Context>,
     stream: String,
     group: String,
@@ -41,11 +41,11 @@ pub fn source(
     flow: &str,
     context: &Arc<Context>,
 ) -> Result<Box<dyn Source>, BadTarget> {
-    let place = Place::take(&mut options)?;
+    let endpoint = Endpoint::take(&mut options)?;
     let Group { name, from_start } = Group::take(&mut options, flow)?;
-    options.finish(&[&Group::KNOWN[..], &place.known()].concat())?;
+    options.finish(&[&Group::KNOWN[..], &endpoint.known()].concat())?;
     Ok(Box::new(Stream {
-        place,
+        endpoint,
         context: Arc::clone(context),
         stream: stream.to_owned(),
         group: name,
@@ -103,23 +103,23 @@ impl Stream {
 
     /// Connects if there is no connection, and returns the answer to a command.
     async fn ask(&mut self, command: &[String]) -> Result<Reply, String> {
-        let (host, port) = self.place.servers.list[0].clone();
+        let (host, port) = self.endpoint.servers.list[0].clone();
         let told = |why: String| format!("redis {host}:{port}: {why}");
         // It comes back when it is whole: a caller that stops waiting leaves an answer behind.
         let mut wire = match self.wire.take() {
             Some(wire) => wire,
             None => self.connect().await.map_err(told)?,
         };
-        let reply = exchange(&mut wire, command, self.place.patience).await.map_err(told)?;
+        let reply = exchange(&mut wire, command, self.endpoint.patience).await.map_err(told)?;
         self.wire = Some(wire);
         Ok(reply)
     }
 
     async fn connect(&mut self) -> Result<Wire, String> {
-        let mut wire = Wire::connect(&self.place, &self.context, &self.place.servers.list[0]).await?;
+        let mut wire = Wire::connect(&self.endpoint, &self.context, &self.endpoint.servers.list[0]).await?;
         let start = if self.from_start { "0" } else { "$" };
         let create = ["XGROUP", "CREATE", &self.stream, &self.group, start, "MKSTREAM"].map(str::to_owned);
-        match exchange(&mut wire, &create, self.place.patience).await {
+        match exchange(&mut wire, &create, self.endpoint.patience).await {
             Err(why) if !why.starts_with("BUSYGROUP") => return Err(why),
             _ => {}
         }

@@ -127,8 +127,8 @@ impl<D: Database> Link<D> {
                 return Err(Unavailable::new(format!("sql has {there} parameters for {named} columns")));
             }
             let columns = own.columns.iter().zip(types);
-            let columns = columns.map(|(place, (kind, type_name))| Column {
-                name: place.name.clone(),
+            let columns = columns.map(|(placeholder, (kind, type_name))| Column {
+                name: placeholder.name.clone(),
                 kind,
                 type_name,
             });

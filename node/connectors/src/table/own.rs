@@ -12,12 +12,12 @@ pub struct Own {
     /// With a parameter in place of each column.
     pub sql: String,
     /// In the order of the parameters.
-    pub columns: Vec<Place>,
+    pub columns: Vec<Placeholder>,
 }
 
 /// A column, a member of it, or the whole row.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Place {
+pub struct Placeholder {
     /// As written: `${position.lat}`.
     pub name: String,
     /// A placeholder and nothing else.
@@ -66,13 +66,13 @@ impl Own {
 
     /// The parameters for a row.
     pub fn values<'a>(&self, row: &'a Row) -> Vec<Cow<'a, Value>> {
-        let value = |place: &Place| place.template.value(row).unwrap_or(Cow::Owned(Value::Null));
+        let value = |column: &Placeholder| column.template.value(row).unwrap_or(Cow::Owned(Value::Null));
         self.columns.iter().map(value).collect()
     }
 
     fn column(&mut self, name: &str, dialect: Dialect, columns: Option<&[&str]>) -> Result<(), String> {
         let template = Template::checked(name, columns).map_err(|error| error.to_string())?;
-        self.columns.push(Place { name: name.to_owned(), template });
+        self.columns.push(Placeholder { name: name.to_owned(), template });
         self.sql.push_str(&dialect.parameter(self.columns.len()));
         Ok(())
     }
@@ -147,7 +147,7 @@ mod tests {
             (MySql, "INSERT INTO `a?` VALUES (${.})", "INSERT INTO `a?` VALUES (?)", "${.}"),
         ] {
             let own = Own::parse(text, dialect, None).expect(text);
-            let names: Vec<_> = own.columns.iter().map(|place| place.name.as_str()).collect();
+            let names: Vec<_> = own.columns.iter().map(|column| column.name.as_str()).collect();
             assert_eq!((own.sql.as_str(), names.join(" ").as_str()), (sql, columns));
         }
         for (dialect, text, named) in [

@@ -15,7 +15,7 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 /// The log hears of dropped messages less often, since many flows may drop some.
 const LOG_EVERY_MS: u64 = 10_000;
 /// How often to check what queues in the cluster have lost.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const QUEUE_FULL: &str = "the queue in the cluster is full";
 
 impl Flows {
@@ -25,7 +25,7 @@ impl Flows {
         let waits_in_cluster =
             |running: &&Running| matches!(running.consumer, Some(Consumer { remote: Remote::Queue(_), .. }));
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(LOSS_CHECK_INTERVAL).await;
             let running = self.running.read();
             let flows: Vec<_> =
                 running.values().filter(waits_in_cluster).map(|running| running.flow.clone()).collect();

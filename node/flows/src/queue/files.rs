@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::record::{self, HEADER_LEN, Header, Origin, PREFIX_LEN};
-use super::stock::{Found, Place, Read, Segment};
+use super::stock::{Cursor, Found, Read, Segment};
 use crate::Waiting;
 
 const EXTENSION: &str = "messages";
@@ -177,7 +177,7 @@ fn measure(path: &Path, number: u64, done: u64) -> io::Result<(Segment, End)> {
 #[derive(Debug)]
 pub struct Chunk {
     pub messages: Vec<Waiting>,
-    pub next: Place,
+    pub next: Cursor,
     /// Further records were expected, and cannot be read.
     pub ends_early: bool,
 }

@@ -19,10 +19,10 @@ use super::Queue;
 use super::record::Origin;
 use super::stock::Size;
 
-/// How often to look while something waits. A message is written if it waits at the second look after it came.
-const LOOK: Duration = Duration::from_millis(100);
-/// How often to look while messages only lie in files.
-const IDLE_LOOK: Duration = Duration::from_secs(5);
+/// While messages wait in memory. One that still waits at the second poll after its arrival is written.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// While messages wait only in files.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Positions are noted, files are synced, and the newest ones removed, at every so many looks.
 const SELDOM: u64 = 10;
 /// How long files are synced at a time. Those that are left have their turn a second later, so that many files do not
@@ -205,15 +205,15 @@ impl Keeper {
                     continue;
                 }
                 // Others may fill the disk meanwhile.
-                if timeout(IDLE_LOOK, self.some.notified()).await.is_ok() {
+                if timeout(IDLE_POLL_INTERVAL, self.some.notified()).await.is_ok() {
                     continue;
                 }
             }
             if self.is_held_up.load(Ordering::Relaxed) {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             } else if !is_over {
                 // Either is fine: the time has come, or somebody cannot wait for it.
-                let _ = timeout(LOOK, self.hurry.notified()).await;
+                let _ = timeout(POLL_INTERVAL, self.hurry.notified()).await;
             }
             let keeper = self.clone();
             if env::blocking(move || keeper.look_after_all(is_over)).await {

@@ -62,9 +62,9 @@ pub struct Found {
     pub next_number: u64,
 }
 
-/// A record in a file.
+/// The position of a record in a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct Cursor {
     pub number: u64,
     pub record: u64,
     pub offset: u64,
@@ -73,7 +73,7 @@ pub struct Place {
 /// Asks for messages from a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Read {
-    pub from: Place,
+    pub from: Cursor,
     /// Records to pass over.
     pub skip: u64,
     /// How many are wanted.
@@ -123,7 +123,7 @@ pub struct Stock {
     written: u64,
     /// The worker has taken those before.
     taken_upto: u64,
-    place: Place,
+    cursor: Cursor,
     noted: Option<Position>,
 }
 
@@ -186,11 +186,11 @@ impl Stock {
             return Next::Nothing;
         };
         let is_known =
-            self.place.number == segment.number && (segment.begins..=next).contains(&self.place.record);
-        let from = if is_known && self.place.offset > 0 {
-            self.place
+            self.cursor.number == segment.number && (segment.begins..=next).contains(&self.cursor.record);
+        let from = if is_known && self.cursor.offset > 0 {
+            self.cursor
         } else {
-            Place { number: segment.number, record: segment.begins, offset: segment.start }
+            Cursor { number: segment.number, record: segment.begins, offset: segment.start }
         };
         let records = wanted.min(segment.end() - next);
         Next::Read(Read { from, skip: next - from.record, records, bytes })
@@ -210,7 +210,7 @@ impl Stock {
             self.taken.push_back(entry);
             self.taken_upto += 1;
         }
-        self.place = next;
+        self.cursor = next;
         let mut lost = 0;
         if ends_early
             && let Some(segment) = self.segments.iter().find(|segment| segment.number == read.from.number)
