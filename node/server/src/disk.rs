@@ -106,7 +106,7 @@ pub(super) async fn watch(
             && member.raft.status().voters.len() > 1
         {
             handed_over = Some(env::now());
-            match member.raft.transfer_leader(None).await {
+            match member.raft.leadership().transfer(None).await {
                 Ok(to) => info!("handed leadership over to node {to:016x} because the disk is full"),
                 Err(error) => warn!(%error, "the disk is full, but leadership cannot be handed over"),
             }

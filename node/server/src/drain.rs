@@ -95,7 +95,7 @@ pub(super) async fn run(broker: Arc<Broker>, raft: raft::Node, mut stop: watch::
 
 async fn hand_over(broker: &Broker, raft: &raft::Node) {
     let Some(to) = successor(&raft.status(), &broker.state()) else { return };
-    match tokio::time::timeout(HAND_OVER, raft.transfer_leader(Some(to))).await {
+    match tokio::time::timeout(HAND_OVER, raft.leadership().transfer(Some(to))).await {
         Ok(Ok(to)) => info!("handed leadership over to node {to:016x} because this node drains"),
         Ok(Err(error)) => warn!(%error, "this node drains, but leadership cannot be handed over"),
         Err(_) => warn!("this node drains, but no other node took over leadership in time"),

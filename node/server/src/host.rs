@@ -30,7 +30,7 @@ impl LeaseHost for Host {
     }
 
     fn heard_leaders(&self, term: u64) -> Option<u64> {
-        self.raft.heard_leaders(term)
+        self.raft.leadership().heard_leaders(term)
     }
 
     fn term_applied(&self) -> bool {
@@ -49,12 +49,12 @@ impl LeaseHost for Host {
 
     fn quorum_round(&self) -> BoxFuture<'static, bool> {
         let raft = self.raft.clone();
-        Box::pin(async move { raft.quorum_round().await.is_ok() })
+        Box::pin(async move { raft.leadership().quorum_round().await.is_ok() })
     }
 
     fn heartbeat_round(&self) -> BoxFuture<'static, bool> {
         let raft = self.raft.clone();
-        Box::pin(async move { raft.heartbeat_round().await.is_ok() })
+        Box::pin(async move { raft.leadership().heartbeat_round().await.is_ok() })
     }
 
     fn propose_down(&self, node: NodeId, epoch: Epoch, term: u64) {

@@ -223,7 +223,7 @@ impl Member {
         self.runtime.spawn(raft::scoped(async move {
             let mut stop = member.stop.subscribe();
             tokio::select! {
-                () = member.raft.takes_part() => {}
+                () = member.raft.rejoin().takes_part() => {}
                 _ = stop.wait_for(|stop| *stop) => return,
             }
             member.propose_epoch(Identity::take_epoch).await;

@@ -42,7 +42,7 @@ pub async fn node(State(node): State<Arc<Node>>, Path(wanted): Path<String>) -> 
 async fn node_infos(node: &Node, member: &Member, wanted: impl Fn(NodeId) -> bool) -> Vec<NodeInfo> {
     let sight = MemberView::fresh(member, node.reach()).await;
     let status = member.raft.status();
-    let leader = member.raft.present_leader();
+    let leader = member.raft.leadership().present_leader();
     let state = member.broker.state();
     let shown = status.members().filter(|peer| wanted(peer.node)).map(|peer| {
         let known = state.node(peer.node);

@@ -75,9 +75,9 @@ fn not_ready(node: &Node) -> Vec<String> {
     match node.member() {
         None => reasons.push(node.why_not_member()),
         Some(member) => {
-            reasons.extend(member.raft.incomplete().map(|incomplete| incomplete.to_string()));
+            reasons.extend(member.raft.rejoin().incomplete().map(|incomplete| incomplete.to_string()));
             let checks = [
-                (member.raft.present_leader().is_some(), "this node hears no leader"),
+                (member.raft.leadership().present_leader().is_some(), "this node hears no leader"),
                 (member.broker.is_alive(), "this node has not applied the start of its epoch yet"),
                 (member.broker.is_clock_known(), "determining how long the cluster was down"),
                 (member.lease.is_valid(), NO_LEASE),
@@ -108,7 +108,7 @@ fn not_started(node: &Node) -> Vec<String> {
         Some(member) if member.broker.is_alive() => vec![node.why_not_listening()],
         Some(member) => {
             let mut reasons = vec!["this node has not applied the start of its epoch yet".to_owned()];
-            if member.raft.present_leader().is_none() {
+            if member.raft.leadership().present_leader().is_none() {
                 reasons.push("no leader is known".to_owned());
             }
             reasons

@@ -3,7 +3,7 @@
 //! A data directory can be copied, and a machine cloned. Two processes then have the same identity, and one could
 //! break promises of the other. So every process has a random *run* number and sends it with each call. Two nodes
 //! exchange Raft messages only after their current processes have greeted each other, and so told each other what
-//! they remember of the other node (`raft/greet.rs`). Releases without run numbers are served without this check.
+//! they remember of the other node (`raft/discovery.rs`). Releases without run numbers are served without this check.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub struct Introductions {
     /// Counts introductions.
     made: watch::Sender<u64>,
     /// The nodes that have to be greeted.
-    strangers: Mutex<BTreeSet<NodeId>>,
+    pending: Mutex<BTreeSet<NodeId>>,
     news: Notify,
 }
 
@@ -51,7 +51,7 @@ impl Default for Introductions {
             run: env::random_u64().max(1),
             known: RwLock::default(),
             made: watch::channel(0).0,
-            strangers: Mutex::default(),
+            pending: Mutex::default(),
             news: Notify::new(),
         }
     }
@@ -112,16 +112,16 @@ impl Introductions {
     }
 
     fn greet_soon(&self, node: NodeId) {
-        self.strangers.lock().insert(node);
+        self.pending.lock().insert(node);
         self.news.notify_one();
     }
 
     /// Takes the nodes that have to be greeted.
-    pub fn strangers(&self) -> BTreeSet<NodeId> {
-        std::mem::take(&mut *self.strangers.lock())
+    pub fn take_pending(&self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut *self.pending.lock())
     }
 
-    /// Completes when there may be strangers.
+    /// Completes when there may be nodes to greet.
     pub async fn news(&self) {
         self.news.notified().await;
     }
@@ -135,12 +135,12 @@ mod tests {
     async fn a_caller_that_has_not_greeted_is_asked_to() {
         let (here, there) = (Introductions::default(), Introductions::default());
         assert!(here.admit(2, None).await.is_ok(), "a release that says no run");
-        let refused = here.admit(2, Some(5)).await.expect_err("a stranger");
-        assert_eq!(here.strangers(), BTreeSet::from([2]), "greeted from here as well");
+        let refused = here.admit(2, Some(5)).await.expect_err("not greeted");
+        assert_eq!(here.take_pending(), BTreeSet::from([2]), "greeted from here as well");
         there.note(1, &refused);
         there.note(3, &Status::unavailable("busy"));
-        assert_eq!(there.strangers(), BTreeSet::from([1]));
-        assert!(there.strangers().is_empty());
+        assert_eq!(there.take_pending(), BTreeSet::from([1]));
+        assert!(there.take_pending().is_empty());
         let (admitted, ()) = tokio::join!(here.admit(2, Some(5)), async { here.introduce(2, 5) });
         assert!(admitted.is_ok(), "greeted meanwhile");
         assert!(here.admit(2, Some(6)).await.is_err(), "another process");

@@ -9,6 +9,16 @@ use aws_lc_rs::hmac;
 /// A larger file is certainly the wrong one.
 const FILE_MAX_BYTES: usize = 4 << 10;
 
+/// Why a join secret cannot be used. The message does not show the secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JoinSecretError {
+    #[error(
+        "holds {0} characters, but at least {min} random ones are needed: `openssl rand -hex 32` makes some",
+        min = JoinSecret::MIN_BYTES
+    )]
+    TooShort(usize),
+}
+
 #[derive(Clone)]
 pub struct JoinSecret(hmac::Key);
 
@@ -17,14 +27,10 @@ impl JoinSecret {
     pub const MIN_BYTES: usize = 32;
 
     /// # Errors
-    /// It is too short. The message does not show it.
-    pub fn new(secret: &[u8]) -> Result<Self, String> {
+    /// It is too short.
+    pub fn new(secret: &[u8]) -> Result<Self, JoinSecretError> {
         if secret.len() < Self::MIN_BYTES {
-            return Err(format!(
-                "holds {} characters, but at least {} random ones are needed: `openssl rand -hex 32` makes some",
-                secret.len(),
-                Self::MIN_BYTES
-            ));
+            return Err(JoinSecretError::TooShort(secret.len()));
         }
         Ok(Self(hmac::Key::new(hmac::HMAC_SHA256, secret)))
     }
@@ -48,7 +54,7 @@ impl JoinSecret {
             }
             (None, Some(secret)) => {
                 let secret = Self::new(secret.expose());
-                secret.map(Some).map_err(|what| BadSetting::new("join_secret", what))
+                secret.map(Some).map_err(|what| BadSetting::new("join_secret", what.to_string()))
             }
         }
     }

@@ -6,10 +6,10 @@ use rookery_proto::consensus as pb;
 use state::NodeId;
 use util::env;
 
-use super::network;
 use super::node::{ChangeError, Node};
 use super::wire::{GROUP, Malformed, WIRE_VERSION};
-use crate::peer::{Fingerprint, Member};
+use super::{network, rotate};
+use crate::peer::{Channels, Fingerprint, Member};
 
 /// How long to search for a leader that makes the change.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -17,7 +17,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(12);
 /// A rotation takes long, because all members renew their connections one by one.
 const ROTATION_TIMEOUT: Duration = Duration::from_secs(100);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A change for the leader to make. Asking twice does no harm.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,12 +58,12 @@ impl Node {
         loop {
             let result = match self.leader() {
                 Some(leader) if leader == self.id() => self.change_here(change.clone()).await,
-                Some(leader) => self.ask(leader, change.clone()).await,
+                Some(leader) => forward(self.channels(), leader, change.clone()).await,
                 None => Err(ChangeError::NoLeader),
             };
             match result {
                 Err(ChangeError::NoLeader | ChangeError::NotLeader(_)) if env::now() < deadline => {
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 Err(ChangeError::NotLeader(_)) => return Err(ChangeError::NoLeader),
                 result => return result,
@@ -81,38 +81,41 @@ impl Node {
 
     pub(super) async fn change_here(&self, change: Change) -> Result<(), ChangeError> {
         match change {
-            Change::Add(member) => self.admit_member(member).await,
-            Change::Remove(node) => self.remove(node).await,
-            Change::CheckRemoval(node) => self.check_removal(node).await,
-            Change::Readmit(node) => self.readmit(node).await,
-            Change::TransferLeader(to) => self.transfer_leader(to).await.map(|_| ()),
-            Change::Rotate { from, force } => self.rotate(from, force).await,
+            Change::Add(member) => self.membership().admit(member).await,
+            Change::Remove(node) => self.membership().remove(node).await,
+            Change::CheckRemoval(node) => self.membership().check_removal(node).await,
+            Change::Readmit(node) => self.membership().readmit(node).await,
+            Change::TransferLeader(to) => self.leadership().transfer(to).await.map(|_| ()),
+            Change::Rotate { from, force } => {
+                rotate::rotate(self.group(), self.membership(), self.leadership(), from, force).await
+            }
         }
     }
+}
 
-    pub(super) async fn ask(&self, leader: NodeId, change: Change) -> Result<(), ChangeError> {
-        let channel = self.channels().consensus(leader).ok_or(ChangeError::NoLeader)?;
-        let mut client = network::client(channel);
-        let (patience, _) = change.time_limits();
-        // A rotation renews the very connection that carries this request.
-        let is_cut = matches!(change, Change::Rotate { .. });
-        let request = pb::ChangeRequest { wire: WIRE_VERSION, group: GROUP, change: Some(change.into()) };
-        let answer = tokio::time::timeout(patience, client.change(request))
-            .await
-            .map_err(|_| ChangeError::Unknown("the leader did not answer in time".to_owned()))?;
-        match answer.map(tonic::Response::into_inner) {
-            Ok(answer) if answer.not_leader => {
-                Err(ChangeError::NotLeader((answer.leader != 0).then_some(answer.leader)))
-            }
-            Ok(answer) if answer.refused.is_empty() => Ok(()),
-            Ok(answer) if answer.unfinished => Err(ChangeError::Unfinished(answer.refused)),
-            Ok(answer) => Err(ChangeError::Refused(answer.refused)),
-            // The request or the answer may have been lost; asking again is harmless.
-            Err(status) if is_cut || status.code() == tonic::Code::Unavailable => Err(ChangeError::NoLeader),
-            Err(status) => {
-                self.channels().note_refusal(leader, &status);
-                Err(ChangeError::Refused(status.message().to_owned()))
-            }
+/// Asks `leader` to make the change, once.
+pub(super) async fn forward(channels: &Channels, leader: NodeId, change: Change) -> Result<(), ChangeError> {
+    let channel = channels.consensus(leader).ok_or(ChangeError::NoLeader)?;
+    let mut client = network::client(channel);
+    let (timeout, _) = change.time_limits();
+    // A rotation renews the very connection that carries this request.
+    let is_cut = matches!(change, Change::Rotate { .. });
+    let request = pb::ChangeRequest { wire: WIRE_VERSION, group: GROUP, change: Some(change.into()) };
+    let answer = tokio::time::timeout(timeout, client.change(request))
+        .await
+        .map_err(|_| ChangeError::Unknown("the leader did not answer in time".to_owned()))?;
+    match answer.map(tonic::Response::into_inner) {
+        Ok(answer) if answer.not_leader => {
+            Err(ChangeError::NotLeader((answer.leader != 0).then_some(answer.leader)))
+        }
+        Ok(answer) if answer.refused.is_empty() => Ok(()),
+        Ok(answer) if answer.unfinished => Err(ChangeError::Unfinished(answer.refused)),
+        Ok(answer) => Err(ChangeError::Refused(answer.refused)),
+        // The request or the answer may have been lost; asking again is harmless.
+        Err(status) if is_cut || status.code() == tonic::Code::Unavailable => Err(ChangeError::NoLeader),
+        Err(status) => {
+            channels.note_refusal(leader, &status);
+            Err(ChangeError::Refused(status.message().to_owned()))
         }
     }
 }

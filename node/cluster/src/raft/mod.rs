@@ -1,23 +1,24 @@
 //! Raft. Only this module uses openraft.
 
 mod answers;
-mod attendance;
-mod await_voters;
 mod backlog;
 mod change;
 #[cfg(test)]
 mod cluster_tests;
 pub mod codec;
-mod greet;
+mod discovery;
+mod group;
 mod growth;
+mod health;
 mod heard;
+mod leadership;
 mod log;
 mod machine;
-mod member_changes;
+mod membership;
 mod network;
-mod newcomer;
 mod node;
 mod past;
+mod probe;
 mod proposer;
 #[cfg(test)]
 mod quorum_tests;
@@ -31,28 +32,33 @@ mod status;
 mod stopped;
 #[cfg(test)]
 mod storage_tests;
+mod tasks;
 mod transfer;
 pub mod types;
-mod upkeep;
+mod voters;
 mod voting_rules;
 pub mod wire;
 
 pub use backlog::{MAX_PACK_BYTES, MAX_PACK_COMMANDS, MAX_WAITING_BYTES, MAX_WAITING_COMMANDS, WINDOW};
 pub use change::Change;
-pub use greet::MemberReport;
+pub use discovery::Discovery;
 pub use growth::SnapshotStats;
+pub use leadership::Leadership;
 pub use log::RaftLog;
 pub use machine::{Builder, Machine, Observer};
-pub use newcomer::name_is_taken;
+pub use membership::name_is_taken;
 pub use node::{ChangeError, Node, NodeConfig, StartError};
+pub use probe::{MemberReport, is_missing};
 pub use proposer::{Proposer, Route, RunStored};
-pub use rejoin::Incomplete;
+pub use rejoin::{Incomplete, Rejoin};
 pub use replica::*;
+pub use rotate::trust_states;
 pub use scope::scoped;
 pub use service::routes;
 pub use snapshot::Snapshots;
 pub use status::{FollowerStatus, Role, Status};
 pub use stopped::Stopped;
+pub use voters::VoterTracker;
 pub use voting_rules::voters_among;
 
 /// openraft with this broker's types.

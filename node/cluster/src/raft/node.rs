@@ -1,18 +1,15 @@
 //! This node's part in the Raft group: the interface for the rest of the node.
 
-mod leadership;
-
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
-use state::{Epoch, LogIndex, NodeId};
+use state::{LogIndex, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -20,19 +17,19 @@ use tracing::{info, warn};
 use util::env;
 
 use super::answers::Answers;
-use super::attendance::Attendance;
+use super::discovery::{self, Discovery};
+use super::group::{Group, RevertedLogs};
 use super::growth::{LogGrowth, SnapshotStats};
 use super::heard::Heard;
+use super::membership::{Membership, SeenMembers, maintenance};
 use super::network::Network;
+use super::probe::{self, MemberReport};
 use super::proposer::{Proposer, Route};
-use super::rejoin::{self, Footing, Returned};
-use super::scope::scoped;
-use super::status::Status;
+use super::rejoin::{self, Rejoin};
 use super::types::PeerNode;
-use super::upkeep::{self, Seen};
-use super::{Consensus, Machine, RaftLog, Replica, transfer};
+use super::{Consensus, Leadership, Machine, RaftLog, Status, VoterTracker, scoped, tasks, transfer};
 use crate::peer::{Channels, Member};
-use crate::store::Identity;
+use crate::store::{Identity, LogStore};
 
 /// Most entries in one append message. The log limits its bytes as well, so it stays far below the largest message.
 pub const MAX_APPEND_ENTRIES: u64 = 64;
@@ -127,43 +124,27 @@ pub enum ChangeError {
 pub struct Node(Arc<Inner>);
 
 struct Inner {
-    config: NodeConfig,
-    me: NodeId,
-    raft: Consensus,
-    growth: Arc<LogGrowth>,
-    heard: Arc<Heard>,
-    answers: Arc<Answers>,
-    channels: Channels,
+    group: Arc<Group>,
+    leadership: Leadership,
+    membership: Arc<Membership>,
+    voters: Arc<VoterTracker>,
+    rejoin: Arc<Rejoin>,
+    discovery: Arc<Discovery>,
     proposer: Proposer,
+    log: LogStore,
+    growth: Arc<LogGrowth>,
     route: watch::Receiver<Route>,
-    leader: watch::Receiver<Option<NodeId>>,
     applied: watch::Receiver<LogIndex>,
-    members: Arc<Seen>,
-    /// The members' health while this node leads.
-    attendance: Mutex<Attendance>,
-    /// The zone of each member, as it says itself.
-    zones: Mutex<BTreeMap<NodeId, String>>,
-    /// [`NodeConfig::founders`], until those vote.
-    founders: AtomicUsize,
-    runtime: Handle,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// What is wrong with this node, for operators.
     trouble: Mutex<Option<String>>,
-    /// One change of membership at a time.
-    changing: tokio::sync::Mutex<()>,
-    replica: Arc<dyn Replica>,
-    footing: Footing,
-    returned: Returned,
-    /// The address of another process that runs under this node's identity.
-    twin: watch::Sender<Option<String>>,
 }
 
-/// How long it may take to apply the accepted commands, and the pause between two checks.
-const REST: Duration = Duration::from_secs(5);
-const REST_LOOK: Duration = Duration::from_millis(2);
-
+/// How long it may take to apply the accepted commands when the node pauses.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How often to check whether Raft has stopped.
-const FAILURE_LOOK: Duration = Duration::from_millis(250);
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Node {
     /// Starts Raft on `runtime`. The observer of `machine` must be `proposer.observer()`.
@@ -179,9 +160,9 @@ impl Node {
         runtime: Handle,
     ) -> Result<Self, StartError> {
         let me = channels.identity().node;
-        let footing = Footing::new(log.store().clone(), identity);
+        let (store, incomplete) = (log.store().clone(), identity.incomplete());
         let replica = machine.replica();
-        let raft_config = Arc::new(consensus_config(&config, footing.is_incomplete())?);
+        let raft_config = Arc::new(consensus_config(&config, incomplete.is_some())?);
         if let Some(folder) = config.incoming_dir.clone() {
             let cleaned = runtime.spawn(async move { transfer::clean(&folder).await });
             let cleaned = cleaned.await.map_err(|_| StartError::Runtime)?;
@@ -196,69 +177,92 @@ impl Node {
             .await
             .map_err(|_| StartError::Runtime)?
             .map_err(|e| StartError::Storage(e.to_string()))?;
-        let members = Arc::new(Seen::default());
+        let seen = Arc::new(SeenMembers::default());
         let compaction =
-            upkeep::Compaction { least_bytes: config.snapshot_log_bytes, kept_bytes: config.kept_log_bytes };
+            tasks::Compaction { least_bytes: config.snapshot_log_bytes, kept_bytes: config.kept_log_bytes };
+        let heartbeat = Duration::from_millis(config.heartbeat_ms);
         let (route_sender, route) = watch::channel(Route::default());
         let (leader_sender, leader) = watch::channel(None);
-        let node = Self(Arc::new(Inner {
-            attendance: Mutex::default(),
-            zones: Mutex::new(BTreeMap::from([(me, config.zone.clone())])),
-            founders: AtomicUsize::new(config.founders),
-            config,
+        let group = Arc::new(Group {
             me,
+            config,
             raft: raft.clone(),
-            growth: growth.clone(),
-            heard,
-            answers,
             channels: channels.clone(),
-            proposer: proposer.clone(),
-            route: route.clone(),
+            answers,
+            reverted: RevertedLogs::default(),
             leader,
-            applied,
-            members: members.clone(),
             runtime: runtime.clone(),
-            tasks: Mutex::default(),
-            trouble: Mutex::default(),
-            changing: tokio::sync::Mutex::new(()),
+        });
+        let leadership = Leadership { group: group.clone(), heard: heard.clone() };
+        let voters = Arc::new(VoterTracker::new(group.clone()));
+        let membership =
+            Arc::new(Membership::new(group.clone(), leadership.clone(), voters.clone(), seen.clone()));
+        let rejoin =
+            Arc::new(Rejoin::new(group.clone(), leadership.clone(), store.clone(), identity, incomplete));
+        let discovery = Arc::new(Discovery {
+            group: group.clone(),
             replica,
-            footing,
-            returned: Returned::default(),
+            rejoin: rejoin.clone(),
+            voters: voters.clone(),
             twin: watch::channel(None).0,
-        }));
+        });
         // One task: several that wake up together also wake a second thread, which finds nothing to do.
-        let regularly = {
-            let heartbeat = Duration::from_millis(node.0.config.heartbeat_ms);
-            let heartbeats = upkeep::send_heartbeats(raft.clone(), node.0.heard.clone(), heartbeat);
-            let compaction = upkeep::compact(raft.clone(), growth, compaction);
-            let membership = upkeep::maintain_membership(node.clone_weak());
+        let periodic = {
+            let heartbeats = tasks::send_heartbeats(raft.clone(), heard, heartbeat);
+            let compaction = tasks::compact(raft.clone(), growth.clone(), compaction);
+            let maintenance = maintenance::run(Arc::downgrade(&membership));
             async move {
-                tokio::join!(heartbeats, compaction, membership);
+                tokio::join!(heartbeats, compaction, maintenance);
             }
         };
-        let tasks = vec![
-            runtime.spawn(scoped(upkeep::follow(
-                raft.clone(),
-                channels.clone(),
-                members,
-                route_sender,
-                leader_sender,
-            ))),
-            runtime.spawn(scoped(regularly)),
-            runtime.spawn(scoped(proposer.run(raft, channels, route))),
-            runtime.spawn(scoped(super::greet::run(node.clone_weak()))),
-            runtime.spawn(scoped(rejoin::run(node.clone_weak()))),
-        ];
-        *node.0.tasks.lock() = tasks;
-        Ok(node)
+        let changes =
+            tasks::publish_changes(raft.clone(), channels.clone(), seen, route_sender, leader_sender);
+        let tasks = Mutex::new(vec![
+            runtime.spawn(scoped(changes)),
+            runtime.spawn(scoped(periodic)),
+            runtime.spawn(scoped(proposer.clone().run(raft, channels, route.clone()))),
+            runtime.spawn(scoped(discovery::run(Arc::downgrade(&discovery)))),
+            runtime.spawn(scoped(rejoin::run(Arc::downgrade(&rejoin)))),
+        ]);
+        Ok(Self(Arc::new(Inner {
+            group,
+            leadership,
+            membership,
+            voters,
+            rejoin,
+            discovery,
+            proposer,
+            log: store,
+            growth,
+            route,
+            applied,
+            tasks,
+            trouble: Mutex::default(),
+        })))
+    }
+
+    pub fn leadership(&self) -> &Leadership {
+        &self.0.leadership
+    }
+
+    pub fn voters(&self) -> &VoterTracker {
+        &self.0.voters
+    }
+
+    pub fn rejoin(&self) -> &Rejoin {
+        &self.0.rejoin
+    }
+
+    pub fn discovery(&self) -> &Discovery {
+        &self.0.discovery
     }
 
     pub fn id(&self) -> NodeId {
-        self.0.me
+        self.0.group.me
     }
 
     pub fn channels(&self) -> &Channels {
-        &self.0.channels
+        &self.0.group.channels
     }
 
     pub fn proposer(&self) -> &Proposer {
@@ -275,7 +279,7 @@ impl Node {
     }
 
     pub fn config(&self) -> &NodeConfig {
-        &self.0.config
+        &self.0.group.config
     }
 
     /// Founds a cluster with this node as its only member. `false`: the node is already a member of one.
@@ -284,8 +288,8 @@ impl Node {
     /// Raft has stopped.
     pub async fn initialize(&self, me: Member) -> Result<bool, ChangeError> {
         let members = BTreeMap::from([(me.node, PeerNode { name: me.name, peer_addr: me.peer_addr })]);
-        let raft = self.0.raft.clone();
-        match self.on_runtime(async move { raft.initialize(members).await }).await? {
+        let raft = self.0.group.raft.clone();
+        match self.0.group.on_runtime(async move { raft.initialize(members).await }).await? {
             Ok(()) => Ok(true),
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
             Err(RaftError::APIError(e)) => Err(ChangeError::Refused(e.to_string())),
@@ -295,53 +299,42 @@ impl Node {
 
     /// This node's view of the Raft group.
     pub fn status(&self) -> Status {
-        let mut status = Status::of(&self.0.raft, &self.0.answers);
-        self.0.returned.correct(&mut status);
-        status
-    }
-
-    /// The address of another process that runs under this node's identity, once that is known. This process must then
-    /// stop.
-    pub fn twin(&self) -> watch::Receiver<Option<String>> {
-        self.0.twin.subscribe()
-    }
-
-    pub(super) fn note_twin(&self, at: String) {
-        self.0.twin.send_replace(Some(at));
-    }
-
-    /// The newest epoch of a node that was applied here; 0: none.
-    pub(super) fn epoch_of(&self, node: NodeId) -> Epoch {
-        self.0.replica.epoch_of(node)
-    }
-
-    pub(super) fn footing(&self) -> &Footing {
-        &self.0.footing
-    }
-
-    pub(super) fn returned(&self) -> &Returned {
-        &self.0.returned
+        self.0.group.status()
     }
 
     /// The members, each with its newest known address.
     pub fn members(&self) -> Vec<Member> {
-        let me = self.0.channels.identity();
+        let me = self.0.group.channels.identity();
         let address = |m: &Member| {
-            if m.node == me.node { Some(me.advertised.clone()) } else { self.0.channels.address(m.node) }
+            if m.node == me.node {
+                Some(me.advertised.clone())
+            } else {
+                self.0.group.channels.address(m.node)
+            }
         };
         let newest =
             |m: &Member| Member { peer_addr: address(m).unwrap_or_else(|| m.peer_addr.clone()), ..m.clone() };
         self.status().members().map(newest).collect()
     }
 
+    /// The reports of this node and of all members that `asked` selects and that answer in time.
+    pub async fn member_reports(&self, asked: impl Fn(NodeId) -> bool) -> BTreeMap<NodeId, MemberReport> {
+        let answers = probe::ask_all(self.channels(), asked).await.into_iter().map(|(member, answer)| {
+            let trouble = Some(answer.trouble).filter(|trouble| !trouble.is_empty());
+            (member, MemberReport { trouble, applied: answer.applied })
+        });
+        let own = MemberReport { trouble: self.trouble(), applied: Some(self.applied_index()) };
+        answers.chain([(self.id(), own)]).collect()
+    }
+
     /// Who leads, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
-        *self.0.leader.borrow()
+        self.0.group.leader()
     }
 
     /// [`Self::leader`] and its changes.
     pub fn leader_changes(&self) -> watch::Receiver<Option<NodeId>> {
-        self.0.leader.clone()
+        self.0.group.leader.clone()
     }
 
     /// The current term with its leader, and their changes. This also changes when a leader is deposed and elected
@@ -351,14 +344,14 @@ impl Node {
     }
 
     pub fn is_leader(&self) -> bool {
-        self.leader() == Some(self.0.me)
+        self.0.group.is_leader()
     }
 
     /// Whether this node has applied an entry that it appended as the leader of `term`, and so everything that was
     /// committed before.
     pub fn has_applied_own(&self, term: u64) -> bool {
-        let applied = self.0.raft.data_metrics().borrow_watched().last_applied;
-        applied.is_some_and(|id| id.leader_id.term == term && id.leader_id.node_id == self.0.me)
+        let applied = self.0.group.raft.data_metrics().borrow_watched().last_applied;
+        applied.is_some_and(|id| id.leader_id.term == term && id.leader_id.node_id == self.0.group.me)
     }
 
     /// The last log index applied on this node.
@@ -373,7 +366,7 @@ impl Node {
 
     /// The last log index that this node knows to be committed.
     pub fn commit_index(&self) -> LogIndex {
-        let metrics = self.0.raft.data_metrics();
+        let metrics = self.0.group.raft.data_metrics();
         let metrics = metrics.borrow_watched();
         metrics.local_committed.max(metrics.cluster_committed).map_or(0, |id| id.index())
     }
@@ -383,37 +376,12 @@ impl Node {
         self.0.growth.snapshots()
     }
 
-    pub(super) fn heard(&self) -> &Arc<Heard> {
-        &self.0.heard
-    }
-
-    /// Whether the node was a member and is not any more. Only a node that has seen it as a member, or a leader that a
-    /// quorum confirmed lately, can tell; others return false.
-    pub fn is_removed(&self, node: NodeId) -> bool {
-        // Read `members` first, and then the same metrics that it is filled from. In the other order, or with other
-        // metrics, a member that has just been added would look like a removed one, and would forget the cluster.
-        let seen = self.0.members.lock().contains(&node);
-        let present = {
-            let metrics = self.0.raft.server_metrics();
-            let now = metrics.borrow_watched();
-            now.membership_config.get_node(&node).is_some()
-                || now.committed_membership_config.get_node(&node).is_some()
-        };
-        if present || seen {
-            return !present;
-        }
-        let status = self.status();
-        !status.is_member(node)
-            && !status.changing
-            && status.quorum_ms_ago.is_some_and(|ms| ms < self.0.config.election_min_ms)
-    }
-
     /// Stops Raft on this node. A leader hands over leadership first. Waiters are told that the outcome of their
     /// commands is unknown.
     pub async fn shutdown(&self) {
         let status = self.status();
         if status.is_leader() && status.voters.len() > 1 {
-            match self.hand_over(None, STOP_TRANSFER_TIMEOUT).await {
+            match self.0.leadership.transfer_within(None, STOP_TRANSFER_TIMEOUT).await {
                 Ok(to) => info!("leadership was transferred to node {to:016x}"),
                 Err(e) => warn!("stopping without handing over leadership: {e}"),
             }
@@ -427,14 +395,14 @@ impl Node {
         for task in std::mem::take(&mut *self.0.tasks.lock()) {
             task.abort();
         }
-        if let Err(e) = scoped(self.0.raft.shutdown()).await {
+        if let Err(e) = scoped(self.0.group.raft.shutdown()).await {
             warn!("Raft shutdown failed: {e}");
         }
     }
 
     /// Closes the log of a stopped node, even if others still hold it. Blocks.
     pub fn close_log(&self) {
-        self.footing().log().close();
+        self.0.log.close();
     }
 
     /// Stops accepting this node's commands, and completes when those accepted before are applied here. The state
@@ -443,16 +411,16 @@ impl Node {
     /// # Errors
     /// [`ChangeError::Unfinished`]: applying them takes too long.
     pub async fn pause_commands(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, ChangeError> {
-        let members = self.lock_membership().await;
+        let members = self.0.membership.lock().await;
         self.0.proposer.set_paused(true);
-        let deadline = env::now() + REST;
+        let deadline = env::now() + PAUSE_TIMEOUT;
         while self.0.proposer.waiting() > 0 {
             if env::now() >= deadline {
                 return Err(ChangeError::Unfinished(
                     "this node's commands were not applied in time".to_owned(),
                 ));
             }
-            tokio::time::sleep(REST_LOOK).await;
+            tokio::time::sleep(PAUSE_POLL_INTERVAL).await;
         }
         Ok(members)
     }
@@ -464,9 +432,9 @@ impl Node {
 
     /// Completes with the reason when Raft has stopped by itself, which it does when continuing would do harm.
     pub async fn failed(&self) -> String {
-        let mut metrics = self.0.raft.metrics();
+        let mut metrics = self.0.group.raft.metrics();
         // The metrics change with every entry.
-        let mut looks = env::ticks(FAILURE_LOOK);
+        let mut ticks = env::ticks(FAILURE_POLL_INTERVAL);
         loop {
             if let Err(fatal) = metrics.borrow_and_update().running_state.clone() {
                 return fatal.to_string();
@@ -474,46 +442,28 @@ impl Node {
             if metrics.changed().await.is_err() {
                 return "Raft has ended".to_owned();
             }
-            looks.tick().await;
+            ticks.tick().await;
         }
     }
 
     pub(super) fn raft(&self) -> &Consensus {
-        &self.0.raft
+        &self.0.group.raft
     }
 
-    pub(super) fn attendance(&self) -> &Mutex<Attendance> {
-        &self.0.attendance
+    pub(super) fn group(&self) -> &Group {
+        &self.0.group
     }
 
-    pub(super) fn zones(&self) -> &Mutex<BTreeMap<NodeId, String>> {
-        &self.0.zones
+    pub(super) fn membership(&self) -> &Membership {
+        &self.0.membership
     }
 
-    pub(super) fn founders(&self) -> &AtomicUsize {
-        &self.0.founders
+    pub(super) fn log(&self) -> &LogStore {
+        &self.0.log
     }
 
     pub(super) fn clone_weak(&self) -> WeakNode {
         WeakNode(Arc::downgrade(&self.0))
-    }
-
-    pub(super) async fn lock_membership(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        self.0.changing.lock().await
-    }
-
-    pub(super) fn leading(&self) -> Result<Status, ChangeError> {
-        let status = self.status();
-        if status.is_leader() { Ok(status) } else { Err(ChangeError::NotLeader(status.leader)) }
-    }
-
-    /// Runs a call into Raft on Raft's own runtime, so that it completes even if the caller goes away.
-    pub(super) async fn on_runtime<F>(&self, future: F) -> Result<F::Output, ChangeError>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
-        self.0.runtime.spawn(scoped(future)).await.map_err(|_| ChangeError::Stopped)
     }
 }
 
@@ -530,7 +480,7 @@ fn consensus_config(config: &NodeConfig, is_incomplete: bool) -> Result<Config, 
     let timer_ms = config.heartbeat_ms.min(config.election_min_ms / 3);
     let config = Config {
         cluster_name: "rookery".to_owned(),
-        // `upkeep` sends the heartbeats. This is for the timer that runs while no leader is heard.
+        // `tasks` sends the heartbeats. This is for the timer that runs while no leader is heard.
         heartbeat_interval: timer_ms,
         heartbeat_min_interval: Some(timer_ms / 2),
         election_timeout_min: config.election_min_ms,

@@ -25,7 +25,7 @@ pub struct Acknowledged {
 
 /// What a node finds on its own disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct DiskState {
     pub epoch: Epoch,
     /// Other nodes may know the epoch from this process.
     pub is_taken: bool,
@@ -44,7 +44,7 @@ pub enum Forgotten {
     Entries { index: LogIndex, next: LogIndex },
 }
 
-impl Found {
+impl DiskState {
     /// What this node has forgotten, by what another node remembers; `None`: nothing.
     pub fn lacks(&self, known: &Memory) -> Option<Forgotten> {
         // Each start takes an epoch that no earlier start has told anybody.
@@ -93,7 +93,7 @@ impl From<pb::Memory> for Memory {
 mod tests {
     use super::*;
 
-    const FOUND: Found = Found { epoch: 6, is_taken: false, next: 1_000, term: 4 };
+    const DISK: DiskState = DiskState { epoch: 6, is_taken: false, next: 1_000, term: 4 };
 
     fn known(epoch: Epoch, acknowledged: Option<(u64, LogIndex)>) -> Memory {
         let acknowledged = acknowledged.map(|(term, index)| Acknowledged { term, index });
@@ -102,21 +102,21 @@ mod tests {
 
     #[test]
     fn a_start_whose_epoch_was_used_comes_from_a_copy() {
-        assert_eq!(FOUND.lacks(&known(0, None)), None, "a new node");
-        assert_eq!(FOUND.lacks(&known(5, None)), None, "a restart");
-        assert_eq!(FOUND.lacks(&known(6, None)), Some(Forgotten::LaterEpoch(6)));
-        assert_eq!(FOUND.lacks(&known(9, None)), Some(Forgotten::LaterEpoch(9)));
-        let running = Found { is_taken: true, ..FOUND };
+        assert_eq!(DISK.lacks(&known(0, None)), None, "a new node");
+        assert_eq!(DISK.lacks(&known(5, None)), None, "a restart");
+        assert_eq!(DISK.lacks(&known(6, None)), Some(Forgotten::LaterEpoch(6)));
+        assert_eq!(DISK.lacks(&known(9, None)), Some(Forgotten::LaterEpoch(9)));
+        let running = DiskState { is_taken: true, ..DISK };
         assert_eq!(running.lacks(&known(6, None)), None, "its own");
         assert_eq!(running.lacks(&known(7, None)), Some(Forgotten::LaterEpoch(7)), "another's");
     }
 
     #[test]
     fn a_log_that_lacks_acknowledged_entries_is_recognised() {
-        assert_eq!(FOUND.lacks(&known(5, Some((4, 999)))), None);
+        assert_eq!(DISK.lacks(&known(5, Some((4, 999)))), None);
         let lost = Some(Forgotten::Entries { index: 1_000, next: 1_000 });
-        assert_eq!(FOUND.lacks(&known(5, Some((4, 1_000)))), lost);
-        assert_eq!(FOUND.lacks(&known(5, Some((5, 1_000)))), lost);
-        assert_eq!(FOUND.lacks(&known(5, Some((3, 1_000)))), None, "replaced by a later leader");
+        assert_eq!(DISK.lacks(&known(5, Some((4, 1_000)))), lost);
+        assert_eq!(DISK.lacks(&known(5, Some((5, 1_000)))), lost);
+        assert_eq!(DISK.lacks(&known(5, Some((3, 1_000)))), None, "replaced by a later leader");
     }
 }

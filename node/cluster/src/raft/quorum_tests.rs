@@ -130,8 +130,8 @@ impl Pair {
         let mut pair = Self { leader, asked };
         let node = pair.leader.node.clone();
         let joined = async move {
-            node.add_learner(Member { node: 2, name: "n2".to_owned(), peer_addr: addr }).await?;
-            node.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([2])), true).await
+            node.membership().add_learner(Member { node: 2, name: "n2".to_owned(), peer_addr: addr }).await?;
+            node.membership().commit(ChangeMembers::AddVoterIds(BTreeSet::from([2])), true).await
         };
         pair.followed(joined).await.expect("votes");
         pair
@@ -185,7 +185,7 @@ async fn an_answer_to_an_older_request_does_not_confirm_the_leader() {
 
     // From now on the follower answers no new request, as if it followed another leader.
     let node = pair.leader.node.clone();
-    let round = env::spawn(async move { node.quorum_round().await });
+    let round = env::spawn(async move { node.leadership().quorum_round().await });
     pair.next(false, |_| true).await;
     // The first answer commits an entry, and the leader tells the follower so.
     late[0].answer();
@@ -196,14 +196,18 @@ async fn an_answer_to_an_older_request_does_not_confirm_the_leader() {
     assert_eq!(round.await.expect("ends"), Err(ChangeError::NoLeader));
 
     let node = pair.leader.node.clone();
-    pair.followed(async move { node.quorum_round().await }).await.expect("the follower answers again");
+    pair.followed(async move { node.leadership().quorum_round().await })
+        .await
+        .expect("the follower answers again");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeats_confirm_the_leader_only_if_they_are_answered() {
     let mut pair = Pair::start().await;
     let node = pair.leader.node.clone();
-    pair.followed(async move { node.heartbeat_round().await }).await.expect("the follower answers");
+    pair.followed(async move { node.leadership().heartbeat_round().await })
+        .await
+        .expect("the follower answers");
     // Nobody answers any more.
-    assert_eq!(pair.leader.node.heartbeat_round().await, Err(ChangeError::NoLeader));
+    assert_eq!(pair.leader.node.leadership().heartbeat_round().await, Err(ChangeError::NoLeader));
 }

@@ -14,93 +14,99 @@ use rookery_proto::consensus::keys_client::KeysClient;
 use state::NodeId;
 use tracing::{info, warn};
 
-use super::node::{ChangeError, Node};
+use super::group::Group;
+use super::membership::Membership;
 use super::wire::{GROUP, WIRE_VERSION};
+use super::{ChangeError, Leadership, Node};
 use crate::peer::{Authority, Fingerprint, Keyring, Member, PeerChannel, Step, TrustState, rotation};
 
 /// Time limit for a member to report which authorities it trusts.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for a member to take a step and renew all its connections.
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Attempts at one step. The connection that carries the request may be renewed meanwhile.
 const ATTEMPTS: usize = 5;
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A member's answer.
-struct Looked {
+/// A member's answer to [`query`].
+struct TrustReport {
     standing: TrustState,
     target: Option<Authority>,
 }
 
-impl Node {
-    /// Which authorities each member trusts and uses; `None`: it does not answer.
-    pub async fn standings(&self) -> Vec<(Member, Option<TrustState>)> {
-        let members: Vec<Member> = self.status().members().cloned().collect();
-        let asked = members.into_iter().map(|member| async move {
-            let standing = self.look(member.node, 0).await.ok().map(|looked| looked.standing);
-            (member, standing)
-        });
-        futures::future::join_all(asked).await
-    }
+/// Which authorities each member trusts and uses; `None`: it does not answer.
+pub async fn trust_states(node: &Node) -> Vec<(Member, Option<TrustState>)> {
+    let members: Vec<Member> = node.status().members().cloned().collect();
+    let asked = members.into_iter().map(|member| async move {
+        let standing = query(node.group(), member.node, 0).await.ok().map(|report| report.standing);
+        (member, standing)
+    });
+    futures::future::join_all(asked).await
+}
 
-    /// Replaces the authority `from`, or completes an unfinished rotation. Does nothing if `from` was already replaced.
-    pub(super) async fn rotate(&self, from: Fingerprint, force: bool) -> Result<(), ChangeError> {
-        // A node that joined now would not learn both authorities.
-        let _no_joins = self.lock_membership().await;
-        let status = self.leading()?;
-        let term = status.term;
-        let keyring = self.channels().identity().keyring.clone();
-        keyring.promise_soon(term).await.map_err(|e| ChangeError::Refused(e.to_string()))?;
-        let mut rotation = Rotation { node: self, keyring, term, force, behind: BTreeMap::new() };
+/// Replaces the authority `from`, or completes an unfinished rotation. Does nothing if `from` was already replaced.
+pub(super) async fn rotate(
+    group: &Group,
+    membership: &Membership,
+    leadership: &Leadership,
+    from: Fingerprint,
+    force: bool,
+) -> Result<(), ChangeError> {
+    // A node that joined now would not learn both authorities.
+    let _no_joins = membership.lock().await;
+    let status = group.leading()?;
+    let term = status.term;
+    let keyring = group.channels.identity().keyring.clone();
+    keyring.promise_soon(term).await.map_err(|e| ChangeError::Refused(e.to_string()))?;
+    let mut rotation = Rotation { group, keyring, term, force, behind: BTreeMap::new() };
 
-        let looked = rotation.look_at_all().await?;
-        let Some(target) = rotation.target(&looked, from)? else { return Ok(()) };
-        let new = target.fingerprint();
-        info!(ca = %new, "replacing the cluster's CA");
-        let mut told: Vec<NodeId> = Vec::new();
-        loop {
-            let members = rotation.others();
-            let untold: Vec<Member> = members.into_iter().filter(|m| !told.contains(&m.node)).collect();
-            told.extend(untold.iter().map(|member| member.node));
-            rotation.step(Step::Trust(target.clone()), untold).await?;
-            // Nodes that joined through another leader meanwhile are among the members by now. No node joins from now
-            // on, because members refuse newcomers while they trust two authorities.
-            self.quorum_round().await?;
-            if rotation.others().iter().all(|member| told.contains(&member.node)) {
-                break;
-            }
+    let reports = rotation.query_all().await?;
+    let Some(target) = rotation.target(&reports, from)? else { return Ok(()) };
+    let new = target.fingerprint();
+    info!(ca = %new, "replacing the cluster's CA");
+    let mut told: Vec<NodeId> = Vec::new();
+    loop {
+        let members = rotation.others();
+        let untold: Vec<Member> = members.into_iter().filter(|m| !told.contains(&m.node)).collect();
+        told.extend(untold.iter().map(|member| member.node));
+        rotation.step(Step::Trust(target.clone()), untold).await?;
+        // Nodes that joined through another leader meanwhile are among the members by now. No node joins from now
+        // on, because members refuse joins while they trust two authorities.
+        leadership.quorum_round().await?;
+        if rotation.others().iter().all(|member| told.contains(&member.node)) {
+            break;
         }
-        for step in [Step::Use(new), Step::KeepOnly(new)] {
-            rotation.step(step, rotation.others()).await?;
-        }
-        info!(ca = %new, "the cluster's CA is replaced");
-        Ok(())
     }
+    for step in [Step::Use(new), Step::KeepOnly(new)] {
+        rotation.step(step, rotation.others()).await?;
+    }
+    info!(ca = %new, "the cluster's CA is replaced");
+    Ok(())
+}
 
-    async fn look(&self, node: NodeId, term: u64) -> Result<Looked, String> {
-        if node == self.id() {
-            let keyring = &self.channels().identity().keyring;
-            return Ok(Looked { standing: keyring.standing(), target: keyring.target() });
-        }
-        let request = pb::KeysLook { wire: WIRE_VERSION, group: GROUP, term };
-        let mut client = self.keys_client(node)?;
-        let answer = match tokio::time::timeout(LOOK_TIMEOUT, client.look(request)).await {
-            Ok(Ok(answer)) => answer.into_inner(),
-            Ok(Err(status)) => return Err(status.message().to_owned()),
-            Err(_) => return Err("it does not answer".to_owned()),
-        };
-        let standing = rotation::standing_in(&answer).ok_or("its answer is malformed")?;
-        Ok(Looked { standing, target: Authority::decode(&answer.target) })
+async fn query(group: &Group, node: NodeId, term: u64) -> Result<TrustReport, String> {
+    if node == group.me {
+        let keyring = &group.channels.identity().keyring;
+        return Ok(TrustReport { standing: keyring.standing(), target: keyring.target() });
     }
+    let request = pb::KeysLook { wire: WIRE_VERSION, group: GROUP, term };
+    let mut client = keys_client(group, node)?;
+    let answer = match tokio::time::timeout(QUERY_TIMEOUT, client.look(request)).await {
+        Ok(Ok(answer)) => answer.into_inner(),
+        Ok(Err(status)) => return Err(status.message().to_owned()),
+        Err(_) => return Err("it does not answer".to_owned()),
+    };
+    let standing = rotation::standing_in(&answer).ok_or("its answer is malformed")?;
+    Ok(TrustReport { standing, target: Authority::decode(&answer.target) })
+}
 
-    fn keys_client(&self, node: NodeId) -> Result<KeysClient<PeerChannel>, String> {
-        let channel = self.channels().consensus(node).ok_or("its address is not known")?;
-        Ok(KeysClient::new(channel))
-    }
+fn keys_client(group: &Group, node: NodeId) -> Result<KeysClient<PeerChannel>, String> {
+    let channel = group.channels.consensus(node).ok_or("its address is not known")?;
+    Ok(KeysClient::new(channel))
 }
 
 struct Rotation<'a> {
-    node: &'a Node,
+    group: &'a Group,
     keyring: Keyring,
     term: u64,
     /// Members that do not answer are left behind.
@@ -112,21 +118,21 @@ struct Rotation<'a> {
 impl Rotation<'_> {
     /// The other members, without those left behind.
     fn others(&self) -> Vec<Member> {
-        let status = self.node.status();
-        let there = |m: &&Member| m.node != self.node.id() && !self.behind.contains_key(&m.node);
+        let status = self.group.status();
+        let there = |m: &&Member| m.node != self.group.me && !self.behind.contains_key(&m.node);
         status.members().filter(there).cloned().collect()
     }
 
     /// The answers of all members, this node first.
-    async fn look_at_all(&mut self) -> Result<Vec<Looked>, ChangeError> {
-        let own = Looked { standing: self.keyring.standing(), target: self.keyring.target() };
+    async fn query_all(&mut self) -> Result<Vec<TrustReport>, ChangeError> {
+        let own = TrustReport { standing: self.keyring.standing(), target: self.keyring.target() };
         let others = self.others();
-        let asked = others.iter().map(|member| self.node.look(member.node, self.term));
-        let mut looked = vec![own];
+        let asked = others.iter().map(|member| query(self.group, member.node, self.term));
+        let mut reports = vec![own];
         let answers = futures::future::join_all(asked).await;
         for (member, answer) in others.iter().zip(answers) {
             match answer {
-                Ok(standing) => looked.push(standing),
+                Ok(report) => reports.push(report),
                 Err(why) if self.force => self.leave_behind(member, why),
                 Err(why) => {
                     return Err(ChangeError::Refused(format!(
@@ -137,7 +143,7 @@ impl Rotation<'_> {
                 }
             }
         }
-        Ok(looked)
+        Ok(reports)
     }
 
     fn leave_behind(&mut self, member: &Member, why: String) {
@@ -146,11 +152,11 @@ impl Rotation<'_> {
     }
 
     /// The authority that the rotation installs; `None`: it is already complete.
-    fn target(&self, looked: &[Looked], from: Fingerprint) -> Result<Option<Authority>, ChangeError> {
-        match unfinished(looked.iter().map(|l| l.standing)) {
+    fn target(&self, reports: &[TrustReport], from: Fingerprint) -> Result<Option<Authority>, ChangeError> {
+        match unfinished(reports.iter().map(|report| report.standing)) {
             Some(wanted) => {
                 let own = self.keyring.authority(wanted);
-                let known = looked.iter().filter_map(|l| l.target.clone());
+                let known = reports.iter().filter_map(|report| report.target.clone());
                 let found = own.or_else(|| known.into_iter().find(|target| target.fingerprint() == wanted));
                 let lost = || ChangeError::Refused(format!("no member that answers has the CA {wanted}"));
                 found.map(Some).ok_or_else(lost)
@@ -186,7 +192,7 @@ impl Rotation<'_> {
         };
         let mut last = String::new();
         for _ in 0..ATTEMPTS {
-            let mut client = self.node.keys_client(node)?;
+            let mut client = keys_client(self.group, node)?;
             match tokio::time::timeout(STEP_TIMEOUT, client.step(request.clone())).await {
                 Ok(Ok(_)) => return Ok(()),
                 // The member refuses the step.
@@ -196,7 +202,7 @@ impl Rotation<'_> {
                 Ok(Err(status)) => last = status.message().to_owned(),
                 Err(_) => last = "it does not answer".to_owned(),
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
         Err(last)
     }

@@ -15,6 +15,7 @@ use util::env;
 
 use super::change::Change;
 use super::codec::{LogId, Vote};
+use super::discovery::Twin;
 use super::node::{ChangeError, Node};
 use super::proposer::Writes;
 use super::scope::scoped;
@@ -29,8 +30,9 @@ use crate::peer::{
 /// The Raft routes, for members only, and the route for joining. Others may be added.
 pub fn routes(node: &Node, verifier: &Verifier) -> Routes {
     let removed = node.clone_weak();
-    verifier
-        .refuse_removed(std::sync::Arc::new(move |id| removed.get().is_some_and(|node| node.is_removed(id))));
+    verifier.refuse_removed(std::sync::Arc::new(move |id| {
+        removed.get().is_some_and(|node| node.membership().is_removed(id))
+    }));
     let server = ConsensusServer::new(Handler { node: node.clone() })
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -41,7 +43,7 @@ pub fn routes(node: &Node, verifier: &Verifier) -> Routes {
         .add_service(joining)
 }
 
-/// Makes a newcomer a learner, whichever member it asks.
+/// Makes a joining node a learner, whichever member it asks.
 fn admit(node: &Node) -> Admit {
     let node = node.clone_weak();
     std::sync::Arc::new(move |joiner| {
@@ -73,15 +75,13 @@ impl Handler {
         let (node, caller, run) = (self.node.clone(), PeerId::of(request), CallerRun::of(request));
         async move {
             node.channels().introductions().admit(caller?, run).await?;
-            if node.is_incomplete() { Err(incomplete()) } else { Ok(()) }
+            if node.rejoin().is_incomplete() { Err(incomplete()) } else { Ok(()) }
         }
     }
-}
 
-impl Handler {
     /// openraft refuses to vote against a leader that it has heard lately, but forgets it with the process.
     fn may_vote(&self, leader_asks_for_it: bool) -> Result<(), Status> {
-        if leader_asks_for_it || !self.node.may_have_heard_a_leader() {
+        if leader_asks_for_it || !self.node.leadership().may_have_heard_a_leader() {
             return Ok(());
         }
         Err(Status::unavailable("this node has just started, and may have followed a leader before"))
@@ -96,7 +96,7 @@ impl Handler {
         };
         let has_it = self.node.raft().with_raft_state(has_it).await.map_err(stopped)?;
         // The leader counts the entries as stored here.
-        Ok(has_it && self.node.footing().log().synced().await.is_ok())
+        Ok(has_it && self.node.log().synced().await.is_ok())
     }
 }
 
@@ -115,7 +115,7 @@ impl Service for Handler {
         self.may_vote(request.get_ref().leadership_transfer)?;
         let request = wire::vote_request_in(request.into_inner())?;
         let answer = scoped(self.node.raft().vote(request)).await.map_err(stopped)?;
-        let heard_ago_ms = Some(self.node.heard().ago_ms(env::boot_ms()));
+        let heard_ago_ms = Some(self.node.leadership().heard.ago_ms(env::boot_ms()));
         Ok(Response::new(pb::VoteResponse { heard_ago_ms, ..wire::vote_response_out(&answer) }))
     }
 
@@ -141,10 +141,10 @@ impl Service for Handler {
         let requests = stream::unfold((request.into_inner(), node), |(mut incoming, node)| async move {
             // The end of a connection is not worth a report: the leader opens another.
             let message = incoming.message().await.ok().flatten()?;
-            if node.is_incomplete() {
+            if node.rejoin().is_incomplete() {
                 return None;
             }
-            node.heard().record(env::boot_ms());
+            node.leadership().heard.record(env::boot_ms());
             match wire::append_in(message) {
                 Ok(request) => Some((request, (incoming, node))),
                 Err(e) => {
@@ -191,7 +191,7 @@ impl Service for Handler {
             SnapshotData::File(path) => Some(path.clone()),
             SnapshotData::Memory(_) => None,
         };
-        self.node.heard().record(env::boot_ms());
+        self.node.leadership().heard.record(env::boot_ms());
         let snapshot: SnapshotOf<TypeConfig, SnapshotData> =
             SnapshotOf::<TypeConfig, _> { meta, snapshot: data };
         let installed = scoped(self.node.raft().install_full_snapshot(vote, snapshot)).await;
@@ -251,18 +251,18 @@ impl Service for Handler {
         let caller = Caller::of(&request);
         let request = request.into_inner();
         wire::check(request.wire, request.group)?;
-        let expected_voters = self.node.expected_voters(from).unwrap_or(0);
+        let expected_voters = self.node.voters().expected_voters(from).unwrap_or(0);
         let (mut known, mut twin) = (None, String::new());
         if let (Some(run), Some(memory)) = (run, request.known) {
-            match self.node.greeted_by(from, run, &addr, memory.into()).await {
+            match self.node.discovery().on_greeting(from, run, &addr, memory.into()).await {
                 Ok(memory) => {
                     known = Some(memory.into());
-                    self.node.zones().lock().insert(from, request.zone);
+                    self.node.voters().set_zone(from, request.zone);
                     if let Some(caller) = caller {
                         self.node.channels().recent_ips().add(from, caller.from.ip());
                     }
                 }
-                Err(at) => twin = at,
+                Err(Twin { address }) => twin = address,
             }
         }
         let channels = self.node.channels();

@@ -6,12 +6,9 @@ use serde::Serialize;
 use state::{LogIndex, NodeId};
 use util::env;
 
+use super::Consensus;
 use super::answers::{Answers, Voters};
-use super::{Consensus, Node};
 use crate::peer::Member;
-
-/// A leader that was not heard for this long, which is many heartbeats, no longer counts as present, milliseconds.
-const LEADER_SILENT_MS: u64 = 1_500;
 
 /// A node's role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -119,7 +116,7 @@ impl Status {
     }
 
     /// Of a leader: whether a quorum has confirmed it within `limit_ms`.
-    fn is_followed(&self, limit_ms: u64) -> bool {
+    pub(super) fn is_followed(&self, limit_ms: u64) -> bool {
         // The only voter is a quorum by itself, and has nobody to ask.
         self.voters.len() == 1 || self.quorum_ms_ago.is_some_and(|ago_ms| ago_ms < limit_ms)
     }
@@ -135,21 +132,6 @@ impl Status {
     /// All voters and learners.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.voters.iter().chain(&self.learners)
-    }
-}
-
-impl Node {
-    /// The leader, if it was heard lately. [`Self::leader`] is the last known leader: another node that may be dead, or
-    /// this one, even if no quorum follows it any more.
-    pub fn present_leader(&self) -> Option<NodeId> {
-        let leader = self.leader()?;
-        let limit_ms = LEADER_SILENT_MS.max(3 * self.config().heartbeat_ms);
-        let is_present = if leader == self.id() {
-            self.status().is_followed(limit_ms)
-        } else {
-            self.heard().ago_ms(env::boot_ms()) < limit_ms
-        };
-        is_present.then_some(leader)
     }
 }
 

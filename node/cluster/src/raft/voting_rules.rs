@@ -2,10 +2,10 @@
 
 use state::NodeId;
 
-use super::attendance::{Health, is_alive};
+use super::health::{Health, is_alive};
 use super::status::Status;
 
-/// Newcomers do not wait for the vote of a learner that has been missing for this long, milliseconds.
+/// Joining nodes do not wait for the vote of a learner that has been missing for this long, milliseconds.
 const COMING_MS: u64 = 5_000;
 /// A learner that went missing gets a vote only after it has been well for this long, milliseconds, times the number of
 /// times that it went missing. So an unstable node changes the voters less and less often.
@@ -150,14 +150,14 @@ fn learners(peers: &[Peer]) -> impl Iterator<Item = &Peer> {
     peers.iter().filter(|p| !p.votes)
 }
 
-/// How many voters there will be once every learner that is about to get a vote has it. `newcomer` is the learner that
+/// How many voters there will be once every learner that is about to get a vote has it. `joining` is the learner that
 /// asks. It counts as caught up, even if the leader has not noticed that yet.
-pub fn expected_voters(peers: &[Peer], newcomer: NodeId, target: usize) -> usize {
+pub fn expected_voters(peers: &[Peer], joining: NodeId, target: usize) -> usize {
     let mut voters = voters(peers).count();
     let is_coming = |p: &&Peer| match p.health {
         Health::Well(_) => is_ready(p, voters),
         Health::Missing(for_ms) => {
-            (p.node == newcomer || for_ms < COMING_MS) && (voters < MIN_SAFE_VOTERS || p.lapses == 0)
+            (p.node == joining || for_ms < COMING_MS) && (voters < MIN_SAFE_VOTERS || p.lapses == 0)
         }
     };
     let mut coming = learners(peers).filter(is_coming).count();
@@ -183,22 +183,33 @@ fn more_voters(voters: usize, ready: usize, target: usize) -> usize {
     if ready >= more && voters + more <= target { more } else { 0 }
 }
 
+/// Why a voter cannot be removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RemovalError {
+    #[error("it is the last voter, which cannot leave the cluster")]
+    LastVoter,
+    #[error(
+        "of the {staying} voters that would stay only {living} answer, {quorum} are needed for a quorum; bring back the others first"
+    )]
+    NoQuorum { staying: usize, living: usize, quorum: usize },
+}
+
 /// Checks whether a node can be removed. Returns the learner that takes over its vote, if it has one and a learner has
 /// caught up.
 ///
 /// # Errors
-/// The reason, for operators: the live voters that stay would not be a quorum.
-pub fn check_removal(status: &Status, peers: &[Peer], node: NodeId) -> Result<Option<NodeId>, String> {
+/// See [`RemovalError`].
+pub fn check_removal(status: &Status, peers: &[Peer], node: NodeId) -> Result<Option<NodeId>, RemovalError> {
     if !status.is_voter(node) {
         return Ok(None);
     }
     let ready: Vec<&Peer> = learners(peers).filter(|p| p.health.is_well()).collect();
     let others: Vec<&Peer> = voters(peers).filter(|p| p.node != node).collect();
-    let heir = best_learner(&ready, &others).map(|p| p.node);
+    let replacement = best_learner(&ready, &others).map(|p| p.node);
     let staying: Vec<NodeId> =
-        status.voters.iter().map(|m| m.node).filter(|n| *n != node).chain(heir).collect();
+        status.voters.iter().map(|m| m.node).filter(|n| *n != node).chain(replacement).collect();
     if staying.is_empty() {
-        return Err("it is the last voter, which cannot leave the cluster".to_owned());
+        return Err(RemovalError::LastVoter);
     }
     let living = staying
         .iter()
@@ -206,12 +217,9 @@ pub fn check_removal(status: &Status, peers: &[Peer], node: NodeId) -> Result<Op
         .count();
     let quorum = staying.len() / 2 + 1;
     if living < quorum {
-        return Err(format!(
-            "of the {} voters that would stay only {living} answer, {quorum} are needed for a quorum; bring back the others first",
-            staying.len()
-        ));
+        return Err(RemovalError::NoQuorum { staying: staying.len(), living, quorum });
     }
-    Ok(heir)
+    Ok(replacement)
 }
 
 /// The voter that can best take over from this leader.
@@ -387,8 +395,8 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_waits_for_learners_that_are_about_to_get_a_vote() {
-        for (text, newcomer, target, expected) in [
+    fn a_joining_node_waits_for_learners_that_are_about_to_get_a_vote() {
+        for (text, joining, target, expected) in [
             ("v1", 1, 3, 1),
             ("v1 l2.", 2, 3, 1),
             ("v1 l2 l3.", 3, 3, 3),
@@ -407,7 +415,7 @@ mod tests {
             ("v1 l2 l3 l4 l5", 5, 5, 5),
             ("v1 v2 v3 v4", 4, 5, 4),
         ] {
-            assert_eq!(expected_voters(&peers(text), newcomer, target), expected, "{text}, {newcomer} asks");
+            assert_eq!(expected_voters(&peers(text), joining, target), expected, "{text}, {joining} asks");
         }
     }
 
@@ -422,6 +430,7 @@ mod tests {
     fn removal_keeps_a_quorum() {
         let check = |text, voters: &[NodeId], learners: &[NodeId], followers: &[(NodeId, u64, u64)], node| {
             check_removal(&Status::led_by_1(voters, learners, followers), &peers(text), node)
+                .map_err(|e| e.to_string())
         };
         let all = [(2, 0, 1), (3, 0, 1)];
         let without_3 = [(2, 0, 1), (3, 0, 9000)];
@@ -432,10 +441,10 @@ mod tests {
         assert_eq!(check("v1 l2-", &[1], &[2], &[(2, 0, 9000)], 2), Ok(None), "a learner");
         // A learner takes over the vote, preferably in a zone without one.
         let followers = [(2, 0, 1), (3, 0, 9000), (4, 3, 1), (5, 3, 1)];
-        let heir = |text| check(text, &[1, 2, 3], &[4, 5], &followers, 3);
-        assert_eq!(heir("v1 v2 v3- l4 l5"), Ok(Some(4)));
-        assert_eq!(heir("v1a v2b v3c- l4b l5c"), Ok(Some(5)));
-        assert_eq!(heir("v1 v2 v3- l4- l5-"), Ok(None));
+        let replacement = |text| check(text, &[1, 2, 3], &[4, 5], &followers, 3);
+        assert_eq!(replacement("v1 v2 v3- l4 l5"), Ok(Some(4)));
+        assert_eq!(replacement("v1a v2b v3c- l4b l5c"), Ok(Some(5)));
+        assert_eq!(replacement("v1 v2 v3- l4- l5-"), Ok(None));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use broker::audit;
 use cluster::peer::{self, Found, Receive};
-use cluster::raft::{Change, name_is_taken};
+use cluster::raft::{Change, is_missing, name_is_taken};
 use tracing::info;
 
 use super::super::member::Member;
@@ -36,7 +36,7 @@ async fn make_room(member: &Member, joining: &peer::Member) -> Result<(), String
     let lost = status.members().filter(|m| m.name == joining.name && m.node != joining.node);
     for lost in lost.cloned().collect::<Vec<_>>() {
         let is_up = || member.broker.state().node(lost.node).is_some_and(|known| known.up);
-        if !member.raft.is_missing(lost.node, is_up).await {
+        if !is_missing(&member.channels, lost.node, is_up).await {
             return Err(name_is_taken(&lost));
         }
         let removed = member.raft.change(Change::Remove(lost.node)).await;

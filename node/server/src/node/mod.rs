@@ -353,7 +353,8 @@ impl Node {
     /// is a moment before clients can connect.
     pub(super) fn trouble(&self) -> Option<String> {
         let starting = !self.is_listening() && !self.is_stopping();
-        let incomplete = || self.member()?.raft.incomplete().map(|incomplete| incomplete.to_string());
+        let incomplete =
+            || self.member()?.raft.rejoin().incomplete().map(|incomplete| incomplete.to_string());
         self.disk
             .trouble()
             .or_else(incomplete)

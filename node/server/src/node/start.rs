@@ -149,11 +149,11 @@ impl Node {
     }
 
     async fn wait_for_voters(&self, member: &Member) {
-        member.raft.wait_for_voters(|why| self.set_waits_for(Some(why))).await;
+        member.raft.voters().wait_for_expected(|why| self.set_waits_for(Some(why))).await;
         self.set_waits_for(Some("the members are agreeing on a feature level".to_owned()));
         member.feature_level_agreed().await;
         self.set_waits_for(None);
-        member.raft.set_founded();
+        member.raft.voters().set_founded();
         if self.identity.is_founding()
             && let Err(error) = self.note_founded().await
         {
@@ -230,7 +230,7 @@ impl Node {
 
     /// Ends this process if another one runs as the same node: the later one must stop.
     async fn notice_twin(self: Arc<Self>, member: Arc<Member>) {
-        let mut twin = member.raft.twin();
+        let mut twin = member.raft.discovery().twin();
         let Ok(at) = twin.wait_for(Option::is_some).await.map(|at| at.clone().unwrap_or_default()) else {
             return;
         };

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use broker::audit;
 use cluster::peer::TrustState;
-use cluster::raft::Change;
+use cluster::raft::{Change, trust_states};
 use server::{Member, Node};
 
 use crate::caller::Caller;
@@ -39,7 +39,7 @@ pub async fn rotate(
 }
 
 async fn ca_status(member: &Member) -> CaStatus {
-    let standings = member.raft.standings().await.into_iter();
+    let standings = trust_states(&member.raft).await.into_iter();
     let shown = standings.map(|(peer, standing)| CaMember {
         name: peer.name,
         state: match standing {

@@ -54,7 +54,7 @@ fn build_status(
 ) -> ClusterStatus {
     let mut answer = status_outside_cluster(node);
     let status = member.raft.status();
-    let leader = member.raft.present_leader();
+    let leader = member.raft.leadership().present_leader();
     let state = member.broker.state();
     answer.term = status.term;
     answer.feature_level = state.feature_level();

@@ -169,7 +169,7 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
     }
     let status = member.raft.status();
     tracks.retain(|node, _| status.members().any(|member| member.node == *node));
-    let (leader, cut_off) = (member.raft.present_leader(), is_cut_off(member));
+    let (leader, cut_off) = (member.raft.leadership().present_leader(), is_cut_off(member));
     let state = member.broker.state();
     let (mut nodes, mut alarms) = (Vec::new(), Vec::new());
     for peer in status.members() {

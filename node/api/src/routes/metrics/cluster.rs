@@ -86,7 +86,7 @@ pub(super) const FAMILIES: &[Entry] = &[
     ),
     Entry::gauge("rookery_leader", "1 on the leader", |c, to| to.set(c.member.raft.is_leader())),
     Entry::gauge("rookery_leader_known", "1 while this node knows the leader", |c, to| {
-        to.set(c.member.raft.present_leader().is_some());
+        to.set(c.member.raft.leadership().present_leader().is_some());
     }),
     Entry::gauge("rookery_term", "The Raft term, which grows with every election", |c, to| {
         to.set(c.status.term);

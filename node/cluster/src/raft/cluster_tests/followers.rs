@@ -18,7 +18,7 @@ async fn a_learner_far_behind_gets_a_snapshot() {
     }
     until("the log is purged", || first.node.status().purged.is_some_and(|p| p > 100)).await;
     let second = TestNode::start(2, config).await;
-    first.node.add_learner(second.member.clone()).await.expect("added");
+    first.node.membership().add_learner(second.member.clone()).await.expect("added");
     until("all arrived", || second.state.of(1).len() == 200).await;
     assert_eq!(second.state.all(), first.state.all());
     assert_eq!(second.state.0.lock().ballast.len(), 500_000);

@@ -14,11 +14,11 @@ async fn a_new_leader_knows_when_the_old_one_was_last_heard() {
     let elected_ms = env::boot_ms();
     let node = &nodes[lead(&nodes).expect("somebody leads")].node;
     let term = node.route().borrow().term;
-    let heard_ms = node.heard_leaders(term).expect("the others voted");
+    let heard_ms = node.leadership().heard_leaders(term).expect("the others voted");
     // The leader was heard every 50 ms until it died. A follower waits at least 200 ms before it stands for election.
     assert!(heard_ms + 150 >= killed_ms, "the leader died at {killed_ms} and was heard at {heard_ms}");
     assert!(heard_ms + 150 <= elected_ms, "last heard at {heard_ms}, and another led at {elected_ms}");
-    assert_eq!(node.heard_leaders(term + 1), None);
+    assert_eq!(node.leadership().heard_leaders(term + 1), None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -52,11 +52,11 @@ async fn transfer_leadership_under_load() -> Duration {
         })
     };
     let start = Instant::now();
-    let to = nodes[0].node.transfer_leader(Some(3)).await.expect("transferred");
+    let to = nodes[0].node.leadership().transfer(Some(3)).await.expect("transferred");
     println!("leadership moved in {:?}", start.elapsed());
     assert_eq!(to, 3);
     until("node 3 leads", || nodes[2].node.is_leader()).await;
-    assert!(matches!(nodes[0].node.transfer_leader(None).await, Err(ChangeError::NotLeader(_))));
+    assert!(matches!(nodes[0].node.leadership().transfer(None).await, Err(ChangeError::NotLeader(_))));
     nodes[1].node.change(Change::TransferLeader(Some(2))).await.expect("asked the leader for it");
     until("node 2 leads", || nodes[1].node.is_leader()).await;
     nodes[0].tick(5).await;
@@ -87,10 +87,11 @@ async fn a_leader_leaves_by_handing_over_first() {
 async fn a_quorum_confirms_the_leader_and_nobody_else() {
     let mut nodes = three().await;
     let index = nodes[0].tick(1).await.at.index;
-    assert!(nodes[0].node.quorum_round().await.expect("leads") >= index);
-    assert!(matches!(nodes[1].node.quorum_round().await, Err(ChangeError::NotLeader(Some(1)))));
+    assert!(nodes[0].node.leadership().quorum_round().await.expect("leads") >= index);
+    assert!(matches!(nodes[1].node.leadership().quorum_round().await, Err(ChangeError::NotLeader(Some(1)))));
     nodes[1].kill();
     nodes[2].kill();
-    let round = tokio::time::timeout(Duration::from_millis(700), nodes[0].node.quorum_round()).await;
+    let round =
+        tokio::time::timeout(Duration::from_millis(700), nodes[0].node.leadership().quorum_round()).await;
     assert!(!matches!(round, Ok(Ok(_))), "{round:?}");
 }

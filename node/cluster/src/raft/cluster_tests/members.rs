@@ -43,7 +43,7 @@ async fn a_half_done_membership_change_is_completed() {
     let after = [before[0], before[1], other];
     {
         let lead = &nodes[0].node;
-        let _nobody_else = lead.lock_membership().await;
+        let _nobody_else = lead.membership().lock().await;
         let members = lead.raft().metrics().borrow_watched().membership_config.membership().clone();
         let members: BTreeMap<_, _> = members.nodes().map(|(id, node)| (*id, node.clone())).collect();
         let sets = [&before[..], &after[..]].map(|ids| ids.iter().copied().collect()).to_vec();
@@ -69,8 +69,8 @@ async fn a_removed_node_is_told_so() {
     assert!(why.contains("was removed from this cluster"), "{why}");
     nodes[0].tick(1).await;
     nodes[1].tick(2).await;
-    assert!(!nodes[0].node.is_removed(2));
-    assert!(nodes[0].node.is_removed(3));
+    assert!(!nodes[0].node.membership().is_removed(2));
+    assert!(nodes[0].node.membership().is_removed(3));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -82,12 +82,12 @@ async fn removal_that_would_lose_the_quorum_is_refused() {
         followers.iter().any(|f| f.node == 3 && f.answered_ms_ago.is_some_and(|ms| ms > 1100))
     })
     .await;
-    let refused = nodes[0].node.remove(2).await;
+    let refused = nodes[0].node.membership().remove(2).await;
     assert!(
         matches!(&refused, Err(ChangeError::Refused(why)) if why.contains("only 1 answer")),
         "{refused:?}"
     );
-    nodes[0].node.remove(3).await.expect("the dead one can go");
+    nodes[0].node.membership().remove(3).await.expect("the dead one can go");
     nodes[1].tick(1).await;
 }
 

@@ -195,7 +195,7 @@ async fn three() -> Vec<TestNode> {
     assert!(!nodes[0].node.initialize(nodes[0].member.clone()).await.expect("again"));
     until("the first leads", || nodes[0].node.is_leader()).await;
     for other in &nodes[1..] {
-        nodes[0].node.add_learner(other.member.clone()).await.expect("added");
+        nodes[0].node.membership().add_learner(other.member.clone()).await.expect("added");
     }
     until("three voters", || nodes[0].node.status().voters.len() == 3 && !nodes[0].node.status().changing)
         .await;
@@ -219,7 +219,7 @@ async fn five(zones: [&str; 5]) -> Vec<TestNode> {
     assert!(nodes[0].node.initialize(nodes[0].member.clone()).await.expect("alone"));
     until("the first leads", || nodes[0].node.is_leader()).await;
     for other in &nodes[1..] {
-        nodes[0].node.add_learner(other.member.clone()).await.expect("added");
+        nodes[0].node.membership().add_learner(other.member.clone()).await.expect("added");
     }
     for node in &nodes {
         node.up().await;

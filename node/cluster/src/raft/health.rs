@@ -36,7 +36,7 @@ struct Seen {
 
 /// The leader's record of the members' health in its term.
 #[derive(Debug, Default)]
-pub struct Attendance {
+pub struct HealthRecord {
     term: u64,
     /// As of the last [`Self::note`].
     seen: BTreeMap<NodeId, Seen>,
@@ -44,7 +44,7 @@ pub struct Attendance {
     ends: VecDeque<(u64, LogIndex)>,
 }
 
-impl Attendance {
+impl HealthRecord {
     /// Records the members' health at `now_ms`, of any monotonic clock. A change counts from the call that notices it,
     /// since the leader may have slept before.
     pub fn note(&mut self, status: &Status, now_ms: u64) {
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_change_counts_from_the_moment_it_is_noticed() {
-        let mut seen = Attendance::default();
+        let mut seen = HealthRecord::default();
         assert_eq!(seen.health(2, 100), Health::Missing(0));
         seen.note(&look((0, 1), (0, 9_000)), 100);
         assert_eq!((seen.health(2, 100), seen.health(3, 100)), (Health::Well(0), Health::Missing(0)));
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_new_term_forgets_what_was_seen() {
-        let mut seen = Attendance::default();
+        let mut seen = HealthRecord::default();
         seen.note(&look((0, 9_000), (0, 1)), 100);
         let later = Status { term: 2, ..look((0, 9_000), (0, 1)) };
         seen.note(&later, 5_100);
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn under_load_a_follower_that_is_less_than_a_second_behind_has_caught_up() {
-        let mut seen = Attendance::default();
+        let mut seen = HealthRecord::default();
         let at = |end: LogIndex, matched: LogIndex| {
             let mut status = look((end - matched, 1), (0, 1));
             status.last_log = Some(end);

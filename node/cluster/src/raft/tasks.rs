@@ -1,39 +1,29 @@
-//! Background tasks beside Raft. They publish what Raft learns about leader, members and applied entries, compact the
-//! log, and maintain the membership on the leader.
+//! Background tasks beside Raft: they publish the leader and the members, send heartbeats, and compact the log.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{ChangeMembers, ServerState};
-use parking_lot::Mutex;
 use state::NodeId;
 use tokio::sync::watch;
-use tracing::{debug, info};
 use util::env;
 
+use super::Consensus;
 use super::growth::LogGrowth;
 use super::heard::Heard;
-use super::node::{Node, WeakNode};
+use super::membership::SeenMembers;
 use super::proposer::Route;
-use super::voting_rules::{Reconfiguration, Rules};
-use super::{Consensus, voting_rules};
-use crate::peer::{Channels, Member};
+use crate::peer::Channels;
 
-/// How often the leader checks whether it should change the membership.
-const TEND_INTERVAL: Duration = Duration::from_millis(250);
 /// How often the size of the log is checked.
 const COMPACT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The nodes that were seen as members, to distinguish a removed node from an unknown one.
-pub(super) type Seen = Mutex<BTreeSet<NodeId>>;
-
 /// Publishes changes of the leader and of the members.
-pub(super) async fn follow(
+pub(super) async fn publish_changes(
     raft: Consensus,
     channels: Channels,
-    members: Arc<Seen>,
+    members: Arc<SeenMembers>,
     route: watch::Sender<Route>,
     leader: watch::Sender<Option<NodeId>>,
 ) {
@@ -117,76 +107,4 @@ pub(super) async fn compact(raft: Consensus, growth: Arc<LogGrowth>, bounds: Com
             return;
         }
     }
-}
-
-/// On the leader: changes who votes, and writes the new addresses of members that have moved to the log.
-pub(super) async fn maintain_membership(node: WeakNode) {
-    let mut ticks = env::ticks(TEND_INTERVAL);
-    loop {
-        ticks.tick().await;
-        let Some(node) = node.get() else { return };
-        if node.is_leader() {
-            node.arrange_voters().await;
-            node.write_new_address().await;
-        }
-    }
-}
-
-impl Node {
-    /// Changes who votes, so that the cluster survives as many losses as possible.
-    async fn arrange_voters(&self) {
-        let _one_at_a_time = self.lock_membership().await;
-        let status = self.status();
-        if status.half_changed {
-            let goes_on = ChangeMembers::AddVoterIds(BTreeSet::new());
-            if let Err(e) = self.change_membership(goes_on, true).await {
-                debug!("cannot complete an earlier leader's membership change now: {e}");
-            }
-            return;
-        }
-        let rules = Rules { voters: self.config().voters, dead_after_ms: self.config().dead_after_ms };
-        // Needed even if there is nothing to change, because it records the members' health.
-        let peers = self.peers(&status);
-        if !status.is_leader() || status.changing {
-            return;
-        }
-        let Some(Reconfiguration { add, remove }) = voting_rules::next_change(&peers, rules) else { return };
-        let change = ChangeMembers::Batch(vec![
-            ChangeMembers::RemoveVoters(remove.iter().copied().collect()),
-            ChangeMembers::AddVoterIds(add.iter().copied().collect()),
-        ]);
-        match self.change_membership(change, true).await {
-            Ok(()) => info!("now voting: {}; no longer: {}", ids(&add), ids(&remove)),
-            Err(e) => debug!("cannot change the voters (add {}, remove {}): {e}", ids(&add), ids(&remove)),
-        }
-    }
-
-    /// Writes the new address of a member that has moved to the log, where nodes that start later find it.
-    async fn write_new_address(&self) {
-        let me = self.channels().identity();
-        let status = self.status();
-        if !status.is_leader() || status.changing {
-            return;
-        }
-        let moved = status.members().find_map(|member| {
-            let now = if member.node == me.node {
-                me.advertised.clone()
-            } else {
-                self.channels().self_reported_address(member.node)?
-            };
-            (now != member.peer_addr).then(|| Member { peer_addr: now, ..member.clone() })
-        });
-        if let Some(moved) = moved
-            && let Err(e) = self.add_learner(moved).await
-        {
-            debug!("cannot write a member's new address to the log: {e}");
-        }
-    }
-}
-
-fn ids(nodes: &[NodeId]) -> String {
-    if nodes.is_empty() {
-        return "nobody".to_owned();
-    }
-    nodes.iter().map(|n| format!("{n:016x}")).collect::<Vec<_>>().join(", ")
 }

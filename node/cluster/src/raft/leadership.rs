@@ -1,5 +1,6 @@
-//! How a leader knows that it still leads, and how it hands over.
+//! How a leader knows that it still leads, and how it transfers leadership.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -8,17 +9,39 @@ use openraft::{ReadPolicy, ServerState};
 use state::{LogIndex, NodeId};
 use util::env;
 
-use super::super::answers::Voters;
-use super::super::scope::scoped;
-use super::super::voting_rules;
-use super::{ChangeError, Node};
+use super::answers::Voters;
+use super::group::Group;
+use super::heard::Heard;
+use super::{ChangeError, scoped, voting_rules};
 
 /// How long a round may wait for a heartbeat that is due.
-const HEARTBEAT_PATIENCE: Duration = Duration::from_millis(200);
+const HEARTBEAT_ROUND_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long a change of leadership may take before it is reported as failed.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+/// A leader that was not heard for this long, which is many heartbeats, no longer counts as present, milliseconds.
+const LEADER_SILENT_MS: u64 = 1_500;
 
-impl Node {
+/// Confirms and transfers leadership. Cheap to clone.
+#[derive(Clone)]
+pub struct Leadership {
+    pub(super) group: Arc<Group>,
+    pub(super) heard: Arc<Heard>,
+}
+
+impl Leadership {
+    /// The leader, if it was heard lately. [`super::Node::leader`] is the last known leader: another node that may
+    /// be dead, or this one, even if no quorum follows it any more.
+    pub fn present_leader(&self) -> Option<NodeId> {
+        let leader = self.group.leader()?;
+        let limit_ms = LEADER_SILENT_MS.max(3 * self.group.config.heartbeat_ms);
+        let is_present = if leader == self.group.me {
+            self.group.status().is_followed(limit_ms)
+        } else {
+            self.heard.ago_ms(env::boot_ms()) < limit_ms
+        };
+        is_present.then_some(leader)
+    }
+
     /// Confirms with a quorum that this node leads. Only answers to requests that were sent after the call count.
     /// Returns an index that covers everything committed before the call. Before relying on that, wait until this
     /// node has applied it.
@@ -27,11 +50,11 @@ impl Node {
     /// This node does not lead, or reaches no quorum.
     pub async fn quorum_round(&self) -> Result<LogIndex, ChangeError> {
         use openraft::errors::LinearizableReadError as E;
-        let round = self.0.answers.begin_round();
+        let round = self.group.answers.begin_round();
         // A leader hears itself.
-        self.0.heard.record(env::boot_ms());
+        self.heard.record(env::boot_ms());
         // This sends a heartbeat to all. Its own count of the answers cannot be relied on, see `Answers`.
-        let read = match scoped(self.0.raft.get_read_log_id(ReadPolicy::ReadIndex)).await {
+        let read = match scoped(self.group.raft.get_read_log_id(ReadPolicy::ReadIndex)).await {
             Ok((read, _)) => read.index(),
             Err(RaftError::APIError(E::ForwardToLeader(f))) => {
                 return Err(ChangeError::NotLeader(f.leader_id));
@@ -39,7 +62,7 @@ impl Node {
             Err(RaftError::APIError(E::QuorumNotEnough(_))) => return Err(ChangeError::NoLeader),
             Err(RaftError::Fatal(_)) => return Err(ChangeError::Stopped),
         };
-        let limit = Duration::from_millis(self.0.config.election_max_ms);
+        let limit = Duration::from_millis(self.group.config.election_max_ms);
         let answered = tokio::time::timeout(limit, self.answered(round)).await;
         answered.unwrap_or(Err(ChangeError::NoLeader)).map(|()| read)
     }
@@ -49,10 +72,10 @@ impl Node {
     /// # Errors
     /// This node does not lead, or reaches no quorum.
     pub async fn heartbeat_round(&self) -> Result<(), ChangeError> {
-        let round = self.0.answers.begin_round();
+        let round = self.group.answers.begin_round();
         // A leader hears itself.
-        self.0.heard.record(env::boot_ms());
-        match tokio::time::timeout(HEARTBEAT_PATIENCE, self.answered(round)).await {
+        self.heard.record(env::boot_ms());
+        match tokio::time::timeout(HEARTBEAT_ROUND_TIMEOUT, self.answered(round)).await {
             Ok(answered) => answered,
             Err(_) => self.quorum_round().await.map(drop),
         }
@@ -60,18 +83,18 @@ impl Node {
 
     /// Waits until a quorum has answered requests of the round.
     async fn answered(&self, round: u64) -> Result<(), ChangeError> {
-        let mut leader = self.leader_changes();
+        let mut leader = self.group.leader.clone();
         loop {
-            let answer = self.0.answers.next();
+            let answer = self.group.answers.next();
             {
-                let metrics = self.0.raft.server_metrics();
+                let metrics = self.group.raft.server_metrics();
                 let now = metrics.borrow_watched();
                 if now.state != ServerState::Leader {
                     return Err(ChangeError::NotLeader(now.current_leader));
                 }
                 let sets = now.membership_config.membership().get_joint_config();
-                let voters = Voters { me: self.0.me, sets };
-                if self.0.answers.confirm(now.vote.leader_id().term, round, &voters) {
+                let voters = Voters { me: self.group.me, sets };
+                if self.group.answers.confirm(now.vote.leader_id().term, round, &voters) {
                     return Ok(());
                 }
             }
@@ -84,14 +107,14 @@ impl Node {
 
     /// Whether this process is so young that its last one may have heard a leader within `election_max_ms`. It must not
     /// vote against that leader.
-    pub(in crate::raft) fn may_have_heard_a_leader(&self) -> bool {
-        self.0.heard.age_ms(env::boot_ms()) < self.0.config.election_max_ms
+    pub(super) fn may_have_heard_a_leader(&self) -> bool {
+        self.heard.age_ms(env::boot_ms()) < self.group.config.election_max_ms
     }
 
     /// For the leader of `term`: no round that a quorum answered, of an earlier leader or its own, began after this
     /// moment of `env::boot_ms`. `None`: unknown.
     pub fn heard_leaders(&self, term: u64) -> Option<u64> {
-        self.0.heard.last_heard(term)
+        self.heard.last_heard(term)
     }
 
     /// On the leader: transfers leadership to `to`, or to the most advanced voter, and waits until this node sees the
@@ -99,15 +122,19 @@ impl Node {
     ///
     /// # Errors
     /// See [`ChangeError`].
-    pub async fn transfer_leader(&self, to: Option<NodeId>) -> Result<NodeId, ChangeError> {
-        self.hand_over(to, TRANSFER_TIMEOUT).await
+    pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, ChangeError> {
+        self.transfer_within(to, TRANSFER_TIMEOUT).await
     }
 
-    /// As [`Self::transfer_leader`], within a time limit.
-    pub(super) async fn hand_over(&self, to: Option<NodeId>, limit: Duration) -> Result<NodeId, ChangeError> {
-        let status = self.leading()?;
+    /// As [`Self::transfer`], within a time limit.
+    pub(super) async fn transfer_within(
+        &self,
+        to: Option<NodeId>,
+        limit: Duration,
+    ) -> Result<NodeId, ChangeError> {
+        let status = self.group.leading()?;
         let to = match to {
-            Some(to) if to == self.0.me => return Ok(to),
+            Some(to) if to == self.group.me => return Ok(to),
             Some(to) if !status.is_voter(to) => {
                 return Err(ChangeError::Refused(format!("node {to:016x} is not a voter")));
             }
@@ -115,9 +142,9 @@ impl Node {
             None => voting_rules::successor(&status)
                 .ok_or_else(|| ChangeError::Refused("there is no other live voter".to_owned()))?,
         };
-        scoped(self.0.raft.trigger().transfer_leader(to)).await.map_err(|_| ChangeError::Stopped)?;
-        let mut leader = self.0.leader.clone();
-        let seen = leader.wait_for(|l| l.is_some_and(|l| l != self.0.me));
+        scoped(self.group.raft.trigger().transfer_leader(to)).await.map_err(|_| ChangeError::Stopped)?;
+        let mut leader = self.group.leader.clone();
+        let seen = leader.wait_for(|l| l.is_some_and(|l| l != self.group.me));
         match tokio::time::timeout(limit, seen).await {
             Ok(Ok(now)) => now.ok_or(ChangeError::NoLeader),
             Ok(Err(_)) => Err(ChangeError::Stopped),

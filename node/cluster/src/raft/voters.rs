@@ -1,23 +1,38 @@
-//! Waits until all expected voters vote. Before that, the loss of one node may stop the cluster, so a node that starts
-//! does not serve clients yet.
+//! Tracks what decides who votes, and waits until all expected voters vote. Before that, the loss of one node may stop
+//! the cluster, so a node that starts does not serve clients yet.
 
-use std::sync::atomic::Ordering;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
 use state::NodeId;
 use util::env;
 
-use super::greet;
-use super::node::Node;
+use super::group::Group;
+use super::health::HealthRecord;
+use super::probe;
 use super::status::Status;
 use super::voting_rules::{self, Peer};
 
 /// Pause between two requests to the leader.
-const ASK_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A leader of an older release does not say how many voters it expects. But learners that have caught up get their
 /// vote quickly, so a node waits only this long for it.
-const OLD_LEADER_WAIT: Duration = Duration::from_secs(5);
+const OLD_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The inputs of the voting rules: the health and the zone of each member, and the size of a cluster being founded.
+pub struct VoterTracker {
+    group: Arc<Group>,
+    /// Recorded while this node leads.
+    health: Mutex<HealthRecord>,
+    /// The zone that each member reports.
+    zones: Mutex<BTreeMap<NodeId, String>>,
+    /// [`super::NodeConfig::founders`], until those vote.
+    founders: AtomicUsize,
+}
 
 /// The leader's answer to how many voters it expects.
 enum ExpectedVoters {
@@ -25,7 +40,7 @@ enum ExpectedVoters {
     /// The leader is of an older release, which does not say.
     NotReported,
     /// There is no leader, or it does not answer.
-    Nothing,
+    NoAnswer,
 }
 
 /// The last committed membership, as this node knows it.
@@ -39,79 +54,89 @@ struct Committed {
     changing: bool,
 }
 
-impl Node {
+impl VoterTracker {
+    pub(super) fn new(group: Arc<Group>) -> Self {
+        let zones = Mutex::new(BTreeMap::from([(group.me, group.config.zone.clone())]));
+        Self { health: Mutex::default(), zones, founders: AtomicUsize::new(group.config.founders), group }
+    }
+
+    pub(super) fn set_zone(&self, node: NodeId, zone: String) {
+        self.zones.lock().insert(node, zone);
+    }
+
     /// Completes when all expected voters vote, and this node knows that this is committed. From then on the others can
-    /// continue after the loss of any node. `tell` is called with what the node waits for, for operators.
-    pub async fn wait_for_voters(&self, tell: impl Fn(String)) {
-        let mut changes = self.raft().server_metrics();
-        let told_by = env::now() + OLD_LEADER_WAIT;
+    /// continue after the loss of any node. `report` is called with what the node waits for, for operators.
+    pub async fn wait_for_expected(&self, report: impl Fn(String)) {
+        let mut changes = self.group.raft.server_metrics();
+        let deadline = env::now() + OLD_LEADER_TIMEOUT;
         loop {
-            let word = self.ask_expected_voters().await;
+            let answer = self.ask_expected_voters().await;
             drop(changes.borrow_and_update());
             let committed = self.committed();
-            let expected = match word {
+            let expected = match answer {
                 ExpectedVoters::Expected(voters) => Some(voters),
-                ExpectedVoters::NotReported if env::now() >= told_by => return,
+                ExpectedVoters::NotReported if env::now() >= deadline => return,
                 ExpectedVoters::NotReported => Some(voting_rules::voters_among(committed.members, 3)),
-                ExpectedVoters::Nothing => None,
+                ExpectedVoters::NoAnswer => None,
             };
             let Some(why) = waits_for(committed, expected) else { return };
-            tell(why);
-            drop(tokio::time::timeout(ASK_PAUSE, changes.changed()).await);
+            report(why);
+            drop(tokio::time::timeout(POLL_INTERVAL, changes.changed()).await);
         }
     }
 
     /// Call this when the cluster that this node has founded is complete.
     pub fn set_founded(&self) {
-        self.founders().store(0, Ordering::Relaxed);
+        self.founders.store(0, Ordering::Relaxed);
     }
 
-    /// On the leader: how many nodes must vote before `newcomer` serves clients.
-    pub(super) fn expected_voters(&self, newcomer: NodeId) -> Option<usize> {
-        let status = self.status();
-        let expected = || voting_rules::expected_voters(&self.peers(&status), newcomer, self.config().voters);
-        status.is_leader().then(|| expected().max(self.founders().load(Ordering::Relaxed)))
+    /// On the leader: how many nodes must vote before the node `joining` serves clients.
+    pub(super) fn expected_voters(&self, joining: NodeId) -> Option<usize> {
+        let status = self.group.status();
+        let expected =
+            || voting_rules::expected_voters(&self.peers(&status), joining, self.group.config.voters);
+        status.is_leader().then(|| expected().max(self.founders.load(Ordering::Relaxed)))
     }
 
     /// On the leader: the members and their health, which this also records.
     pub(super) fn peers(&self, status: &Status) -> Vec<Peer> {
         let now_ms = env::boot_ms();
-        let (mut attendance, zones) = (self.attendance().lock(), self.zones().lock());
-        attendance.note(status, now_ms);
+        let (mut health, zones) = (self.health.lock(), self.zones.lock());
+        health.note(status, now_ms);
         let peer = |node, votes| Peer {
             node,
             votes,
             leads: node == status.node,
             zone: zones.get(&node).cloned().unwrap_or_default(),
-            health: attendance.health(node, now_ms),
-            lapses: attendance.lapses(node),
+            health: health.health(node, now_ms),
+            lapses: health.lapses(node),
         };
         let voters = status.voters.iter().map(|m| peer(m.node, true));
         voters.chain(status.learners.iter().map(|m| peer(m.node, false))).collect()
     }
 
     async fn ask_expected_voters(&self) -> ExpectedVoters {
-        let Some(leader) = self.leader() else { return ExpectedVoters::Nothing };
-        if leader == self.id() {
-            return self.expected_voters(leader).map_or(ExpectedVoters::Nothing, ExpectedVoters::Expected);
+        let Some(leader) = self.group.leader() else { return ExpectedVoters::NoAnswer };
+        if leader == self.group.me {
+            return self.expected_voters(leader).map_or(ExpectedVoters::NoAnswer, ExpectedVoters::Expected);
         }
-        let Some(channel) = self.channels().consensus(leader) else { return ExpectedVoters::Nothing };
-        match greet::ask(channel).await {
+        let Some(channel) = self.group.channels.consensus(leader) else { return ExpectedVoters::NoAnswer };
+        match probe::ask(channel).await {
             Ok(hello) if hello.expected_voters > 0 => {
                 ExpectedVoters::Expected(hello.expected_voters as usize)
             }
             Ok(hello) if hello.leader == leader => ExpectedVoters::NotReported,
-            _ => ExpectedVoters::Nothing,
+            _ => ExpectedVoters::NoAnswer,
         }
     }
 
     fn committed(&self) -> Committed {
-        let metrics = self.raft().server_metrics();
+        let metrics = self.group.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.committed_membership_config.membership();
         let configs = membership.get_joint_config();
         Committed {
-            has_me: membership.get_node(&self.id()).is_some(),
+            has_me: membership.get_node(&self.group.me).is_some(),
             members: membership.nodes().count(),
             voters: configs.first().map_or(0, |voters| voters.len()),
             changing: configs.len() > 1,

@@ -1,0 +1,89 @@
+//! Probes other members with the Hello RPC: whether they respond, and what they report about themselves.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use rookery_proto::consensus as pb;
+use state::{LogIndex, NodeId};
+use util::env;
+
+use super::network;
+use super::past::Memory;
+use super::wire::{GROUP, WIRE_VERSION};
+use crate::peer::{Channels, PeerChannel};
+
+const HELLO_TIMEOUT: Duration = Duration::from_millis(1000);
+/// A member counts as missing after it has been silent for this long. A restart is shorter.
+const MISSING_TIMEOUT: Duration = Duration::from_secs(2);
+const MISSING_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A member's report on itself.
+#[derive(Clone, Debug, Default)]
+pub struct MemberReport {
+    /// What is wrong with it.
+    pub trouble: Option<String>,
+    /// How far it has applied the log; `None`: its release does not say.
+    pub applied: Option<LogIndex>,
+}
+
+/// Whether a member is neither up, according to `is_up`, nor responds, for two seconds.
+pub async fn is_missing(channels: &Channels, member: NodeId, is_up: impl Fn() -> bool) -> bool {
+    let deadline = env::now() + MISSING_TIMEOUT;
+    loop {
+        if is_up() || responds(channels, member).await {
+            return false;
+        }
+        if env::now() >= deadline {
+            return true;
+        }
+        tokio::time::sleep(MISSING_POLL_INTERVAL).await;
+    }
+}
+
+pub(super) async fn responds(channels: &Channels, member: NodeId) -> bool {
+    ask_member(channels, member).await.is_some()
+}
+
+/// Asks a member over the existing Raft connection. If that fails immediately, the connection may belong to a
+/// process that has ended, so the member is asked again over a new one.
+pub(super) async fn ask_member(channels: &Channels, member: NodeId) -> Option<pb::HelloResponse> {
+    match ask(channels.consensus(member)?).await {
+        Ok(answer) => Some(answer),
+        Err(status) if status.code() == tonic::Code::DeadlineExceeded => None,
+        Err(_) => ask(channels.dial(&channels.address(member)?).ok()?).await.ok(),
+    }
+}
+
+/// Asks all members that `asked` selects, and returns the answers of those that respond.
+pub(super) async fn ask_all(
+    channels: &Channels,
+    asked: impl Fn(NodeId) -> bool,
+) -> Vec<(NodeId, pb::HelloResponse)> {
+    let known = channels.known().into_iter().filter(|(member, _)| asked(*member));
+    let answers = known.map(|(member, _)| async move { Some((member, ask_member(channels, member).await?)) });
+    join_all(answers).await.into_iter().flatten().collect()
+}
+
+/// Asks a node without greeting it.
+pub(super) async fn ask(channel: PeerChannel) -> Result<pb::HelloResponse, tonic::Status> {
+    hello(channel, None, "").await
+}
+
+/// Sends a hello. It is a greeting if it has `known`, what this node remembers of the other.
+pub(super) async fn hello(
+    channel: PeerChannel,
+    known: Option<Memory>,
+    zone: &str,
+) -> Result<pb::HelloResponse, tonic::Status> {
+    let mut client = network::client(channel);
+    let request = pb::HelloRequest {
+        wire: WIRE_VERSION,
+        group: GROUP,
+        known: known.map(Into::into),
+        zone: zone.to_owned(),
+    };
+    match tokio::time::timeout(HELLO_TIMEOUT, client.hello(request)).await {
+        Ok(answer) => answer.map(tonic::Response::into_inner),
+        Err(_) => Err(tonic::Status::deadline_exceeded("no answer in time")),
+    }
+}
