@@ -246,7 +246,7 @@ impl Guard {
     /// The node has not opened its data yet, or has not received the state of the cluster that it has just joined.
     async fn wait_for_keys(&self) -> Result<(), ApiError> {
         let node = &self.node;
-        if node.cluster_id().is_none() || node.has_started() {
+        if node.cluster_id().is_none() || node.mqtt().has_started() {
             return Ok(());
         }
         let caught_up = async {

@@ -132,7 +132,7 @@ pub fn answerer(node: &Arc<Node>) -> Answerer {
 async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> {
     let member = node.member().ok_or_else(|| Status::unavailable("this node is still starting"))?;
     if let Question::FlowsReach { revision } = question {
-        return json(&node.flows_reach(revision).await);
+        return json(&node.flows().wait_for_revision(revision).await);
     }
     if let Question::Vitals = question {
         return json(&Vitals::of(&node, &member));

@@ -54,7 +54,7 @@ pub(super) fn check_origin(
     {
         return Ok(());
     }
-    if let Some(context) = node.context() {
+    if let Some(context) = node.mqtt().context() {
         context.counters.increment(Metric::OriginsRefused);
     }
     Err(forbidden(format!(
@@ -97,7 +97,8 @@ fn upgrade(
         ));
     }
     let unavailable = |what: &str| ApiError::new(ErrorKind::Unavailable, what);
-    let context = node.context().filter(|_| node.is_listening() && !node.is_stopping());
+    let context =
+        node.mqtt().context().filter(|_| node.mqtt().is_listening() && !node.lifecycle().is_stopping());
     let context = context.ok_or_else(|| unavailable("this node does not serve clients"))?.clone();
     if !context.service.admits_address(address.ip().to_canonical()) {
         return Err(forbidden("this address is banned"));
@@ -214,7 +215,7 @@ mod tests {
             let page = call("GET", "/mqtt").header("host", host).header("origin", format!("http://{host}"));
             assert_eq!(page.response(&here).await.status(), status, "{host}");
         }
-        assert_eq!(here.node.context().expect("serving").counters.get(Metric::OriginsRefused), 1);
+        assert_eq!(here.node.mqtt().context().expect("serving").counters.get(Metric::OriginsRefused), 1);
         let program = call("GET", "/mqtt").header("host", "alias.example:1");
         assert_eq!(program.response(&here).await.status(), 426);
     }

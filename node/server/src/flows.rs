@@ -1,12 +1,14 @@
 //! The flows of a node: starts them with its member, tells them of changes, and connects them with the broker.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use broker::{Broker, CONSUMER_PREFIX, Consumer, Published};
 use connectors::{Reach, Secrets};
-use flows::{Arrival, Backlog, Claim, Cluster, Flows, Id, Limits, NotPublished, Parts, Publish, Waiting};
+use flows::{
+    Arrival, Backlog, Claim, Cluster, FlowStatus, Flows, Id, Limits, NotPublished, Parts, Publish, Waiting,
+};
 use futures::future::BoxFuture;
 use mqtt::{Message, ReasonCode};
 use parking_lot::Mutex;
@@ -32,22 +34,31 @@ const IN_FORCE_WITHIN: Duration = Duration::from_secs(10);
 /// How often to check whether a queue has its subscriptions.
 const SUBSCRIPTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-impl Node {
+/// Runs the flows of a node.
+#[derive(Default)]
+pub struct FlowRunner {
+    /// Set once the node serves clients.
+    flows: OnceLock<Arc<Flows>>,
+    /// The revision of the flows that run here.
+    revision: watch::Sender<u64>,
+}
+
+impl FlowRunner {
     /// Starts the flows of this node, once it serves clients.
-    pub(super) fn start_flows(self: &Arc<Self>, member: &Arc<Member>) -> Result<(), StartError> {
-        let config = self.config();
-        let (node, broker) = (self.clone(), member.broker.clone());
+    pub(super) fn start(&self, node: &Arc<Node>, member: &Arc<Member>) -> Result<(), StartError> {
+        let config = node.config();
+        let (watched, broker) = (node.clone(), member.broker.clone());
         let parts = Parts {
-            node: self.info().name.as_str().into(),
-            cluster_id: self.cluster_id().map(|id| id.to_string()).unwrap_or_default().into(),
-            node_id: self.id(),
-            epoch: self.epoch(),
-            folder: self.data_dir().flows(),
+            node: node.info().name.as_str().into(),
+            cluster_id: node.cluster_id().map(|id| id.to_string()).unwrap_or_default().into(),
+            node_id: node.id(),
+            epoch: node.epoch(),
+            folder: node.data_dir().flows(),
             limits: Limits {
                 disk_bytes: config.flows.buffer_bytes,
                 memory_bytes: config.flows.buffer_memory_bytes,
             },
-            free_bytes: Box::new(move || node.disk().free_bytes()),
+            free_bytes: Box::new(move || watched.disk().free_bytes()),
             secrets: Secrets { folder: config.flows.secrets_dir.clone() },
             reach: Reach { allowed: config.flows.allowed_networks.clone() },
             files: config.flows.files_dir.clone(),
@@ -56,14 +67,30 @@ impl Node {
         };
         let flows = Flows::start(parts).map_err(StartError::Runtime)?;
         broker.set_tap(flows.tap());
-        self.set_flows(flows.clone());
-        env::spawn(follow(self.clone(), flows, broker, self.stopping()));
+        let _ = self.flows.set(flows.clone());
+        env::spawn(follow(flows, broker, self.revision.clone(), node.lifecycle().stopping()));
         Ok(())
     }
 
+    pub(super) async fn stop(&self) {
+        if let Some(flows) = self.flows.get() {
+            flows.stop().await;
+        }
+    }
+
+    /// What a flow does on this node; `None`: it does not run here.
+    pub fn status(&self, flow: &str) -> Option<FlowStatus> {
+        self.flows.get()?.status(flow)
+    }
+
+    /// What the flows do on this node, in no particular order.
+    pub fn statuses(&self) -> Vec<(Arc<str>, FlowStatus)> {
+        self.flows.get().map(|flows| flows.statuses()).unwrap_or_default()
+    }
+
     /// Waits until this node's flows are at least those of a revision. Returns false if that takes too long.
-    pub async fn flows_reach(&self, revision: u64) -> bool {
-        let mut reached = self.flows_revision.subscribe();
+    pub async fn wait_for_revision(&self, revision: u64) -> bool {
+        let mut reached = self.revision.subscribe();
         let reached = reached.wait_for(|reached| *reached >= revision);
         tokio::time::timeout(IN_FORCE_WITHIN, reached).await.is_ok()
     }
@@ -71,9 +98,9 @@ impl Node {
 
 /// Tells the flows what the cluster's settings say, until the node stops.
 async fn follow(
-    node: Arc<Node>,
     flows: Arc<Flows>,
     broker: Arc<Broker>,
+    applied: watch::Sender<u64>,
     mut stopping: watch::Receiver<bool>,
 ) {
     let mut changes = broker.changes();
@@ -88,7 +115,7 @@ async fn follow(
             if !flows.settled().await {
                 return;
             }
-            node.flows_revision.send_replace(revision);
+            applied.send_replace(revision);
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },

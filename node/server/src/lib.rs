@@ -41,15 +41,16 @@ pub use configuration::{Configuration, LoadedConfig, Reload};
 pub use descriptors::raise_limit as raise_descriptors;
 pub use disk::Disk;
 pub use error::StartError;
+pub use formation::why_not_restore;
 pub use frontend::{Frontend, Inquiries};
 pub use member::{Member, Parts};
 pub use memory::resident_bytes;
-pub use node::{Ended, Node};
+pub use node::{Bootstrap, Ended, Lifecycle, MqttEndpoint, Node};
 pub use overload::Overload;
 pub use process::{ApiListener, Process, REMOVED};
 pub use reach::{Heard, Reach};
 pub use recover::Survivor;
-pub use reload::ReloadError;
+pub use reload::{ReloadError, reload};
 pub use restore::BackupStream;
 pub use survey::{Lag, Laggard, Surveys};
 

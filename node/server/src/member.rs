@@ -280,6 +280,11 @@ impl Member {
         self.raft.id()
     }
 
+    /// The other members, each with its newest known address.
+    pub fn others(&self) -> Vec<peer::Member> {
+        self.raft.members().into_iter().filter(|other| other.node != self.id()).collect()
+    }
+
     pub fn info(&self) -> &NodeInfo {
         &self.info
     }

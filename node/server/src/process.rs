@@ -196,7 +196,7 @@ impl Shared {
         if let Some(before) = before {
             before.replace_by(node.clone());
         }
-        node.resume().await?;
+        node::resume(node).await?;
         service_manager::started();
         let rejoins = node.config().cluster.rejoins();
         let hand_over = async |next: Option<Next>| {
@@ -205,9 +205,9 @@ impl Shared {
         };
         let next = tokio::select! {
             () = shutdown => Ok(Next::Exit),
-            why = node.ended() => match why {
+            why = node.lifecycle().ended() => match why {
                 Ended::Replaced => return hand_over(spare.map(Next::Successor)).await,
-                Ended::Forgotten(_) if rejoins && !node.has_started() => {
+                Ended::Forgotten(_) if rejoins && !node.mqtt().has_started() => {
                     return hand_over(spare.map(Next::Rejoin)).await;
                 }
                 Ended::Left | Ended::Forgotten(_) if rejoins => Ok(Next::Idle),

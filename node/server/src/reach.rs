@@ -51,8 +51,7 @@ impl Reach {
 
     /// One round: asks all members at once.
     pub async fn ask(&self, member: &Member) -> Probes {
-        let others = member.raft.members().into_iter().filter(|other| other.node != member.id());
-        let asked = others.map(|other| async move {
+        let asked = member.others().into_iter().map(|other| async move {
             let answer = round_trip(&member.channels, other.node).await;
             (other, answer)
         });

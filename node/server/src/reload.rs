@@ -36,121 +36,119 @@ pub enum ReloadError {
     Stopping,
 }
 
-impl Node {
-    /// Reads the configuration again and applies what can change while a node runs. `by`: the caller, for the audit
-    /// log.
-    ///
-    /// # Errors
-    /// The configuration is invalid, and nothing has changed.
-    pub async fn reload(&self, by: &str) -> Result<Reload, ReloadError> {
-        let outcome = self.try_reload().await;
-        match &outcome {
-            Ok(Reload { before, in_force, read }) => {
-                let changed = before.config().changed(in_force.config()).join(", ");
-                audit::operator(by, "config_reloaded", &changed, Ok(()));
-                let waiting = in_force.config().changed(read.config());
-                if !waiting.is_empty() {
-                    warn!("these changed keys need a restart: {}", waiting.join(", "));
-                }
-            }
-            Err(error) => {
-                let why = error.to_string();
-                self.configuration().note_failure(why.clone());
-                // One line for one event.
-                let why = why.replace('\n', "; ");
-                audit::operator(by, "config_reloaded", &"", Err(&why));
-                warn!("the configuration was not reloaded, and nothing has changed: {why}");
+/// Reads the configuration again and applies what can change while a node runs. `by`: the caller, for the audit
+/// log.
+///
+/// # Errors
+/// The configuration is invalid, and nothing has changed.
+pub async fn reload(node: &Node, by: &str) -> Result<Reload, ReloadError> {
+    let outcome = try_reload(node).await;
+    match &outcome {
+        Ok(Reload { before, in_force, read }) => {
+            let changed = before.config().changed(in_force.config()).join(", ");
+            audit::operator(by, "config_reloaded", &changed, Ok(()));
+            let waiting = in_force.config().changed(read.config());
+            if !waiting.is_empty() {
+                warn!("these changed keys need a restart: {}", waiting.join(", "));
             }
         }
-        outcome
+        Err(error) => {
+            let why = error.to_string();
+            node.configuration().note_failure(why.clone());
+            // One line for one event.
+            let why = why.replace('\n', "; ");
+            audit::operator(by, "config_reloaded", &"", Err(&why));
+            warn!("the configuration was not reloaded, and nothing has changed: {why}");
+        }
     }
+    outcome
+}
 
-    async fn try_reload(&self) -> Result<Reload, ReloadError> {
-        let configuration = self.configuration().clone();
-        let mut authenticators = configuration.turn.lock().await;
-        if self.is_stopping() {
-            return Err(ReloadError::Stopping);
-        }
-        let reading = configuration.clone();
-        let (read, next, warnings) = env::blocking(move || {
-            let (read, next) = reading.read()?;
-            let warnings = next.warnings();
-            Ok::<_, ConfigError>((read, next, warnings))
-        })
-        .await?;
-        let (before, config) = (configuration.now(), next.config().clone());
-        // Everything that can fail comes first.
-        let certificates = self.prepare_certificates(&config).await?;
-        let let_in = match (self.member(), self.front()) {
-            (Some(member), Some(front)) => {
-                let seed = member.channels.identity().keyring.seed();
-                let made = access(&config, &member.broker, &seed, self.runtime(), &authenticators).await?;
-                Some((member, front, made))
-            }
-            _ => None,
-        };
-        let reload = configuration.put(read, next);
-        for warning in warnings {
-            warn!("{warning}");
-        }
-        for (acceptor, loaded) in certificates {
-            acceptor.put(loaded);
-            renewed(&acceptor);
-        }
-        if let Some((member, front, (access, made))) = let_in {
-            front.set_access(access);
-            member.broker.set_permissions((&*config).into());
-            member.broker.set_log_in_rules((&config.clients).into());
-            member.broker.set_subscriptions(config.clients.subscriptions.clone());
-            *authenticators = made;
-        }
-        if before.limits.max_connections != config.limits.max_connections {
-            descriptors::room_for_clients(config.limits.max_connections);
-        }
-        if let Some(server) = self.mqtt() {
-            server.set_limits(session_limits(&config));
-            server.change_listeners(|options| offered(&config.listeners, options));
-        }
-        if before.log.level != config.log.level
-            && let Some(filter) = logging::filter()
-            && let Err(error) = filter.configure(&config.log.level)
-        {
-            warn!(%error, "cannot apply log.level");
-        }
-        Ok(reload)
+async fn try_reload(node: &Node) -> Result<Reload, ReloadError> {
+    let configuration = node.configuration().clone();
+    let mut authenticators = configuration.turn.lock().await;
+    if node.lifecycle().is_stopping() {
+        return Err(ReloadError::Stopping);
     }
-
-    async fn prepare_certificates(
-        &self,
-        config: &Config,
-    ) -> Result<Vec<(Arc<Acceptor>, Loaded)>, TlsFileError> {
-        let files = config.listeners.encrypted().map(|(_, section, .., tls)| tls.files(section));
-        let files: Vec<_> = files.chain(config.api.tls_files()).collect();
-        let with_files = |acceptor: &Arc<Acceptor>| {
-            let files = files.iter().find(|files| files.section == acceptor.section())?;
-            Some((acceptor.clone(), files.clone()))
-        };
-        let all: Vec<_> = self.acceptors().iter().filter_map(with_files).collect();
-        let prepare = move || {
-            let load = |(acceptor, files): (Arc<Acceptor>, _)| {
-                let loaded = acceptor.prepare(files)?;
-                Ok((acceptor, loaded))
-            };
-            all.into_iter().map(load).collect()
-        };
-        env::blocking(prepare).await
+    let reading = configuration.clone();
+    let (read, next, warnings) = env::blocking(move || {
+        let (read, next) = reading.read()?;
+        let warnings = next.warnings();
+        Ok::<_, ConfigError>((read, next, warnings))
+    })
+    .await?;
+    let (before, config) = (configuration.now(), next.config().clone());
+    // Everything that can fail comes first.
+    let certificates = prepare_certificates(node.acceptors(), &config).await?;
+    let new_access = match (node.member(), node.mqtt().front()) {
+        (Some(member), Some(front)) => {
+            let seed = member.channels.identity().keyring.seed();
+            let made = access(&config, &member.broker, &seed, node.runtime(), &authenticators).await?;
+            Some((member, front, made))
+        }
+        _ => None,
+    };
+    let reload = configuration.put(read, next);
+    for warning in warnings {
+        warn!("{warning}");
     }
+    for (acceptor, loaded) in certificates {
+        acceptor.put(loaded);
+        renewed(&acceptor);
+    }
+    if let Some((member, front, (access, made))) = new_access {
+        front.set_access(access);
+        member.broker.set_permissions((&*config).into());
+        member.broker.set_log_in_rules((&config.clients).into());
+        member.broker.set_subscriptions(config.clients.subscriptions.clone());
+        *authenticators = made;
+    }
+    if before.limits.max_connections != config.limits.max_connections {
+        descriptors::room_for_clients(config.limits.max_connections);
+    }
+    if let Some(server) = node.mqtt().server() {
+        server.set_limits(session_limits(&config));
+        server.change_listeners(|options| offered(&config.listeners, options));
+    }
+    if before.log.level != config.log.level
+        && let Some(filter) = logging::filter()
+        && let Err(error) = filter.configure(&config.log.level)
+    {
+        warn!(%error, "cannot apply log.level");
+    }
+    Ok(reload)
+}
 
-    /// Reads certificates again if their files have changed, so that renewing them takes no reload.
-    async fn renew_certificates(&self) {
-        let _no_reload_meanwhile = self.configuration().turn.lock().await;
-        for acceptor in self.acceptors() {
-            let reading = acceptor.clone();
-            match env::blocking(move || reading.is_outdated().then(|| reading.reload())).await {
-                None => {}
-                Some(Ok(())) => renewed(acceptor),
-                Some(Err(error)) => error!(%error, "cannot reload certificates; the old ones stay in use"),
-            }
+async fn prepare_certificates(
+    acceptors: &[Arc<Acceptor>],
+    config: &Config,
+) -> Result<Vec<(Arc<Acceptor>, Loaded)>, TlsFileError> {
+    let files = config.listeners.encrypted().map(|(_, section, .., tls)| tls.files(section));
+    let files: Vec<_> = files.chain(config.api.tls_files()).collect();
+    let with_files = |acceptor: &Arc<Acceptor>| {
+        let files = files.iter().find(|files| files.section == acceptor.section())?;
+        Some((acceptor.clone(), files.clone()))
+    };
+    let all: Vec<_> = acceptors.iter().filter_map(with_files).collect();
+    let prepare = move || {
+        let load = |(acceptor, files): (Arc<Acceptor>, _)| {
+            let loaded = acceptor.prepare(files)?;
+            Ok((acceptor, loaded))
+        };
+        all.into_iter().map(load).collect()
+    };
+    env::blocking(prepare).await
+}
+
+/// Reads certificates again if their files have changed, so that renewing them takes no reload.
+async fn renew_certificates(node: &Node) {
+    let _no_reload_meanwhile = node.configuration().turn.lock().await;
+    for acceptor in node.acceptors() {
+        let reading = acceptor.clone();
+        match env::blocking(move || reading.is_outdated().then(|| reading.reload())).await {
+            None => {}
+            Some(Ok(())) => renewed(acceptor),
+            Some(Err(error)) => error!(%error, "cannot reload certificates; the old ones stay in use"),
         }
     }
 }
@@ -161,18 +159,18 @@ fn renewed(acceptor: &Acceptor) {
 
 /// Reloads at every SIGHUP, and renews changed certificates, until the node has stopped. Connections stay.
 pub(super) async fn run(node: Arc<Node>, mut hangups: Signal) {
-    let mut stopping = node.stopping();
+    let mut stopping = node.lifecycle().stopping();
     let mut stopped = pin!(async move { drop(stopping.wait_for(|stop| *stop).await) });
     loop {
         tokio::select! {
             hangup = hangups.recv() => match hangup {
                 // An error has been logged.
-                Some(()) => drop(node.reload("SIGHUP").await),
+                Some(()) => drop(reload(&node, "SIGHUP").await),
                 None => return,
             },
             () = stopped.as_mut() => return,
             () = tokio::time::sleep(CERTIFICATE_POLL_INTERVAL), if !node.acceptors().is_empty() => {
-                node.renew_certificates().await;
+                renew_certificates(&node).await;
             }
         }
     }

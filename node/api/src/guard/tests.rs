@@ -132,7 +132,7 @@ async fn wrong_keys_are_answered_with_growing_delays() {
     for delay_ms in [100, 100, 500] {
         let config = format!("[auth]\nfailed_login_delay_ms = {delay_ms}\n");
         std::fs::write(here.dir.path().join("rookery.toml"), config).expect("written");
-        here.node.reload("a test").await.expect("it is good");
+        server::reload(&here.node, "a test").await.expect("it is good");
         let request = Request::get("/api/v1/cluster").header("authorization", "Bearer guess");
         let request = request.extension(Via::Tcp(REMOTE.parse().expect("an address")));
         let asked = env::now();

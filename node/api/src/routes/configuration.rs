@@ -34,7 +34,7 @@ pub async fn show(State(node): State<Arc<Node>>) -> Reply<RunningConfig> {
 /// changes.
 pub async fn reload(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Reply<Reloaded> {
     run_to_completion(async move {
-        let reload = node.reload(&caller.name).await?;
+        let reload = server::reload(&node, &caller.name).await?;
         Ok(Reloaded {
             node: node.info().name.clone(),
             in_force: changes(&reload.before, &reload.in_force),

@@ -230,7 +230,7 @@ pub async fn listeners(State(node): State<Arc<Node>>) -> Reply<ListenerList> {
 
 /// The listeners for clients on this node.
 pub fn listeners_here(node: &Node) -> Vec<ListenerInfo> {
-    let listeners = node.listeners().into_iter().map(|(address, options)| ListenerInfo {
+    let listeners = node.mqtt().listeners().into_iter().map(|(address, options)| ListenerInfo {
         node: node.info().name.clone(),
         name: options.name().to_owned(),
         address: address.to_string(),

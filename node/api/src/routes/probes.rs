@@ -83,15 +83,15 @@ fn not_ready(node: &Node) -> Vec<String> {
                 (member.lease.is_valid(), NO_LEASE),
             ];
             reasons.extend(checks.iter().filter(|(holds, _)| !holds).map(|(_, why)| (*why).to_owned()));
-            if !node.is_listening() {
-                reasons.push(node.why_not_listening());
+            if !node.mqtt().is_listening() {
+                reasons.push(node.mqtt().why_not_listening());
             }
             if member.broker.is_draining() {
                 reasons.push("draining".to_owned());
             }
         }
     }
-    if node.is_stopping() {
+    if node.lifecycle().is_stopping() {
         reasons.push("stopping".to_owned());
     }
     reasons
@@ -100,12 +100,12 @@ fn not_ready(node: &Node) -> Vec<String> {
 /// Why the node has not started yet. Once it has accepted clients, it counts as started until the process ends. Never
 /// waits.
 fn not_started(node: &Node) -> Vec<String> {
-    if node.has_started() {
+    if node.mqtt().has_started() {
         return Vec::new();
     }
     match node.member() {
         None => vec![node.why_not_member()],
-        Some(member) if member.broker.is_alive() => vec![node.why_not_listening()],
+        Some(member) if member.broker.is_alive() => vec![node.mqtt().why_not_listening()],
         Some(member) => {
             let mut reasons = vec!["this node has not applied the start of its epoch yet".to_owned()];
             if member.raft.leadership().present_leader().is_none() {

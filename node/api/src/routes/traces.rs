@@ -17,7 +17,7 @@ use rookery_proto::peer as pb;
 use rookery_proto::peer::traces_client::TracesClient;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use server::traces::ask;
+use server::traces::{ask, exchange};
 use server::{Member, Node};
 use state::NodeId;
 use util::env;
@@ -31,7 +31,7 @@ use crate::request::{Body, Path, Query, Reply, check_bounds, run_to_completion};
 use crate::traces::{TraceInfo, TraceList, TracePage, TraceRequest};
 
 pub async fn list(State(node): State<Arc<Node>>) -> Reply<TraceList> {
-    let known = node.traced().exchange(Vec::new()).await;
+    let known = node.traces().exchange(Vec::new()).await;
     let shown = known.into_iter().filter(|trace| trace.phase != Phase::Removed);
     Ok(Json(TraceList { traces: shown.map(|trace| info(trace, Vec::new())).collect() }))
 }
@@ -47,7 +47,7 @@ pub async fn start(
         let started = async {
             let member = member_of(&node)?;
             let trace = trace_of(&node, request).await?;
-            let (_, unreached) = node.exchange_traces(&member, vec![trace.clone()]).await;
+            let (_, unreached) = exchange(node.traces(), &member, vec![trace.clone()]).await;
             Ok::<_, ApiError>(info(trace, unreached))
         };
         audit::noted(&caller.name, "trace_start", &shown, started.await)
@@ -81,7 +81,7 @@ pub async fn remove(
 }
 
 async fn known(node: &Node, name: &str) -> Result<Trace, ApiError> {
-    let known = node.traced().exchange(Vec::new()).await;
+    let known = node.traces().exchange(Vec::new()).await;
     let found = known.into_iter().find(|trace| trace.name == name && trace.phase != Phase::Removed);
     found.ok_or_else(|| ApiError::new(ErrorKind::NotFound, format!("there is no trace {name:?}")))
 }
@@ -94,7 +94,7 @@ async fn trace_of(node: &Node, request: TraceRequest) -> Result<Trace, ApiError>
     if payload_bytes > PAYLOAD_MAX_BYTES {
         return Err(ApiError::invalid(format!("payload_bytes must be at most {PAYLOAD_MAX_BYTES}")));
     }
-    let known = node.traced().exchange(Vec::new()).await;
+    let known = node.traces().exchange(Vec::new()).await;
     let there = |name: &str| known.iter().any(|t| t.name == name && t.phase != Phase::Removed);
     let name = name.unwrap_or_else(|| trace::name_for(&target, there));
     if !trace::is_name(&name) {
@@ -127,7 +127,7 @@ async fn change(node: &Node, name: &str, phase: Phase) -> Result<TraceInfo, ApiE
     }
     let ends_ms = trace.ends_ms.min(env::wall_ms());
     let trace = Trace { phase, ends_ms, ..trace };
-    let (_, unreached) = node.exchange_traces(&member, vec![trace.clone()]).await;
+    let (_, unreached) = exchange(node.traces(), &member, vec![trace.clone()]).await;
     Ok(info(trace, unreached))
 }
 
@@ -202,7 +202,7 @@ pub async fn text(
 async fn page_of(node: &Node, name: &str, cursor: &mut Cursor) -> Result<TracePage, ApiError> {
     let member = member_of(node)?;
     let running = known(node, name).await?.phase == Phase::Running;
-    let mut members = node.others(&member);
+    let mut members = member.others();
     members.push(node.as_peer());
     let asked = members.into_iter().map(|peer| {
         let from = cursor.0.get(&peer.node).copied().unwrap_or_default();
@@ -222,7 +222,7 @@ async fn page_of(node: &Node, name: &str, cursor: &mut Cursor) -> Result<TracePa
 
 async fn lines_of(node: &Node, member: &Member, from_node: NodeId, name: &str, from: u64) -> Option<Chunk> {
     if from_node == node.id() {
-        return node.traced().read(name, from).await.ok();
+        return node.traces().read(name, from).await.ok();
     }
     let request = pb::TraceRead { name: name.to_owned(), from };
     let call = async move |mut client: TracesClient<_>| client.read(request).await;

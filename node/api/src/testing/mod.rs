@@ -47,7 +47,7 @@ impl Here {
 
     /// A client with a persistent session. It subscribes at QoS 1 and acknowledges no message.
     pub async fn connect(&self, id: &str, filter: &str) -> TcpStream {
-        let listeners = self.node.listeners();
+        let listeners = self.node.mqtt().listeners();
         let (address, _) = listeners.iter().find(|(_, options)| options.kind == Kind::Tcp).expect("open");
         let mut client = TcpStream::connect(address).await.expect("it listens");
         let text = |text: &str| [&[0, text.len() as u8], text.as_bytes()].concat();

@@ -1,5 +1,5 @@
-//! Peer discovery. A node that starts greets every member: a Hello RPC that announces its current address. While it knows
-//! no leader, it asks every address that may be a member's which node runs there and which members that node knows.
+//! Peer discovery. A node that starts greets every member: a Hello RPC that announces its current address. While it
+//! knows no leader, it asks every address that may be a member's which node runs there and which members that one knows.
 //!
 //! Two nodes exchange Raft messages only after a greeting. By then each has learned what the other remembers of it
 //! (`past.rs`), and that no other process runs under its identity.
@@ -21,8 +21,8 @@ use super::{Rejoin, Replica, VoterTracker, probe};
 use crate::peer::Unreachable;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// A process that has not answered by then no longer runs at its old address. Shorter than the timeout of a Hello, because
-/// the node that greets waits for the result.
+/// A process that has not answered by then no longer runs at its old address. Shorter than the timeout of a Hello,
+/// because the node that greets waits for the result.
 const TWIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// For this long after its start, a node keeps greeting members that have not answered, even if it knows a leader: that
 /// one may look for this node at its old address.
@@ -115,11 +115,8 @@ impl Discovery {
         let greeted = join_all(members.map(|member| self.greet(*member))).await;
         answered.extend(greeted.into_iter().flatten());
         *failed = asked.into_iter().filter(|member| !answered.contains(member)).collect();
-        seeds
-            .iter()
-            .zip(found)
-            .filter_map(|(seed, found)| Some(format!("{seed} ({})", found.err()?)))
-            .collect()
+        let results = seeds.iter().zip(found);
+        results.filter_map(|(seed, found)| Some(format!("{seed} ({})", found.err()?))).collect()
     }
 
     /// Learns which member runs at a seed address.
@@ -134,13 +131,8 @@ impl Discovery {
     /// Greets a member: tells it this node's address, and learns what it knows. Returns the member's id if it answered.
     async fn greet(&self, member: NodeId) -> Option<NodeId> {
         let channels = &self.group.channels;
-        let answer = match probe::hello(
-            channels.consensus(member)?,
-            Some(self.memory_of(member)),
-            &self.group.config.zone,
-        )
-        .await
-        {
+        let (channel, known) = (channels.consensus(member)?, self.memory_of(member));
+        let answer = match probe::hello(channel, Some(known), &self.group.config.zone).await {
             Ok(answer) => answer,
             Err(status) => {
                 channels.note_refusal(member, &status);
@@ -191,9 +183,8 @@ impl Discovery {
     /// The address at which a process other than `run` answers as that member.
     async fn find_twin(&self, member: NodeId, run: u64) -> Option<String> {
         let address = self.group.channels.address(member)?;
-        let answer = tokio::time::timeout(TWIN_TIMEOUT, probe::ask_member(&self.group.channels, member))
-            .await
-            .ok()??;
+        let asked = probe::ask_member(&self.group.channels, member);
+        let answer = tokio::time::timeout(TWIN_TIMEOUT, asked).await.ok()??;
         let is_twin = answer.me?.node == member && answer.run != 0 && answer.run != run;
         is_twin.then_some(address)
     }

@@ -34,31 +34,32 @@ fn refusal(held: &str) -> String {
     )
 }
 
-impl Node {
-    /// Whether this node formed a cluster of its own that no operator has confirmed and no other node has joined.
-    pub fn is_alone(&self) -> bool {
-        self.identity.is_alone() && self.member().is_none_or(|member| others(&member) == 0)
-    }
+/// Replaces a node whose own cluster is empty by one in another cluster.
+pub(super) struct Replacement<'a> {
+    node: &'a Node,
+    member: Arc<Member>,
+}
 
-    /// Keeps the cluster, as an operator has asked: the node no longer moves to another one.
-    pub(super) async fn keep_own_cluster(&self) -> Result<(), StartError> {
-        let identity = self.identity.clone();
-        env::blocking(move || identity.set_alone(None)).await.map_err(StartError::Runtime)
+impl<'a> Replacement<'a> {
+    /// Fails if the node's own cluster holds anything.
+    pub(super) fn of(node: &'a Node) -> Result<Self, StartError> {
+        let starting = || StartError::Change("this node is still starting".to_owned());
+        let member = node.member().ok_or_else(starting)?;
+        check_is_empty(&member).map(|()| Self { node, member })
     }
 
     /// Moves from the node's own cluster to that of the token.
-    pub(super) async fn move_to(self: &Arc<Self>, token: &JoinToken) -> Result<(), StartError> {
-        let member = self.empty_member()?;
+    pub(super) async fn join(&self, token: &JoinToken) -> Result<(), StartError> {
         // The members of the other cluster connect as soon as this node has joined. They must reach the next `Node`.
-        self.peers_wait.send_replace(true);
-        let moved = self.join_and_begin_again(token, &member).await;
-        self.peers_wait.send_replace(false);
+        self.node.formation.peers_paused.send_replace(true);
+        let moved = self.join_and_restart(token).await;
+        self.node.formation.peers_paused.send_replace(false);
         moved
     }
 
-    async fn join_and_begin_again(&self, token: &JoinToken, member: &Member) -> Result<(), StartError> {
-        let joined = peer::join(token, &self.as_peer(), &self.runtime).await?;
-        let (dir, me) = (self.dir.clone(), self.id());
+    async fn join_and_restart(&self, token: &JoinToken) -> Result<(), StartError> {
+        let joined = peer::join(token, &self.node.as_peer(), &self.node.runtime).await?;
+        let (dir, me) = (self.node.dir.clone(), self.node.id());
         env::blocking(move || {
             let identity = successor(&dir, me)?;
             let others = joined.members.into_iter().filter(|member| member.node != me);
@@ -68,8 +69,8 @@ impl Node {
             founding::enter(&identity, joined.cluster, joined.grant).map(drop)
         })
         .await?;
-        self.restart_with_successor(member).await.map_err(|error| {
-            let name = &self.info.name;
+        self.restart_with_successor().await.map_err(|error| {
+            let name = &self.node.info.name;
             StartError::Change(format!(
                 "{error}. The other cluster has admitted it already: remove it there by `rookery cluster forget {name}`"
             ))
@@ -77,31 +78,26 @@ impl Node {
     }
 
     /// Replaces the node's own cluster by a new one from the backup.
-    pub(super) async fn restore(self: &Arc<Self>, backup: BackupStream) -> Result<(), StartError> {
-        let member = self.empty_member()?;
-        let dir = self.dir.clone();
+    pub(super) async fn restore(&self, backup: BackupStream) -> Result<(), StartError> {
+        let dir = self.node.dir.clone();
         // The node gets a new id, since the backup may contain the present one.
         let identity = env::blocking(move || successor(&dir, env::random_u64().max(1))).await?;
-        let founder = peer::Member { node: identity.node_id(), ..self.as_peer() };
-        let memory_bytes = self.config().limits.max_queue_memory_bytes;
-        let restored = restore::begin_with(&self.dir.successor(), founder, memory_bytes, Some(backup)).await;
+        let founder = peer::Member { node: identity.node_id(), ..self.node.as_peer() };
+        let memory_bytes = self.node.config().limits.max_queue_memory_bytes;
+        let restored =
+            restore::begin_with(&self.node.dir.successor(), founder, memory_bytes, Some(backup)).await;
         let ancestor = restored.map_err(StartError::Backup)?;
         env::blocking(move || founding::found(&identity, false, ancestor).map(drop)).await?;
-        self.restart_with_successor(&member).await
-    }
-
-    fn empty_member(&self) -> Result<Arc<Member>, StartError> {
-        let starting = || StartError::Change("this node is still starting".to_owned());
-        let member = self.member().ok_or_else(starting)?;
-        check_is_empty(&member).map(|()| member)
+        self.restart_with_successor().await
     }
 
     /// Replaces this node by one that starts with the successor of its data, unless this one holds acknowledged data.
     /// Returns once that node exists.
-    async fn restart_with_successor(&self, member: &Member) -> Result<(), StartError> {
+    async fn restart_with_successor(&self) -> Result<(), StartError> {
+        let member = &self.member;
         // From here on, nothing is acknowledged and no node can join.
-        let rest = member.raft.pause_commands().await;
-        let sealed = match &rest {
+        let paused = member.raft.pause_commands().await;
+        let sealed = match &paused {
             Err(error) => Err(StartError::Change(error.to_string())),
             Ok(_) => match check_is_empty(member) {
                 Ok(()) => self.seal().await,
@@ -109,41 +105,32 @@ impl Node {
             },
         };
         if let Err(error) = sealed {
-            drop(rest);
-            if self.ended.borrow().is_none() {
+            drop(paused);
+            if self.node.lifecycle.end_reason().is_none() {
                 member.raft.resume_commands();
                 member.broker.restart_epoch();
             }
             return Err(error);
         }
         info!("this node leaves its own cluster and starts again");
-        self.end(Ended::Replaced);
-        let mut next = self.next.subscribe();
-        // This cannot fail: `self` holds the sender.
+        self.node.lifecycle.end(Ended::Replaced);
+        let mut next = self.node.next.subscribe();
+        // This cannot fail: the node holds the sender.
         let _ = next.wait_for(Option::is_some).await;
         Ok(())
     }
 
     async fn seal(&self) -> Result<(), StartError> {
-        let dir = self.dir.clone();
+        let dir = self.node.dir.clone();
         let sealed =
             env::blocking(move || dir.seal_replacement().map_err(|error| (error, dir.unseal_replacement())));
         sealed.await.map_err(|(error, unsealed)| {
             if let Err(why) = unsealed {
                 // The next start may use the successor, and would lose what is acknowledged from now on.
-                self.end(Ended::Failed(format!("{}: {why}", self.dir.root().display())));
+                self.node.lifecycle.end(Ended::Failed(format!("{}: {why}", self.node.dir.root().display())));
             }
             StartError::Runtime(error)
         })
-    }
-
-    /// The node that has replaced this one in the process, or this one.
-    pub fn current(self: &Arc<Self>) -> Arc<Self> {
-        self.next.borrow().clone().unwrap_or_else(|| self.clone())
-    }
-
-    pub(crate) fn replace_by(&self, next: Arc<Self>) {
-        self.next.send_replace(Some(next));
     }
 }
 
@@ -152,7 +139,7 @@ fn check_is_empty(member: &Member) -> Result<(), StartError> {
     held.map_or(Ok(()), |held| Err(StartError::Change(refusal(&held))))
 }
 
-fn others(member: &Member) -> usize {
+pub(super) fn others(member: &Member) -> usize {
     member.raft.status().members().filter(|other| other.node != member.id()).count()
 }
 

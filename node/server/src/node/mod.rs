@@ -1,25 +1,26 @@
 //! One node: its data on disk and its listeners. It is a [`Member`] of a cluster, or not in one yet.
 
 mod alone;
-mod membership;
+mod bootstrap;
+mod endpoint;
+mod lifecycle;
 mod rejoin;
 mod start;
 
-use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) use alone::leave_for_configured_cluster;
-use auth::Chain;
-use broker::Front;
+pub use bootstrap::Bootstrap;
+pub(super) use bootstrap::resume;
 use broker::trace::{Tracer, Traces};
-use cluster::peer::ClusterId;
+use cluster::peer::{self, ClusterId};
 use cluster::store::{DataDir, Identity};
-use flows::{FlowStatus, Flows};
-use net::{Acceptor, Bound, Kind, ListenerOptions};
+pub use endpoint::MqttEndpoint;
+pub use lifecycle::{Ended, Lifecycle};
+use net::{Acceptor, Bound, Kind};
 use parking_lot::{Mutex, RwLock};
 pub(super) use rejoin::discard_membership;
-use session::{Context, Counters};
 use state::{Epoch, FEATURE_LEVEL, NodeId, NodeInfo};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -30,7 +31,8 @@ use util::env;
 use super::configuration::Configuration;
 use super::disk::Disk;
 use super::error::StartError;
-use super::formation::Search;
+use super::flows::FlowRunner;
+use super::formation::Formation;
 use super::frontend::Inquiries;
 use super::member::Member;
 use super::overload::Overload;
@@ -44,7 +46,7 @@ use config::Config;
 /// How often to check whether all clients have gone.
 const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a planned stop waits until its farewell is committed.
-const FAREWELL: Duration = Duration::from_secs(1);
+const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long Raft may take to hand over leadership and stop.
 const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long sending the last spans may take.
@@ -96,24 +98,6 @@ pub(super) fn session_limits(config: &Config) -> session::Limits {
     limits
 }
 
-/// Why a node has ended, other than by a requested stop.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ended {
-    /// It left its cluster, as an operator wanted.
-    Left,
-    /// Its cluster removed it.
-    Forgotten(String),
-    /// Another process runs as this node, `at` that address.
-    Twin {
-        id: NodeId,
-        at: String,
-        dir: String,
-    },
-    Failed(String),
-    /// The next node of this process continues with the successor of this one's data.
-    Replaced,
-}
-
 /// One node.
 pub struct Node {
     configuration: Arc<Configuration>,
@@ -121,41 +105,31 @@ pub struct Node {
     identity: Arc<Identity>,
     info: NodeInfo,
     runtime: Handle,
-    loops: usize,
     pub(super) inquiries: Arc<dyn Inquiries>,
     member: RwLock<Option<Arc<Member>>>,
-    /// Held while the node forms or joins a cluster.
-    forming: tokio::sync::Mutex<()>,
-    /// While this is true, connections from other nodes wait.
-    peers_wait: watch::Sender<bool>,
-    /// The search for a cluster, with `cluster.expect`.
-    pub(super) search: Search,
+    /// Taken when the node becomes a member.
     listeners: Mutex<Option<Sockets>>,
-    mqtt: OnceLock<Arc<net::Server>>,
-    context: OnceLock<Arc<Context>>,
-    front: OnceLock<Arc<Front>>,
-    disk: Arc<Disk>,
-    overload: Arc<Overload>,
-    tracer: Arc<Tracer>,
-    traces: Arc<Traces>,
+    acceptors: Vec<Arc<Acceptor>>,
+    lifecycle: Lifecycle,
+    pub(super) formation: Formation,
+    mqtt: MqttEndpoint,
+    flows: FlowRunner,
+    monitors: Monitors,
     /// Held while a backup is made.
     backing_up: Arc<tokio::sync::Mutex<()>>,
-    listening: watch::Sender<bool>,
-    /// Why the node does not listen yet, although its epoch has started.
-    waits_for: Mutex<Option<String>>,
-    stopping: watch::Sender<bool>,
-    ended: watch::Sender<Option<Ended>>,
     /// The node that has replaced this one in the process.
     next: watch::Sender<Option<Arc<Node>>>,
+}
+
+/// What observes the node, its peers and its clients.
+struct Monitors {
+    disk: Arc<Disk>,
+    overload: Arc<Overload>,
     reach: Arc<Reach>,
     sys: Sys,
     surveys: Surveys,
-    flows: OnceLock<Arc<Flows>>,
-    /// The revision of the flows that run here.
-    pub(super) flows_revision: watch::Sender<u64>,
-    acceptors: Vec<Arc<Acceptor>>,
-    /// Unix time in seconds.
-    started_at_s: u64,
+    tracer: Arc<Tracer>,
+    traces: Arc<Traces>,
 }
 
 impl Node {
@@ -172,37 +146,29 @@ impl Node {
         let traces = Traces::start(dir.traces(), tracer.clone(), move || watched.is_short(), &runtime);
         Arc::new(Self {
             configuration: shared.configuration.clone(),
+            mqtt: MqttEndpoint::new(shared.loops, info.connections_max),
             dir,
             identity,
             info,
             runtime,
-            loops: shared.loops,
             inquiries,
             member: RwLock::new(None),
-            forming: tokio::sync::Mutex::new(()),
-            peers_wait: watch::channel(false).0,
-            search: Search::default(),
             listeners: Mutex::new(Some(sockets)),
-            mqtt: OnceLock::new(),
-            context: OnceLock::new(),
-            front: OnceLock::new(),
-            disk,
-            overload: Arc::default(),
-            tracer,
-            traces,
-            backing_up: Arc::default(),
-            listening: watch::channel(false).0,
-            waits_for: Mutex::default(),
-            stopping: watch::channel(false).0,
-            ended: watch::channel(None).0,
-            next: watch::channel(None).0,
-            reach: Arc::default(),
-            sys: Sys::default(),
-            surveys: Surveys::default(),
-            flows: OnceLock::new(),
-            flows_revision: watch::channel(0).0,
             acceptors: shared.acceptors.clone(),
-            started_at_s: env::wall_ms() / 1_000,
+            lifecycle: Lifecycle::new(),
+            formation: Formation::default(),
+            flows: FlowRunner::default(),
+            monitors: Monitors {
+                disk,
+                overload: Arc::default(),
+                reach: Arc::default(),
+                sys: Sys::default(),
+                surveys: Surveys::default(),
+                tracer,
+                traces,
+            },
+            backing_up: Arc::default(),
+            next: watch::channel(None).0,
         })
     }
 
@@ -235,68 +201,49 @@ impl Node {
         self.member.read().clone()
     }
 
-    pub fn counters(&self) -> Option<&Counters> {
-        self.context.get().map(|context| &context.counters)
+    pub fn as_peer(&self) -> peer::Member {
+        peer::Member { node: self.id(), name: self.info.name.clone(), peer_addr: self.info.peer_addr.clone() }
     }
 
-    /// What all connections of clients share, once clients are accepted.
-    pub fn context(&self) -> Option<&Arc<Context>> {
-        self.context.get()
+    /// Whether this node formed a cluster of its own that no operator has confirmed and no other node has joined.
+    pub fn is_alone(&self) -> bool {
+        self.identity.is_alone() && self.member().is_none_or(|member| alone::others(&member) == 0)
     }
 
-    /// The listeners for clients, once they are open.
-    pub fn listeners(&self) -> Vec<(SocketAddr, Arc<ListenerOptions>)> {
-        self.mqtt.get().map(|server| server.listeners()).unwrap_or_default()
+    /// The node that has replaced this one in the process, or this one.
+    pub fn current(self: &Arc<Self>) -> Arc<Self> {
+        self.next.borrow().clone().unwrap_or_else(|| self.clone())
     }
 
-    /// The authenticators, once clients are accepted.
-    pub fn chain(&self) -> Option<Chain> {
-        self.front.get().map(|front| front.access().chain().clone())
+    pub(crate) fn replace_by(&self, next: Arc<Self>) {
+        self.next.send_replace(Some(next));
     }
 
-    /// Handles log-ins, once clients are accepted.
-    pub(super) fn front(&self) -> Option<Arc<Front>> {
-        self.front.get().cloned()
+    pub fn lifecycle(&self) -> &Lifecycle {
+        &self.lifecycle
     }
 
-    /// The event loops, once they run.
-    pub(super) fn mqtt(&self) -> Option<&net::Server> {
-        self.mqtt.get().map(|server| &**server)
+    pub fn mqtt(&self) -> &MqttEndpoint {
+        &self.mqtt
     }
 
-    /// How many clients may be connected.
-    pub fn connections_max(&self) -> u32 {
-        self.context.get().map_or(self.info.connections_max, |context| context.limits().connections_max)
+    pub fn flows(&self) -> &FlowRunner {
+        &self.flows
     }
 
     /// Which other nodes answer this one, and how fast.
     pub fn reach(&self) -> &Reach {
-        &self.reach
+        &self.monitors.reach
     }
 
     /// The samples for `$SYS`.
     pub fn sys(&self) -> &Sys {
-        &self.sys
+        &self.monitors.sys
     }
 
     /// The clients that cannot keep up.
     pub fn surveys(&self) -> &Surveys {
-        &self.surveys
-    }
-
-    /// The flows of this node, once it serves clients. Only the first call counts.
-    pub(super) fn set_flows(&self, flows: Arc<Flows>) {
-        let _ = self.flows.set(flows);
-    }
-
-    /// What a flow does on this node; `None`: it does not run here.
-    pub fn flow_status(&self, flow: &str) -> Option<FlowStatus> {
-        self.flows.get()?.status(flow)
-    }
-
-    /// What the flows do on this node, in no particular order.
-    pub fn flow_statuses(&self) -> Vec<(Arc<str>, FlowStatus)> {
-        self.flows.get().map(|flows| flows.statuses()).unwrap_or_default()
+        &self.monitors.surveys
     }
 
     pub(super) fn data_dir(&self) -> &DataDir {
@@ -308,22 +255,17 @@ impl Node {
         &self.acceptors
     }
 
-    /// Unix time in seconds.
-    pub fn started_at_s(&self) -> u64 {
-        self.started_at_s
-    }
-
     pub fn disk(&self) -> &Disk {
-        &self.disk
+        &self.monitors.disk
     }
 
     pub fn overload(&self) -> &Overload {
-        &self.overload
+        &self.monitors.overload
     }
 
     /// The traces on this node.
-    pub fn traced(&self) -> &Traces {
-        &self.traces
+    pub fn traces(&self) -> &Traces {
+        &self.monitors.traces
     }
 
     /// Held while a backup is made; `None`: another one is being made.
@@ -331,57 +273,21 @@ impl Node {
         self.backing_up.clone().try_lock_owned().ok()
     }
 
-    /// Whether this node has ever accepted clients.
-    pub fn has_started(&self) -> bool {
-        self.mqtt.get().is_some()
-    }
-
-    pub fn is_listening(&self) -> bool {
-        *self.listening.borrow()
-    }
-
-    /// Why a member does not listen for clients although its epoch has started.
-    pub fn why_not_listening(&self) -> String {
-        self.waits_for.lock().clone().unwrap_or_else(|| "not listening yet".to_owned())
-    }
-
-    fn set_waits_for(&self, why: Option<String>) {
-        *self.waits_for.lock() = why;
-    }
-
     /// The problem that this node reports to other members. A node counts as up as soon as its epoch has started, which
     /// is a moment before clients can connect.
     pub(super) fn trouble(&self) -> Option<String> {
-        let starting = !self.is_listening() && !self.is_stopping();
+        let starting = !self.mqtt.is_listening() && !self.lifecycle.is_stopping();
         let incomplete =
             || self.member()?.raft.rejoin().incomplete().map(|incomplete| incomplete.to_string());
-        self.disk
+        self.monitors
+            .disk
             .trouble()
             .or_else(incomplete)
             .or_else(|| starting.then(|| "does not listen for clients yet".to_owned()))
     }
 
-    pub fn is_stopping(&self) -> bool {
-        *self.stopping.borrow()
-    }
-
-    pub(super) fn stopping(&self) -> watch::Receiver<bool> {
-        self.stopping.subscribe()
-    }
-
     pub(super) fn runtime(&self) -> &Handle {
         &self.runtime
-    }
-
-    /// Whether the node is forming or joining a cluster.
-    pub(super) fn is_forming(&self) -> bool {
-        self.forming.try_lock().is_err()
-    }
-
-    /// Runs `work` unless the node is in a cluster, or is forming or joining one.
-    pub(super) fn while_outside<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
-        let _not_forming = self.forming.try_lock().ok()?;
-        self.cluster_id().is_none().then(work)
     }
 
     /// Why this node is not a member yet.
@@ -389,7 +295,7 @@ impl Node {
         if self.cluster_id().is_some() {
             return "opening its data".to_owned();
         }
-        self.search.waits_for().unwrap_or_else(|| "not in a cluster yet".to_owned())
+        self.formation.waits_for().unwrap_or_else(|| "not in a cluster yet".to_owned())
     }
 
     /// # Errors
@@ -409,31 +315,13 @@ impl Node {
         if let Err(error) = env::blocking(move || identity.set_forgotten()).await {
             error!(%error, "cannot record on disk that this node is no longer a member");
         }
-        self.end(why);
-    }
-
-    /// Ends the node. Only the first reason is kept.
-    pub(super) fn end(&self, why: Ended) {
-        self.ended.send_if_modified(|ended| {
-            let first = ended.is_none();
-            ended.get_or_insert(why);
-            first
-        });
-    }
-
-    /// Completes when this node cannot or must not continue.
-    pub async fn ended(&self) -> Ended {
-        let mut ended = self.ended.subscribe();
-        match ended.wait_for(Option::is_some).await {
-            Ok(why) => why.clone().unwrap_or(Ended::Left),
-            Err(_) => Ended::Left,
-        }
+        self.lifecycle.end(why);
     }
 
     /// A planned stop. Disconnects clients at the pace of a drain, notifies those that remain within `disconnect_timeout`, ends
     /// the node's epoch in the log, and hands over leadership.
     pub async fn stop(&self, disconnect_timeout: Duration) {
-        let is_replaced = *self.ended.borrow() == Some(Ended::Replaced);
+        let is_replaced = self.lifecycle.end_reason() == Some(Ended::Replaced);
         if let Some(member) = self.member() {
             member.broker.stop();
             // The clients of a replaced node can reconnect at once.
@@ -442,14 +330,12 @@ impl Node {
             }
         }
         let _ =
-            tokio::task::block_in_place(|| self.mqtt.get().map(|server| server.drain(disconnect_timeout)));
-        self.listening.send_replace(false);
-        if let Some(flows) = self.flows.get() {
-            flows.stop().await;
-        }
+            tokio::task::block_in_place(|| self.mqtt.server().map(|server| server.drain(disconnect_timeout)));
+        self.mqtt.listening.send_replace(false);
+        self.flows.stop().await;
         if let Some(member) = self.member() {
             // Without a farewell, the others wait for this node's lease to expire.
-            let said = tokio::time::timeout(FAREWELL, member.broker.farewell()).await;
+            let said = tokio::time::timeout(FAREWELL_TIMEOUT, member.broker.farewell()).await;
             if said.is_err() {
                 warn!("the farewell was not committed in time; stopping without it");
             }
@@ -459,10 +345,10 @@ impl Node {
             }
         }
         // Write the trace lines recorded so far.
-        self.traces.exchange(Vec::new()).await;
-        let tracer = self.tracer.clone();
+        self.monitors.traces.exchange(Vec::new()).await;
+        let tracer = self.monitors.tracer.clone();
         env::blocking(move || tracer.finish(SPAN_FLUSH_TIMEOUT)).await;
-        self.stopping.send_replace(true);
+        self.lifecycle.set_stopping();
     }
 
     /// Closes the log of a stopped node, so that it writes no more to the data directory.

@@ -19,11 +19,11 @@ use util::env;
 use super::{Ended, Node, session_limits};
 use crate::access::{Authenticators, access};
 use crate::error::StartError;
-use crate::formation::receive;
+use crate::formation::{join_secret, receive};
 use crate::listeners::offered;
 use crate::member::{Member, Parts};
 use crate::overload::{self, Watched};
-use crate::{disk, reach, shown, sys};
+use crate::{client_id_conflicts, disk, reach, shown, sys, traces};
 
 impl Node {
     /// Starts Raft and the peer listener. Opens the clients' listeners once this node's epoch has started.
@@ -32,7 +32,7 @@ impl Node {
         keyring: Keyring,
         known: Vec<(NodeId, String)>,
     ) -> Result<Arc<Member>, StartError> {
-        let secret = self.join_secret().await?;
+        let secret = join_secret(&self.config()).await?;
         let (log, snapshots, queue_memory, incoming) = self.open_stores().await?;
         let written = log.clone();
         let config = self.config();
@@ -61,7 +61,7 @@ impl Node {
             queue_memory,
             connector: Connector::new(&keyring),
             known,
-            disk: self.disk.clone(),
+            disk: self.monitors.disk.clone(),
             lease_loss: LeaseLossRules::new(
                 cluster_config.minority,
                 cluster_config.lease_patience_ms,
@@ -75,8 +75,8 @@ impl Node {
         let Some((mqtt, peer)) = self.listeners.lock().take() else {
             return Err(StartError::Change("this node is stopping".to_owned()));
         };
-        let mut stopping = self.stopping.subscribe();
-        let traces = member.for_members(traces_server(self.traces.clone()));
+        let mut stopping = self.lifecycle.stopping();
+        let traces = member.for_members(traces_server(self.monitors.traces.clone()));
         let inquiry = member.for_members(peer::inquiry_server(self.inquiries.answerer(self)));
         let sys = member.for_members(sys::server(self));
         let mut routes = member.routes().add_service(traces).add_service(inquiry).add_service(sys);
@@ -84,7 +84,7 @@ impl Node {
             routes = routes.add_service(peer::formation_server(self.id(), secret, receive(&member)));
         }
         self.member.write().replace(member.clone());
-        let paused = self.peers_wait.subscribe();
+        let paused = self.formation.peers_paused.subscribe();
         // Set this before another member can ask for it.
         member.raft.set_trouble(self.trouble());
         self.runtime.spawn(async move {
@@ -98,13 +98,21 @@ impl Node {
             }
         });
         member.start_epoch();
-        let (on, stop) = (self.dir.root().to_owned(), self.stopping.subscribe());
+        let (on, stop) = (self.dir.root().to_owned(), self.lifecycle.stopping());
         self.runtime.spawn(disk::watch(self.clone(), on, written, member.clone(), stop));
-        self.runtime.spawn(reach::watch(self.reach.clone(), member.clone(), self.stopping.subscribe()));
+        self.runtime.spawn(reach::watch(
+            self.monitors.reach.clone(),
+            member.clone(),
+            self.lifecycle.stopping(),
+        ));
         self.runtime.spawn(remember_peers(member.clone(), self.identity.clone()));
-        self.runtime.spawn(self.clone().share_traces(member.clone()));
+        self.runtime.spawn(traces::share(
+            self.monitors.traces.clone(),
+            member.clone(),
+            self.lifecycle.stopping(),
+        ));
         self.runtime.spawn(self.clone().notice_removal(member.clone()));
-        self.runtime.spawn(self.clone().log_client_id_conflicts(member.clone()));
+        self.runtime.spawn(client_id_conflicts::log(self.clone(), member.clone()));
         self.runtime.spawn(self.clone().notice_failure(member.clone()));
         self.runtime.spawn(self.clone().notice_twin(member.clone()));
         let node = self.clone();
@@ -113,23 +121,23 @@ impl Node {
             // Accept clients once this node has applied the start of its epoch, all expected voters vote, and the
             // cluster uses the features of its members.
             serving.broker.begun().await;
-            let mut stopping = node.stopping.subscribe();
+            let mut stopping = node.lifecycle.stopping();
             tokio::select! {
                 () = node.wait_for_voters(&serving) => {}
                 _ = stopping.wait_for(|stop| *stop) => return,
             }
             // Flows come first: they must see the first message of the first client.
-            let opened = match node.start_flows(&serving) {
+            let opened = match node.flows.start(&node, &serving) {
                 Ok(()) => node.open(&serving, mqtt).await,
                 Err(error) => Err(error),
             };
             if let Err(error) = opened {
                 error!(%error, "cannot serve clients");
-                node.ended.send_replace(Some(Ended::Failed(error.to_string())));
+                node.lifecycle.fail(error.to_string());
             }
             let interval = Duration::from_secs(node.config().mqtt.sys_interval_s.into());
             if !interval.is_zero() {
-                let stop = node.stopping.subscribe();
+                let stop = node.lifecycle.stopping();
                 sys::tell(node, serving, interval, stop).await;
             }
         });
@@ -149,13 +157,15 @@ impl Node {
     }
 
     async fn wait_for_voters(&self, member: &Member) {
-        member.raft.voters().wait_for_expected(|why| self.set_waits_for(Some(why))).await;
-        self.set_waits_for(Some("the members are agreeing on a feature level".to_owned()));
+        member.raft.voters().wait_for_expected(|why| self.mqtt.set_waits_for(Some(why))).await;
+        self.mqtt.set_waits_for(Some("the members are agreeing on a feature level".to_owned()));
         member.feature_level_agreed().await;
-        self.set_waits_for(None);
+        self.mqtt.set_waits_for(None);
         member.raft.voters().set_founded();
-        if self.identity.is_founding()
-            && let Err(error) = self.note_founded().await
+        let identity = self.identity.clone();
+        if identity.is_founding()
+            && let Err(error) =
+                env::blocking(move || identity.set_founding(None)).await.map_err(StartError::Runtime)
         {
             // The next start checks again whether the cluster is complete.
             warn!(%error, "cannot record on disk that the cluster is complete");
@@ -188,35 +198,36 @@ impl Node {
         *authenticators = made;
         member.broker.set_log_in_rules((&config.clients).into());
         member.broker.set_subscriptions(config.clients.subscriptions.clone());
-        let front = Arc::new(Front::new(member.broker.clone(), access).traced_by(self.tracer.clone()));
-        let _ = self.front.set(front.clone());
+        let front =
+            Arc::new(Front::new(member.broker.clone(), access).traced_by(self.monitors.tracer.clone()));
+        let _ = self.mqtt.front.set(front.clone());
         let context = Context::new(session_limits(&config), front);
         if let Some(spans) = Spans::start(config.telemetry.otlp_endpoint.as_ref(), &self.info.name)
             .map_err(StartError::Telemetry)?
         {
-            self.tracer.tell(spans);
+            self.monitors.tracer.tell(spans);
         }
         let broker = member.broker.clone();
-        self.tracer.attend(&context, move || broker.clients().all());
-        let server = net::Server::start(&context, self.loops).map_err(StartError::Runtime)?;
-        let _ = self.context.set(context.clone());
+        self.monitors.tracer.attend(&context, move || broker.clients().all());
+        let server = net::Server::start(&context, self.mqtt.loops).map_err(StartError::Runtime)?;
+        let _ = self.mqtt.context.set(context.clone());
         for bound in mqtt {
             bound.change(|options| offered(&config.listeners, options));
             server.open(bound).map_err(StartError::Runtime)?;
         }
         let server = Arc::new(server);
         let watched = Watched {
-            overload: self.overload.clone(),
+            overload: self.monitors.overload.clone(),
             context,
             server: Arc::downgrade(&server),
             member: member.clone(),
             configuration: self.configuration.clone(),
         };
-        overload::watch(watched, &self.runtime, self.stopping.subscribe()).map_err(StartError::Runtime)?;
-        let _ = self.mqtt.set(server);
+        overload::watch(watched, &self.runtime, self.lifecycle.stopping()).map_err(StartError::Runtime)?;
+        let _ = self.mqtt.server.set(server);
         // Update this first, so that a ready node reports no trouble.
-        member.raft.set_trouble(self.disk.trouble());
-        self.listening.send_replace(true);
+        member.raft.set_trouble(self.monitors.disk.trouble());
+        self.mqtt.listening.send_replace(true);
         Ok(())
     }
 
@@ -235,19 +246,19 @@ impl Node {
             return;
         };
         let (id, dir) = (self.id(), shown(self.dir.root()));
-        self.end(Ended::Twin { id, at, dir });
+        self.lifecycle.end(Ended::Twin { id, at, dir });
     }
 
     /// Ends the node if Raft has failed: it would serve no clients, and the other nodes would not miss it.
     async fn notice_failure(self: Arc<Self>, member: Arc<Member>) {
-        let mut stopping = self.stopping.subscribe();
+        let mut stopping = self.lifecycle.stopping();
         let why = tokio::select! {
             why = member.raft.failed() => why,
             _ = stopping.wait_for(|stop| *stop) => return,
         };
         if !member.broker.is_stopping() {
             error!(why, "Raft has stopped on this node");
-            self.end(Ended::Failed(why));
+            self.lifecycle.end(Ended::Failed(why));
         }
     }
 }

@@ -31,7 +31,7 @@ pub struct Sys {
 
 impl Sys {
     fn sample(&self, node: &Node, after: Duration) {
-        let Some(counters) = node.counters() else { return };
+        let Some(counters) = node.mqtt().counters() else { return };
         let mut samples = self.samples.lock();
         for (load, total) in samples.loads.iter_mut().zip(Totals::of(counters).loaded()) {
             load.sample(total, after);
@@ -42,7 +42,9 @@ impl Sys {
 
     /// This node's values, by topic below `$SYS/broker/`.
     fn values(&self, node: &Node) -> Vec<(String, String)> {
-        let (Some(member), Some(counters)) = (node.member(), node.counters()) else { return Vec::new() };
+        let (Some(member), Some(counters)) = (node.member(), node.mqtt().counters()) else {
+            return Vec::new();
+        };
         let samples = *self.samples.lock();
         values::values(node, &member, counters, &samples)
     }

@@ -121,7 +121,7 @@ pub(super) fn values(
         ("version".to_owned(), concat!("rookery version ", env!("CARGO_PKG_VERSION")).to_owned()),
         (
             "uptime".to_owned(),
-            format!("{} seconds", (env::wall_ms() / 1_000).saturating_sub(node.started_at_s())),
+            format!("{} seconds", (env::wall_ms() / 1_000).saturating_sub(node.lifecycle().started_at_s())),
         ),
     ];
     // Flows of other clusters do not send back what has been here.

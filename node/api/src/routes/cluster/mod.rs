@@ -12,7 +12,7 @@ use broker::audit;
 use cluster::peer;
 use cluster::peer::forward::round_trip;
 use cluster::raft::Change;
-use server::{BackupStream, Ended, Member, Node};
+use server::{BackupStream, Bootstrap, Ended, Member, Node};
 use state::NodeId;
 use util::env;
 use util::settings::HostPort;
@@ -61,14 +61,14 @@ pub async fn form(node: &Arc<Node>, backup: Option<BackupStream>) -> Result<Clus
                            /readyz says what it waits for";
             return Err(ApiError::new(ErrorKind::Conflict, message));
         }
-        if let Some(why) = node.why_not_restore().await? {
+        if let Some(why) = server::why_not_restore(node).await? {
             return Err(ApiError::new(
                 ErrorKind::Unavailable,
                 format!("cannot restore now: this node {why}"),
             ));
         }
     }
-    if !node.init(backup).await? {
+    if !Bootstrap::lock(node).await?.init(backup).await? {
         return Err(ApiError::new(ErrorKind::Conflict, "this node is in a cluster already"));
     }
     wait_until_serving(&node.current()).await
@@ -79,9 +79,9 @@ async fn wait_until_serving(node: &Node) -> Result<ClusterStatus, ApiError> {
     let deadline = env::now() + SERVING_TIMEOUT;
     loop {
         let has_lease = node.member().is_some_and(|member| member.lease.is_valid());
-        let why = match (node.is_listening(), has_lease) {
+        let why = match (node.mqtt().is_listening(), has_lease) {
             (true, true) => return Ok(cluster_status(node)),
-            (false, _) => node.why_not_listening(),
+            (false, _) => node.mqtt().why_not_listening(),
             (true, false) => NO_LEASE.to_owned(),
         };
         if env::now() >= deadline {
@@ -128,7 +128,7 @@ async fn join_by(node: &Arc<Node>, seeds: Vec<String>, token: &str) -> Result<Cl
     if !seeds.is_empty() {
         token.seeds = seeds;
     }
-    node.join(&token).await?;
+    Bootstrap::lock(node).await?.join(&token).await?;
     wait_until_serving(&node.current()).await
 }
 

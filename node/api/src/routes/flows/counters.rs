@@ -33,7 +33,7 @@ impl Counters {
 
 /// The counters of flows on this node.
 pub fn here(node: &Node, flows: &[String]) -> Vec<Option<FlowStatus>> {
-    flows.iter().map(|flow| node.flow_status(flow)).collect()
+    flows.iter().map(|flow| node.flows().status(flow)).collect()
 }
 
 /// The counters of the first flow that was asked for, on the nodes that run it.

@@ -111,8 +111,8 @@ fn load(node: &Node) -> Vec<Alarm> {
         let help = "add nodes or memory; see limits.max_memory_bytes";
         alarms.push(warning("memory_high", text, help).at(share * 100.0));
     }
-    let clients = node.counters().map_or(0, |counters| counters.get(session::Metric::Connections));
-    let share = clients as f64 / f64::from(node.connections_max().max(1));
+    let clients = node.mqtt().counters().map_or(0, |counters| counters.get(session::Metric::Connections));
+    let share = clients as f64 / f64::from(node.mqtt().connections_max().max(1));
     if share > CONNECTIONS_HIGH {
         let text = format!("{name} has {:.0} % of the clients that it may have", share * 100.0);
         let help = "add a node, or raise limits.max_connections and the limit of open files";
@@ -124,7 +124,7 @@ fn load(node: &Node) -> Vec<Alarm> {
 fn access_to_cluster(node: &Node, member: &Member) -> Vec<Alarm> {
     let name = &node.info().name;
     let mut alarms = Vec::new();
-    if node.is_listening() && member.broker.without_lease_ms() >= CUT_OFF_MS {
+    if node.mqtt().is_listening() && member.broker.without_lease_ms() >= CUT_OFF_MS {
         let text = format!("{name} is cut off from the majority and acknowledges nothing");
         let help = "check its network to the cluster ports of the others, and its load";
         alarms.push(critical("no_lease", text, help));
@@ -174,7 +174,7 @@ fn certificates(node: &Node) -> Vec<Alarm> {
 
 /// Targets and errors are private: this has none of them.
 fn flows(node: &Node) -> Vec<Alarm> {
-    let mut waiting: Vec<_> = node.flow_statuses();
+    let mut waiting: Vec<_> = node.flows().statuses();
     waiting.retain(|(_, flow)| flow.oldest_ms > FLOW_WAITS_MS);
     waiting.sort_by(|(one, _), (other, _)| one.cmp(other));
     let alarms = waiting.into_iter().take(FLOWS_MAX).map(|(flow, status)| {

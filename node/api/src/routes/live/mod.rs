@@ -138,9 +138,9 @@ impl Watch {
                 Some(()) = async { changes.as_mut()?.changed().await.ok() } => ticks.reset(),
             }
             idle_rounds = if self.event.receiver_count() == 0 { idle_rounds + 1 } else { 0 };
-            if idle_rounds > IDLE_ROUNDS_MAX || node.is_stopping() {
+            if idle_rounds > IDLE_ROUNDS_MAX || node.lifecycle().is_stopping() {
                 let mut is_running = self.is_running.lock();
-                if node.is_stopping() || self.event.receiver_count() == 0 {
+                if node.lifecycle().is_stopping() || self.event.receiver_count() == 0 {
                     *is_running = false;
                     self.event.send_replace(Bytes::new());
                     return;

@@ -73,9 +73,9 @@ impl Vitals {
         let sessions = member.broker.state().claims_of(node.id()) as u64;
         Self {
             at_ms: env::boot_ms(),
-            started_at_s: node.started_at_s(),
+            started_at_s: node.lifecycle().started_at_s(),
             api: api_url(node, &node.info().api_addr),
-            clients: node.counters().map_or(0, |counters| counters.get(Metric::Connections)),
+            clients: node.mqtt().counters().map_or(0, |counters| counters.get(Metric::Connections)),
             sessions,
             waiting: waiting(node, member),
             memory_bytes: node.overload().memory_bytes().0,
@@ -104,11 +104,11 @@ impl Totals {
         let forward = member.forwarder.stats();
         let mut totals = Self {
             cpu_us: cpu.tv_sec as u64 * 1_000_000 + cpu.tv_nsec as u64 / 1_000,
-            dropped_by_flows: node.flow_statuses().iter().map(|(_, flow)| flow.dropped).sum(),
+            dropped_by_flows: node.flows().statuses().iter().map(|(_, flow)| flow.dropped).sum(),
             forwards_refused: forward.dropped_qos0 + forward.congested,
             ..Self::default()
         };
-        if let Some(counters) = node.counters() {
+        if let Some(counters) = node.mqtt().counters() {
             let sum = |metrics: &[Metric]| metrics.iter().map(|metric| counters.get(*metric)).sum();
             let slow = [Metric::DroppedOutboxFull, Metric::DroppedQueueFull];
             let others = [
@@ -124,7 +124,7 @@ impl Totals {
             totals.connects = counters.get(Metric::ConnectAccepted);
             totals.failed_logins = counters.get(Metric::AuthenticationFailures);
         }
-        for (of, n) in node.chain().iter().flat_map(|chain| chain.metrics()) {
+        for (of, n) in node.mqtt().chain().iter().flat_map(|chain| chain.metrics()) {
             match of {
                 Count::HttpRequests => totals.auth_requests = n,
                 Count::HttpFailures => totals.auth_failures = n,

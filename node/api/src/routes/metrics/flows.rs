@@ -19,7 +19,7 @@ impl Flows {
         let Some(member) = node.member() else { return Self(Vec::new()) };
         let names = member.broker.state().flows(None, usize::MAX).into_iter().map(|(name, _)| name);
         let mut flows: Vec<_> =
-            names.filter_map(|name| Some((name.clone(), node.flow_status(&name)?))).collect();
+            names.filter_map(|name| Some((name.clone(), node.flows().status(&name)?))).collect();
         let others = flows.split_off(flows.len().min(NAMED_MAX));
         flows.extend(sum(others.iter().map(|(_, status)| status)).map(|all| ("".into(), all)));
         Self(flows)

@@ -33,7 +33,7 @@ pub async fn show(State(node): State<Arc<Node>>) -> Text {
 /// out the metrics that it does not have.
 fn text(node: &Node) -> String {
     let mut families = Family::read_all(node::FAMILIES, node);
-    if let Some(counters) = node.counters() {
+    if let Some(counters) = node.mqtt().counters() {
         families.extend(Family::read_all(clients::FAMILIES, counters));
     }
     if let Some(cluster) = Cluster::of(node) {

@@ -13,7 +13,7 @@ use super::family::{Family, Series};
 
 /// Reads a counter of the authenticators; sets nothing if none has it.
 fn counted(node: &Node, count: Count, to: &mut Series) {
-    let Some(chain) = node.chain() else { return };
+    let Some(chain) = node.mqtt().chain() else { return };
     if let Some((_, n)) = chain.metrics().find(|(of, _)| *of == count) {
         to.set(n);
     }
@@ -36,7 +36,7 @@ pub(super) const FAMILIES: &[Entry] = &[
     })
     .by(&["version"]),
     Entry::gauge("process_start_time_seconds", "When the node was started, Unix time", |node, to| {
-        to.set(node.started_at_s());
+        to.set(node.lifecycle().started_at_s());
     }),
     Entry::counter("process_cpu_seconds_total", "CPU time of all threads", |_, to| {
         let spent = clock_gettime(ClockId::ProcessCPUTime);
@@ -58,7 +58,7 @@ pub(super) const FAMILIES: &[Entry] = &[
         }
     }),
     Entry::gauge("rookery_connections_limit", "Limit of connected clients", |node, to| {
-        to.set(u64::from(node.connections_max()));
+        to.set(u64::from(node.mqtt().connections_max()));
     }),
     Entry::gauge(
         "rookery_config_last_reload_successful",
