@@ -199,7 +199,7 @@ impl Broker {
         for command in commands {
             match &command {
                 // Until it is applied, this node gets messages for nobody.
-                Command::RouteRemove { filter } if !is_shared(filter) => self.propose_leisurely(command),
+                Command::RouteRemove { filter } if !is_shared(filter) => self.propose_deferred(command),
                 // Others would choose a member that is not there.
                 _ => self.propose_quietly(command),
             }

@@ -163,7 +163,7 @@ impl Broker {
         let log_off = self.log_off(release, gone(why));
         // With the policy `refuse`, the client could not connect to another node before this is committed.
         if self.state().leaves_nothing(client, incarnation) && !self.rivals().refuse {
-            self.propose_leisurely(log_off);
+            self.propose_deferred(log_off);
             return conn.disconnect_recorded();
         }
         let conn = conn.clone();

@@ -96,7 +96,7 @@ pub use tap::Tap;
 
 use cluster::peer::forward::Forwarder;
 use cluster::peer::lease::Lease;
-use cluster::raft::{Done, Propose, Stored, Wanted};
+use cluster::raft::{Done, Propose, StillNeeded, Stored};
 use session::Conn;
 use state::sharing::Sharing;
 use state::{Command, Epoch, NodeId, QueueMemory, State};
@@ -331,7 +331,7 @@ impl Broker {
 
     /// As [`Self::propose`]. The command is dropped once it is not `wanted` any more, unless it is in a log
     /// by then.
-    fn propose_while(&self, command: Command, wanted: Wanted, done: Done) {
+    fn propose_while(&self, command: Command, wanted: StillNeeded, done: Done) {
         match self.wiring() {
             Some(wiring) => wiring.proposer.propose_while(command, wanted, done),
             None => done(Err(Abandoned)),
@@ -360,9 +360,9 @@ impl Broker {
 
     /// Proposes a command that nobody waits for. It goes with the next command, or alone when
     /// [`Self::tend`] looks.
-    fn propose_leisurely(&self, command: Command) {
+    fn propose_deferred(&self, command: Command) {
         if let Some(wiring) = self.wiring() {
-            wiring.proposer.propose_leisurely(command, Box::new(|_| {}));
+            wiring.proposer.propose_deferred(command, Box::new(|_| {}));
         }
     }
 

@@ -35,7 +35,7 @@ impl Broker {
             self.flush_progress();
             self.draw_waiting(&mut last_drawn);
             if let Some(wiring) = self.wiring() {
-                wiring.proposer.send_leisurely();
+                wiring.proposer.flush_deferred();
             }
         }
     }

@@ -41,11 +41,11 @@ impl Server {
         Self { me, at }
     }
 
-    /// Calls this server as `caller`, which expects the node `whom`.
-    async fn called_by(&self, caller: &Identity, whom: NodeId) -> Result<TrustState, Status> {
+    /// Calls this server as `caller`, which expects the node `target`.
+    async fn called_by(&self, caller: &Identity, target: NodeId) -> Result<TrustState, Status> {
         let channels = Channels::new(caller.clone(), Connector::new(&caller.keyring), Handle::current());
-        channels.learn(whom, &self.at);
-        look(channels.consensus(whom).expect("known")).await
+        channels.learn(target, &self.at);
+        look(channels.consensus(target).expect("known")).await
     }
 
     fn token(&self, ca: Fingerprint) -> JoinToken {
@@ -67,7 +67,7 @@ fn other() -> Authority {
     Authority::generate(CLUSTER).expect("randomness")
 }
 
-fn newcomer() -> Member {
+fn joining_node() -> Member {
     Member { node: 9, name: "new".into(), peer_addr: "127.0.0.1:9".into() }
 }
 
@@ -91,10 +91,10 @@ async fn a_node_without_a_certificate_can_only_join() {
     let error = look(InterceptedService::new(stranger.clone(), credentials)).await.expect_err("refused");
     assert_eq!(error.code(), Code::Unauthenticated, "{error:?}");
     assert!(error.message().contains("no certificate"), "{error:?}");
-    // The service for newcomers answers on the same connection, even if it refuses.
+    // The service for joining nodes answers on the same connection, even if it refuses.
     let error = MembershipClient::new(stranger).join(pb::JoinRequest::default()).await.expect_err("no token");
     assert_ne!(error.code(), Code::Unauthenticated, "{error:?}");
-    join(&token, &newcomer(), &Handle::current()).await.expect("joined");
+    join(&token, &joining_node(), &Handle::current()).await.expect("joined");
 }
 
 #[tokio::test]
@@ -146,10 +146,10 @@ async fn unencrypted_connections_are_closed() {
 }
 
 #[tokio::test]
-async fn a_newcomer_trusts_only_the_ca_in_its_token() {
+async fn a_joining_node_trusts_only_the_ca_in_its_token() {
     let server = Server::start(identity(1, "a:1")).await;
     let token = server.token(other().fingerprint());
-    let error = join(&token, &newcomer(), &Handle::current()).await.expect_err("another CA");
+    let error = join(&token, &joining_node(), &Handle::current()).await.expect_err("another CA");
     assert_eq!(error, JoinError::NotAMember(server.at.clone()));
 }
 

@@ -54,10 +54,10 @@ impl Connector {
     /// Encrypted connections over the system's network.
     pub fn new(keyring: &Keyring) -> Self {
         let keyring = keyring.clone();
-        let connect = move |endpoint: Endpoint, whom, recent: RecentIps| {
+        let connect = move |endpoint: Endpoint, target, recent: RecentIps| {
             let keyring = keyring.clone();
             endpoint.connect_with_connector_lazy(tower::service_fn(move |to| {
-                dial(keyring.clone(), recent.clone(), to, whom)
+                dial(keyring.clone(), recent.clone(), to, target)
             }))
         };
         Self { connect: Arc::new(connect), certified: true }
@@ -67,11 +67,11 @@ impl Connector {
     #[cfg(test)]
     pub(crate) fn counting(keyring: &Keyring, dials: Arc<std::sync::atomic::AtomicUsize>) -> Self {
         let keyring = keyring.clone();
-        let connect = move |endpoint: Endpoint, whom, recent: RecentIps| {
+        let connect = move |endpoint: Endpoint, target, recent: RecentIps| {
             let (keyring, dials) = (keyring.clone(), dials.clone());
             endpoint.connect_with_connector_lazy(tower::service_fn(move |to| {
                 dials.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-                dial(keyring.clone(), recent.clone(), to, whom)
+                dial(keyring.clone(), recent.clone(), to, target)
             }))
         };
         Self { connect: Arc::new(connect), certified: true }
@@ -84,26 +84,31 @@ impl Connector {
     }
 }
 
-/// Tries once to connect to the node `whom`, or with [`ANYONE`] to any member.
-async fn dial(keyring: Keyring, recent: RecentIps, to: Uri, whom: NodeId) -> io::Result<TokioIo<PeerStream>> {
-    let advertised = dial_advertised(&keyring, to.clone(), whom);
-    let stream = recent.dial(whom, &to, advertised, |at| PeerStream::dial(&keyring, at, whom)).await?;
-    if whom != ANYONE {
-        recent.confirm(whom, stream.peer_addr()?.ip());
+/// Tries once to connect to the node `target`, or with [`ANYONE`] to any member.
+async fn dial(
+    keyring: Keyring,
+    recent: RecentIps,
+    to: Uri,
+    target: NodeId,
+) -> io::Result<TokioIo<PeerStream>> {
+    let advertised = dial_advertised(&keyring, to.clone(), target);
+    let stream = recent.dial(target, &to, advertised, |at| PeerStream::dial(&keyring, at, target)).await?;
+    if target != ANYONE {
+        recent.confirm(target, stream.peer_addr()?.ip());
     }
     Ok(TokioIo::new(stream))
 }
 
 /// Logs a failure that only an operator can fix.
-async fn dial_advertised(keyring: &Keyring, to: Uri, whom: NodeId) -> io::Result<PeerStream> {
-    let dialled = PeerStream::dial(keyring, to, whom).await;
+async fn dial_advertised(keyring: &Keyring, to: Uri, target: NodeId) -> io::Result<PeerStream> {
+    let dialled = PeerStream::dial(keyring, to, target).await;
     // If no member is known at the address, a node that is not in a cluster yet may answer there.
     if let Err(error) = &dialled
-        && whom != ANYONE
+        && target != ANYONE
         && tls::rejected(error)
         && let Some(suppressed) = keyring.log().permit()
     {
-        warn_of_rejection(whom, suppressed, error);
+        warn_of_rejection(target, suppressed, error);
     }
     dialled
 }

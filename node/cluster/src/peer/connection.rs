@@ -114,7 +114,7 @@ pub struct PeerStream {
     io: TlsStream<TcpStream>,
     caller: Option<Caller>,
     /// The node that is called, for log lines.
-    whom: NodeId,
+    target: NodeId,
     link: Arc<ConnectionIdentity>,
     keyring: Keyring,
     unproven: Option<Unproven>,
@@ -127,17 +127,17 @@ struct Unproven {
 }
 
 impl PeerStream {
-    /// Connects to the node `whom`, or with [`ANYONE`] to any member.
+    /// Connects to the node `target`, or with [`ANYONE`] to any member.
     ///
     /// # Errors
     /// Network errors; another node or a stranger answers.
-    pub(super) async fn dial(keyring: &Keyring, to: Uri, whom: NodeId) -> io::Result<Self> {
+    pub(super) async fn dial(keyring: &Keyring, to: Uri, target: NodeId) -> io::Result<Self> {
         let ready = keyring.ready();
         let io = tls::connect(to, ready.client.clone()).await?;
         let proven = proven(io.get_ref().1.peer_certificates(), &ready, Side::Server)
             .ok_or_else(|| io::Error::other("no certificate of this cluster"))?;
-        if whom != ANYONE && proven.node != whom {
-            let message = format!("node {:016x} answers where {whom:016x} was expected", proven.node);
+        if target != ANYONE && proven.node != target {
+            let message = format!("node {:016x} answers where {target:016x} was expected", proven.node);
             return Err(io::Error::other(message));
         }
         if ready.standing.next == Some(proven.authority) {
@@ -147,7 +147,7 @@ impl PeerStream {
             env::blocking(move || keyring.follow(authority)).await.map_err(io::Error::other)?;
             return Err(io::Error::other("the cluster's CA was replaced; this node now uses the new one"));
         }
-        Self::linked(TlsStream::Client(io), None, whom, Some(proven), &ready, keyring, None)
+        Self::linked(TlsStream::Client(io), None, target, Some(proven), &ready, keyring, None)
     }
 
     /// Accepts a connection after its handshake. `permit` is called if the caller has no certificate.
@@ -178,7 +178,7 @@ impl PeerStream {
     fn linked(
         io: TlsStream<TcpStream>,
         caller: Option<Caller>,
-        whom: NodeId,
+        target: NodeId,
         proven: Option<Proven>,
         ready: &Ready,
         keyring: &Keyring,
@@ -196,7 +196,7 @@ impl PeerStream {
         if link.is_stale(&keyring.ready()) {
             return Err(io::Error::other("the keys were replaced during the handshake"));
         }
-        Ok(Self { io, caller, whom, link, keyring: keyring.clone(), unproven })
+        Ok(Self { io, caller, target, link, keyring: keyring.clone(), unproven })
     }
 
     pub(super) fn peer_addr(&self) -> io::Result<SocketAddr> {
@@ -210,16 +210,16 @@ impl PeerStream {
             && tls::rejected(error)
             && let Some(suppressed) = self.keyring.log().permit()
         {
-            warn_of_rejection(self.whom, suppressed, error);
+            warn_of_rejection(self.target, suppressed, error);
         }
     }
 }
 
 /// Tells the operator what happened, and what to do.
-pub(super) fn warn_of_rejection(whom: NodeId, suppressed: u64, error: &io::Error) {
+pub(super) fn warn_of_rejection(target: NodeId, suppressed: u64, error: &io::Error) {
     warn!(
         suppressed,
-        "node {whom:016x} and this one do not accept each other's certificates ({error}): was the cluster's \
+        "node {target:016x} and this one do not accept each other's certificates ({error}): was the cluster's \
          CA replaced while this node was away? Then let it in again: `rookery cluster token` on a member, \
          `rookery cluster join` on this node. If that node has lost its disk, it has to join anew"
     );

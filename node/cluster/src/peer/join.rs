@@ -1,4 +1,4 @@
-//! Joining a cluster with a token. The newcomer recognises a member by the CA's fingerprint in the token. It proves
+//! Joining a cluster with a token. The joining node recognises a member by the CA's fingerprint in the token. It proves
 //! that it has the token's key without sending it, and receives the authority, encrypted with a key derived from it.
 
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use super::tls;
 use super::token::{JoinToken, member_key};
 
 const NONCE_LEN: usize = 32;
-/// Longest name and address of a newcomer, bytes.
+/// Longest name and address of a joining node, bytes.
 pub(super) const MAX_TEXT: usize = 300;
 /// Largest request, bytes.
 const MAX_REQUEST: usize = 16 << 10;
@@ -39,24 +39,24 @@ const MAX_REQUEST: usize = 16 << 10;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const REFUSAL_LOG_INTERVAL_MS: u64 = 10_000;
 
-/// Adds a newcomer to the cluster, and returns the members.
+/// Adds a joining node to the cluster, and returns the members.
 pub type Admit = Arc<dyn Fn(Member) -> BoxFuture<'static, Result<Vec<Member>, NotAdmitted>> + Send + Sync>;
 
-/// Why a newcomer with a valid token was not admitted.
+/// Why a joining node with a valid token was not admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotAdmitted {
-    /// The cluster could not decide. The newcomer may try again, also with another member.
+    /// The cluster could not decide. The joining node may try again, also with another member.
     Unavailable(String),
-    /// The newcomer cannot become a member as it is.
+    /// The joining node cannot become a member as it is.
     Unfit(String),
 }
 
-/// What a newcomer gets.
+/// What a joining node gets.
 #[derive(Clone, Debug)]
 pub struct Joined {
     pub cluster: ClusterId,
     pub grant: Grant,
-    /// All members with their addresses, including the newcomer.
+    /// All members with their addresses, including the joining node.
     pub members: Vec<Member>,
 }
 
@@ -186,7 +186,7 @@ pub struct JoinService {
 }
 
 impl JoinService {
-    /// Checks a request. Returns the key of its token, and the newcomer.
+    /// Checks a request. Returns the key of its token, and the joining node.
     fn check(&self, request: &pb::JoinRequest) -> Result<(hmac::Key, Member), Status> {
         protocol::check(request.wire, request.group)?;
         if request.cluster[..] != self.member.cluster.0 {
@@ -287,7 +287,7 @@ pub(super) fn put_member(to: &mut Vec<u8>, member: &pb::Member) {
     put(to, member.peer_addr.as_bytes());
 }
 
-/// The bytes that the newcomer's HMAC covers.
+/// The bytes that the joining node's HMAC covers.
 fn request_bytes(request: &pb::JoinRequest) -> Vec<u8> {
     let mut bytes = b"rookery join request\x01".to_vec();
     put(&mut bytes, &request.cluster);

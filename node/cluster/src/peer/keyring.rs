@@ -23,7 +23,7 @@ const REFUSED_LOG_INTERVAL_MS: u64 = 10_000;
 /// Makes the encoded keys durable. Blocks.
 pub type Save = Box<dyn Fn(&[u8]) -> io::Result<()> + Send + Sync>;
 
-/// What a member gives a newcomer.
+/// What a member gives a joining node.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub authority: Authority,
@@ -254,7 +254,7 @@ impl Keyring {
         self.ready().standing
     }
 
-    /// What a member gives a newcomer.
+    /// What a member gives a joining node.
     pub(super) fn grant(&self) -> Grant {
         let ready = self.ready();
         Grant { authority: ready.authorities[0].clone(), seed: ready.seed }

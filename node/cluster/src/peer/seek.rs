@@ -30,7 +30,7 @@ use super::unreachable::root_cause;
 const MAX_MESSAGE: usize = 32 << 10;
 /// Time limit for connecting, including the handshake. A member that is still starting does not complete it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A member may have to make room for the newcomer first.
+/// A member may have to make room for the joining node first.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The answer of a seed.

@@ -66,17 +66,17 @@ pub(super) fn client_config(own: &Certified, roots: Roots) -> Result<Arc<ClientC
     Ok(client(config))
 }
 
-/// For a newcomer, which has no certificate. It trusts the CA with the fingerprint from its token.
+/// For a joining node, which has no certificate. It trusts the CA with the fingerprint from its token.
 pub(super) fn joining_config(cluster: ClusterId, ca: Fingerprint) -> Result<Arc<ClientConfig>, Error> {
-    newcomer(TrustedCertificates::Pinned { cluster, ca })
+    anonymous_client(TrustedCertificates::Pinned { cluster, ca })
 }
 
 /// For a node that knows no cluster yet. The other side has to authenticate itself with the connection's [`Binding`].
 pub(super) fn seeking_config() -> Result<Arc<ClientConfig>, Error> {
-    newcomer(TrustedCertificates::Anybody)
+    anonymous_client(TrustedCertificates::Anybody)
 }
 
-fn newcomer(believed: TrustedCertificates) -> Result<Arc<ClientConfig>, Error> {
+fn anonymous_client(believed: TrustedCertificates) -> Result<Arc<ClientConfig>, Error> {
     let config = ClientConfig::builder_with_provider(provider().clone())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
@@ -92,7 +92,7 @@ fn client(mut config: ClientConfig) -> Arc<ClientConfig> {
     Arc::new(config)
 }
 
-/// The certificate chain and the key to present. The chain has the CA's certificate for newcomers; members know it.
+/// The certificate chain and the key to present. The chain has the CA's certificate for joining nodes; members know it.
 fn shown(
     own: &Certified,
     ca: Option<&CertificateDer<'static>>,

@@ -12,7 +12,7 @@ use state::{Command, Epoch, NodeId, Pack};
 use util::durations::Durations;
 use util::env::Instant;
 
-use super::{Done, Stored, Wanted};
+use super::{Done, StillNeeded, Stored};
 
 /// Packs in flight at the same time. More would only make them smaller.
 pub const WINDOW: usize = 2;
@@ -30,8 +30,8 @@ pub const LINGER: Duration = Duration::from_millis(2);
 pub const PATIENCE: Duration = Duration::from_millis(1);
 /// After any pack, one of commands that nobody waits for waits this long. Most often another command comes and takes
 /// them along, so they cost no entry of their own. They do not even wake the sender
-/// ([`super::Propose::send_leisurely`]).
-pub const LEISURE: Duration = Duration::from_millis(40);
+/// ([`super::Propose::flush_deferred`]).
+pub const DEFERRED_DELAY: Duration = Duration::from_millis(40);
 /// A pack with at least this many commands was busy.
 const BUSY_COMMANDS: usize = 4;
 /// If packs are in flight and none was applied for this long, all are sent again.
@@ -88,7 +88,7 @@ struct Revocable {
     /// Its offset in the encoded commands, and later in the pack.
     at: usize,
     len: usize,
-    wanted: Wanted,
+    needed: StillNeeded,
 }
 
 struct SentPack {
@@ -153,16 +153,16 @@ impl Backlog {
         self.accept(encoded, stored, done, Duration::ZERO)
     }
 
-    /// As [`Self::push`], for a patient command that is sent only while it is `wanted`. One that is sent in parts is
+    /// As [`Self::push`], for a patient command that is sent only while it is `needed`. One that is sent in parts is
     /// always sent.
     ///
     /// # Errors
     /// As [`Self::push`].
-    pub fn push_while(&mut self, encoded: Vec<u8>, wanted: Wanted, done: Done) -> Result<bool, Done> {
+    pub fn push_while(&mut self, encoded: Vec<u8>, needed: StillNeeded, done: Done) -> Result<bool, Done> {
         let len = encoded.len();
         let wakes = self.accept(encoded, None, done, PATIENCE)?;
         if let Some(last) = self.queue.back_mut().filter(|last| last.encoded.len() <= MAX_PART_BYTES) {
-            last.revocable.push(Revocable { at: last.encoded.len() - len, len, wanted });
+            last.revocable.push(Revocable { at: last.encoded.len() - len, len, needed });
         }
         Ok(wakes)
     }
@@ -171,8 +171,8 @@ impl Backlog {
     ///
     /// # Errors
     /// As [`Self::push`].
-    pub fn push_leisurely(&mut self, encoded: Vec<u8>, done: Done) -> Result<bool, Done> {
-        self.accept(encoded, None, done, LEISURE)
+    pub fn push_deferred(&mut self, encoded: Vec<u8>, done: Done) -> Result<bool, Done> {
+        self.accept(encoded, None, done, DEFERRED_DELAY)
     }
 
     fn accept(
@@ -244,7 +244,7 @@ impl Backlog {
 
     /// Whether somebody waits for a command that is queued, or a pack is full.
     fn is_due(&self) -> bool {
-        self.queue.len() > 1 || self.queue.front().is_some_and(|front| front.patience < LEISURE)
+        self.queue.len() > 1 || self.queue.front().is_some_and(|front| front.patience < DEFERRED_DELAY)
     }
 
     /// The packs to send now, and when to call this again if nothing happens before.
@@ -361,7 +361,7 @@ impl SentPack {
     /// Replaces commands that nobody wants any more by one that changes nothing. The pack keeps its sequence number,
     /// and `apply` accepts only one pack with it: this one, or the original if that is already in a log.
     fn revoke(&mut self) {
-        if self.revocable.iter().all(|command| (command.wanted)()) {
+        if self.revocable.iter().all(|command| (command.needed)()) {
             return;
         }
         let nothing = Command::Sweep { clients: Vec::new(), routes: Vec::new() };
@@ -370,7 +370,7 @@ impl SentPack {
         for mut command in std::mem::take(&mut self.revocable) {
             let end = command.at + command.len;
             pack.extend_from_slice(&self.pack[copied..command.at]);
-            if (command.wanted)() {
+            if (command.needed)() {
                 let at = pack.len();
                 pack.extend_from_slice(&self.pack[command.at..end]);
                 command.at = at;

@@ -28,7 +28,7 @@ use super::backlog::{Backlog, Resend, STALL};
 use super::scope::scoped;
 use super::types::{Packed, TypeConfig};
 use super::wire::{GROUP, WIRE_VERSION};
-use super::{Abandoned, Applied, Consensus, Done, Observer, Propose, Stored, Wanted, network};
+use super::{Abandoned, Applied, Consensus, Done, Observer, Propose, StillNeeded, Stored, network};
 use crate::peer::Channels;
 
 /// Pause after a stream to the leader ended or could not be opened.
@@ -275,15 +275,15 @@ impl Propose for Proposer {
         self.push(&command, done, |backlog, encoded, done| backlog.push(encoded, Some(stored), done));
     }
 
-    fn propose_while(&self, command: Command, wanted: Wanted, done: Done) {
-        self.push(&command, done, |backlog, encoded, done| backlog.push_while(encoded, wanted, done));
+    fn propose_while(&self, command: Command, needed: StillNeeded, done: Done) {
+        self.push(&command, done, |backlog, encoded, done| backlog.push_while(encoded, needed, done));
     }
 
-    fn propose_leisurely(&self, command: Command, done: Done) {
-        self.push(&command, done, Backlog::push_leisurely);
+    fn propose_deferred(&self, command: Command, done: Done) {
+        self.push(&command, done, Backlog::push_deferred);
     }
 
-    fn send_leisurely(&self) {
+    fn flush_deferred(&self) {
         if !self.0.backlog.lock().is_empty() {
             self.0.wake.notify_one();
         }

@@ -70,38 +70,38 @@ pub struct Applied {
 #[error("this node's epoch ended before the command's outcome was known")]
 pub struct Abandoned;
 
-/// Whether a command is still wanted. May be called under a lock of the proposer.
-pub type Wanted = Box<dyn Fn() -> bool + Send>;
+/// Whether a command is still needed. May be called under a lock of the proposer.
+pub type StillNeeded = Box<dyn Fn() -> bool + Send>;
 
 /// Accepts commands for the log. Never blocks; callable from any thread. Commands of one node are applied in the order
 /// of the calls.
 pub trait Propose: Send + Sync + 'static {
     fn propose(&self, command: Command, done: Done);
 
-    /// As [`Self::propose`], for callers to whom one disk is enough. If the command is on this node's disk before it is
+    /// As [`Self::propose`], for callers that need only one disk. If the command is on this node's disk before it is
     /// applied, both callbacks are called in that order, otherwise only `done`.
     fn propose_stored(&self, command: Command, stored: Stored, done: Done) {
         drop(stored);
         self.propose(command, done);
     }
 
-    /// As [`Self::propose`], for a command that must not take effect late. `wanted` is called each time the command is
+    /// As [`Self::propose`], for a command that must not take effect late. `needed` is called each time the command is
     /// sent. Once it returns false, a command that changes nothing is sent instead, with [`Outcome::Ok`]. The original
     /// still takes effect if it is already in a log. The command may wait for others, some milliseconds at most.
-    fn propose_while(&self, command: Command, wanted: Wanted, done: Done) {
-        drop(wanted);
+    fn propose_while(&self, command: Command, needed: StillNeeded, done: Done) {
+        drop(needed);
         self.propose(command, done);
     }
 
     /// As [`Self::propose`], for a command that nobody waits for. It goes with the next command, or when
-    /// [`Self::send_leisurely`] is called.
-    fn propose_leisurely(&self, command: Command, done: Done) {
+    /// [`Self::flush_deferred`] is called.
+    fn propose_deferred(&self, command: Command, done: Done) {
         self.propose(command, done);
     }
 
     /// Sends commands that nobody waits for, if the last ones were sent a while ago. Call this regularly: such commands
     /// do not wake the sender.
-    fn send_leisurely(&self) {}
+    fn flush_deferred(&self) {}
 
     /// The backlog is full: publishes should be refused or slowed down.
     fn is_congested(&self) -> bool;

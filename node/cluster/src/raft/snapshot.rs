@@ -21,11 +21,11 @@ const KEPT_IN_MEMORY: usize = 2;
 /// A node's finished snapshots.
 #[derive(Clone)]
 pub struct Snapshots {
-    place: Place,
+    backend: Backend,
 }
 
 #[derive(Clone)]
-enum Place {
+enum Backend {
     Folder(SnapshotFolder),
     Memory(MemoryDisk),
 }
@@ -101,11 +101,11 @@ impl Snapshots {
     /// # Errors
     /// I/O errors.
     pub fn in_folder(dir: &Path) -> Result<Self, OpenError> {
-        Ok(Self { place: Place::Folder(SnapshotFolder::open(dir)?) })
+        Ok(Self { backend: Backend::Folder(SnapshotFolder::open(dir)?) })
     }
 
     pub fn in_memory(disk: &MemoryDisk) -> Self {
-        Self { place: Place::Memory(disk.clone()) }
+        Self { backend: Backend::Memory(disk.clone()) }
     }
 
     /// # Errors
@@ -115,7 +115,7 @@ impl Snapshots {
     }
 
     pub(super) fn uses_files(&self) -> bool {
-        matches!(self.place, Place::Folder(_))
+        matches!(self.backend, Backend::Folder(_))
     }
 
     /// The newest valid snapshot. A damaged one is skipped and renamed, but only if nothing is lost: an older
@@ -152,7 +152,7 @@ impl Snapshots {
             });
         }
         for (path, error) in damaged {
-            if let Place::Folder(folder) = &self.place {
+            if let Backend::Folder(folder) = &self.backend {
                 let aside = folder.rename_damaged(&path).map_err(|source| OpenError::Io { path, source })?;
                 tracing::warn!(
                     %error, path = %aside.display(),
@@ -164,21 +164,21 @@ impl Snapshots {
     }
 
     fn path(&self) -> PathBuf {
-        match &self.place {
-            Place::Folder(folder) => folder.dir().to_owned(),
-            Place::Memory(_) => PathBuf::from("(memory)"),
+        match &self.backend {
+            Backend::Folder(folder) => folder.dir().to_owned(),
+            Backend::Memory(_) => PathBuf::from("(memory)"),
         }
     }
 
     fn list(&self) -> Result<Vec<(PathBuf, SnapshotData)>, OpenError> {
-        Ok(match &self.place {
-            Place::Folder(folder) => {
+        Ok(match &self.backend {
+            Backend::Folder(folder) => {
                 let listed = folder
                     .list()
                     .map_err(|source| OpenError::Io { path: folder.dir().to_owned(), source })?;
                 listed.into_iter().map(|path| (path.clone(), SnapshotData::File(path))).collect()
             }
-            Place::Memory(disk) => {
+            Backend::Memory(disk) => {
                 let listed = disk.snapshots().into_iter();
                 listed.map(|(name, bytes)| (name.into(), SnapshotData::Memory(bytes))).collect()
             }
@@ -192,8 +192,8 @@ impl Snapshots {
     pub(super) fn write(&self, meta: SnapshotMeta, view: &dyn SnapshotView) -> io::Result<Finished> {
         let header = codec::encode_snapshot_meta(&meta);
         let name = name(&meta);
-        let data = match &self.place {
-            Place::Folder(folder) => {
+        let data = match &self.backend {
+            Backend::Folder(folder) => {
                 let mut unfinished = folder.create(&format!("{name}-{:016x}.snap", env::random_u64()))?;
                 let mut writer = SnapshotWriter::new(StateFile::Snapshot, &mut unfinished.file, &header)?;
                 view.write(&mut writer)?;
@@ -201,7 +201,7 @@ impl Snapshots {
                 unfinished.sync()?;
                 SnapshotData::File(folder.keep(&unfinished.path, &name)?)
             }
-            Place::Memory(disk) => {
+            Backend::Memory(disk) => {
                 let mut writer = SnapshotWriter::new(StateFile::Snapshot, Vec::new(), &header)?;
                 view.write(&mut writer)?;
                 let bytes: std::sync::Arc<[u8]> = writer.finish()?.into();
@@ -240,11 +240,11 @@ impl Snapshots {
                 format!("the snapshot received is not the one announced ({meta})"),
             ));
         }
-        let data = match (&self.place, data) {
-            (Place::Folder(folder), SnapshotData::File(path)) => {
+        let data = match (&self.backend, data) {
+            (Backend::Folder(folder), SnapshotData::File(path)) => {
                 SnapshotData::File(folder.keep(&path, &name(meta))?)
             }
-            (Place::Memory(disk), SnapshotData::Memory(bytes)) => {
+            (Backend::Memory(disk), SnapshotData::Memory(bytes)) => {
                 disk.add_snapshot(name(meta), bytes.clone(), KEPT_IN_MEMORY);
                 SnapshotData::Memory(bytes)
             }

@@ -157,7 +157,7 @@ impl Worker {
         stats.syncs.fetch_add(written.syncs, Ordering::Relaxed);
         stats.written_bytes.fetch_add(written.bytes, Ordering::Relaxed);
         let mut purged = None;
-        let mut places = written.places.into_iter();
+        let mut locations = written.locations.into_iter();
         let mut entries = 0;
         let mut state = self.shared.state.lock();
         let state = &mut *state;
@@ -166,12 +166,13 @@ impl Worker {
             match record {
                 Record::Entry { index, .. } => {
                     entries += 1;
-                    let pushed = places.next().map(|place| state.durable.places.push(*index, place));
+                    let pushed =
+                        locations.next().map(|location| state.durable.locations.push(*index, location));
                     debug_assert!(matches!(pushed, Some(Ok(()))), "the log has a gap");
                 }
-                Record::Truncate { from } => state.durable.places.truncate(*from),
+                Record::Truncate { from } => state.durable.locations.truncate(*from),
                 Record::Purge { upto, .. } => {
-                    state.durable.places.purge(*upto);
+                    state.durable.locations.purge(*upto);
                     purged = Some(*upto);
                 }
                 Record::Vote(_) | Record::Committed(_) => {}

@@ -16,7 +16,7 @@ use super::error::OpenError;
 use super::flusher::Flusher;
 use super::mark::{Mark, Reached};
 use super::memory::{MemoryDisk, MemoryLog, MemorySync};
-use super::reader::{self, Wanted};
+use super::reader::{self, EntryRef};
 use super::record::Record;
 use super::segments::{Layout, Segments};
 use super::view::{Durable, View};
@@ -331,9 +331,10 @@ impl LogStore {
             let end = range.end.min(state.view.range().end);
             let tail_first = state.view.tail_first();
             let wanted = (start..end.min(tail_first)).map(|index| {
-                let place = state.durable.places.get(index);
-                let file = place.and_then(|place| state.durable.files.get(&place.segment));
-                place.zip(file).map(|(place, file)| Wanted { index, place, file: file.clone() }).ok_or(index)
+                let location = state.durable.locations.get(index);
+                let file = location.and_then(|location| state.durable.files.get(&location.segment));
+                let (location, file) = location.zip(file).ok_or(index)?;
+                Ok(EntryRef { index, location, file: file.clone() })
             });
             let wanted = wanted.collect::<Result<Vec<_>, u64>>();
             (wanted, state.view.cached(start.max(tail_first)..end, max_bytes))

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::record::{self, HEADER_LEN, Kind};
-use super::view::Place;
+use super::view::Location;
 
 /// Bytes read at once, so that one read gets neighbouring entries.
 const WINDOW_LEN: usize = 256 << 10;
 
 /// An entry to be read.
-pub(super) struct Wanted {
+pub(super) struct EntryRef {
     pub index: u64,
-    pub place: Place,
+    pub location: Location,
     pub file: Arc<File>,
 }
 
@@ -29,15 +29,15 @@ struct Window {
 }
 
 impl Window {
-    fn slice(&self, place: Place) -> &[u8] {
+    fn slice(&self, location: Location) -> &[u8] {
         let offset =
-            u64::from(place.offset).checked_sub(self.start).filter(|_| self.segment == place.segment);
+            u64::from(location.offset).checked_sub(self.start).filter(|_| self.segment == location.segment);
         offset.and_then(|o| self.bytes.get(o as usize..)).unwrap_or_default()
     }
 
-    fn load(&mut self, wanted: &Wanted, len: usize) -> io::Result<()> {
-        self.segment = wanted.place.segment;
-        self.start = wanted.place.offset.into();
+    fn load(&mut self, wanted: &EntryRef, len: usize) -> io::Result<()> {
+        self.segment = wanted.location.segment;
+        self.start = wanted.location.offset.into();
         self.bytes.resize(len, 0);
         let mut filled = 0;
         while filled < len {
@@ -54,20 +54,20 @@ impl Window {
 }
 
 /// The entries of `wanted`, from its start: as many as fit into `max_bytes`, but at least one.
-pub(super) fn read(wanted: &[Wanted], max_bytes: usize) -> io::Result<Vec<Bytes>> {
+pub(super) fn read(wanted: &[EntryRef], max_bytes: usize) -> io::Result<Vec<Bytes>> {
     let mut window = Window::default();
     let mut found = Vec::with_capacity(wanted.len().min(1024));
     let mut bytes = 0usize;
     for entry in wanted {
         let damaged = || {
-            let Place { segment, offset } = entry.place;
+            let Location { segment, offset } = entry.location;
             let what = format!("log entry {} in file {segment} at byte {offset} is damaged", entry.index);
             io::Error::new(io::ErrorKind::InvalidData, what)
         };
-        if window.slice(entry.place).len() < HEADER_LEN {
+        if window.slice(entry.location).len() < HEADER_LEN {
             window.load(entry, WINDOW_LEN)?;
         }
-        let seen = window.slice(entry.place);
+        let seen = window.slice(entry.location);
         if seen.len() < HEADER_LEN {
             return Err(damaged());
         }
@@ -83,7 +83,7 @@ pub(super) fn read(wanted: &[Wanted], max_bytes: usize) -> io::Result<Vec<Bytes>
             }
             window.load(entry, len.max(WINDOW_LEN))?;
         }
-        let raw = record::parse(window.slice(entry.place), entry.place.segment).ok_or_else(damaged)?;
+        let raw = record::parse(window.slice(entry.location), entry.location.segment).ok_or_else(damaged)?;
         if raw.kind != Kind::Entry || raw.index != entry.index {
             return Err(damaged());
         }

@@ -17,7 +17,7 @@ use super::files::{create_private_dir, is_full, sync_dir};
 use super::pool::{Pool, fill};
 use super::record::{self, HEADER_LEN, Kind, Raw, Record, SEAL_LEN, Stamp};
 use super::segment::{self, End, HEAD_LEN, Progress, Segment, file_name, number_of, scan_bytes};
-use super::view::{Durable, Place};
+use super::view::{Durable, Location};
 
 /// A larger write buffer is freed after use.
 const KEPT_BUFFER_LEN: usize = 4 << 20;
@@ -67,7 +67,7 @@ fn retry_when_full<T>(wait: Wait<'_>, mut attempt: impl FnMut() -> io::Result<T>
 #[derive(Default)]
 pub(super) struct Written {
     /// Where each entry was written, in order.
-    pub places: Vec<Place>,
+    pub locations: Vec<Location>,
     /// New files that the group continued in.
     pub opened: Vec<(u32, Arc<File>)>,
     pub bytes: u64,
@@ -116,12 +116,12 @@ impl Scanned {
     fn apply(&mut self, segment: u32, offset: u32, raw: &Raw<'_>) -> Result<(), String> {
         let owned = || Bytes::copy_from_slice(raw.payload);
         match raw.kind {
-            Kind::Entry => self.durable.places.push(raw.index, Place { segment, offset })?,
-            Kind::Truncate => self.durable.places.truncate(raw.index),
+            Kind::Entry => self.durable.locations.push(raw.index, Location { segment, offset })?,
+            Kind::Truncate => self.durable.locations.truncate(raw.index),
             Kind::Purge => {
                 let (first, marker) = raw.payload.split_first_chunk().ok_or("a purge record is too short")?;
                 self.first_segment = Some(u32::from_le_bytes(*first));
-                self.durable.places.purge(raw.index);
+                self.durable.locations.purge(raw.index);
                 self.durable.purged = Some((raw.index, Bytes::copy_from_slice(marker)));
             }
             Kind::Vote => self.durable.vote = Some(owned()),
@@ -174,7 +174,7 @@ impl Segments {
         {
             return Err(OpenError::damaged(&dir.join(file_name(needed)), 0, "the file is missing"));
         }
-        if let (Some((upto, _)), Some(first)) = (&scanned.durable.purged, scanned.durable.places.first())
+        if let (Some((upto, _)), Some(first)) = (&scanned.durable.purged, scanned.durable.locations.first())
             && first != upto + 1
         {
             let what = format!("the log was purged up to index {upto}, but begins at {first}");
@@ -243,7 +243,7 @@ impl Segments {
                 }
             }
             let stamp = self.stamp(i + 1 == records.len());
-            self.put(record, stamp, &mut written.places);
+            self.put(record, stamp, &mut written.locations);
         }
         self.write_out(start, &mut written, wait)?;
         self.whole = self.group;
@@ -295,12 +295,12 @@ impl Segments {
         self.at as usize + need + SEAL_LEN <= capacity
     }
 
-    fn put(&mut self, record: &Record, stamp: Stamp, places: &mut Vec<Place>) {
+    fn put(&mut self, record: &Record, stamp: Stamp, locations: &mut Vec<Location>) {
         let before = self.buffer.len();
         let out = &mut self.buffer;
         match record {
             Record::Entry { index, payload } => {
-                places.push(Place { segment: stamp.segment, offset: self.at });
+                locations.push(Location { segment: stamp.segment, offset: self.at });
                 if let Some(segment) = self.live.back_mut() {
                     segment.last_entry = segment.last_entry.max(Some(*index));
                 }

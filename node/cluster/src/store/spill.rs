@@ -65,19 +65,19 @@ impl Drop for Segment {
 }
 
 /// One message in a file.
-struct Place {
+struct SpillLocation {
     segment: Arc<Segment>,
     offset: u64,
     len: u32,
 }
 
-impl Drop for Place {
+impl Drop for SpillLocation {
     fn drop(&mut self) {
         self.segment.live_bytes.fetch_sub(u64::from(self.len), Ordering::Relaxed);
     }
 }
 
-impl SpilledMessage for Place {
+impl SpilledMessage for SpillLocation {
     fn read(&self) -> io::Result<Message> {
         let damaged = |what: &str| {
             let (path, offset) = (self.segment.path.display(), self.offset);
@@ -150,7 +150,7 @@ impl SpillStore for QueueFiles {
     fn store(&self, queued_messages: &[Arc<QueuedMessage>]) -> io::Result<()> {
         let segment = self.current()?;
         let begin = segment.written_bytes.load(Ordering::Relaxed);
-        let (mut bytes, mut places) = (Vec::new(), Vec::with_capacity(queued_messages.len()));
+        let (mut bytes, mut locations) = (Vec::new(), Vec::with_capacity(queued_messages.len()));
         for queued_message in queued_messages {
             let message = queued_message.read()?;
             let start = bytes.len();
@@ -159,14 +159,14 @@ impl SpillStore for QueueFiles {
             let head = header(&bytes[start + HEADER_LEN..]);
             bytes[start..start + HEADER_LEN].copy_from_slice(&head);
             let len = u32::try_from(bytes.len() - start).map_err(io::Error::other)?;
-            places.push((begin + start as u64, len));
+            locations.push((begin + start as u64, len));
         }
         segment.file.write_all_at(&bytes, begin)?;
         segment.written_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         segment.live_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         segment.queued_messages.lock().extend(queued_messages.iter().map(Arc::downgrade));
-        for (queued_message, (offset, len)) in queued_messages.iter().zip(places) {
-            queued_message.set_spilled(Arc::new(Place { segment: segment.clone(), offset, len }));
+        for (queued_message, (offset, len)) in queued_messages.iter().zip(locations) {
+            queued_message.set_spilled(Arc::new(SpillLocation { segment: segment.clone(), offset, len }));
         }
         Ok(())
     }

@@ -10,19 +10,19 @@ use bytes::Bytes;
 
 /// Where an entry's record begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub segment: u32,
     pub offset: u32,
 }
 
-/// The places of consecutive entries, 8 bytes each.
+/// The locations of consecutive entries, 8 bytes each.
 #[derive(Debug, Default)]
-pub(super) struct Places {
+pub(super) struct LocationIndex {
     first: u64,
-    slots: VecDeque<Place>,
+    slots: VecDeque<Location>,
 }
 
-impl Places {
+impl LocationIndex {
     pub fn first(&self) -> Option<u64> {
         (!self.slots.is_empty()).then_some(self.first)
     }
@@ -37,13 +37,13 @@ impl Places {
 
     /// # Errors
     /// The entry does not follow the last one.
-    pub fn push(&mut self, index: u64, place: Place) -> Result<(), String> {
+    pub fn push(&mut self, index: u64, location: Location) -> Result<(), String> {
         if self.slots.is_empty() {
             self.first = index;
         } else if index != self.next() {
             return Err(format!("found entry {index} instead of {}", self.next()));
         }
-        self.slots.push_back(place);
+        self.slots.push_back(location);
         Ok(())
     }
 
@@ -57,7 +57,7 @@ impl Places {
         self.first += gone;
     }
 
-    pub fn get(&self, index: u64) -> Option<Place> {
+    pub fn get(&self, index: u64) -> Option<Location> {
         self.slots.get(usize::try_from(index.checked_sub(self.first)?).ok()?).copied()
     }
 }
@@ -67,7 +67,7 @@ impl Places {
 pub(super) struct Durable {
     /// How many appended entries are durable, see [`Cached::serial`].
     pub serial: u64,
-    pub places: Places,
+    pub locations: LocationIndex,
     pub files: BTreeMap<u32, Arc<File>>,
     pub purged: Option<(u64, Bytes)>,
     pub vote: Option<Bytes>,
@@ -77,7 +77,7 @@ pub(super) struct Durable {
 impl Durable {
     /// Index of the next entry.
     pub fn next(&self) -> u64 {
-        self.places.next().max(self.purged.as_ref().map_or(0, |(upto, _)| upto + 1))
+        self.locations.next().max(self.purged.as_ref().map_or(0, |(upto, _)| upto + 1))
     }
 }
 
@@ -109,7 +109,7 @@ fn refused(what: String) -> io::Error {
 impl View {
     /// The log as found on disk, with no entry in memory.
     pub fn of(durable: &Durable) -> Self {
-        let Range { start, end } = durable.places.range();
+        let Range { start, end } = durable.locations.range();
         let mut view = Self {
             first: start,
             next: end,

@@ -20,7 +20,7 @@ const REACH_TIMEOUT: Duration = Duration::from_millis(500);
 /// If sent data is not acknowledged for this long, the node's reachability is checked.
 const SILENCE: Duration = Duration::from_millis(500);
 /// How often a node is checked while its stream goes through another one.
-const RETURN_LOOK: Duration = Duration::from_secs(1);
+const DIRECT_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) type LanesByNode = ShardedRwLock<BTreeMap<NodeId, Arc<PeerLanes>>>;
 
@@ -105,7 +105,7 @@ impl PathFinder {
     /// Returns when the node can be reached directly again.
     pub(super) async fn direct(&self) {
         loop {
-            tokio::time::sleep(RETURN_LOOK).await;
+            tokio::time::sleep(DIRECT_PROBE_INTERVAL).await;
             if self.is_direct().await {
                 return;
             }

@@ -22,7 +22,7 @@ use crate::peer::PeerId;
 
 /// How often the leader checks for expired leases, and every node whether it leads. The leader checks earlier when a
 /// lease is about to expire.
-const LOOK_INTERVAL_MS: u64 = 250;
+const CHECK_INTERVAL_MS: u64 = 250;
 /// Time limit for a quorum round. A later answer could not save a lease any more.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Grants that may wait in one stream. If its node does not read them, the stream is closed.
@@ -150,12 +150,12 @@ impl Core {
     }
 
     async fn look(&self) {
-        let mut ticks = env::ticks(Duration::from_millis(LOOK_INTERVAL_MS));
+        let mut ticks = env::ticks(Duration::from_millis(CHECK_INTERVAL_MS));
         let mut expires_in_ms = u64::MAX;
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
-                () = tokio::time::sleep(Duration::from_millis(expires_in_ms)), if expires_in_ms < LOOK_INTERVAL_MS => {}
+                () = tokio::time::sleep(Duration::from_millis(expires_in_ms)), if expires_in_ms < CHECK_INTERVAL_MS => {}
             }
             expires_in_ms = u64::MAX;
             let mut guard = self.lead.lock();

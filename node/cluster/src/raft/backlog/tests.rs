@@ -171,15 +171,15 @@ fn only_a_busy_proposer_lingers() {
 fn what_nobody_waits_for_goes_with_the_next_command() {
     let now = Instant::now();
     let mut backlog = opened(now);
-    let leave = |backlog: &mut Backlog| backlog.push_leisurely(tick(1), ignore()).is_ok_and(|wakes| wakes);
+    let leave = |backlog: &mut Backlog| backlog.push_deferred(tick(1), ignore()).is_ok_and(|wakes| wakes);
     assert!(!leave(&mut backlog) && !backlog.has_more());
-    assert_eq!(backlog.next_packs(now), (Vec::new(), Some(now + LEISURE)));
+    assert_eq!(backlog.next_packs(now), (Vec::new(), Some(now + DEFERRED_DELAY)));
     let wakes = backlog.push(tick(2), None, ignore());
     assert!(wakes.is_ok_and(|wakes| wakes) && !leave(&mut backlog) && backlog.has_more());
     assert_eq!(decode(&backlog.next_packs(now).0)[0].commands.len(), 3);
     backlog.applied(3, 1, now);
     leave(&mut backlog);
-    assert_eq!(decode(&backlog.next_packs(now + LEISURE).0)[0].commands.len(), 1, "none came");
+    assert_eq!(decode(&backlog.next_packs(now + DEFERRED_DELAY).0)[0].commands.len(), 1, "none came");
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn revoked_commands_are_not_sent_again() {
     for (filter, wanted) in &wanted {
         let command = Command::RouteAdd { filter: (*filter).into() };
         let (encoded, wanted) = (postcard::to_stdvec(&command).expect("encodes"), wanted.clone());
-        let asked: Wanted = Box::new(move || wanted.load(Ordering::Relaxed));
+        let asked: StillNeeded = Box::new(move || wanted.load(Ordering::Relaxed));
         assert!(backlog.push_while(encoded, asked, ignore()).is_ok());
         push(&mut backlog, 2);
     }

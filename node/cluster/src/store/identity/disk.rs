@@ -19,8 +19,8 @@ const FORMAT: u32 = 1;
 /// Bytes of sled's page cache; all values are tiny.
 const CACHE_BYTES: u64 = 1 << 20;
 /// How long sled may take to unlock a dropped database, and the pause between two attempts to open it.
-const DROPPED: Duration = Duration::from_secs(10);
-const DROPPED_LOOK: Duration = Duration::from_millis(1);
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(10);
+const UNLOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 const NODE_ID: &[u8] = b"node_id";
 pub(super) const EPOCH: &[u8] = b"epoch";
@@ -153,14 +153,14 @@ fn open_db(meta: &Path) -> sled::Result<sled::Db> {
         .flush_every_ms(None)
         .cache_capacity(CACHE_BYTES)
         .mode(sled::Mode::LowSpace);
-    let deadline = env::now() + DROPPED;
+    let deadline = env::now() + UNLOCK_TIMEOUT;
     loop {
         match config.open() {
             Err(sled::Error::Io(error))
                 if error.to_string().contains("acquire lock") && env::now() < deadline =>
             {
                 #[expect(clippy::disallowed_methods, reason = "sled does not report the unlock")]
-                std::thread::sleep(DROPPED_LOOK);
+                std::thread::sleep(UNLOCK_POLL_INTERVAL);
             }
             opened => return opened,
         }
