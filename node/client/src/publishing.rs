@@ -18,7 +18,7 @@ const WRITE_BYTES: usize = 64 << 10;
 /// The longest patience: more than anybody has, and little enough to be added to any time.
 const PATIENCE_MAX: Duration = Duration::from_secs(86_400);
 /// How long to wait for each packet that a broken connection may still have.
-const LAST_WORDS: Duration = Duration::from_millis(100);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How far a message has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl Connection {
             }
             if !out.is_empty() {
                 if let Err(error) = within(patience, "sending", self.send(&out)).await {
-                    let said = self.last_words(&mut messages[first..next]).await;
+                    let said = self.drain_received(&mut messages[first..next]).await;
                     return Err(said.unwrap_or(error));
                 }
                 out.clear();
@@ -131,9 +131,9 @@ impl Connection {
     }
 
     /// Reads what the broker has sent before the connection broke: acknowledgements count, and it may have said why.
-    async fn last_words(&mut self, open: &mut [Outgoing<'_>]) -> Option<Error> {
+    async fn drain_received(&mut self, open: &mut [Outgoing<'_>]) -> Option<Error> {
         let mut out = Vec::new();
-        while let Ok(Ok(packet)) = timeout(LAST_WORDS, self.wire.receive()).await {
+        while let Ok(Ok(packet)) = timeout(DRAIN_TIMEOUT, self.wire.receive()).await {
             if let Err(error) = self.answered(&packet, open, &mut out) {
                 return Some(error);
             }

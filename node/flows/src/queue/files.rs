@@ -5,8 +5,8 @@ use std::io::{self, BufReader, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use super::index::{Cursor, Found, Read, Segment};
 use super::record::{self, HEADER_LEN, Header, Origin, PREFIX_LEN};
-use super::stock::{Cursor, Found, Read, Segment};
 use crate::Waiting;
 
 const EXTENSION: &str = "messages";

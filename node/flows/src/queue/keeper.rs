@@ -16,8 +16,8 @@ use util::env;
 use util::rate_limit::RateLimit;
 
 use super::Queue;
+use super::index::Size;
 use super::record::Origin;
-use super::stock::Size;
 
 /// While messages wait in memory. One that still waits at the second poll after its arrival is written.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,12 +1,12 @@
 //! Messages that wait on the node that they were published on: in memory at first, and in files if the target does not
 //! take them at once.
 //!
-//! `stock.rs` knows where each message is. `keeper.rs` alone writes and removes files, for all queues of the node.
+//! `index.rs` knows where each message is. `keeper.rs` alone writes and removes files, for all queues of the node.
 
 mod files;
+mod index;
 mod keeper;
 mod record;
-mod stock;
 #[cfg(test)]
 mod tests;
 
@@ -26,7 +26,7 @@ pub(crate) use record::Origin;
 
 use super::counters::Counters;
 use super::{Backlog, Waiting};
-use stock::{Next, Stock};
+use index::{Next, QueueIndex};
 
 /// Why messages are dropped.
 const MEMORY_FULL: &str =
@@ -41,7 +41,7 @@ const READ_ATTEMPTS: u32 = 30;
 
 #[derive(Debug)]
 struct Inner {
-    stock: Stock,
+    index: QueueIndex,
     /// What an earlier process has left is known. The worker gets messages, and the keeper writes them.
     is_open: bool,
     /// The keeper will look at this queue.
@@ -74,8 +74,8 @@ pub(crate) struct Amount {
 impl Queue {
     /// A queue without files, if `has_files` is not set. Otherwise it has to be [opened](Self::open).
     pub fn new(folder: PathBuf, has_files: bool, keeper: Arc<Keeper>, counters: Arc<Counters>) -> Arc<Self> {
-        let stock = Stock::new(keeper.queue_bytes());
-        let inner = Inner { stock, is_open: !has_files, is_listed: false, is_removed: false };
+        let index = QueueIndex::new(keeper.queue_bytes());
+        let inner = Inner { index, is_open: !has_files, is_listed: false, is_removed: false };
         let (some, gone) = (Notify::new(), Notify::new());
         let is_gone = AtomicBool::new(false);
         Arc::new(Self { folder, keeper, counters, inner: Mutex::new(inner), some, is_gone, gone })
@@ -86,11 +86,11 @@ impl Queue {
         let found = files::scan(&self.folder).unwrap_or_else(|error| {
             let path = self.folder.display();
             tracing::warn!(%path, %error, "cannot read the waiting messages of a flow");
-            stock::Found::default()
+            index::Found::default()
         });
         self.with(|inner| {
             if !inner.is_removed {
-                inner.stock.begin(found);
+                inner.index.begin(found);
                 inner.is_open = true;
             }
         });
@@ -98,12 +98,12 @@ impl Queue {
         self.list();
     }
 
-    /// Changes the stock, and what the node has in memory and in files with it.
+    /// Changes the index, and what the node has in memory and in files with it.
     fn with<R>(&self, change: impl FnOnce(&mut Inner) -> R) -> R {
         let mut inner = self.inner.lock();
-        let before = inner.stock.size;
+        let before = inner.index.size;
         let result = change(&mut inner);
-        self.keeper.account(before, inner.stock.size);
+        self.keeper.account(before, inner.index.size);
         result
     }
 
@@ -114,9 +114,9 @@ impl Queue {
             if inner.is_removed {
                 return Some((true, false));
             }
-            (inner.stock.size.recent < room).then(|| {
-                inner.stock.push(waiting, look);
-                (std::mem::replace(&mut inner.is_listed, true), inner.stock.is_large())
+            (inner.index.size.recent < room).then(|| {
+                inner.index.push(waiting, look);
+                (std::mem::replace(&mut inner.is_listed, true), inner.index.is_large())
             })
         });
         let Some((was_listed, is_large)) = pushed else { return self.counters.dropped(1, MEMORY_FULL) };
@@ -138,12 +138,12 @@ impl Queue {
     }
 
     pub fn amount(&self) -> Amount {
-        let stock = &self.inner.lock().stock;
-        Amount { messages: stock.len(), bytes: stock.size_bytes(), oldest_at_ms: stock.oldest_at_ms() }
+        let index = &self.inner.lock().index;
+        Amount { messages: index.len(), bytes: index.size_bytes(), oldest_at_ms: index.oldest_at_ms() }
     }
 
     fn disk_bytes(&self) -> u64 {
-        self.inner.lock().stock.size.disk
+        self.inner.lock().index.size.disk
     }
 
     async fn take(&self, max: usize) -> Vec<Waiting> {
@@ -151,7 +151,7 @@ impl Queue {
         loop {
             let bytes = self.keeper.round_bytes();
             let next =
-                self.with(|inner| if inner.is_open { inner.stock.take(max, bytes) } else { Next::Nothing });
+                self.with(|inner| if inner.is_open { inner.index.take(max, bytes) } else { Next::Nothing });
             let read = match next {
                 Next::Messages(messages) => return messages,
                 Next::Nothing => {
@@ -172,7 +172,7 @@ impl Queue {
                 Err(_) => files::Chunk { messages: Vec::new(), next: read.from, ends_early: true },
             };
             attempts = 0;
-            let took = self.with(|inner| if inner.is_open { inner.stock.took(&read, chunk) } else { None });
+            let took = self.with(|inner| if inner.is_open { inner.index.took(&read, chunk) } else { None });
             let Some((messages, lost)) = took else { continue };
             if lost > 0 {
                 let path = self.folder.display();
@@ -187,8 +187,8 @@ impl Queue {
 
     fn finish(self: &Arc<Self>, count: usize) {
         let has_files = self.with(|inner| {
-            inner.stock.done(count);
-            inner.stock.size.disk > 0
+            inner.index.done(count);
+            inner.index.size.disk > 0
         });
         if has_files {
             self.list();
@@ -207,13 +207,13 @@ impl Queue {
             return true;
         }
         let file_bytes = self.keeper.file_bytes();
-        while let Some(write) = self.with(|inner| inner.stock.unwritten(look, all, file_bytes)) {
+        while let Some(write) = self.with(|inner| inner.index.unwritten(look, all, file_bytes)) {
             let (number, offset) = (write.number, write.offset);
             match files::append(&self.folder, number, offset, self.keeper.origin(), &write.messages) {
                 Ok(bytes) => self.with(|inner| {
                     // The flow may have been removed meanwhile.
                     if inner.is_open {
-                        inner.stock.wrote(&write, bytes);
+                        inner.index.wrote(&write, bytes);
                     }
                 }),
                 Err(error) => {
@@ -227,9 +227,9 @@ impl Queue {
                 unsynced.insert(self.folder.clone());
             }
         }
-        let finished = self.with(|inner| inner.stock.take_finished(now_and_then));
+        let finished = self.with(|inner| inner.index.take_finished(now_and_then));
         let mut result = finished.iter().try_for_each(|number| self.remove_file(*number));
-        let position = if now_and_then { self.inner.lock().stock.take_position() } else { None };
+        let position = if now_and_then { self.inner.lock().index.take_position() } else { None };
         result = result.and(match position {
             Some(Some(position)) => files::write_position(&self.folder, position),
             Some(None) => files::remove_position(&self.folder),
@@ -239,7 +239,7 @@ impl Queue {
             self.keeper.cannot_write(&self.folder, &error);
         }
         let mut inner = self.inner.lock();
-        inner.is_listed = inner.is_removed || inner.stock.needs_care();
+        inner.is_listed = inner.is_removed || inner.index.needs_care();
         inner.is_listed
     }
 
@@ -249,12 +249,12 @@ impl Queue {
 
     /// Frees the memory of messages that are in files.
     fn leave_memory(&self) {
-        self.with(|inner| inner.stock.leave_memory(0));
+        self.with(|inner| inner.index.leave_memory(0));
     }
 
     /// Makes room on the disk. Returns whether there was a file to drop. Blocks; only the keeper calls it.
     fn drop_oldest_file(&self) -> bool {
-        let Some((number, lost)) = self.with(|inner| inner.stock.drop_oldest()) else { return false };
+        let Some((number, lost)) = self.with(|inner| inner.index.drop_oldest()) else { return false };
         if let Err(error) = self.remove_file(number) {
             self.keeper.cannot_write(&self.folder, &error);
         }
@@ -267,7 +267,7 @@ impl Queue {
     /// Forgets all messages, and has the keeper remove the folder.
     pub fn remove(self: &Arc<Self>) {
         self.with(|inner| {
-            inner.stock = Stock::new(0);
+            inner.index = QueueIndex::new(0);
             (inner.is_open, inner.is_removed) = (false, true);
         });
         self.list();

@@ -111,7 +111,7 @@ pub struct Size {
 }
 
 #[derive(Debug, Default)]
-pub struct Stock {
+pub struct QueueIndex {
     /// What should be in memory at most, bytes. Messages that are in files too leave it then.
     keep_bytes: u64,
     taken: VecDeque<Entry>,
@@ -127,7 +127,7 @@ pub struct Stock {
     noted: Option<Position>,
 }
 
-impl Stock {
+impl QueueIndex {
     pub fn new(keep_bytes: u64) -> Self {
         Self { keep_bytes, ..Self::default() }
     }
