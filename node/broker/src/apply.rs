@@ -241,7 +241,7 @@ impl Broker {
                     && let Some(conn) = self.clients.owner(&client, incarnation)
                 {
                     let replay = replay.filter(|_| SubscriptionAcl::new(self, &conn).permits_filter(&filter));
-                    conn.set_replay(&filter, replay);
+                    conn.retained().set_replay(&filter, replay);
                     self.continue_retained(&conn);
                 }
             }

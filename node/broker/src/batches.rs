@@ -21,7 +21,7 @@ fn code(existed: bool) -> ReasonCode {
 /// Refuses an UNSUBSCRIBE that has to go through the log, because there is no lease.
 fn refuse_unsubscribe(conn: &Arc<Conn>, packet_id: u16, filters: usize) {
     if conn.version() == Version::V5 {
-        return conn.unsubscribed(packet_id, &vec![ReasonCode::UnspecifiedError; filters]);
+        return conn.acks().unsuback(packet_id, &vec![ReasonCode::UnspecifiedError; filters]);
     }
     conn.close(Cause::Server, ReasonCode::ServerUnavailable);
 }
@@ -69,7 +69,7 @@ impl Broker {
                 }
                 broker.when_applied_everywhere(index, move |epoch_is_current| {
                     if epoch_is_current {
-                        conn_then.subscribed(packet_id, &codes);
+                        conn_then.acks().suback(packet_id, &codes);
                     }
                 });
             };
@@ -77,7 +77,7 @@ impl Broker {
         }
         let done = move || {
             if rest.is_empty() {
-                return conn_then.subscribed(packet_id, &codes);
+                return conn_then.acks().suback(packet_id, &codes);
             }
             let again = broker.clone();
             broker.later(move || again.subscribe_in_batches(&conn_then, packet_id, rest, codes, added));
@@ -122,7 +122,7 @@ impl Broker {
             let done = move |existed: Vec<bool>| {
                 codes.extend(existed.into_iter().map(code));
                 if rest.is_empty() {
-                    conn_then.unsubscribed(packet_id, &codes);
+                    conn_then.acks().unsuback(packet_id, &codes);
                 } else {
                     broker.unsubscribe_in_batches(&conn_then, packet_id, rest, codes);
                 }
@@ -134,7 +134,7 @@ impl Broker {
         codes.extend(existed.into_iter().map(code));
         if rest.is_empty() {
             self.withdraw(local, gone);
-            return conn.unsubscribed(packet_id, &codes);
+            return conn.acks().unsuback(packet_id, &codes);
         }
         self.withdraw_and_then(local, gone, move || {
             broker.unsubscribe_in_batches(&conn_then, packet_id, rest, codes);
@@ -151,7 +151,7 @@ impl Broker {
         let (mut all, mut gone) = (Vec::with_capacity(filters.len()), Vec::new());
         for filter in filters {
             let (existed, change) = local.unsubscribe(&filter, conn.id());
-            conn.set_replay(&filter, None);
+            conn.retained().set_replay(&filter, None);
             if existed {
                 self.tap_unsubscribed(conn, &filter);
             }

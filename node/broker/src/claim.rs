@@ -89,14 +89,14 @@ impl PendingClaim {
         let current = broker.clients.get(&self.log_in.claim.client);
         if self.conn.is_closing() || current.is_some_and(|current| current.id() > self.conn.id()) {
             broker.lease_loss.claim_ended(&self.conn);
-            return self.conn.refuse(Reason::new(ReasonCode::ServerUnavailable, SUPERSEDED));
+            return self.conn.handshake().refuse(Reason::new(ReasonCode::ServerUnavailable, SUPERSEDED));
         }
         self.propose(broker);
     }
 
     fn applied(mut self, broker: &Arc<Broker>, result: Result<Applied, Abandoned>) {
         broker.lease_loss.claim_ended(&self.conn);
-        let Ok(applied) = result else { return self.conn.refuse(ReasonCode::ServerUnavailable) };
+        let Ok(applied) = result else { return self.conn.handshake().refuse(ReasonCode::ServerUnavailable) };
         match applied.outcome {
             Outcome::Claimed { incarnation, session_present } => {
                 self.claimed(broker, incarnation, session_present);
@@ -106,8 +106,10 @@ impl PendingClaim {
                 self.seen = broker.state().last_incarnation();
                 self.resume(broker);
             }
-            Outcome::Stale => self.conn.refuse(Reason::new(ReasonCode::ServerUnavailable, SUPERSEDED)),
-            _ => self.conn.refuse(ReasonCode::UnspecifiedError),
+            Outcome::Stale => {
+                self.conn.handshake().refuse(Reason::new(ReasonCode::ServerUnavailable, SUPERSEDED))
+            }
+            _ => self.conn.handshake().refuse(ReasonCode::UnspecifiedError),
         }
     }
 

@@ -71,7 +71,7 @@ impl Default for ClientIdConflicts {
 impl ClientIdConflicts {
     /// Called when another connection has taken over the client id.
     pub fn lost(&self, conn: &Conn) {
-        let Some(client) = conn.client_arc() else { return };
+        let Some((client, _)) = conn.claim() else { return };
         if self.window.lock().count(client, env::now()) {
             // Nobody may be listening.
             let _ =

@@ -161,7 +161,7 @@ impl ClientLog {
     }
 
     fn add(&self, conn: &Conn, what: Happened) {
-        if let Some(client) = conn.client_arc() {
+        if let Some((client, _)) = conn.claim() {
             self.events.lock().add(client.clone(), ClientEvent { at_ms: env::wall_ms(), what });
         }
     }

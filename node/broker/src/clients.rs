@@ -49,7 +49,7 @@ impl Clients {
 
     /// The connection that owns the client id in exactly this incarnation.
     pub fn owner(&self, client: &str, incarnation: Incarnation) -> Option<Arc<Conn>> {
-        self.get(client).filter(|conn| conn.incarnation() == incarnation)
+        self.get(client).filter(|conn| conn.incarnation() == Some(incarnation))
     }
 
     pub fn get(&self, client: &str) -> Option<Arc<Conn>> {

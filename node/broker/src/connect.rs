@@ -32,10 +32,12 @@ pub(super) struct Claimed {
 impl Broker {
     pub(super) fn connect_from(self: &Arc<Self>, conn: &Arc<Conn>, request: &ConnectRequest<'_>) {
         if self.is_stopping() {
-            return conn.refuse(ReasonCode::ServerUnavailable);
+            return conn.handshake().refuse(ReasonCode::ServerUnavailable);
         }
         if self.refuses_writes() {
-            return conn.refuse(Reason::new(ReasonCode::QuotaExceeded, "the disk of this node is full"));
+            return conn
+                .handshake()
+                .refuse(Reason::new(ReasonCode::QuotaExceeded, "the disk of this node is full"));
         }
         let turn = self.check_lease();
         if turn == LeaseCheck::Refuse {
@@ -85,9 +87,9 @@ impl Broker {
         let client = self.state().client_id(&client).cloned().unwrap_or(client);
         let presubscribed = self.is_presubscribed(conn, &client, session_present);
         if presubscribed {
-            conn.hold_output();
+            conn.handshake().hold_output();
         }
-        let granted = conn.accept(Grant {
+        let granted = conn.handshake().accept(Grant {
             client_id: client.clone(),
             assigned,
             incarnation,
@@ -131,14 +133,13 @@ impl Broker {
     }
 
     pub(super) fn ended_from(self: &Arc<Self>, conn: &Arc<Conn>, why: Ended) {
-        let Some(client) = conn.client_arc() else { return };
+        let Some((client, incarnation)) = conn.claim() else { return };
         let has_disconnected = matches!(why, Ended::Disconnect { .. });
         match conn.publish_order().lock().as_mut() {
             Some(order) if has_disconnected => order.disconnect(),
             Some(order) => order.connection_lost(),
             None => {}
         }
-        let incarnation = conn.incarnation();
         self.clients.leave(conn);
         self.client_log.ended(conn, why);
         self.publish_disconnected(conn, why);
@@ -158,7 +159,7 @@ impl Broker {
             Ended::Disconnect { with_will: true, expiry_s } => (WillFate::Fire, expiry_s),
             Ended::Closed(_) => (WillFate::Fire, None),
         };
-        let sent = conn.is_persistent().then(|| conn.sent_upto());
+        let sent = conn.is_persistent().then(|| conn.stored().next_seq());
         let release = Release { client: client.clone(), incarnation, will, expiry_s, sent };
         let log_off = self.log_off(release, gone(why));
         // With the policy `refuse`, the client could not connect to another node before this is committed.

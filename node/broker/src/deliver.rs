@@ -54,7 +54,7 @@ impl<'a> Fanout<'a> {
 
     fn deliver(&self, conn: &Arc<Conn>, qos: QoS, retain_as_published: bool, ids: &[u32]) -> Delivered {
         let delivery = self.delivery(qos, retain_as_published, ids, None);
-        match conn.deliver(&delivery, &self.copies, self.now_ms) {
+        match conn.deliveries().deliver(&delivery, &self.copies, self.now_ms) {
             Delivered::TooEarly => self.after_retained(conn, &delivery),
             delivered => delivered,
         }
@@ -92,7 +92,7 @@ impl<'a> Fanout<'a> {
         }
         let options = member.options;
         let delivery = self.delivery(options.qos, options.retain_as_published, ids(&member.id), share);
-        match member.conn.offer(&delivery, &self.copies, self.now_ms)? {
+        match member.conn.deliveries().offer(&delivery, &self.copies, self.now_ms)? {
             Delivered::TooEarly => Ok(self.after_retained(&member.conn, &delivery)),
             delivered => Ok(delivered),
         }
@@ -122,7 +122,7 @@ impl<'a> Fanout<'a> {
                 if self.is_permitted(&conn) {
                     self.deliver(&conn, QoS::AtMostOnce, to.retain_as_published, &to.subscription_ids);
                 } else {
-                    conn.count_denied(self.publication);
+                    conn.deliveries().count_denied(self.publication);
                 }
             } else {
                 let copy = || self.copies.owned(self.publication);
@@ -330,7 +330,7 @@ impl Broker {
             }
             let reason = if taken { ReasonCode::Success } else { ReasonCode::NoMatchingSubscribers };
             if taken && self.may_acknowledge_as(conn, plan) {
-                conn.acknowledge(open, reason);
+                conn.acks().acknowledge(open, reason);
             } else {
                 self.acknowledge(conn, ticket, reason);
             }
@@ -392,7 +392,7 @@ impl Broker {
         if pending.failed.load(Ordering::Relaxed) {
             refuse(&pending.conn, pending.ticket, PublishRefusal::NodeBehind);
         } else if let Some(ticket) = pending.ticket.filter(|_| pending.is_own) {
-            pending.conn.acknowledge(ticket, ReasonCode::Success);
+            pending.conn.acks().acknowledge(ticket, ReasonCode::Success);
         } else {
             self.acknowledge(&pending.conn, pending.ticket, ReasonCode::Success);
         }

@@ -85,7 +85,7 @@ impl Broker {
 
 /// Tells a client why it cannot log in: another client id would do, or no other device of this kind.
 pub(super) fn refuse_rival(conn: &Arc<Conn>, rival: Rival) {
-    conn.refuse(match rival {
+    conn.handshake().refuse(match rival {
         Rival::ClientId => {
             Reason::new(ReasonCode::ClientIdentifierNotValid, "a connected client has this client id")
         }

@@ -47,7 +47,7 @@ impl InitialPresence {
         for (filter, replay) in self.0 {
             // The client may have unsubscribed without waiting for SUBACK.
             if local.filters(conn.id()).is_some_and(|filters| filters.contains(&filter)) {
-                conn.set_replay(&filter, Some(replay));
+                conn.retained().set_replay(&filter, Some(replay));
             }
         }
     }

@@ -12,7 +12,7 @@ use super::publish::{Order, Request};
 impl Broker {
     /// The incarnation that must still own the client id when the publish is applied. `None`: it is applied in any case.
     pub(super) fn required_incarnation(&self, request: &Request<'_>, order: &Order) -> Option<Incarnation> {
-        self.may_drop_if_late(request, order).then(|| request.conn.incarnation())
+        self.may_drop_if_late(request, order).then(|| request.conn.incarnation())?
     }
 
     fn may_drop_if_late(&self, request: &Request<'_>, order: &Order) -> bool {

@@ -299,7 +299,7 @@ impl Broker {
         // What has not left this node is refused for sure, and QoS 0 between its clients goes on.
         self.drain_held(conn);
         let mut order = conn.publish_order().lock();
-        let publishes = conn.give_up(PublishRefusal::NoLease.code(), WHY);
+        let publishes = conn.acks().fail_pending(PublishRefusal::NoLease.code(), WHY);
         if publishes > 0 {
             order.get_or_insert_default().note_refused();
         }
@@ -322,7 +322,7 @@ impl Broker {
 
 /// Refuses a CONNECT. Another node may accept the client.
 pub(super) fn refuse_without_lease(conn: &Arc<Conn>) {
-    conn.refuse(Reason::new(ReasonCode::ServerUnavailable, WHY));
+    conn.handshake().refuse(Reason::new(ReasonCode::ServerUnavailable, WHY));
 }
 
 word_setting!(Minority { Qos0 = "qos0", Close = "close", Available = "available" });

@@ -73,7 +73,7 @@ impl Broker {
             }
             for conn in some {
                 let held = conn.clone();
-                broker.presubscribe(&conn, Box::new(move || held.release_output()));
+                broker.presubscribe(&conn, Box::new(move || held.handshake().release_output()));
             }
         });
     }

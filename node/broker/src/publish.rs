@@ -71,7 +71,7 @@ impl Broker {
     ) -> usize {
         if topic::is_reserved(publication.topic) {
             if let Some(ticket) = ticket {
-                conn.acknowledge(ticket, ReasonCode::NotAuthorized);
+                conn.acks().acknowledge(ticket, ReasonCode::NotAuthorized);
             }
             return 0;
         }
@@ -105,7 +105,7 @@ impl Broker {
             0
         };
         if let Some(order) = order.as_deref() {
-            conn.update_backpressure(order);
+            conn.backpressure().update(order);
         }
         made + plan.steps / STEPS_PER_DELIVERY
     }
@@ -115,9 +115,9 @@ impl Broker {
         let mut order = conn.publish_order().lock();
         self.send_held(conn, &mut order);
         let Some(order) = order.as_deref() else { return };
-        conn.update_backpressure(order);
+        conn.backpressure().update(order);
         if order.is_settled() {
-            conn.publishes_settled();
+            conn.backpressure().publishes_settled();
         }
     }
 
@@ -165,7 +165,7 @@ impl Broker {
     fn admit(&self, request: &Request<'_>, order: &mut Order, plan: &Plan, bytes: usize) -> Admission {
         let Request { conn, ticket: Some(ticket), .. } = *request else { return Admission::Admitted };
         let follows_refused =
-            || order.as_deref().is_some_and(PublishOrder::has_refused) && conn.follows_refused();
+            || order.as_deref().is_some_and(PublishOrder::has_refused) && conn.acks().follows_refused();
         if self.may_acknowledge_as(conn, plan) {
             // Without a lease, purely local publishes are accepted even after a refusal.
             if !(follows_refused() && self.may_acknowledge()) {
@@ -179,7 +179,7 @@ impl Broker {
         }
         order.get_or_insert_default().note_refused();
         conn.context().counters.publish_refused(PublishRefusal::NoLease);
-        conn.refuse_publish(ticket, PublishRefusal::NoLease.code());
+        conn.acks().refuse_publish(ticket, PublishRefusal::NoLease.code());
         Admission::Refused
     }
 
@@ -258,7 +258,8 @@ impl Broker {
             order.log_is_congested();
         }
         let exactly_once = (publication.qos == QoS::ExactlyOnce && conn.is_persistent())
-            .then(|| (conn.incarnation(), packet_id));
+            .then(|| Some((conn.incarnation()?, packet_id)))
+            .flatten();
         // At QoS 2 from a persistent session, the command has no effect if the session is taken over before the
         // command is in the log. So it must not be acknowledged earlier.
         // Nor may a delayed message, which only `apply` can refuse.
@@ -316,7 +317,7 @@ impl Broker {
             Outcome::Stale => return conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver),
             Outcome::Refused => return refuse(conn, Some(ticket), PublishRefusal::Limit),
             // A quorum has it, and nobody gets it yet.
-            Outcome::Delayed { .. } => return conn.acknowledge(ticket, ReasonCode::Success),
+            Outcome::Delayed { .. } => return conn.acks().acknowledge(ticket, ReasonCode::Success),
             // A retained message is kept for later subscribers.
             Outcome::Published { matched: 0, duplicate: false }
                 if !message.retain && !self.has_unqueued_subscribers(message) =>
@@ -328,7 +329,7 @@ impl Broker {
         let conn = conn.clone();
         self.when_published(applied.at.index, message, move |epoch_is_current| {
             if epoch_is_current {
-                conn.acknowledge(ticket, reason);
+                conn.acks().acknowledge(ticket, reason);
             }
         });
     }
@@ -350,7 +351,7 @@ impl Broker {
     ) {
         let Some(ticket) = ticket else { return };
         if self.may_acknowledge() {
-            conn.acknowledge(ticket, reason);
+            conn.acks().acknowledge(ticket, reason);
         } else if reason != ReasonCode::Success && !self.is_patient() {
             // No subscriber got it, so the client can send it again.
             refuse(conn, Some(ticket), PublishRefusal::NoLease);
@@ -365,6 +366,6 @@ impl Broker {
 pub(super) fn refuse(conn: &Arc<Conn>, ticket: Option<AckTicket>, why: PublishRefusal) {
     conn.context().counters.publish_refused(why);
     if let Some(ticket) = ticket {
-        conn.acknowledge(ticket, why.code());
+        conn.acks().acknowledge(ticket, why.code());
     }
 }

@@ -18,20 +18,20 @@ impl Broker {
     /// Hands the connection its session's queue, as far as the client's window has room. Called whenever
     /// something was queued or there is room again; concurrent calls do no harm.
     pub(super) fn pump(self: &Arc<Self>, conn: &Arc<Conn>) {
-        let Some(client) = conn.client_arc() else { return };
+        let Some((client, incarnation)) = conn.claim() else { return };
         if !self.may_acknowledge() {
             // Another node may own the session by now. `pump_all` continues when the lease is back.
             self.note_lease_loss();
             return;
         }
-        let mut from = conn.next_seq();
+        let mut from = conn.stored().next_seq();
         loop {
-            let page = self.state().stored(client, conn.incarnation(), from, PAGE);
+            let page = self.state().stored(client, incarnation, from, PAGE);
             let expired: Vec<_> = page.expired.iter().map(|seq| (*seq, DeliveryStep::Done)).collect();
             if !expired.is_empty() {
-                self.note_progress(client, conn.incarnation(), &expired);
+                self.note_progress(client, incarnation, &expired);
             }
-            if !self.deliver_page(conn, client, &page.items) {
+            if !self.deliver_page(conn, client, incarnation, &page.items) {
                 return;
             }
             if !page.spilled.is_empty() {
@@ -45,20 +45,26 @@ impl Broker {
     }
 
     /// Sends the deliveries that the client's ACL allows, and drops the others. Returns whether there was room for all.
-    fn deliver_page(self: &Arc<Self>, conn: &Arc<Conn>, client: &Arc<str>, items: &[Stored]) -> bool {
+    fn deliver_page(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        client: &Arc<str>,
+        incarnation: Incarnation,
+        items: &[Stored],
+    ) -> bool {
         let (acl, now_ms) = (SubscriptionAcl::new(self, conn), self.clock.now_ms());
         if items.is_empty() || acl.is_unrestricted() {
-            return conn.deliver_stored(items, now_ms) == items.len();
+            return conn.stored().deliver(items, now_ms) == items.len();
         }
         let _batch = session::WriteBatch::begin();
         // One at a time, so that the ACL is not evaluated for deliveries that the window has no room for.
         items.iter().all(|item| {
             if item.received || acl.permits_message(&item.message.topic) {
-                return conn.deliver_stored(std::slice::from_ref(item), now_ms) == 1;
+                return conn.stored().deliver(std::slice::from_ref(item), now_ms) == 1;
             }
-            if conn.skip_denied(item) {
+            if conn.stored().skip_denied(item) {
                 // `Refused` hands a message of a shared subscription to another member.
-                self.note_progress(client, conn.incarnation(), &[(item.seq, DeliveryStep::Refused)]);
+                self.note_progress(client, incarnation, &[(item.seq, DeliveryStep::Refused)]);
             }
             true
         })
@@ -73,19 +79,19 @@ impl Broker {
 
     /// The client acknowledged stored deliveries.
     pub(super) fn progress_from(self: &Arc<Self>, conn: &Arc<Conn>, steps: &[(QueueSeq, DeliveryStep)]) {
-        let Some(client) = conn.client_arc() else { return };
+        let Some((client, incarnation)) = conn.claim() else { return };
         let moves_on = self.wiring().is_some_and(|w| w.sharing.redeliver_refused);
         if !moves_on && steps.iter().any(|(_, step)| *step == DeliveryStep::Refused) {
             // By the standard, the message is discarded [MQTT-4.8.2-6].
             let discarded = |step| if step == DeliveryStep::Refused { DeliveryStep::Done } else { step };
             let steps: Vec<_> = steps.iter().map(|(seq, step)| (*seq, discarded(*step))).collect();
-            self.note_progress(client, conn.incarnation(), &steps);
+            self.note_progress(client, incarnation, &steps);
         } else {
-            self.note_progress(client, conn.incarnation(), steps);
+            self.note_progress(client, incarnation, steps);
         }
         // PUBREL waits until PUBREC is recorded, so these steps are proposed at once.
         if steps.iter().any(|(_, step)| *step == DeliveryStep::Received)
-            && let Some(command) = self.progress.take(client, conn.incarnation())
+            && let Some(command) = self.progress.take(client, incarnation)
         {
             self.propose_progress(command);
         }
@@ -125,7 +131,7 @@ impl Broker {
                 if applied.outcome == Outcome::Stale {
                     return conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver);
                 }
-                conn.received(&received);
+                conn.stored().pubrel(&received);
                 broker.pump(&conn);
             }),
         );
@@ -138,27 +144,29 @@ impl Broker {
     pub(super) fn is_repeated(&self, conn: &Conn, qos: QoS, packet_id: u16) -> bool {
         qos == QoS::ExactlyOnce
             && conn.is_persistent()
-            && self.state().has_received(conn.client(), conn.incarnation(), packet_id)
+            && conn.claim().is_some_and(|(client, incarnation)| {
+                self.state().has_received(client, incarnation, packet_id)
+            })
     }
 
     /// PUBREL of a persistent session's own publish.
     pub(super) fn release_from(&self, conn: &Arc<Conn>, packet_id: u16) {
-        let Some(client) = conn.client_arc().cloned() else { return };
+        let Some((client, incarnation)) = conn.claim() else { return };
         if self.is_cut_off() {
             // PUBCOMP has no error code for this. On another node the client sends PUBREL again.
             return conn.close(Cause::Server, Reason::new(ReasonCode::ServerShuttingDown, WHY));
         }
-        let conn = conn.clone();
+        let (client, conn) = (client.clone(), conn.clone());
         self.propose(
-            Command::Forget { client, incarnation: conn.incarnation(), packet_id },
+            Command::Forget { client, incarnation, packet_id },
             Box::new(move |result| match result.map(|applied| applied.outcome) {
                 // A resumed session may repeat a PUBREL whose PUBCOMP was lost. The cluster forgets a packet
                 // id only with its PUBREL, so that message is complete.
                 Ok(Outcome::Forgotten { known }) if known || conn.is_resumed() => {
-                    conn.released(packet_id, ReasonCode::Success);
+                    conn.acks().pubcomp(packet_id, ReasonCode::Success);
                 }
                 Ok(Outcome::Forgotten { .. }) => {
-                    conn.released(packet_id, ReasonCode::PacketIdentifierNotFound);
+                    conn.acks().pubcomp(packet_id, ReasonCode::PacketIdentifierNotFound);
                 }
                 Ok(_) => conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver),
                 Err(_) => {}

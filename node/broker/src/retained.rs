@@ -13,7 +13,7 @@ use super::Broker;
 impl Broker {
     /// Continues with retained messages, if the connection still has some to get.
     pub(super) fn continue_retained(&self, conn: &Arc<Conn>) {
-        if conn.is_replaying() {
+        if conn.retained().is_replaying() {
             let _turn = WriteBatch::begin();
             let mut visits = REPLAY_VISITS_MAX;
             self.send_retained(&self.state(), conn, &mut visits);
@@ -23,9 +23,8 @@ impl Broker {
     /// Must be called within a write batch, so that nothing is written under the state's lock. `visits`
     /// counts down the topics that may still be examined.
     pub(super) fn send_retained(&self, state: &State, conn: &Arc<Conn>, visits: &mut usize) {
-        conn.send_retained(self.clock.now_ms(), |replays, take| {
-            state.resume(replays, conn.client(), visits, take)
-        });
+        conn.retained()
+            .send(self.clock.now_ms(), |replays, take| state.resume(replays, conn.client(), visits, take));
     }
 
     /// Makes a delivery that must not overtake the retained message of its topic.
@@ -38,7 +37,7 @@ impl Broker {
     ) -> Delivered {
         let _turn = WriteBatch::begin();
         let state = self.state();
-        conn.deliver_after_retained(delivery, copies, now_ms, |replays, take| {
+        conn.retained().deliver_after(delivery, copies, now_ms, |replays, take| {
             state.catch_up(replays, conn.client(), delivery.publication.topic, take);
         })
     }

@@ -98,7 +98,7 @@ impl Front {
             Version::V5 => why.code,
             _ => ReasonCode::Success,
         };
-        conn.acknowledge(ticket, reason);
+        conn.acks().acknowledge(ticket, reason);
     }
 }
 
@@ -122,7 +122,7 @@ fn note_refused(broker: &Broker, conn: &Conn, client: &str, user: Option<&str>, 
 /// Answers a connection with the result of its client's authentication.
 fn judged(broker: &Arc<Broker>, access: &Access, conn: &Arc<Conn>, login: &Login, verdict: Verdict) {
     let success = |principal: Option<Arc<Principal>>, valid_for_ms| {
-        conn.authenticated(Outcome::Success { data: Vec::new(), principal, valid_for_ms });
+        conn.handshake().authenticated(Outcome::Success { data: Vec::new(), principal, valid_for_ms });
     };
     let failure = match verdict {
         Verdict::Allow(principal) => match remaining_ms(&principal) {
@@ -155,7 +155,7 @@ fn fail(broker: &Arc<Broker>, access: &Access, conn: &Arc<Conn>, login: &Login, 
         }
         // A client that guesses passwords waits for each answer.
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-        conn.authenticated(Outcome::Failure(failure));
+        conn.handshake().authenticated(Outcome::Failure(failure));
     });
 }
 
@@ -169,7 +169,7 @@ impl Service for Front {
             AuthStep::Continue { exchange, data } => (exchange, data),
             AuthStep::Begin { method, data } => match self.access.load().begin(method) {
                 Ok(exchange) => (exchange, data),
-                Err(failure) => return conn.authenticated(Outcome::Failure(failure)),
+                Err(failure) => return conn.handshake().authenticated(Outcome::Failure(failure)),
             },
         };
         let (broker, access, conn) = (self.broker.clone(), self.access(), conn.clone());
@@ -186,7 +186,7 @@ impl Service for Front {
         let throttled = standing.throttled && !conn.is_accepted();
         let reply = move |outcome| match outcome {
             Outcome::Failure(failure) => fail(&broker, &access, &conn, &about, failure),
-            outcome => conn.authenticated(outcome),
+            outcome => conn.handshake().authenticated(outcome),
         };
         if throttled {
             return reply(Outcome::Failure(TOO_MANY));
@@ -233,7 +233,7 @@ impl Service for Front {
             let user = conn.principal().map(|principal| &*principal.name);
             note_refused(&self.broker, conn, request.client_id, user, failure);
             conn.context().counters.increment(Metric::AuthenticationFailures);
-            return conn.refuse(Reason::new(failure.reason, failure.what));
+            return conn.handshake().refuse(Reason::new(failure.reason, failure.what));
         }
         conn.trace(|| {
             let who = match conn.principal() {
@@ -266,7 +266,7 @@ impl Service for Front {
         if let Some(ticket) = ticket
             && self.broker.is_repeated(conn, qos, packet_id)
         {
-            conn.acknowledge(ticket, ReasonCode::Success);
+            conn.acks().acknowledge(ticket, ReasonCode::Success);
             return 0;
         }
         if let Err(why) = self.broker.check_delay(topic) {
@@ -274,7 +274,7 @@ impl Service for Front {
             match (why, ticket) {
                 // The message is valid, so a 3.x client must not take it for accepted: this closes its connection.
                 (NotDelayed::Release | NotDelayed::TooLong { .. }, Some(ticket)) => {
-                    conn.acknowledge(ticket, why.code())
+                    conn.acks().acknowledge(ticket, why.code())
                 }
                 _ => self.refuse_publish(conn, ticket, Reason::new(why.code(), &why.to_string())),
             }

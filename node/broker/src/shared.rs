@@ -133,7 +133,7 @@ impl Broker {
         let is_able = |at: usize| !unable.contains(&member(at).conn.id());
         let has_room = |at: usize| {
             let member = member(at);
-            member.conn.room(member.options.qos.min(publication.qos)) > 0
+            member.conn.deliveries().room(member.options.qos.min(publication.qos)) > 0
         };
         let mut memory = self.member_turns.of(filter);
         let free = if strategy.is_affine() {
@@ -216,9 +216,9 @@ impl Broker {
 
     /// The messages that a lost member of shared subscriptions has not acknowledged, with their filters. At
     /// QoS 2 only those that were not sent to it [MQTT-4.8.2-4, MQTT-4.8.2-5].
-    pub(super) fn unacknowledged_shared(&self, conn: &Conn) -> Vec<(Box<str>, Arc<Message>)> {
+    pub(super) fn unacknowledged_shared(&self, conn: &Arc<Conn>) -> Vec<(Box<str>, Arc<Message>)> {
         let movable = |lost: &Unacknowledged| lost.qos == QoS::AtLeastOnce || !lost.sent;
-        let lost = conn.take_unacknowledged().into_iter().filter(movable);
+        let lost = conn.deliveries().take_unacknowledged().into_iter().filter(movable);
         let local = self.local.read();
         lost.filter_map(|lost| Some((local.group_filter(lost.share.group)?, lost.message))).collect()
     }
@@ -270,12 +270,13 @@ impl Broker {
     /// How many messages the members here have room for.
     fn room_of(&self, filter: &str) -> u32 {
         let online = self.online_at_qos_0(filter, QoS::ExactlyOnce);
-        let at_qos_0 = online.iter().filter(|member| member.conn.room(QoS::AtMostOnce) > 0).count();
+        let at_qos_0 =
+            online.iter().filter(|member| member.conn.deliveries().room(QoS::AtMostOnce) > 0).count();
         let local = self.local.read();
         let clean = local.members(filter).map_or(&[][..], |members| members.subscribers);
         let clean = clean.iter().map(|member| match member.options.qos {
-            QoS::AtMostOnce => member.conn.room(QoS::AtMostOnce) * DRAWN_AT_QOS_0,
-            qos => member.conn.room(qos),
+            QoS::AtMostOnce => member.conn.deliveries().room(QoS::AtMostOnce) * DRAWN_AT_QOS_0,
+            qos => member.conn.deliveries().room(qos),
         });
         let clean = clean.fold(0, u32::saturating_add);
         clean.saturating_add((at_qos_0 as u32).saturating_mul(DRAWN_AT_QOS_0))

@@ -91,10 +91,10 @@ impl Broker {
         if !self.may_acknowledge() && self.serves_its_own() {
             // The other nodes learn of it when they can.
             self.subscribe_clean(conn, subscription_id, &items, Box::new(|| {}));
-            return conn.subscribed(packet_id, &codes);
+            return conn.acks().suback(packet_id, &codes);
         }
         let waiting = conn.clone();
-        let answer = Box::new(move || waiting.subscribed(packet_id, &codes));
+        let answer = Box::new(move || waiting.acks().suback(packet_id, &codes));
         self.subscribe_clean(conn, subscription_id, &items, answer);
     }
 
@@ -193,7 +193,7 @@ impl Broker {
                 }
                 begins = replay.is_some();
                 if begins {
-                    conn.set_replay(item.filter, replay);
+                    conn.retained().set_replay(item.filter, replay);
                 }
                 let gets_all = gets_all(item.options, new);
                 self.sys_subscribers.join(conn, item.filter, item.options, subscription_id, gets_all);
@@ -248,15 +248,15 @@ impl Broker {
         subscriptions: Vec<Subscription>,
         done: Box<dyn FnOnce(LogIndex, Vec<Added>) + Send>,
     ) {
-        let Some(client) = conn.client_arc().cloned() else { return };
-        let (broker, conn) = (self.clone(), conn.clone());
+        let Some((client, incarnation)) = conn.claim() else { return };
+        let (broker, client, conn) = (self.clone(), client.clone(), conn.clone());
         let all = subscriptions.iter().enumerate();
         let of_servers = all.filter(|(_, s)| topic::is_servers(&s.filter)).map(|(at, s)| (at, s.clone()));
         let of_servers: Vec<_> = of_servers.collect();
         let tapped = self.tap().is_some_and(|tap| tap.wants(event::SUBSCRIBED));
         let tapped = if tapped { subscriptions.clone() } else { Vec::new() };
         self.propose(
-            Command::Subscribe { client, incarnation: conn.incarnation(), subscriptions },
+            Command::Subscribe { client, incarnation, subscriptions },
             Box::new(move |result| {
                 let Ok(applied) = result else { return };
                 let Outcome::Subscribed { added } = applied.outcome else {
@@ -300,12 +300,12 @@ impl Broker {
         filters: Vec<Box<str>>,
         done: Box<dyn FnOnce(Vec<bool>) + Send>,
     ) {
-        let Some(client) = conn.client_arc().cloned() else { return };
-        let (broker, conn) = (self.clone(), conn.clone());
+        let Some((client, incarnation)) = conn.claim() else { return };
+        let (broker, client, conn) = (self.clone(), client.clone(), conn.clone());
         let tapped = self.tap().is_some_and(|tap| tap.wants(event::UNSUBSCRIBED));
         let tapped = if tapped { filters.clone() } else { Vec::new() };
         self.propose(
-            Command::Unsubscribe { client, incarnation: conn.incarnation(), filters },
+            Command::Unsubscribe { client, incarnation, filters },
             Box::new(move |result| match result.map(|applied| applied.outcome) {
                 Ok(Outcome::Unsubscribed { existed }) => {
                     for (filter, _) in tapped.iter().zip(&existed).filter(|(_, existed)| **existed) {
@@ -359,7 +359,7 @@ fn gets_all(options: SubOptions, is_new: bool) -> bool {
 /// Refuses all filters. SUBACK of 3.x cannot say why, so a 3.x connection is closed.
 fn refuse_subscribe(conn: &Arc<Conn>, packet_id: u16, why: ReasonCode, filters: usize) {
     if conn.version() == Version::V5 {
-        return conn.subscribed(packet_id, &vec![why; filters]);
+        return conn.acks().suback(packet_id, &vec![why; filters]);
     }
     conn.close(Cause::Server, ReasonCode::ServerUnavailable);
 }

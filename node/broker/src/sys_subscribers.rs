@@ -85,7 +85,7 @@ impl SysSubscription {
             subscription_ids: ids(&self.id),
             share: None,
         };
-        conn.deliver(&delivery, &Copies::default(), now_ms);
+        conn.deliveries().deliver(&delivery, &Copies::default(), now_ms);
     }
 }
 

@@ -357,7 +357,7 @@ impl Loop {
     fn ended(&mut self, token: Token) {
         let Some(slot) = self.slot(token) else { return };
         slot.hung_up = true;
-        if slot.conn.has_output() {
+        if slot.conn.writer().has_output() {
             self.linger(token);
         } else {
             self.remove(token);
@@ -375,7 +375,7 @@ impl Loop {
                 self.faults.log_tls(&conn, error, self.now_ms);
             }
         }
-        conn.cut();
+        conn.writer().abort();
         if let Some(slot) = self.slot(token) {
             slot.finish();
         }
@@ -430,7 +430,7 @@ impl Loop {
         let Some(slot) = self.slot(token) else { return };
         slot.attend_transport();
         if slot.lingers() {
-            if slot.hung_up && !slot.conn.has_output() {
+            if slot.hung_up && !slot.conn.writer().has_output() {
                 self.remove(token);
             }
             return;
@@ -501,11 +501,11 @@ impl Loop {
         }
         let mut slot = self.slots.remove(token.0 & (SLOTS - 1));
         // A client that closed only its own side may still read.
-        slot.conn.flush();
+        slot.conn.writer().flush();
         if !slot.lingers() {
             slot.inbound.end(&slot.conn);
         }
-        slot.conn.cut();
+        slot.conn.writer().abort();
         slot.shut();
         slot.transport.leaves();
         self.mailbox.context.counters.decrement(Metric::Sockets);

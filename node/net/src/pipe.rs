@@ -122,7 +122,7 @@ where
     context.counters.increment(Metric::Sockets);
     let conn = Conn::new(transport.clone());
     let websocket = from.map(|_| {
-        conn.set_framed();
+        conn.websocket().upgraded();
         WebSocket::opened(conn.limits())
     });
     // Ends the connection also when this task is cancelled.
@@ -169,7 +169,7 @@ impl Owner {
 impl Drop for Owner {
     fn drop(&mut self) {
         self.inbound.end(&self.conn);
-        self.conn.cut();
+        self.conn.writer().abort();
         self.context.counters.decrement(Metric::Sockets);
     }
 }
@@ -196,7 +196,7 @@ where
                 Faults::default().log(&conn, &fault, 0);
             }
             owner.inbound.end(&conn);
-            conn.flush();
+            conn.writer().flush();
             let linger = Duration::from_millis(u64::from(transport.context.limits().linger_ms));
             let last = write_last(&mut writer, &writing[written..], transport, &conn);
             if tokio::time::timeout(linger, last).await.is_err() {
@@ -212,7 +212,7 @@ where
             writing = std::mem::take(&mut *transport.bytes.lock());
             written = 0;
             if !writing.is_empty() {
-                batch_writes(|| conn.writable());
+                batch_writes(|| conn.writer().writable());
             }
         }
         let check_at = began + Duration::from_millis(check_ms);
@@ -243,7 +243,7 @@ where
         let more = std::mem::take(&mut *transport.bytes.lock());
         if !more.is_empty() {
             writer.write_all(&more).await?;
-            conn.writable();
+            conn.writer().writable();
         } else if transport.finished.load(Ordering::Acquire) {
             return writer.shutdown().await;
         } else {

@@ -286,7 +286,7 @@ impl Slot {
         if let Some(tls) = self.tls() {
             tls.writable();
         }
-        self.conn.writable();
+        self.conn.writer().writable();
     }
 
     /// Does what other threads have left to the owner of the transport.

@@ -134,12 +134,12 @@ fn laggard(member: &Member, client: &Listed<'_>) -> Option<Laggard> {
     }
     let broker = &member.broker;
     if let Some(conn) = broker.clients().owner(client.client, client.incarnation()).filter(|_| is_here) {
+        let backlog = conn.backlog();
         if !client.is_persistent() {
-            let backlog = conn.backlog();
-            waiting = u64::from(backlog.in_flight) + backlog.waiting as u64;
+            waiting = u64::from(backlog.in_flight) + backlog.queued as u64;
         }
         dropped += broker.client_log().drops(&conn).map_or(0, |drops| drops.count);
-        slow_ms = conn.behind_for_ms();
+        slow_ms = backlog.behind_for_ms;
     }
     let (client, incarnation) = (client.client.clone(), client.incarnation());
     let laggard = Laggard { client, incarnation, is_here, waiting, dropped, slow_ms };

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use mqtt::{ConnAck, Disconnect, Publication, PublishOut, QoS, ReasonCode, Version, encode};
-use parking_lot::MutexGuard;
 
-use super::outbound::{Flags, Outbound};
+use super::outbound::Outbound;
 use super::{Cause, Conn, Event, Metric};
 
 /// How far a connection is from its end.
@@ -18,6 +17,27 @@ pub(super) enum Stage {
     /// Nothing more may be appended. The stream ends when the outbox is written. `None`: the client closed the
     /// connection, or was lost.
     Closing(Option<Cause>),
+}
+
+impl Stage {
+    /// The client sent DISCONNECT. False: the connection was closed before.
+    pub fn leave(&mut self) -> bool {
+        let was_open = *self == Self::Open;
+        if was_open {
+            *self = Self::Leaving;
+        }
+        was_open
+    }
+
+    /// The front end is done with the connection. Returns why this side closed it, if it did.
+    pub fn stop(&mut self) -> Option<Cause> {
+        match *self {
+            Self::Open => *self = Self::Closing(None),
+            Self::Leaving => {}
+            Self::Closing(cause) => return cause,
+        }
+        None
+    }
 }
 
 /// What a client is told when its connection ends. Only 5.0 clients are told all of it.
@@ -53,29 +73,20 @@ impl From<ReasonCode> for Reason<'_> {
 }
 
 impl Conn {
-    /// Answers CONNECT with a refusal [MQTT-3.1.4-2]. Does nothing if CONNECT was answered before.
-    pub fn refuse<'a>(self: &Arc<Self>, reason: impl Into<Reason<'a>>) {
-        self.end(Cause::Server, &reason.into(), true);
-    }
-
     /// Closes the connection; later calls do nothing. The client gets a moment to read what was sent before.
     pub fn close<'a>(self: &Arc<Self>, cause: Cause, reason: impl Into<Reason<'a>>) {
-        self.end(cause, &reason.into(), false);
+        self.end(None, cause, &reason.into(), false);
     }
 
     /// Closes the connection because another one has replaced it. Before that, the client is sent `notice` at QoS 0,
     /// whatever it subscribes to, however much waits, and in any version.
     pub fn replace(self: &Arc<Self>, notice: Option<&Publication<'_>>) {
-        self.end_with(notice, Cause::TakenOver, &ReasonCode::SessionTakenOver.into(), false);
-    }
-
-    fn end(self: &Arc<Self>, cause: Cause, reason: &Reason<'_>, only_connack: bool) {
-        self.end_with(None, cause, reason, only_connack);
+        self.end(notice, Cause::TakenOver, &ReasonCode::SessionTakenOver.into(), false);
     }
 
     /// A client that waits for CONNACK gets one; an accepted 5.0 client gets DISCONNECT. Others see the end
     /// of the stream, after a Close frame in a WebSocket [MQTT-3.14.0-1].
-    fn end_with(
+    pub(super) fn end(
         self: &Arc<Self>,
         notice: Option<&Publication<'_>>,
         cause: Cause,
@@ -96,7 +107,7 @@ impl Conn {
             let (packet, code, fits) = if awaits_connack {
                 let code = reason.connack_code();
                 // CONNECT is answered now.
-                out.cold().greeting = None;
+                out.cold().connack = None;
                 let ack = ConnAck { reason_string: text, server_reference, ..ConnAck::new(code) };
                 (Some("CONNACK"), code, encode::connack(out.buffer(), version, &ack, maximum))
             } else if self.is_accepted() && version == Version::V5 {
@@ -126,22 +137,13 @@ impl Conn {
                 (cause == Cause::TakenOver).then_some("another connection has the client id now");
             Event { reason: Some(code), ..event.saying(text.or(taken_over).unwrap_or_default()) }
         });
-        self.finish_if_written();
+        self.writer().finish_if_written();
     }
 
     /// Not through the window or behind a SUBACK that may never come: it is the last message.
     fn append_notice(&self, out: &mut Outbound, notice: &Publication<'_>) {
-        let publish = PublishOut {
-            version: self.version(),
-            message: notice,
-            qos: QoS::AtMostOnce,
-            dup: false,
-            retain: false,
-            packet_id: 0,
-            subscription_ids: &[],
-            topic_alias: None,
-            expiry_s: None,
-        };
+        let publish =
+            PublishOut { qos: QoS::AtMostOnce, retain: false, ..PublishOut::new(self.version(), notice) };
         let fits = encode::publish_len(&publish) <= out.maximum_packet() as usize
             && encode::publish(out.buffer(), &publish).is_ok();
         if fits {
@@ -152,16 +154,6 @@ impl Conn {
         } else {
             self.context().counters.increment(Metric::DroppedTooLarge);
         }
-    }
-
-    /// The client sent DISCONNECT. False: the connection was closed before.
-    pub(super) fn leave(&self) -> bool {
-        let mut out = self.out.lock();
-        let was_open = out.stage == Stage::Open;
-        if was_open {
-            out.stage = Stage::Leaving;
-        }
-        was_open
     }
 
     /// The broker has recorded the client's DISCONNECT ([`Ended::Disconnect`](super::Ended::Disconnect)): its
@@ -176,80 +168,12 @@ impl Conn {
             closes
         });
         if closes {
-            self.finish_if_written();
+            self.writer().finish_if_written();
         }
     }
 
-    /// The client closed the WebSocket, or its upgrade failed. The client is sent `answer`, unless this side
-    /// closed first.
-    pub fn websocket_closed(self: &Arc<Self>, answer: &[u8]) {
-        let only_close_frame_was_missing = self.with_out(|out| {
-            if out.stage == Stage::Open {
-                out.append_raw(answer);
-                out.stage = Stage::Closing(None);
-            }
-            let awaited = out.flags.has(Flags::FRAMED) && !out.flags.has(Flags::PEER_CLOSED);
-            out.flags.set(Flags::PEER_CLOSED);
-            awaited && out.flags.has(Flags::FINISHED)
-        });
-        if only_close_frame_was_missing {
-            self.transport.finish();
-        } else {
-            self.finish_if_written();
-        }
-    }
-
-    /// The front end is done with the connection: nothing is appended any more. Returns why this side closed it, if it did.
-    pub(super) fn stop(&self) -> Option<Cause> {
-        let mut out = self.out.lock();
-        match out.stage {
-            Stage::Open => out.stage = Stage::Closing(None),
-            Stage::Leaving => {}
-            Stage::Closing(cause) => return cause,
-        }
-        None
-    }
-
-    /// The front end drops the connection: nothing is written any more. Frees the buffers and queues, because
-    /// other threads may hold the `Conn` for longer.
-    pub fn cut(&self) {
-        let cold = {
-            let mut out = self.out.lock();
-            out.stop_writing();
-            self.count_packets(&mut out);
-            out.cold.take()
-        };
-        drop(cold);
-    }
-
-    /// Ends the stream of a closing connection if nothing waits to be written. Otherwise the front end
-    /// decides how long the client may take.
-    pub(super) fn finish_if_written(self: &Arc<Self>) {
-        let out = self.out.lock();
-        if !matches!(out.stage, Stage::Closing(_)) || out.flags.has(Flags::FINISHED | Flags::WRITING) {
-            return;
-        }
-        if out.is_empty() {
-            self.finish(out);
-        } else if out.flags.has(Flags::BLOCKED) {
-            drop(out);
-            self.transport.wake();
-        }
-    }
-
-    /// Ends the stream: all is written, or the socket failed.
-    pub(super) fn finish(&self, mut out: MutexGuard<'_, Outbound>) {
-        if out.stage == Stage::Leaving {
-            return;
-        }
-        out.stop_writing();
-        self.count_packets(&mut out);
-        // A WebSocket ends after the client's Close frame.
-        let ends_stream = !out.flags.has(Flags::FRAMED) || out.flags.has(Flags::PEER_CLOSED);
-        drop(out);
-        if ends_stream {
-            self.transport.finish();
-        }
-        self.transport.wake();
+    /// Why this node has closed the connection, if it has.
+    pub fn closed_for(&self) -> Option<ReasonCode> {
+        self.out.lock().cold.as_ref()?.closed_for
     }
 }

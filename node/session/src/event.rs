@@ -4,8 +4,6 @@ use std::borrow::Cow;
 
 use mqtt::{QoS, ReasonCode};
 
-use super::Conn;
-
 /// Which way a packet went.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Direction {
@@ -58,17 +56,5 @@ impl<'a> Event<'a> {
 
     pub fn saying(self, detail: impl Into<Cow<'a, str>>) -> Self {
         Self { detail: detail.into(), ..self }
-    }
-}
-
-impl Conn {
-    /// Reports an event if anything is traced on this node. Otherwise it only reads a flag. May be called
-    /// with the connection locked.
-    #[inline]
-    pub fn trace<'a>(&self, event: impl FnOnce() -> Event<'a>) {
-        let context = self.context();
-        if context.is_traced() {
-            context.service.trace(self, &event());
-        }
     }
 }

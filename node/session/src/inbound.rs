@@ -216,7 +216,7 @@ impl Inbound {
         self.begin_turn();
         self.sync_phase(conn, now_ms);
         self.end_throttling(conn, now_ms);
-        if self.stalled && !self.slowed && !conn.must_stall() {
+        if self.stalled && !self.slowed && !conn.backpressure().must_stall() {
             self.stalled = false;
             self.unchecked = true;
             if self.phase == Phase::Open {
@@ -226,9 +226,9 @@ impl Inbound {
         }
         if self.phase == Phase::Open {
             let service = &conn.context().service;
-            let passed_over = conn.take_skipped();
-            if !passed_over.is_empty() {
-                let steps: Vec<_> = passed_over.into_iter().map(|seq| (seq, DeliveryStep::Done)).collect();
+            let skipped = conn.stored().take_skipped();
+            if !skipped.is_empty() {
+                let steps: Vec<_> = skipped.into_iter().map(|seq| (seq, DeliveryStep::Done)).collect();
                 service.progress(conn, &steps);
             }
             if conn.take_wants_more() {
@@ -290,7 +290,7 @@ impl Inbound {
         }
         let (metric, code) = match self.phase {
             Phase::Verifying | Phase::Waiting => {
-                conn.refuse(ReasonCode::ServerUnavailable);
+                conn.handshake().refuse(ReasonCode::ServerUnavailable);
                 self.phase = Phase::Over;
                 return None;
             }
@@ -316,7 +316,7 @@ impl Inbound {
             pool::give(partial.0);
         }
         let disconnect = self.rare.take().and_then(|rare| rare.disconnect);
-        let closed = conn.stop();
+        let closed = conn.out.lock().stage.stop();
         // From here on it cannot be accepted.
         let accepted = conn.is_accepted();
         conn.trace(|| {
@@ -413,13 +413,16 @@ impl Inbound {
             if self.subscribing && mqtt::is_publish(rest[0]) {
                 // A subscription takes effect when it is applied from the log, for the client's own messages
                 // too. A client that subscribes and publishes at once expects its own message.
-                self.subscribing = conn.is_subscribing();
+                self.subscribing = conn.backpressure().wait_for_subscriptions();
                 self.stalled = self.subscribing;
                 if self.stalled {
                     break;
                 }
             }
-            if mqtt::is_subscription(rest[0]) && self.phase == Phase::Open && conn.is_publishing() {
+            if mqtt::is_subscription(rest[0])
+                && self.phase == Phase::Open
+                && conn.backpressure().wait_for_publishes()
+            {
                 // The new subscription must not get earlier publishes, except as retained messages.
                 self.stalled = true;
                 break;
@@ -476,13 +479,13 @@ impl Inbound {
 
     fn stall_if_overloaded(&mut self, conn: &Arc<Conn>) {
         // The stall time-out starts at `since_ms`, which is the time of what caused it.
-        self.stalled |= conn.must_stall();
+        self.stalled |= conn.backpressure().must_stall();
     }
 
     fn fail(&mut self, conn: &Arc<Conn>, fault: DecodeError, batch: &mut Batch) {
         conn.context().counters.protocol_error(fault.reason);
         if let Some(version) = fault.connack.filter(|_| self.phase == Phase::Fresh) {
-            conn.record_version(version);
+            conn.handshake().record_version(version);
         }
         self.close(conn, Reason::new(fault.reason, fault.what));
         batch.fault = Some(fault);
@@ -531,10 +534,10 @@ impl Inbound {
             Packet::PubRel(ack) => {
                 conn.trace(|| Event::received("PUBREL").of(ack.packet_id, ack.reason));
                 if conn.is_persistent() {
-                    batch.check_stall |= conn.expect_answer_of(0);
+                    batch.check_stall |= conn.acks().begin_request(0);
                     conn.context().service.release(conn, ack.packet_id);
                 } else {
-                    conn.release(ack.packet_id);
+                    conn.acks().release(ack.packet_id);
                 }
                 Ok(())
             }
@@ -571,7 +574,8 @@ impl Inbound {
         }
         conn.trace(|| Event { reason: Some(disconnect.reason), ..Event::received("DISCONNECT") });
         let expiry_max_s = conn.limits().session_expiry_max_s;
-        if conn.leave() {
+        let was_open = conn.out.lock().stage.leave();
+        if was_open {
             self.rare.get_or_insert_default().disconnect = Some(Ended::Disconnect {
                 // [MQTT-3.14.4-3]
                 with_will: disconnect.reason != ReasonCode::Success,
@@ -611,10 +615,11 @@ fn client_ack(
         };
         Event::received(name).of(ack.packet_id, ack.reason)
     });
-    let hungry = conn
-        .client_ack(kind, ack.packet_id, ack.reason, &mut batch.steps)
+    let wants_more = conn
+        .deliveries()
+        .acknowledged(kind, ack.packet_id, ack.reason, &mut batch.steps)
         .map_err(|reason| DecodeError::new(reason, "an acknowledgement that the delivery does not await"))?;
-    batch.wants_more |= hungry;
+    batch.wants_more |= wants_more;
     Ok(())
 }
 
@@ -631,9 +636,9 @@ fn subscribe_to(conn: &Arc<Conn>, subscribe: &Subscribe<'_>, batch: &mut Batch) 
             conn.trace(|| Event { topic, qos, packet_id, ..Event::received("SUBSCRIBE") });
         }
     }
-    batch.check_stall |= conn.expect_subscription(items.len());
+    batch.check_stall |= conn.acks().begin_subscription(items.len());
     if items.len() > usize::from(conn.limits().filters_max) {
-        return conn.subscribed(subscribe.packet_id, &vec![ReasonCode::QuotaExceeded; items.len()]);
+        return conn.acks().suback(subscribe.packet_id, &vec![ReasonCode::QuotaExceeded; items.len()]);
     }
     conn.context().service.subscribe(conn, subscribe.packet_id, subscribe.subscription_id, &items);
 }
@@ -666,11 +671,11 @@ fn unsubscribe_from(
         // UNSUBACK of 3.x has no error code.
         return Err(DecodeError::new(ReasonCode::QuotaExceeded, "more filters than allowed"));
     }
-    batch.check_stall |= conn.expect_subscription(filters.len());
+    batch.check_stall |= conn.acks().begin_subscription(filters.len());
     if too_many {
         // UNSUBACK has no code for a quota.
         let codes = vec![ReasonCode::ImplementationSpecificError; filters.len()];
-        conn.unsubscribed(unsubscribe.packet_id, &codes);
+        conn.acks().unsuback(unsubscribe.packet_id, &codes);
     } else {
         conn.context().service.unsubscribe(conn, unsubscribe.packet_id, &filters);
     }

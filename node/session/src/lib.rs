@@ -7,46 +7,46 @@
 
 mod acks;
 mod admission;
-mod aliases;
-mod backlog;
+mod backpressure;
 mod closing;
 mod conn;
-mod copies;
 mod counters;
 mod deliver;
 mod durability;
 mod event;
+mod handshake;
 mod inbound;
 mod limits;
 mod order;
 mod outbound;
 pub mod overload;
 pub mod pool;
-mod proof;
-mod replay;
 mod service;
+mod status;
 mod transport;
-mod window;
-mod writing;
+mod websocket;
+mod writer;
 
-pub use acks::FILTERS_AT_ONCE;
-pub use backlog::{Backlog, Unsettled};
+pub use acks::{Acks, FILTERS_AT_ONCE};
+pub use backpressure::Backpressure;
 pub use closing::Reason;
 pub use conn::{Conn, listener_name};
-pub use copies::Copies;
 pub use counters::{Counters, Metric, PacketKind, PublishRefusal};
-pub use deliver::{Delivered, Delivery, GroupDelivery, drop_reason};
+pub use deliver::{
+    Backlog, Copies, Delivered, Deliveries, Delivery, GroupDelivery, RetainedDeliveries, StoredDeliveries,
+    Take, Unacknowledged, Unsettled, drop_reason, packet_id_of,
+};
 pub use durability::Durability;
 pub use event::{Direction, Event};
+pub use handshake::{AuthStep, Handshake, LogIn};
 pub use inbound::{Flow, Inbound};
 pub use limits::Limits;
 pub use order::{Held, Path, PublishOrder};
-pub use proof::{AuthStep, LogIn};
-pub use replay::Take;
 pub use service::*;
 pub use transport::{Context, Transport};
 pub use util::batch::{WriteBatch, batch_writes, flush_writes, hold_writes};
-pub use window::{Unacknowledged, packet_id_of};
+pub use websocket::WebSocketOutput;
+pub use writer::Writer;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

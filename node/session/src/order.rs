@@ -152,7 +152,7 @@ impl PublishOrder {
         }
     }
 
-    /// Records that a publish was refused with [`Conn::refuse_publish`](super::Conn::refuse_publish).
+    /// Records that a publish was refused with [`Acks::refuse_publish`](super::Acks::refuse_publish).
     pub fn note_refused(&mut self) {
         self.refused = true;
     }

@@ -1,4 +1,6 @@
-//! The bytes and queues for one client, and the flags that decide which thread writes them.
+//! The bytes and queues for one client, which its lock protects.
+
+use std::num::NonZeroU64;
 
 use auth::Outcome;
 use mqtt::{ReasonCode, frame_len};
@@ -7,87 +9,12 @@ use state::Replays;
 use super::acks::Receiving;
 use super::closing::Stage;
 use super::deliver::Sending;
-use super::pool;
-use super::proof::Proof;
+use super::handshake::PendingConnack;
+use super::status::{Framing, Status, WriteState};
+use super::{pool, websocket};
 
 /// Room for the longest header of a WebSocket frame from a server.
 const FRAME_HEADER_MAX: usize = 10;
-
-/// The WebSocket close status for the reason that ends an MQTT connection. A 3.x client learns nothing else.
-fn close_status(reason: ReasonCode) -> u16 {
-    use ReasonCode::*;
-    match reason {
-        Success | DisconnectWithWill => 1000,
-        // The server goes away.
-        ServerShuttingDown | UseAnotherServer | ServerMoved => 1001,
-        MalformedPacket
-        | ProtocolError
-        | UnsupportedProtocolVersion
-        | TopicFilterInvalid
-        | TopicNameInvalid
-        | PacketIdentifierInUse
-        | PacketIdentifierNotFound
-        | ReceiveMaximumExceeded
-        | TopicAliasInvalid
-        | PayloadFormatInvalid => 1002,
-        PacketTooLarge => 1009,
-        UnspecifiedError | ImplementationSpecificError => 1011,
-        // Try again later.
-        ServerUnavailable | ServerBusy => 1013,
-        // The general status, policy violation: not authorized, taken over, too slow, above a limit.
-        _ => 1008,
-    }
-}
-
-/// One bit each, so that an idle connection stays small.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Flags(u8);
-
-impl Flags {
-    /// On a thread's list of outboxes, to be written at the end of its turn.
-    pub const DIRTY: u8 = 1;
-    /// A thread is in the system call; it looks again afterwards.
-    pub const WRITING: u8 = 2;
-    /// The socket is full. The owner continues when it is writable.
-    pub const BLOCKED: u8 = 4;
-    /// The client has closed its WebSocket.
-    pub const PEER_CLOSED: u8 = 8;
-    /// The transport was told that nothing more comes.
-    pub const FINISHED: u8 = 16;
-    /// Bytes travel in WebSocket frames. The stream ends only after the client's Close frame.
-    pub const FRAMED: u8 = 32;
-    /// The owner does not read because of the client's backlog, and wants a wake-up when that is gone.
-    pub const STALLED: u8 = 64;
-    /// Deliveries of a persistent session, or retained messages, found the outbox or the window
-    /// full.
-    pub const WANTS_MORE: u8 = 128;
-
-    pub fn has(self, any: u8) -> bool {
-        self.0 & any != 0
-    }
-
-    pub fn set(&mut self, flags: u8) {
-        self.0 |= flags;
-    }
-
-    /// Clears the flags. Returns whether any was set.
-    pub fn clear(&mut self, flags: u8) -> bool {
-        let had = self.has(flags);
-        self.0 &= !flags;
-        had
-    }
-}
-
-/// What CONNACK has to repeat or change of CONNECT; gone once CONNECT is answered.
-#[derive(Debug, Default)]
-pub(super) struct PendingConnack {
-    /// Session Expiry Interval as the client asked for it, seconds.
-    pub expiry_asked_s: u32,
-    /// Set when it differs from what the client asked for.
-    pub server_keep_alive_s: Option<u16>,
-    /// Set for a client that used enhanced authentication.
-    pub proof: Option<Proof>,
-}
 
 /// State that most connections never need, or only for moments.
 #[derive(Debug, Default)]
@@ -98,7 +25,7 @@ pub(super) struct Cold {
     frame: Option<u32>,
     /// The client's Maximum Packet Size.
     pub maximum_packet: Option<u32>,
-    pub greeting: Option<Box<PendingConnack>>,
+    pub connack: Option<Box<PendingConnack>>,
     pub sending: Option<Box<Sending>>,
     pub receiving: Option<Box<Receiving>>,
     /// Subscriptions whose retained messages have not all been sent.
@@ -106,11 +33,13 @@ pub(super) struct Cold {
     /// The answer to an authentication step, which the owner has not seen yet.
     pub outcome: Option<Box<Outcome>>,
     /// Since when something has waited because the client does not keep up, on
-    /// [`Service::monotonic_ms`](super::Service::monotonic_ms); 0: nothing does.
-    pub behind_since_ms: u64,
+    /// [`Service::monotonic_ms`](super::Service::monotonic_ms).
+    pub behind_since_ms: Option<NonZeroU64>,
+    /// Deliveries of a persistent session, or retained messages, found the outbox or the window full.
+    pub wants_more: bool,
     /// Why this side has closed the connection.
     pub closed_for: Option<ReasonCode>,
-    /// Nothing is written until [`Conn::release_output`](super::Conn::release_output).
+    /// Nothing is written until [`Handshake::release_output`](super::Handshake::release_output).
     pub held: bool,
 }
 
@@ -124,7 +53,7 @@ pub(super) struct Outbound {
     pub alias_maximum: u16,
     /// Packets appended since they were last counted.
     pub packets: u16,
-    pub flags: Flags,
+    pub status: Status,
     pub stage: Stage,
 }
 
@@ -136,7 +65,7 @@ impl Default for Outbound {
             receive_maximum: 1,
             alias_maximum: 0,
             packets: 0,
-            flags: Flags::default(),
+            status: Status::default(),
             stage: Stage::default(),
         }
     }
@@ -155,6 +84,22 @@ impl Outbound {
         self.cold().receiving.get_or_insert_default()
     }
 
+    pub fn try_sending(&self) -> Option<&Sending> {
+        self.cold.as_ref()?.sending.as_deref()
+    }
+
+    pub fn try_sending_mut(&mut self) -> Option<&mut Sending> {
+        self.cold.as_mut()?.sending.as_deref_mut()
+    }
+
+    pub fn try_receiving(&self) -> Option<&Receiving> {
+        self.cold.as_ref()?.receiving.as_deref()
+    }
+
+    pub fn try_receiving_mut(&mut self) -> Option<&mut Receiving> {
+        self.cold.as_mut()?.receiving.as_deref_mut()
+    }
+
     /// The client's Maximum Packet Size; `u32::MAX`: none.
     pub fn maximum_packet(&self) -> u32 {
         self.cold.as_ref().and_then(|cold| cold.maximum_packet).unwrap_or(u32::MAX)
@@ -167,7 +112,7 @@ impl Outbound {
 
     /// Whether CONNECT has arrived and is not answered.
     pub fn awaits_connack(&self) -> bool {
-        self.cold.as_ref().is_some_and(|cold| cold.greeting.is_some())
+        self.cold.as_ref().is_some_and(|cold| cold.connack.is_some())
     }
 
     /// Whether what waits may not be written yet. It is, once the connection closes.
@@ -194,10 +139,9 @@ impl Outbound {
         self.len() == 0
     }
 
-    /// Bytes that wait to be written, those that are held back until a SUBACK included.
+    /// Bytes that wait to be written, including those deferred until a SUBACK.
     pub fn backlog_bytes(&self) -> usize {
-        let receiving = self.cold.as_ref().and_then(|cold| cold.receiving.as_ref());
-        self.len() + receiving.map_or(0, |receiving| receiving.behind_bytes())
+        self.len() + self.try_receiving().map_or(0, |receiving| receiving.deferred.len())
     }
 
     /// The buffer, to append one packet to. The caller appends a whole packet, or truncates the buffer again.
@@ -208,7 +152,7 @@ impl Outbound {
         if self.buf.capacity() == 0 {
             self.buf = pool::take();
         }
-        if self.flags.has(Flags::FRAMED) {
+        if self.status.framing() != Framing::None {
             self.seal();
             self.cold().frame = Some(self.buf.len() as u32);
             self.buf.extend_from_slice(&[0; FRAME_HEADER_MAX]);
@@ -218,9 +162,8 @@ impl Outbound {
 
     /// As [`Outbound::buffer`], for a PUBLISH, which may have to wait for a SUBACK.
     pub fn publish_buffer(&mut self, retained: bool) -> &mut Vec<u8> {
-        let receiving = self.cold.as_ref().and_then(|cold| cold.receiving.as_ref());
-        if receiving.is_some_and(|receiving| receiving.holds_back(retained)) {
-            self.receiving().behind()
+        if self.try_receiving().is_some_and(|receiving| receiving.defers(retained)) {
+            &mut self.receiving().deferred
         } else {
             self.buffer()
         }
@@ -314,8 +257,8 @@ impl Outbound {
 
     /// Appends a Close frame if the connection is a WebSocket.
     pub fn close_frame(&mut self, reason: ReasonCode) {
-        if self.flags.has(Flags::FRAMED) {
-            let [high, low] = close_status(reason).to_be_bytes();
+        if self.status.framing() != Framing::None {
+            let [high, low] = websocket::close_status(reason).to_be_bytes();
             self.append_raw(&[0x88, 2, high, low]); // FIN, close
         }
     }
@@ -323,18 +266,16 @@ impl Outbound {
     /// The client does not keep up: something has to wait.
     pub fn falls_behind(&mut self, now_ms: u64) {
         let since_ms = &mut self.cold().behind_since_ms;
-        if *since_ms == 0 {
-            *since_ms = now_ms;
-        }
+        *since_ms = since_ms.or(NonZeroU64::new(now_ms));
     }
 
     /// Call it when everything is written. Deliveries may still wait for room in the window.
     pub fn may_have_caught_up(&mut self) {
-        let waits = self.flags.has(Flags::WANTS_MORE);
-        if let Some(cold) = self.cold.as_mut().filter(|_| !waits)
-            && cold.sending.as_ref().is_none_or(|sending| sending.waiting.is_empty())
+        if let Some(cold) = &mut self.cold
+            && !cold.wants_more
+            && cold.sending.as_ref().is_none_or(|sending| !sending.has_queued())
         {
-            cold.behind_since_ms = 0;
+            cold.behind_since_ms = None;
         }
     }
 
@@ -348,18 +289,16 @@ impl Outbound {
         replays.filter(|_| !self.is_closing())
     }
 
-    /// Whether a delivery at QoS 1 or 2 could be sent without waiting for others.
-    pub fn has_room_at_once(&self) -> bool {
-        let sending = self.cold.as_ref().and_then(|cold| cold.sending.as_ref());
-        sending.is_none_or(|sending| sending.has_room_at_once(self.receive_maximum))
+    pub fn wants_more(&self) -> bool {
+        self.cold.as_ref().is_some_and(|cold| cold.wants_more)
     }
 
-    /// Whether deliveries that found no room might find it now. Does not look at the outbox.
+    /// Whether deliveries that found no room might find it now. Ignores the size of the outbox.
     pub fn may_resume(&self) -> bool {
-        let sending = self.cold.as_ref().and_then(|cold| cold.sending.as_ref());
+        let has_room =
+            || self.try_sending().is_none_or(|sending| sending.window.has_room(self.receive_maximum));
         // Retained messages at QoS 0 need no room in the window.
-        let has_room = sending.is_none_or(|sending| sending.has_room(self.receive_maximum));
-        self.flags.has(Flags::WANTS_MORE) && (has_room || self.replays().is_some())
+        self.wants_more() && (has_room() || self.replays().is_some())
     }
 
     /// Takes the buffer for writing, and the number of bytes at its front that were already written.
@@ -411,7 +350,7 @@ impl Outbound {
 
     /// Ends all writing, and discards what waits.
     pub fn stop_writing(&mut self) {
-        self.flags.set(Flags::FINISHED);
+        self.status.set_write_state(WriteState::Finished);
         if !matches!(self.stage, Stage::Closing(_)) {
             self.stage = Stage::Closing(None);
         }
@@ -431,14 +370,15 @@ impl Outbound {
             let in_use = cold.head > 0
                 || cold.frame.is_some()
                 || cold.maximum_packet.is_some()
-                || cold.greeting.is_some()
+                || cold.connack.is_some()
                 || cold.sending.is_some()
                 || cold.receiving.is_some()
                 || cold.replays.is_some()
                 || cold.outcome.is_some()
                 || cold.closed_for.is_some()
                 || cold.held
-                || (cold.behind_since_ms > 0 && !is_written);
+                || cold.wants_more
+                || (cold.behind_since_ms.is_some() && !is_written);
             if !in_use {
                 self.cold = None;
             }

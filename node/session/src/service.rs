@@ -105,7 +105,7 @@ pub enum Cause {
 
 /// The broker, as a connection sees it. Called on the thread that owns the connection, never with one of its
 /// locks held, and must not block. What cannot be answered at once is answered later, from any thread, by the
-/// methods of [`Conn`] that are named here.
+/// methods that are named here, on the handles of [`Conn`].
 pub trait Service: Send + Sync + 'static {
     /// Whether a client at this address, in canonical form, may connect at all. Called before anything is
     /// read from the client and before any work for TLS; behind a proxy, once the PROXY header has named the
@@ -120,7 +120,7 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// A step of an enhanced authentication. The first one of a connection comes before `connect`. Answered
-    /// once by [`Conn::authenticated`]. If the connection ends before `connect`, `ended` is not called.
+    /// once by [`Handshake::authenticated`](super::Handshake::authenticated). If the connection ends before `connect`, `ended` is not called.
     fn authenticate(&self, conn: &Arc<Conn>, step: AuthStep<'_>);
 
     /// Authenticates a client by its CONNECT, which names no Authentication Method.
@@ -130,12 +130,12 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// CONNECT of a client that has been authenticated, or need not be; [`Conn::principal`] says who it is.
-    /// Answered once by [`Conn::accept`] or [`Conn::refuse`]. Until then nothing more of the connection is
+    /// Answered once by [`Handshake::accept`](super::Handshake::accept) or [`Handshake::refuse`](super::Handshake::refuse). Until then nothing more of the connection is
     /// processed.
     fn connect(&self, conn: &Arc<Conn>, request: &ConnectRequest<'_>);
 
     /// A PUBLISH. `expiry_s` is its Message Expiry Interval as received (`expires_at_ms` of the publication
-    /// is 0). With a ticket it is answered once by [`Conn::acknowledge`]. QoS 2 of a clean session arrives
+    /// is 0). With a ticket it is answered once by [`Acks::acknowledge`](super::Acks::acknowledge). QoS 2 of a clean session arrives
     /// once per message. That of a persistent session arrives as often as the client sends it; `packet_id`
     /// identifies repeats. Returns the cost in deliveries, which is taken off the publisher's turns.
     fn publish(
@@ -150,25 +150,25 @@ pub trait Service: Send + Sync + 'static {
     /// A publish has been answered. Called for those that are [timed](AckTicket::is_timed), and perhaps twice.
     fn acknowledged(&self, _conn: &Conn, _ticket: AckTicket) {}
 
-    /// PUBREL of a persistent session's QoS 2 publish, answered by [`Conn::released`].
+    /// PUBREL of a persistent session's QoS 2 publish, answered by [`Acks::pubcomp`](super::Acks::pubcomp).
     fn release(&self, conn: &Arc<Conn>, packet_id: u16);
 
-    /// Answered by [`Conn::subscribed`] with one code per item. `subscription_id` 0: none.
+    /// Answered by [`Acks::suback`](super::Acks::suback) with one code per item. `subscription_id` 0: none.
     fn subscribe(&self, conn: &Arc<Conn>, packet_id: u16, subscription_id: u32, items: &[SubscribeItem<'_>]);
 
-    /// Answered by [`Conn::unsubscribed`] with one code per filter.
+    /// Answered by [`Acks::unsuback`](super::Acks::unsuback) with one code per filter.
     fn unsubscribe(&self, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]);
 
     /// The client of a persistent session acknowledged deliveries. Called once per batch that was read, with
-    /// the steps in order. `Received` is answered by [`Conn::received`] once it is recorded.
+    /// the steps in order. `Received` is answered by [`StoredDeliveries::pubrel`](super::StoredDeliveries::pubrel) once it is recorded.
     fn progress(&self, conn: &Arc<Conn>, steps: &[(QueueSeq, DeliveryStep)]);
 
     /// The client refused a delivery of a shared subscription with an error code, which ends the delivery.
     /// Only for clean sessions; [`Service::progress`] reports it for persistent ones.
     fn refused(&self, conn: &Arc<Conn>, delivery: super::Unacknowledged);
 
-    /// There is room (again) for stored deliveries from [`Conn::next_seq`] on, or for
-    /// [`Conn::send_retained`].
+    /// There is room (again) for stored deliveries from [`StoredDeliveries::next_seq`](super::StoredDeliveries::next_seq) on, or for
+    /// [`RetainedDeliveries::send`](super::RetainedDeliveries::send).
     fn wants_more(&self, conn: &Arc<Conn>);
 
     /// The connection is over. Called exactly once for every connection that called `connect`, after all its

@@ -123,11 +123,11 @@ impl Service for FakeService {
             AuthStep::Begin { method: FakeExchange::METHOD, data } => (Box::new(FakeExchange), data),
             AuthStep::Begin { .. } => {
                 let failure = Failure::new(ReasonCode::BadAuthenticationMethod, "another method");
-                return conn.authenticated(Outcome::Failure(failure));
+                return conn.handshake().authenticated(Outcome::Failure(failure));
             }
         };
         let conn = conn.clone();
-        exchange.step(data, Box::new(move |outcome| conn.authenticated(outcome)));
+        exchange.step(data, Box::new(move |outcome| conn.handshake().authenticated(outcome)));
     }
 
     fn connect(&self, conn: &Arc<Conn>, request: &ConnectRequest<'_>) {
@@ -137,10 +137,10 @@ impl Service for FakeService {
         });
         self.conns.lock().push(conn.clone());
         if let Some(reason) = *self.refuse.lock() {
-            conn.refuse(reason);
+            conn.handshake().refuse(reason);
         } else if !self.hold_connect.load(Ordering::Relaxed) {
             let id = if request.client_id.is_empty() { "assigned" } else { request.client_id };
-            conn.accept(Grant { expiry_s: request.expiry_s, ..self.grant(id) });
+            conn.handshake().accept(Grant { expiry_s: request.expiry_s, ..self.grant(id) });
         }
     }
 
@@ -169,13 +169,13 @@ impl Service for FakeService {
         for (subscriber, granted) in &*self.subscribers.lock() {
             let qos = publication.qos.min(*granted);
             let delivery = Delivery { publication, qos, retain: false, subscription_ids: &[], share: None };
-            subscriber.deliver(&delivery, &shared, self.clock_ms());
+            subscriber.deliveries().deliver(&delivery, &shared, self.clock_ms());
         }
         if let Some(ticket) = ticket {
             if self.hold_acks.load(Ordering::Relaxed) {
                 self.tickets.lock().push((conn.clone(), ticket));
             } else {
-                conn.acknowledge(ticket, ReasonCode::Success);
+                conn.acks().acknowledge(ticket, ReasonCode::Success);
             }
         }
         self.subscribers.lock().len() + self.cost.load(Ordering::Relaxed)
@@ -184,7 +184,7 @@ impl Service for FakeService {
     fn release(&self, conn: &Arc<Conn>, packet_id: u16) {
         self.note(|| format!("release {packet_id}"));
         if !self.hold_answers.load(Ordering::Relaxed) {
-            conn.released(packet_id, ReasonCode::Success);
+            conn.acks().pubcomp(packet_id, ReasonCode::Success);
         }
     }
 
@@ -196,13 +196,13 @@ impl Service for FakeService {
         if !self.hold_answers.load(Ordering::Relaxed) {
             let codes: Vec<_> = items.iter().map(|item| ReasonCode::granted(item.options.qos)).collect();
             self.subscribers.lock().push((conn.clone(), items[0].options.qos));
-            conn.subscribed(packet_id, &codes);
+            conn.acks().suback(packet_id, &codes);
         }
     }
 
     fn unsubscribe(&self, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]) {
         self.note(|| format!("unsubscribe {packet_id} {filters:?}"));
-        conn.unsubscribed(packet_id, &vec![ReasonCode::Success; filters.len()]);
+        conn.acks().unsuback(packet_id, &vec![ReasonCode::Success; filters.len()]);
     }
 
     fn progress(&self, _: &Arc<Conn>, steps: &[(QueueSeq, DeliveryStep)]) {
@@ -372,7 +372,7 @@ impl Harness {
         let publication = publication(topic, payload, qos, expires_at_ms);
         let delivery =
             Delivery { publication: &publication, qos, retain: false, subscription_ids: &[], share: None };
-        self.conn.deliver(&delivery, &Copies::default(), self.service.clock_ms())
+        self.conn.deliveries().deliver(&delivery, &Copies::default(), self.service.clock_ms())
     }
 
     pub fn count(&self, metric: Metric) -> u64 {

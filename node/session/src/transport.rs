@@ -73,7 +73,7 @@ pub trait Transport: Send + Sync + 'static {
     /// Writes as many bytes as it can without blocking.
     ///
     /// # Errors
-    /// `WouldBlock`: nothing was written. The owner calls [`Conn::writable`](super::Conn::writable) when it
+    /// `WouldBlock`: nothing was written. The owner calls [`Writer::writable`](super::Writer::writable) when it
     /// is worth trying again. Any other error ends the connection.
     fn write(&self, bytes: &[u8]) -> io::Result<usize>;
 

@@ -120,7 +120,7 @@ impl Service for Echo {
             }
         };
         let conn = conn.clone();
-        exchange.step(data, Box::new(move |outcome| conn.authenticated(outcome)));
+        exchange.step(data, Box::new(move |outcome| conn.handshake().authenticated(outcome)));
     }
 
     fn connect(&self, conn: &Arc<Conn>, request: &ConnectRequest<'_>) {
@@ -128,7 +128,7 @@ impl Service for Echo {
         let assigned = request.client_id.is_empty();
         let client_id = if assigned { "assigned".into() } else { request.client_id.into() };
         // Never persistent: how acknowledgements are recorded would depend on the batches.
-        conn.accept(Grant {
+        conn.handshake().accept(Grant {
             client_id,
             assigned,
             incarnation: 1,
@@ -158,10 +158,10 @@ impl Service for Echo {
                 subscription_ids: &[1],
                 share: None,
             };
-            conn.deliver(&delivery, &Copies::default(), 0);
+            conn.deliveries().deliver(&delivery, &Copies::default(), 0);
         }
         if let Some(ticket) = ticket {
-            conn.acknowledge(ticket, ReasonCode::Success);
+            conn.acks().acknowledge(ticket, ReasonCode::Success);
         }
         usize::from(granted.is_some())
     }
@@ -174,13 +174,13 @@ impl Service for Echo {
         self.note(format!("{packet_id} {subscription_id} {items:?}"));
         self.seen.lock().granted = items.iter().map(|item| item.options.qos).max();
         let codes: Vec<_> = items.iter().map(|item| ReasonCode::granted(item.options.qos)).collect();
-        conn.subscribed(packet_id, &codes);
+        conn.acks().suback(packet_id, &codes);
     }
 
     fn unsubscribe(&self, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]) {
         self.note(format!("{packet_id} {filters:?}"));
         self.seen.lock().granted = None;
-        conn.unsubscribed(packet_id, &vec![ReasonCode::Success; filters.len()]);
+        conn.acks().unsuback(packet_id, &vec![ReasonCode::Success; filters.len()]);
     }
 
     fn progress(&self, _: &Arc<Conn>, steps: &[(QueueSeq, DeliveryStep)]) {
@@ -276,8 +276,8 @@ impl Transcript {
         if !lingers {
             batch_writes(|| inbound.end(&conn));
         }
-        conn.flush();
-        conn.cut();
+        conn.writer().flush();
+        conn.writer().abort();
         let seen = std::mem::take(&mut *echo.seen.lock());
         let sent = std::mem::take(&mut *wire.sent.lock());
         Self { seen, sent, version, fault }

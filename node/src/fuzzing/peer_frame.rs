@@ -46,7 +46,7 @@ impl Layer for Delivering<'_> {
         let qos = publication.qos;
         let share = Some(GroupDelivery { group: 1, moves: 0 });
         let delivery = Delivery { publication, qos, retain: false, subscription_ids: &[], share };
-        conn.deliver(&delivery, &Copies::default(), 0);
+        conn.deliveries().deliver(&delivery, &Copies::default(), 0);
         flow
     }
 }

@@ -174,7 +174,7 @@ impl Service for ScriptedBroker {
                 known.requests.push(Request::Dismiss);
             }
         });
-        drop(conn.take_unacknowledged());
+        drop(conn.deliveries().take_unacknowledged());
     }
 
     /// May be called with the connection locked.
@@ -327,7 +327,7 @@ impl Run {
                         stored.received = true;
                     }
                 }
-                self.conn.received(&recorded);
+                self.conn.stored().pubrel(&recorded);
             }
             26 => self.pass_time(u64::from(source.u16()) << argument),
             27 => {
@@ -339,7 +339,7 @@ impl Run {
             28 => self.wire.room.store(usize::from(source.u8()), Ordering::Relaxed),
             29 | 30 => {
                 self.wire.room.store(usize::MAX, Ordering::Relaxed);
-                self.conn.writable();
+                self.conn.writer().writable();
             }
             _ => {
                 let why = if argument > 3 { Cause::TakenOver } else { Cause::Server };
@@ -380,7 +380,7 @@ impl Run {
     fn answer_authentication(&mut self, argument: u8) -> bool {
         let Some(exchange) = self.broker.known.lock().verifying.take() else { return false };
         let data = vec![argument; usize::from(argument)];
-        self.conn.authenticated(match argument {
+        self.conn.handshake().authenticated(match argument {
             0..=3 => Outcome::success(data, Principal::new("ann", "fake")),
             4 | 5 => Outcome::Continue { data, exchange },
             6 => Outcome::success(data, Principal::new("bob", "fake")),
@@ -394,10 +394,10 @@ impl Run {
             return;
         }
         if argument > 6 {
-            self.conn.refuse(ReasonCode::NotAuthorized);
+            self.conn.handshake().refuse(ReasonCode::NotAuthorized);
             return;
         }
-        self.conn.accept(Grant {
+        self.conn.handshake().accept(Grant {
             client_id: CLIENT.into(),
             assigned: false,
             incarnation: 1,
@@ -417,7 +417,7 @@ impl Run {
             let at = at % owed.len();
             owed.remove(at)
         };
-        self.conn.acknowledge(ticket, VERDICTS[usize::from(verdict) % VERDICTS.len()]);
+        self.conn.acks().acknowledge(ticket, VERDICTS[usize::from(verdict) % VERDICTS.len()]);
     }
 
     fn answer_request(&mut self, at: usize) {
@@ -430,13 +430,13 @@ impl Run {
             requests.remove(at)
         };
         match request {
-            Request::Subscribe(id, codes) => self.conn.subscribed(id, &codes),
-            Request::Unsubscribe(id, n) => self.conn.unsubscribed(id, &vec![ReasonCode::Success; n]),
-            Request::Release(id) => self.conn.released(id, ReasonCode::Success),
+            Request::Subscribe(id, codes) => self.conn.acks().suback(id, &codes),
+            Request::Unsubscribe(id, n) => self.conn.acks().unsuback(id, &vec![ReasonCode::Success; n]),
+            Request::Release(id) => self.conn.acks().pubcomp(id, ReasonCode::Success),
             Request::Dismiss => {
                 self.conn.disconnect_recorded();
                 if self.wire.room.load(Ordering::Relaxed) == usize::MAX {
-                    self.conn.flush();
+                    self.conn.writer().flush();
                     assert!(self.wire.finished.load(Ordering::Relaxed), "still open after being dismissed");
                 }
             }
@@ -455,7 +455,7 @@ impl Run {
             share: (argument > 5).then_some(GroupDelivery { group: 1, moves: 0 }),
         };
         let now_ms = self.broker.clock_ms();
-        self.conn.deliver(&delivery, &Copies::default(), now_ms);
+        self.conn.deliveries().deliver(&delivery, &Copies::default(), now_ms);
     }
 
     fn deliver_stored(&mut self, source: &mut Source<'_>, argument: u8) {
@@ -483,9 +483,9 @@ impl Run {
                 known.resumed.insert(seq);
             }
             known.stored.insert(seq, stored);
-            known.stored.range(self.conn.next_seq()..).map(|(_, stored)| stored.clone()).collect()
+            known.stored.range(self.conn.stored().next_seq()..).map(|(_, stored)| stored.clone()).collect()
         };
-        let taken = self.conn.deliver_stored(&page, now_ms);
+        let taken = self.conn.stored().deliver(&page, now_ms);
         assert!(taken <= page.len());
     }
 
@@ -503,13 +503,13 @@ impl Run {
     /// Closes the connection if it is still open, and checks what was sent.
     fn finish(mut self) {
         self.settle(Flow::Over);
-        self.conn.flush();
+        self.conn.writer().flush();
         self.wire.room.store(usize::MAX, Ordering::Relaxed);
-        self.conn.writable();
+        self.conn.writer().writable();
         while !self.broker.known.lock().requests.is_empty() {
             self.answer_request(0);
         }
-        self.conn.cut();
+        self.conn.writer().abort();
         let known = self.broker.known.lock();
         assert_eq!(known.ended, known.connects);
         assert!(known.connects <= 1);

@@ -66,7 +66,7 @@ fn connections(machine: &Machine) -> Option<String> {
     WATCHERS.iter().find_map(|(name, _)| {
         let backlog = member.broker.clients().get(name)?.backlog();
         let over = backlog.in_flight > u32::from(limits.inflight_max)
-            || backlog.waiting > limits.queue_max as usize
+            || backlog.queued > limits.queue_max as usize
             || backlog.outbox_bytes > 4 * limits.outbox_max_bytes as usize;
         over.then(|| format!("bounds: {} holds {backlog:?} for {name}", machine.host()))
     })

@@ -513,7 +513,7 @@ impl Client {
     pub fn lose(&mut self) {
         self.over = true;
         batch_writes(|| self.inbound.end(&self.conn));
-        self.conn.flush();
+        self.conn.writer().flush();
     }
 
     /// The packets received since the last call, as text.

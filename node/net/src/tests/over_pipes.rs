@@ -100,7 +100,7 @@ async fn a_connack_that_takes_its_time() {
     bytes.extend([0xC0, 0]);
     c.send(&bytes).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    c.service.conn().accept(c.service.grant("c"));
+    c.service.conn().handshake().accept(c.service.grant("c"));
     assert_eq!(c.read(6).await, ["CONNACK 00", "PINGRESP"]);
     drop(c.stream);
     c.task.await.expect("ends");

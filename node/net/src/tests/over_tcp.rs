@@ -197,7 +197,7 @@ fn an_answer_from_another_thread() {
     running.until("the broker is asked", |r| !r.service.conns.lock().is_empty());
     // Sent while the connection is not read.
     stream.write_all(&[0xC0, 0]).expect("buffered");
-    running.service.conn().accept(running.service.grant("c"));
+    running.service.conn().handshake().accept(running.service.grant("c"));
     assert_eq!(read_packets(&mut stream, 3, Version::V311), ["CONNACK 00", "PINGRESP", "PINGRESP"]);
 }
 
@@ -213,7 +213,7 @@ fn connack_is_written_after_the_client_has_closed_its_side() {
     running.until("the broker is asked", |r| !r.service.conns.lock().is_empty());
     // The thread that answers writes late: the loop has seen the end of the stream before.
     let turn = WriteBatch::begin();
-    running.service.conn().accept(running.service.grant("c"));
+    running.service.conn().handshake().accept(running.service.grant("c"));
     running.until("the connection is over", |r| r.context.counters.get(Metric::Sockets) == 0);
     drop(turn);
     assert_eq!(packets(&read_end(&mut stream), Version::V311), ["CONNACK 00"]);
@@ -234,18 +234,19 @@ fn authentications_answered_from_another_thread() {
     let conn = asked();
     // Sent while the connection is not read.
     stream.write_all(&auth(ReasonCode::ContinueAuthentication)).expect("buffered");
-    conn.authenticated(Outcome::Continue { data: b"now".to_vec(), exchange: Box::new(FakeExchange) });
+    conn.handshake()
+        .authenticated(Outcome::Continue { data: b"now".to_vec(), exchange: Box::new(FakeExchange) });
     assert_eq!(read_packets(&mut stream, 1, Version::V5), ["AUTH 18 fake now"]);
-    asked().authenticated(FakeExchange::success("ann"));
+    asked().handshake().authenticated(FakeExchange::success("ann"));
     assert_eq!(read_packets(&mut stream, 1, Version::V5), ["CONNACK 00 fake welcome"]);
     stream.write_all(&auth(ReasonCode::ReAuthenticate)).expect("reads");
     let conn = asked();
     stream.write_all(&[0xC0, 0]).expect("reads");
     assert_eq!(read_packets(&mut stream, 1, Version::V5), ["PINGRESP"]);
-    conn.authenticated(FakeExchange::success("ann"));
+    conn.handshake().authenticated(FakeExchange::success("ann"));
     assert_eq!(read_packets(&mut stream, 1, Version::V5), ["AUTH 00 fake welcome"]);
     stream.write_all(&auth(ReasonCode::ReAuthenticate)).expect("reads");
-    asked().authenticated(Outcome::Failure(FakeExchange::REFUSED));
+    asked().handshake().authenticated(Outcome::Failure(FakeExchange::REFUSED));
     assert_eq!(packets(&read_end(&mut stream), Version::V5), ["DISCONNECT 87"]);
 }
 
@@ -263,7 +264,7 @@ fn a_client_that_is_lost_before_connack() {
     running.until("the broker is told", |r| {
         r.service.calls.lock().last().is_some_and(|call| call == "ended Lost")
     });
-    assert!(!conn.accept(running.service.grant("c")));
+    assert!(!conn.handshake().accept(running.service.grant("c")));
     running.until("nothing is left", |r| r.context.counters.get(Metric::Handshakes) == 0);
 }
 
@@ -330,7 +331,7 @@ fn the_keep_alive_runs_again_when_the_connection_is_read_again() {
     running.until("the broker is asked", |r| {
         r.service.calls.lock().last().is_some_and(|call| call.starts_with("subscribe"))
     });
-    running.service.conn().subscribed(1, &[ReasonCode::Success]);
+    running.service.conn().acks().suback(1, &[ReasonCode::Success]);
     running.until("the publish follows", |r| r.service.published.load(Ordering::Relaxed) == 1);
     assert_eq!(packets(&read_end(&mut stream), Version::V5), ["SUBACK 1", "DISCONNECT 8d"]);
 }

@@ -222,7 +222,7 @@ fn a_close_frame_waits_for_packets_that_wait_for_connack() {
     let stream = websocket.get_mut();
     stream.write_all(&[frame(0x82, &packets), frame(0x88, &[0x03, 0xE9])].concat()).expect("reads");
     running.until("the broker is asked", |r| !r.service.conns.lock().is_empty());
-    running.service.conn().accept(running.service.grant("ws"));
+    running.service.conn().handshake().accept(running.service.grant("ws"));
     let mut rest = Vec::new();
     stream.read_to_end(&mut rest).expect("a clean end");
     let (packets, close) = rest.split_at(rest.len() - 4);
@@ -288,7 +288,7 @@ fn a_slow_client_gets_everything_and_a_close_frame() {
         let qos = QoS::AtMostOnce;
         let delivery =
             Delivery { publication: &publication, qos, retain: false, subscription_ids: &[], share: None };
-        assert_eq!(conn.deliver(&delivery, &Copies::default(), 0), Delivered::Sent);
+        assert_eq!(conn.deliveries().deliver(&delivery, &Copies::default(), 0), Delivered::Sent);
     }
     websocket.send(Message::binary(vec![0xC0, 0])).expect("reads");
     websocket.close(None).expect("reads");

@@ -111,7 +111,7 @@ impl WebSocket {
                     continue;
                 }
                 Ok(Event::Ping(ping)) => {
-                    conn.append_raw(&control_frame(frame::PONG, ping.payload()));
+                    conn.websocket().append_raw(&control_frame(frame::PONG, ping.payload()));
                     pinged = true;
                     continue;
                 }
@@ -133,7 +133,7 @@ impl WebSocket {
             return flow;
         }
         self.state = State::Over;
-        conn.websocket_closed(&close_frame(last.unwrap_or_else(|violation| Some(violation.status))));
+        conn.websocket().closed(&close_frame(last.unwrap_or_else(|violation| Some(violation.status))));
         if flow != Flow::Open {
             return flow;
         }
@@ -153,7 +153,7 @@ impl WebSocket {
         while let Some(event) = reader.next(&mut bytes) {
             if matches!(event, Ok(Event::Close(_)) | Err(_)) {
                 self.state = State::Over;
-                conn.websocket_closed(&[]);
+                conn.websocket().closed(&[]);
                 return;
             }
         }
@@ -187,12 +187,12 @@ impl WebSocket {
         let request = std::mem::take(request);
         match answer {
             Ok(response) => {
-                conn.append_raw(response.as_bytes());
-                conn.set_framed();
+                conn.websocket().append_raw(response.as_bytes());
+                conn.websocket().upgraded();
                 self.state = State::Open(FrameReader::new(self.message_max));
             }
             Err(refusal) => {
-                conn.websocket_closed(refusal.response(&request).as_bytes());
+                conn.websocket().closed(refusal.response(&request).as_bytes());
                 self.state = match refusal {
                     Refusal::ORIGIN => State::Unwelcome(upgrade::shown_origin(&request)),
                     _ => State::Over,

@@ -9,7 +9,7 @@ use state::Incarnation;
 use zeroize::Zeroizing;
 
 use super::{Inbound, Phase};
-use crate::proof::Proof;
+use crate::handshake::Proof;
 use crate::{AuthStep, AuthenticationWait, Conn, Limits, Metric, Reason};
 
 /// [MQTT-3.1.2-30]
@@ -165,7 +165,7 @@ impl Inbound {
         if !matches!(authentication.stage, Stage::Ours) {
             return;
         }
-        let Some(outcome) = conn.take_outcome() else { return };
+        let Some(outcome) = conn.handshake().take_outcome() else { return };
         match *outcome {
             Outcome::Continue { data, exchange } => {
                 authentication.stage = Stage::Theirs(exchange);
@@ -198,7 +198,7 @@ impl Inbound {
                 {
                     rare.authentication = None;
                 }
-                conn.set_identity(principal, proof);
+                conn.handshake().set_identity(principal, proof);
                 self.expire_after(valid_for_ms, now_ms);
                 // It was decoded before, so this succeeds.
                 if let Ok(Packet::Connect(connect)) = mqtt::decode(&packet, None) {
@@ -212,7 +212,7 @@ impl Inbound {
     fn send_auth(&mut self, conn: &Arc<Conn>, reason: ReasonCode, data: &[u8]) {
         let Some(Authentication { method: Some(method), .. }) = self.authentication() else { return };
         let data = (!data.is_empty()).then_some(data);
-        if !conn.send_auth(&Auth { reason, method: Some(method), data, ..Auth::default() }) {
+        if !conn.handshake().send_auth(&Auth { reason, method: Some(method), data, ..Auth::default() }) {
             let what = "an AUTH above the client's maximum packet size";
             self.turn_away(conn, Failure::new(ReasonCode::ImplementationSpecificError, what));
         }

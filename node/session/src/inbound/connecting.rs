@@ -6,7 +6,7 @@ use mqtt::{Connect, DecodeError, ReasonCode, Version, topic};
 
 use super::{Inbound, Phase};
 use crate::overload::Level;
-use crate::{AuthenticationWait, Conn, ConnectRequest, Event, LogIn, Reason, WillRequest};
+use crate::{AuthenticationWait, Conn, ConnectRequest, Event, LogIn, Metric, Reason, WillRequest};
 
 impl Inbound {
     pub(super) fn connect(
@@ -43,14 +43,18 @@ impl Inbound {
             && (connect.keep_alive_s == 0 || connect.keep_alive_s > keep_alive_max_s);
         self.keep_alive_s = if capped { keep_alive_max_s } else { connect.keep_alive_s };
         self.expires_at_once = connect.session_expiry_s == 0;
-        conn.record_connect(connect, capped.then_some(keep_alive_max_s));
+        conn.handshake().record_connect(connect, capped.then_some(keep_alive_max_s));
         if let Some(text) = refusal_text(conn) {
             let elsewhere = conn.context().pressure.elsewhere().filter(|_| is_v5);
             let code = match elsewhere {
                 Some(_) => ReasonCode::UseAnotherServer,
                 None => ReasonCode::QuotaExceeded,
             };
-            conn.refuse(Reason { code, text: Some(text), server_reference: elsewhere.as_deref() });
+            conn.handshake().refuse(Reason {
+                code,
+                text: Some(text),
+                server_reference: elsewhere.as_deref(),
+            });
             self.sync_phase(conn, now_ms);
             return Ok(());
         }
@@ -114,11 +118,14 @@ impl Inbound {
 
 /// Why no more clients are accepted, if so. Checked before authentication, which costs more than the refusal.
 fn refusal_text(conn: &Conn) -> Option<&'static str> {
-    if conn.context().service.is_draining() {
+    let context = conn.context();
+    if context.service.is_draining() {
         Some("this node is draining")
-    } else if conn.context().pressure.level() >= Level::Refuse {
+    } else if context.pressure.level() >= Level::Refuse {
         Some("this node is overloaded")
-    } else if conn.has_room() {
+    } else if context.counters.get(Metric::Connections) < u64::from(context.limits().connections_max)
+        && !conn.transport.is_full()
+    {
         None
     } else {
         Some("this node has reached its limit of clients")

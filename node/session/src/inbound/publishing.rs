@@ -43,7 +43,7 @@ impl Inbound {
         admission::check_topic(topic, limits)?;
         let ticket = match publish.qos {
             QoS::AtMostOnce => None,
-            qos => match conn.receive(publish.packet_id, qos == QoS::ExactlyOnce) {
+            qos => match conn.acks().receive(publish.packet_id, qos == QoS::ExactlyOnce) {
                 Receive::New { ticket, check_stall } => {
                     batch.check_stall |= check_stall;
                     Some(ticket)
@@ -66,7 +66,7 @@ impl Inbound {
         if let Err(fault) = admission::check_format(&publish.properties, publish.payload, limits) {
             // QoS 0 has no acknowledgement that could carry the error.
             let Some(ticket) = ticket else { return Err(fault) };
-            conn.acknowledge(ticket, fault.reason);
+            conn.acks().acknowledge(ticket, fault.reason);
             return Ok(());
         }
         let properties = publish.forward_properties();
@@ -82,7 +82,7 @@ impl Inbound {
         let service = &conn.context().service;
         let made = service.publish(conn, &publication, publish.expiry_s, ticket, publish.packet_id);
         self.spend(made);
-        batch.check_stall |= conn.has_too_many_publishes();
+        batch.check_stall |= conn.backpressure().has_too_many_publishes();
         Ok(())
     }
 

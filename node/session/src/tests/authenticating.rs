@@ -113,7 +113,7 @@ fn a_busy_or_unavailable_verifier_does_not_count_as_a_failure() {
     for reason in [ReasonCode::ServerBusy, ReasonCode::ServerUnavailable] {
         let mut h = Harness::new(Limits::default());
         h.connect(&connect("late"));
-        h.conn.authenticated(Outcome::Failure(Failure::new(reason, "later")));
+        h.conn.handshake().authenticated(Outcome::Failure(Failure::new(reason, "later")));
         assert_eq!(broken(h.inbound.attend(&h.conn, 5)), reason);
         assert_eq!(h.count(Metric::AuthenticationFailures), 0);
         assert_eq!(h.context.counters.connects_refused().collect::<Vec<_>>(), [(reason as u8, 1)]);
@@ -128,14 +128,14 @@ fn a_mechanism_may_answer_later() {
     assert_eq!(h.send(&answer("i am ann")), Flow::Held);
     assert!(h.take().is_empty());
     let exchange = Box::new(FakeExchange);
-    h.conn.authenticated(Outcome::Continue { data: b"now".to_vec(), exchange });
+    h.conn.handshake().authenticated(Outcome::Continue { data: b"now".to_vec(), exchange });
     assert!(h.transport.wakes.load(Ordering::Relaxed) > 0);
     assert_eq!(h.inbound.attend(&h.conn, 5), Flow::Open);
     assert_eq!(h.take(), ["AUTH 18 fake now", "CONNACK 00 fake welcome"]);
 
     let mut h = Harness::new(Limits::default());
     h.connect(&connect("late"));
-    h.conn.authenticated(Outcome::Failure(FakeExchange::REFUSED));
+    h.conn.handshake().authenticated(Outcome::Failure(FakeExchange::REFUSED));
     assert_eq!(broken(h.inbound.attend(&h.conn, 5)), ReasonCode::NotAuthorized);
     assert_eq!(h.take(), ["CONNACK 87"]);
 
@@ -143,7 +143,7 @@ fn a_mechanism_may_answer_later() {
     let mut h = Harness::new(Limits::default());
     h.connect(&connect("late"));
     h.inbound.end(&h.conn);
-    h.conn.authenticated(FakeExchange::success("ann"));
+    h.conn.handshake().authenticated(FakeExchange::success("ann"));
     assert_eq!(h.inbound.attend(&h.conn, 5), Flow::Over);
     assert!(h.take().is_empty());
     assert_eq!(h.service.take_calls(), ["begin fake late"]);
@@ -169,7 +169,7 @@ fn only_auth_and_disconnect_may_precede_connack() {
         bytes.extend_from_slice(early);
         assert_eq!(broken(h.send(&bytes)), ReasonCode::ProtocolError);
         assert_eq!(h.take(), ["CONNACK 82"]);
-        assert!(!h.conn.accept(h.service.grant("c")));
+        assert!(!h.conn.handshake().accept(h.service.grant("c")));
         h.inbound.end(&h.conn);
         assert_eq!(h.service.take_calls().last().map(String::as_str), Some("ended Lost"));
     }
@@ -261,7 +261,7 @@ fn re_authentication_does_not_hold_up_other_packets() {
     // Messages pass in both directions.
     h.send(&publish_bytes(Version::V5, "t", b"x", QoS::AtLeastOnce, 5));
     h.deliver("d", b"y", QoS::AtMostOnce, 0);
-    h.conn.flush();
+    h.conn.writer().flush();
     assert_eq!(h.take(), ["PUBACK 5 00", "PUBLISH d y q0 id 0"]);
     assert_eq!(h.send(&answer("i am ann")), Flow::Open);
     assert_eq!(h.take(), ["AUTH 00 fake welcome"]);
@@ -281,9 +281,9 @@ fn re_authentication_that_is_answered_later() {
     assert_eq!(h.send(&again("late")), Flow::Open);
     h.send(&PINGREQ);
     assert_eq!(h.take(), ["PINGRESP"]);
-    h.conn.authenticated(FakeExchange::success("ann"));
+    h.conn.handshake().authenticated(FakeExchange::success("ann"));
     assert_eq!(h.inbound.attend(&h.conn, 5), Flow::Open);
-    h.conn.flush();
+    h.conn.writer().flush();
     assert_eq!(h.take(), ["AUTH 00 fake welcome"]);
     // The client answers before it is asked.
     assert_eq!(h.send(&again("late")), Flow::Open);

@@ -86,7 +86,7 @@ proptest! {
         h.service.hold_connect.store(true, Ordering::Relaxed);
         h.service.hold_answers.store(true, Ordering::Relaxed);
         if framed {
-            h.conn.set_framed();
+            h.conn.websocket().upgraded();
         }
         h.connect(&Connect { client_id: "c", ..Connect::new(version) });
         if blocked {
@@ -101,10 +101,10 @@ proptest! {
                 Event::Accept if answered => continue,
                 Event::Accept => {
                     answered = true;
-                    h.conn.accept(h.service.grant("c"));
+                    h.conn.handshake().accept(h.service.grant("c"));
                     h.inbound.attend(&h.conn, 0);
                 }
-                Event::Refuse => h.conn.refuse(ReasonCode::NotAuthorized),
+                Event::Refuse => h.conn.handshake().refuse(ReasonCode::NotAuthorized),
                 Event::Close(cause) => h.conn.close(cause, ReasonCode::ServerShuttingDown),
                 // Before CONNACK it would have to wait.
                 Event::ClientDisconnects if state == State::Connecting => continue,
@@ -114,7 +114,7 @@ proptest! {
                 Event::DisconnectRecorded => h.conn.disconnect_recorded(),
                 Event::ClientClosesWebSocket if !framed => continue,
                 Event::ClientClosesWebSocket => {
-                    h.conn.websocket_closed(&[0x88, 0]);
+                    h.conn.websocket().closed(&[0x88, 0]);
                     client_closed = true;
                 }
                 Event::ClientIsLost => h.inbound.end(&h.conn),
@@ -133,7 +133,7 @@ proptest! {
         let ends: Vec<_> = calls.iter().filter(|call| call.starts_with("ended")).collect();
         prop_assert_eq!(ends, [told.unwrap_or("ended Lost")]);
         h.transport.room.store(usize::MAX, Ordering::Relaxed);
-        h.conn.writable();
+        h.conn.writer().writable();
         let bytes = h.transport.bytes.lock().clone();
         let (payload, controls) = if framed { unframe(&bytes) } else { (bytes, Vec::new()) };
         prop_assert_eq!(packets(&payload, version), expected);
@@ -154,7 +154,7 @@ fn the_notice_comes_before_the_end() {
             while h.deliver("t", b"0123456789", QoS::AtMostOnce, 0) == Delivered::Sent {}
             h.conn.replace(Some(&notice));
             h.transport.room.store(usize::MAX, Ordering::Relaxed);
-            h.conn.writable();
+            h.conn.writer().writable();
             let sent = h.take();
             let end: &[&str] = match version {
                 Version::V5 => &["PUBLISH notice bye q0 id 0", "DISCONNECT 8e"],

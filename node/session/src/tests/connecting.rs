@@ -31,7 +31,7 @@ fn accepted_at_once() {
     assert_eq!(flow, Flow::Open);
     assert_eq!(h.service.take_calls(), ["connect c vV5 expiry 0"]);
     assert_eq!(h.take(), ["CONNACK 00"]);
-    assert_eq!((h.conn.client(), h.conn.incarnation()), ("c", 7));
+    assert_eq!((h.conn.client(), h.conn.incarnation()), ("c", Some(7)));
     assert_eq!(h.count(Metric::Connections), 1);
     h.inbound.end(&h.conn);
     h.inbound.end(&h.conn);
@@ -72,8 +72,8 @@ fn a_client_counts_before_it_has_its_connack() {
     let h = Harness::new(Limits::default());
     let transport = Arc::new(Counting(h.context.clone(), AtomicU64::new(0)));
     let conn = Conn::new(transport.clone());
-    conn.record_connect(&Connect::new(Version::V5), None);
-    assert!(conn.accept(h.service.grant("c")));
+    conn.handshake().record_connect(&Connect::new(Version::V5), None);
+    assert!(conn.handshake().accept(h.service.grant("c")));
     assert_eq!(transport.1.load(Ordering::Relaxed), 1);
 }
 
@@ -83,8 +83,8 @@ fn with_held_connack() -> (Harness, Arc<Conn>) {
     h.service.hold_connect.store(true, Ordering::Relaxed);
     h.connect(&Connect { client_id: "c", ..Connect::new(Version::V5) });
     let conn = h.service.conn();
-    conn.hold_output();
-    assert!(conn.accept(h.service.grant("c")));
+    conn.handshake().hold_output();
+    assert!(conn.handshake().accept(h.service.grant("c")));
     (h, conn)
 }
 
@@ -94,7 +94,7 @@ fn connack_can_wait_for_what_has_to_be_ready() {
     assert_eq!(h.inbound.attend(&conn, 5), Flow::Open);
     h.send(&[0xC0, 0]);
     assert_eq!(h.take(), [""; 0]);
-    conn.release_output();
+    conn.handshake().release_output();
     assert_eq!(h.take(), ["CONNACK 00", "PINGRESP"]);
     h.send(&[0xC0, 0]);
     assert_eq!(h.take(), ["PINGRESP"]);
@@ -108,7 +108,7 @@ fn packets_behind_connect_are_processed_next_if_it_is_answered_just_after_they_w
     h.connect(&Connect { client_id: "c", ..Connect::new(Version::V5) });
     h.send(&[0xC0, 0]);
     let conn = h.service.conn();
-    conn.accept(h.service.grant("c"));
+    conn.handshake().accept(h.service.grant("c"));
     assert_eq!(h.inbound.answered(&conn, 5), Flow::Yield);
     assert_eq!(h.inbound.feed(&conn, &[], 5), Flow::Open);
     assert_eq!(h.take(), ["CONNACK 00", "PINGRESP"]);
@@ -124,7 +124,7 @@ fn a_connack_that_waits_is_sent_when_the_connection_closes() {
 #[test]
 fn a_connack_that_waits_is_given_up_with_the_lease() {
     let (mut h, conn) = with_held_connack();
-    conn.give_up(ReasonCode::UnspecifiedError, "no lease");
+    conn.acks().fail_pending(ReasonCode::UnspecifiedError, "no lease");
     assert_eq!(h.take(), ["CONNACK 00", "DISCONNECT 8b"]);
 }
 
@@ -162,7 +162,7 @@ fn packets_that_arrive_before_connack_wait() {
     assert_eq!(h.send(&[0xC0, 0, 0xC0]), Flow::Held);
     assert_eq!(h.send(&[0]), Flow::Held);
     assert!(h.take().is_empty());
-    assert!(h.conn.accept(h.service.grant("c")));
+    assert!(h.conn.handshake().accept(h.service.grant("c")));
     assert_eq!(h.take(), ["CONNACK 00"]);
     assert!(h.transport.wakes.load(Ordering::Relaxed) > 0);
     assert_eq!(h.inbound.attend(&h.conn, 5), Flow::Open);
@@ -176,8 +176,8 @@ fn an_answer_to_an_ended_connection_has_no_effect() {
     h.connect(&Connect { client_id: "c", ..Connect::new(Version::V5) });
     h.inbound.end(&h.conn);
     assert_eq!(h.service.take_calls(), ["connect c vV5 expiry 0", "ended Lost"]);
-    assert!(!h.conn.accept(h.service.grant("c")));
-    h.conn.refuse(ReasonCode::NotAuthorized);
+    assert!(!h.conn.handshake().accept(h.service.grant("c")));
+    h.conn.handshake().refuse(ReasonCode::NotAuthorized);
     assert!(h.take().is_empty());
     assert_eq!(h.count(Metric::Connections), 0);
 }

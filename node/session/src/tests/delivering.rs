@@ -82,7 +82,7 @@ fn the_window_and_the_queue_behind_it() {
     ack(&mut h, Ack::Pub, 1, OK);
     ack(&mut h, Ack::Pub, 3, OK);
     assert_eq!(h.take(), ["PUBLISH t 3 q1 id 4", "PUBLISH t 4 q1 id 5"]);
-    assert_eq!(h.conn.backlog().waiting, 0);
+    assert_eq!(h.conn.backlog().queued, 0);
 }
 
 #[test]
@@ -166,14 +166,14 @@ fn aliases_go_to_the_first_topics() {
 fn stored_deliveries_are_sent_once_and_in_order() {
     let mut h = Harness::connected(Version::V5, Limits { inflight_max: 3, ..Limits::default() }, true);
     let items: Vec<Stored> = (0..5).map(|seq| stored(seq, &[b'a' + seq as u8], QoS::AtLeastOnce)).collect();
-    assert_eq!(h.conn.deliver_stored(&items[..2], 0), 2);
+    assert_eq!(h.conn.stored().deliver(&items[..2], 0), 2);
     // Another thread read the queue at the same time.
-    assert_eq!(h.conn.deliver_stored(&items, 0), 3);
-    assert_eq!((h.conn.next_seq(), h.conn.sent_upto()), (3, 3));
+    assert_eq!(h.conn.stored().deliver(&items, 0), 3);
+    assert_eq!(h.conn.stored().next_seq(), 3);
     assert_eq!(h.take(), ["PUBLISH s a q1 id 1", "PUBLISH s b q1 id 2", "PUBLISH s c q1 id 3"]);
     ack(&mut h, Ack::Pub, 2, OK);
     assert_eq!(h.service.take_calls(), ["progress [(1, Done)]", "wants more"]);
-    assert_eq!(h.conn.deliver_stored(&items[3..], 0), 1);
+    assert_eq!(h.conn.stored().deliver(&items[3..], 0), 1);
     assert_eq!(h.take(), ["PUBLISH s d q1 id 4"]);
     let both = [
         encoded(|b| encode::puback(b, Version::V5, 1, OK)),
@@ -191,13 +191,13 @@ fn stored_qos_2_sends_pubrel_once_pubrec_is_recorded() {
     let mut h = Harness::connected(Version::V5, Limits::default(), true);
     let received = Stored { received: true, dup: true, ..stored(65_535, b"old", QoS::ExactlyOnce) };
     let dup = Stored { dup: true, ..stored(65_536, b"dup", QoS::ExactlyOnce) };
-    assert_eq!(h.conn.deliver_stored(&[received, dup], 0), 2);
+    assert_eq!(h.conn.stored().deliver(&[received, dup], 0), 2);
     assert_eq!(h.take(), ["PUBREL 1 00", "PUBLISH s dup q2 id 2 dup"]);
     ack(&mut h, Ack::Rec, 2, OK);
     ack(&mut h, Ack::Rec, 2, OK);
     assert_eq!(h.service.take_calls(), ["progress [(65536, Received)]"]);
     assert!(h.take().is_empty(), "PUBREL waits for the record");
-    h.conn.received(&[65_535, 65_536, 99]);
+    h.conn.stored().pubrel(&[65_535, 65_536, 99]);
     assert_eq!(h.take(), ["PUBREL 2 00"]);
     ack(&mut h, Ack::Comp, 2, OK);
     ack(&mut h, Ack::Comp, 1, OK);
@@ -216,7 +216,7 @@ fn stored_deliveries_that_cannot_be_sent_are_reported_as_done() {
     h.service.take_calls();
     let items = [stored(0, &[0; 50], QoS::AtLeastOnce), stored(1, b"fits", QoS::AtLeastOnce)];
     let wakes = h.transport.wakes.load(Ordering::Relaxed);
-    assert_eq!(h.conn.deliver_stored(&items, 0), 2);
+    assert_eq!(h.conn.stored().deliver(&items, 0), 2);
     assert!(h.transport.wakes.load(Ordering::Relaxed) > wakes);
     assert_eq!(h.take(), ["PUBLISH s fits q1 id 2"]);
     h.inbound.attend(&h.conn, 0);
@@ -236,10 +236,10 @@ fn unacknowledged_messages_of_a_shared_subscription_can_be_taken_back() {
             subscription_ids: &[],
             share: Some(GroupDelivery { group: 4, moves: 0 }),
         };
-        h.conn.deliver(&delivery, &Copies::default(), 0);
+        h.conn.deliveries().deliver(&delivery, &Copies::default(), 0);
     }
     ack(&mut h, Ack::Rec, 2, OK); // The client has that one.
-    let back: Vec<_> = h.conn.take_unacknowledged();
+    let back: Vec<_> = h.conn.deliveries().take_unacknowledged();
     let payloads: Vec<_> = back.iter().map(|u| (u.share.group, &*u.message.payload)).collect();
     assert_eq!(payloads, [(4, &b"a"[..]), (4, &b"c"[..])]);
 }
@@ -254,31 +254,33 @@ fn a_refused_message_of_a_shared_subscription_is_reported_once() {
     let mut h = with_window(3, Limits::default());
     for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce, QoS::AtLeastOnce] {
         let publication = publication("t", b"x", qos, 0);
-        h.conn.deliver(&member_delivery(&publication), &Copies::default(), 0);
+        h.conn.deliveries().deliver(&member_delivery(&publication), &Copies::default(), 0);
     }
     h.service.take_calls();
     ack(&mut h, Ack::Pub, 1, ReasonCode::ImplementationSpecificError);
     ack(&mut h, Ack::Rec, 2, ReasonCode::ImplementationSpecificError);
     ack(&mut h, Ack::Pub, 3, OK);
     assert_eq!(h.service.take_calls(), ["refused x", "refused x"]);
-    assert!(h.conn.take_unacknowledged().is_empty());
+    assert!(h.conn.deliveries().take_unacknowledged().is_empty());
 }
 
 #[test]
 fn a_refused_offer_is_not_counted_as_dropped_and_room_is_what_can_be_sent() {
     let mut h = with_window(1, Limits { queue_max: 1, ..Limits::default() });
     let publication = publication("t", b"x", QoS::AtLeastOnce, 0);
-    let offer = |h: &Harness| h.conn.offer(&member_delivery(&publication), &Copies::default(), 0);
-    assert_eq!((h.conn.room(QoS::AtLeastOnce), offer(&h)), (1, Ok(Delivered::Sent)));
-    assert_eq!((h.conn.room(QoS::AtLeastOnce), offer(&h)), (0, Ok(Delivered::Queued)));
+    let offer =
+        |h: &Harness| h.conn.deliveries().offer(&member_delivery(&publication), &Copies::default(), 0);
+    assert_eq!((h.conn.deliveries().room(QoS::AtLeastOnce), offer(&h)), (1, Ok(Delivered::Sent)));
+    assert_eq!((h.conn.deliveries().room(QoS::AtLeastOnce), offer(&h)), (0, Ok(Delivered::Queued)));
     assert_eq!(offer(&h), Err(Metric::DroppedQueueFull));
-    assert_eq!((h.count(Metric::DroppedQueueFull), h.conn.room(QoS::AtMostOnce)), (0, 1));
+    assert_eq!((h.count(Metric::DroppedQueueFull), h.conn.deliveries().room(QoS::AtMostOnce)), (0, 1));
     // The queued message was not sent, so another member may get it at any QoS.
-    let sent: Vec<_> = h.conn.take_unacknowledged().iter().map(|u| (u.sent, u.share.moves)).collect();
+    let sent: Vec<_> =
+        h.conn.deliveries().take_unacknowledged().iter().map(|u| (u.sent, u.share.moves)).collect();
     assert_eq!(sent, [(true, 1), (false, 1)]);
     h.take();
     ack(&mut h, Ack::Pub, 1, OK);
-    assert_eq!(h.conn.room(QoS::AtLeastOnce), 1);
+    assert_eq!(h.conn.deliveries().room(QoS::AtLeastOnce), 1);
 }
 
 #[test]
@@ -307,7 +309,7 @@ fn pubrel_of_a_resumed_session_takes_no_room_in_the_window() {
     let received = |seq| Stored { received: true, dup: true, ..stored(seq, b"received", QoS::ExactlyOnce) };
     let dup = Stored { dup: true, ..stored(0, b"dup", QoS::AtLeastOnce) };
     let items = [dup, received(1), received(2), stored(3, b"new", QoS::AtLeastOnce)];
-    assert_eq!(h.conn.deliver_stored(&items, 0), 3);
+    assert_eq!(h.conn.stored().deliver(&items, 0), 3);
     assert_eq!(h.take(), ["PUBLISH s dup q1 id 1 dup", "PUBREL 2 00", "PUBREL 3 00"]);
 }
 
@@ -317,9 +319,9 @@ fn an_answer_above_the_maximum_packet_size_ends_the_connection() {
     h.connect(&Connect { maximum_packet_size: Some(30), client_id: "c", ..Connect::new(Version::V5) });
     h.take();
     let codes = |count| vec![OK; count];
-    h.conn.subscribed(1, &codes(25));
+    h.conn.acks().suback(1, &codes(25));
     assert_eq!(h.take(), ["SUBACK 1"]);
-    h.conn.unsubscribed(2, &codes(26));
+    h.conn.acks().unsuback(2, &codes(26));
     assert_eq!(h.take(), ["DISCONNECT 95"]);
 }
 
@@ -340,7 +342,7 @@ fn hand_over(h: &Harness, payload: &[u8], retain: bool) {
     let publication = publication("t", payload, QoS::AtMostOnce, 0);
     let qos = QoS::AtMostOnce;
     let delivery = Delivery { publication: &publication, qos, retain, subscription_ids: &[], share: None };
-    assert_eq!(h.conn.deliver(&delivery, &Copies::default(), 0), Delivered::Sent);
+    assert_eq!(h.conn.deliveries().deliver(&delivery, &Copies::default(), 0), Delivered::Sent);
 }
 
 #[test]
@@ -355,9 +357,9 @@ fn retained_messages_follow_the_suback_and_newer_messages_follow_them() {
     hand_over(&h, b"newer", false);
     assert_eq!(h.deliver("t", b"newest", QoS::AtLeastOnce, 0), Delivered::Sent);
     assert_eq!(h.take(), ["PUBLISH t live q0 id 0"], "no retained message precedes it");
-    h.conn.subscribed(1, &[ReasonCode::Success]);
+    h.conn.acks().suback(1, &[ReasonCode::Success]);
     assert_eq!(h.take(), ["SUBACK 1"], "the retained message may belong to the other SUBSCRIBE");
-    h.conn.subscribed(2, &[ReasonCode::Success]);
+    h.conn.acks().suback(2, &[ReasonCode::Success]);
     let after =
         ["SUBACK 2", "PUBLISH t retained q0 id 0", "PUBLISH t newer q0 id 0", "PUBLISH t newest q1 id 1"];
     assert_eq!(h.take(), after);
@@ -374,7 +376,7 @@ fn messages_that_wait_for_a_suback_count_for_the_outbox_limit() {
     hand_over(&h, &[b'x'; 100], true);
     assert_eq!(h.deliver("t", b"too much", QoS::AtMostOnce, 0), Delivered::Dropped);
     assert_eq!(h.deliver("t", b"later", QoS::AtLeastOnce, 0), Delivered::Queued);
-    h.conn.subscribed(1, &[ReasonCode::Success]);
+    h.conn.acks().suback(1, &[ReasonCode::Success]);
     let got = h.take();
     assert_eq!((got.len(), &*got[0], &*got[2]), (3, "SUBACK 1", "PUBLISH t later q1 id 1"));
 }

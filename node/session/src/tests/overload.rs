@@ -121,7 +121,7 @@ fn an_overloaded_node_shrinks_the_windows_of_publishers() {
         assert_eq!(h.service.published.load(Ordering::Relaxed), 21);
         for at in 0..12 {
             let (conn, ticket) = h.service.tickets.lock()[at].clone();
-            conn.acknowledge(ticket, ReasonCode::Success);
+            conn.acks().acknowledge(ticket, ReasonCode::Success);
         }
         assert!(h.transport.wakes.load(Ordering::Relaxed) > 0, "it asks to be read again");
         let flow = h.inbound.attend(&h.conn, h.now_ms);

@@ -17,7 +17,7 @@ fn pubrel(h: &mut Harness, packet_id: u16) {
 
 fn acknowledge(h: &Harness, index: usize, code: ReasonCode) {
     let (conn, ticket) = h.service.tickets.lock()[index].clone();
-    conn.acknowledge(ticket, code);
+    conn.acks().acknowledge(ticket, code);
 }
 
 #[test]
@@ -45,22 +45,22 @@ fn publishes_follow_a_refusal_until_the_client_can_have_read_it() {
     for packet_id in 1..=3 {
         publish(&mut h, QoS::AtLeastOnce, packet_id);
     }
-    assert!(!h.conn.follows_refused());
+    assert!(!h.conn.acks().follows_refused());
     let (conn, second) = h.service.tickets.lock()[1].clone();
-    conn.refuse_publish(second, ReasonCode::UnspecifiedError);
+    conn.acks().refuse_publish(second, ReasonCode::UnspecifiedError);
     let service = h.service.clone();
     let pass = |ms| service.clock_ms.fetch_add(ms, Ordering::Relaxed);
     // The first publish is unanswered, so the refusal of the second has not been sent.
     pass(60_000);
-    assert!(h.conn.follows_refused());
+    assert!(h.conn.acks().follows_refused());
     acknowledge(&h, 0, ReasonCode::Success);
     assert_eq!(h.take(), ["PUBACK 1 00", "PUBACK 2 80"]);
     pass(999);
-    assert!(h.conn.follows_refused());
+    assert!(h.conn.acks().follows_refused());
     pass(1);
-    assert!(!h.conn.follows_refused());
+    assert!(!h.conn.acks().follows_refused());
     acknowledge(&h, 2, ReasonCode::Success);
-    assert!(!h.conn.follows_refused());
+    assert!(!h.conn.acks().follows_refused());
 }
 
 #[test]
@@ -68,9 +68,9 @@ fn a_late_acknowledgement_does_not_answer_another_publish() {
     let mut h = Harness::connected(Version::V5, Limits::default(), false);
     h.service.hold_acks.store(true, Ordering::Relaxed);
     publish(&mut h, QoS::AtLeastOnce, 5);
-    assert_eq!(batch_writes(|| h.conn.give_up(ReasonCode::UnspecifiedError, "cut off")), 1);
+    assert_eq!(batch_writes(|| h.conn.acks().fail_pending(ReasonCode::UnspecifiedError, "cut off")), 1);
     assert_eq!(h.take(), ["PUBACK 5 80"]);
-    assert_eq!(h.conn.give_up(ReasonCode::UnspecifiedError, "cut off"), 0);
+    assert_eq!(h.conn.acks().fail_pending(ReasonCode::UnspecifiedError, "cut off"), 0);
     // The state was freed, and the packet id is used for another message.
     h.service.clock_ms.store(60_000, Ordering::Relaxed);
     assert!(h.inbound.check(&h.conn, 60_000).is_some());
@@ -222,7 +222,7 @@ fn requests_beyond_the_limit_wait() {
     assert_eq!(h.send(&subscribe(1)), Flow::Open);
     assert_eq!(h.send(&[subscribe(2), subscribe(3)].concat()), Flow::Held);
     assert_eq!(h.service.take_calls(), ["subscribe 1 9 [\"a/+\"]", "subscribe 2 9 [\"a/+\"]"]);
-    h.conn.subscribed(2, &[ReasonCode::GrantedQoS1]);
+    h.conn.acks().suback(2, &[ReasonCode::GrantedQoS1]);
     assert_eq!(h.inbound.attend(&h.conn, 0), Flow::Held);
     assert_eq!(h.service.take_calls(), ["subscribe 3 9 [\"a/+\"]"]);
     assert_eq!(h.take(), ["SUBACK 2"]);
@@ -239,7 +239,7 @@ fn a_request_with_very_many_filters_is_processed_alone() {
     let both = [subscribe(1, &filters), subscribe(2, &filters[..1])].concat();
     assert_eq!(h.send(&both), Flow::Held);
     assert_eq!(h.service.take_calls().len(), 1);
-    h.conn.subscribed(1, &vec![ReasonCode::Success; filters.len()]);
+    h.conn.acks().suback(1, &vec![ReasonCode::Success; filters.len()]);
     assert_eq!(h.inbound.attend(&h.conn, 0), Flow::Open);
     assert_eq!(h.service.take_calls(), ["subscribe 2 0 [\"a\"]"]);
     // Its weight is gone: the usual number of small requests may follow.
@@ -286,7 +286,7 @@ fn a_publish_waits_for_the_subscription_before_it() {
     assert_eq!(h.send(&[&subscribe[..], &[0xc0, 0], &publish, &[0xc0, 0]].concat()), Flow::Held);
     assert_eq!(h.service.take_calls(), ["subscribe 7 0 [\"t\"]"]);
     assert_eq!(h.take(), ["PINGRESP"]);
-    h.conn.subscribed(7, &[ReasonCode::Success]);
+    h.conn.acks().suback(7, &[ReasonCode::Success]);
     assert_eq!(h.inbound.attend(&h.conn, 0), Flow::Open);
     assert_eq!(h.service.take_calls(), ["publish t x q0 id 0 expiry None"]);
     assert_eq!(h.take().last().map(String::as_str), Some("PINGRESP"));
@@ -314,7 +314,7 @@ fn a_subscription_waits_for_the_publishes_before_it() {
                 order.log_ended(1, 1);
                 assert!(order.is_settled());
             }
-            h.conn.publishes_settled();
+            h.conn.backpressure().publishes_settled();
             assert!(h.transport.wakes.load(Ordering::Relaxed) > wakes);
             assert_eq!(batch_writes(|| h.inbound.attend(&h.conn, 2)), Flow::Open);
             assert_eq!(h.service.take_calls().len(), 1);

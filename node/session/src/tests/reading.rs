@@ -42,7 +42,7 @@ fn live(bytes: &[u8], cuts: &[usize], version: Version, held: bool) -> (Vec<Stri
         at = cut;
     }
     if held && !h.service.conns.lock().is_empty() {
-        h.conn.accept(h.service.grant("life"));
+        h.conn.handshake().accept(h.service.grant("life"));
         flow = h.inbound.attend(&h.conn, 0);
     }
     h.inbound.end(&h.conn);

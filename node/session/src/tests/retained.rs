@@ -38,14 +38,14 @@ fn retaining(count: usize) -> State {
 
 fn subscribe(h: &Harness, state: &State, filter: &str, qos: QoS) {
     let options = SubOptions { qos, ..SubOptions::default() };
-    h.conn.set_replay(filter, state.replay(filter, options, 0, true));
+    h.conn.retained().set_replay(filter, state.replay(filter, options, 0, true));
 }
 
 fn send(h: &Harness, state: &State) {
     let mut visits = REPLAY_VISITS_MAX;
     let resume =
         |replays: &mut Replays, take: Take<'_>| state.resume(replays, h.conn.client(), &mut visits, take);
-    batch_writes(|| h.conn.send_retained(0, resume));
+    batch_writes(|| h.conn.retained().send(0, resume));
 }
 
 /// Attends to the connection if it was woken. Returns whether the broker was asked for more.
@@ -97,7 +97,7 @@ fn a_client_that_reads_gets_all_retained_messages_in_pages() {
     }
     assert_eq!(got, expected(0..COUNT));
     assert!(pages >= COUNT * PAYLOAD_BYTES / PAGE_BYTES, "{pages} pages");
-    assert!(!h.conn.is_replaying());
+    assert!(!h.conn.retained().is_replaying());
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn retained_messages_leave_room_for_others_if_a_client_does_not_read() {
     assert!(h.conn.backlog().outbox_bytes <= PAGE_BYTES);
     assert_eq!(h.deliver("other", b"live", QoS::AtMostOnce, 0), Delivered::Sent);
     h.transport.room.store(usize::MAX, Ordering::Relaxed);
-    h.conn.writable();
+    h.conn.writer().writable();
     let mut got = topics(&mut h);
     assert_eq!(got.pop().as_deref(), Some("other"));
     assert_eq!(got, expected(0..got.len()));
@@ -128,7 +128,7 @@ fn retained_messages_use_the_window_and_not_the_queue() {
     send(&h, &state);
     assert_eq!(topics(&mut h), expected(0..4));
     send(&h, &state);
-    assert_eq!((h.conn.backlog().in_flight, h.conn.backlog().waiting), (4, 0));
+    assert_eq!((h.conn.backlog().in_flight, h.conn.backlog().queued), (4, 0));
     h.service.take_calls();
     // A live message gets the next place.
     assert_eq!(h.deliver("live", b"x", QoS::AtLeastOnce, 0), Delivered::Queued);
@@ -142,7 +142,7 @@ fn retained_messages_use_the_window_and_not_the_queue() {
         send(&h, &state);
         assert_eq!(topics(&mut h), expected(next..next + 1));
     }
-    assert!(!h.conn.is_replaying());
+    assert!(!h.conn.retained().is_replaying());
     puback(&mut h, 8);
     assert!(h.service.take_calls().is_empty());
 }
@@ -178,9 +178,9 @@ fn a_newer_message_follows_the_retained_one_of_its_topic() {
         share: None,
     };
     for expected in [&["t/2999", "t/2999"][..], &["t/2999"]] {
-        let mut delivered = h.conn.deliver(&delivery, &Copies::default(), 0);
+        let mut delivered = h.conn.deliveries().deliver(&delivery, &Copies::default(), 0);
         if delivered == Delivered::TooEarly {
-            delivered = h.conn.deliver_after_retained(&delivery, &Copies::default(), 0, |replays, take| {
+            delivered = h.conn.retained().deliver_after(&delivery, &Copies::default(), 0, |replays, take| {
                 state.catch_up(replays, h.conn.client(), "t/2999", take);
             });
         }
@@ -190,9 +190,9 @@ fn a_newer_message_follows_the_retained_one_of_its_topic() {
     // A publish with RETAIN replaces the retained message that is still to be sent.
     let publication = mqtt::Publication { topic: "t/2998", retain: true, ..newer };
     let delivery = Delivery { publication: &publication, ..delivery };
-    assert_eq!(h.conn.deliver(&delivery, &Copies::default(), 0), Delivered::Sent);
+    assert_eq!(h.conn.deliveries().deliver(&delivery, &Copies::default(), 0), Delivered::Sent);
     h.take();
-    while h.conn.is_replaying() {
+    while h.conn.retained().is_replaying() {
         send(&h, &state);
     }
     assert_eq!(topics(&mut h), expected(sent..COUNT - 1), "the rest, and nothing twice");
@@ -207,10 +207,10 @@ fn retained_messages_end_with_the_subscription_and_with_the_connection() {
     }
     send(&h, &state);
     h.take();
-    h.conn.set_replay("#", None);
-    assert!(h.conn.is_replaying(), "those of the other subscription go on");
-    h.conn.set_replay("t/+", None);
-    assert!(!h.conn.is_replaying());
+    h.conn.retained().set_replay("#", None);
+    assert!(h.conn.retained().is_replaying(), "those of the other subscription go on");
+    h.conn.retained().set_replay("t/+", None);
+    assert!(!h.conn.retained().is_replaying());
     send(&h, &state);
     assert!(h.take().is_empty());
 
@@ -218,7 +218,7 @@ fn retained_messages_end_with_the_subscription_and_with_the_connection() {
     h.conn.close(Cause::Server, ReasonCode::ServerShuttingDown);
     h.take();
     send(&h, &state);
-    assert!(h.take().is_empty() && !h.conn.is_replaying());
+    assert!(h.take().is_empty() && !h.conn.retained().is_replaying());
     subscribe(&h, &state, "#", QoS::AtMostOnce);
-    assert!(!h.conn.is_replaying());
+    assert!(!h.conn.retained().is_replaying());
 }

@@ -30,7 +30,7 @@ fn a_full_outbox_drops_qos_0_and_delays_the_rest() {
     assert_eq!(h.count(Metric::DroppedOutboxFull), 1);
     assert_eq!(h.deliver("t", b"kept", QoS::AtLeastOnce, 0), Delivered::Queued);
     h.transport.room.store(usize::MAX, Ordering::Relaxed);
-    h.conn.writable();
+    h.conn.writer().writable();
     let got = h.take();
     assert_eq!(got.len(), 5);
     assert_eq!(got[4], "PUBLISH t kept q1 id 1");
@@ -45,7 +45,7 @@ fn a_client_that_does_not_read_is_not_read_either() {
     assert_eq!(h.send(&pings), Flow::Held);
     let wakes = h.transport.wakes.load(Ordering::Relaxed);
     h.transport.room.store(usize::MAX, Ordering::Relaxed);
-    h.conn.writable();
+    h.conn.writer().writable();
     assert!(h.transport.wakes.load(Ordering::Relaxed) > wakes);
     assert_eq!(h.inbound.attend(&h.conn, 0), Flow::Open);
     assert_eq!(h.take().len(), 300);
@@ -60,10 +60,10 @@ fn a_client_is_behind_until_it_reads() {
     h.deliver("t", b"x", QoS::AtMostOnce, 0);
     h.service.clock_ms.store(4_000, Ordering::Relaxed);
     h.conn.shrink();
-    assert_eq!(h.conn.behind_for_ms(), 3_000);
+    assert_eq!(h.conn.backlog().behind_for_ms, 3_000);
     h.transport.room.store(usize::MAX, Ordering::Relaxed);
-    h.conn.writable();
-    assert_eq!((h.conn.behind_for_ms(), h.take().len()), (0, 1));
+    h.conn.writer().writable();
+    assert_eq!((h.conn.backlog().behind_for_ms, h.take().len()), (0, 1));
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_slow_client_gets_what_was_sent_before_the_close() {
     h.deliver("t", &[b'x'; 30], QoS::AtMostOnce, 0);
     let wakes = h.transport.wakes.load(Ordering::Relaxed);
     h.conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver);
-    assert!(h.conn.has_output());
+    assert!(h.conn.writer().has_output());
     assert!(!h.transport.finished.load(Ordering::Relaxed));
     // The owner is woken, and decides how long to wait.
     assert!(h.transport.wakes.load(Ordering::Relaxed) > wakes);
@@ -81,9 +81,9 @@ fn a_slow_client_gets_what_was_sent_before_the_close() {
     assert_eq!(h.deliver("t", b"x", QoS::AtMostOnce, 0), Delivered::Dropped);
     assert_eq!(h.count(Metric::DroppedClosed), 1);
     h.transport.room.store(usize::MAX, Ordering::Relaxed);
-    h.conn.writable();
+    h.conn.writer().writable();
     assert_eq!(h.take().last().map(String::as_str), Some("DISCONNECT 8e"));
-    assert!(h.transport.finished.load(Ordering::Relaxed) && !h.conn.has_output());
+    assert!(h.transport.finished.load(Ordering::Relaxed) && !h.conn.writer().has_output());
 }
 
 /// The payload of binary frames, of one packet each, and the opcodes of control frames.
@@ -118,7 +118,7 @@ proptest! {
     ) {
         let mut h = Harness::connected(Version::V311, Limits::default(), false);
         if framed {
-            h.conn.set_framed();
+            h.conn.websocket().upgraded();
         }
         let (mut sent, mut room, mut pongs) = (0u32, 0, Vec::new());
         h.transport.room.store(0, Ordering::Relaxed);
@@ -130,18 +130,18 @@ proptest! {
                     sent += 1;
                 }
                 2 if framed => {
-                    h.conn.append_raw(&[0x8A, 0]);
+                    h.conn.websocket().append_raw(&[0x8A, 0]);
                     pongs.push(10);
                 }
                 _ => {
                     room += size;
                     h.transport.room.store(room, Ordering::Relaxed);
-                    h.conn.writable();
+                    h.conn.writer().writable();
                 }
             }
         }
         h.transport.room.store(usize::MAX, Ordering::Relaxed);
-        h.conn.writable();
+        h.conn.writer().writable();
         let mut bytes = std::mem::take(&mut *h.transport.bytes.lock());
         if framed {
             let (payload, controls) = unframe(&bytes);

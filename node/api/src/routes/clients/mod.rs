@@ -180,22 +180,22 @@ fn connection_info(broker: &Broker, conn: &Conn) -> ConnectionInfo {
         keep_alive_s: Some(conn.keep_alive_s()),
         clean_start: Some(conn.asked_clean_start()),
         in_flight: Some(backlog.in_flight),
-        window: Some(conn.window()),
+        window: Some(backlog.window),
         unsent_bytes: Some(backlog.outbox_bytes as u64),
-        slow_ms: Some(conn.behind_for_ms()),
+        slow_ms: Some(backlog.behind_for_ms),
     }
 }
 
-fn connected_info(broker: &Broker, conn: &Conn) -> Connected {
+fn connected_info(broker: &Broker, conn: &Conn) -> Option<Connected> {
     let backlog = conn.backlog();
-    Connected {
+    Some(Connected {
         id: conn.client().to_owned(),
-        incarnation: conn.incarnation(),
+        incarnation: conn.incarnation()?,
         subscriptions: broker.clean_subscription_count(conn) as u64,
-        queued: u64::from(backlog.in_flight) + backlog.waiting as u64,
+        queued: u64::from(backlog.in_flight) + backlog.queued as u64,
         dropped: broker.client_log().drops(conn).map_or(0, |drops| drops.count),
         connection: connection_info(broker, conn),
-    }
+    })
 }
 
 /// `None` for an empty name.
@@ -269,7 +269,7 @@ pub fn connections(
                 return false;
             }
             last = Some(client.client.to_string());
-            items.extend(conn(client).map(|conn| connected_info(broker, &conn)));
+            items.extend(conn(client).and_then(|conn| connected_info(broker, &conn)));
             true
         },
     );

@@ -80,7 +80,7 @@ pub fn queue_here(member: &Member, client: &str, from: u64, limit: usize) -> Opt
                 has_room
             };
             if client.is_persistent() {
-                let next = conn.map(|conn| conn.next_seq());
+                let next = conn.map(|conn| conn.stored().next_seq());
                 for pending in client.queue(from) {
                     let queued_message = &pending.queued_message;
                     let read_bytes =
@@ -90,7 +90,7 @@ pub fn queue_here(member: &Member, client: &str, from: u64, limit: usize) -> Opt
                     }
                 }
             } else if let Some(conn) = conn {
-                for unsettled in conn.unsettled(from, limit + 1) {
+                for unsettled in conn.deliveries().unsettled(from, limit + 1) {
                     if !add(unsettled_info(&unsettled), 0) {
                         break;
                     }

@@ -19,7 +19,7 @@ pub async fn here(node: &Node, member: &Arc<Member>, lag: Lag, limit: usize) -> 
     let worst = survey.worst(lag).iter().filter(|laggard| laggard.is_here).take(limit);
     let connections =
         worst.filter_map(|laggard| broker.clients().owner(&laggard.client, laggard.incarnation));
-    connections.map(|conn| connected_info(broker, &conn)).collect()
+    connections.filter_map(|conn| connected_info(broker, &conn)).collect()
 }
 
 /// One page: the worst of all.

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use mqtt::QoS;
 use state::{Replay, Replayed, Replays, Resumed};
 
-use super::copies::Copies;
-use super::outbound::{Flags, Outbound};
-use super::{Conn, Delivered, Delivery};
+use super::{Copies, Delivered, Delivery, Sender, record};
+use crate::outbound::Outbound;
+use crate::{Conn, Limits};
 
 /// Unsent bytes above which no retained messages are appended for now.
 const BACKLOG_BYTES: usize = 32 << 10;
@@ -17,10 +17,16 @@ const BACKLOG_BYTES: usize = 32 << 10;
 /// Takes a retained message, or returns false if there is no room.
 pub type Take<'a> = &'a mut dyn FnMut(Replayed<'_>) -> bool;
 
-impl Conn {
-    /// Starts to send the subscription's retained messages, by [`Conn::send_retained`]; `None` ends it.
-    pub fn set_replay(&self, filter: &str, replay: Option<Replay>) {
-        let mut out = self.out.lock();
+/// Replays the retained messages of a client's new subscriptions.
+#[derive(Clone, Copy, Debug)]
+pub struct RetainedDeliveries<'a> {
+    pub(crate) conn: &'a Arc<Conn>,
+}
+
+impl RetainedDeliveries<'_> {
+    /// Starts to send the subscription's retained messages, by [`Self::send`]; `None` ends it.
+    pub fn set_replay(self, filter: &str, replay: Option<Replay>) {
+        let mut out = self.conn.out.lock();
         if out.is_closing() || (replay.is_none() && out.replays().is_none()) {
             return;
         }
@@ -33,8 +39,8 @@ impl Conn {
     }
 
     /// Whether retained messages are still to be sent.
-    pub fn is_replaying(&self) -> bool {
-        self.out.lock().replays().is_some()
+    pub fn is_replaying(self) -> bool {
+        self.conn.out.lock().replays().is_some()
     }
 
     /// Appends retained messages while there is room. `resume` is [`State::resume`]. The state stays locked
@@ -42,66 +48,63 @@ impl Conn {
     /// [`Service::wants_more`] follows.
     ///
     /// [`State::resume`]: state::State::resume
-    /// [`Service::wants_more`]: super::Service::wants_more
-    pub fn send_retained(
-        self: &Arc<Self>,
-        now_ms: u64,
-        resume: impl FnOnce(&mut Replays, Take<'_>) -> Resumed,
-    ) {
-        let resumed = self.with_out(|out| {
+    /// [`Service::wants_more`]: crate::Service::wants_more
+    pub fn send(self, now_ms: u64, resume: impl FnOnce(&mut Replays, Take<'_>) -> Resumed) {
+        let resumed = self.conn.with_out(|out| {
             let mut replays = out.take_replays()?;
             let resumed = resume(&mut replays, &mut |replayed| {
-                let has_room = self.has_room_for_retained(out, replayed.qos);
+                let has_room = has_room(out, replayed.qos, self.conn.limits());
                 if has_room {
-                    self.append_retained(out, replayed, now_ms);
+                    append(Sender::new(self.conn, out), replayed, now_ms);
                 }
                 has_room
             });
             if resumed != Resumed::Finished {
                 out.cold().replays = Some(replays);
-                out.flags.set(Flags::WANTS_MORE);
+                out.cold().wants_more = true;
             }
             Some(resumed)
         });
         if resumed == Some(Resumed::Paused) {
             // Writing would continue it, but there may be nothing to write.
-            self.wake();
+            self.conn.wake();
         }
     }
 
     /// Makes a delivery that was [`Delivered::TooEarly`], after the retained messages of its topic.
     /// `catch_up` is [`State::catch_up`](state::State::catch_up).
-    pub fn deliver_after_retained(
-        self: &Arc<Self>,
+    pub fn deliver_after(
+        self,
         delivery: &Delivery<'_>,
         copies: &Copies,
         now_ms: u64,
         catch_up: impl FnOnce(&mut Replays, Take<'_>),
     ) -> Delivered {
-        let delivered = self.with_out(|out| {
+        let delivered = self.conn.with_out(|out| {
             if let Some(mut replays) = out.take_replays() {
                 catch_up(&mut replays, &mut |replayed| {
-                    self.append_retained(out, replayed, now_ms) != Delivered::Dropped
+                    append(Sender::new(self.conn, out), replayed, now_ms) != Delivered::Dropped
                 });
                 out.cold().replays = Some(replays);
             }
-            self.append(out, delivery, copies, now_ms)
+            Sender::new(self.conn, out).send(delivery, copies, now_ms)
         });
-        self.count(delivery, delivered)
+        record(self.conn, delivery, delivered)
     }
+}
 
-    fn has_room_for_retained(&self, out: &Outbound, qos: QoS) -> bool {
-        out.backlog_bytes() < BACKLOG_BYTES.min(self.limits().outbox_max_bytes as usize)
-            && (qos == QoS::AtMostOnce || out.has_room_at_once())
-    }
+fn has_room(out: &Outbound, qos: QoS, limits: &Limits) -> bool {
+    out.backlog_bytes() < BACKLOG_BYTES.min(limits.outbox_max_bytes as usize)
+        && (qos == QoS::AtMostOnce
+            || out.try_sending().is_none_or(|sending| sending.has_room_at_once(out.receive_maximum)))
+}
 
-    fn append_retained(&self, out: &mut Outbound, replayed: Replayed<'_>, now_ms: u64) -> Delivered {
-        let Replayed { message, qos, subscription_id } = replayed;
-        let ids = if subscription_id == 0 { &[][..] } else { std::slice::from_ref(&subscription_id) };
-        let publication = message.borrow();
-        let delivery =
-            Delivery { publication: &publication, qos, retain: true, subscription_ids: ids, share: None };
-        let delivered = self.append(out, &delivery, &Copies::of(Arc::clone(message)), now_ms);
-        self.count(&delivery, delivered)
-    }
+fn append(mut sender: Sender<'_>, replayed: Replayed<'_>, now_ms: u64) -> Delivered {
+    let Replayed { message, qos, subscription_id } = replayed;
+    let ids = if subscription_id == 0 { &[][..] } else { std::slice::from_ref(&subscription_id) };
+    let publication = message.borrow();
+    let delivery =
+        Delivery { publication: &publication, qos, retain: true, subscription_ids: ids, share: None };
+    let delivered = sender.send(&delivery, &Copies::of(Arc::clone(message)), now_ms);
+    record(sender.conn, &delivery, delivered)
 }

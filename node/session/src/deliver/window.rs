@@ -21,7 +21,7 @@ pub fn packet_id_of(seq: QueueSeq) -> u16 {
 
 /// What a delivery waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Awaits {
+pub(crate) enum Awaits {
     /// QoS 1: PUBACK.
     Ack,
     /// QoS 2: PUBREC.
@@ -32,6 +32,13 @@ pub(super) enum Awaits {
     Comp,
     /// Finished, but an older one is not.
     Nothing,
+}
+
+impl Awaits {
+    /// What a PUBLISH awaits when it is sent.
+    pub fn first(qos: QoS) -> Self {
+        if qos == QoS::ExactlyOnce { Self::Rec } else { Self::Ack }
+    }
 }
 
 /// A delivery whose message is kept, so that another member of the shared subscription can get it.
@@ -54,8 +61,8 @@ struct Flight {
 
 /// The in-flight window of one connection, by ascending position. Unfinished entries have different packet
 /// ids: the caller skips positions whose id is in use.
-#[derive(Debug)]
-pub(super) struct Window {
+#[derive(Debug, Default)]
+pub(crate) struct Window {
     flights: VecDeque<Flight>,
     /// Entries that are not finished.
     open: u32,

@@ -1,0 +1,217 @@
+//! The QoS 1 and 2 deliveries to one client: those in flight, and those queued for its window.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use mqtt::{Message, QoS, ReasonCode};
+use state::{DeliveryStep, QueueSeq};
+
+use super::aliases::Aliases;
+use super::window::{Awaits, Unacknowledged, Window};
+use super::{Copies, Delivery, GroupDelivery};
+use crate::outbound::Outbound;
+use crate::{Limits, Metric, Service};
+
+/// How much a client has not yet received or acknowledged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    pub outbox_bytes: usize,
+    pub in_flight: u32,
+    /// How many deliveries may be in flight.
+    pub window: u16,
+    pub queued: usize,
+    /// For how long something has waited because the client does not read or acknowledge.
+    pub behind_for_ms: u64,
+}
+
+impl Backlog {
+    pub(crate) fn of(out: &Outbound, service: &dyn Service) -> Self {
+        let since_ms = out.cold.as_ref().and_then(|cold| cold.behind_since_ms);
+        Self {
+            outbox_bytes: out.backlog_bytes(),
+            in_flight: out.try_sending().map_or(0, |sending| sending.window.open()),
+            window: out.receive_maximum,
+            queued: out.try_sending().map_or(0, |sending| sending.queue.len()),
+            behind_for_ms: since_ms
+                .map_or(0, |since_ms| service.monotonic_ms().saturating_sub(since_ms.get())),
+        }
+    }
+}
+
+/// A delivery at QoS 1 or 2 that a client has not acknowledged.
+#[derive(Clone, Debug)]
+pub struct Unsettled {
+    /// The position for [`packet_id_of`](crate::packet_id_of). A queued delivery gets it if nothing is sent before.
+    pub position: QueueSeq,
+    pub sent: bool,
+    pub qos: QoS,
+    /// `None` for most deliveries that were sent.
+    pub message: Option<Arc<Message>>,
+}
+
+/// A delivery of a clean session that waits for room.
+#[derive(Debug)]
+pub(super) struct Queued {
+    pub message: Arc<Message>,
+    pub subscription_ids: Box<[u32]>,
+    pub share: Option<GroupDelivery>,
+    pub qos: QoS,
+    pub retain: bool,
+}
+
+impl Queued {
+    fn size_bytes(&self) -> usize {
+        size_of::<Self>() + self.message.size_bytes()
+    }
+}
+
+/// An acknowledgement by the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientAck {
+    Ack,
+    Rec,
+    Comp,
+}
+
+/// What a [`ClientAck`] has done to its delivery.
+pub(super) enum Acked {
+    UnknownPacketId,
+    /// PUBREL follows once the cluster has recorded the PUBREC.
+    Recording,
+    /// PUBREL is due.
+    Received,
+    /// The delivery has left the window. A refused message is returned if it was kept for a shared subscription.
+    Finished {
+        refused: Option<Box<Unacknowledged>>,
+    },
+}
+
+/// State of the deliveries to one client.
+#[derive(Debug, Default)]
+pub(crate) struct Sending {
+    pub window: Window,
+    queue: VecDeque<Queued>,
+    queue_bytes: usize,
+    pub(super) aliases: Option<Box<Aliases>>,
+    /// Stored deliveries that were skipped, and are not reported yet.
+    pub(super) skipped: Vec<QueueSeq>,
+    /// The window's positions are those of the replicated queue.
+    stored: bool,
+}
+
+impl Sending {
+    pub fn stored_from(head: QueueSeq) -> Self {
+        Self { window: Window::starting_at(head), stored: true, ..Self::default() }
+    }
+
+    pub fn has_queued(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// Whether a delivery could be sent without waiting for others.
+    pub fn has_room_at_once(&self, maximum: u16) -> bool {
+        self.queue.is_empty() && self.window.has_room(maximum)
+    }
+
+    pub fn is_idle(&self) -> bool {
+        !self.stored && self.window.is_empty() && self.queue.is_empty() && self.aliases.is_none()
+    }
+
+    /// Queues a delivery, unless the queue is full. Returns whether it is the only one.
+    pub(super) fn enqueue(
+        &mut self,
+        delivery: &Delivery<'_>,
+        copies: &Copies,
+        limits: &Limits,
+    ) -> Result<bool, Metric> {
+        if self.queue.len() >= limits.queue_max as usize {
+            return Err(Metric::DroppedQueueFull);
+        }
+        let &Delivery { publication, qos, retain, subscription_ids, share } = delivery;
+        let message = copies.owned(publication);
+        let queued = Queued { message, subscription_ids: subscription_ids.into(), share, qos, retain };
+        let bytes = self.queue_bytes + queued.size_bytes();
+        if bytes > limits.queue_max_bytes as usize && self.has_queued() {
+            return Err(Metric::DroppedQueueFull);
+        }
+        self.queue_bytes = bytes;
+        self.queue.push_back(queued);
+        Ok(self.queue.len() == 1)
+    }
+
+    /// Takes the oldest queued delivery, and chooses its position, if the window has room.
+    pub(super) fn dequeue(&mut self, maximum: u16) -> Option<(QueueSeq, Queued)> {
+        if !self.window.has_room(maximum) {
+            return None;
+        }
+        let queued = self.queue.pop_front()?;
+        self.queue_bytes -= queued.size_bytes();
+        Some((self.window.next_free(), queued))
+    }
+
+    /// Advances a delivery, and adds to `steps` what the cluster has to record.
+    ///
+    /// # Errors
+    /// The delivery does not await this packet.
+    #[inline]
+    pub(super) fn acknowledge(
+        &mut self,
+        ack: ClientAck,
+        packet_id: u16,
+        code: ReasonCode,
+        steps: &mut Vec<(QueueSeq, DeliveryStep)>,
+    ) -> Result<Acked, ReasonCode> {
+        let Some((seq, awaits)) = self.window.find(packet_id) else { return Ok(Acked::UnknownPacketId) };
+        let (next, step, acked) = match (ack, awaits) {
+            // An error acknowledgement ends the delivery [MQTT-4.4.0-2].
+            (ClientAck::Ack, Awaits::Ack) | (ClientAck::Rec, Awaits::Rec) if code.is_error() => (
+                Awaits::Nothing,
+                DeliveryStep::Refused,
+                Acked::Finished { refused: self.window.take_kept_of(seq) },
+            ),
+            (ClientAck::Ack, Awaits::Ack) | (ClientAck::Comp, Awaits::Comp) => {
+                (Awaits::Nothing, DeliveryStep::Done, Acked::Finished { refused: None })
+            }
+            (ClientAck::Rec, Awaits::Rec) if self.stored => {
+                (Awaits::Record, DeliveryStep::Received, Acked::Recording)
+            }
+            (ClientAck::Rec, Awaits::Rec | Awaits::Comp) => {
+                self.window.advance(seq, Awaits::Comp);
+                return Ok(Acked::Received);
+            }
+            (ClientAck::Rec, Awaits::Record) => return Ok(Acked::Recording),
+            _ => return Err(ReasonCode::ProtocolError),
+        };
+        self.window.advance(seq, next);
+        if self.stored {
+            steps.push((seq, step));
+        }
+        Ok(acked)
+    }
+
+    pub(super) fn take_unacknowledged(&mut self) -> Vec<Unacknowledged> {
+        self.queue_bytes = 0;
+        let queued = self.queue.drain(..).filter_map(|Queued { message, qos, share, .. }| {
+            Some(Unacknowledged { share: share?, qos, message, sent: false })
+        });
+        self.window.take_kept().chain(queued).collect()
+    }
+
+    pub(super) fn unsettled(&self, from: QueueSeq) -> impl Iterator<Item = Unsettled> {
+        let Self { window, queue, .. } = self;
+        let sent = window.open_from(from).map(|(position, awaits, message)| Unsettled {
+            position,
+            sent: true,
+            qos: if awaits == Awaits::Ack { QoS::AtLeastOnce } else { QoS::ExactlyOnce },
+            message: message.cloned(),
+        });
+        let skipped = usize::try_from(from.saturating_sub(window.next())).unwrap_or(usize::MAX);
+        let queued = (window.next()..).zip(queue).skip(skipped).map(|(position, queued)| Unsettled {
+            position,
+            sent: false,
+            qos: queued.qos,
+            message: Some(Arc::clone(&queued.message)),
+        });
+        sent.chain(queued)
+    }
+}

@@ -1,0 +1,186 @@
+//! Writes the outboxes of connections to their clients: one write per connection and batch. What a thread appends to
+//! outboxes during a batch is written at its end.
+
+use std::io;
+
+use parking_lot::MutexGuard;
+use util::batch::Flush;
+
+use super::closing::Stage;
+use super::deliver::Sender;
+use super::outbound::Outbound;
+use super::status::{Framing, WriteState};
+use super::{Conn, Metric, pool};
+
+impl Flush for Conn {
+    fn flush(&self) {
+        self.writer().flush();
+    }
+}
+
+/// Moves the bytes of an outbox to the transport, and ends the stream.
+#[derive(Clone, Copy, Debug)]
+pub struct Writer<'a> {
+    pub(crate) conn: &'a Conn,
+}
+
+impl Writer<'_> {
+    /// Called by the owner when the socket accepts bytes again.
+    pub fn writable(self) {
+        let out = self.conn.out.lock();
+        if out.status.write_state() == WriteState::Blocked {
+            self.write_out(out);
+        }
+    }
+
+    /// Writes what waits, unless another thread is writing.
+    pub fn flush(self) {
+        let out = self.conn.out.lock();
+        if matches!(out.status.write_state(), WriteState::Idle | WriteState::Scheduled) {
+            self.write_out(out);
+        }
+    }
+
+    /// Whether bytes wait to be written, or are being written.
+    pub fn has_output(self) -> bool {
+        let out = self.conn.out.lock();
+        match out.status.write_state() {
+            WriteState::Finished => false,
+            WriteState::Writing => true,
+            _ => !out.is_empty(),
+        }
+    }
+
+    /// The front end drops the connection: nothing is written any more. Frees the buffers and queues, because
+    /// other threads may hold the `Conn` for longer.
+    pub fn abort(self) {
+        let cold = {
+            let mut out = self.conn.out.lock();
+            out.stop_writing();
+            self.conn.count_packets(&mut out);
+            out.cold.take()
+        };
+        drop(cold);
+    }
+
+    /// Ends the stream of a closing connection if nothing waits to be written. Otherwise the front end
+    /// decides how long the client may take.
+    pub(super) fn finish_if_written(self) {
+        let out = self.conn.out.lock();
+        let state = out.status.write_state();
+        if !matches!(out.stage, Stage::Closing(_))
+            || matches!(state, WriteState::Finished | WriteState::Writing)
+        {
+            return;
+        }
+        if out.is_empty() {
+            self.finish(out);
+        } else if state == WriteState::Blocked {
+            drop(out);
+            self.conn.wake();
+        }
+    }
+
+    /// Ends the stream: all is written, or the socket failed.
+    fn finish(self, mut out: MutexGuard<'_, Outbound>) {
+        if out.stage == Stage::Leaving {
+            return;
+        }
+        out.stop_writing();
+        self.conn.count_packets(&mut out);
+        let awaits_close_frame = out.status.framing() == Framing::WebSocket;
+        drop(out);
+        if !awaits_close_frame {
+            self.conn.transport.finish();
+        }
+        self.conn.wake();
+    }
+
+    /// Takes the buffer, writes it without the lock, and checks for more: threads that append meanwhile leave the
+    /// writing to this one.
+    fn write_out(self, mut out: MutexGuard<'_, Outbound>) {
+        let conn = self.conn;
+        out.status.set_write_state(WriteState::Idle);
+        if out.is_held() {
+            return;
+        }
+        loop {
+            if out.is_empty() {
+                out.recycle();
+                if out.is_closing() {
+                    return self.finish(out);
+                }
+                Sender::new(conn, &mut out).send_queued();
+                if out.is_empty() {
+                    out.may_have_caught_up();
+                    conn.count_packets(&mut out);
+                    // Resume what the backlog held up.
+                    let resumes = conn.backpressure().end_stall(&mut out) || out.may_resume();
+                    drop(out);
+                    if resumes {
+                        conn.wake();
+                    }
+                    return;
+                }
+            }
+            let (bytes, mut head) = out.take();
+            out.status.set_write_state(WriteState::Writing);
+            let result = MutexGuard::unlocked(&mut out, || self.write_all(&bytes, &mut head));
+            if out.status.write_state() == WriteState::Finished {
+                return pool::give(bytes);
+            }
+            out.status.set_write_state(WriteState::Idle);
+            match result {
+                Ok(()) => pool::give(bytes),
+                Err(WriteError::WouldBlock) => {
+                    // The socket may have become writable before the state is `Blocked`, and that event would be
+                    // lost. So try once more under the lock.
+                    out.put_back(bytes, head);
+                    match self.write_some(out.front()) {
+                        Ok(written) => out.consume(written),
+                        Err(WriteError::WouldBlock) => return self.block(out),
+                        Err(WriteError::Broken) => return self.finish(out),
+                    }
+                }
+                Err(WriteError::Broken) => return self.finish(out),
+            }
+        }
+    }
+
+    fn block(self, mut out: MutexGuard<'_, Outbound>) {
+        out.status.set_write_state(WriteState::Blocked);
+        out.falls_behind(self.conn.context().service.monotonic_ms());
+        let closing = out.is_closing();
+        drop(out);
+        if closing {
+            self.conn.wake();
+        }
+    }
+
+    fn write_all(self, bytes: &[u8], head: &mut usize) -> Result<(), WriteError> {
+        while *head < bytes.len() {
+            *head += self.write_some(&bytes[*head..])?;
+        }
+        Ok(())
+    }
+
+    fn write_some(self, bytes: &[u8]) -> Result<usize, WriteError> {
+        loop {
+            match self.conn.transport.write(bytes) {
+                Ok(0) => return Err(WriteError::Broken),
+                Ok(written) => {
+                    self.conn.context().counters.add(Metric::BytesSent, written as u64);
+                    return Ok(written);
+                }
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Err(WriteError::WouldBlock),
+                Err(_) => return Err(WriteError::Broken),
+            }
+        }
+    }
+}
+
+enum WriteError {
+    WouldBlock,
+    Broken,
+}
