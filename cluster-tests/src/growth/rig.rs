@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use cluster::raft::MAX_PACK_COMMANDS;
 use mqtt::{QoS, SubOptions};
 use rustix::time::{ClockId, clock_gettime};
-use state::{Claim, Command, NodeInfo, Outcome, Pack, State, Subscription, WillFate};
+use state::{Claim, Claimant, Command, NodeInfo, Outcome, Pack, State, Subscription, WillFate};
 
 const NODE: u64 = 1;
 const TERM: u64 = 1;
@@ -37,7 +37,7 @@ pub(super) fn claims(numbers: impl Iterator<Item = usize>, is_persistent: bool) 
         let (client, will) = (client(number), None);
         let expiry_s = if is_persistent { 86_400 } else { 0 };
         let clean_start = !is_persistent;
-        Command::Claim(Claim { client, clean_start, expiry_s, will, receive_maximum: 100 })
+        Command::Claim(Claim { client, clean_start, expiry_s, will, claimant: Claimant::client(100) })
     };
     numbers.map(claim).collect()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::raft::MAX_PACK_COMMANDS;
 use state::Command;
-use state::sharing::key_of;
+use state::shared::key_of;
 
 use super::rig::{Rig, claims, client, filter, subscribe};
 use crate::attack::Process;

@@ -191,7 +191,7 @@ impl Run {
         let is_ready = |machine: &Arc<Machine>| {
             machine.member().is_some_and(|member| {
                 member.raft.status().voters.len() == FOUNDERS
-                    && member.broker.state().feature_level() == FEATURE_LEVEL
+                    && member.broker.state().cluster().feature_level() == FEATURE_LEVEL
             })
         };
         let log = self.history.lock();

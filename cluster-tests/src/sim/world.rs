@@ -84,7 +84,7 @@ impl World {
     /// A lower bound of the cluster's clock for sessions and wills, milliseconds. It leaves out outages.
     pub fn clock_ms(&self) -> u64 {
         let running = self.0.machines.iter().filter_map(|machine| machine.member());
-        let newest = running.map(|member| member.broker.state().session_clock_ms()).max();
+        let newest = running.map(|member| member.broker.state().cluster().session_clock_ms()).max();
         self.seen().clock_ms.max(newest.unwrap_or(0))
     }
 
@@ -122,17 +122,20 @@ impl World {
                 elected = Some(machine.number);
             }
             let state = member.broker.state();
-            seen.clock_ms = seen.clock_ms.max(state.session_clock_ms());
-            seen.message_clock_ms = seen.message_clock_ms.max(state.clock_ms());
+            seen.clock_ms = seen.clock_ms.max(state.cluster().session_clock_ms());
+            seen.message_clock_ms = seen.message_clock_ms.max(state.cluster().clock_ms());
             let estimate_ms = machine.inspect(|| member.broker.clock().now_ms());
             seen.latest_ms = seen.latest_ms.max(estimate_ms.unwrap_or(0));
-            let same =
-                state.live_nodes().map(|(node, epoch, _)| (node, epoch)).eq(seen.live[at].iter().copied());
+            let same = state
+                .cluster()
+                .live_nodes()
+                .map(|(node, epoch, _)| (node, epoch))
+                .eq(seen.live[at].iter().copied());
             if same {
                 continue;
             }
-            seen.live[at] = state.live_nodes().map(|(node, epoch, _)| (node, epoch)).collect();
-            for status in state.nodes() {
+            seen.live[at] = state.cluster().live_nodes().map(|(node, epoch, _)| (node, epoch)).collect();
+            for status in state.cluster().nodes() {
                 let now = (status.epoch, !status.up);
                 let before = seen.newest.entry(status.node).or_insert((status.epoch, false));
                 if now > *before {

@@ -113,7 +113,7 @@ pub(super) fn forbidden(message: impl Into<String>) -> ApiError {
 
 /// Whether there is any key. An expired one counts too: the API must not open by itself when a key expires.
 fn has_keys(node: &Node) -> bool {
-    node.member().is_some_and(|member| member.broker.state().api_key_count() > 0)
+    node.member().is_some_and(|member| member.broker.state().settings().api_key_count() > 0)
 }
 
 /// Whether a caller whose request takes long would still be admitted.
@@ -126,7 +126,7 @@ pub(super) fn is_still_admitted(node: &Node, caller: &Caller) -> bool {
         Admission::Key { secret, .. } => node.member().is_some_and(|member| {
             let now_ms = member.broker.clock().now_ms();
             let state = member.broker.state();
-            state.find_api_key(secret).is_some_and(|(_, key)| !key.is_over(now_ms))
+            state.settings().find_api_key(secret).is_some_and(|(_, key)| !key.is_over(now_ms))
         }),
     }
 }
@@ -234,7 +234,7 @@ impl Guard {
         let member = self.node.member()?;
         let now_ms = member.broker.clock().now_ms();
         let state = member.broker.state();
-        let (name, key) = state.find_api_key(secret)?;
+        let (name, key) = state.settings().find_api_key(secret)?;
         let is_it = !key.is_over(now_ms) && is_called(name);
         is_it.then(|| Admission::Key { name: name.to_string(), role: key.role, secret: secret.clone() })
     }
@@ -255,7 +255,7 @@ impl Guard {
             }
         };
         let _ = tokio::time::timeout(CATCH_UP, caught_up).await;
-        if member_of(node)?.broker.state().node(node.id()).is_none() {
+        if member_of(node)?.broker.state().cluster().node(node.id()).is_none() {
             let what = "this node has just joined the cluster and does not know its API keys yet";
             return Err(ApiError::new(ErrorKind::Unavailable, what));
         }

@@ -51,7 +51,15 @@ pub(super) struct Names(pub BTreeMap<NodeId, String>);
 
 impl Names {
     pub fn new(member: &Member) -> Self {
-        Self(member.broker.state().live_nodes().map(|(node, _, info)| (node, info.name.clone())).collect())
+        Self(
+            member
+                .broker
+                .state()
+                .cluster()
+                .live_nodes()
+                .map(|(node, _, info)| (node, info.name.clone()))
+                .collect(),
+        )
     }
 
     pub fn of(&self, node: NodeId) -> String {

@@ -17,7 +17,7 @@ pub(super) fn member_apis(node: &Node) -> Vec<String> {
     let Some(member) = node.member() else { return Vec::new() };
     let state = member.broker.state();
     let status = member.raft.status();
-    let known = status.members().filter_map(|member| state.node(member.node));
+    let known = status.members().filter_map(|member| state.cluster().node(member.node));
     known.map(|known| api_url(node, &known.info.api_addr)).filter(|url| !url.is_empty()).collect()
 }
 

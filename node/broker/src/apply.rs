@@ -41,7 +41,8 @@ impl Replica for Applier {
             }
             self.0.check_outdated(&effects)?;
             self.0.clock.follow(&state);
-            let has_learned_the_time = self.0.note_the_time(&state) && state.feature_level() >= CLOCK_LEVEL;
+            let has_learned_the_time =
+                self.0.note_the_time(&state) && state.cluster().feature_level() >= CLOCK_LEVEL;
             if effects.iter().any(|effect| matches!(effect, Effect::Settings(_))) {
                 self.0.policy.follow(&state);
             }
@@ -106,7 +107,7 @@ impl Replica for Applier {
     }
 
     fn epoch_of(&self, node: NodeId) -> Epoch {
-        self.0.state().node(node).map_or(0, |known| known.epoch)
+        self.0.state().cluster().node(node).map_or(0, |known| known.epoch)
     }
 
     fn flush(&self) {
@@ -126,7 +127,7 @@ impl Replica for Applier {
         // The skipped entries may have held deliveries and takeovers for the connections of this epoch. They
         // may also have held its NodeUp, and even its NodeDown: then nothing would ever begin it.
         let epoch = self.0.epoch();
-        let known = self.0.wiring().and_then(|w| self.0.state().node(w.me));
+        let known = self.0.wiring().and_then(|w| self.0.state().cluster().node(w.me));
         let was_begun = epoch > 0 && known.is_some_and(|known| known.epoch >= epoch);
         let is_over = self.0.is_alive() || was_begun;
         if let Some(wiring) = self.0.wiring() {
@@ -288,7 +289,11 @@ impl Broker {
         let me = self.wiring().map_or(0, |w| w.me);
         let mut peers = Vec::new();
         peers.extend(
-            self.state().live_nodes().map(|(node, epoch, _)| (node, epoch)).filter(|(node, _)| *node != me),
+            self.state()
+                .cluster()
+                .live_nodes()
+                .map(|(node, epoch, _)| (node, epoch))
+                .filter(|(node, _)| *node != me),
         );
         peers
     }

@@ -151,7 +151,8 @@ impl Broker {
         let Publication { topic, publisher, qos, .. } = publication;
         let mut after: Option<Arc<str>> = online.many.then(|| "".into());
         while let Some(last) = after {
-            let (sessions, next) = self.state().online_page(topic, publisher, qos, self.me(), &last);
+            let (sessions, next) =
+                self.state().routing().online_page(topic, publisher, qos, self.me(), &last);
             fanout.deliver_to_all(&Matches::new(), &sessions);
             after = next;
         }

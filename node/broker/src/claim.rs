@@ -43,8 +43,10 @@ impl PendingClaim {
         assigned: bool,
         waited: Option<AuthenticationWait>,
     ) -> Self {
-        let AuthenticationWait { seen, elapsed_ms } = waited
-            .unwrap_or_else(|| AuthenticationWait { seen: broker.state().last_incarnation(), elapsed_ms: 0 });
+        let AuthenticationWait { seen, elapsed_ms } = waited.unwrap_or_else(|| AuthenticationWait {
+            seen: broker.state().sessions().last_incarnation(),
+            elapsed_ms: 0,
+        });
         let retry_until = env::now() + RETRY_WINDOW.saturating_sub(Duration::from_millis(elapsed_ms));
         Self { conn, log_in, assigned, seen, retry_until, has_flushed: false }
     }
@@ -58,7 +60,7 @@ impl PendingClaim {
             self.has_flushed = true;
             return broker.flushes.request(broker, node, Box::new(move |broker| self.resume(broker)));
         }
-        let level = broker.state().feature_level();
+        let level = broker.state().cluster().feature_level();
         let command = match level {
             FENCED_CLAIMS_LEVEL.. => Command::FencedLogIn { log_in: self.log_in.clone(), seen: self.seen },
             LOGINS_LEVEL.. => Command::LogIn(self.log_in.clone()),
@@ -77,8 +79,8 @@ impl PendingClaim {
     fn node_to_flush(&self, broker: &Broker) -> Option<NodeId> {
         let node = {
             let state = broker.state();
-            let may_flush = !self.has_flushed && state.feature_level() >= FENCED_CLAIMS_LEVEL;
-            may_flush.then(|| state.node_of_displaced_will(&self.log_in))??
+            let may_flush = !self.has_flushed && state.cluster().feature_level() >= FENCED_CLAIMS_LEVEL;
+            may_flush.then(|| state.sessions().node_of_displaced_will(&self.log_in))??
         };
         // The clients of a node that has just died must not wait for it.
         (node == broker.me() || broker.wiring()?.forwarder.is_connected(node)).then_some(node)
@@ -103,7 +105,7 @@ impl PendingClaim {
             }
             Outcome::Occupied(rival) => refuse_rival(&self.conn, rival),
             Outcome::Stale if env::now() < self.retry_until => {
-                self.seen = broker.state().last_incarnation();
+                self.seen = broker.state().sessions().last_incarnation();
                 self.resume(broker);
             }
             Outcome::Stale => {
@@ -123,7 +125,7 @@ impl PendingClaim {
         // The claim may have been committed long ago, and the client id claimed elsewhere since. Most
         // often there is just an election, and the lease is back in a moment.
         broker.when_leased(claimed.client.len(), move |broker, leased| {
-            let owner = broker.state().owner(&claimed.client);
+            let owner = broker.state().sessions().owner(&claimed.client);
             if leased && owner.is_some_and(|(.., current)| current == incarnation) {
                 return broker.let_in(&conn, claimed);
             }

@@ -39,7 +39,8 @@ impl ClusterClock {
 
     /// Called when an entry has been applied to `state`.
     pub(super) fn follow(&self, state: &State) {
-        let (clock_ms, catches_up) = (state.clock_ms(), state.feature_level() >= CLOCK_LEVEL);
+        let (clock_ms, catches_up) =
+            (state.cluster().clock_ms(), state.cluster().feature_level() >= CLOCK_LEVEL);
         let old = **self.0.load();
         let is_outdated = match catches_up && old.catches_up {
             true => clock_ms > old.clock_ms && clock_ms > old.at(env::now()),

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use mqtt::{Message, ReasonCode};
 use session::{Cause, Conn, ConnectRequest, Ended, Grant, Reason, WillRequest};
 use state::{
-    Claim, Command, Gone, Incarnation, LOGINS_LEVEL, LogIn, LogOff, Outcome, Release, Subscription, Will,
-    WillFate,
+    Claim, Claimant, Command, Gone, Incarnation, LOGINS_LEVEL, LogIn, LogOff, Outcome, Release, Subscription,
+    Will, WillFate,
 };
 use util::env;
 
@@ -54,10 +54,10 @@ impl Broker {
             clean_start: request.clean_start,
             expiry_s: request.expiry_s,
             will: request.will.as_ref().map(|will| stored_will(will, &client)),
-            receive_maximum: request.receive_maximum,
+            claimant: Claimant::client(request.receive_maximum),
         };
         let size = size_of(&claim);
-        let log_in = LogIn { claim, login: self.login_of(conn, &client), rivals: self.rivals() };
+        let log_in = LogIn { claim, login: self.login_of(conn, &client), policy: self.rivals() };
         let pending = PendingClaim::new(self, conn.clone(), log_in, assigned, request.waited);
         if turn == LeaseCheck::Serve {
             return pending.propose(self);
@@ -79,12 +79,12 @@ impl Broker {
     /// Answers CONNECT with success, and serves the client.
     pub(super) fn let_in(self: &Arc<Self>, conn: &Arc<Conn>, claimed: Claimed) {
         let Claimed { client, assigned, incarnation, session_present, expiry_s } = claimed;
-        let queue_head = self.state().queue_head(&client);
+        let queue_head = self.state().sessions().queue_head(&client);
         // A resumed session stays replicated, even if it now ends with the connection. One that an operator prepared
         // is not reported as present.
         let persistent = session_present || expiry_s > 0 || queue_head.is_some();
         // Use the state's copy of the id, so that the node has only one.
-        let client = self.state().client_id(&client).cloned().unwrap_or(client);
+        let client = self.state().sessions().client_id(&client).cloned().unwrap_or(client);
         let presubscribed = self.is_presubscribed(conn, &client, session_present);
         if presubscribed {
             conn.handshake().hold_output();
@@ -105,7 +105,7 @@ impl Broker {
         // Register first, then check ownership again: an earlier takeover, or an earlier end of this epoch,
         // could not see this connection.
         self.clients.insert(conn.clone());
-        let owner = self.state().owner(&client);
+        let owner = self.state().sessions().owner(&client);
         if !self.is_alive() {
             conn.close(Cause::Server, ReasonCode::ServerShuttingDown);
         } else if owner.is_none_or(|(.., current)| current != incarnation) {
@@ -115,7 +115,7 @@ impl Broker {
             // Its end may have been handled before it was registered.
             return self.clients.leave(conn);
         }
-        let of_servers = self.state().server_subscriptions(&client);
+        let of_servers = self.state().sessions().server_subscriptions(&client);
         for Subscription { filter, options, id } in of_servers {
             if SubscriptionAcl::new(self, conn).permits_filter(&filter) {
                 self.sys_subscribers.join(conn, &filter, options, id, false);
@@ -163,7 +163,7 @@ impl Broker {
         let release = Release { client: client.clone(), incarnation, will, expiry_s, sent };
         let log_off = self.log_off(release, gone(why));
         // With the policy `refuse`, the client could not connect to another node before this is committed.
-        if self.state().leaves_nothing(client, incarnation) && !self.rivals().refuse {
+        if self.state().sessions().leaves_nothing(client, incarnation) && !self.rivals().refuse {
             self.propose_deferred(log_off);
             return conn.disconnect_recorded();
         }
@@ -180,8 +180,13 @@ impl Broker {
     /// This node's epoch ended before the outcome was known.
     pub async fn end_session(self: &Arc<Self>, client: &str) -> Result<(), ChangeFailed> {
         let client: Arc<str> = client.into();
-        let claim =
-            Claim { client: client.clone(), clean_start: true, expiry_s: 0, will: None, receive_maximum: 0 };
+        let claim = Claim {
+            client: client.clone(),
+            clean_start: true,
+            expiry_s: 0,
+            will: None,
+            claimant: Claimant::Nobody,
+        };
         let applied = self.propose_and_wait(Command::Claim(claim)).await?;
         let Outcome::Claimed { incarnation, .. } = applied.outcome else { return Ok(()) };
         let will = WillFate::Discard;
@@ -197,7 +202,7 @@ impl Broker {
 
     /// Whether all nodes understand the commands that say who a client is.
     pub(super) fn knows_logins(&self) -> bool {
-        self.state().feature_level() >= LOGINS_LEVEL
+        self.state().cluster().feature_level() >= LOGINS_LEVEL
     }
 
     fn log_off(&self, release: Release, why: Gone) -> Command {

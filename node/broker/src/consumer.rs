@@ -9,9 +9,10 @@ use std::time::Duration;
 use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, SubOptions};
 use parking_lot::Mutex;
-use state::sharing::{key_of, key_of_node};
+use state::shared::{key_of, key_of_node};
 use state::{
-    Added, Claim, Command, DeliveryStep, Incarnation, LogIndex, Outcome, QueueSeq, Subscription, WillFate,
+    Added, Claim, Claimant, Command, DeliveryStep, Incarnation, LogIndex, Outcome, QueueSeq, Subscription,
+    WillFate,
 };
 use tokio::sync::{Notify, oneshot};
 use util::env;
@@ -179,7 +180,7 @@ impl Consumer {
         while taken.len() < max {
             let from = self.next;
             let room = max - taken.len();
-            let page = self.broker.state().stored(&self.client, self.link.incarnation, from, room);
+            let page = self.broker.state().sessions().stored(&self.client, self.link.incarnation, from, room);
             self.next = page.next;
             taken.extend(page.items.into_iter().map(|item| Consumed {
                 seq: Some(item.seq),
@@ -267,7 +268,7 @@ impl Broker {
             clean_start: false,
             expiry_s: u32::MAX,
             will: None,
-            receive_maximum: u16::MAX,
+            claimant: Claimant::client(u16::MAX),
         };
         let claimed = self.propose_and_wait(Command::Claim(claim)).await?;
         let Outcome::Claimed { incarnation, .. } = claimed.outcome else { return Err(Ended.into()) };
@@ -281,9 +282,9 @@ impl Broker {
         // Register first, then check ownership again: an earlier takeover, or an earlier end of this epoch, could not
         // see this consumer.
         self.consumers.insert(&client, &link);
-        let next = self.state().queue_head(&client).unwrap_or(0);
+        let next = self.state().sessions().queue_head(&client).unwrap_or(0);
         let mut consumer = Consumer { broker: self.clone(), client, link, next, origin: 0 };
-        let owner = self.state().owner(&consumer.client);
+        let owner = self.state().sessions().owner(&consumer.client);
         if !self.is_alive() || owner.is_none_or(|(.., current)| current != incarnation) {
             consumer.link.end();
             return Err(Ended.into());
@@ -299,7 +300,7 @@ impl Broker {
         consumer: &Consumer,
         filters: &[Box<str>],
     ) -> Result<u32, ConsumeError> {
-        let present = self.state().subscriptions(&consumer.client);
+        let present = self.state().sessions().subscriptions(&consumer.client);
         let drawn = || 1 + env::random_below(ORIGIN_MAX) as u32;
         let id = present.first().map_or_else(drawn, |subscription| subscription.id);
         let (client, incarnation) = (consumer.client.clone(), consumer.link.incarnation);
@@ -371,10 +372,10 @@ impl Broker {
     pub fn is_chosen_for(&self, client: &str) -> bool {
         let state = self.state();
         let key = key_of(client);
-        let live = state.live_nodes().map(|(node, ..)| node);
+        let live = state.cluster().live_nodes().map(|(node, ..)| node);
         // While all nodes drain, one of them has to do it.
         let chosen = live.max_by_key(|node| {
-            let stays = state.draining(*node).is_none();
+            let stays = state.cluster().draining(*node).is_none();
             (stays, key_of_node(*node ^ key), *node)
         });
         chosen == Some(self.me())

@@ -83,7 +83,7 @@ impl Broker {
         if delay?.seconds > max_s {
             return Err(NotDelayed::TooLong { max_s });
         }
-        if self.state().feature_level() < DELAYED_LEVEL { Err(NotDelayed::Release) } else { Ok(()) }
+        if self.state().cluster().feature_level() < DELAYED_LEVEL { Err(NotDelayed::Release) } else { Ok(()) }
     }
 
     /// Counts and logs that a client's message could not be delayed.
@@ -117,7 +117,7 @@ impl Broker {
             let delayed = self.delayed(publication, delay, sender);
             let DelayPolicy { limits, quota, .. } = self.delay_policy();
             let (message, delayed) = (Arc::clone(&delayed.message), Arc::new(delayed));
-            let change = match self.state().feature_level() >= DELAYED_QUOTA_LEVEL {
+            let change = match self.state().cluster().feature_level() >= DELAYED_QUOTA_LEVEL {
                 true => DelayedChange::AddWithinQuota { delayed, exactly_once, limits, quota },
                 false => DelayedChange::Add { delayed, exactly_once, or_refuse: true, limits },
             };
@@ -149,9 +149,9 @@ impl Broker {
         let (all, rules, policy) = {
             let state = self.state();
             // A margin for the difference between the clocks of successive leaders.
-            let until_ms = state.clock_ms().saturating_sub(TICK_MS);
+            let until_ms = state.cluster().clock_ms().saturating_sub(TICK_MS);
             // The policy follows the rules under the state's lock, so it is that of this revision.
-            (state.delayed_due(until_ms, DELIVERED_MAX), state.rules().1, self.policy())
+            (state.delayed().due(until_ms, DELIVERED_MAX), state.settings().rules().1, self.policy())
         };
         if all.is_empty() {
             return None;
@@ -173,11 +173,12 @@ impl Broker {
     fn objection_to(&self, delayed: &Delayed, policy: &Policy) -> Option<&'static str> {
         let sender = delayed.sender.as_ref()?;
         let Message { topic, qos, retain, publisher, .. } = &*delayed.message;
-        if self.state().is_banned(publisher, sender.user.as_deref(), None) {
+        if self.state().cluster().is_banned(publisher, sender.user.as_deref(), None) {
             return Some("the client of a delayed message was banned meanwhile");
         }
-        let is_member =
-            |group: &str| sender.user.as_ref().is_some_and(|user| self.state().is_member(user, group));
+        let is_member = |group: &str| {
+            sender.user.as_ref().is_some_and(|user| self.state().cluster().is_member(user, group))
+        };
         let subject = Subject {
             client_id: publisher,
             user: sender.user.as_deref(),
@@ -225,7 +226,7 @@ impl Broker {
         let Some(principal) = conn.principal() else { return Sender { address, ..Sender::default() } };
         let asked = RefCell::new(Vec::new());
         let is_member = |group: &str| {
-            let is_member = self.state().is_member(&principal.name, group);
+            let is_member = self.state().cluster().is_member(&principal.name, group);
             if is_member {
                 asked.borrow_mut().push(group.into());
             }

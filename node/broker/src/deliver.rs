@@ -198,7 +198,7 @@ impl Broker {
     /// As [`Self::deliver_here`], for a publish of a client of another node. `None`: it is delivered.
     pub(super) fn deliver_forwarded(self: &Arc<Self>, publication: &Publication<'_>) -> Option<Delivering> {
         let Publication { topic, publisher, qos, .. } = *publication;
-        let online = self.state().online_qos0(topic, publisher, qos, self.me());
+        let online = self.state().routing().online_qos0(topic, publisher, qos, self.me());
         let mut delivering = None;
         self.deliver_here(publication, &online, || {
             let (done, later) = oneshot::channel();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use auth::DeviceRule;
 use mqtt::ReasonCode;
 use session::{Cause, Conn, Reason};
-use state::{Login, Rival, Rivals};
+use state::{Conflict, ConflictPolicy, Login};
 use util::env;
 use util::settings::word_setting;
 
@@ -35,7 +35,7 @@ word_setting!(DevicesPerUser { Any = "any", OnePerKind = "one_per_kind" });
 #[derive(Clone, Debug, Default)]
 pub struct LogInRules {
     pub devices: Vec<DeviceRule>,
-    pub rivals: Rivals,
+    pub rivals: ConflictPolicy,
     /// What a replaced client gets before its connection is closed.
     pub notice: Option<ReplacedNotice>,
 }
@@ -52,7 +52,7 @@ impl Broker {
         told.or_else(|| DeviceRule::find(&self.log_in_rules.load().devices, client_id)).unwrap_or_default()
     }
 
-    pub(super) fn rivals(&self) -> Rivals {
+    pub(super) fn rivals(&self) -> ConflictPolicy {
         self.log_in_rules.load().rivals
     }
 
@@ -67,12 +67,12 @@ impl Broker {
     }
 
     /// Closes a connection of this node whose client id or place another one has now, or that was kicked.
-    pub(super) fn close_replaced(&self, conn: &Arc<Conn>, by: Option<Rival>) {
+    pub(super) fn close_replaced(&self, conn: &Arc<Conn>, by: Option<Conflict>) {
         // Once connections claim by `LogIn`, an anonymous claim of a client's id is a kick. Presence says the same.
         if by.is_none() && self.knows_logins() {
             return conn.close(Cause::Server, ReasonCode::AdministrativeAction);
         }
-        if by != Some(Rival::Device) {
+        if by != Some(Conflict::Device) {
             self.conflicts.lost(conn);
         }
         let rules = self.log_in_rules.load();
@@ -84,12 +84,12 @@ impl Broker {
 }
 
 /// Tells a client why it cannot log in: another client id would do, or no other device of this kind.
-pub(super) fn refuse_rival(conn: &Arc<Conn>, rival: Rival) {
+pub(super) fn refuse_rival(conn: &Arc<Conn>, rival: Conflict) {
     conn.handshake().refuse(match rival {
-        Rival::ClientId => {
+        Conflict::ClientId => {
             Reason::new(ReasonCode::ClientIdentifierNotValid, "a connected client has this client id")
         }
-        Rival::Device => {
+        Conflict::Device => {
             Reason::new(ReasonCode::QuotaExceeded, "the user is connected from another device of this kind")
         }
     });

@@ -88,8 +88,8 @@ impl Broker {
 
     /// As [`Self::drain_as_told`], after a snapshot, if that has the node's current epoch.
     pub(super) fn drain_as_noted(&self, state: &State, me: NodeId) {
-        if state.is_live(me, self.epoch()) {
-            self.drain_as_told(state.draining(me));
+        if state.cluster().is_live(me, self.epoch()) {
+            self.drain_as_told(state.cluster().draining(me));
         }
     }
 
@@ -107,8 +107,9 @@ impl Broker {
         let me = self.wiring().map_or(0, |wiring| wiring.me);
         let (has_refuge, references) = {
             let state = self.state();
-            let references: Vec<Arc<str>> = state.references(me).map(|(_, name)| name.into()).collect();
-            (state.has_alternative(me), references)
+            let references: Vec<Arc<str>> =
+                state.cluster().references(me).map(|(_, name)| name.into()).collect();
+            (state.cluster().has_alternative(me), references)
         };
         let code = match drain.for_good {
             true => ReasonCode::ServerMoved,

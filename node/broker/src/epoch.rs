@@ -38,7 +38,7 @@ impl Broker {
     /// Tells the other nodes how many clients this one has room for, in this epoch. Returns false if that is
     /// not possible yet: no epoch has begun, or some member would not understand the command.
     pub fn announce_room(&self, connections_max: u32) -> bool {
-        let can_say = self.is_alive() && self.state().feature_level() >= ROOM_LEVEL;
+        let can_say = self.is_alive() && self.state().cluster().feature_level() >= ROOM_LEVEL;
         if can_say {
             self.propose_quietly(Command::Room { connections_max });
         }

@@ -51,7 +51,7 @@ impl Broker {
             let wait = format!("published in {} s, if the rules allow it then", delay.seconds);
             return conn.trace(|| Event { topic: Some(topic), ..Event::here("delayed").saying(wait) });
         }
-        let found = self.state().recipients(topic, conn.client(), qos, SESSIONS_MAX);
+        let found = self.state().routing().recipients(topic, conn.client(), qos, SESSIONS_MAX);
         let about = Event { topic: Some(topic), qos: Some(qos), ..Event::default() };
         conn.trace(|| Event { what: "matched", ..about.clone() }.saying(self.describe(&found)));
         for session in &found.sessions {
@@ -72,7 +72,8 @@ impl Broker {
 
     fn describe(&self, found: &Recipients) -> String {
         let state = self.state();
-        let name = |node: &u64| state.node(*node).map_or_else(|| format!("{node:016x}"), |n| n.info.name);
+        let name =
+            |node: &u64| state.cluster().node(*node).map_or_else(|| format!("{node:016x}"), |n| n.info.name);
         let mut nodes: Vec<String> = found.nodes.iter().map(name).collect();
         nodes.sort_unstable();
         let groups = [

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
-use state::sharing::{GroupCursor, Memory, key_of};
+use state::shared::{GroupCursor, Memory, key_of};
 use util::env;
 
 const SHARDS: usize = 16;

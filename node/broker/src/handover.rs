@@ -101,7 +101,7 @@ impl Broker {
     /// A node has died that may not have applied the entry: other members get its messages.
     fn give_to_others(self: &Arc<Self>, index: LogIndex, given: Vec<Given>) {
         // If this node's epoch is over, the other node goes on and applies the entry.
-        let goes_on = self.wiring().is_some_and(|w| self.state().is_live(w.me, self.epoch()));
+        let goes_on = self.wiring().is_some_and(|w| self.state().cluster().is_live(w.me, self.epoch()));
         if !goes_on {
             return self.handovers.end(index, false);
         }

@@ -19,7 +19,7 @@ impl Broker {
         is_retained_before_acknowledged(request.conn, request.publication)
             // After DISCONNECT the client id is released already, and the client may never send the message again.
             && !order.as_deref().is_some_and(PublishOrder::is_disconnected)
-            && self.state().feature_level() >= RETAIN_LEVEL
+            && self.state().cluster().feature_level() >= RETAIN_LEVEL
     }
 }
 

@@ -86,34 +86,37 @@ impl Broker {
     fn tick(&self, elapsed_ms: u64) -> Command {
         let elapsed_ms = elapsed_ms.min(CLOCK_STEP_MAX_MS);
         let state = self.state();
-        if state.feature_level() < CLOCK_LEVEL {
+        if state.cluster().feature_level() < CLOCK_LEVEL {
             Command::Tick { elapsed_ms }
         } else if self.is_clock_known() {
             Command::Clock { now_ms: self.clock.lead() }
         } else {
             // Only measures the wait for the other nodes. Their reports decide how much the clock has missed.
-            Command::Clock { now_ms: state.clock_ms() + elapsed_ms }
+            Command::Clock { now_ms: state.cluster().clock_ms() + elapsed_ms }
         }
     }
 
     /// The cluster's clock, if this node can vouch for it as the leader.
     pub fn leader_clock_ms(&self) -> Option<u64> {
         let is_known = self.is_alive() && self.is_clock_known();
-        (is_known && self.state().feature_level() >= CLOCK_LEVEL).then(|| self.clock.now_ms())
+        (is_known && self.state().cluster().feature_level() >= CLOCK_LEVEL).then(|| self.clock.now_ms())
     }
 
     /// This node's estimate of the clock by which sessions expire, milliseconds.
     pub fn session_clock_ms(&self) -> u64 {
         let state = self.state();
-        let since_tick_ms = self.clock.now_ms().saturating_sub(state.clock_ms());
-        state.session_clock_ms() + since_tick_ms.min(CLOCK_STEP_MAX_MS)
+        let since_tick_ms = self.clock.now_ms().saturating_sub(state.cluster().clock_ms());
+        state.cluster().session_clock_ms() + since_tick_ms.min(CLOCK_STEP_MAX_MS)
     }
 
     /// Proposes what follows from the membership.
     fn follow_membership(&self, members: &[NodeId]) {
         let (level, removed) = {
             let state = self.state();
-            (state.feature_level_to_raise(members), state.removed_witnesses(members))
+            (
+                state.cluster().feature_level_to_raise(members),
+                state.cluster().removed_clock_reporters(members),
+            )
         };
         if let Some(level) = level {
             self.propose_quietly(Command::Raise { level });
@@ -129,7 +132,7 @@ impl Broker {
             let state = self.state();
             // What began between two ticks was counted from the earlier one, and must not expire early
             // because of that.
-            state.due(state.session_clock_ms().saturating_sub(TICK_MS), cursor, SWEEP_MAX)
+            state.due(state.cluster().session_clock_ms().saturating_sub(TICK_MS), cursor, SWEEP_MAX)
         };
         if due.is_empty() {
             // The sender is dropped, so the receiver completes and the search continues at once.
@@ -151,7 +154,7 @@ impl Broker {
         let Some(wiring) = self.wiring().filter(|_| self.is_alive()) else { return };
         let (level, restart) = {
             let state = self.state();
-            (state.feature_level(), state.pending_restart())
+            (state.cluster().feature_level(), state.cluster().pending_restart())
         };
         let (clock_ms, wall_ms) = (self.clock.now_ms(), (wiring.steady_ms)());
         self.propose_quietly(match level >= CLOCK_LEVEL && self.is_clock_known() {
@@ -163,7 +166,7 @@ impl Broker {
     /// Records whether `state` knows how long the cluster was down before this epoch. Returns true if it has just
     /// learned that.
     pub(super) fn note_the_time(&self, state: &State) -> bool {
-        let known = self.wiring().is_some_and(|wiring| state.is_clock_settled(wiring.me));
+        let known = self.wiring().is_some_and(|wiring| state.cluster().is_clock_settled(wiring.me));
         let was_known = self.knows_the_time.swap(known, Ordering::AcqRel);
         known && !was_known
     }

@@ -98,7 +98,7 @@ use cluster::peer::forward::Forwarder;
 use cluster::peer::lease::Lease;
 use cluster::raft::{Done, Propose, StillNeeded, Stored};
 use session::Conn;
-use state::sharing::Sharing;
+use state::shared::Sharing;
 use state::{Command, Epoch, NodeId, QueueMemory, State};
 
 use crate::audit::Refusals;
@@ -259,7 +259,7 @@ impl Broker {
 
     /// Completes once the cluster has declared this node down, or if it is none of its nodes.
     pub async fn gone(&self, node: NodeId) {
-        let is_up = || self.state().node(node).is_some_and(|known| known.up);
+        let is_up = || self.state().cluster().node(node).is_some_and(|known| known.up);
         let mut changes = self.changes();
         while is_up() && changes.changed().await.is_ok() {}
     }

@@ -8,7 +8,7 @@ use mqtt::topic as mqtt_topic;
 use mqtt::topic::Index;
 use smallvec::SmallVec;
 use state::Subscription;
-use state::sharing::{Slot, key_of};
+use state::shared::{Slot, key_of};
 use util::linear::LinearMap;
 
 use super::filters::Filters;

@@ -60,7 +60,7 @@ impl Broker {
         told: impl FnOnce(bool, Option<&Rule>) -> T,
     ) -> T {
         let user = conn.principal().map(|principal| &*principal.name);
-        let is_member = |group: &str| user.is_some_and(|user| self.state().is_member(user, group));
+        let is_member = |group: &str| user.is_some_and(|user| self.state().cluster().is_member(user, group));
         self.judge_in_groups(conn, client_id, ask, Membership(Some(&is_member)), told)
     }
 

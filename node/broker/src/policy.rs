@@ -32,10 +32,10 @@ pub(super) struct Current(ArcSwap<Policy>);
 
 impl Current {
     pub fn follow(&self, state: &State) {
-        let (rules, _) = state.rules();
+        let (rules, _) = state.settings().rules();
         let looks_at_addresses = rules.0.iter().any(Rule::looks_at_address);
         let names_groups = rules.names_groups();
-        let has_users = state.user_count() > 0;
+        let has_users = state.settings().user_count() > 0;
         self.0.rcu(|now| {
             let permissions = now.permissions;
             Policy { rules: rules.clone(), has_users, looks_at_addresses, names_groups, permissions }
@@ -63,7 +63,7 @@ pub enum ChangeFailed {
 
 impl Directory for Broker {
     fn find(&self, name: &str) -> Option<User> {
-        self.state().user(name).cloned()
+        self.state().settings().user(name).cloned()
     }
 
     fn is_empty(&self) -> bool {
@@ -71,11 +71,11 @@ impl Directory for Broker {
     }
 
     fn shapes(&self) -> Shapes {
-        self.state().verifier_shapes()
+        self.state().settings().verifier_shapes()
     }
 
     fn renews(&self) -> bool {
-        self.state().feature_level() >= VERIFIERS_LEVEL
+        self.state().cluster().feature_level() >= VERIFIERS_LEVEL
     }
 
     fn renew(&self, name: Arc<str>, user: User, decided: Box<dyn FnOnce() + Send>) {
@@ -162,7 +162,8 @@ impl Broker {
     /// claim found no connection to close.
     pub(super) fn is_unwanted(&self, conn: &Conn) -> bool {
         let principal = conn.principal();
-        let is_gone = |p: &Principal| p.method == Passwords::NAME && self.state().user(&p.name).is_none();
+        let is_gone =
+            |p: &Principal| p.method == Passwords::NAME && self.state().settings().user(&p.name).is_none();
         principal.is_some_and(is_gone)
             || self.is_banned(conn, conn.client(), principal.map(|principal| &*principal.name))
     }
@@ -172,7 +173,7 @@ impl Broker {
     pub(super) fn is_banned(&self, conn: &Conn, client_id: &str, user: Option<&str>) -> bool {
         // A system call, made before the state is locked.
         let address = conn.address().map(|address| address.ip());
-        self.state().is_banned(client_id, user, address)
+        self.state().cluster().is_banned(client_id, user, address)
     }
 
     fn close_those(&self, reason: ReasonCode, what: &str, concerns: impl Fn(&Conn) -> bool) {

@@ -60,10 +60,12 @@ impl Broker {
         let Some(wiring) = self.wiring() else { return };
         let (topic, found) = {
             let state = self.state();
-            let Some((.., me)) = state.live_nodes().find(|(node, ..)| *node == wiring.me) else { return };
+            let Some((.., me)) = state.cluster().live_nodes().find(|(node, ..)| *node == wiring.me) else {
+                return;
+            };
             let topic =
                 format!("$SYS/brokers/{}/clients/{}/{event}", as_level(&me.name), as_level(conn.client()));
-            let found = state.match_publish(&topic, "", QoS::AtMostOnce, wiring.me);
+            let found = state.routing().match_publish(&topic, "", QoS::AtMostOnce, wiring.me);
             (topic, found)
         };
         if found.nodes.is_empty() {

@@ -37,7 +37,7 @@ impl Broker {
         let principal = conn.principal();
         !self.subscriptions.load().is_empty()
             || principal.is_some_and(|principal| !principal.subscriptions.is_empty())
-            || principal.is_some_and(|principal| self.state().has_groups(&principal.name))
+            || principal.is_some_and(|principal| self.state().cluster().has_groups(&principal.name))
             || (resumes && self.has_group_rules(conn))
             || self.has_server_made_subscriptions(client)
     }
@@ -45,7 +45,8 @@ impl Broker {
     /// Whether a session has subscriptions that are checked again at CONNECT. A prepared session may, although it is not
     /// resumed.
     fn has_server_made_subscriptions(&self, client: &str) -> bool {
-        let (_, made) = self.state().subscriptions_due(client, Vec::new(), |maker| maker != Maker::Client);
+        let (_, made) =
+            self.state().sessions().subscriptions_due(client, Vec::new(), |maker| maker != Maker::Client);
         !made.is_empty()
     }
 
@@ -87,11 +88,11 @@ impl Broker {
         }
         let (add, obsolete) = {
             let state = self.state();
-            if state.feature_level() < PRESUBSCRIPTION_LEVEL {
+            if state.cluster().feature_level() < PRESUBSCRIPTION_LEVEL {
                 // Older nodes would misread who made them. So they stay, like the client's own.
                 wanted.iter_mut().for_each(|wanted| wanted.options = Maker::Client.sign(wanted.options));
             }
-            state.subscriptions_due(conn.client(), wanted, Maker::is_renewed)
+            state.sessions().subscriptions_due(conn.client(), wanted, Maker::is_renewed)
         };
         let remove = SubscriptionAcl::new(self, conn).filters_to_remove(obsolete);
         self.change_subscriptions(conn, add, remove, done);
@@ -138,10 +139,15 @@ impl Broker {
         let mut skipped: Vec<(Box<str>, String)> = Vec::new();
         let found = {
             let state = self.state();
-            let login = state.login(conn.client()).unwrap_or_default();
-            state.group_subscriptions(&principal.name, conn.client(), &login.device, |template, why| {
-                skipped.push((template.filter().into(), why));
-            })
+            let login = state.sessions().login(conn.client()).unwrap_or_default();
+            state.cluster().group_subscriptions(
+                &principal.name,
+                conn.client(),
+                &login.device,
+                |template, why| {
+                    skipped.push((template.filter().into(), why));
+                },
+            )
         };
         skipped.iter().for_each(|(filter, why)| self.note_skipped(conn, filter, why));
         found

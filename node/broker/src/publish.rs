@@ -205,8 +205,12 @@ impl Broker {
             return Plan::logged();
         }
         let me = self.me();
-        let found =
-            self.state().match_own_publish(publication.topic, publication.publisher, publication.qos, me);
+        let found = self.state().routing().match_own_publish(
+            publication.topic,
+            publication.publisher,
+            publication.qos,
+            me,
+        );
         let at_least_once = publication.qos != QoS::AtMostOnce;
         let exactly_once = publication.qos == QoS::ExactlyOnce && conn.is_persistent();
         let mut shared = SmallVec::new();
@@ -337,7 +341,8 @@ impl Broker {
     /// Whether a logged message has subscribers that do not get it from a queue. Also true if a persistent session
     /// matches by now: then the others are not searched.
     pub(super) fn has_unqueued_subscribers(&self, message: &Message) -> bool {
-        let found = self.state().match_publish(&message.topic, &message.publisher, message.qos, self.me());
+        let found =
+            self.state().routing().match_publish(&message.topic, &message.publisher, message.qos, self.me());
         found.must_log || !found.nodes.is_empty() || !found.shared.is_empty()
     }
 

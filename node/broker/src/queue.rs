@@ -26,7 +26,7 @@ impl Broker {
         }
         let mut from = conn.stored().next_seq();
         loop {
-            let page = self.state().stored(client, incarnation, from, PAGE);
+            let page = self.state().sessions().stored(client, incarnation, from, PAGE);
             let expired: Vec<_> = page.expired.iter().map(|seq| (*seq, DeliveryStep::Done)).collect();
             if !expired.is_empty() {
                 self.note_progress(client, incarnation, &expired);
@@ -145,7 +145,7 @@ impl Broker {
         qos == QoS::ExactlyOnce
             && conn.is_persistent()
             && conn.claim().is_some_and(|(client, incarnation)| {
-                self.state().has_received(client, incarnation, packet_id)
+                self.state().sessions().has_received(client, incarnation, packet_id)
             })
     }
 

@@ -23,8 +23,9 @@ impl Broker {
     /// Must be called within a write batch, so that nothing is written under the state's lock. `visits`
     /// counts down the topics that may still be examined.
     pub(super) fn send_retained(&self, state: &State, conn: &Arc<Conn>, visits: &mut usize) {
-        conn.retained()
-            .send(self.clock.now_ms(), |replays, take| state.resume(replays, conn.client(), visits, take));
+        conn.retained().send(self.clock.now_ms(), |replays, take| {
+            state.retained().resume(replays, conn.client(), visits, take)
+        });
     }
 
     /// Makes a delivery that must not overtake the retained message of its topic.
@@ -38,7 +39,7 @@ impl Broker {
         let _turn = WriteBatch::begin();
         let state = self.state();
         conn.retained().deliver_after(delivery, copies, now_ms, |replays, take| {
-            state.catch_up(replays, conn.client(), delivery.publication.topic, take);
+            state.retained().catch_up(replays, conn.client(), delivery.publication.topic, take);
         })
     }
 }

@@ -195,7 +195,7 @@ impl Service for Front {
     }
 
     fn admits_address(&self, address: IpAddr) -> bool {
-        !self.broker.state().is_address_banned(address)
+        !self.broker.state().cluster().is_address_banned(address)
     }
 
     fn log_in(&self, conn: &Arc<Conn>, connect: &Connect<'_>) -> LogIn {
@@ -355,7 +355,7 @@ impl Service for Front {
     }
 
     fn last_incarnation(&self) -> state::Incarnation {
-        self.broker.state().last_incarnation()
+        self.broker.state().sessions().last_incarnation()
     }
 }
 

@@ -8,7 +8,7 @@ use mqtt::{Message, Publication, QoS, SubOptions};
 use session::{Conn, Metric, Unacknowledged};
 use smallvec::SmallVec;
 use state::limits::{HANDED_OUT_MAX, MOVES_MAX};
-use state::sharing::{Slot, Strategy, choose, key_of, key_of_node};
+use state::shared::{Slot, Strategy, choose, key_of, key_of_node};
 use state::{Command, NodeId};
 
 use super::Broker;
@@ -149,7 +149,7 @@ impl Broker {
     fn online_at_qos_0(&self, filter: &str, qos: QoS) -> SmallVec<[Subscriber; 4]> {
         let me = self.me();
         let mut found: SmallVec<[(Arc<str>, u32, bool); 4]> = SmallVec::new();
-        self.state().online_shared_qos0(filter, me, qos, |client, id, retain_as_published| {
+        self.state().shared().online_qos0(filter, me, qos, |client, id, retain_as_published| {
             found.push((client.clone(), id, retain_as_published));
         });
         let subscriber = |(client, id, retain_as_published): (Arc<str>, u32, bool)| {
@@ -172,7 +172,7 @@ impl Broker {
         let Some(wiring) = self.wiring() else { return false };
         let (durable, nodes) = {
             let state = self.state();
-            (state.is_shared_durably(filter), state.shared_nodes(filter, publication.qos))
+            (state.shared().is_durable(filter), state.shared().nodes(filter, publication.qos))
         };
         if durable && publication.qos > QoS::AtMostOnce {
             let message = publication.to_message();
@@ -248,7 +248,7 @@ impl Broker {
         if !self.may_acknowledge() {
             return;
         }
-        let waiting = self.state().waiting_shared(last.as_deref(), DRAWN_AT_ONCE);
+        let waiting = self.state().shared().backlogs(last.as_deref(), DRAWN_AT_ONCE);
         let is_full = waiting.len() == DRAWN_AT_ONCE;
         *last = waiting.last().filter(|_| is_full).map(|(filter, _)| filter.clone());
         for (filter, _) in waiting {

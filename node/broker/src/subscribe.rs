@@ -138,10 +138,10 @@ impl Broker {
             refuse_more(all, have.map_or(0, Filters::len), |_| true, is_there, items, codes);
         } else if items.iter().any(|item| is_shared(item.filter)) {
             let (state, client) = (self.state(), conn.client());
-            let is_there = |filter: &str| state.is_subscribed(client, filter);
+            let is_there = |filter: &str| state.sessions().is_subscribed(client, filter);
             refuse_more(
                 shared,
-                state.shared_subscriptions(client, shared),
+                state.sessions().shared_subscriptions(client, shared),
                 is_shared,
                 is_there,
                 items,
@@ -187,7 +187,7 @@ impl Broker {
                 // Set this before anything finds the subscription, because nothing may overtake its retained
                 // messages. What an earlier subscription has not got yet still follows, unless it is all sent
                 // again.
-                let mut replay = state.replay(item.filter, item.options, subscription_id, new);
+                let mut replay = state.retained().replay(item.filter, item.options, subscription_id, new);
                 if let Some(replay) = replay.take_if(|_| item.filter.starts_with(PRESENCE)) {
                     presence.push(item.filter, replay);
                 }
@@ -231,7 +231,7 @@ impl Broker {
                 if epoch_is_current {
                     let waiting = {
                         let state = waker.state();
-                        waker.local.write().live(&routes, |filter| state.route(filter))
+                        waker.local.write().live(&routes, |filter| state.routing().route(filter))
                     };
                     waiting.iter().for_each(|wait| wait.release());
                 }

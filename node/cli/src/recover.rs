@@ -127,7 +127,7 @@ impl Recovery {
             voted: stopped.voters.iter().any(|member| member.node == survivor.node()),
             sessions: counts.persistent_sessions,
             retained_messages: counts.retained_messages,
-            users: stopped.state.user_count(),
+            users: stopped.state.settings().user_count(),
             new_cluster: None,
             kept: None,
         }

@@ -108,7 +108,7 @@ mod tests {
 
     use super::*;
     use mqtt::{Message, QoS, SubOptions};
-    use state::{Claim, Command, NodeInfo, Pack, Subscription};
+    use state::{Claim, Claimant, Command, NodeInfo, Pack, Subscription};
     use util::fixture::first_format;
 
     fn header() -> Header {
@@ -128,7 +128,7 @@ mod tests {
             clean_start: false,
             expiry_s: u32::MAX,
             will: None,
-            receive_maximum: 10,
+            claimant: Claimant::client(10),
         };
         let options = SubOptions { qos: QoS::AtLeastOnce, ..SubOptions::default() };
         let message = Message {
@@ -172,9 +172,9 @@ mod tests {
             assert_eq!((contents.sessions, contents.queued_messages, contents.retained_messages), (1, 1, 1));
             let state =
                 Backup::open(kept.as_slice()).expect("a backup").restore(Arc::default()).expect("whole");
-            let session = state.client("client").expect("the session");
+            let session = state.sessions().client("client").expect("the session");
             assert_eq!((session.owner, session.subscriptions, session.queued), (None, 1, 1));
-            assert!(state.retained_get("a/b").is_some());
+            assert!(state.retained().get("a/b").is_some());
         }
     }
 

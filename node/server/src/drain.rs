@@ -104,7 +104,8 @@ async fn hand_over(broker: &Broker, raft: &raft::Node) {
 
 /// The next leader: the voter with the least lag among those that are up and do not drain.
 fn successor(status: &Status, state: &State) -> Option<NodeId> {
-    let serves = |node| state.node(node).is_some_and(|n| n.up) && state.draining(node).is_none();
+    let serves =
+        |node| state.cluster().node(node).is_some_and(|n| n.up) && state.cluster().draining(node).is_none();
     let heirs = status.followers.iter().filter(|f| status.is_voter(f.node) && serves(f.node));
     heirs.min_by_key(|f| (f.lag, f.node)).map(|f| f.node)
 }

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use mqtt::{Message, ReasonCode};
 use parking_lot::Mutex;
 use state::QueueSeq;
-use state::sharing::key_of;
+use state::shared::key_of;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -107,10 +107,10 @@ async fn follow(
     let mut seen = None;
     loop {
         changes.mark_unchanged();
-        let revision = broker.state().flows_revision();
+        let revision = broker.state().settings().flows_revision();
         if seen != Some(revision) {
             seen = Some(revision);
-            let all = broker.state().flows(None, usize::MAX);
+            let all = broker.state().settings().flows(None, usize::MAX);
             flows.set(all.iter().map(|(name, flow)| (&**name, &*flow.text)));
             if !flows.settled().await {
                 return;
@@ -179,7 +179,7 @@ impl Cluster for Queues {
     fn open(&self, flow: &str, filters: Vec<Box<str>>) -> Box<dyn Backlog> {
         let client = client_of(flow);
         // Those before this start of the node were counted then.
-        let before = self.broker.state().client(&client).map_or(0, |session| session.dropped);
+        let before = self.broker.state().sessions().client(&client).map_or(0, |session| session.dropped);
         self.counted.lock().entry(client).or_insert(before);
         Box::new(ClusterQueue { session: self.session(flow, filters), open: VecDeque::new(), passed: 0 })
     }
@@ -187,7 +187,8 @@ impl Cluster for Queues {
     fn dropped(&self, flow: &str) -> u64 {
         let client = client_of(flow);
         // What a session loses without an owner is left to the next owner to count.
-        let session = self.broker.state().client(&client).filter(|session| session.owner.is_some());
+        let session =
+            self.broker.state().sessions().client(&client).filter(|session| session.owner.is_some());
         let Some(session) = session else { return 0 };
         let before = match self.counted.lock().get_mut(&client) {
             Some(counted) => std::mem::replace(counted, session.dropped),
@@ -207,7 +208,7 @@ impl Cluster for Queues {
         let ended = client.clone();
         let closing = env::spawn(async move {
             // One node does it. If that dies now, the session stays until the flow is set and removed again.
-            let is_there = broker.state().client(&ended).is_some();
+            let is_there = broker.state().sessions().client(&ended).is_some();
             if is_there
                 && broker.is_chosen_for(&ended)
                 && let Err(error) = broker.end_session(&ended).await
@@ -363,7 +364,7 @@ impl ClusterQueue {
 pub async fn is_subscribed(broker: &Arc<Broker>, flow: &str, filters: &[Box<str>]) -> bool {
     let client = client_of(flow);
     let subscribed = async {
-        while !filters.iter().all(|filter| broker.state().is_subscribed(&client, filter)) {
+        while !filters.iter().all(|filter| broker.state().sessions().is_subscribed(&client, filter)) {
             tokio::time::sleep(SUBSCRIPTION_POLL_INTERVAL).await;
         }
         broker.applied_everywhere().await

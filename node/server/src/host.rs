@@ -44,7 +44,12 @@ impl LeaseHost for Host {
     fn live(&self) -> Vec<Live> {
         // The state does not have the log index at which each epoch started. With 0, the others wait for the node's
         // first report, which is right.
-        self.broker.state().live_nodes().map(|(node, epoch, _)| Live { node, epoch, up_at: 0 }).collect()
+        self.broker
+            .state()
+            .cluster()
+            .live_nodes()
+            .map(|(node, epoch, _)| Live { node, epoch, up_at: 0 })
+            .collect()
     }
 
     fn quorum_round(&self) -> BoxFuture<'static, bool> {

@@ -236,13 +236,13 @@ impl Member {
         let is_agreed = || {
             let members: Vec<NodeId> = self.raft.members().iter().map(|member| member.node).collect();
             let state = self.broker.state();
-            state.feature_level() > 0 && state.feature_level_to_raise(&members).is_none()
+            state.cluster().feature_level() > 0 && state.cluster().feature_level_to_raise(&members).is_none()
         };
         let mut applied = self.lease.applied_watch();
         let agreed = async { while !is_agreed() && applied.changed().await.is_ok() {} };
         if tokio::time::timeout(FEATURE_LEVEL_TIMEOUT, agreed).await.is_err() {
             warn!(
-                level = self.broker.state().feature_level(),
+                level = self.broker.state().cluster().feature_level(),
                 "the members have not agreed on a feature level: newer features are refused until all have started"
             );
         }

@@ -111,7 +111,7 @@ impl Watched {
                 level = next;
             }
             let broker = &self.member.broker;
-            self.context.pressure.set_elsewhere(broker.state().redirect_target(self.member.id()));
+            self.context.pressure.set_elsewhere(broker.state().cluster().redirect_target(self.member.id()));
             // Each epoch starts with the limit that the process started with, so announce the present one again.
             let room = (broker.epoch(), self.context.limits().connections_max);
             if said != Some(room) && broker.announce_room(room.1) {

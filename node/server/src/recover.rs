@@ -46,7 +46,7 @@ impl Survivor {
 
     /// The date at which the log ends; `None`: the node has never reported its time.
     pub fn ended_at_ms(&self) -> Option<u64> {
-        let steady_ms = self.stopped.state.wall_ms(self.node())?;
+        let steady_ms = self.stopped.state.cluster().wall_ms(self.node())?;
         Some(StoppedClock::of(&self.identity).date_ms(steady_ms))
     }
 
@@ -70,7 +70,8 @@ impl Survivor {
         let identity = Arc::new(Identity::open(&successor).map_err(StartError::Open)?);
         let founder = Member { node: identity.node_id(), name, peer_addr };
         let clock = StoppedClock::of(&self.identity);
-        let away_ms = self.stopped.state.wall_ms(self.node()).map_or(0, |last_ms| clock.since_ms(last_ms));
+        let away_ms =
+            self.stopped.state.cluster().wall_ms(self.node()).map_or(0, |last_ms| clock.since_ms(last_ms));
         let state = &mut self.stopped.state;
         state.prepare_for_new_cluster(away_ms);
         let snapshots = Snapshots::in_folder(&successor.snapshots()).map_err(StartError::Open)?;

@@ -88,7 +88,7 @@ impl Replicas {
     /// The pack completes a command that cannot be decoded.
     fn next(&mut self, node: NodeId, command: Command) -> Result<(), PackError> {
         let (seq, epoch) = &mut self.next[node as usize - 1];
-        let is_up = self.states[0].is_live(node, *epoch);
+        let is_up = self.states[0].cluster().is_live(node, *epoch);
         let mut commands = vec![command];
         if !is_up || matches!(commands[0], Command::NodeUp { .. }) {
             (*seq, *epoch) = (0, *epoch + 1);
@@ -123,7 +123,8 @@ impl Replicas {
     }
 
     fn fill_incarnation(&self, command: &mut Command) {
-        let present = |client: &Arc<str>| self.states[0].client(client).map_or(0, |info| info.incarnation);
+        let present =
+            |client: &Arc<str>| self.states[0].sessions().client(client).map_or(0, |info| info.incarnation);
         match command {
             Command::Release { client, incarnation: of @ 0, .. }
             | Command::LogOff(LogOff { release: Release { client, incarnation: of @ 0, .. }, .. })
@@ -166,20 +167,20 @@ fn written(frozen: &Frozen) -> Vec<u8> {
 }
 
 fn query(state: &State) {
-    let clients = state.clients(None, usize::MAX);
+    let clients = state.sessions().clients(None, usize::MAX);
     for info in &clients {
-        let page = state.stored(&info.client, info.incarnation, 0, usize::MAX);
+        let page = state.sessions().stored(&info.client, info.incarnation, 0, usize::MAX);
         assert!(page.items.len() + page.expired.len() <= info.queued);
         assert!(page.items.iter().all(|stored| stored.qos > QoS::AtMostOnce));
-        assert_eq!(state.subscriptions(&info.client).len(), info.subscriptions);
-        assert_eq!(state.owner(&info.client).map(|owner| (owner.0, owner.1)), info.owner);
-        state.match_publish(&info.client, &info.client, QoS::AtLeastOnce, 1);
-        for subscription in state.subscriptions(&info.client) {
+        assert_eq!(state.sessions().subscriptions(&info.client).len(), info.subscriptions);
+        assert_eq!(state.sessions().owner(&info.client).map(|owner| (owner.0, owner.1)), info.owner);
+        state.routing().match_publish(&info.client, &info.client, QoS::AtLeastOnce, 1);
+        for subscription in state.sessions().subscriptions(&info.client) {
             retained_topics(state, &subscription.filter);
-            let found = state.match_publish(&subscription.filter, "", QoS::AtMostOnce, 1);
+            let found = state.routing().match_publish(&subscription.filter, "", QoS::AtMostOnce, 1);
             assert!(found.shared.iter().all(|shared| !shared.nodes.is_empty()));
         }
     }
-    let due = state.due(state.clock_ms(), &mut SweepCursor::default(), usize::MAX);
+    let due = state.due(state.cluster().clock_ms(), &mut SweepCursor::default(), usize::MAX);
     assert!(due.clients.len() <= clients.len() * 2);
 }

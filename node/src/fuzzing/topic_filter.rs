@@ -125,9 +125,9 @@ fn retaining(names: &BTreeSet<&str>) -> State {
 /// The topics of all retained messages that a new subscription to the filter gets.
 pub(super) fn retained_topics(state: &State, filter: &str) -> Vec<String> {
     let (mut replays, mut found) = (Replays::default(), Vec::new());
-    replays.set(filter, state.replay(filter, SubOptions::default(), 0, true));
+    replays.set(filter, state.retained().replay(filter, SubOptions::default(), 0, true));
     let mut visits = usize::MAX;
-    let resumed = state.resume(&mut replays, "", &mut visits, &mut |replayed| {
+    let resumed = state.retained().resume(&mut replays, "", &mut visits, &mut |replayed| {
         found.push(replayed.message.topic.to_string());
         true
     });

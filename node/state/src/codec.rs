@@ -94,7 +94,7 @@ impl Command {
     ///
     /// # Errors
     /// See [`PackError`].
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, PackError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, PackError> {
         match Self::take(bytes)? {
             (Self::Part { .. }, _) => Err(PackError::NestedParts),
             (command, []) => Ok(command),

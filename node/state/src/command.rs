@@ -1,6 +1,7 @@
 //! The commands of the replicated log, their outcomes for the proposer, and the effects that
 //! applying them has on the nodes.
 
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,12 +9,12 @@ use mqtt::{Message, QoS, SubOptions};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::limits::NodeLimits;
-use super::{
+use crate::limits::NodeLimits;
+use crate::routing::shared::Sharing;
+use crate::{
     Change, ClockReport, DelayedChange, DelayedId, DelayedLimit, Drain, Epoch, Incarnation, LogIndex, Login,
-    NodeId, QueueSeq, QueuedMessage, Replay, Unchanged,
+    NodeId, QueueSeq, QueuedMessage, Replay, Unchanged, Will, WillFate,
 };
-use crate::sharing::Sharing;
 
 /// The commands that one node put into one log entry. An origin's packs are applied once each, in the order
 /// of `seq`, and only in the epoch that its `NodeUp` opened (`NodeUp` itself is seq 0).
@@ -36,7 +37,7 @@ pub struct NodeInfo {
     pub mqtt_addr: String,
     pub ws_addr: String,
     pub version: String,
-    /// See [`super::FEATURE_LEVEL`].
+    /// See [`crate::FEATURE_LEVEL`].
     pub feature_level: u32,
     pub limits: NodeLimits,
     pub sharing: Sharing,
@@ -46,16 +47,6 @@ pub struct NodeInfo {
     pub connections_max: u32,
 }
 
-/// A will as the client gave it, kept by the cluster so that any node can fire it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Will {
-    pub message: Arc<Message>,
-    /// Seconds the message may live once published; `None`: for ever.
-    pub expiry_s: Option<u32>,
-    /// Will Delay Interval, seconds [MQTT-3.1.3.2.2].
-    pub delay_s: u32,
-}
-
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscription {
     /// The whole filter as subscribed, `$share/group/…` included.
@@ -63,15 +54,6 @@ pub struct Subscription {
     pub options: SubOptions,
     /// Subscription identifier; 0: none.
     pub id: u32,
-}
-
-/// How a connection ended, which decides what becomes of its will.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WillFate {
-    /// DISCONNECT with 0x00: the will is discarded.
-    Discard,
-    /// Anything else: the will fires, after its delay.
-    Fire,
 }
 
 /// Progress of one delivery to a persistent session.
@@ -200,7 +182,7 @@ pub enum Command {
     Redeliver {
         filter: Box<str>,
         message: Arc<Message>,
-        /// See [`MOVES_MAX`](super::limits::MOVES_MAX).
+        /// See [`MOVES_MAX`](crate::limits::MOVES_MAX).
         moves: u8,
     },
     /// Clean members on the origin have room for `max` of the messages that wait in the shared subscription.
@@ -215,7 +197,7 @@ pub enum Command {
         node: NodeId,
         drain: Option<Drain>,
     },
-    /// Replaces the client limit that the origin's `NodeUp` gave. Since [`ROOM_LEVEL`](super::ROOM_LEVEL).
+    /// Replaces the client limit that the origin's `NodeUp` gave. Since [`ROOM_LEVEL`](crate::ROOM_LEVEL).
     Room {
         connections_max: u32,
     },
@@ -224,12 +206,12 @@ pub enum Command {
     Removed {
         node: NodeId,
     },
-    /// As `Claim`, and says whose client it is. Since [`LOGINS_LEVEL`](super::LOGINS_LEVEL).
+    /// As `Claim`, and says whose client it is. Since [`LOGINS_LEVEL`](crate::LOGINS_LEVEL).
     LogIn(LogIn),
     /// As `Release`, and says why. Since the same level.
     LogOff(LogOff),
-    /// An operator subscribes a client, whoever owns its session. Since
-    /// [`PRESUBSCRIPTION_LEVEL`](super::PRESUBSCRIPTION_LEVEL).
+    /// An operator subscribes a client, regardless of who owns its session. Since
+    /// [`PRESUBSCRIPTION_LEVEL`](crate::PRESUBSCRIPTION_LEVEL).
     SubscribeClient {
         client: Arc<str>,
         subscriptions: Vec<Subscription>,
@@ -241,11 +223,11 @@ pub enum Command {
         client: Arc<str>,
         filters: Vec<Box<str>>,
     },
-    /// Since [`DELAYED_LEVEL`](super::DELAYED_LEVEL).
+    /// Since [`DELAYED_LEVEL`](crate::DELAYED_LEVEL).
     Delayed(DelayedChange),
     /// As `Publish`, for a retained message that its publisher has not been told of yet. Stale unless that connection is
     /// still the last one with the client id: the next one may have retained something newer. Since
-    /// [`RETAIN_LEVEL`](super::RETAIN_LEVEL).
+    /// [`RETAIN_LEVEL`](crate::RETAIN_LEVEL).
     Retain {
         message: Arc<Message>,
         incarnation: Incarnation,
@@ -253,7 +235,7 @@ pub enum Command {
     },
     /// As `LogIn`, but stale if it would displace a connection or a session whose claim is newer than `seen`, the last
     /// incarnation that the origin had applied when CONNECT arrived. Claims of the origin itself do not count: they reach
-    /// the log in order. Since [`FENCED_CLAIMS_LEVEL`](super::FENCED_CLAIMS_LEVEL).
+    /// the log in order. Since [`FENCED_CLAIMS_LEVEL`](crate::FENCED_CLAIMS_LEVEL).
     FencedLogIn {
         log_in: LogIn,
         seen: Incarnation,
@@ -267,7 +249,7 @@ pub enum Command {
         upto: LogIndex,
     },
     /// The leader's clock showed this time. It is absolute, so a command that is committed late counts no time twice.
-    /// Since [`CLOCK_LEVEL`](super::CLOCK_LEVEL).
+    /// Since [`CLOCK_LEVEL`](crate::CLOCK_LEVEL).
     Clock {
         now_ms: u64,
     },
@@ -284,9 +266,40 @@ pub struct Claim {
     /// the connection and nothing but the claim is replicated.
     pub expiry_s: u32,
     pub will: Option<Will>,
-    /// The client's Receive Maximum, at least 1. 0: the client id goes to nobody. Clusters below level 9 give it to the
-    /// origin.
-    pub receive_maximum: u16,
+    pub claimant: Claimant,
+}
+
+/// Who gets a claimed client id. Encoded as the Receive Maximum, in which MQTT forbids 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "u16", into = "u16")]
+pub enum Claimant {
+    /// The claim only displaces the previous owner. Clusters below level 9 give the client id to the origin.
+    Nobody,
+    Client {
+        receive_maximum: NonZeroU16,
+    },
+}
+
+impl Claimant {
+    /// A client with this Receive Maximum, raised to at least 1.
+    pub fn client(receive_maximum: u16) -> Self {
+        receive_maximum.max(1).into()
+    }
+}
+
+impl From<u16> for Claimant {
+    fn from(encoded: u16) -> Self {
+        NonZeroU16::new(encoded).map_or(Self::Nobody, |receive_maximum| Self::Client { receive_maximum })
+    }
+}
+
+impl From<Claimant> for u16 {
+    fn from(claimant: Claimant) -> Self {
+        match claimant {
+            Claimant::Nobody => 0,
+            Claimant::Client { receive_maximum } => receive_maximum.get(),
+        }
+    }
 }
 
 /// A connection's claim of a client id, and who makes it.
@@ -294,13 +307,13 @@ pub struct Claim {
 pub struct LogIn {
     pub claim: Claim,
     pub login: Login,
-    pub rivals: Rivals,
+    pub policy: ConflictPolicy,
 }
 
 /// What becomes of connections that compete with a new one. It is part of the log-in, so that all nodes decide the
 /// same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rivals {
+pub struct ConflictPolicy {
     /// The older connection stays and the new one is refused. Otherwise the new one replaces it.
     pub refuse: bool,
     /// Connections of the user from the same kind of device compete too, not only those with the same client id.
@@ -377,7 +390,7 @@ pub enum Outcome {
     /// Of a new delayed message: it would exceed this limit; nothing was done.
     DelayRefused(DelayedLimit),
     /// Of `LogIn`: an older connection stays; nothing was done.
-    Occupied(Rival),
+    Occupied(Conflict),
     /// Of a new delayed message. `None`: the message was dropped because of the limits.
     Delayed {
         id: Option<DelayedId>,
@@ -386,9 +399,9 @@ pub enum Outcome {
     Stale,
 }
 
-/// What two connections have in common that compete.
+/// What two conflicting connections have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rival {
+pub enum Conflict {
     /// The client id.
     ClientId,
     /// The user and the kind of device.
@@ -412,7 +425,7 @@ pub enum Effect {
     /// `(node, epoch)` no longer owns `client` since `incarnation` was superseded: close with
     /// 0x8E Session taken over.
     /// `by`: the log-in that has replaced it; `None`: a claim without a name.
-    TakenOver { client: Arc<str>, node: NodeId, epoch: Epoch, incarnation: Incarnation, by: Option<Rival> },
+    TakenOver { client: Arc<str>, node: NodeId, epoch: Epoch, incarnation: Incarnation, by: Option<Conflict> },
     /// A message that went through the log, for this node's clean subscribers and for those of
     /// `online` that are connected to it.
     Deliver { message: Arc<Message>, online: Vec<AtQos0> },

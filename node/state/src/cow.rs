@@ -18,7 +18,7 @@ const LEAF_TARGET: usize = 28;
 /// The shard of a key is the same on every node and in every version: listings and snapshots are in the order
 /// of (shard, key). The leaf may be any.
 #[derive(Clone, Debug)]
-pub(super) struct CowMap<V> {
+pub(crate) struct CowMap<V> {
     shards: Box<[Arc<Shard<V>>]>,
     len: usize,
     hasher: RandomState,
@@ -29,20 +29,20 @@ type Shard<V> = Tables<Arc<Leaf<V>>, LEAF_TARGET>;
 
 /// One shard as it was at one moment. It can be read without a lock.
 #[derive(Clone, Debug)]
-pub(super) struct FrozenShard<V>(Arc<Shard<V>>);
+pub(crate) struct FrozenShard<V>(Arc<Shard<V>>);
 
 impl<V: Clone> FrozenShard<V> {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
     /// In no particular order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &V)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &V)> {
         self.0.iter().map(|(k, v)| (k, v))
     }
 }
 
-pub(super) fn shard_of(key: &str) -> usize {
+pub(crate) fn shard_of(key: &str) -> usize {
     (crc32c::crc32c(key.as_bytes()) & 0xff) as usize
 }
 
@@ -54,40 +54,40 @@ impl<V> Default for CowMap<V> {
 }
 
 impl<V: Clone> CowMap<V> {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     #[inline]
-    pub(super) fn get(&self, key: &str) -> Option<&V> {
+    pub(crate) fn get(&self, key: &str) -> Option<&V> {
         self.get_key_value(key).map(|(_, v)| v)
     }
 
-    pub(super) fn get_key_value(&self, key: &str) -> Option<(&Arc<str>, &V)> {
+    pub(crate) fn get_key_value(&self, key: &str) -> Option<(&Arc<str>, &V)> {
         let entry = self.shards[shard_of(key)].find(self.hasher.hash_one(key), |(k, _)| **k == *key);
         entry.map(|(k, v)| (k, v))
     }
 
-    pub(super) const fn shards() -> usize {
+    pub(crate) const fn shards() -> usize {
         SHARDS
     }
 
     /// Takes no longer for a large shard than for a small one.
-    pub(super) fn freeze(&self, shard: usize) -> FrozenShard<V> {
+    pub(crate) fn freeze(&self, shard: usize) -> FrozenShard<V> {
         FrozenShard(Arc::clone(&self.shards[shard]))
     }
 
     /// One shard, in no particular order.
-    pub(super) fn shard(&self, shard: usize) -> impl Iterator<Item = (&Arc<str>, &V)> {
+    pub(crate) fn shard(&self, shard: usize) -> impl Iterator<Item = (&Arc<str>, &V)> {
         self.shards[shard].iter().map(|(k, v)| (k, v))
     }
 
-    pub(super) fn shard_len(&self, shard: usize) -> usize {
+    pub(crate) fn shard_len(&self, shard: usize) -> usize {
         self.shards[shard].len()
     }
 
     /// One shard, ordered by key.
-    pub(super) fn sorted_shard(&self, shard: usize) -> Vec<(&Arc<str>, &V)> {
+    pub(crate) fn sorted_shard(&self, shard: usize) -> Vec<(&Arc<str>, &V)> {
         let mut entries = Vec::with_capacity(self.shard_len(shard));
         entries.extend(self.shard(shard));
         entries.sort_unstable_by_key(|(k, _)| *k);
@@ -95,12 +95,12 @@ impl<V: Clone> CowMap<V> {
     }
 
     /// Everything, ordered by (shard, key).
-    pub(super) fn sorted(&self) -> impl Iterator<Item = (&Arc<str>, &V)> {
+    pub(crate) fn sorted(&self) -> impl Iterator<Item = (&Arc<str>, &V)> {
         (0..SHARDS).flat_map(|s| self.sorted_shard(s))
     }
 
     /// Up to `limit` entries that follow `after` in the order of (shard, key).
-    pub(super) fn page(&self, after: Option<&str>, limit: usize) -> Vec<(&Arc<str>, &V)> {
+    pub(crate) fn page(&self, after: Option<&str>, limit: usize) -> Vec<(&Arc<str>, &V)> {
         let mut page = Vec::new();
         let first = after.map_or(0, shard_of);
         for shard in first..SHARDS {
@@ -116,7 +116,7 @@ impl<V: Clone> CowMap<V> {
         page
     }
 
-    pub(super) fn get_mut(&mut self, key: &str) -> Option<&mut V> {
+    pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut V> {
         let hash = self.hasher.hash_one(key);
         let shard = &mut self.shards[shard_of(key)];
         // An absent key is no reason to copy anything.
@@ -124,7 +124,7 @@ impl<V: Clone> CowMap<V> {
         Arc::make_mut(shard).find_mut(hash, |(k, _)| **k == *key).map(|(_, v)| v)
     }
 
-    pub(super) fn insert(&mut self, key: Arc<str>, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: Arc<str>, value: V) -> Option<V> {
         let hash = self.hasher.hash_one(&*key);
         let shard = Arc::make_mut(&mut self.shards[shard_of(&key)]);
         if let Some((_, old)) = shard.find_mut(hash, |(k, _)| *k == key) {
@@ -135,7 +135,7 @@ impl<V: Clone> CowMap<V> {
         None
     }
 
-    pub(super) fn remove(&mut self, key: &str) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &str) -> Option<V> {
         let (hash, hasher) = (self.hasher.hash_one(key), &self.hasher);
         let shard = &mut self.shards[shard_of(key)];
         shard.find(hash, |(k, _)| **k == *key)?;

@@ -1,6 +1,7 @@
-//! What would be lost with this state.
+//! How much the state holds, and what would be lost with it.
 
-use super::machine::State;
+use crate::routing::Routing;
+use crate::{Cluster, State};
 
 /// How many items of one kind the state holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,39 +23,60 @@ impl std::fmt::Display for Holding {
     }
 }
 
+/// Sizes of the state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Client ids with an owner or a session.
+    pub claims: usize,
+    /// Client ids whose owner is up.
+    pub connected: usize,
+    pub persistent_sessions: usize,
+    /// Of persistent sessions.
+    pub subscriptions: usize,
+    pub retained_messages: usize,
+    pub retained_bytes: usize,
+    /// Publishes that were not retained because of the limits, counted by this node since its start.
+    pub retained_refused: u64,
+    pub delayed_messages: usize,
+    pub delayed_bytes: usize,
+    /// Filters with a clean subscriber anywhere.
+    pub routes: usize,
+    /// Messages that wait for a member of a shared subscription.
+    pub shared_waiting: usize,
+}
+
 impl State {
+    pub fn counts(&self) -> Counts {
+        Counts {
+            claims: self.sessions.claims().len(),
+            connected: self.cluster.nodes.live().map(|(node, ..)| self.cluster.nodes.claims_of(node)).sum(),
+            persistent_sessions: self.sessions.persistent(),
+            subscriptions: self.sessions.subscriptions(),
+            retained_messages: self.routing.retained.len(),
+            retained_bytes: self.routing.retained.bytes(),
+            retained_refused: self.routing.retained.refused(),
+            delayed_messages: self.delayed.all().len(),
+            delayed_bytes: self.delayed.bytes(),
+            routes: self.routing.routes.len(),
+            shared_waiting: self.routing.shared.waiting(),
+        }
+    }
+
     /// Everything that clients and operators have stored and that outlives a restart. Empty: the state can be discarded.
     pub fn holdings(&self) -> Vec<Holding> {
         // No `..`: a new field does not compile until it is counted here, or explained.
         let Self {
+            cluster,
+            routing,
             sessions,
-            shared,
-            retained,
             delayed,
-            settings,
-            // Clocks and counters.
-            clock_ms: _,
-            outage_ms: _,
-            date_ahead_ms: _,
-            wall_clocks: _,
-            last_incarnation: _,
-            feature_level: _,
+            // The payloads of what `sessions` and `shared` have queued.
+            queues: _,
             seen: _,
-            // These end with a node's epoch.
-            nodes: _,
-            routes: _,
-            parts: _,
-            drains: _,
-            // Derived from `sessions`, `shared` and `routes`.
-            index: _,
-            queue_memory: _,
-            // The context of the pack being applied.
-            is_presence_tapped: _,
-            origin_limits: _,
-            sharing: _,
-            origin: _,
-            random: _,
         } = self;
+        // Routes, chunks and drains end with a node's epoch, and the index is derived.
+        let Routing { retained, shared, routes: _, index: _ } = routing;
+        let Cluster { settings, nodes: _, chunks: _, drains: _, clock: _, feature_level: _ } = cluster;
         let of_clients = [
             Holding::new(sessions.persistent(), "persistent session"),
             Holding::new(shared.waiting(), "queued shared-subscription message"),

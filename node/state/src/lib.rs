@@ -2,109 +2,70 @@
 //! the same state on every node. `DESIGN.md` has the decisions.
 //!
 //! ```text
-//! machine        accepts packs, and dispatches each command to:
-//! ├ nodes        the nodes, their epochs, and which are up
-//! ├ features     feature levels
-//! ├ drain        which nodes drain, and where their clients can go
-//! ├ clock        the replicated clock, and the session clock
-//! ├ wall_clocks  how long all nodes were down
-//! ├ routes       filter → nodes with clean subscribers
-//! ├ index        who gets the messages on a topic: sessions, shared subscriptions, nodes
-//! ├ ownership    claims, releases, wills, expiry ──► sessions ──► session ──► queue
-//! ├ logins       who is behind the client ids, and the clients of each user
-//! ├ presence     messages about clients and users that come and go ──► publish
-//! ├ presubscribe subscriptions that the server makes for clients
-//! ├ user_groups  the subscriptions of groups of users
-//! ├ subscribe    subscriptions of persistent sessions ──► index (subscribers, groups), shared (offers)
-//! ├ publish      which sessions queue a logged message, and which owners to wake
-//! ├ divide       which member of a shared subscription gets a message, and the messages that wait
-//! ├ retained     one message per topic, and its expiry
-//! ├ delayed      messages that wait for their time ──► delayed_usage (quotas)
-//! └ settings     users, rules, bans, API keys and flows
-//! query          queries by nodes, under a read lock
-//! listing        listings for operators, almost without a lock
-//! holdings       what would be lost with the state
-//! codec          encoding of packs;  snapshot: encoding of the state;  cow: how it is frozen
-//! restore        the state of a backup as the first state of a new cluster
+//! machine     `State`: accepts packs, and dispatches each command (`command`, `codec`) to the parts:
+//! ├ cluster   nodes and epochs, clock, feature level, drains, settings
+//! ├ routing   topic index, routes, publish, retained messages, shared subscriptions
+//! ├ sessions  claims, persistent sessions, their subscriptions, wills, presence
+//! ├ queues    the queues of sessions and of shared subscriptions, and their payloads
+//! └ delayed   delayed messages and their quotas
+//! sweep       what is due for the leader to sweep
+//! listing     listings for operators, almost without a lock;  holdings: totals
+//! snapshot    encoding of the state;  cow: how it is frozen;  restore: a backup as a new cluster's first state
 //! ```
-//!
-//! `sessions` (with `queue`) and `routes` do not use each other; only `publish`, `presence` and `query` use both.
 
 // Unit tests run in real time and order their own tasks.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
-mod clock;
+mod cluster;
 mod codec;
 mod command;
+mod context;
 mod cow;
-mod cow_queue;
 mod delayed;
-mod delayed_usage;
-mod divide;
-mod drain;
-mod features;
-mod flows;
-mod groups;
 mod holdings;
-mod index;
 pub mod limits;
 mod listing;
-mod logins;
 mod machine;
-mod nodes;
-mod offers;
-mod ownership;
-mod presence;
-mod presubscribe;
-mod publish;
-mod query;
-mod queue;
-mod queue_memory;
-mod recipients;
-mod replay;
+mod queues;
 mod restore;
-mod retained;
-mod routes;
-mod session;
+mod routing;
 mod sessions;
-mod settings;
-mod shared;
-pub mod sharing;
 mod snapshot;
-mod subscribe;
-mod subscribers;
+mod sweep;
 #[cfg(test)]
 mod tests;
-mod user_groups;
-mod wall_clocks;
 
-pub use clock::ClockReport;
-pub use codec::PackError;
-pub use command::*;
-pub use delayed::{Delayed, DelayedChange, DelayedId, OwnRule, Sender};
-pub use delayed_usage::DelayedLimit;
-pub use drain::Drain;
-pub use features::{
+pub use cluster::Cluster;
+pub use cluster::clock::ClockReport;
+pub use cluster::drain::Drain;
+pub use cluster::features::{
     API_KEYS_LEVEL, CLOCK_LEVEL, DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL,
     FLOWS_LEVEL, LOGINS_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, VERIFIERS_LEVEL,
 };
-pub use flows::Flow;
-pub use holdings::Holding;
-pub use index::{NodeIds, Online, PublishMatch, SharedMatch};
-pub use listing::{Listed, Pending, Span, Walked, rank, walk_clients, walk_routes};
-pub use logins::{ClientOfUser, Login};
+pub use cluster::nodes::NodeStatus;
+pub use cluster::settings::flows::Flow;
+pub use cluster::settings::user_groups::UserGroup;
+pub use cluster::settings::{ApiKey, Ban, Change, Settings, Unchanged};
+pub use codec::PackError;
+pub use command::*;
+pub use delayed::usage::DelayedLimit;
+pub use delayed::{Delayed, DelayedChange, DelayedId, DelayedMessages, OwnRule, Sender};
+pub use holdings::{Counts, Holding};
+pub use listing::{Listed, Span, Walked, rank, walk_clients, walk_routes};
 pub use machine::{Seen, State};
-pub use nodes::NodeStatus;
-pub use presence::{CONSUMER_PREFIX, PRESENCE};
-pub use presubscribe::{Maker, retain_handling};
-pub use query::{ClientInfo, Counts, Due, SweepCursor};
-pub use queue::StoredPage;
-pub use queue_memory::{QueueMemory, QueuedMessage, SpillStore, SpilledMessage};
-pub use recipients::{ReachedSession, Recipients};
-pub use replay::{Replay, Replayed, Replays, Resumed};
-pub use settings::{ApiKey, Ban, Change, Unchanged};
+pub use queues::{Pending, QueueMemory, QueuedMessage, SpillStore, SpilledMessage, StoredPage};
+pub use routing::retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};
+pub use routing::shared;
+pub use routing::view::{
+    NodeIds, Online, PublishMatch, ReachedSession, Recipients, RoutingView, SharedMatch,
+};
+pub use sessions::logins::{ClientOfUser, Login};
+pub use sessions::presence::{CONSUMER_PREFIX, PRESENCE};
+pub use sessions::presubscribe::{Maker, retain_handling};
+pub use sessions::view::{ClientInfo, SessionsView};
+pub use sessions::will::{Will, WillFate};
 pub use snapshot::{Contents, Frozen};
-pub use user_groups::UserGroup;
+pub use sweep::{Due, SweepCursor};
 
 /// A node's identity: 64 random bits written to its disk at its first start.
 pub type NodeId = u64;

@@ -4,6 +4,8 @@
 use serde::{Deserialize, Serialize};
 use util::settings::word_setting;
 
+pub use crate::delayed::usage::{DelayedLimits, DelayedQuota};
+
 /// What a node's clients may store in the cluster. `NodeUp` carries it, so that every node judges a command
 /// by the limits of the node it comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,39 +18,6 @@ pub struct NodeLimits {
     pub retained_bytes: u64,
     /// The queue of one persistent session.
     pub queue: QueueLimits,
-}
-
-/// Bounds of the delayed messages of the whole cluster. Each command that adds one has those of its node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DelayedLimits {
-    pub messages: u32,
-    /// Topics, payloads, properties and the names of publishers.
-    pub bytes: u64,
-}
-
-/// The shares of the delayed messages that clients may use. Operators and flows have no quota.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DelayedQuota {
-    /// For each user, and for each client id of anonymous clients.
-    pub per_user: DelayedLimits,
-    /// For all anonymous clients together, since they can choose any number of client ids.
-    pub anonymous: DelayedLimits,
-}
-
-impl DelayedQuota {
-    /// The quotas in a store of size `total`. A user's default, for each limit that is `None`, is half of the store.
-    /// Anonymous clients share three quarters of it, or a user's quota if that is larger.
-    pub fn new(total: DelayedLimits, messages_per_user: Option<u32>, bytes_per_user: Option<u64>) -> Self {
-        let per_user = DelayedLimits {
-            messages: messages_per_user.unwrap_or(total.messages.div_ceil(2)),
-            bytes: bytes_per_user.unwrap_or(total.bytes.div_ceil(2)),
-        };
-        let anonymous = DelayedLimits {
-            messages: per_user.messages.max(total.messages - total.messages / 4),
-            bytes: per_user.bytes.max(total.bytes - total.bytes / 4),
-        };
-        Self { per_user, anonymous }
-    }
 }
 
 /// Bounds of a persistent session's queue.
@@ -71,7 +40,7 @@ pub enum WhenFull {
 }
 
 impl QueueLimits {
-    pub(super) fn are_exceeded_by(&self, messages: usize, bytes: usize) -> bool {
+    pub(crate) fn are_exceeded_by(&self, messages: usize, bytes: usize) -> bool {
         messages > self.messages as usize || bytes as u64 > self.bytes
     }
 }
@@ -79,12 +48,6 @@ impl QueueLimits {
 impl Default for QueueLimits {
     fn default() -> Self {
         Self { messages: 100_000, bytes: 64 << 20, when_full: WhenFull::DropOldest }
-    }
-}
-
-impl Default for DelayedLimits {
-    fn default() -> Self {
-        Self { messages: 1_000_000, bytes: 256 << 20 }
     }
 }
 
@@ -110,7 +73,7 @@ pub const PACKET_IDS: u64 = 65_535;
 pub const RESERVED_MAX: usize = PACKET_IDS as usize - 1;
 
 /// Bytes of spilled messages that are loaded at a time for one session; a single message may be larger.
-pub const BRING_BYTES: usize = 1 << 20;
+pub const LOAD_BYTES: usize = 1 << 20;
 
 /// How many incomplete deliveries beyond its Receive Maximum a session may have and still get messages of
 /// shared subscriptions. It covers what the owner sends while acknowledgements pass through the log. With
@@ -155,12 +118,12 @@ pub const CLOCK_STEP_MAX_MS: u64 = 1_000;
 
 /// After a stop of all nodes, a node's wall clock counts if its last report was at most this old by the
 /// replicated clock, milliseconds. Nodes that left earlier are not waited for.
-pub const WITNESS_AGE_MAX_MS: u64 = 600_000;
+pub const WALL_CLOCK_AGE_MAX_MS: u64 = 600_000;
 
 /// How long it may take after a node's return, by the replicated clock, to learn whether other nodes kept
 /// running and what their wall clocks say, milliseconds. Longer than a lease: epochs that are over have been
 /// declared down by then.
-pub const RESTART_PATIENCE_MS: u64 = 5_000;
+pub const RESTART_TIMEOUT_MS: u64 = 5_000;
 
 /// Users, rules and bans of the cluster.
 pub const USERS_MAX: usize = 1_000_000;

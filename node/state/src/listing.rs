@@ -6,16 +6,14 @@ use std::collections::BinaryHeap;
 use std::ops::{Bound, Deref, RangeInclusive};
 use std::sync::Arc;
 
-use mqtt::QoS;
 use serde::{Deserialize, Serialize};
 
-use super::cow::{CowMap, FrozenShard, shard_of};
-use super::limits::LISTING_VISITS_MAX;
-use super::machine::State;
-use super::query::ClientInfo;
-use super::session::NEVER;
-use super::sessions::Claimed;
-use super::{Epoch, Incarnation, NodeId, QueueSeq, QueuedMessage, Subscription};
+use crate::cow::{CowMap, FrozenShard, shard_of};
+use crate::limits::LISTING_VISITS_MAX;
+use crate::queues::Queue;
+use crate::sessions::Claimed;
+use crate::sessions::session::NEVER;
+use crate::{ClientInfo, Epoch, Incarnation, NodeId, Pending, QueueSeq, State, Subscription};
 
 /// The sort key of ids and filters in all listings.
 pub fn rank(key: &str) -> (usize, &str) {
@@ -131,21 +129,8 @@ pub struct Listed<'a> {
     claimed: &'a Claimed,
 }
 
-/// An incomplete delivery at QoS 1 or 2 to a persistent session.
-#[derive(Clone, Debug)]
-pub struct Pending {
-    /// For a message without a position, the one that it will get if nothing overtakes it.
-    pub position: QueueSeq,
-    /// It has its position, and may have been sent.
-    pub reserved: bool,
-    /// An earlier connection may have sent it.
-    pub dup: bool,
-    pub qos: QoS,
-    pub queued_message: Arc<QueuedMessage>,
-}
-
 impl<'a> Listed<'a> {
-    pub(super) fn new(client: &'a Arc<str>, claimed: &'a Claimed, owner: Option<(NodeId, Epoch)>) -> Self {
+    pub(crate) fn new(client: &'a Arc<str>, claimed: &'a Claimed, owner: Option<(NodeId, Epoch)>) -> Self {
         Self { client, owner, claimed }
     }
 
@@ -174,9 +159,9 @@ impl<'a> Listed<'a> {
             expiry_s: session.map_or(0, |s| s.expiry_s),
             expires_at_ms: session.map(|s| s.expires_at_ms).filter(|at| *at != NEVER),
             subscriptions: session.map_or(0, |s| s.subs.len()),
-            queued: queue.map_or(0, super::queue::Queue::len),
-            queued_bytes: queue.map_or(0, super::queue::Queue::bytes),
-            dropped: queue.map_or(0, super::queue::Queue::dropped),
+            queued: queue.map_or(0, Queue::len),
+            queued_bytes: queue.map_or(0, Queue::bytes),
+            dropped: queue.map_or(0, Queue::dropped),
         }
     }
 
@@ -184,31 +169,12 @@ impl<'a> Listed<'a> {
     pub fn subscriptions(&self, after: &str) -> impl Iterator<Item = Subscription> + use<'a> {
         let behind = (Bound::Excluded(after), Bound::Unbounded);
         let subs = self.claimed.session().map(|session| session.subs.range::<str, _>(behind));
-        subs.into_iter().flatten().map(|(filter, sub)| Subscription {
-            filter: filter.clone(),
-            options: sub.options,
-            id: sub.id,
-        })
+        subs.into_iter().flatten().map(|(filter, sub)| sub.with_filter(filter))
     }
 
     /// The incomplete deliveries of a persistent session, from a position on.
     pub fn queue(&self, from: QueueSeq) -> impl Iterator<Item = Pending> + use<'a> {
-        let parts = self.claimed.session().map(|session| {
-            let queue = &session.queue;
-            let (window, waiting) = queue.parts();
-            let (dup_upto, next) = (queue.dup_upto(), queue.sent_upto());
-            let reserved = window.range(from..).map(move |(seq, entry)| (*seq, true, *seq < dup_upto, entry));
-            let skipped = usize::try_from(from.saturating_sub(next)).unwrap_or(usize::MAX);
-            let waiting = (next..).zip(waiting.iter()).skip(skipped);
-            reserved.chain(waiting.map(|(seq, entry)| (seq, false, false, entry)))
-        });
-        parts.into_iter().flatten().map(|(position, reserved, dup, entry)| Pending {
-            position,
-            reserved,
-            dup,
-            qos: entry.qos,
-            queued_message: Arc::clone(&entry.queued_message),
-        })
+        self.claimed.session().map(|session| session.queue.pending(from)).into_iter().flatten()
     }
 }
 
@@ -221,7 +187,7 @@ pub fn walk_clients<S: Deref<Target = State>>(
 ) -> Walked {
     let freeze = |shard| {
         let state = state();
-        (state.sessions.claims().freeze(shard), state.nodes.ups())
+        (state.sessions.claims().freeze(shard), state.cluster.nodes.ups())
     };
     walk(
         span,
@@ -238,6 +204,6 @@ pub fn walk_routes<S: Deref<Target = State>>(
     wanted: impl Fn(&str) -> bool,
     mut visit: impl FnMut(&Arc<str>) -> bool,
 ) -> Walked {
-    let freeze = |shard| (state().routes.table().freeze(shard), ());
+    let freeze = |shard| (state().routing.routes.table().freeze(shard), ());
     walk(span, freeze, |(), filter, _| wanted(filter), |(), filter, _| visit(filter))
 }

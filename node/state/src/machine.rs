@@ -1,66 +1,36 @@
-//! The replicated state machine: accepts packs, and dispatches commands to the modules.
+//! The replicated state machine: accepts packs, and dispatches their commands to the parts of the state.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use mqtt::topic::{has_wildcard, parse_share};
-use smallvec::SmallVec;
-
-use super::delayed::DelayedMessages;
-use super::index::TopicIndex;
-use super::limits::NodeLimits;
-use super::nodes::{Accepted, EpochId, Nodes};
-use super::queue_memory::QueueMemory;
-use super::retained::Retained;
-use super::routes::Routes;
-use super::sessions::Sessions;
-use super::settings::Settings;
-use super::shared::Shared;
-use super::wall_clocks::WallClocks;
-use super::{Command, Drain, Effect, Epoch, Incarnation, LogIn, LogIndex, NodeId, Outcome, Pack, PackError};
-use crate::sharing::{SeededRandom, Sharing};
-
-/// Bits of an incarnation that count the commands of one log entry.
-const POSITION_BITS: u32 = 16;
+use crate::cluster::nodes::Accepted;
+use crate::context::Context;
+use crate::delayed::DelayedHandler;
+use crate::limits::RETAINED_EXPIRED_PER_TICK;
+use crate::queues::Queues;
+use crate::routing::Routing;
+use crate::routing::publish::PublishHandler;
+use crate::routing::shared::dispatch::Dispatcher;
+use crate::routing::shared::{SeededRandom, SharedView};
+use crate::sessions::Sessions;
+use crate::sessions::ownership::ClaimHandler;
+use crate::sessions::presubscribe::follow_groups;
+use crate::sessions::subscribe::SubscriptionHandler;
+use crate::{
+    Cluster, Command, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError, QueueMemory, RetainedView,
+    RoutingView, SessionsView, Settings,
+};
 
 /// Everything the cluster agrees on.
 ///
 /// Only [`State::apply`] changes it, identically on every node. Queries need a read lock.
 #[derive(Debug, Default)]
 pub struct State {
-    pub(super) clock_ms: u64,
-    /// The part of `clock_ms` that passed while nothing could be committed.
-    pub(super) outage_ms: u64,
-    /// How far the wall clocks are ahead of `clock_ms`, as the last client's node saw it.
-    pub(super) date_ahead_ms: u64,
-    pub(super) is_presence_tapped: bool,
-    pub(super) wall_clocks: WallClocks,
-    pub(super) last_incarnation: Incarnation,
-    pub(super) feature_level: u32,
-    pub(super) nodes: Nodes,
-    pub(super) index: TopicIndex,
-    pub(super) routes: Routes,
-    pub(super) shared: Shared,
-    pub(super) sessions: Sessions,
-    pub(super) retained: Retained,
-    pub(super) delayed: DelayedMessages,
-    pub(super) settings: Settings,
-    /// Chunks of commands whose last chunk is still missing, by the epoch that sent them. Only of epochs that
-    /// are up.
-    pub(super) parts: BTreeMap<EpochId, Vec<Bytes>>,
-    /// The epochs that are up and draining.
-    pub(super) drains: BTreeMap<EpochId, Drain>,
-    /// The limits of the origin of the pack being applied.
-    pub(super) origin_limits: NodeLimits,
-    /// The origin's strategies for shared subscriptions.
-    pub(super) sharing: Sharing,
-    pub(super) origin: NodeId,
-    /// The randomness of the command being applied.
-    pub(super) random: SeededRandom,
-    /// This node's queued messages.
-    pub(super) queue_memory: Arc<QueueMemory>,
-    pub(super) seen: Seen,
+    pub(crate) cluster: Cluster,
+    pub(crate) routing: Routing,
+    pub(crate) sessions: Sessions,
+    pub(crate) queues: Queues,
+    pub(crate) delayed: DelayedMessages,
+    pub(crate) seen: Seen,
 }
 
 /// What this node has counted since it got this state; not replicated.
@@ -78,22 +48,61 @@ pub struct Seen {
     pub delayed_forbidden: u64,
 }
 
-/// Where the command being applied comes from.
-#[derive(Clone, Copy)]
-pub(super) struct Cause {
-    pub index: LogIndex,
-    /// The term of its entry.
-    pub term: u64,
-    /// Position in its pack.
-    pub position: usize,
-    /// The epoch that proposed it.
-    pub epoch_id: EpochId,
-}
-
 impl State {
     /// `queue_memory`: where this node keeps queued messages.
     pub fn new(queue_memory: Arc<QueueMemory>) -> Self {
-        Self { queue_memory, ..Self::default() }
+        Self { queues: Queues::new(queue_memory), ..Self::default() }
+    }
+
+    /// Nodes, clocks and the feature level.
+    #[inline]
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// Users, their groups, rules, bans, API keys and flows.
+    #[inline]
+    pub fn settings(&self) -> &Settings {
+        &self.cluster.settings
+    }
+
+    /// Who gets the messages on a topic.
+    #[inline]
+    pub fn routing(&self) -> RoutingView<'_> {
+        RoutingView { cluster: &self.cluster, routing: &self.routing, sessions: &self.sessions }
+    }
+
+    /// Retained messages, and their replay to new subscriptions.
+    #[inline]
+    pub fn retained(&self) -> RetainedView<'_> {
+        RetainedView { cluster: &self.cluster, routing: &self.routing, sessions: &self.sessions }
+    }
+
+    /// Shared subscriptions.
+    #[inline]
+    pub fn shared(&self) -> SharedView<'_> {
+        SharedView { cluster: &self.cluster, routing: &self.routing }
+    }
+
+    /// Client ids and persistent sessions, with their subscriptions and queues.
+    #[inline]
+    pub fn sessions(&self) -> SessionsView<'_> {
+        SessionsView { cluster: &self.cluster, sessions: &self.sessions }
+    }
+
+    pub fn delayed(&self) -> &DelayedMessages {
+        &self.delayed
+    }
+
+    /// What this node has counted.
+    pub fn seen(&self) -> Seen {
+        self.seen
+    }
+
+    /// Whether messages about presence are published even without subscribers, because a program in this node wants
+    /// them. Not replicated: a message that nobody gets changes nothing.
+    pub fn set_presence_tapped(&mut self, is_tapped: bool) {
+        self.sessions.is_presence_tapped = is_tapped;
     }
 
     /// Applies the pack committed at `index`, which must grow from call to call, in an entry of the leader of
@@ -111,54 +120,65 @@ impl State {
         pack: &Pack,
         effects: &mut Vec<Effect>,
     ) -> Result<Option<Vec<Outcome>>, PackError> {
-        let epoch_id = match self.nodes.accept(pack) {
-            None => return Ok(None),
-            Some(Accepted::Opens) => self.node_up(pack, effects),
-            Some(Accepted::Continues(epoch_id)) => {
-                self.pack_accepted(epoch_id);
-                Some(epoch_id)
-            }
+        let Some(epoch_id) = self.cluster.accept(pack, effects) else { return Ok(None) };
+        let mut cx = Context {
+            index,
+            term,
+            origin: pack.origin,
+            epoch_id,
+            limits: self.cluster.nodes.limits(pack.origin),
+            sharing: self.cluster.nodes.sharing(pack.origin),
+            effects: std::mem::take(effects),
+            position: 0,
+            random: SeededRandom::default(),
         };
-        let Some(epoch_id) = epoch_id else { return Ok(None) };
-        self.nodes.advance(pack.origin);
-        self.origin_limits = self.nodes.limits(pack.origin);
-        self.sharing = self.nodes.sharing(pack.origin);
-        self.origin = pack.origin;
         let outcomes = pack.commands.iter().enumerate().map(|(position, command)| {
-            let cause = Cause { index, term, position, epoch_id };
             // A pack may end its own origin's epoch; later commands in it are then void.
-            match self.nodes.up(epoch_id) {
-                Some(up) if up == (pack.origin, pack.epoch) => self.command_or_chunk(cause, command, effects),
-                _ => Ok(Outcome::Stale),
+            if self.cluster.nodes.up(epoch_id) != Some((pack.origin, pack.epoch)) {
+                return Ok(Outcome::Stale);
             }
+            (cx.position, cx.random) = (position, SeededRandom::of_command(index, position));
+            self.command_or_chunk(command, &mut cx)
         });
-        let outcomes = outcomes.collect::<Result<_, _>>()?;
-        self.settle_clock(effects);
+        let outcomes = outcomes.collect::<Result<_, _>>();
+        *effects = cx.effects;
+        let outcomes = outcomes?;
+        if let Some(by_ms) = self.cluster.clock.settle(&self.cluster.nodes) {
+            self.queues.set_clock(self.cluster.clock_ms());
+            effects.push(Effect::ClockAdvanced { by_ms });
+        }
+        if cfg!(debug_assertions) {
+            self.check_invariants();
+        }
         Ok(Some(outcomes))
     }
 
-    fn command_or_chunk(
-        &mut self,
-        cause: Cause,
-        command: &Command,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Outcome, PackError> {
+    /// Compares counters only: its cost depends on the number of nodes, not on the size of the state.
+    fn check_invariants(&self) {
+        self.cluster.check_invariants();
+        self.routing.retained.check_invariants();
+        self.routing.shared.check_invariants();
+        self.sessions.check_invariants(&self.cluster.nodes);
+        self.delayed.check_invariants();
+    }
+
+    fn command_or_chunk(&mut self, command: &Command, cx: &mut Context) -> Result<Outcome, PackError> {
         let whole;
         let command = match command {
             Command::Part { bytes, last: false } => {
-                self.parts.entry(cause.epoch_id).or_default().push(bytes.clone());
+                self.cluster.chunks.entry(cx.epoch_id).or_default().push(bytes.clone());
                 return Ok(Outcome::Ok);
             }
             Command::Part { bytes, last: true } => {
-                whole = self.whole(cause.epoch_id, bytes)?;
+                whole = self.cluster.reassemble(cx.epoch_id, bytes)?;
                 &whole
             }
             command => command,
         };
         // Nothing comes between the chunks of a command. So these belong to it, even if it was reassembled
         // before this call.
-        self.parts.remove(&cause.epoch_id);
-        Ok(self.command(cause, command, effects))
+        self.cluster.chunks.remove(&cx.epoch_id);
+        Ok(self.command(command, cx))
     }
 
     /// Reassembles a command whose last chunk is in this pack, so that [`Self::apply`] need not. This takes
@@ -167,231 +187,150 @@ impl State {
     /// # Errors
     /// As [`Self::apply`].
     pub fn reassemble(&self, mut pack: Pack) -> Result<Pack, PackError> {
-        if let Some(Accepted::Continues(epoch_id)) = self.nodes.accept(&pack)
+        if let Some(Accepted::Continues(epoch_id)) = self.cluster.nodes.accept(&pack)
             && let Some(first) = pack.commands.first_mut()
             && let Command::Part { bytes, last: true } = first
         {
-            *first = self.whole(epoch_id, bytes)?;
+            *first = self.cluster.reassemble(epoch_id, bytes)?;
         }
         Ok(pack)
     }
 
-    /// Reassembles the command that ends with the chunk `last`.
-    fn whole(&self, epoch_id: EpochId, last: &Bytes) -> Result<Command, PackError> {
-        let parts = self.parts.get(&epoch_id).into_iter().flatten().chain([last]);
-        let mut whole = Vec::with_capacity(parts.clone().map(Bytes::len).sum());
-        parts.for_each(|part| whole.extend_from_slice(part));
-        Command::decode(&whole)
-    }
-
-    /// Ends the node's current epoch if it is `epoch` (any, if `None`).
-    pub(super) fn node_down(&mut self, node: NodeId, epoch: Option<Epoch>, effects: &mut Vec<Effect>) {
-        if let Some(epoch) = self.nodes.down(node, epoch, self.session_clock_ms()) {
-            self.parts.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
-            self.drains.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
-            effects.push(Effect::NodeDown { node, epoch });
-        }
-    }
-
-    fn node_up(&mut self, pack: &Pack, effects: &mut Vec<Effect>) -> Option<EpochId> {
-        let Some(Command::NodeUp { info }) = pack.commands.first() else { return None };
-        let node = pack.origin;
-        if !self.understands(node, info, effects) {
-            return None;
-        }
-        let returns = self.nodes.knows(node);
-        self.node_down(node, None, effects);
-        let epoch_id = self.nodes.open(node, pack.epoch, info.clone());
-        self.wall_clocks.epoch_began(epoch_id, returns, self.clock_ms);
-        effects.push(Effect::NodeUp { node, epoch: pack.epoch, info: info.clone() });
-        Some(epoch_id)
-    }
-
-    fn command(&mut self, cause: Cause, command: &Command, effects: &mut Vec<Effect>) -> Outcome {
-        self.random = SeededRandom::of_command(cause.index, cause.position);
+    fn command(&mut self, command: &Command, cx: &mut Context) -> Outcome {
+        let Self { cluster, routing, .. } = self;
         match command {
             // `apply` has handled them; anywhere else in a pack they mean nothing.
-            Command::NodeUp { .. } | Command::Part { .. } => Outcome::Ok,
+            Command::NodeUp { .. } | Command::Part { .. } => {}
             // Only their position in the log matters.
-            Command::Flush { .. } | Command::Flushed { .. } => Outcome::Ok,
-            Command::NodeDown { term, .. } if *term != cause.term => Outcome::Stale,
-            Command::NodeDown { node, epoch, .. } => {
-                self.node_down(*node, Some(*epoch), effects);
-                Outcome::Ok
-            }
-            Command::Farewell => {
-                if let Some((node, epoch)) = self.nodes.up(cause.epoch_id) {
-                    self.node_down(node, Some(epoch), effects);
-                }
-                Outcome::Ok
-            }
+            Command::Flush { .. } | Command::Flushed { .. } => {}
+
+            Command::NodeDown { term, .. } if *term != cx.term => return Outcome::Stale,
+            Command::NodeDown { node, epoch, .. } => cluster.node_down(*node, Some(*epoch), &mut cx.effects),
+            Command::Farewell => cluster.node_down(cx.origin, None, &mut cx.effects),
+            Command::Raise { level } => cluster.raise(*level),
+            Command::Drain { node, drain } => return cluster.drain(*node, *drain, &mut cx.effects),
+            Command::Room { connections_max } => cluster.nodes.set_room(cx.epoch_id, *connections_max),
+            Command::Removed { node } => cluster.clock.wall_clocks.removed(*node),
+            Command::WallClock { wall_ms } => cluster.clock.wall_clock_reported(cx, *wall_ms),
             Command::Tick { elapsed_ms } => {
-                self.tick(*elapsed_ms, effects);
-                Outcome::Ok
+                cluster.clock.tick(*elapsed_ms);
+                self.on_tick(cx);
             }
             Command::Clock { now_ms } => {
-                self.advance_clock(cause.epoch_id, *now_ms, effects);
-                Outcome::Ok
-            }
-            Command::WallClock { wall_ms } => {
-                self.wall_clock_reported(cause.epoch_id, *wall_ms);
-                Outcome::Ok
+                cluster.clock.advance(cx.epoch_id, *now_ms);
+                self.on_tick(cx);
             }
             Command::ClockReport(report) => {
-                self.clock_reported(cause.epoch_id, *report, effects);
-                Outcome::Ok
-            }
-            Command::Claim(claim) => {
-                let user = self.user_presence_of(&claim.client);
-                let outcome = self.claim(cause, claim, None, effects);
-                self.sessions.forget_login(&claim.client);
-                self.tell_users(user, effects);
-                outcome
-            }
-            Command::Release { client, incarnation, will, expiry_s, sent } => {
-                self.release(client, *incarnation, *will, *expiry_s, *sent, effects)
-            }
-            Command::FencedLogIn { log_in, seen } if self.displaces_newer(cause, log_in, *seen) => {
-                Outcome::Stale
-            }
-            Command::LogIn(log_in) | Command::FencedLogIn { log_in, .. } => {
-                let LogIn { claim, login, .. } = log_in;
-                let before = self.user_presence_of(&claim.client).filter(|before| !before.is_of(&login.user));
-                let users = before.into_iter().chain(self.user_presence(&login.user));
-                let users: SmallVec<[_; 2]> = users.collect();
-                let outcome = self.log_in(cause, log_in, effects);
-                self.tell_users(users, effects);
-                outcome
-            }
-            Command::LogOff(log_off) => {
-                let user = self.user_presence_of(&log_off.release.client);
-                let outcome = self.log_off(log_off, effects);
-                self.tell_users(user, effects);
-                outcome
-            }
-            Command::RouteAdd { filter } => {
-                self.route_add(cause.epoch_id, filter);
-                Outcome::Ok
-            }
-            Command::RouteRemove { filter } => {
-                self.route_remove(cause.epoch_id, filter);
-                Outcome::Ok
-            }
-            Command::Subscribe { client, incarnation, subscriptions } => {
-                self.subscribe(client, *incarnation, subscriptions, effects)
-            }
-            Command::Unsubscribe { client, incarnation, filters } => {
-                self.unsubscribe(client, *incarnation, filters, effects)
-            }
-            Command::Publish { message, exactly_once, or_refuse } => {
-                self.logged_publish(message, *exactly_once, *or_refuse, effects)
-            }
-            Command::Retain { message, incarnation, or_refuse } => {
-                self.retain(message, *incarnation, *or_refuse, effects)
-            }
-            Command::Forget { client, incarnation, packet_id } => {
-                match self.sessions.current_mut(client, *incarnation) {
-                    Some(session) => Outcome::Forgotten { known: session.received.remove(packet_id) },
-                    None => Outcome::Stale,
+                if cluster.clock.reported(cx, *report) {
+                    self.on_tick(cx);
                 }
             }
-            Command::Progress { client, incarnation, steps } => {
-                self.progress(client, *incarnation, steps, effects)
+            Command::Settings(change) => match cluster.settings.change(change, cluster.clock.now_ms) {
+                Ok(changed) => {
+                    cx.effects.extend(changed.then(|| Effect::Settings(change.clone())));
+                    follow_groups(cluster, routing, &mut self.sessions, &self.queues, cx);
+                }
+                Err(why) => return Outcome::Unchanged(why),
+            },
+
+            Command::Claim(claim) => return self.claim_handler(cx).claim(claim),
+            Command::FencedLogIn { log_in, seen }
+                if self.sessions.displaces_newer(log_in, *seen, cx.epoch_id) =>
+            {
+                return Outcome::Stale;
             }
-            Command::Replay { client, incarnation } => self.replay_next(client, *incarnation, effects),
-            Command::Raise { level } => {
-                self.raise(*level);
-                Outcome::Ok
+            Command::LogIn(log_in) | Command::FencedLogIn { log_in, .. } => {
+                return self.claim_handler(cx).log_in(log_in);
+            }
+            Command::LogOff(log_off) => return self.claim_handler(cx).log_off(log_off),
+            Command::Release { client, incarnation, will, expiry_s, sent } => {
+                return self.claim_handler(cx).release(client, *incarnation, *will, *expiry_s, *sent);
             }
             Command::Sweep { clients, routes } => {
                 for client in clients {
-                    self.sweep(client, effects);
+                    self.claim_handler(cx).sweep(client);
                 }
                 for filter in routes {
-                    self.sweep_routes(filter);
+                    self.routing.sweep_routes(&mut self.cluster.nodes, filter);
                 }
-                Outcome::Ok
             }
-            Command::SharedMembers { filter, members } => {
-                self.shared.count_members(&mut self.index, filter, cause.epoch_id, *members);
-                Outcome::Ok
+
+            Command::Subscribe { client, incarnation, subscriptions } => {
+                return self.subscription_handler(cx).subscribe(client, *incarnation, subscriptions);
             }
-            Command::Redeliver { filter, message, moves } => {
-                self.redeliver(filter, message, *moves, effects);
-                Outcome::Ok
-            }
-            Command::Draw { filter, max } => {
-                self.draw_waiting(filter, *max, effects);
-                Outcome::Ok
-            }
-            Command::Settings(change) => match self.settings.change(change, self.clock_ms) {
-                Ok(changed) => {
-                    effects.extend(changed.then(|| Effect::Settings(change.clone())));
-                    self.follow_groups(effects);
-                    Outcome::Ok
-                }
-                Err(why) => Outcome::Unchanged(why),
-            },
-            Command::Drain { node, drain } => self.drain(*node, *drain, effects),
-            Command::Room { connections_max } => {
-                self.nodes.set_room(cause.epoch_id, *connections_max);
-                Outcome::Ok
-            }
-            Command::Removed { node } => {
-                self.wall_clocks.removed(*node);
-                Outcome::Ok
+            Command::Unsubscribe { client, incarnation, filters } => {
+                return self.subscription_handler(cx).unsubscribe(client, *incarnation, filters);
             }
             Command::SubscribeClient { client, subscriptions, expiry_s } => {
-                self.subscribe_client(client, subscriptions, *expiry_s, effects)
+                self.claim_handler(cx).sweep(client);
+                return self.subscription_handler(cx).subscribe_client(client, subscriptions, *expiry_s);
             }
             Command::UnsubscribeClient { client, filters } => {
-                self.unsubscribe_client(client, filters, effects)
+                self.claim_handler(cx).sweep(client);
+                return self.subscription_handler(cx).unsubscribe_client(client, filters);
             }
-            Command::Delayed(change) => self.change_delayed(cause, change, effects),
-        }
-    }
+            Command::Progress { client, incarnation, steps } => {
+                return self.subscription_handler(cx).progress(client, *incarnation, steps);
+            }
+            Command::Replay { client, incarnation } => {
+                return self.subscription_handler(cx).replay_next(client, *incarnation);
+            }
 
-    /// A node's wall clock shows `at_ms` now.
-    pub(super) fn date_is(&mut self, at_ms: u64) {
-        self.date_ahead_ms = at_ms.saturating_sub(self.clock_ms);
-    }
+            Command::RouteAdd { filter } => routing.add_route(&mut cluster.nodes, cx.epoch_id, filter),
+            Command::RouteRemove { filter } => routing.remove_route(&mut cluster.nodes, cx.epoch_id, filter),
+            Command::Publish { message, exactly_once, or_refuse } => {
+                return self.publish_handler(cx).logged_publish(message, *exactly_once, *or_refuse);
+            }
+            Command::Retain { message, incarnation, or_refuse } => {
+                return self.publish_handler(cx).retain(message, *incarnation, *or_refuse);
+            }
+            Command::Forget { client, incarnation, packet_id } => {
+                return self.sessions.forget_received(client, *incarnation, *packet_id);
+            }
 
-    /// Grows with every claim and every delayed message, even if a rebuilt log starts again from a lower index.
-    pub(super) fn next_incarnation(&mut self, cause: Cause) -> Incarnation {
-        let from_log = (cause.index << POSITION_BITS) | cause.position as u64;
-        self.last_incarnation = from_log.max(self.last_incarnation + 1);
-        self.last_incarnation
-    }
+            Command::SharedMembers { filter, members } => {
+                routing.shared.count_members(&mut routing.index, filter, cx.epoch_id, *members);
+            }
+            Command::Redeliver { filter, message, moves } => {
+                self.dispatcher(cx).redeliver(filter, message, *moves)
+            }
+            Command::Draw { filter, max } => self.dispatcher(cx).draw_waiting(filter, *max),
 
-    pub(super) fn route_add(&mut self, epoch_id: EpochId, filter: &str) {
-        if self.routes.add(filter, epoch_id) {
-            self.nodes.route_added(epoch_id);
-            if parse_share(filter).is_some() {
-                let node = self.nodes.record(epoch_id).map_or(0, |l| l.node);
-                self.index.change_group(filter, |group| group.add_node(epoch_id, node));
-            } else if has_wildcard(filter) {
-                self.index.add_node(filter, epoch_id);
+            Command::Delayed(change) => {
+                let Self { cluster, routing, sessions, queues, delayed, seen } = self;
+                let publisher = PublishHandler { cluster, routing, sessions, queues, cx };
+                return DelayedHandler { delayed, seen, publisher }.change(change);
             }
         }
+        Outcome::Ok
     }
 
-    fn route_remove(&mut self, epoch_id: EpochId, filter: &str) {
-        if self.routes.remove(filter, epoch_id) {
-            if parse_share(filter).is_some() {
-                self.shared.remove_node(&mut self.index, filter, epoch_id);
-            } else if has_wildcard(filter) {
-                self.index.remove_node(filter, epoch_id);
-            }
-            self.nodes.route_removed(epoch_id);
-        }
+    /// The bounded background work of each step of the clock.
+    fn on_tick(&mut self, cx: &mut Context) {
+        let Self { cluster, routing, sessions, queues, .. } = self;
+        let clock_ms = cluster.clock_ms();
+        queues.set_clock(clock_ms);
+        routing.retained.expire(clock_ms, RETAINED_EXPIRED_PER_TICK);
+        cluster.settings.expire(clock_ms);
+        follow_groups(cluster, routing, sessions, queues, cx);
     }
 
-    /// Removes the routes that ended epochs left at this filter.
-    pub(super) fn sweep_routes(&mut self, filter: &str) {
-        let Some(epochs) = self.routes.get(filter) else { return };
-        let ended: Vec<EpochId> = epochs.iter().copied().filter(|l| !self.nodes.is_up(*l)).collect();
-        for epoch_id in ended {
-            self.route_remove(epoch_id, filter);
-        }
+    pub(crate) fn claim_handler<'a>(&'a mut self, cx: &'a mut Context) -> ClaimHandler<'a> {
+        let Self { cluster, routing, sessions, queues, seen, .. } = self;
+        ClaimHandler { cluster, routing, sessions, queues, seen, cx }
+    }
+
+    fn subscription_handler<'a>(&'a mut self, cx: &'a mut Context) -> SubscriptionHandler<'a> {
+        let Self { cluster, routing, sessions, queues, .. } = self;
+        SubscriptionHandler { cluster, routing, sessions, queues, cx }
+    }
+
+    fn publish_handler<'a>(&'a mut self, cx: &'a mut Context) -> PublishHandler<'a> {
+        let Self { cluster, routing, sessions, queues, .. } = self;
+        PublishHandler { cluster, routing, sessions, queues, cx }
+    }
+
+    fn dispatcher<'a>(&'a mut self, cx: &'a mut Context) -> Dispatcher<'a> {
+        Dispatcher::new(&self.cluster, &mut self.routing, &mut self.sessions, &self.queues, cx)
     }
 }

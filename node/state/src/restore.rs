@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::limits::{NodeLimits, QueueLimits, WhenFull};
-use super::machine::State;
-use super::nodes::Nodes;
-use super::wall_clocks::WallClocks;
-use super::{Effect, NodeId};
+use crate::cluster::nodes::Nodes;
+use crate::cluster::wall_clocks::WallClocks;
+use crate::context::Context;
+use crate::limits::{NodeLimits, QueueLimits, WhenFull};
+use crate::{NodeId, State};
 
 /// No limits: wills that are queued during a restore must not push out other messages.
 const UNBOUNDED: NodeLimits = NodeLimits {
@@ -28,17 +28,17 @@ impl State {
     /// The clock advances by `away_ms`, so that messages and bans expire on time. Sessions expire that much
     /// later: their clients could not come back meanwhile.
     pub fn prepare_for_new_cluster(&mut self, away_ms: u64) {
-        // Ignored: there is no node to carry them out.
-        let mut effects: Vec<Effect> = Vec::new();
-        self.clock_ms = self.clock_ms.saturating_add(away_ms);
-        self.origin_limits = UNBOUNDED;
-        let nodes: Vec<NodeId> = self.nodes.statuses().map(|status| status.node).collect();
+        // Its effects are ignored: there is no node to carry them out.
+        let mut cx = Context { limits: UNBOUNDED, ..Context::default() };
+        self.cluster.clock.tick(away_ms);
+        let nodes: Vec<NodeId> = self.cluster.nodes.statuses().map(|status| status.node).collect();
         for node in nodes {
-            self.node_down(node, None, &mut effects);
+            self.cluster.node_down(node, None, &mut cx.effects);
         }
-        let routes: Vec<Arc<str>> = self.routes.table().sorted().map(|(filter, _)| filter.clone()).collect();
+        let routes: Vec<Arc<str>> =
+            self.routing.routes.table().sorted().map(|(filter, _)| filter.clone()).collect();
         for filter in routes {
-            self.sweep_routes(&filter);
+            self.routing.sweep_routes(&mut self.cluster.nodes, &filter);
         }
         let clients: Vec<Arc<str>> =
             self.sessions.claims().sorted().map(|(client, _)| client.clone()).collect();
@@ -51,10 +51,10 @@ impl State {
                     session.received.clear();
                 }
             });
-            self.sweep(&client, &mut effects);
-            effects.clear();
+            self.claim_handler(&mut cx).sweep(&client);
+            cx.effects.clear();
         }
-        self.nodes = Nodes::default();
-        self.wall_clocks = WallClocks::default();
+        self.cluster.nodes = Nodes::default();
+        self.cluster.clock.wall_clocks = WallClocks::default();
     }
 }

@@ -37,27 +37,30 @@ impl Bounds {
     fn queues(&mut self, machine: &Machine) -> Option<String> {
         let member = machine.member()?;
         let state = member.broker.state();
-        state.clients(None, usize::MAX).into_iter().filter(|info| info.persistent).find_map(|info| {
-            // Messages that may have been sent are never dropped.
-            let sent = state.sent_upto(&info.client)? - state.queue_head(&info.client)?;
-            let most = (QUEUE_MESSAGES as usize).max(sent as usize + 1);
-            let queue = (machine.number, info.client.to_string());
-            if info.queued <= most {
-                self.full.remove(&queue);
-                return None;
-            }
-            // When an owner is gone, the messages that it had not sent wait again. The queue may then be too long until
-            // the next message drops some, but it must not grow.
-            let before = *self.full.entry(queue).or_insert(info.queued);
-            (info.queued > before).then(|| {
-                format!(
-                    "bounds: {} queues {} for {}, and not {most}",
-                    machine.host(),
-                    info.queued,
-                    info.client
-                )
-            })
-        })
+        state.sessions().clients(None, usize::MAX).into_iter().filter(|info| info.persistent).find_map(
+            |info| {
+                // Messages that may have been sent are never dropped.
+                let sent =
+                    state.sessions().sent_upto(&info.client)? - state.sessions().queue_head(&info.client)?;
+                let most = (QUEUE_MESSAGES as usize).max(sent as usize + 1);
+                let queue = (machine.number, info.client.to_string());
+                if info.queued <= most {
+                    self.full.remove(&queue);
+                    return None;
+                }
+                // When an owner is gone, the messages that it had not sent wait again. The queue may then be too long until
+                // the next message drops some, but it must not grow.
+                let before = *self.full.entry(queue).or_insert(info.queued);
+                (info.queued > before).then(|| {
+                    format!(
+                        "bounds: {} queues {} for {}, and not {most}",
+                        machine.host(),
+                        info.queued,
+                        info.client
+                    )
+                })
+            },
+        )
     }
 }
 

@@ -89,8 +89,8 @@ impl Invariant for Punctual {
         let (leader, member) =
             running.find(|(_, member)| member.raft.is_leader() && member.broker.is_clock_known())?;
         let state = member.broker.state();
-        let since_ms = self.committing_since_ms(leader, state.clock_ms());
-        state.delayed_due(u64::MAX, usize::MAX).into_iter().find_map(|(_, waiting)| {
+        let since_ms = self.committing_since_ms(leader, state.cluster().clock_ms());
+        state.delayed().due(u64::MAX, usize::MAX).into_iter().find_map(|(_, waiting)| {
             let message = MessageId::parse(&waiting.message.payload).ok()?;
             let due_ms = self.acknowledged_ms.get(&message)? + delay_ms(message);
             (now_ms() > due_ms.max(since_ms) + LATE_MAX_MS).then(|| {

@@ -62,7 +62,7 @@ impl Invariant for RoutesEqual {
             let Some(member) = machine.member() else { continue };
             let state = member.broker.state();
             for filter in &filters {
-                let have: BTreeSet<u64> = state.route_nodes(filter).into_iter().collect();
+                let have: BTreeSet<u64> = state.routing().route_nodes(filter).into_iter().collect();
                 let want = wanted.get(filter).cloned().unwrap_or_default();
                 if have != want {
                     let name = machine.host();
@@ -71,12 +71,14 @@ impl Invariant for RoutesEqual {
                     ));
                 }
             }
-            let left = state.due(state.session_clock_ms(), &mut SweepCursor::default(), SWEPT_AT_ONCE).routes;
+            let left = state
+                .due(state.cluster().session_clock_ms(), &mut SweepCursor::default(), SWEPT_AT_ONCE)
+                .routes;
             if !left.is_empty() {
                 owed.push(format!("routes equal: {} has routes of ended epochs: {left:?}", machine.host()));
             }
             // The reader connects and disconnects. Any other route was left behind.
-            let known = wanted.len() + usize::from(!state.route_nodes(&reader).is_empty());
+            let known = wanted.len() + usize::from(!state.routing().route_nodes(&reader).is_empty());
             let routes = state.counts().routes;
             if routes > known {
                 owed.push(format!("routes equal: {} has {routes} routes instead of {known}", machine.host()));

@@ -26,7 +26,7 @@ pub struct StateEqual {
 type Digest = ([u64; 2], Counts);
 
 fn clocks(state: &State) -> [u64; 2] {
-    [state.clock_ms(), state.session_clock_ms()]
+    [state.cluster().clock_ms(), state.cluster().session_clock_ms()]
 }
 
 impl StateEqual {
@@ -43,13 +43,18 @@ impl StateEqual {
         let member = machine.member()?;
         let state = member.broker.state();
         let counts = Counts { retained_refused: 0, ..state.counts() };
-        let mut text = format!("{:?} {:?}\n{counts:?}\n", clocks(&state), state.nodes());
+        let mut text = format!("{:?} {:?}\n{counts:?}\n", clocks(&state), state.cluster().nodes());
         for client in &self.sessions {
-            let (owner, subscriptions) = (state.owner(client), state.subscriptions(client));
-            let queue = (state.queue_head(client), state.sent_upto(client), state.client(client));
+            let (owner, subscriptions) =
+                (state.sessions().owner(client), state.sessions().subscriptions(client));
+            let queue = (
+                state.sessions().queue_head(client),
+                state.sessions().sent_upto(client),
+                state.sessions().client(client),
+            );
             text.push_str(&format!("{client}: {owner:?} {queue:?} {subscriptions:?}\n"));
         }
-        let retained = state.retained_get(&cast::topic_of(cast::RETAINING_PUBLISHER));
+        let retained = state.retained().get(&cast::topic_of(cast::RETAINING_PUBLISHER));
         text.push_str(&format!("retained: {retained:?}\n"));
         Some(text)
     }

@@ -34,7 +34,7 @@ pub async fn list(
     let after = cursor.map(|cursor| position(&cursor).ok_or_else(|| ApiError::invalid("cursor: unknown")));
     let (after, limit) = (after.transpose()?, page_limit(limit));
     let member = member_of(&node)?;
-    let mut found = member.broker.state().delayed_after(after, limit);
+    let mut found = member.broker.state().delayed().after(after, limit);
     let mut room = PageBudget::new(limit);
     let fitting = found.iter().take_while(|(_, delayed)| room.take(delayed.message.topic.len())).count();
     let is_last = found.len() < limit && fitting == found.len();
@@ -54,7 +54,7 @@ fn position(cursor: &str) -> Option<(u64, DelayedId)> {
 pub async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) -> Reply<DelayedMessage> {
     let member = member_of(&node)?;
     let number = id.parse().map_err(|_| none_with(&id))?;
-    let delayed = member.broker.state().delayed(number).cloned().ok_or_else(|| none_with(&id))?;
+    let delayed = member.broker.state().delayed().get(number).cloned().ok_or_else(|| none_with(&id))?;
     let message = &delayed.message;
     Ok(Json(DelayedMessage {
         info: info(number, &delayed, member.broker.clock().now_ms()),
@@ -164,7 +164,7 @@ async fn cancel_all(node: &Node, selection: &Selection) -> Result<DelayedCleared
     };
     let (mut after, mut cancelled) = (None, 0);
     loop {
-        let batch = broker.state().delayed_after(after, CLEAR_BATCH);
+        let batch = broker.state().delayed().after(after, CLEAR_BATCH);
         let Some((id, last)) = batch.last() else { return Ok(DelayedCleared { cancelled }) };
         after = Some((last.due_ms, *id));
         let selected = batch.iter().filter(|(_, delayed)| selection.matches(delayed));

@@ -29,7 +29,7 @@ pub async fn list(
     Query(Paging { cursor, limit }): Query<Paging>,
 ) -> Reply<GroupPage> {
     let limit = page_limit(limit);
-    let page = member_of(&node)?.broker.state().user_groups(cursor.as_deref(), limit);
+    let page = member_of(&node)?.broker.state().settings().user_groups(cursor.as_deref(), limit);
     let next = next_cursor(&page, limit);
     Ok(Json(GroupPage { groups: page.iter().map(|(name, group)| info(name, group)).collect(), next }))
 }
@@ -57,8 +57,13 @@ pub async fn set(
     run_to_completion(async move {
         until_understood(&node, PRESUBSCRIPTION_LEVEL, "groups of users").await?;
         let member = member_of(&node)?;
-        let members =
-            member.broker.state().user_group(&name).map(|group| group.members.clone()).unwrap_or_default();
+        let members = member
+            .broker
+            .state()
+            .settings()
+            .user_group(&name)
+            .map(|group| group.members.clone())
+            .unwrap_or_default();
         refuse_forbidden(&member, &name, &subscriptions, members.iter().cloned().collect()).await?;
         let wanted = Change::SetGroup { name: name.as_str().into(), subscriptions };
         change(&node, &caller, "group_set", wanted).await?;
@@ -141,7 +146,7 @@ fn in_all_forms(group: &UserGroup, leaving: &[String], joining: &[Arc<str>]) -> 
 }
 
 fn find(member: &Member, name: &str) -> Result<UserGroup, ApiError> {
-    let group = member.broker.state().user_group(name).cloned();
+    let group = member.broker.state().settings().user_group(name).cloned();
     group.ok_or_else(|| ApiError::new(ErrorKind::NotFound, format!("there is no group {name:?}")))
 }
 
@@ -183,9 +188,10 @@ async fn refuse_forbidden(
 
 fn clients_of(member: &Member, user: &Arc<str>) -> Vec<(String, Login)> {
     let state = member.broker.state();
-    let clients = state.clients_of_user(user).take(CLIENTS_JUDGED);
-    let mut known: Vec<(String, Login)> =
-        clients.filter_map(|found| Some((found.client.to_owned(), state.login(found.client)?))).collect();
+    let clients = state.sessions().clients_of_user(user).take(CLIENTS_JUDGED);
+    let mut known: Vec<(String, Login)> = clients
+        .filter_map(|found| Some((found.client.to_owned(), state.sessions().login(found.client)?)))
+        .collect();
     if known.is_empty() {
         known.push((String::new(), Login { user: user.clone(), ..Login::default() }));
     }

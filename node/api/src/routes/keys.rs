@@ -45,7 +45,7 @@ pub async fn list(
     let limit = page_limit(limit);
     let member = member_of(&node)?;
     let now_ms = member.broker.clock().now_ms();
-    let page = member.broker.state().api_keys(cursor.as_deref(), limit);
+    let page = member.broker.state().settings().api_keys(cursor.as_deref(), limit);
     let next = next_cursor(&page, limit);
     let shown = |(name, ApiKey { role, until_ms, .. }): (Arc<str>, ApiKey)| ApiKeyInfo {
         name: name.to_string(),

@@ -83,7 +83,7 @@ async fn page(
         let Some(from) = next else { break };
         {
             let state = member.broker.state();
-            let rest = state.list_retained(filter, &from, |message| {
+            let rest = state.retained().list(filter, &from, |message| {
                 let has_room = found.len() < limit && room_bytes > 0;
                 if has_room {
                     let payload_bytes = if payloads { message.payload.len() } else { 0 };
@@ -107,7 +107,7 @@ async fn page(
 
 pub async fn show(State(node): State<Arc<Node>>, Path(topic): Path<String>) -> Reply<RetainedMessage> {
     let member = member_of(&node)?;
-    let message = member.broker.state().retained_get(&topic).cloned();
+    let message = member.broker.state().retained().get(&topic).cloned();
     let now_ms = member.broker.clock().now_ms();
     message.map(|message| Json(whole(&message, now_ms))).ok_or_else(|| none_on(&topic))
 }
@@ -183,7 +183,7 @@ pub async fn remove(
     run_to_completion(async move {
         let removed = async {
             let member = member_of(&node)?;
-            if member.broker.state().retained_get(&topic).is_none() {
+            if member.broker.state().retained().get(&topic).is_none() {
                 return Err(none_on(&topic));
             }
             wait_committed(member.broker.remove_retained(&topic)).await

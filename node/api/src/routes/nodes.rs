@@ -45,7 +45,7 @@ async fn node_infos(node: &Node, member: &Member, wanted: impl Fn(NodeId) -> boo
     let leader = member.raft.leadership().present_leader();
     let state = member.broker.state();
     let shown = status.members().filter(|peer| wanted(peer.node)).map(|peer| {
-        let known = state.node(peer.node);
+        let known = state.cluster().node(peer.node);
         let up = sight.is_up(peer.node, known.as_ref().is_some_and(|n| n.up));
         let info = known.map(|n| n.info).unwrap_or_default();
         NodeInfo {
@@ -55,8 +55,8 @@ async fn node_infos(node: &Node, member: &Member, wanted: impl Fn(NodeId) -> boo
             state: if up { MemberState::Up } else { MemberState::Down },
             heard_s_ago: sight.heard_s_ago(peer.node),
             leader: leader == Some(peer.node),
-            draining: state.draining(peer.node).map(drain_info),
-            clients: state.claims_of(peer.node) as u64,
+            draining: state.cluster().draining(peer.node).map(drain_info),
+            clients: state.cluster().claims_of(peer.node) as u64,
             mqtt_addr: info.mqtt_addr,
             api_addr: info.api_addr,
             server_reference: info.server_reference,
@@ -165,7 +165,7 @@ async fn drain_and_remove(
     let member = member_of(node)?;
     let (id, name) = named(&member, wanted)?;
     member.raft.change(Change::CheckRemoval(id)).await?;
-    let is_up = || member.broker.state().node(id).is_some_and(|n| n.up);
+    let is_up = || member.broker.state().cluster().node(id).is_some_and(|n| n.up);
     // A node that is down has no clients.
     if is_up() {
         propose_drain(&member, id, &name, Some(drain)).await?;
@@ -196,7 +196,7 @@ async fn wait_until_drained(
     loop {
         let (clients, draining) = {
             let state = member.broker.state();
-            (state.claims_of(id), state.draining(id))
+            (state.cluster().claims_of(id), state.cluster().draining(id))
         };
         if clients == 0 {
             return Ok(());

@@ -119,7 +119,7 @@ fn fill(
     templates: &[SubscriptionTemplate],
     levels_max: usize,
 ) -> Result<Vec<(Box<str>, SubOptions)>, ApiError> {
-    let login = member.broker.state().login(id).unwrap_or_default();
+    let login = member.broker.state().sessions().login(id).unwrap_or_default();
     let values = values(id, &login);
     let fill = |template: &SubscriptionTemplate| {
         let wrong = |why: String| ApiError::invalid(format!("{:?}: {why}", template.filter()));
@@ -148,7 +148,7 @@ async fn refuse_forbidden(
     id: &str,
     subscriptions: &[(Box<str>, SubOptions)],
 ) -> Result<(), ApiError> {
-    let owner: Option<(NodeId, _, Incarnation)> = member.broker.state().owner(id);
+    let owner: Option<(NodeId, _, Incarnation)> = member.broker.state().sessions().owner(id);
     if let Some((owner, _, incarnation)) = owner {
         let filters = subscriptions.iter().map(|(filter, options)| (filter.to_string(), options.qos as u8));
         let question = Question::Forbidden { client: id.to_owned(), incarnation, filters: filters.collect() };
@@ -157,7 +157,7 @@ async fn refuse_forbidden(
             return judged.map_or(Ok(()), |why| Err(ApiError::new(ErrorKind::Conflict, why)));
         }
     }
-    let login = member.broker.state().login(id).unwrap_or_default();
+    let login = member.broker.state().sessions().login(id).unwrap_or_default();
     match subscriptions
         .iter()
         .find_map(|(filter, options)| forbidden(member, id, &login, None, filter, options.qos))
@@ -178,7 +178,8 @@ pub fn forbidden(
     qos: QoS,
 ) -> Option<String> {
     let values = values(id, login);
-    let is_member = |group: &str| joins == Some(group) || member.broker.state().is_member(&login.user, group);
+    let is_member =
+        |group: &str| joins == Some(group) || member.broker.state().cluster().is_member(&login.user, group);
     let subject = Subject {
         client_id: id,
         user: values.username,

@@ -38,8 +38,9 @@ impl<'a> SubscriptionAcl<'a> {
     /// Whether a persistent session may be sent a message on `topic`. The state must not be locked.
     pub fn permits_message(self, topic: &str) -> bool {
         let Self { broker, conn } = self;
-        let is_subscribed =
-            |by: fn(Maker) -> bool| broker.state().has_matching_subscription(conn.client(), topic, by);
+        let is_subscribed = |by: fn(Maker) -> bool| {
+            broker.state().sessions().has_matching_subscription(conn.client(), topic, by)
+        };
         // The client's own subscriptions were checked at SUBSCRIBE, and outlive a change of the rules.
         if self.is_unrestricted()
             || is_subscribed(|maker| maker == Maker::Client)
@@ -54,7 +55,7 @@ impl<'a> SubscriptionAcl<'a> {
 
     /// Whether a subscription of a persistent session may be sent its retained messages or `$SYS` values.
     pub fn permits_filter(self, filter: &str) -> bool {
-        let maker = self.broker.state().subscription_maker(self.conn.client(), filter);
+        let maker = self.broker.state().sessions().subscription_maker(self.conn.client(), filter);
         maker == Some(Maker::Client) || self.can_subscribe(filter)
     }
 
@@ -71,8 +72,9 @@ impl<'a> SubscriptionAcl<'a> {
         }
         let (present, has_backlog) = if conn.is_persistent() {
             let state = broker.state();
-            let has_backlog = state.client(conn.client()).is_some_and(|session| session.queued > 0);
-            (state.subscriptions(conn.client()), has_backlog)
+            let has_backlog =
+                state.sessions().client(conn.client()).is_some_and(|session| session.queued > 0);
+            (state.sessions().subscriptions(conn.client()), has_backlog)
         } else {
             (broker.clean_subscriptions(conn.clone(), "").collect(), false)
         };

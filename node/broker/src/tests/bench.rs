@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use session::testing::{MemoryTransport, encoded, packets};
 use session::{Conn, Context, Flow, Inbound, Limits, batch_writes};
 use state::limits::DelayedLimits;
-use state::sharing::Sharing;
+use state::shared::Sharing;
 use state::{At, FEATURE_LEVEL, NodeInfo, NodeStatus, Outcome, Pack, State};
 use tokio::sync::watch;
 
@@ -326,7 +326,7 @@ impl Bench {
     /// Tells every node what all live ones have applied, as the leader does.
     pub fn report(&self) {
         let newest = self.nodes.iter().max_by_key(|node| node.applied).expect("a node");
-        let live: Vec<NodeId> = newest.broker.state().live_nodes().map(|(node, ..)| node).collect();
+        let live: Vec<NodeId> = newest.broker.state().cluster().live_nodes().map(|(node, ..)| node).collect();
         let min = live.iter().map(|id| self.node(*id).applied).min().unwrap_or(0);
         self.nodes.iter().for_each(|node| node.lease.learn(min));
     }
@@ -359,7 +359,7 @@ impl Bench {
     pub fn sweep(&self, id: NodeId) -> usize {
         let due = {
             let state = self.broker(id).state();
-            state.due(state.clock_ms(), &mut SweepCursor::default(), SWEEP_MAX)
+            state.due(state.cluster().clock_ms(), &mut SweepCursor::default(), SWEEP_MAX)
         };
         let count = due.clients.len();
         self.propose(id, Command::Sweep { clients: due.clients, routes: due.routes });
@@ -382,7 +382,7 @@ impl Bench {
     }
 
     pub fn status(&self, on: NodeId, node: NodeId) -> NodeStatus {
-        self.broker(on).state().node(node).expect("a known node")
+        self.broker(on).state().cluster().node(node).expect("a known node")
     }
 
     pub fn snapshot(&self, of: NodeId) -> Vec<u8> {

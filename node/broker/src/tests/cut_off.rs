@@ -132,8 +132,8 @@ async fn a_claim_that_was_given_up_holds_no_session() {
     bench.settle().await;
     // The cluster could not know that the CONNECT was given up. Its claim came after the reader's.
     assert_eq!(reader.take(), ["DISCONNECT 8e"]);
-    assert_eq!(bench.broker(B).state().owner("c"), None);
-    assert!(bench.broker(B).state().is_subscribed("c", "t"));
+    assert_eq!(bench.broker(B).state().sessions().owner("c"), None);
+    assert!(bench.broker(B).state().sessions().is_subscribed("c", "t"));
     let mut again = bench.connected(B, &connect).await;
     bench.client(A, "publisher", 0).await.publish("t", "x", Q1);
     bench.settle().await;

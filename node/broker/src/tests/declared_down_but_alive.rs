@@ -38,7 +38,7 @@ async fn a_node_that_applies_its_own_node_down_closes_all_connections_and_return
     bench.settle().await;
     assert_eq!(kept.take(), ["PUBLISH t while away q1 id 1"]);
     // The route of the clean session is gone.
-    assert!(bench.broker(A).state().route_nodes("t").is_empty());
+    assert!(bench.broker(A).state().routing().route_nodes("t").is_empty());
 }
 
 /// Commands of B's old epoch that follow its NodeDown in the log change nothing, and nobody is told that they

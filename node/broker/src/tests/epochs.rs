@@ -23,7 +23,7 @@ fn claim(client: &str, topic: &str) -> Command {
         clean_start: true,
         expiry_s: 0,
         will: Some(will),
-        receive_maximum: 10,
+        claimant: Claimant::client(10),
     })
 }
 
@@ -69,7 +69,7 @@ async fn a_client_accepted_at_the_end_of_an_epoch_is_closed() {
 
 /// B restarts before anybody has missed it. When A applies the start, everything of the old epoch is over for
 /// A: the owner of the session, and the route of the clean one. Late commands of the old epoch have no
-/// effect. Fails if `State::node_up` does not end the older epoch.
+/// effect. Fails if `Cluster::node_up` does not end the older epoch.
 #[tokio::test]
 async fn a_start_ends_the_older_epoch() {
     let mut bench = Bench::start(2).await;
@@ -78,9 +78,9 @@ async fn a_start_ends_the_older_epoch() {
     let mut publisher = bench.client(A, "publisher", 0).await;
     bench.begin_epoch(B);
     let index = bench.commit(B);
-    assert!(bench.broker(A).state().owner("kept").is_some());
+    assert!(bench.broker(A).state().sessions().owner("kept").is_some());
     bench.apply(A, index);
-    assert!(bench.broker(A).state().owner("kept").is_none());
+    assert!(bench.broker(A).state().sessions().owner("kept").is_none());
     publisher.publish("t", "x", Q1);
     assert_eq!(publisher.take(), ["PUBACK 1 10"], "nobody is there");
 }
@@ -105,7 +105,7 @@ async fn a_suback_waits_for_the_nodes_that_are_up() {
 }
 
 /// B dies with more clients than one sweep names. Its NodeDown is one entry and fires no wills. Each sweep of
-/// the leader does a limited part, and each will fires once. Fails if `State::node_down` settles the clients
+/// the leader does a limited part, and each will fires once. Fails if `Cluster::node_down` settles the clients
 /// itself.
 #[tokio::test]
 async fn node_down_is_cheap_and_its_wills_are_fired_in_sweeps() {
@@ -117,7 +117,8 @@ async fn node_down_is_cheap_and_its_wills_are_fired_in_sweeps() {
     }
     bench.settle().await;
     bench.node_mut(B).paused = true;
-    let queued = |bench: &Bench| bench.broker(A).state().client("watcher").expect("a session").queued;
+    let queued =
+        |bench: &Bench| bench.broker(A).state().sessions().client("watcher").expect("a session").queued;
     bench.declare_down(A, B, 1);
     bench.settle().await;
     assert_eq!(queued(&bench), 0);

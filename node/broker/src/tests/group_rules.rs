@@ -103,14 +103,16 @@ async fn only_members_write_and_read() {
         assert_eq!(publish(&mut bench, client, "im/42").await, "87");
     }
     // What they subscribed to themselves went too.
-    let is_done = || bench.broker(B).state().subscriptions("kept").len() == 1 || !bench.waiting(B).is_empty();
+    let is_done = || {
+        bench.broker(B).state().sessions().subscriptions("kept").len() == 1 || !bench.waiting(B).is_empty()
+    };
     eventually(is_done).await;
     bench.settle().await;
     assert_eq!(publish(&mut bench, stranger, "im/42").await, "00");
     assert!(clean.take().is_empty() && kept.take().is_empty());
     connect(&mut bench, A, "away", KEPT).await;
     for client in ["kept", "away"] {
-        let left = bench.broker(A).state().subscriptions(client);
+        let left = bench.broker(A).state().sessions().subscriptions(client);
         assert_eq!(left.iter().map(|s| &*s.filter).collect::<Vec<_>>(), ["open"], "{client}");
     }
 }
@@ -162,7 +164,7 @@ fn subscribe_client(client: &str, filters: &[&str], qos: QoS) -> Command {
 }
 
 fn filters(bench: &Bench, client: &str) -> Vec<String> {
-    bench.broker(A).state().subscriptions(client).into_iter().map(|s| s.filter.into()).collect()
+    bench.broker(A).state().sessions().subscriptions(client).into_iter().map(|s| s.filter.into()).collect()
 }
 
 /// Without packet ids, which skipped deliveries use up.
@@ -206,7 +208,7 @@ async fn a_denied_subscription_delivers_nothing_while_it_exists() {
         assert_eq!(client.take(), [""; 0], "{filter} {qos:?}");
         let conn = bench.broker(B).clients().get("limited").expect("connected");
         assert_eq!(conn.context().counters.get(Metric::DroppedDenied), 1, "{filter} {qos:?}");
-        assert_eq!(bench.broker(A).state().client("limited").expect("a session").queued, 0);
+        assert_eq!(bench.broker(A).state().sessions().client("limited").expect("a session").queued, 0);
     }
 }
 
@@ -234,7 +236,7 @@ async fn messages_queued_by_a_denied_subscription_are_dropped_at_connect() {
         flush(&mut bench).await;
         assert_eq!(received(&mut client), ["PUBLISH open 2", "PUBLISH open 4"], "{name}");
         assert_eq!(filters(&bench, name), ["open"], "{name}");
-        assert_eq!(bench.broker(A).state().client(name).expect("a session").queued, 2, "{name}");
+        assert_eq!(bench.broker(A).state().sessions().client(name).expect("a session").queued, 2, "{name}");
     }
 }
 

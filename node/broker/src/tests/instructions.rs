@@ -67,7 +67,7 @@ fn search(broker: &Broker) {
     let below = others.iter().enumerate().map(|(n, topic)| format!("{topic}/{n}")).collect();
     for (kind, topics) in [("", others), (" with wildcards", below)] {
         count(&format!("find the subscriber of a topic among {OTHERS} filters{kind}"), |n| {
-            let found = broker.state().match_publish(&topics[n], "", Q1, A);
+            let found = broker.state().routing().match_publish(&topics[n], "", Q1, A);
             assert!(found.must_log);
         });
     }

@@ -26,7 +26,7 @@ async fn connack_waits_for_the_claim() {
     assert!(client.take().is_empty());
     bench.apply(A, claim);
     assert_eq!(client.take(), ["CONNACK 00"]);
-    assert!(bench.broker(A).state().owner("c").is_some());
+    assert!(bench.broker(A).state().sessions().owner("c").is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -50,7 +50,7 @@ async fn a_late_claim_leaves_a_newer_session_alone() {
 
         bench.node_mut(A).paused = false;
         bench.settle().await;
-        assert!(bench.broker(B).state().queue_head("c").is_some(), "{case}");
+        assert!(bench.broker(B).state().sessions().queue_head("c").is_some(), "{case}");
         assert_eq!(second.is_closed(), !second_stays, "{case}");
         if !close_is_seen {
             assert_eq!(first.take(), ["CONNACK 88"], "{case}");

@@ -66,7 +66,7 @@ async fn retained_publishes_that_wait_for_a_lease_end_with_their_connection() {
     bench.node(B).lease.grant();
     bench.broker(B).look_at_lease();
     bench.settle().await;
-    let retained = bench.broker(A).state().retained_get("t").map(|message| message.payload.to_vec());
+    let retained = bench.broker(A).state().retained().get("t").map(|message| message.payload.to_vec());
     assert_eq!(retained.as_deref(), Some(&b"new"[..]));
 }
 
@@ -149,7 +149,7 @@ async fn no_connack_without_a_lease() {
     bench.node(B).lease.grant();
     bench.settle().await;
     assert!(!late.take().contains(&"CONNACK 00".into()));
-    let current = bench.broker(A).state().owner("c").map(|(node, ..)| node);
+    let current = bench.broker(A).state().sessions().owner("c").map(|(node, ..)| node);
     assert_eq!(current, Some(A));
     assert!(!owner.is_closed());
 }

@@ -33,7 +33,7 @@ mod writes;
 use std::sync::Arc;
 
 use mqtt::{Connect, Publication, PublishOut, QoS, ReasonCode, SubOptions, SubscribeFilter, Version, encode};
-use state::{Claim, Command, Epoch, LogIndex, NodeId, SweepCursor};
+use state::{Claim, Claimant, Command, Epoch, LogIndex, NodeId, SweepCursor};
 
 use super::Broker;
 use super::leader_duties::SWEEP_MAX;

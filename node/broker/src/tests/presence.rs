@@ -6,7 +6,7 @@ use mqtt::{ForwardProperties, Will};
 use parking_lot::Mutex;
 use serde_json::Value;
 use session::Conn;
-use state::{FEATURE_LEVEL, Rivals};
+use state::{ConflictPolicy, FEATURE_LEVEL};
 
 use super::*;
 use crate::{LogInRules, ReplacedNotice, Tap};
@@ -15,7 +15,7 @@ async fn start(nodes: u64) -> Bench {
     let mut bench = Bench::start(nodes).await;
     bench.propose(A, Command::Raise { level: FEATURE_LEVEL });
     bench.settle().await;
-    assert_eq!(bench.broker(A).state().feature_level(), FEATURE_LEVEL);
+    assert_eq!(bench.broker(A).state().cluster().feature_level(), FEATURE_LEVEL);
     bench
 }
 
@@ -77,7 +77,7 @@ async fn a_second_connection_replaces_the_first_one_or_is_refused() {
     assert_eq!(first.take(), ["PUBLISH to/c bye q0 id 0", "DISCONNECT 8e"]);
     assert!(first.is_closed());
 
-    let rivals = Rivals { refuse: true, ..Rivals::default() };
+    let rivals = ConflictPolicy { refuse: true, ..ConflictPolicy::default() };
     bench.broker(A).set_log_in_rules(LogInRules { rivals, ..LogInRules::default() });
     let connect = Connect { client_id: "c", ..Connect::new(Version::V311) };
     let mut third = bench.dial(A, &connect);
@@ -113,7 +113,7 @@ async fn only_what_a_client_leaves_behind_delays_the_end_of_its_stream() {
     bench.settle().await;
     assert!(clients.iter_mut().all(Client::is_closed));
 
-    let rivals = Rivals { refuse: true, ..Rivals::default() };
+    let rivals = ConflictPolicy { refuse: true, ..ConflictPolicy::default() };
     bench.broker(A).set_log_in_rules(LogInRules { rivals, ..LogInRules::default() });
     let mut clean = bench.client(A, "clean", 0).await;
     clean.send(&DISCONNECT);

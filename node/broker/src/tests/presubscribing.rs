@@ -62,7 +62,7 @@ async fn a_session_follows_what_its_sources_name() {
     client.unsubscribe("a");
     bench.settle().await;
     let filters = |bench: &Bench| {
-        let all = bench.broker(A).state().subscriptions("c");
+        let all = bench.broker(A).state().sessions().subscriptions("c");
         all.into_iter().map(|s| String::from(s.filter)).collect::<Vec<_>>()
     };
     assert_eq!(filters(&bench), ["b", "own"]);
@@ -128,6 +128,6 @@ async fn a_subscription_that_no_rule_allows_is_left_out() {
     bench.propose(A, Command::Settings(Change::SetRules { rules, expected: None }));
     bench.settle().await;
     bench.client(B, "c", KEPT).await;
-    let all = bench.broker(A).state().subscriptions("c");
+    let all = bench.broker(A).state().sessions().subscriptions("c");
     assert_eq!(all.iter().map(|s| &*s.filter).collect::<Vec<_>>(), ["open"]);
 }

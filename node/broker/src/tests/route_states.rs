@@ -61,7 +61,7 @@ async fn a_withdrawn_announcement_makes_nothing_live() {
     assert!(client.take().is_empty());
     bench.settle().await;
     assert_eq!(client.take(), ["SUBACK 3"]);
-    assert_eq!(bench.broker(A).state().route_nodes("t").as_slice(), [B]);
+    assert_eq!(bench.broker(A).state().routing().route_nodes("t").as_slice(), [B]);
 }
 
 /// The last subscriber leaves while another one arrives, over and over and on two threads at once.
@@ -106,7 +106,7 @@ async fn the_last_announcement_in_the_log_is_right_however_changes_race() {
             })
             .collect();
         assert!(changes.windows(2).all(|pair| pair[0] != pair[1]), "each undoes the one before");
-        let routed = !bench.broker(A).state().route_nodes("t").is_empty();
+        let routed = !bench.broker(A).state().routing().route_nodes("t").is_empty();
         assert_eq!(routed, wanted);
         assert_eq!(bench.broker(B).local_filters(), usize::from(wanted));
     }

@@ -84,7 +84,7 @@ async fn messages_that_a_snapshot_skips_go_to_another_member() {
 }
 
 /// A member's session ends with an unacknowledged delivery. At QoS 1 another member gets it, at QoS 2 nobody
-/// [MQTT-4.8.2-5]. Fails if `State::end` does not reassign it, or if `into_reassignable` accepts QoS 2 that
+/// [MQTT-4.8.2-5]. Fails if `ClaimHandler::end` does not reassign it, or if `into_reassignable` accepts QoS 2 that
 /// was sent.
 #[tokio::test]
 async fn unacknowledged_messages_of_an_ended_session_are_reassigned_at_qos_1_only() {
@@ -103,7 +103,7 @@ async fn unacknowledged_messages_of_an_ended_session_are_reassigned_at_qos_1_onl
             clean_start: true,
             expiry_s: 0,
             will: None,
-            receive_maximum: 1,
+            claimant: Claimant::client(1),
         };
         bench.outcome(A, Command::Claim(claim)).await;
         assert_eq!(holder.take(), ["DISCONNECT 8e"]);
@@ -151,7 +151,7 @@ async fn an_error_acknowledgement_discards_the_message() {
     let name = holder.conn.client().to_owned();
     holder.lose();
     bench.settle().await;
-    let queued = bench.broker(A).state().client(&name).expect("a session").queued;
+    let queued = bench.broker(A).state().sessions().client(&name).expect("a session").queued;
     assert_eq!(queued, 0);
 }
 
@@ -196,7 +196,7 @@ async fn clean_members_get_waiting_messages_however_many_groups_wait() {
     let mut publisher = bench.client(A, "publisher", 0).await;
     publisher.publish("t", "x", Q1);
     bench.settle().await;
-    let waiting = bench.broker(A).state().waiting_shared(None, usize::MAX);
+    let waiting = bench.broker(A).state().shared().backlogs(None, usize::MAX);
     assert_eq!(waiting.len(), 300);
     let mut clean = bench.subscriber(A, "clean", 0, &waiting[299].0, Q1).await;
     let mut last = None;

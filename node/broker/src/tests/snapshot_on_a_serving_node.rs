@@ -31,14 +31,14 @@ async fn a_node_that_skips_entries_starts_a_new_epoch() {
     bench.begin_epoch(B);
     bench.settle().await;
     assert_eq!(bench.status(A, B).epoch, 2);
-    assert!(bench.broker(A).state().route_nodes("t").is_empty(), "of the older epoch");
+    assert!(bench.broker(A).state().routing().route_nodes("t").is_empty(), "of the older epoch");
     let mut kept = bench.client(B, "kept", KEPT).await;
     bench.settle().await;
     assert_eq!(kept.take(), ["PUBLISH t missed q1 id 1 dup"], "nothing of a session is lost");
-    let owner = bench.broker(B).state().owner("taken").map(|(node, ..)| node);
+    let owner = bench.broker(B).state().sessions().owner("taken").map(|(node, ..)| node);
     assert_eq!(owner, Some(C));
     assert!(bench.snapshot(A) == bench.snapshot(B));
-    assert!(bench::state_of(&bench.snapshot(B)).is_clock_settled(B));
+    assert!(bench::state_of(&bench.snapshot(B)).cluster().is_clock_settled(B));
 }
 
 /// B starts, and is so far behind that it gets a snapshot with its own start, and perhaps with the end of

@@ -48,8 +48,13 @@ pub fn other(n: usize) -> String {
 }
 
 pub async fn subscribe_others(bench: &mut Bench) {
-    let claim =
-        Claim { client: "others".into(), clean_start: true, expiry_s: KEPT, will: None, receive_maximum: 10 };
+    let claim = Claim {
+        client: "others".into(),
+        clean_start: true,
+        expiry_s: KEPT,
+        will: None,
+        claimant: Claimant::client(10),
+    };
     let outcome = bench.outcome(B, Command::Claim(claim)).await;
     let state::Outcome::Claimed { incarnation, .. } = outcome else { panic!("{outcome:?}") };
     let filters = (0..OTHERS).map(other);
@@ -105,7 +110,8 @@ async fn a_direct_publish_to_one_subscriber() {
         rounds.sort_unstable();
         rounds[ROUNDS / 2]
     };
-    let all = search(&|topic| assert!(!broker.state().match_publish(topic, "", Q0, A).nodes.is_empty()));
+    let all =
+        search(&|topic| assert!(!broker.state().routing().match_publish(topic, "", Q0, A).nodes.is_empty()));
     println!("{all:>7} ns  of it to search the state");
     let here = search(&|topic| assert_eq!(broker.local.read().matches(topic).len(), 1));
     println!("{here:>7} ns  of it to search the clean subscribers of this node");

@@ -38,11 +38,11 @@ async fn no_client_is_accepted_before_it_is_known_how_long_all_nodes_were_down()
         assert!(bench.broker(node).is_alive());
         assert_eq!(bench.dial(node, &connect("early")).take(), ["CONNACK 88"]);
     }
-    assert_eq!(bench.broker(A).state().clock_ms(), 5_000, "C may have been up all the time");
+    assert_eq!(bench.broker(A).state().cluster().clock_ms(), 5_000, "C may have been up all the time");
     bench.begin_epoch(C);
     bench.settle().await;
     for node in [A, B, C] {
-        assert_eq!(bench.broker(node).state().clock_ms(), 5_000 + DAY_MS);
+        assert_eq!(bench.broker(node).state().cluster().clock_ms(), 5_000 + DAY_MS);
     }
     let mut client = bench.connected(A, &connect("early")).await;
     assert!(client.take().is_empty());
@@ -51,7 +51,7 @@ async fn no_client_is_accepted_before_it_is_known_how_long_all_nodes_were_down()
         clean_start: false,
         expiry_s: KEPT,
         will: None,
-        receive_maximum: 1,
+        claimant: Claimant::client(1),
     };
     let outcome = bench.outcome(A, Command::Claim(claim)).await;
     assert!(matches!(outcome, state::Outcome::Claimed { session_present: false, .. }));
@@ -78,12 +78,12 @@ async fn live_nodes_tell_a_restarted_one_that_they_were_up() {
     bench.apply(B, answer);
     bench.settle().await;
     bench.connected(B, &connect("b")).await;
-    assert_eq!(bench.broker(A).state().clock_ms(), 0);
+    assert_eq!(bench.broker(A).state().cluster().clock_ms(), 0);
 }
 
 /// A session has expired, and the leader proposes to sweep it. Before that is committed, the client comes
 /// back. Its claim ends the old session and starts a new one, which the sweep leaves alone. Fails if
-/// `State::claim` does not first settle what is due.
+/// `ClaimHandler::take_over` does not first settle what is due.
 #[tokio::test]
 async fn a_late_sweep_does_not_end_a_newer_session() {
     let mut bench = Bench::start(2).await;
@@ -96,18 +96,18 @@ async fn a_late_sweep_does_not_end_a_newer_session() {
     let _back = bench.dial(B, &connect("c"));
     let claimed = bench.commit(B);
     bench.apply(B, claimed);
-    assert!(bench.broker(B).state().subscriptions("c").is_empty(), "the old one has ended");
+    assert!(bench.broker(B).state().sessions().subscriptions("c").is_empty(), "the old one has ended");
     let swept = bench.commit(A);
     for node in [A, B] {
         bench.apply(node, swept);
-        let owner = bench.broker(node).state().owner("c").map(|(owner, ..)| owner);
+        let owner = bench.broker(node).state().sessions().owner("c").map(|(owner, ..)| owner);
         assert_eq!(owner, Some(B));
     }
 }
 
 /// The client came back in time. A leader had proposed the sweep before, and it is committed when the old
 /// deadline would have passed. Either of two checks is enough to keep the session: `own` removes the
-/// deadline, and `State::expire` checks the owner.
+/// deadline, and `ClaimHandler::expire` checks the owner.
 #[tokio::test]
 async fn a_late_sweep_does_not_end_a_resumed_session() {
     let mut bench = Bench::start(2).await;
@@ -121,7 +121,7 @@ async fn a_late_sweep_does_not_end_a_resumed_session() {
     bench.propose(A, Command::Sweep { clients: vec!["c".into()], routes: vec![] });
     bench.settle().await;
     assert!(!back.is_closed());
-    assert_eq!(bench.broker(A).state().subscriptions("c").len(), 1);
+    assert_eq!(bench.broker(A).state().sessions().subscriptions("c").len(), 1);
 }
 
 /// A leader that is cut off keeps measuring time and cannot commit, and its successor measures the same time.

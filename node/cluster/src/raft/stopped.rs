@@ -123,7 +123,7 @@ mod tests {
         log.append(0, entries.collect(), ignore_flushed()).expect("no hole");
         let snapshots = Snapshots::in_memory(&disk);
         let check = |seen: Stopped| {
-            assert_eq!((seen.term, seen.index, seen.state.clock_ms()), (2, 4, 12));
+            assert_eq!((seen.term, seen.index, seen.state.cluster().clock_ms()), (2, 4, 12));
             let names = |members: &[Member]| members.iter().map(|m| m.name.clone()).collect::<Vec<_>>();
             assert_eq!((names(&seen.voters), names(&seen.learners)), (vec!["n1".into()], vec!["n2".into()]));
         };

@@ -2,7 +2,7 @@
 
 use auth::{DeviceRule, SUBSCRIPTIONS_MAX, SubscriptionTemplate};
 use broker::{DevicesPerUser, LogInRules, NoticeTemplate, ReplacedNotice, WhenRivals};
-use state::Rivals;
+use state::ConflictPolicy;
 use util::settings::{SettingError, at_most, rule, section};
 
 /// Device rules are bounded, like subscriptions, because every CONNECT evaluates all of them.
@@ -53,7 +53,7 @@ impl From<&ClientsConfig> for LogInRules {
         let payload = config.replaced_payload.clone();
         Self {
             devices: config.device_kinds.clone(),
-            rivals: Rivals {
+            rivals: ConflictPolicy {
                 refuse: config.same_client_id == WhenRivals::Refuse,
                 one_per_device: config.devices_per_user == DevicesPerUser::OnePerKind,
             },

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use ::auth::http::Url;
 use state::Drain;
 use state::limits::WhenFull;
-use state::sharing::{GroupRule, Sharing, Strategy};
+use state::shared::{GroupRule, Sharing, Strategy};
 use util::settings::{SettingError, Unexpected, range, rule, section};
 
 use super::value::LogFormat;

@@ -35,7 +35,7 @@ async fn make_room(member: &Member, joining: &peer::Member) -> Result<(), String
     let status = member.raft.status();
     let lost = status.members().filter(|m| m.name == joining.name && m.node != joining.node);
     for lost in lost.cloned().collect::<Vec<_>>() {
-        let is_up = || member.broker.state().node(lost.node).is_some_and(|known| known.up);
+        let is_up = || member.broker.state().cluster().node(lost.node).is_some_and(|known| known.up);
         if !is_missing(&member.channels, lost.node, is_up).await {
             return Err(name_is_taken(&lost));
         }

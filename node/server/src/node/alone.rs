@@ -209,7 +209,7 @@ fn held_by_stopped(
 mod tests {
     use auth::{Banned, Role, Rules, SecretHash, User};
     use mqtt::{Message, QoS};
-    use state::{Change, Claim, Command, NodeInfo, Pack};
+    use state::{Change, Claim, Claimant, Command, NodeInfo, Pack};
 
     use super::*;
 
@@ -223,7 +223,13 @@ mod tests {
 
     fn claim(client: &str, expiry_s: u32) -> Command {
         let client = client.into();
-        Command::Claim(Claim { client, clean_start: true, expiry_s, will: None, receive_maximum: 1 })
+        Command::Claim(Claim {
+            client,
+            clean_start: true,
+            expiry_s,
+            will: None,
+            claimant: Claimant::client(1),
+        })
     }
 
     #[test]

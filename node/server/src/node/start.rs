@@ -286,7 +286,7 @@ async fn remember_peers(member: Arc<Member>, identity: Arc<Identity>) {
     while changes.changed().await.is_ok() {
         changes.borrow_and_update();
         let names: std::collections::BTreeMap<_, _> =
-            member.broker.state().nodes().into_iter().map(|n| (n.node, n.info.name)).collect();
+            member.broker.state().cluster().nodes().into_iter().map(|n| (n.node, n.info.name)).collect();
         let peers = member
             .channels
             .known()

@@ -37,7 +37,7 @@ impl Sys for Teller {
 pub(super) async fn ask_others(member: &Member) -> BTreeMap<String, Vec<(String, String)>> {
     let others: Vec<_> = {
         let state = member.broker.state();
-        let others = state.live_nodes().filter(|(node, ..)| *node != member.id());
+        let others = state.cluster().live_nodes().filter(|(node, ..)| *node != member.id());
         others.map(|(node, _, info)| (node, info.name.clone())).collect()
     };
     let asked = others.into_iter().filter_map(|(node, name)| {

@@ -43,11 +43,11 @@ impl RetainedDeliveries<'_> {
         self.conn.out.lock().replays().is_some()
     }
 
-    /// Appends retained messages while there is room. `resume` is [`State::resume`]. The state stays locked
+    /// Appends retained messages while there is room. `resume` is [`RetainedView::resume`]. The state stays locked
     /// until this returns, so that nothing newer is delivered before. If some are left,
     /// [`Service::wants_more`] follows.
     ///
-    /// [`State::resume`]: state::State::resume
+    /// [`RetainedView::resume`]: state::RetainedView::resume
     /// [`Service::wants_more`]: crate::Service::wants_more
     pub fn send(self, now_ms: u64, resume: impl FnOnce(&mut Replays, Take<'_>) -> Resumed) {
         let resumed = self.conn.with_out(|out| {
@@ -72,7 +72,7 @@ impl RetainedDeliveries<'_> {
     }
 
     /// Makes a delivery that was [`Delivered::TooEarly`], after the retained messages of its topic.
-    /// `catch_up` is [`State::catch_up`](state::State::catch_up).
+    /// `catch_up` is [`RetainedView::catch_up`](state::RetainedView::catch_up).
     pub fn deliver_after(
         self,
         delivery: &Delivery<'_>,

@@ -38,13 +38,14 @@ fn retaining(count: usize) -> State {
 
 fn subscribe(h: &Harness, state: &State, filter: &str, qos: QoS) {
     let options = SubOptions { qos, ..SubOptions::default() };
-    h.conn.retained().set_replay(filter, state.replay(filter, options, 0, true));
+    h.conn.retained().set_replay(filter, state.retained().replay(filter, options, 0, true));
 }
 
 fn send(h: &Harness, state: &State) {
     let mut visits = REPLAY_VISITS_MAX;
-    let resume =
-        |replays: &mut Replays, take: Take<'_>| state.resume(replays, h.conn.client(), &mut visits, take);
+    let resume = |replays: &mut Replays, take: Take<'_>| {
+        state.retained().resume(replays, h.conn.client(), &mut visits, take)
+    };
     batch_writes(|| h.conn.retained().send(0, resume));
 }
 
@@ -181,7 +182,7 @@ fn a_newer_message_follows_the_retained_one_of_its_topic() {
         let mut delivered = h.conn.deliveries().deliver(&delivery, &Copies::default(), 0);
         if delivered == Delivered::TooEarly {
             delivered = h.conn.retained().deliver_after(&delivery, &Copies::default(), 0, |replays, take| {
-                state.catch_up(replays, h.conn.client(), "t/2999", take);
+                state.retained().catch_up(replays, h.conn.client(), "t/2999", take);
             });
         }
         assert_eq!(delivered, Delivered::Sent);

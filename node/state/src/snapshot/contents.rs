@@ -8,7 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::read::{check_head, record, take, unknown};
-use super::{ClaimItem, DelayedItem, MessageItem, RetainedItem, kind};
+use super::{ClaimItem, DelayedItem, RetainedItem, kind};
+use crate::queues::MessageItem;
 use crate::{Ban, Flow};
 
 /// Numbers of what a new cluster gets from a backup.
@@ -35,7 +36,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Reads what [`Frozen::write`](super::Frozen::write) wrote, a record at a time.
+    /// Reads what [`Frozen::write`](crate::Frozen::write) wrote, a record at a time.
     ///
     /// # Errors
     /// As [`State::read`](crate::State::read).
@@ -56,7 +57,7 @@ impl Contents {
                 | kind::FLOW
                 | kind::DELAYED => {
                     while !rest.is_empty() {
-                        rest = contents.count(kind, rest)?;
+                        contents.count(kind, &mut rest)?;
                     }
                 }
                 kind::META..=kind::BEHIND_GROUPS | kind::OUTAGE => {}
@@ -65,51 +66,44 @@ impl Contents {
         }
     }
 
-    fn count<'b>(&mut self, kind: u8, bytes: &'b [u8]) -> io::Result<&'b [u8]> {
-        Ok(match kind {
+    fn count(&mut self, kind: u8, bytes: &mut &[u8]) -> io::Result<()> {
+        match kind {
             kind::MESSAGE => {
-                let (item, rest): (MessageItem, _) = take(bytes)?;
+                let item: MessageItem = take(bytes)?;
                 self.queued_messages += 1;
                 self.queued_bytes += item.message.size_bytes() as u64;
-                rest
             }
             kind::RETAINED => {
-                let (item, rest): (RetainedItem, _) = take(bytes)?;
+                let item: RetainedItem = take(bytes)?;
                 self.retained_messages += 1;
                 self.retained_bytes += item.message.size_bytes() as u64;
-                rest
             }
             kind::DELAYED => {
-                let (item, rest): (DelayedItem, _) = take(bytes)?;
+                let item: DelayedItem = take(bytes)?;
                 self.delayed_messages += 1;
                 self.delayed_bytes += item.delayed.size_bytes() as u64;
-                rest
             }
             kind::CLAIM => {
-                let (item, rest): (ClaimItem, _) = take(bytes)?;
+                let item: ClaimItem = take(bytes)?;
                 self.sessions += u64::from(item.session.is_some());
-                rest
             }
             kind::USER => {
-                let ((..), rest): ((Arc<str>, User), _) = take(bytes)?;
+                take::<(Arc<str>, User)>(bytes)?;
                 self.users += 1;
-                rest
             }
             kind::RULES => {
-                let ((rules, _), rest): ((Rules, u64), _) = take(bytes)?;
+                let (rules, _): (Rules, u64) = take(bytes)?;
                 self.rules += rules.0.len() as u64;
-                rest
             }
             kind::FLOW => {
-                let ((..), rest): ((Arc<str>, Flow), _) = take(bytes)?;
+                take::<(Arc<str>, Flow)>(bytes)?;
                 self.flows += 1;
-                rest
             }
             _ => {
-                let ((..), rest): ((Banned, Ban), _) = take(bytes)?;
+                take::<(Banned, Ban)>(bytes)?;
                 self.bans += 1;
-                rest
             }
-        })
+        }
+        Ok(())
     }
 }

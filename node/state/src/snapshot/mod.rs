@@ -11,16 +11,18 @@ mod write;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mqtt::{Message, QoS};
+use mqtt::Message;
 use serde::{Deserialize, Serialize};
 
-use super::nodes::EpochId;
-use super::replay::Revision;
-use super::session::Replaying;
-use super::subscribers::Sub;
-use super::{Delayed, DelayedId, Incarnation, QueueSeq, Will};
+use crate::cluster::nodes::EpochId;
+use crate::queues::QueueItem;
+use crate::routing::retained::replay::Revision;
+use crate::routing::subscribers::Sub;
+use crate::sessions::session::Replaying;
+use crate::{Delayed, DelayedId, Incarnation, Will};
 
 pub use contents::Contents;
+pub(crate) use read::damaged;
 pub use write::Frozen;
 
 const MAGIC: [u8; 8] = *b"RKYSTATE";
@@ -109,39 +111,7 @@ struct SessionItem {
     expires_at_ms: u64,
     will_at_ms: u64,
     subs: Vec<(Box<str>, Sub)>,
-    dup_upto: QueueSeq,
-    sent_upto: QueueSeq,
-    dropped: u64,
-    window: Vec<(QueueSeq, EntryItem)>,
-    waiting: Vec<EntryItem>,
+    queue: QueueItem,
     replaying: Option<Box<Replaying>>,
     received: Vec<u16>,
-}
-
-/// A queued message.
-#[derive(Serialize, Deserialize)]
-struct MessageItem {
-    /// It came through a shared subscription.
-    is_shared: bool,
-    message: Arc<Message>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct EntryItem {
-    /// Position among the message items.
-    message: u32,
-    qos: QoS,
-    retain: bool,
-    received: bool,
-    ids: Vec<u32>,
-    group: Option<Arc<str>>,
-    moves: u8,
-}
-
-/// Messages that wait for a member of a shared subscription.
-#[derive(Serialize, Deserialize)]
-struct BacklogItem {
-    filter: Arc<str>,
-    dropped: u64,
-    waiting: Vec<EntryItem>,
 }

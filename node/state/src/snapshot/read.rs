@@ -1,32 +1,21 @@
 //! Reads a state back.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::Arc;
 
 use auth::{Banned, Rules, User};
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
 use serde::de::DeserializeOwned;
 
-use super::super::Drain;
-use super::super::cow_queue::CowQueue;
-use super::super::flows::Flow;
-use super::super::logins::Login;
-use super::super::machine::State;
-use super::super::nodes::EpochId;
-use super::super::queue::{Entry, Extra, Queue};
-use super::super::queue_memory::{QueueMemory, QueuedMessage};
-use super::super::session::Session;
-use super::super::sessions::{Claimed, CleanClaim};
-use super::super::settings::{ApiKey, Ban};
-use super::super::shared::Counts;
-use super::super::user_groups::UserGroup;
 use super::{
-    BacklogItem, ClaimItem, DelayedItem, End, EntryItem, Incarnation, MAGIC, MessageItem, Meta, PartItem,
-    RECORD_BYTES_MAX, RetainedItem, SessionItem, VERSION, Will, kind,
+    ClaimItem, DelayedItem, End, MAGIC, Meta, PartItem, RECORD_BYTES_MAX, RetainedItem, SessionItem, VERSION,
+    kind,
 };
-use crate::sharing::GroupCursor;
+use crate::cluster::nodes::EpochId;
+use crate::queues::{BacklogItem, QueueDecoder};
+use crate::routing::shared::{GroupCursor, MemberCounts};
+use crate::sessions::session::Session;
+use crate::sessions::{Claimed, CleanClaim};
+use crate::{ApiKey, Ban, Cluster, Drain, Flow, Incarnation, Login, QueueMemory, State, UserGroup, Will};
 
 impl State {
     /// Reads what [`Frozen::write`] wrote, and nothing beyond. Messages above the memory limit of
@@ -42,7 +31,7 @@ impl State {
     }
 }
 
-fn damaged(what: &str) -> io::Error {
+pub(crate) fn damaged(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
@@ -91,9 +80,7 @@ pub(super) fn unknown(kind: u8) -> io::Error {
 #[derive(Default)]
 struct Loader {
     state: State,
-    messages: Vec<Arc<QueuedMessage>>,
-    /// Shared filters that queued deliveries name, one copy each.
-    groups: HashMap<Arc<str>, (), RandomState>,
+    queues: QueueDecoder,
     /// The nodes were read; what refers to them follows.
     has_nodes: bool,
     items: u64,
@@ -105,184 +92,118 @@ impl Loader {
         let (kind, body) = record(from)?;
         let mut rest = body.as_slice();
         while !rest.is_empty() {
-            rest = self.item(kind, rest)?;
+            self.item(kind, &mut rest)?;
             self.items += 1;
         }
         Ok(kind == kind::END)
     }
 
-    fn item<'b>(&mut self, kind: u8, bytes: &'b [u8]) -> io::Result<&'b [u8]> {
+    fn item(&mut self, kind: u8, bytes: &mut &[u8]) -> io::Result<()> {
+        let State { cluster, routing, sessions, queues, delayed, .. } = &mut self.state;
         match kind {
             kind::META => {
-                let (meta, rest): (Meta, _) = take(bytes)?;
-                self.state.clock_ms = meta.clock_ms;
-                self.state.queue_memory.set_clock(meta.clock_ms);
-                self.state.last_incarnation = meta.last_incarnation;
-                self.state.feature_level = meta.feature_level;
-                self.state.retained.restore(meta.retained_revision);
-                Ok(rest)
+                let meta: Meta = take(bytes)?;
+                cluster.clock.now_ms = meta.clock_ms;
+                queues.set_clock(meta.clock_ms);
+                sessions.last_incarnation = meta.last_incarnation;
+                cluster.feature_level = meta.feature_level;
+                routing.retained.restore(meta.retained_revision);
             }
             kind::NODES => {
-                let (nodes, rest) = take(bytes)?;
+                let nodes = take(bytes)?;
                 if std::mem::replace(&mut self.has_nodes, true) {
                     return Err(damaged("the snapshot lists the nodes twice"));
                 }
-                self.state.nodes = nodes;
-                Ok(rest)
+                cluster.nodes = nodes;
             }
-            kind::WALL_CLOCKS => {
-                let (walls, rest) = take(bytes)?;
-                self.state.wall_clocks = walls;
-                Ok(rest)
-            }
+            kind::WALL_CLOCKS => cluster.clock.wall_clocks = take(bytes)?,
             kind::ROUTE => {
-                let ((filter, epochs), rest): ((Box<str>, Vec<EpochId>), _) = take(bytes)?;
+                let (filter, epochs): (Box<str>, Vec<EpochId>) = take(bytes)?;
                 for epoch_id in epochs {
-                    self.check_epoch_id(epoch_id)?;
-                    self.state.route_add(epoch_id, &filter);
+                    check_epoch_id(cluster, epoch_id)?;
+                    routing.add_route(&mut cluster.nodes, epoch_id, &filter);
                 }
-                Ok(rest)
             }
-            kind::MESSAGE => {
-                let (item, rest): (MessageItem, _) = take(bytes)?;
-                let queue_memory = &self.state.queue_memory;
-                let pack = if item.is_shared { QueuedMessage::shared } else { QueuedMessage::new };
-                self.messages.push(pack(item.message, queue_memory));
-                if queue_memory.is_overfull() {
-                    // If the disk fails, the messages stay in memory.
-                    let _ = queue_memory.spill(queue_memory.take_surplus());
-                }
-                Ok(rest)
-            }
+            kind::MESSAGE => self.queues.message(take(bytes)?, queues),
             kind::RETAINED => {
-                let (item, rest): (RetainedItem, _) = take(bytes)?;
-                self.state.retained.insert(&item.message, item.revision);
-                Ok(rest)
+                let item: RetainedItem = take(bytes)?;
+                routing.retained.insert(&item.message, item.revision);
             }
-            kind::CLAIM => {
-                let (item, rest) = take(bytes)?;
-                self.claim(item)?;
-                Ok(rest)
-            }
+            kind::CLAIM => self.claim(take(bytes)?)?,
             kind::LOGIN => {
-                let ((client, login), rest): ((Arc<str>, Box<[u8]>), _) = take(bytes)?;
-                let (login, _): (Login, _) = take(&login)?;
-                if self.state.sessions.get(&client).is_none() {
+                let (client, login): (Arc<str>, Box<[u8]>) = take(bytes)?;
+                let login: Login = take(&mut &*login)?;
+                if sessions.get(&client).is_none() {
                     return Err(damaged("the snapshot says who is behind a client id that it does not have"));
                 }
-                self.state.sessions.set_login(&client, &login);
-                Ok(rest)
+                sessions.set_login(&client, &login);
             }
-            kind::DATE => {
-                let (date_ahead_ms, rest): (u64, _) = take(bytes)?;
-                self.state.date_ahead_ms = date_ahead_ms;
-                Ok(rest)
-            }
-            kind::OUTAGE => {
-                let (outage_ms, rest) = take(bytes)?;
-                self.state.outage_ms = outage_ms;
-                Ok(rest)
-            }
+            kind::DATE => cluster.clock.date_ahead_ms = take(bytes)?,
+            kind::OUTAGE => cluster.clock.outage_ms = take(bytes)?,
             kind::TURN => {
-                let ((filter, turn), rest): ((Arc<str>, GroupCursor), _) = take(bytes)?;
-                self.state.shared.set_turn(&filter, turn);
-                Ok(rest)
+                let (filter, turn): (Arc<str>, GroupCursor) = take(bytes)?;
+                routing.shared.set_turn(&filter, turn);
             }
             kind::SHARED_MEMBERS => {
-                let ((filter, counts), rest): ((Box<str>, Counts), _) = take(bytes)?;
+                let (filter, counts): (Box<str>, MemberCounts) = take(bytes)?;
                 for (epoch_id, members) in counts {
-                    self.state.shared.count_members(&mut self.state.index, &filter, epoch_id, members);
+                    routing.shared.count_members(&mut routing.index, &filter, epoch_id, members);
                 }
-                Ok(rest)
             }
             kind::BACKLOG => {
-                let (item, rest): (BacklogItem, _) = take(bytes)?;
-                let mut waiting = CowQueue::default();
-                for entry in item.waiting {
-                    waiting.push_back(self.entry(entry)?);
-                }
-                let queue = Queue::from_parts(0..0, BTreeMap::new(), waiting, item.dropped);
-                self.state.shared.set_backlog(&self.state.index, item.filter, queue);
-                Ok(rest)
+                let (filter, item): (Arc<str>, BacklogItem) = take(bytes)?;
+                let queue = self.queues.backlog(item)?;
+                routing.shared.set_backlog(&routing.index, filter, queue);
             }
             kind::PART => {
-                let (part, rest): (PartItem, _) = take(bytes)?;
-                self.check_epoch_id(part.epoch_id)?;
-                self.state.parts.entry(part.epoch_id).or_default().push(part.bytes);
-                Ok(rest)
+                let part: PartItem = take(bytes)?;
+                check_epoch_id(cluster, part.epoch_id)?;
+                cluster.chunks.entry(part.epoch_id).or_default().push(part.bytes);
             }
             kind::USER => {
-                let ((name, user), rest): ((Arc<str>, User), _) = take(bytes)?;
-                self.state.settings.set_user(name, user);
-                Ok(rest)
+                let (name, user): (Arc<str>, User) = take(bytes)?;
+                cluster.settings.set_user(name, user);
             }
             kind::RULES => {
-                let ((rules, revision), rest): ((Rules, u64), _) = take(bytes)?;
-                self.state.settings.set_rules(rules, revision);
-                Ok(rest)
+                let (rules, revision): (Rules, u64) = take(bytes)?;
+                cluster.settings.set_rules(rules, revision);
             }
             kind::BAN => {
-                let ((banned, ban), rest): ((Banned, Ban), _) = take(bytes)?;
-                self.state.settings.ban(&banned, ban);
-                Ok(rest)
+                let (banned, ban): (Banned, Ban) = take(bytes)?;
+                cluster.settings.ban(&banned, ban);
             }
             kind::API_KEY => {
-                let ((name, key), rest): ((Arc<str>, ApiKey), _) = take(bytes)?;
-                self.state.settings.set_api_key(name, key);
-                Ok(rest)
+                let (name, key): (Arc<str>, ApiKey) = take(bytes)?;
+                cluster.settings.api_keys.insert(name, key);
             }
-            kind::FLOWS => {
-                let (revision, rest): (u64, _) = take(bytes)?;
-                self.state.settings.restore_flows(revision);
-                Ok(rest)
-            }
+            kind::FLOWS => cluster.settings.flows.restore_revision(take(bytes)?),
             kind::FLOW => {
-                let ((name, flow), rest): ((Arc<str>, Flow), _) = take(bytes)?;
-                self.state.settings.restore_flow(name, flow);
-                Ok(rest)
+                let (name, flow): (Arc<str>, Flow) = take(bytes)?;
+                cluster.settings.flows.put(name, flow);
             }
             kind::USER_GROUP => {
-                let ((name, group), rest): ((Arc<str>, UserGroup), _) = take(bytes)?;
-                self.state.settings.groups_mut().restore(&name, group);
-                Ok(rest)
+                let (name, group): (Arc<str>, UserGroup) = take(bytes)?;
+                cluster.settings.groups.restore(&name, group);
             }
-            kind::BEHIND_GROUPS => {
-                let (behind, rest) = take(bytes)?;
-                self.state.settings.groups_mut().restore_behind(behind);
-                Ok(rest)
-            }
+            kind::BEHIND_GROUPS => cluster.settings.groups.restore_behind(take(bytes)?),
             kind::DRAIN => {
-                let ((epoch_id, drain), rest): ((EpochId, Drain), _) = take(bytes)?;
-                self.check_epoch_id(epoch_id)?;
-                self.state.drains.insert(epoch_id, drain);
-                Ok(rest)
+                let (epoch_id, drain): (EpochId, Drain) = take(bytes)?;
+                check_epoch_id(cluster, epoch_id)?;
+                cluster.drains.insert(epoch_id, drain);
             }
             kind::DELAYED => {
-                let (item, rest): (DelayedItem, _) = take(bytes)?;
-                self.state.delayed.insert(item.id, &item.delayed);
-                Ok(rest)
+                let item: DelayedItem = take(bytes)?;
+                delayed.insert(item.id, &item.delayed);
             }
             kind::END => {
-                let (end, rest): (End, _) = take(bytes)?;
+                let end: End = take(bytes)?;
                 if end.items != self.items {
                     return Err(damaged("the snapshot lacks records"));
                 }
-                Ok(rest)
             }
-            other => Err(unknown(other)),
+            other => return Err(unknown(other)),
         }
-    }
-
-    fn check_epoch_id(&self, epoch_id: EpochId) -> io::Result<()> {
-        match self.state.nodes.record(epoch_id) {
-            Some(_) => Ok(()),
-            None => Err(damaged("the snapshot refers to a node's epoch that it does not have")),
-        }
-    }
-
-    fn message(&self, id: u32) -> io::Result<Arc<QueuedMessage>> {
-        let message = self.messages.get(id as usize);
-        message.cloned().ok_or_else(|| damaged("the snapshot refers to a message that it does not have"))
+        Ok(())
     }
 
     fn claim(&mut self, item: ClaimItem) -> io::Result<()> {
@@ -291,13 +212,13 @@ impl Loader {
             return Err(damaged("the snapshot has a client id twice"));
         }
         if let Some(owner) = owner {
-            self.check_epoch_id(owner)?;
-            self.state.nodes.claim_added(owner);
+            check_epoch_id(&self.state.cluster, owner)?;
+            self.state.cluster.nodes.claim_added(owner);
         }
         let claimed = match (session, owner) {
             (Some(item), _) => {
                 for (filter, sub) in &item.subs {
-                    self.state.link(filter, &client, *sub, owner);
+                    self.state.routing.link(filter, &client, *sub, owner);
                 }
                 Claimed::Persistent(Arc::new(self.session(incarnation, owner, will, item)?))
             }
@@ -315,16 +236,8 @@ impl Loader {
         will: Option<Arc<Will>>,
         item: SessionItem,
     ) -> io::Result<Session> {
-        let mut window = BTreeMap::new();
-        for (seq, entry) in item.window {
-            window.insert(seq, self.entry(entry)?);
-        }
-        let mut waiting = CowQueue::default();
-        for entry in item.waiting {
-            waiting.push_back(self.entry(entry)?);
-        }
         Ok(Session {
-            incarnation,
+            last_claim: incarnation.into(),
             owner,
             expiry_s: item.expiry_s,
             receive_maximum: item.receive_maximum,
@@ -332,30 +245,24 @@ impl Loader {
             will,
             will_at_ms: item.will_at_ms,
             subs: item.subs.into_iter().collect(),
-            queue: Queue::from_parts(item.dup_upto..item.sent_upto, window, waiting, item.dropped),
+            queue: self.queues.queue(item.queue)?,
             replaying: item.replaying,
             received: item.received.into_iter().collect(),
         })
     }
+}
 
-    fn entry(&mut self, item: EntryItem) -> io::Result<Entry> {
-        let group = item.group.map(|group| {
-            let shared = self.groups.get_key_value(&group).map(|(shared, ())| Arc::clone(shared));
-            shared.unwrap_or_else(|| {
-                self.groups.insert(Arc::clone(&group), ());
-                group
-            })
-        });
-        let extra = Extra { ids: item.ids.into(), group, moves: item.moves };
-        let message = self.message(item.message)?;
-        let mut entry = Entry::new(message, item.qos, item.retain, extra);
-        entry.received = item.received;
-        Ok(entry)
+fn check_epoch_id(cluster: &Cluster, epoch_id: EpochId) -> io::Result<()> {
+    match cluster.nodes.record(epoch_id) {
+        Some(_) => Ok(()),
+        None => Err(damaged("the snapshot refers to a node's epoch that it does not have")),
     }
 }
 
-pub(super) fn take<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<(T, &[u8])> {
-    postcard::take_from_bytes(bytes).map_err(|e| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("a record of the snapshot is damaged: {e}"))
-    })
+/// Decodes the item at the start of `bytes`, and advances past it.
+pub(super) fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> io::Result<T> {
+    let (item, rest) = postcard::take_from_bytes(bytes)
+        .map_err(|e| damaged(&format!("a record of the snapshot is damaged: {e}")))?;
+    *bytes = rest;
+    Ok(item)
 }

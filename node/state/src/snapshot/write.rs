@@ -1,33 +1,24 @@
 //! Freezes a state and writes it.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use bytes::Bytes;
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
 use serde::Serialize;
 
-use super::super::cow::CowMap;
-use super::super::machine::State;
-use super::super::nodes::{EpochId, Nodes};
-use super::super::queue::{Entry, Queue};
-use super::super::queue_memory::QueuedMessage;
-use super::super::replay::Revision;
-use super::super::retained::Kept;
-use super::super::routes::EpochIds;
-use super::super::session::Session;
-use super::super::sessions::Claimed;
-use super::super::settings::Settings;
-use super::super::shared::Counts;
-use super::super::wall_clocks::WallClocks;
-use super::super::{Delayed, Drain};
 use super::{
-    BacklogItem, ClaimItem, DelayedItem, End, EntryItem, Incarnation, MAGIC, MessageItem, Meta, PartItem,
-    RECORD_BYTES, RECORD_BYTES_MAX, RetainedItem, SessionItem, VERSION, kind,
+    ClaimItem, DelayedItem, End, MAGIC, Meta, PartItem, RECORD_BYTES, RECORD_BYTES_MAX, RetainedItem,
+    SessionItem, VERSION, kind,
 };
-use crate::sharing::GroupCursor;
+use crate::cow::CowMap;
+use crate::queues::{Queue, QueueEncoder};
+use crate::routing::Routing;
+use crate::routing::retained::Kept;
+use crate::routing::retained::replay::Revision;
+use crate::routing::routes::EpochIds;
+use crate::routing::shared::{GroupCursor, MemberCounts};
+use crate::sessions::Claimed;
+use crate::sessions::session::Session;
+use crate::{Cluster, Delayed, Incarnation, State};
 
 /// Bans that are read at a time.
 const BANS_PER_PAGE: usize = 1024;
@@ -35,50 +26,35 @@ const BANS_PER_PAGE: usize = 1024;
 /// The state as of one moment, unaffected by what is applied afterwards.
 #[derive(Clone, Debug)]
 pub struct Frozen {
-    clock_ms: u64,
-    last_incarnation: Incarnation,
-    feature_level: u32,
-    walls: WallClocks,
-    nodes: Nodes,
+    cluster: Cluster,
     routes: CowMap<Arc<EpochIds>>,
     retained: CowMap<Kept>,
     retained_revision: Revision,
-    delayed: CowMap<Arc<Delayed>>,
+    turns: CowMap<GroupCursor>,
+    shared_members: CowMap<MemberCounts>,
+    backlogs: CowMap<Arc<Queue>>,
     claims: CowMap<Claimed>,
     logins: CowMap<Box<[u8]>>,
-    date_ahead_ms: u64,
-    outage_ms: u64,
-    turns: CowMap<GroupCursor>,
-    shared_members: CowMap<Counts>,
-    backlogs: CowMap<Arc<Queue>>,
-    parts: BTreeMap<EpochId, Vec<Bytes>>,
-    drains: BTreeMap<EpochId, Drain>,
-    settings: Settings,
+    last_incarnation: Incarnation,
+    delayed: CowMap<Arc<Delayed>>,
 }
 
 impl State {
     /// Clones some thousand `Arc`s, however large the state is.
     pub fn freeze(&self) -> Frozen {
+        let Routing { routes, retained, shared, index: _ } = &self.routing;
         Frozen {
-            clock_ms: self.clock_ms,
-            last_incarnation: self.last_incarnation,
-            feature_level: self.feature_level,
-            walls: self.wall_clocks.clone(),
-            nodes: self.nodes.clone(),
-            routes: self.routes.table().clone(),
-            retained: self.retained.messages().clone(),
-            retained_revision: self.retained.revision(),
-            delayed: self.delayed.all().clone(),
+            cluster: self.cluster.clone(),
+            routes: routes.table().clone(),
+            retained: retained.messages().clone(),
+            retained_revision: retained.revision(),
+            turns: shared.turns().clone(),
+            shared_members: shared.counts().clone(),
+            backlogs: shared.backlogs().clone(),
             claims: self.sessions.claims().clone(),
             logins: self.sessions.logins().all().clone(),
-            date_ahead_ms: self.date_ahead_ms,
-            outage_ms: self.outage_ms,
-            turns: self.shared.turns().clone(),
-            shared_members: self.shared.counts().clone(),
-            backlogs: self.shared.backlogs().clone(),
-            parts: self.parts.clone(),
-            drains: self.drains.clone(),
-            settings: self.settings.clone(),
+            last_incarnation: self.sessions.last_incarnation,
+            delayed: self.delayed.all().clone(),
         }
     }
 }
@@ -121,12 +97,10 @@ impl Records<'_> {
     }
 }
 
-type MessageIds = HashMap<*const QueuedMessage, u32, RandomState>;
-
 impl Frozen {
     /// The feature level that a node needs to read it.
     pub fn feature_level(&self) -> u32 {
-        self.feature_level
+        self.cluster.feature_level
     }
 
     /// # Errors
@@ -135,53 +109,56 @@ impl Frozen {
         to.write_all(&MAGIC)?;
         to.write_all(&VERSION.to_le_bytes())?;
         let mut records = Records { to, kind: kind::META, body: Vec::new(), items: 0 };
+        let clock = &self.cluster.clock;
         let meta = Meta {
-            clock_ms: self.clock_ms,
+            clock_ms: clock.now_ms,
             last_incarnation: self.last_incarnation,
-            feature_level: self.feature_level,
+            feature_level: self.cluster.feature_level,
             retained_revision: self.retained_revision,
         };
         records.item(kind::META, &meta)?;
-        records.item(kind::NODES, &self.nodes)?;
-        records.item(kind::WALL_CLOCKS, &self.walls)?;
+        records.item(kind::NODES, &self.cluster.nodes)?;
+        records.item(kind::WALL_CLOCKS, &clock.wall_clocks)?;
         for (filter, epochs) in self.routes.sorted() {
             records.item(kind::ROUTE, &(filter, epochs.as_slice()))?;
         }
         for (filter, counts) in self.shared_members.sorted() {
             records.item(kind::SHARED_MEMBERS, &(filter, counts))?;
         }
-        let ids = self.write_messages(&mut records)?;
+        let mut queues = QueueEncoder::default();
+        let of_sessions = self.claims.sorted().filter_map(|(_, claimed)| Some(&claimed.session()?.queue));
+        for queue in of_sessions.chain(self.backlogs.sorted().map(|(_, queue)| &**queue)) {
+            queues.messages(queue, |item| records.item(kind::MESSAGE, item))?;
+        }
         for (_, Kept { message, revision }) in self.retained.sorted() {
             let item = RetainedItem { message: Arc::clone(message), revision: *revision };
             records.item(kind::RETAINED, &item)?;
         }
         for (client, claimed) in self.claims.sorted() {
-            records.item(kind::CLAIM, &claim_item(client, claimed, &ids))?;
+            records.item(kind::CLAIM, &claim_item(client, claimed, &queues))?;
         }
         for (client, login) in self.logins.sorted() {
             records.item(kind::LOGIN, &(client, login))?;
         }
-        if self.date_ahead_ms > 0 {
-            records.item(kind::DATE, &self.date_ahead_ms)?;
+        if clock.date_ahead_ms > 0 {
+            records.item(kind::DATE, &clock.date_ahead_ms)?;
         }
-        if self.outage_ms > 0 {
-            records.item(kind::OUTAGE, &self.outage_ms)?;
+        if clock.outage_ms > 0 {
+            records.item(kind::OUTAGE, &clock.outage_ms)?;
         }
         for (filter, turn) in self.turns.sorted() {
             records.item(kind::TURN, &(filter, *turn))?;
         }
         for (filter, queue) in self.backlogs.sorted() {
-            let waiting = queue.parts().1.iter().map(|entry| entry_item(entry, &ids)).collect();
-            let item = BacklogItem { filter: Arc::clone(filter), dropped: queue.dropped(), waiting };
-            records.item(kind::BACKLOG, &item)?;
+            records.item(kind::BACKLOG, &(filter, queues.backlog(queue)))?;
         }
-        for (epoch_id, parts) in &self.parts {
+        for (epoch_id, parts) in &self.cluster.chunks {
             for part in parts {
                 records.item(kind::PART, &PartItem { epoch_id: *epoch_id, bytes: part.clone() })?;
             }
         }
         self.write_settings(&mut records)?;
-        for drain in &self.drains {
+        for drain in &self.cluster.drains {
             records.item(kind::DRAIN, &drain)?;
         }
         for (id, delayed) in self.delayed.sorted() {
@@ -194,31 +171,32 @@ impl Frozen {
     }
 
     fn write_settings(&self, records: &mut Records<'_>) -> io::Result<()> {
-        for user in self.settings.users().sorted() {
+        let settings = &self.cluster.settings;
+        for user in settings.users.sorted() {
             records.item(kind::USER, &user)?;
         }
-        if self.settings.rules().1 > 0 {
-            records.item(kind::RULES, &self.settings.rules())?;
+        if settings.rules().1 > 0 {
+            records.item(kind::RULES, &settings.rules())?;
         }
-        for key in self.settings.api_keys().sorted() {
+        for key in settings.api_keys.sorted() {
             records.item(kind::API_KEY, &key)?;
         }
-        let flows = self.settings.flows();
+        let flows = &settings.flows;
         if flows.revision() > 0 {
             records.item(kind::FLOWS, &flows.revision())?;
         }
         for flow in flows.all().sorted() {
             records.item(kind::FLOW, &flow)?;
         }
-        for group in self.settings.groups().all().sorted() {
+        for group in settings.groups.all().sorted() {
             records.item(kind::USER_GROUP, &group)?;
         }
-        if !self.settings.groups().behind().is_empty() {
-            records.item(kind::BEHIND_GROUPS, self.settings.groups().behind())?;
+        if !settings.groups.behind().is_empty() {
+            records.item(kind::BEHIND_GROUPS, settings.groups.behind())?;
         }
         let mut after = None;
         loop {
-            let page = self.settings.ban_page(after.as_ref(), BANS_PER_PAGE);
+            let page = settings.bans(after.as_ref(), BANS_PER_PAGE);
             let Some((last, _)) = page.last() else { return Ok(()) };
             after = Some(last.clone());
             for ban in page {
@@ -226,41 +204,12 @@ impl Frozen {
             }
         }
     }
-
-    /// Writes every queued message, and numbers them in that order.
-    fn write_messages(&self, records: &mut Records<'_>) -> io::Result<MessageIds> {
-        let mut ids = MessageIds::default();
-        let mut write = |queued_message: &Arc<QueuedMessage>| {
-            let next = ids.len() as u32;
-            match ids.entry(Arc::as_ptr(queued_message)) {
-                hashbrown::hash_map::Entry::Occupied(_) => Ok(()),
-                hashbrown::hash_map::Entry::Vacant(vacant) => {
-                    vacant.insert(next);
-                    let (is_shared, message) = (queued_message.is_shared(), queued_message.read()?);
-                    records.item(kind::MESSAGE, &MessageItem { is_shared, message })
-                }
-            }
-        };
-        for (_, claimed) in self.claims.sorted() {
-            let Some(session) = claimed.session() else { continue };
-            let (window, waiting) = session.queue.parts();
-            for entry in window.values().chain(waiting.iter()) {
-                write(&entry.queued_message)?;
-            }
-        }
-        for (_, queue) in self.backlogs.sorted() {
-            for entry in queue.parts().1.iter() {
-                write(&entry.queued_message)?;
-            }
-        }
-        Ok(ids)
-    }
 }
 
-fn claim_item(client: &Arc<str>, claimed: &Claimed, ids: &MessageIds) -> ClaimItem {
+fn claim_item(client: &Arc<str>, claimed: &Claimed, queues: &QueueEncoder) -> ClaimItem {
     let (will, session) = match claimed {
         Claimed::Clean(claim) => (claim.will().cloned(), None),
-        Claimed::Persistent(session) => (session.will.clone(), Some(session_item(session, ids))),
+        Claimed::Persistent(session) => (session.will.clone(), Some(session_item(session, queues))),
     };
     ClaimItem {
         client: Arc::clone(client),
@@ -271,32 +220,14 @@ fn claim_item(client: &Arc<str>, claimed: &Claimed, ids: &MessageIds) -> ClaimIt
     }
 }
 
-fn entry_item(e: &Entry, ids: &MessageIds) -> EntryItem {
-    EntryItem {
-        message: ids[&Arc::as_ptr(&e.queued_message)],
-        qos: e.qos,
-        retain: e.retain,
-        received: e.received,
-        ids: e.extra.as_ref().map_or_else(Vec::new, |x| x.ids.to_vec()),
-        group: e.group().cloned(),
-        moves: e.moves(),
-    }
-}
-
-fn session_item(session: &Session, ids: &MessageIds) -> SessionItem {
-    let entry = |e: &Entry| entry_item(e, ids);
-    let (window, waiting) = session.queue.parts();
+fn session_item(session: &Session, queues: &QueueEncoder) -> SessionItem {
     SessionItem {
         expiry_s: session.expiry_s,
         receive_maximum: session.receive_maximum,
         expires_at_ms: session.expires_at_ms,
         will_at_ms: session.will_at_ms,
         subs: session.subs.iter().map(|(f, s)| (f.clone(), *s)).collect(),
-        dup_upto: session.queue.dup_upto(),
-        sent_upto: session.queue.sent_upto(),
-        dropped: session.queue.dropped(),
-        window: window.iter().map(|(seq, e)| (*seq, entry(e))).collect(),
-        waiting: waiting.iter().map(entry).collect(),
+        queue: queues.queue(&session.queue),
         replaying: session.replaying.clone(),
         received: session.received.iter().copied().collect(),
     }

@@ -136,9 +136,9 @@ fn a_command_in_chunks_is_applied_with_the_last_one() {
     assert_eq!(rig.delivered(), ["a"]);
     assert_eq!(rig.payloads("c"), ["one"]);
     // The end of an epoch drops its incomplete command.
-    assert!(!rig.state.parts.is_empty());
+    assert!(!rig.state.cluster.chunks.is_empty());
     rig.up(2);
-    assert!(rig.state.parts.is_empty());
+    assert!(rig.state.cluster.chunks.is_empty());
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn a_message_larger_than_the_queue_is_queued() {
     let large = vec![0; QueueLimits::default().bytes as usize + 1];
     rig.publish(1, message("small", "x", 1));
     rig.publish(1, Message { payload: large.into(), ..message("large", "", 1) });
-    let info = rig.state.client("c").expect("a session");
+    let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (1, 1), "the older one made room");
     rig.publish(1, message("small", "x", 1));
     rig.claim(1, persistent("c"));

@@ -32,7 +32,7 @@ fn restart(rig: &mut Rig, nodes: &[NodeId], wall_ms: u64) {
 /// Advances the clock in ordinary steps.
 fn pass(rig: &mut Rig, seconds: u64) {
     for _ in 0..seconds {
-        rig.run(1, Command::Clock { now_ms: rig.state.clock_ms() + 1_000 });
+        rig.run(1, Command::Clock { now_ms: rig.state.cluster().clock_ms() + 1_000 });
     }
 }
 
@@ -41,7 +41,7 @@ fn a_deposed_leaders_late_tick_counts_no_time_twice() {
     let mut rig = three();
     rig.run(2, Command::Clock { now_ms: 900 });
     rig.run(1, Command::Clock { now_ms: 250 });
-    assert_eq!((rig.state.clock_ms(), rig.state.session_clock_ms()), (900, 900));
+    assert_eq!((rig.state.cluster().clock_ms(), rig.state.cluster().session_clock_ms()), (900, 900));
 }
 
 #[test]
@@ -54,7 +54,10 @@ fn an_outage_expires_messages_but_neither_sessions_nor_will_delays() {
     rig.down(1, 2);
     rig.run(1, Command::Clock { now_ms: OUTAGE_MS });
     rig.state = State::read(&mut bytes(&rig.state).as_slice(), Arc::default()).expect("a snapshot");
-    assert_eq!((rig.state.clock_ms(), rig.state.session_clock_ms()), (OUTAGE_MS, CLOCK_STEP_MAX_MS));
+    assert_eq!(
+        (rig.state.cluster().clock_ms(), rig.state.cluster().session_clock_ms()),
+        (OUTAGE_MS, CLOCK_STEP_MAX_MS)
+    );
     assert!(rig.retained("#").is_empty());
 
     pass(&mut rig, 48);
@@ -67,7 +70,7 @@ fn an_outage_expires_messages_but_neither_sessions_nor_will_delays() {
         pass(&mut rig, seconds);
         for client in ["offline", "online"] {
             rig.sweep(client);
-            assert_eq!(rig.state.client(client).is_some(), exists, "{client}");
+            assert_eq!(rig.state.sessions().client(client).is_some(), exists, "{client}");
         }
     }
 }
@@ -81,7 +84,7 @@ fn a_session_that_disconnects_after_an_outage_expires_on_time() {
     for (seconds, exists) in [(99, true), (1, false)] {
         pass(&mut rig, seconds);
         rig.sweep("c");
-        assert_eq!(rig.state.client("c").is_some(), exists);
+        assert_eq!(rig.state.sessions().client("c").is_some(), exists);
     }
 }
 
@@ -92,12 +95,12 @@ fn restarted_nodes_wait_for_a_reading_that_is_newer_than_their_restart() {
     // Node 1 proposed these before the outage.
     rig.run(1, Command::Clock { now_ms: 250 });
     report(&mut rig, 1, 300, None);
-    assert!(!rig.state.is_clock_settled(2));
-    let pending = rig.state.pending_restart();
+    assert!(!rig.state.cluster().is_clock_settled(2));
+    let pending = rig.state.cluster().pending_restart();
     report(&mut rig, 1, OUTAGE_MS, pending);
-    assert!(rig.state.is_clock_settled(2));
-    assert_eq!(rig.state.clock_ms(), OUTAGE_MS);
-    assert_eq!(rig.state.session_clock_ms(), 250 + CLOCK_STEP_MAX_MS);
+    assert!(rig.state.cluster().is_clock_settled(2));
+    assert_eq!(rig.state.cluster().clock_ms(), OUTAGE_MS);
+    assert_eq!(rig.state.cluster().session_clock_ms(), 250 + CLOCK_STEP_MAX_MS);
 }
 
 #[test]
@@ -106,8 +109,8 @@ fn wall_clocks_do_not_count_what_a_surviving_node_has_counted() {
     restart(&mut rig, &[2, 3], 3_000);
     rig.run(1, Command::Clock { now_ms: 3_000 });
     rig.down(2, 1);
-    assert!(rig.state.is_clock_settled(2));
-    assert_eq!(rig.state.clock_ms(), 3_000);
+    assert!(rig.state.cluster().is_clock_settled(2));
+    assert_eq!(rig.state.cluster().clock_ms(), 3_000);
 }
 
 #[test]
@@ -116,7 +119,7 @@ fn reports_that_are_committed_late_do_not_lengthen_the_next_stop() {
     rig.run(1, Command::Clock { now_ms: 30_000 });
     (1..=3).for_each(|node| report(&mut rig, node, 1_000, None));
     restart(&mut rig, &[1, 2, 3], 40_000);
-    assert_eq!(rig.state.clock_ms(), 40_000);
+    assert_eq!(rig.state.cluster().clock_ms(), 40_000);
 }
 
 /// They came with feature level 11.
@@ -132,6 +135,6 @@ fn clock_commands_and_outages_are_read_as_they_were_first_written() {
     assert_eq!(postcard::from_bytes(&kept[0].1), Ok(clock));
     assert_eq!(postcard::from_bytes(&kept[1].1), Ok(report));
     let read = State::read(&mut kept[2].1.as_slice(), Arc::default()).expect("a snapshot");
-    assert_eq!(read.session_clock_ms(), CLOCK_STEP_MAX_MS);
+    assert_eq!(read.cluster().session_clock_ms(), CLOCK_STEP_MAX_MS);
     assert!(Contents::read(&mut kept[2].1.as_slice()).is_ok());
 }

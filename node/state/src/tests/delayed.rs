@@ -30,8 +30,13 @@ fn wait(rig: &mut Rig, message: Message, due_ms: u64) -> DelayedId {
 
 /// What the leader proposes now.
 fn due(rig: &Rig) -> Command {
-    let due = rig.state.delayed_due(rig.state.clock_ms(), 10).into_iter().map(|(id, _)| id).collect();
-    Command::Delayed(DelayedChange::Deliver { rules: rig.state.rules().1, due, forbidden: Vec::new() })
+    let due =
+        rig.state.delayed().due(rig.state.cluster().clock_ms(), 10).into_iter().map(|(id, _)| id).collect();
+    Command::Delayed(DelayedChange::Deliver {
+        rules: rig.state.settings().rules().1,
+        due,
+        forbidden: Vec::new(),
+    })
 }
 
 fn deliver(rig: &mut Rig) -> Vec<String> {
@@ -54,7 +59,8 @@ fn messages_are_published_once_in_the_order_in_which_they_are_due() {
     let ids = [("c", 30), ("a", 10), ("b", 20), ("b2", 20)]
         .map(|(topic, seconds)| wait(&mut rig, message(topic, "x", 1), seconds * SECOND_MS));
     assert!(rig.delivered().is_empty() && ids.is_sorted());
-    let order = |rig: &Rig, after| rig.state.delayed_after(after, 2).into_iter().map(|(id, _)| id).collect();
+    let order =
+        |rig: &Rig, after| rig.state.delayed().after(after, 2).into_iter().map(|(id, _)| id).collect();
     let first: Vec<_> = order(&rig, None);
     assert_eq!(first, [ids[1], ids[2]]);
     let second: Vec<_> = order(&rig, Some((20 * SECOND_MS, ids[2])));
@@ -84,12 +90,12 @@ fn messages_are_published_once_in_the_order_in_which_they_are_due() {
 fn a_cancelled_message_is_never_published() {
     let mut rig = Rig::new(1);
     let id = wait(&mut rig, message("a", "x", 1), SECOND_MS);
-    assert_eq!(rig.state.delayed(id).map(|delayed| text(&delayed.message)), Some("x".to_owned()));
+    assert_eq!(rig.state.delayed().get(id).map(|delayed| text(&delayed.message)), Some("x".to_owned()));
     rig.tick(SECOND_MS);
     let late = due(&rig);
     assert_eq!(rig.run(1, cancel(id)), Outcome::Ok);
     rig.run(1, late);
-    assert!(rig.delivered().is_empty() && rig.state.delayed(id).is_none());
+    assert!(rig.delivered().is_empty() && rig.state.delayed().get(id).is_none());
     assert_eq!(rig.run(1, cancel(id)), Outcome::Unchanged(Unchanged::NotFound));
 }
 
@@ -101,11 +107,11 @@ fn a_decision_by_older_rules_is_void() {
     let rules = Rules(Arc::new(["deny publish a".parse().expect("a rule")]));
     rig.run(1, Command::Settings(Change::SetRules { rules, expected: None }));
     assert_eq!(rig.run(1, early), Outcome::Unchanged(Unchanged::Conflict));
-    assert!(rig.delivered().is_empty() && rig.state.delayed(id).is_some());
-    let rules = rig.state.rules().1;
+    assert!(rig.delivered().is_empty() && rig.state.delayed().get(id).is_some());
+    let rules = rig.state.settings().rules().1;
     let forbidden = DelayedChange::Deliver { rules, due: Vec::new(), forbidden: vec![id] };
     assert_eq!(rig.run(1, Command::Delayed(forbidden)), Outcome::Ok);
-    assert!(rig.delivered().is_empty() && rig.state.delayed(id).is_none());
+    assert!(rig.delivered().is_empty() && rig.state.delayed().get(id).is_none());
     assert_eq!(rig.state.seen().delayed_forbidden, 1);
 }
 
@@ -238,7 +244,7 @@ fn neither_one_user_nor_all_anonymous_clients_can_fill_the_store() {
         assert_eq!(fill(&mut rig, &of("ann", None)), (4, DelayedLimit::User));
         assert_eq!(fill(&mut rig, &of("b", None)), (2, DelayedLimit::Anonymous));
         assert_eq!(fill(&mut rig, &of("a", Some("ann"))), (2, DelayedLimit::Store));
-        let (first, _) = rig.state.delayed_after(None, 1).remove(0);
+        let (first, _) = rig.state.delayed().after(None, 1).remove(0);
         rig.run(1, cancel(first));
         assert_eq!(fill(&mut rig, &of("ann", None)).0, 1);
     }

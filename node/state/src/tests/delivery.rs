@@ -7,7 +7,7 @@ use super::*;
 
 /// Client "c" on node 1, subscribed to "a" at QoS 2.
 fn reader(rig: &mut Rig, receive_maximum: u16) -> Incarnation {
-    let (inc, _) = rig.claim(1, Claim { receive_maximum, ..persistent("c") });
+    let (inc, _) = rig.claim(1, Claim { claimant: Claimant::client(receive_maximum), ..persistent("c") });
     rig.subscribe(1, "c", inc, &[sub("a", 2)]);
     inc
 }
@@ -38,11 +38,11 @@ fn deliveries_may_finish_out_of_order_and_the_head_follows() {
     let inc = reader(&mut rig, 10);
     publish(&mut rig, 0..4);
     rig.progress(1, "c", inc, &[(2, Done), (1, Done)]);
-    assert_eq!((seqs(&rig), rig.state.queue_head("c")), (vec![0, 3], Some(0)));
+    assert_eq!((seqs(&rig), rig.state.sessions().queue_head("c")), (vec![0, 3], Some(0)));
     rig.progress(1, "c", inc, &[(0, Done), (0, Done), (99, Done)]);
-    assert_eq!((seqs(&rig), rig.state.queue_head("c")), (vec![3], Some(3)));
+    assert_eq!((seqs(&rig), rig.state.sessions().queue_head("c")), (vec![3], Some(3)));
     rig.progress(1, "c", inc, &[(3, Done), (2, Done)]);
-    assert_eq!((seqs(&rig), rig.state.queue_head("c")), (vec![], Some(4)));
+    assert_eq!((seqs(&rig), rig.state.sessions().queue_head("c")), (vec![], Some(4)));
     publish(&mut rig, 4..5);
     assert_eq!(seqs(&rig), [4]);
 }
@@ -55,12 +55,12 @@ fn only_reserved_messages_are_sent_and_acknowledgements_reserve_more() {
     publish(&mut rig, 0..span + 2);
     assert!(rig.woken().is_empty(), "nothing more may be sent");
     assert_eq!(rig.stored("c").len() as u32, span);
-    assert_eq!(rig.state.sent_upto("c"), Some(u64::from(span)));
+    assert_eq!(rig.state.sessions().sent_upto("c"), Some(u64::from(span)));
     rig.progress(1, "c", inc, &[(1, Done)]);
     assert_eq!(rig.woken(), ["c"]);
-    assert_eq!(rig.state.sent_upto("c"), Some(u64::from(span) + 1));
+    assert_eq!(rig.state.sessions().sent_upto("c"), Some(u64::from(span) + 1));
     rig.progress(1, "c", inc, &[(0, Done)]);
-    assert_eq!(rig.state.sent_upto("c"), Some(u64::from(span) + 2));
+    assert_eq!(rig.state.sessions().sent_upto("c"), Some(u64::from(span) + 2));
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_delivery_that_is_never_acknowledged_blocks_no_other() {
     let mut next = 1;
     for _ in 0..PACKET_IDS / 50 + 2 {
         publish(&mut rig, 0..50);
-        let page = rig.state.stored("c", inc, next, 100);
+        let page = rig.state.sessions().stored("c", inc, next, 100);
         assert_eq!(page.items.len(), 50);
         assert!(
             page.items.iter().all(|item| item.seq % PACKET_IDS != 0),
@@ -82,7 +82,7 @@ fn a_delivery_that_is_never_acknowledged_blocks_no_other() {
         next = page.next;
     }
     assert!(next > PACKET_IDS);
-    assert_eq!((seqs(&rig), rig.state.queue_head("c")), (vec![0], Some(0)));
+    assert_eq!((seqs(&rig), rig.state.sessions().queue_head("c")), (vec![0], Some(0)));
     // A restored state continues in the same way.
     rig.state = State::read(&mut bytes(&rig.state).as_slice(), Arc::default()).expect("a snapshot");
     publish(&mut rig, 0..1);
@@ -105,12 +105,12 @@ fn reading_continues_where_it_stopped() {
     let inc = reader(&mut rig, 10);
     publish(&mut rig, 0..5);
     rig.progress(1, "c", inc, &[(1, Done)]);
-    let page = rig.state.stored("c", inc, 0, 2);
+    let page = rig.state.sessions().stored("c", inc, 0, 2);
     assert_eq!((page.items.len(), page.next), (2, 3));
-    let page = rig.state.stored("c", inc, page.next, 10);
+    let page = rig.state.sessions().stored("c", inc, page.next, 10);
     assert_eq!((page.items.iter().map(|s| s.seq).collect::<Vec<_>>(), page.next), (vec![3, 4], 5));
-    assert!(rig.state.stored("c", inc, page.next, 10).items.is_empty());
-    assert!(rig.state.stored("c", inc + 1, 0, 10).items.is_empty(), "another incarnation");
+    assert!(rig.state.sessions().stored("c", inc, page.next, 10).items.is_empty());
+    assert!(rig.state.sessions().stored("c", inc + 1, 0, 10).items.is_empty(), "another incarnation");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn release_with_the_sent_position_makes_dup_exact() {
     let inc = reader(&mut rig, 10);
     publish(&mut rig, 0..4);
     release(&mut rig, inc, Some(1));
-    assert_eq!(rig.state.sent_upto("c"), Some(1));
+    assert_eq!(rig.state.sessions().sent_upto("c"), Some(1));
     let (inc, _) = rig.claim(1, persistent("c"));
     assert_eq!((seqs(&rig), dups(&rig)), (vec![0, 1, 2, 3], vec![true, false, false, false]));
     assert_eq!(rig.payloads("c"), ["0", "1", "2", "3"]);
@@ -202,10 +202,10 @@ fn a_message_that_expires_after_its_reservation_is_reported_to_the_owner() {
     expiring(&mut rig, "old", 50);
     publish(&mut rig, 0..1);
     rig.tick(50);
-    let page = rig.state.stored("c", inc, 0, 10);
+    let page = rig.state.sessions().stored("c", inc, 0, 10);
     assert_eq!((page.items.len(), page.expired, page.next), (1, vec![0], 2));
     rig.progress(1, "c", inc, &[(0, Done)]);
-    assert_eq!(rig.state.queue_head("c"), Some(1));
+    assert_eq!(rig.state.sessions().queue_head("c"), Some(1));
 }
 
 // Limits.
@@ -225,9 +225,9 @@ fn the_oldest_unsent_message_is_dropped_and_counted_at_the_limit() {
     publish(&mut rig, 0..2);
     release(&mut rig, inc, Some(2));
     publish(&mut rig, 2..13);
-    let info = rig.state.client("c").expect("a session");
+    let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (10, 3));
-    assert_eq!(rig.state.queue_memory.dropped(), 3);
+    assert_eq!(rig.state.queues.dropped(), 3);
     rig.claim(1, persistent("c"));
     assert_eq!(rig.payloads("c")[..4], ["0", "1", "5", "6"], "messages that were sent are kept");
 }
@@ -241,7 +241,7 @@ fn a_queue_is_bounded_in_bytes() {
     for _ in 0..6 {
         rig.publish(1, message("a", &payload, 1));
     }
-    let info = rig.state.client("c").expect("a session");
+    let info = rig.state.sessions().client("c").expect("a session");
     assert!(info.queued_bytes <= 4000);
     assert_eq!((info.queued, info.dropped), (3, 3));
 }
@@ -258,20 +258,20 @@ fn what_may_have_been_sent_counts_for_the_limits() {
     for _ in 0..20 {
         rig.publish(1, message("a", &payload, 1));
     }
-    let info = rig.state.client("c").expect("a session");
+    let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (4, 16), "three, and the newest");
     rig.progress(1, "c", inc, &[(0, Done), (1, Done), (2, Done)]);
     publish(&mut rig, 0..20);
-    let info = rig.state.client("c").expect("a session");
+    let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (11, 26));
-    assert_eq!(rig.state.stored("c", inc, 0, 100).items.len(), 10);
+    assert_eq!(rig.state.sessions().stored("c", inc, 0, 100).items.len(), 10);
     // A message that is larger than all limits gets its turn.
     let all: Vec<_> = (3..13).map(|seq| (seq, Done)).collect();
     rig.progress(1, "c", inc, &all);
     rig.progress(1, "c", inc, &[(13, Done)]);
-    assert_eq!(rig.state.client("c").expect("a session").queued, 0);
+    assert_eq!(rig.state.sessions().client("c").expect("a session").queued, 0);
     rig.publish(1, message("a", &"x".repeat(9000), 1));
-    assert_eq!(rig.state.stored("c", inc, 0, 100).items.len(), 1);
+    assert_eq!(rig.state.sessions().stored("c", inc, 0, 100).items.len(), 1);
 }
 
 fn or_refuse(rig: &mut Rig, message: Message) -> Outcome {
@@ -285,9 +285,9 @@ fn a_full_queue_that_refuses_keeps_the_oldest_and_tells_the_publisher() {
     release(&mut rig, inc, None);
     publish(&mut rig, 0..10);
     assert_eq!(or_refuse(&mut rig, message("a", "10", 1)), Outcome::Refused);
-    let info = rig.state.client("c").expect("a session");
+    let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (10, 1));
-    assert_eq!(rig.state.queue_memory.dropped(), 1);
+    assert_eq!(rig.state.queues.dropped(), 1);
     // Without `or_refuse` the publisher is not told, and the message is dropped all the same.
     assert_eq!(rig.publish(1, message("a", "11", 1)), 0);
     let (inc, _) = rig.claim(1, persistent("c"));

@@ -7,9 +7,8 @@ use proptest::prelude::{Strategy as _, any, prop, prop_assert, prop_assert_eq, p
 use proptest::test_runner::{Config, TestCaseError};
 
 use super::super::limits::{MOVES_MAX, SHARED_AHEAD};
-use super::super::queue::Entry;
 use super::*;
-use crate::sharing::{Sharing, Strategy};
+use crate::shared::{Sharing, Strategy};
 
 const GROUP: &str = "$share/g/a";
 
@@ -31,7 +30,8 @@ fn by(strategy: Strategy) -> Sharing {
 }
 
 fn member(rig: &mut Rig, node: NodeId, client: &str, receive_maximum: u16) -> Incarnation {
-    let (incarnation, _) = rig.claim(node, Claim { receive_maximum, ..persistent(client) });
+    let (incarnation, _) =
+        rig.claim(node, Claim { claimant: Claimant::client(receive_maximum), ..persistent(client) });
     rig.subscribe(node, client, incarnation, &[sub(GROUP, 2)]);
     incarnation
 }
@@ -57,21 +57,16 @@ fn publish(rig: &mut Rig, payloads: std::ops::Range<usize>, qos: usize) {
 /// Payloads of a session's incomplete deliveries, sent or not.
 fn held(rig: &Rig, client: &str) -> Vec<String> {
     let Some(session) = rig.state.sessions.session(client) else { return Vec::new() };
-    let (window, waiting) = session.queue.parts();
-    window
-        .values()
-        .chain(waiting.iter())
-        .map(|e: &Entry| text(&e.queued_message.here().expect("in memory")))
-        .collect()
+    session.queue.pending(0).map(|pending| payload(&pending)).collect()
+}
+
+fn payload(pending: &Pending) -> String {
+    text(&pending.queued_message.here().expect("in memory"))
 }
 
 fn waiting(rig: &Rig) -> Vec<String> {
-    let backlog = rig.state.shared.backlog(GROUP);
-    backlog
-        .into_iter()
-        .flat_map(|queue| queue.parts().1.iter())
-        .map(|e| text(&e.queued_message.here().expect("in memory")))
-        .collect()
+    let backlog = rig.state.routing.shared.backlog(GROUP);
+    backlog.into_iter().flat_map(|queue| queue.pending(0)).map(|pending| payload(&pending)).collect()
 }
 
 /// Messages that the last pack handed to nodes.
@@ -333,7 +328,8 @@ fn a_hash_keeps_a_publisher_or_a_topic_with_a_member() {
     for strategy in [Strategy::HashClientId, Strategy::HashTopic] {
         let mut rig = with(1, by(strategy));
         for client in ["p", "q", "r"] {
-            let (incarnation, _) = rig.claim(1, Claim { receive_maximum: 100, ..persistent(client) });
+            let (incarnation, _) =
+                rig.claim(1, Claim { claimant: Claimant::client(100), ..persistent(client) });
             rig.subscribe(1, client, incarnation, &[sub("$share/g/#", 1)]);
         }
         for i in 0..60 {
@@ -462,7 +458,7 @@ impl Run {
     /// `level`: the cluster's feature level.
     fn new(strategy: Strategy, level: u32) -> Self {
         let mut rig = with(3, by(strategy));
-        rig.state.feature_level = level;
+        rig.state.cluster.feature_level = level;
         let clean = (1..=3).map(|node| (node, Vec::new())).collect();
         Self { rig, connected: [None; 3], clean, published: 0, sent: BTreeMap::new() }
     }
@@ -487,7 +483,7 @@ impl Run {
     }
 
     fn members(&self) -> usize {
-        self.rig.state.index.group(GROUP).map_or(0, |group| group.slots().len())
+        self.rig.state.routing.index.group(GROUP).map_or(0, |group| group.slots().len())
     }
 
     /// Records the messages that the last command handed to nodes.
@@ -518,7 +514,8 @@ impl Run {
                 self.run(node, Command::Publish { message, exactly_once: None, or_refuse: false });
             }
             Act::Claim { client, node, receive_maximum } => {
-                let claim = Claim { receive_maximum, ..persistent(CLIENTS[client]) };
+                let claim =
+                    Claim { claimant: Claimant::client(receive_maximum), ..persistent(CLIENTS[client]) };
                 if let Outcome::Claimed { incarnation, .. } = self.run(node, Command::Claim(claim)) {
                     self.connected[client] = Some((node, incarnation));
                 }
@@ -526,12 +523,10 @@ impl Run {
             Act::Release { client, sent } => {
                 let Some((node, incarnation)) = self.connected[client].take() else { return over };
                 let id: Arc<str> = CLIENTS[client].into();
-                let sent = sent.map(|ahead| self.rig.state.queue_head(&id).unwrap_or(0) + ahead);
+                let sent = sent.map(|ahead| self.rig.state.sessions().queue_head(&id).unwrap_or(0) + ahead);
                 if let (Some(sent), Some(session)) = (sent, self.rig.state.sessions.session(&id)) {
-                    let queue = &session.queue;
-                    let unsent = queue.parts().0.range(sent.max(queue.dup_upto())..);
-                    for (_, entry) in unsent {
-                        self.sent.remove(&text(&entry.queued_message.here().expect("in memory")));
+                    for pending in session.queue.pending(sent).filter(|p| p.reserved && !p.dup) {
+                        self.sent.remove(&payload(&pending));
                     }
                 }
                 let will = WillFate::Discard;
@@ -586,7 +581,7 @@ impl Run {
                 let by = node % 3 + 1;
                 over.extend(self.clean.remove(&node).into_iter().flatten().map(|m| text(&m)));
                 self.rig.down(by, node);
-                self.rig.up_as(node, info(self.rig.state.nodes.sharing(node)));
+                self.rig.up_as(node, info(self.rig.state.cluster.nodes.sharing(node)));
                 let mut clients = Vec::new();
                 for (connected, client) in self.connected.iter_mut().zip(CLIENTS) {
                     if connected.take_if(|(on, _)| *on == node).is_some() {
@@ -604,7 +599,7 @@ impl Run {
                 else {
                     return over;
                 };
-                if !self.rig.state.is_shared_durably(GROUP) {
+                if !self.rig.state.shared().is_durable(GROUP) {
                     // Without a persistent member, the log does not know of it.
                     over.insert(text(&lost));
                     return over;
@@ -631,7 +626,7 @@ impl Run {
         for payload in before.keys().filter(|payload| !after.contains_key(*payload)) {
             prop_assert!(over.contains(payload) || self.members() == 0, "{} is gone by {:?}", payload, act);
         }
-        if matches!(act, Act::Publish { qos: 1 | 2, .. }) && self.rig.state.is_shared_durably(GROUP) {
+        if matches!(act, Act::Publish { qos: 1 | 2, .. }) && self.rig.state.shared().is_durable(GROUP) {
             prop_assert!(
                 after.contains_key(&self.published.to_string()),
                 "the message just published is nowhere"
@@ -642,7 +637,7 @@ impl Run {
             for client in CLIENTS {
                 let Some(session) = self.rig.state.sessions.session(client) else { continue };
                 let wants = session.subs.get(GROUP).is_some_and(|sub| sub.options.qos > QoS::AtMostOnce);
-                let online = session.owner.is_some_and(|owner| self.rig.state.nodes.is_up(owner));
+                let online = session.owner.is_some_and(|owner| self.rig.state.cluster.nodes.is_up(owner));
                 prop_assert!(
                     !(wants && online && session.has_credit()),
                     "{} has room after {:?}",
@@ -653,8 +648,8 @@ impl Run {
         }
         for (at, client) in CLIENTS.iter().enumerate() {
             let Some(session) = self.rig.state.sessions.session(client) else { continue };
-            for entry in session.queue.parts().0.values().filter(|e| e.qos == QoS::ExactlyOnce) {
-                self.sent.entry(text(&entry.queued_message.here().expect("in memory"))).or_insert(at);
+            for pending in session.queue.pending(0).filter(|p| p.reserved && p.qos == QoS::ExactlyOnce) {
+                self.sent.entry(payload(&pending)).or_insert(at);
             }
         }
         for (payload, client) in &self.sent {

@@ -17,22 +17,25 @@ fn clients(rig: &mut Rig, node: NodeId, count: usize) {
 fn clients_go_to_the_live_node_with_the_fewest_clients_and_a_server_reference() {
     let mut rig = Rig::default();
     up(&mut rig, 1, "one:1883", 100);
-    assert_eq!(rig.state.redirect_target(1), None, "alone");
+    assert_eq!(rig.state.cluster().redirect_target(1), None, "alone");
     up(&mut rig, 2, "two:1883", 100);
-    assert_eq!(rig.state.redirect_target(1), None, "it has no fewer");
+    assert_eq!(rig.state.cluster().redirect_target(1), None, "it has no fewer");
     clients(&mut rig, 1, 5);
-    assert_eq!((rig.state.redirect_target(1), rig.state.redirect_target(2)), (Some("two:1883"), None));
+    assert_eq!(
+        (rig.state.cluster().redirect_target(1), rig.state.cluster().redirect_target(2)),
+        (Some("two:1883"), None)
+    );
     clients(&mut rig, 2, 2);
     up(&mut rig, 3, "", 100);
-    assert_eq!(rig.state.redirect_target(1), Some("two:1883"), "nobody is sent to the third");
+    assert_eq!(rig.state.cluster().redirect_target(1), Some("two:1883"), "nobody is sent to the third");
     up(&mut rig, 3, "three:1883", 100);
-    assert_eq!(rig.state.redirect_target(1), Some("three:1883"));
-    assert_eq!(rig.state.redirect_target(2), Some("three:1883"));
+    assert_eq!(rig.state.cluster().redirect_target(1), Some("three:1883"));
+    assert_eq!(rig.state.cluster().redirect_target(2), Some("three:1883"));
     rig.down(1, 3);
-    assert_eq!(rig.state.redirect_target(1), Some("two:1883"), "the third is gone");
+    assert_eq!(rig.state.cluster().redirect_target(1), Some("two:1883"), "the third is gone");
     up(&mut rig, 3, "three:1883", 1);
-    assert_eq!(rig.state.redirect_target(1), Some("two:1883"), "the third has hardly any room");
+    assert_eq!(rig.state.cluster().redirect_target(1), Some("two:1883"), "the third has hardly any room");
     rig.run(3, Command::Room { connections_max: 100 });
-    assert_eq!(rig.state.redirect_target(1), Some("three:1883"), "now it has");
-    assert_eq!(rig.state.redirect_target(9), None, "an unknown node has no clients");
+    assert_eq!(rig.state.cluster().redirect_target(1), Some("three:1883"), "now it has");
+    assert_eq!(rig.state.cluster().redirect_target(9), None, "an unknown node has no clients");
 }

@@ -22,7 +22,7 @@ fn only_the_next_sequence_of_the_current_epoch_is_applied() {
     assert_ne!(bytes(&rig.state), before);
     assert_eq!(rig.apply(&pack(1, 1)), None, "a duplicate");
     assert!(rig.apply(&pack(1, 2)).is_some());
-    assert_eq!(rig.state.clock_ms(), 2);
+    assert_eq!(rig.state.cluster().clock_ms(), 2);
     assert_eq!(rig.apply(&Pack { origin: 9, epoch: 1, seq: 0, commands: tick() }), None, "never up");
 }
 
@@ -53,10 +53,10 @@ fn a_downed_epoch_is_closed_for_good() {
     assert!(rig.effects.is_empty(), "it is down already");
     assert_eq!(rig.apply(&Pack { origin: 2, epoch: 1, seq: 0, commands: node_up() }), None);
     rig.up(2);
-    assert!(rig.state.is_live(2, 2) && !rig.state.is_live(2, 1));
+    assert!(rig.state.cluster().is_live(2, 2) && !rig.state.cluster().is_live(2, 1));
     assert!(!rig.effects.contains(&Effect::NodeDown { node: 2, epoch: 1 }));
     rig.run(1, Command::NodeDown { node: 2, epoch: 1, term: TERM });
-    assert!(rig.state.is_live(2, 2), "a late NodeDown of an older epoch");
+    assert!(rig.state.cluster().is_live(2, 2), "a late NodeDown of an older epoch");
 }
 
 #[test]
@@ -72,10 +72,10 @@ fn commands_after_the_end_of_their_own_epoch_are_void() {
 fn live_nodes_are_those_that_are_up() {
     let mut rig = Rig::new(3);
     rig.down(1, 2);
-    let live: Vec<_> = rig.state.live_nodes().map(|(n, e, i)| (n, e, i.name.clone())).collect();
+    let live: Vec<_> = rig.state.cluster().live_nodes().map(|(n, e, i)| (n, e, i.name.clone())).collect();
     assert_eq!(live, [(1, 1, "n1".to_owned()), (3, 1, "n3".to_owned())]);
-    assert_eq!(rig.state.node(2).map(|n| (n.up, n.epoch)), Some((false, 1)));
-    assert_eq!(rig.state.nodes().len(), 3);
+    assert_eq!(rig.state.cluster().node(2).map(|n| (n.up, n.epoch)), Some((false, 1)));
+    assert_eq!(rig.state.cluster().nodes().len(), 3);
 }
 
 fn route(filter: &str) -> Command {
@@ -97,7 +97,7 @@ fn routes_lead_to_the_nodes_that_added_them() {
     assert_eq!(nodes.as_slice(), [1, 2]);
     assert_eq!(matched(&rig.state, "a/c", 0).nodes.as_slice(), [2]);
     assert!(matched(&rig.state, "b", 0).nodes.is_empty());
-    assert_eq!(rig.state.route_nodes("a/+").as_slice(), [2]);
+    assert_eq!(rig.state.routing().route_nodes("a/+").as_slice(), [2]);
 }
 
 #[test]
@@ -111,11 +111,11 @@ fn routes_of_an_ended_epoch_are_void_at_once_and_swept_later() {
     let out = matched(&rig.state, "a", 0);
     assert_eq!((out.nodes.as_slice(), out.shared.len()), (&[1][..], 0));
 
-    let mut due = rig.state.due(rig.state.clock_ms(), &mut SweepCursor::default(), 100);
+    let mut due = rig.state.due(rig.state.cluster().clock_ms(), &mut SweepCursor::default(), 100);
     due.routes.sort();
     assert_eq!(due.routes, ["$share/g/a".into(), "a".into(), "a/+".into()] as [Box<str>; 3]);
     rig.run(1, Command::Sweep { clients: vec![], routes: due.routes });
-    assert!(rig.state.due(rig.state.clock_ms(), &mut SweepCursor::default(), 100).is_empty());
+    assert!(rig.state.due(rig.state.cluster().clock_ms(), &mut SweepCursor::default(), 100).is_empty());
     assert_eq!(rig.state.counts().routes, 1);
 
     // The node's next epoch starts without routes.
@@ -144,7 +144,7 @@ fn the_search_for_due_work_finds_every_claim_of_an_ended_epoch() {
     rig.down(1, 2);
     let (mut cursor, mut swept) = (SweepCursor::default(), 0);
     loop {
-        let due = rig.state.due(rig.state.clock_ms(), &mut cursor, 16);
+        let due = rig.state.due(rig.state.cluster().clock_ms(), &mut cursor, 16);
         if due.is_empty() {
             break;
         }
@@ -154,14 +154,14 @@ fn the_search_for_due_work_finds_every_claim_of_an_ended_epoch() {
     }
     assert_eq!(swept, 250);
     assert_eq!(rig.state.counts().claims, 250);
-    assert_eq!((rig.state.claims_of(1), rig.state.claims_of(2)), (250, 0));
+    assert_eq!((rig.state.cluster().claims_of(1), rig.state.cluster().claims_of(2)), (250, 0));
 }
 
 #[test]
 fn a_node_down_of_an_earlier_leader_is_void() {
     let mut rig = Rig::new(2);
     rig.run(1, Command::NodeDown { node: 2, epoch: 1, term: TERM - 1 });
-    assert!(rig.state.is_live(2, 1), "a later leader may have renewed its lease");
+    assert!(rig.state.cluster().is_live(2, 1), "a later leader may have renewed its lease");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn a_farewell_ends_only_its_origins_epoch() {
     let mut rig = Rig::new(2);
     rig.run(2, Command::Farewell);
     assert_eq!(rig.effects, [Effect::NodeDown { node: 2, epoch: 1 }]);
-    assert!(rig.state.is_live(1, 1) && !rig.state.is_live(2, 1));
+    assert!(rig.state.cluster().is_live(1, 1) && !rig.state.cluster().is_live(2, 1));
     rig.up(2);
-    assert!(rig.state.is_live(2, 2));
+    assert!(rig.state.cluster().is_live(2, 2));
 }

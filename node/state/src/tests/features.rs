@@ -10,7 +10,7 @@ fn up(rig: &mut Rig, node: NodeId, feature_level: u32) {
 
 fn raise(rig: &mut Rig, level: u32) -> u32 {
     rig.run(1, Command::Raise { level });
-    rig.state.feature_level()
+    rig.state.cluster().feature_level()
 }
 
 #[test]
@@ -19,19 +19,23 @@ fn the_level_is_raised_once_every_member_understands_it() {
     up(&mut rig, 1, 2);
     up(&mut rig, 2, 1);
     let members = [1, 2];
-    assert_eq!(rig.state.feature_level_to_raise(&members), Some(1));
-    assert_eq!(rig.state.feature_level_to_raise(&[1, 2, 3]), None, "the third may not understand it");
+    assert_eq!(rig.state.cluster().feature_level_to_raise(&members), Some(1));
+    assert_eq!(
+        rig.state.cluster().feature_level_to_raise(&[1, 2, 3]),
+        None,
+        "the third may not understand it"
+    );
     assert_eq!(raise(&mut rig, 1), 1);
-    assert_eq!(rig.state.feature_level_to_raise(&members), None);
+    assert_eq!(rig.state.cluster().feature_level_to_raise(&members), None);
     // The older node stops; it may come back with the same build.
     rig.down(1, 2);
-    assert_eq!(rig.state.feature_level_to_raise(&members), None);
+    assert_eq!(rig.state.cluster().feature_level_to_raise(&members), None);
     up(&mut rig, 2, 2);
-    assert_eq!(rig.state.feature_level_to_raise(&members), Some(2));
+    assert_eq!(rig.state.cluster().feature_level_to_raise(&members), Some(2));
     assert_eq!(raise(&mut rig, 2), 2);
     assert_eq!(raise(&mut rig, 1), 2, "it never decreases");
     let restored = State::read(&mut bytes(&rig.state).as_slice(), Arc::default()).expect("a snapshot");
-    assert_eq!(restored.feature_level(), 2);
+    assert_eq!(restored.cluster().feature_level(), 2);
 }
 
 #[test]

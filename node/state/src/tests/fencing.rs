@@ -54,7 +54,7 @@ fn commands(client: &str, incarnation: Incarnation) -> Vec<(&'static str, Comman
 /// A session on node 1 with everything that a late command could harm: a will, subscriptions,
 /// deliveries at QoS 1 and 2, and a QoS 2 publish of its own that was not released.
 fn session(rig: &mut Rig) -> Incarnation {
-    let claim = Claim { will: will("w", 5), receive_maximum: 1, ..persistent("c") };
+    let claim = Claim { will: will("w", 5), claimant: Claimant::client(1), ..persistent("c") };
     let (incarnation, _) = rig.claim(1, claim);
     rig.subscribe(1, "c", incarnation, &[sub("a", 2), sub("$share/g/b", 1)]);
     let (watcher, _) = rig.claim(3, persistent("watcher"));
@@ -112,7 +112,7 @@ fn losses() -> [Loss; 6] {
 }
 
 /// Every kind of command × every way to lose the client id. Fails without the comparison of
-/// incarnations in `Sessions::current_mut`, or in `State::release`.
+/// incarnations in `Sessions::current_mut`, or in `ClaimHandler::release`.
 #[test]
 fn a_stale_incarnation_changes_nothing() {
     for (loss, lose) in losses() {
@@ -160,7 +160,7 @@ fn other_commands_in_a_pack_with_a_stale_one_are_applied() {
     let pack = rig.pack(1, vec![forget, Command::Claim(clean("d"))]);
     let outcomes = rig.apply(&pack).expect("in sequence");
     assert!(matches!(outcomes[..], [Outcome::Stale, Outcome::Claimed { .. }]), "{outcomes:?}");
-    assert_eq!(rig.state.owner("d").map(|(node, ..)| node), Some(1));
+    assert_eq!(rig.state.sessions().owner("d").map(|(node, ..)| node), Some(1));
 }
 
 /// A large stale command reaches `apply` in chunks.
@@ -169,12 +169,12 @@ fn a_stale_command_in_chunks_is_stale() {
     let mut rig = Rig::new(3);
     let stale = session(&mut rig);
     rig.claim(2, persistent("c"));
-    let before = rig.state.subscriptions("c").len();
+    let before = rig.state.sessions().subscriptions("c").len();
     let (_, subscribe) = commands("c", stale).swap_remove(3);
     let encoded = postcard::to_stdvec(&subscribe).expect("encodable");
     let (head, tail) = encoded.split_at(4);
     let part = |bytes: &[u8], last| Command::Part { bytes: bytes.to_vec().into(), last };
     assert_eq!(rig.run(1, part(head, false)), Outcome::Ok);
     assert_eq!(rig.run(1, part(tail, true)), Outcome::Stale);
-    assert_eq!(rig.state.subscriptions("c").len(), before);
+    assert_eq!(rig.state.sessions().subscriptions("c").len(), before);
 }

@@ -6,7 +6,7 @@ use util::fixture::first_format;
 
 use super::*;
 use crate::limits::DelayedLimits;
-use crate::sharing::Sharing;
+use crate::shared::Sharing;
 
 fn user() -> User {
     let password = "$argon2id$v=19$m=256,t=2,p=2$c29tZXNhbHQ$bQk8UB/VmZZF4Oo79iDXuL5/0ttZwg2f/5U52iv1cDc";
@@ -56,7 +56,7 @@ fn commands() -> Vec<Command> {
         Command::NodeUp { info },
         Command::NodeDown { node: 2, epoch: 3, term: 4 },
         Command::Tick { elapsed_ms: 250 },
-        Command::Claim(Claim { will: Some(will), receive_maximum: 20, ..persistent("client") }),
+        Command::Claim(Claim { will: Some(will), claimant: Claimant::client(20), ..persistent("client") }),
         Command::Release {
             client: client.clone(),
             incarnation: 7,
@@ -129,7 +129,7 @@ pub(super) fn everything() -> State {
     rig.run(1, Command::Raise { level: 0 });
     rig.run(2, Command::WallClock { wall_ms: 1_800_000_000_000 });
     let will = Will { message: Arc::new(message("will", "gone", 1)), expiry_s: Some(60), delay_s: 5 };
-    let (inc, _) = rig.claim(1, Claim { will: Some(will), receive_maximum: 2, ..persistent("c") });
+    let (inc, _) = rig.claim(1, Claim { will: Some(will), claimant: Claimant::client(2), ..persistent("c") });
     let subscriptions = [sub("a/+", 1), Subscription { id: 7, ..sub("b/#", 2) }, sub("$share/g/jobs", 1)];
     rig.subscribe(1, "c", inc, &subscriptions);
     rig.publish(2, retained("a/b", "kept", 1));
@@ -167,10 +167,10 @@ fn a_snapshot_is_read_as_the_first_release_wrote_it() {
     for (_, kept) in first_format("state.hex", &[("state".to_owned(), now)]) {
         let read = State::read(&mut kept.as_slice(), Arc::default()).expect("a snapshot");
         assert!(bytes(&read) == bytes(&everything()));
-        let client = read.client("c").expect("the session");
+        let client = read.sessions().client("c").expect("the session");
         assert_eq!((client.subscriptions, client.dropped), (3, 0));
-        assert_eq!(read.retained_get("a/b").map(|m| text(m)), Some("kept".to_owned()));
-        assert_eq!(read.owner("d").map(|(node, ..)| node), Some(2));
+        assert_eq!(read.retained().get("a/b").map(|m| text(m)), Some("kept".to_owned()));
+        assert_eq!(read.sessions().owner("d").map(|(node, ..)| node), Some(2));
     }
 }
 
@@ -208,7 +208,8 @@ fn a_retained_message_of_a_connection_is_read_as_it_was_first_written() {
 /// Those came with feature level 11.
 #[test]
 fn fenced_claims_are_read_as_they_were_first_written() {
-    let log_in = LogIn { claim: persistent("c"), login: login("ann", "web"), rivals: Rivals::default() };
+    let log_in =
+        LogIn { claim: persistent("c"), login: login("ann", "web"), policy: ConflictPolicy::default() };
     let commands = [
         ("FencedLogIn", Command::FencedLogIn { log_in, seen: 7 }),
         ("Flush", Command::Flush { node: 3 }),
@@ -246,8 +247,8 @@ fn api_keys_are_read_as_they_were_first_written() {
     let (_, state) = kept.last().expect("the state");
     let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
     assert!(bytes(&read) == bytes(&rig.state));
-    assert_eq!(read.api_key_count(), 2);
-    let (name, key) = read.find_api_key(&hash).expect("a key");
+    assert_eq!(read.settings().api_key_count(), 2);
+    let (name, key) = read.settings().find_api_key(&hash).expect("a key");
     assert!(["ci", "grafana"].contains(&&**name) && key.role < Role::Admin);
 }
 
@@ -283,8 +284,8 @@ fn flows_are_read_as_they_were_first_written() {
     let (_, state) = kept.last().expect("the state");
     let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
     assert!(bytes(&read) == bytes(&rig.state));
-    assert_eq!((read.flow_count(), read.flows_revision()), (1, 3));
-    assert_eq!(read.flow("hot").map(|flow| flow.revision), Some(1));
+    assert_eq!((read.settings().flow_count(), read.settings().flows_revision()), (1, 3));
+    assert_eq!(read.settings().flow("hot").map(|flow| flow.revision), Some(1));
 }
 
 /// They came with feature level 8.
@@ -293,7 +294,7 @@ fn log_ins_are_read_as_they_were_first_written() {
     let will = Will { message: Arc::new(message("will", "gone", 1)), expiry_s: Some(60), delay_s: 5 };
     let log_in = |client: &str, login| {
         let claim = Claim { will: Some(will.clone()), ..persistent(client) };
-        Command::LogIn(LogIn { claim, login, rivals: Rivals { refuse: false, one_per_device: true } })
+        Command::LogIn(LogIn { claim, login, policy: ConflictPolicy { refuse: false, one_per_device: true } })
     };
     let v6 = Login { address: Some("2001:db8::7".parse().expect("an address")), ..login("ann", "") };
     let mut rig = Rig::new(1);
@@ -306,7 +307,7 @@ fn log_ins_are_read_as_they_were_first_written() {
         now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
         assert!(matches!(rig.run(1, command), Outcome::Claimed { .. }), "{name}");
     }
-    let incarnation = rig.state.client("phone").expect("a session").incarnation;
+    let incarnation = rig.state.sessions().client("phone").expect("a session").incarnation;
     for (name, why) in [
         ("LogOff", Gone::Disconnect),
         ("lost", Gone::Lost),
@@ -326,8 +327,11 @@ fn log_ins_are_read_as_they_were_first_written() {
     let (_, state) = kept.last().expect("the state");
     let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
     assert!(bytes(&read) == bytes(&rig.state));
-    assert_eq!(read.login("phone"), Some(login("ann", "phone")));
-    assert_eq!(read.clients_of_user("ann").map(|c| c.connected).collect::<Vec<_>>(), [true, false]);
+    assert_eq!(read.sessions().login("phone"), Some(login("ann", "phone")));
+    assert_eq!(
+        read.sessions().clients_of_user("ann").map(|c| c.connected).collect::<Vec<_>>(),
+        [true, false]
+    );
 }
 
 /// They came with feature level 8.
@@ -367,9 +371,9 @@ fn subscriptions_by_the_server_are_read_as_they_were_first_written() {
     let (_, state) = kept.last().expect("the state");
     let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
     assert!(bytes(&read) == bytes(&rig.state));
-    assert_eq!(Maker::of(read.subscriptions("c")[0].options), Maker::Operator);
-    assert_eq!(read.user_group("42").map(|group| group.members.len()), Some(1));
-    assert_eq!(read.groups_of("ann").len(), 1);
+    assert_eq!(Maker::of(read.sessions().subscriptions("c")[0].options), Maker::Operator);
+    assert_eq!(read.settings().user_group("42").map(|group| group.members.len()), Some(1));
+    assert_eq!(read.cluster().groups_of("ann").len(), 1);
 }
 
 /// They came with feature level 8.

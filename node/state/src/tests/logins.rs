@@ -2,21 +2,21 @@
 
 use super::*;
 
-const REPLACE: Rivals = Rivals { refuse: false, one_per_device: false };
-const REFUSE: Rivals = Rivals { refuse: true, one_per_device: false };
-const ONE_PER_DEVICE: Rivals = Rivals { refuse: false, one_per_device: true };
-const ONE_OR_REFUSE: Rivals = Rivals { refuse: true, one_per_device: true };
+const REPLACE: ConflictPolicy = ConflictPolicy { refuse: false, one_per_device: false };
+const REFUSE: ConflictPolicy = ConflictPolicy { refuse: true, one_per_device: false };
+const ONE_PER_DEVICE: ConflictPolicy = ConflictPolicy { refuse: false, one_per_device: true };
+const ONE_OR_REFUSE: ConflictPolicy = ConflictPolicy { refuse: true, one_per_device: true };
 
 /// Of a user: `client device`, with a `-` in front of those without a connection.
 fn clients(state: &State, user: &str) -> Vec<String> {
     let name = |c: ClientOfUser<'_>| {
         format!("{}{} {}", if c.connected { "" } else { "-" }, c.client, c.device).trim_end().to_owned()
     };
-    state.clients_of_user(user).map(name).collect()
+    state.sessions().clients_of_user(user).map(name).collect()
 }
 
 fn online(state: &State, user: &str) -> Option<String> {
-    state.online_devices(user).map(|devices| devices.join(" "))
+    state.sessions().online_devices(user).map(|devices| devices.join(" "))
 }
 
 fn accepted(outcome: Outcome) -> Incarnation {
@@ -47,7 +47,7 @@ fn the_clients_of_a_user_are_found_connected_or_not() {
     assert_eq!(clients(&rig.state, "ann"), ["x", "phone-1 phone", "web-1 web"]);
     assert_eq!(online(&rig.state, "ann").as_deref(), Some("phone web"));
     assert_eq!(clients(&rig.state, ""), [""; 0], "clients without a user are nobody's");
-    assert_eq!((rig.state.login("nobody"), rig.state.login("old")), (None, None));
+    assert_eq!((rig.state.sessions().login("nobody"), rig.state.sessions().login("old")), (None, None));
 
     rig.release(2, "phone-1", phone, WillFate::Discard);
     assert_eq!(clients(&rig.state, "ann"), ["x", "web-1 web", "-phone-1 phone"]);
@@ -68,16 +68,20 @@ fn a_client_id_belongs_to_who_logged_in_last() {
     accepted(rig.log_in(1, persistent("c"), login("ann", "web"), REPLACE));
     accepted(rig.log_in(2, persistent("c"), login("bob", "web"), REPLACE));
     assert_eq!((clients(&rig.state, "ann").len(), clients(&rig.state, "bob").len()), (0, 1));
-    assert_eq!(rig.state.login("c"), Some(login("bob", "web")));
+    assert_eq!(rig.state.sessions().login("c"), Some(login("bob", "web")));
     rig.claim(1, persistent("c"));
-    assert_eq!((rig.state.login("c"), clients(&rig.state, "bob").len()), (None, 0), "a claim names nobody");
+    assert_eq!(
+        (rig.state.sessions().login("c"), clients(&rig.state, "bob").len()),
+        (None, 0),
+        "a claim names nobody"
+    );
 }
 
 #[test]
-fn a_connection_replaces_its_rivals_or_is_refused() {
-    use Rival::{ClientId, Device};
+fn a_connection_replaces_its_policy_or_is_refused() {
+    use Conflict::{ClientId, Device};
     // ann has `web` on node 1 and `phone` on node 2. Who else comes, and what happens.
-    for (client, user, device, rivals, refused, closed) in [
+    for (client, user, device, policy, refused, closed) in [
         ("web", "ann", "web", REPLACE, None, vec![(1, "web")]),
         ("web", "bob", "pc", REFUSE, Some(ClientId), vec![]),
         ("new", "ann", "web", REPLACE, None, vec![]),
@@ -94,15 +98,15 @@ fn a_connection_replaces_its_rivals_or_is_refused() {
         let mut rig = Rig::new(3);
         accepted(rig.log_in(1, clean("web"), login("ann", "web"), ONE_PER_DEVICE));
         accepted(rig.log_in(2, persistent("phone"), login("ann", "phone"), ONE_PER_DEVICE));
-        let outcome = rig.log_in(3, persistent(client), login(user, device), rivals);
-        let case = format!("{client} {user} {device} {rivals:?}");
+        let outcome = rig.log_in(3, persistent(client), login(user, device), policy);
+        let case = format!("{client} {user} {device} {policy:?}");
         match refused {
             Some(by) => assert_eq!(outcome, Outcome::Occupied(by), "{case}"),
             None => _ = accepted(outcome),
         }
         let closed: Vec<_> = closed.into_iter().map(|(node, client)| (node, client.to_owned())).collect();
         assert_eq!(taken_over(&rig), closed, "{case}");
-        let connected = |client: &str| rig.state.owner(client).map(|(node, ..)| node);
+        let connected = |client: &str| rig.state.sessions().owner(client).map(|(node, ..)| node);
         assert_eq!(connected(client) == Some(3), refused.is_none(), "{case}");
         for (_, other) in closed.iter().filter(|(_, other)| other != client) {
             assert_eq!(connected(other), None, "{case}");
@@ -137,7 +141,10 @@ fn a_user_with_many_clients_and_kinds_is_no_burden() {
         let device = format!("kind-{}", n % 100);
         accepted(rig.log_in(1, clean(&format!("c{n}")), login("all", &device), REPLACE));
     }
-    assert_eq!(rig.state.online_devices("all").map(|devices| devices.len()), Some(limits::DEVICES_MAX));
+    assert_eq!(
+        rig.state.sessions().online_devices("all").map(|devices| devices.len()),
+        Some(limits::DEVICES_MAX)
+    );
     accepted(rig.log_in(1, clean("new"), login("all", "kind-7"), ONE_PER_DEVICE));
     assert_eq!(taken_over(&rig).len(), 20);
 }
@@ -160,22 +167,26 @@ fn log_ins_survive_in_snapshots() {
     let restored = State::read(&mut bytes(&rig.state).as_slice(), Arc::default()).expect("a snapshot");
     assert!(bytes(&restored) == bytes(&rig.state));
     assert_eq!(clients(&restored, "ann"), ["web web", "-phone phone"]);
-    assert_eq!(restored.login("phone"), Some(login("ann", "phone")));
+    assert_eq!(restored.sessions().login("phone"), Some(login("ann", "phone")));
 }
 
 #[test]
 fn a_fenced_log_in_displaces_nothing_newer_of_another_node() {
-    for (client, rivals) in [("phone-1", REPLACE), ("phone-2", ONE_PER_DEVICE)] {
+    for (client, policy) in [("phone-1", REPLACE), ("phone-2", ONE_PER_DEVICE)] {
         let mut rig = Rig::new(2);
-        let log_in = LogIn { claim: clean(client), login: login("ann", "phone"), rivals };
+        let log_in = LogIn { claim: clean(client), login: login("ann", "phone"), policy };
         let fenced = |seen| Command::FencedLogIn { log_in: log_in.clone(), seen };
-        let before = rig.state.last_incarnation();
+        let before = rig.state.sessions().last_incarnation();
         let newer = Claim { will: will("gone", 0), ..persistent("phone-1") };
-        let newer = accepted(rig.log_in(2, newer, login("ann", "phone"), rivals));
-        assert_eq!(rig.state.node_of_displaced_will(&log_in), Some(2), "{client}");
+        let newer = accepted(rig.log_in(2, newer, login("ann", "phone"), policy));
+        assert_eq!(rig.state.sessions().node_of_displaced_will(&log_in), Some(2), "{client}");
 
         assert_eq!(rig.run(1, fenced(before)), Outcome::Stale, "{client}");
-        assert_eq!((rig.effects.len(), rig.state.owner("phone-1")), (0, Some((2, 1, newer))), "{client}");
+        assert_eq!(
+            (rig.effects.len(), rig.state.sessions().owner("phone-1")),
+            (0, Some((2, 1, newer))),
+            "{client}"
+        );
         accepted(rig.run(1, fenced(newer)));
         assert_eq!(taken_over(&rig), [(2, "phone-1".to_owned())]);
         // The claims of one node are in order.

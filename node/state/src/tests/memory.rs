@@ -3,7 +3,7 @@
 //!     cargo test --release -p rookery-state memory -- --ignored --nocapture
 
 use super::*;
-use crate::index::TopicIndex;
+use crate::routing::index::TopicIndex;
 
 const FILTERS: usize = 100_000;
 const PACK: usize = 1_000;
@@ -27,7 +27,11 @@ fn of_a_client() {
             let log_in = |n: usize| {
                 let user = if user == "user" { format!("user-{n}") } else { user.to_owned() };
                 let claim = clean(&format!("client-{n}"));
-                Command::LogIn(LogIn { claim, login: login(&user, "phone"), rivals: Rivals::default() })
+                Command::LogIn(LogIn {
+                    claim,
+                    login: login(&user, "phone"),
+                    policy: ConflictPolicy::default(),
+                })
             };
             let pack = rig.pack(1, (first..first + PACK).map(log_in).collect());
             rig.apply(&pack);

@@ -127,8 +127,8 @@ impl Rig {
         }
     }
 
-    pub fn log_in(&mut self, node: NodeId, claim: Claim, login: Login, rivals: Rivals) -> Outcome {
-        self.run(node, Command::LogIn(LogIn { claim, login, rivals }))
+    pub fn log_in(&mut self, node: NodeId, claim: Claim, login: Login, policy: ConflictPolicy) -> Outcome {
+        self.run(node, Command::LogIn(LogIn { claim, login, policy }))
     }
 
     pub fn release(
@@ -172,8 +172,8 @@ impl Rig {
     }
 
     pub fn stored(&self, client: &str) -> Vec<Stored> {
-        let incarnation = self.state.client(client).expect("a session").incarnation;
-        self.state.stored(client, incarnation, 0, usize::MAX).items
+        let incarnation = self.state.sessions().client(client).expect("a session").incarnation;
+        self.state.sessions().stored(client, incarnation, 0, usize::MAX).items
     }
 
     /// Payloads of what the client may be sent.
@@ -213,7 +213,7 @@ impl Rig {
     /// Topics of the retained messages that the filter matches.
     pub fn retained(&self, filter: &str) -> Vec<String> {
         let mut replays = Replays::default();
-        replays.set(filter, self.state.replay(filter, SubOptions::default(), 0, true));
+        replays.set(filter, self.state.retained().replay(filter, SubOptions::default(), 0, true));
         resumed(&self.state, &mut replays, "").into_iter().map(|(topic, ..)| topic).collect()
     }
 
@@ -245,7 +245,7 @@ impl Rig {
 /// The messages that the replays still send: topic, payload, subscription identifier.
 pub(super) fn resumed(state: &State, replays: &mut Replays, client: &str) -> Vec<(String, String, u32)> {
     let (mut given, mut visits) = (Vec::new(), usize::MAX);
-    let resumed = state.resume(replays, client, &mut visits, &mut |r| {
+    let resumed = state.retained().resume(replays, client, &mut visits, &mut |r| {
         given.push((r.message.topic.to_string(), text(r.message), r.subscription_id));
         true
     });
@@ -258,7 +258,13 @@ pub(super) fn text(message: &Message) -> String {
 }
 
 pub(super) fn clean(client: &str) -> Claim {
-    Claim { client: client.into(), clean_start: true, expiry_s: 0, will: None, receive_maximum: 10 }
+    Claim {
+        client: client.into(),
+        clean_start: true,
+        expiry_s: 0,
+        will: None,
+        claimant: Claimant::client(10),
+    }
 }
 
 /// The log-in of a user from a kind of device.
@@ -304,5 +310,5 @@ pub(super) fn bytes(state: &State) -> Vec<u8> {
 }
 
 pub(super) fn matched(state: &State, topic: &str, qos: usize) -> PublishMatch {
-    state.match_publish(topic, "publisher", QOS[qos], 1)
+    state.routing().match_publish(topic, "publisher", QOS[qos], 1)
 }

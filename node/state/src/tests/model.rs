@@ -78,7 +78,7 @@ proptest! {
                     known.push(Known { payload, seq: None, sent_by: vec![], received: false, qos });
                 }
                 Act::Send(n) if owner.connected => {
-                    let page = rig.state.stored("c", owner.incarnation, owner.next, n);
+                    let page = rig.state.sessions().stored("c", owner.incarnation, owner.next, n);
                     prop_assert!(page.expired.is_empty());
                     for stored in page.items {
                         let payload = text(&stored.message);
@@ -128,14 +128,14 @@ proptest! {
                 }
                 Act::Claim(receive_maximum) => {
                     exact &= !owner.connected;
-                    let claim = Claim { receive_maximum, ..persistent("c") };
+                    let claim = Claim { claimant: Claimant::client(receive_maximum), ..persistent("c") };
                     let (incarnation, present) = rig.claim(2, claim);
                     prop_assert!(present);
                     owner = Owner { node: 2, incarnation, connected: true, ..Owner::default() };
                 }
                 _ => {}
             }
-            let queued = rig.state.client("c").map(|c| (c.queued, c.dropped));
+            let queued = rig.state.sessions().client("c").map(|c| (c.queued, c.dropped));
             prop_assert_eq!(queued, Some((known.len(), 0)));
         }
         // The last owner finds all unacknowledged messages in the order of publishing.

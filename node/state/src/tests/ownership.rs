@@ -27,9 +27,9 @@ fn a_claim_takes_over_from_a_live_owner() {
     assert!(!present);
     let taken = Effect::TakenOver { client: "c".into(), node: 1, epoch: 1, incarnation: old, by: None };
     assert_eq!(rig.effects, [taken]);
-    assert_eq!(rig.state.owner("c"), Some((2, 1, new)));
+    assert_eq!(rig.state.sessions().owner("c"), Some((2, 1, new)));
     assert_eq!(rig.release(1, "c", old, WillFate::Fire), Outcome::Stale);
-    assert_eq!(rig.state.owner("c"), Some((2, 1, new)));
+    assert_eq!(rig.state.sessions().owner("c"), Some((2, 1, new)));
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn a_claim_after_release_takes_over_from_nobody() {
     let mut rig = Rig::new(1);
     let (first, _) = rig.claim(1, persistent("c"));
     rig.release(1, "c", first, WillFate::Discard);
-    assert_eq!(rig.state.owner("c"), None);
+    assert_eq!(rig.state.sessions().owner("c"), None);
     let (_, present) = rig.claim(1, persistent("c"));
     assert!(present);
     assert!(rig.effects.is_empty());
@@ -76,7 +76,10 @@ fn a_session_expires_even_if_it_was_not_swept() {
     assert!(present);
     rig.release(1, "c", inc, WillFate::Discard);
     rig.tick(100_000);
-    assert_eq!(rig.state.due(rig.state.clock_ms(), &mut SweepCursor::default(), 9).clients, ["c".into()]);
+    assert_eq!(
+        rig.state.due(rig.state.cluster().clock_ms(), &mut SweepCursor::default(), 9).clients,
+        ["c".into()]
+    );
     assert!(!rig.claim(1, persistent("c")).1);
 }
 
@@ -89,7 +92,7 @@ fn a_sweep_ends_expired_sessions_and_no_others() {
     // A late sweep never takes a resumed session.
     let (inc, _) = rig.claim(1, Claim { expiry_s: 100, ..persistent("c") });
     rig.sweep("c");
-    assert!(rig.state.owner("c").is_some());
+    assert!(rig.state.sessions().owner("c").is_some());
     rig.release(1, "c", inc, WillFate::Discard);
     rig.sweep("c");
     assert_eq!(rig.state.counts().persistent_sessions, 1, "not yet");
@@ -104,7 +107,7 @@ fn the_largest_expiry_means_never() {
     let (inc, _) = rig.claim(1, Claim { expiry_s: u32::MAX, ..persistent("c") });
     rig.release(1, "c", inc, WillFate::Discard);
     rig.tick(u64::MAX / 2);
-    assert!(rig.state.due(rig.state.clock_ms(), &mut SweepCursor::default(), 9).is_empty());
+    assert!(rig.state.due(rig.state.cluster().clock_ms(), &mut SweepCursor::default(), 9).is_empty());
     assert!(rig.claim(1, persistent("c")).1);
 }
 
@@ -113,7 +116,7 @@ fn release_may_change_the_expiry() {
     let mut rig = Rig::new(1);
     let (inc, _) = rig.claim(1, persistent("c"));
     rig.run(1, release("c", inc, WillFate::Discard, Some(7)));
-    assert_eq!(rig.state.client("c").and_then(|c| c.expires_at_ms), Some(7_000));
+    assert_eq!(rig.state.sessions().client("c").and_then(|c| c.expires_at_ms), Some(7_000));
     let (inc, _) = rig.claim(1, persistent("c"));
     rig.run(1, release("c", inc, WillFate::Discard, Some(0)));
     assert_eq!(rig.state.counts(), Counts::default(), "0 ends it at once");
@@ -163,7 +166,10 @@ fn a_will_fires_after_its_delay() {
     rig.sweep("c");
     assert!(rig.delivered().is_empty());
     rig.tick(1);
-    assert_eq!(rig.state.due(rig.state.clock_ms(), &mut SweepCursor::default(), 9).clients, ["c".into()]);
+    assert_eq!(
+        rig.state.due(rig.state.cluster().clock_ms(), &mut SweepCursor::default(), 9).clients,
+        ["c".into()]
+    );
     rig.sweep("c");
     assert_eq!(rig.delivered(), ["w"]);
     rig.sweep("c");
@@ -247,10 +253,10 @@ fn a_will_is_retained_queued_and_expires_like_any_publish() {
     rig.release(1, "c", inc, WillFate::Fire);
     assert_eq!(rig.payloads("reader"), ["gone"]);
     assert_eq!(rig.woken(), ["reader"]);
-    let kept = rig.state.retained_get("w").expect("retained");
+    let kept = rig.state.retained().get("w").expect("retained");
     assert_eq!(kept.expires_at_ms, 6_000);
     rig.tick(5_000);
-    assert!(rig.state.retained_get("w").is_none());
+    assert!(rig.state.retained().get("w").is_none());
 }
 
 // Owners whose node died.
@@ -263,8 +269,8 @@ fn a_dead_owners_will_fires_when_swept() {
     rig.claim(2, Claim { will: will("delayed", 30), ..persistent("c") });
     rig.claim(1, Claim { will: will("alive", 0), ..clean("d") });
     rig.down(1, 2);
-    assert_eq!(rig.state.owner("b"), None, "ownerless at once");
-    let mut due = rig.state.due(rig.state.clock_ms(), &mut SweepCursor::default(), 9).clients;
+    assert_eq!(rig.state.sessions().owner("b"), None, "ownerless at once");
+    let mut due = rig.state.due(rig.state.cluster().clock_ms(), &mut SweepCursor::default(), 9).clients;
     due.sort();
     assert_eq!(due, ["a".into(), "b".into(), "c".into()]);
     due.push("d".into());
@@ -284,7 +290,7 @@ fn deadlines_count_from_node_down_however_late_the_sweep() {
     rig.tick(40_000);
     rig.sweep("c");
     assert_eq!(rig.delivered(), ["w"]);
-    assert_eq!(rig.state.client("c").and_then(|c| c.expires_at_ms), Some(100_000));
+    assert_eq!(rig.state.sessions().client("c").and_then(|c| c.expires_at_ms), Some(100_000));
 }
 
 #[test]
@@ -309,7 +315,7 @@ fn a_claim_does_what_was_due_for_a_dead_owner() {
             "{delay_s} {waited_s} {clean_start}"
         );
         assert!(!rig.effects.iter().any(|e| matches!(e, Effect::TakenOver { .. })));
-        assert!(rig.state.due(rig.state.clock_ms(), &mut SweepCursor::default(), 9).is_empty());
+        assert!(rig.state.due(rig.state.cluster().clock_ms(), &mut SweepCursor::default(), 9).is_empty());
     }
 }
 
@@ -318,10 +324,10 @@ fn a_node_that_returns_does_not_own_its_old_claims() {
     let mut rig = Rig::new(2);
     let (inc, _) = rig.claim(2, persistent("c"));
     rig.up(2);
-    assert_eq!(rig.state.owner("c"), None);
+    assert_eq!(rig.state.sessions().owner("c"), None);
     let (new, present) = rig.claim(2, persistent("c"));
     assert!(present && new > inc);
-    assert_eq!(rig.state.owner("c"), Some((2, 2, new)));
+    assert_eq!(rig.state.sessions().owner("c"), Some((2, 2, new)));
 }
 
 #[test]
@@ -333,7 +339,8 @@ fn clients_are_listed_page_by_page() {
         rig.claim(1, clean(&format!("c{i}")));
     }
     let mut all = Vec::new();
-    while let Some(page) = Some(rig.state.clients(all.last().map(|c: &ClientInfo| &*c.client), 6)) {
+    while let Some(page) = Some(rig.state.sessions().clients(all.last().map(|c: &ClientInfo| &*c.client), 6))
+    {
         if page.is_empty() {
             break;
         }
@@ -342,6 +349,6 @@ fn clients_are_listed_page_by_page() {
     assert_eq!(all.len(), 21);
     let p = all.iter().find(|c| &*c.client == "p").expect("listed");
     assert_eq!((p.persistent, p.subscriptions, p.owner), (true, 2, Some((1, 1))));
-    let filters: Vec<_> = rig.state.subscriptions("p").into_iter().map(|s| s.filter).collect();
+    let filters: Vec<_> = rig.state.sessions().subscriptions("p").into_iter().map(|s| s.filter).collect();
     assert_eq!(filters, ["$share/g/b".into(), "a".into()] as [Box<str>; 2]);
 }

@@ -2,8 +2,8 @@
 
 use super::*;
 
-const REPLACE: Rivals = Rivals { refuse: false, one_per_device: false };
-const ONE_PER_DEVICE: Rivals = Rivals { refuse: false, one_per_device: true };
+const REPLACE: ConflictPolicy = ConflictPolicy { refuse: false, one_per_device: false };
+const ONE_PER_DEVICE: ConflictPolicy = ConflictPolicy { refuse: false, one_per_device: true };
 
 /// Three nodes that know presence.
 pub(super) fn rig() -> Rig {
@@ -23,8 +23,8 @@ pub(super) fn up(rig: &mut Rig, node: NodeId) {
     );
 }
 
-fn log_in(rig: &mut Rig, node: NodeId, claim: Claim, login: Login, rivals: Rivals) -> Incarnation {
-    match rig.log_in(node, claim, login, rivals) {
+fn log_in(rig: &mut Rig, node: NodeId, claim: Claim, login: Login, policy: ConflictPolicy) -> Incarnation {
+    match rig.log_in(node, claim, login, policy) {
         Outcome::Claimed { incarnation, .. } => incarnation,
         other => panic!("{other:?}"),
     }
@@ -32,7 +32,7 @@ fn log_in(rig: &mut Rig, node: NodeId, claim: Claim, login: Login, rivals: Rival
 
 /// How an operator ends a session.
 pub(super) fn for_nobody(client: &str) -> Claim {
-    Claim { receive_maximum: 0, ..clean(client) }
+    Claim { claimant: Claimant::Nobody, ..clean(client) }
 }
 
 pub(super) fn log_off(
@@ -167,7 +167,7 @@ fn every_way_to_come_and_go_is_told_in_the_order_of_the_log() {
     // An operator ends the session.
     let (ended, _) = rig.claim(1, for_nobody("phone"));
     assert_eq!(briefly(&rig), ["phone disconnected server", "ann true [web]"]);
-    assert!(rig.state.client("phone").is_none());
+    assert!(rig.state.sessions().client("phone").is_none());
     log_in(&mut rig, 2, clean("phone"), login("cy", "phone"), REPLACE);
     assert_eq!(
         briefly(&rig),
@@ -176,7 +176,7 @@ fn every_way_to_come_and_go_is_told_in_the_order_of_the_log() {
     );
     rig.release(1, "phone", ended, WillFate::Discard);
     assert_eq!(briefly(&rig), [""; 0]);
-    assert!(rig.state.owner("phone").is_some());
+    assert!(rig.state.sessions().owner("phone").is_some());
 
     // The node returns before its claims were swept.
     rig.down(2, 1);
@@ -239,7 +239,7 @@ fn a_persistent_session_that_is_away_gets_all_of_it_later() {
 /// The first message of a clean session's subscription.
 fn first(rig: &Rig, filter: &str) -> Option<String> {
     let mut replays = Replays::default();
-    replays.set(filter, rig.state.replay(filter, SubOptions::default(), 0, true));
+    replays.set(filter, rig.state.retained().replay(filter, SubOptions::default(), 0, true));
     resumed(&rig.state, &mut replays, "").into_iter().map(|(_, payload, _)| payload).next()
 }
 
@@ -312,10 +312,10 @@ fn a_newer_message_does_not_overtake_the_first_one() {
     log_in(&mut rig, 1, clean("web"), login("ann", "web"), REPLACE);
     let topic = "$presence/clients/web";
     let mut replays = Replays::default();
-    replays.set(topic, rig.state.replay(topic, SubOptions::default(), 0, true));
+    replays.set(topic, rig.state.retained().replay(topic, SubOptions::default(), 0, true));
     assert!(replays.is_ahead(topic));
     let mut early = 0;
-    rig.state.catch_up(&mut replays, "", topic, &mut |replayed| {
+    rig.state.retained().catch_up(&mut replays, "", topic, &mut |replayed| {
         early += usize::from(*replayed.message.topic == *topic);
         true
     });

@@ -18,7 +18,7 @@ enum Act {
         user: usize,
         device: usize,
         persistent: bool,
-        rivals: Rivals,
+        policy: ConflictPolicy,
     },
     Go(usize),
     /// An operator ends its session; it may return before the operator's node has released the client id.
@@ -35,12 +35,12 @@ enum Act {
 }
 
 fn act() -> impl Strategy<Value = Act> {
-    let rivals =
-        (any::<bool>(), any::<bool>()).prop_map(|(refuse, one_per_device)| Rivals { refuse, one_per_device });
+    let policy = (any::<bool>(), any::<bool>())
+        .prop_map(|(refuse, one_per_device)| ConflictPolicy { refuse, one_per_device });
     prop_oneof![
-        6 => (0..4usize, 1..4u64, 0..3usize, 0..3usize, any::<bool>(), rivals).prop_map(
-            |(client, node, user, device, persistent, rivals)| {
-                Act::Come { client, node, user, device, persistent, rivals }
+        6 => (0..4usize, 1..4u64, 0..3usize, 0..3usize, any::<bool>(), policy).prop_map(
+            |(client, node, user, device, persistent, policy)| {
+                Act::Come { client, node, user, device, persistent, policy }
             }
         ),
         3 => (0..4usize).prop_map(Act::Go),
@@ -91,12 +91,12 @@ proptest! {
         let sweeps = (0..CLIENTS.len()).map(Act::Sweep);
         for act in acts.into_iter().chain(sweeps) {
             match act {
-                Act::Come { client, node, user, device, persistent: stays, rivals } => {
+                Act::Come { client, node, user, device, persistent: stays, policy } => {
                     let claim = if stays { persistent(CLIENTS[client]) } else { clean(CLIENTS[client]) };
-                    rig.log_in(node, claim, login(USERS[user], DEVICES[device]), rivals);
+                    rig.log_in(node, claim, login(USERS[user], DEVICES[device]), policy);
                 }
                 Act::Go(client) => {
-                    if let Some((node, _, incarnation)) = rig.state.owner(CLIENTS[client]) {
+                    if let Some((node, _, incarnation)) = rig.state.sessions().owner(CLIENTS[client]) {
                         log_off(&mut rig, node, CLIENTS[client], incarnation, Gone::Lost);
                     } else {
                         continue;
@@ -106,7 +106,7 @@ proptest! {
                     let (incarnation, _) = rig.claim(1, for_nobody(CLIENTS[client]));
                     told(&rig).iter().for_each(|message| watcher.hear(message));
                     if returns {
-                        rig.log_in(2, clean(CLIENTS[client]), login("ann", "web"), Rivals::default());
+                        rig.log_in(2, clean(CLIENTS[client]), login("ann", "web"), ConflictPolicy::default());
                         told(&rig).iter().for_each(|message| watcher.hear(message));
                     }
                     rig.release(1, CLIENTS[client], incarnation, WillFate::Discard);
@@ -127,10 +127,10 @@ proptest! {
         }
         for client in CLIENTS {
             let says = watcher.clients.get(client).is_some_and(|(connected, _)| *connected);
-            prop_assert_eq!(says, rig.state.owner(client).is_some(), "{}", client);
+            prop_assert_eq!(says, rig.state.sessions().owner(client).is_some(), "{}", client);
         }
         for user in &USERS[1..] {
-            let truth = rig.state.online_devices(user);
+            let truth = rig.state.sessions().online_devices(user);
             let says = watcher.users.get(*user).map(|(online, devices, _)| (online == "true", devices.clone()));
             let devices = format!("[{}]", truth.iter().flatten().copied().collect::<Vec<_>>().join(","));
             prop_assert_eq!(says.unwrap_or((false, "[]".to_owned())), (truth.is_some(), devices), "{}", user);

@@ -14,7 +14,7 @@ fn unsubscribe(client: &str, filters: &[&str]) -> Command {
 }
 
 fn filters(rig: &Rig, client: &str) -> Vec<String> {
-    rig.state.subscriptions(client).into_iter().map(|s| s.filter.into()).collect()
+    rig.state.sessions().subscriptions(client).into_iter().map(|s| s.filter.into()).collect()
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn a_session_gets_subscriptions_wherever_its_client_is() {
     // Its own expiry counts.
     rig.tick(99_000);
     rig.sweep("c");
-    assert!(rig.state.client("c").is_some());
+    assert!(rig.state.sessions().client("c").is_some());
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_client_that_never_connected_finds_its_messages() {
     rig.tick(2_000);
     rig.sweep("c");
     rig.sweep("expires");
-    assert!(rig.state.client("expires").is_none());
+    assert!(rig.state.sessions().client("expires").is_none());
     let (_, session_present) = rig.claim(1, persistent("c"));
     assert!(!session_present, "it does not know of a session");
     assert_eq!(filters(&rig, "c"), ["a", "b"]);
@@ -107,7 +107,7 @@ fn a_reconnect_changes_only_what_the_server_made() {
         Subscription { options: maker.sign(s.options), ..s }
     };
     let connect = |filter: &str, qos| made(Maker::Connect, filter, qos);
-    let due = |rig: &Rig, wanted| rig.state.subscriptions_due("c", wanted, Maker::is_renewed);
+    let due = |rig: &Rig, wanted| rig.state.sessions().subscriptions_due("c", wanted, Maker::is_renewed);
     let wanted = vec![connect("own", 1), connect("a", 1), connect("b", 1)];
     assert_eq!(due(&rig, wanted.clone()), (wanted.clone(), vec![]));
     rig.subscribe(1, "c", inc, &wanted);

@@ -156,7 +156,7 @@ fn turns(rig: &mut Rig, clients: &[&str], n: usize) -> Vec<String> {
 }
 
 fn queued(rig: &Rig, client: &str) -> usize {
-    rig.state.client(client).map_or(0, |c| c.queued)
+    rig.state.sessions().client(client).map_or(0, |c| c.queued)
 }
 
 #[test]
@@ -210,7 +210,8 @@ fn a_shared_member_at_qos_0_is_served_by_its_node() {
     assert_eq!(turns(&mut rig, &["p"], 1), ["node 2"]);
     let mut members = Vec::new();
     rig.state
-        .online_shared_qos0("$share/g/a", 2, QoS::AtLeastOnce, |c, id, _| members.push((c.to_string(), id)));
+        .shared()
+        .online_qos0("$share/g/a", 2, QoS::AtLeastOnce, |c, id, _| members.push((c.to_string(), id)));
     assert_eq!(members, [("p".to_owned(), 4)]);
     rig.release(2, "p", p, WillFate::Discard);
     rig.publish(1, message("a", "x", 1));
@@ -220,7 +221,7 @@ fn a_shared_member_at_qos_0_is_served_by_its_node() {
 #[test]
 fn shared_deliveries_of_an_ended_session_go_to_another_member() {
     let mut rig = Rig::new(1);
-    let (p, _) = rig.claim(1, Claim { receive_maximum: 1, ..persistent("p") });
+    let (p, _) = rig.claim(1, Claim { claimant: Claimant::client(1), ..persistent("p") });
     rig.subscribe(1, "p", p, &[sub("$share/g/a", 2), sub("own", 1)]);
     rig.publish(1, message("a", "one", 1));
     rig.publish(1, message("a", "two", 2));
@@ -279,7 +280,7 @@ fn online_qos_0_lists_only_sessions_that_do_not_queue_the_message() {
     let offline = subscribed(&mut rig, 1, "offline", &[sub("a", 0)]);
     rig.release(1, "offline", offline, WillFate::Discard);
     let ask = |qos| {
-        let online = rig.state.online_qos0("a", "publisher", qos, 1);
+        let online = rig.state.routing().online_qos0("a", "publisher", qos, 1);
         online
             .sessions
             .into_iter()
@@ -298,11 +299,11 @@ fn very_many_sessions_are_found_a_page_at_a_time() {
         let filters = [with_id(1, sub("a", 0)), with_id(2, sub(every_third(n), 0))];
         subscribed(&mut rig, 1 + u64::from(n.is_multiple_of(2)), &format!("{n:05}"), &filters);
     }
-    let found = rig.state.match_publish("a", "00007", QoS::AtMostOnce, 1);
+    let found = rig.state.routing().match_publish("a", "00007", QoS::AtMostOnce, 1);
     assert!(found.online.many && found.online.sessions.is_empty() && found.nodes.len() == 2);
     let (mut all, mut after): (Vec<AtQos0>, Option<Arc<str>>) = (Vec::new(), Some("".into()));
     while let Some(last) = after {
-        let (page, next) = rig.state.online_page("a", "00007", QoS::AtMostOnce, 1, &last);
+        let (page, next) = rig.state.routing().online_page("a", "00007", QoS::AtMostOnce, 1, &last);
         assert!(page.len() <= ONLINE_PAGE);
         all.extend(page);
         after = next;

@@ -5,11 +5,11 @@ use proptest::prelude::*;
 use super::spilling::Cupboard;
 use super::*;
 use crate::limits::{DelayedLimits, QueueLimits};
-use crate::sharing;
+use crate::shared;
 
 #[derive(Clone, Debug)]
 enum Step {
-    Up(sharing::Strategy),
+    Up(shared::Strategy),
     Down(NodeId),
     /// A duplicate of the pack before, or one out of sequence.
     Noise(u64),
@@ -81,7 +81,13 @@ fn any_claim() -> impl Strategy<Value = Command> {
     (0..6u8, any::<bool>(), expiry, prop::option::of(will), 1..5u16).prop_map(
         |(client, clean_start, expiry_s, will, receive_maximum)| {
             let client = client_id(client).into();
-            Command::Claim(Claim { client, clean_start, expiry_s, will, receive_maximum })
+            Command::Claim(Claim {
+                client,
+                clean_start,
+                expiry_s,
+                will,
+                claimant: Claimant::client(receive_maximum),
+            })
         },
     )
 }
@@ -105,7 +111,7 @@ fn by_server() -> impl Strategy<Value = Command> {
             .prop_map(|(client, filters)| Command::UnsubscribeClient { client, filters }),
         (any_claim(), user()).prop_map(|(claim, user)| match claim {
             Command::Claim(claim) => {
-                Command::LogIn(LogIn { claim, login: login(&user, "web"), rivals: Rivals::default() })
+                Command::LogIn(LogIn { claim, login: login(&user, "web"), policy: ConflictPolicy::default() })
             }
             other => other,
         }),
@@ -172,7 +178,7 @@ fn draft() -> impl Strategy<Value = Draft> {
 
 fn step() -> impl Strategy<Value = (NodeId, Step)> {
     let step = prop_oneof![
-        1 => prop::sample::select(&sharing::Strategy::ALL[..]).prop_map(Step::Up),
+        1 => prop::sample::select(&shared::Strategy::ALL[..]).prop_map(Step::Up),
         1 => (1..4u64).prop_map(Step::Down),
         1 => (0..3u64).prop_map(Step::Noise),
         12 => prop::collection::vec(draft(), 1..8).prop_map(Step::Commands),
@@ -185,12 +191,13 @@ fn command(draft: Draft, state: &State) -> Command {
         Draft::Plain(command) => return command,
         Draft::Session { client, stale, what } => (client_id(client), stale, what),
         Draft::Deliver => {
-            let due = state.delayed_due(state.clock_ms(), 2).into_iter().map(|(id, _)| id).collect();
-            let rules = state.rules().1;
+            let due =
+                state.delayed().due(state.cluster().clock_ms(), 2).into_iter().map(|(id, _)| id).collect();
+            let rules = state.settings().rules().1;
             return Command::Delayed(DelayedChange::Deliver { rules, due, forbidden: Vec::new() });
         }
     };
-    let present = state.client(&client).map_or(0, |c| c.incarnation);
+    let present = state.sessions().client(&client).map_or(0, |c| c.incarnation);
     let incarnation = if stale { present ^ 1 } else { present };
     let client: Arc<str> = client.into();
     match what {
@@ -201,7 +208,7 @@ fn command(draft: Draft, state: &State) -> Command {
         What::Subscribe(subscriptions) => Command::Subscribe { client, incarnation, subscriptions },
         What::Unsubscribe(filters) => Command::Unsubscribe { client, incarnation, filters },
         What::Progress(steps) => {
-            let head = state.queue_head(&client).unwrap_or(0);
+            let head = state.sessions().queue_head(&client).unwrap_or(0);
             let steps = steps.into_iter().map(|(s, d)| (head + s, d)).collect();
             Command::Progress { client, incarnation, steps }
         }
@@ -219,21 +226,21 @@ fn derived(state: &State) -> String {
     let mut seen = format!("{:?}", state.counts());
     for topic in ["a", "a/b", "b/c", "$x/a"] {
         for qos in QOS {
-            let out = state.match_publish(topic, "c1", qos, 1);
+            let out = state.routing().match_publish(topic, "c1", qos, 1);
             seen += &format!("{:?} {:?} {:?} {:?};", out.must_log, out.nodes, out.shared, out.online);
-            let own = state.match_own_publish(topic, "c1", qos, 1);
+            let own = state.routing().match_own_publish(topic, "c1", qos, 1);
             assert!(own.nodes.iter().eq(out.nodes.iter().filter(|node| **node != 1)), "{own:?} {out:?}");
         }
     }
-    let mut due = state.due(state.clock_ms(), &mut SweepCursor::default(), 100);
+    let mut due = state.due(state.cluster().clock_ms(), &mut SweepCursor::default(), 100);
     due.clients.sort();
     due.routes.sort();
-    seen += &format!("{due:?} {:?}", state.waiting_shared(None, 100));
+    seen += &format!("{due:?} {:?}", state.shared().backlogs(None, 100));
     for filter in ["$share/g/a", "$share/g/#", "$share/h/a"] {
-        seen += &format!("{:?}", state.shared_nodes(filter, QoS::AtMostOnce));
+        seen += &format!("{:?}", state.shared().nodes(filter, QoS::AtMostOnce));
     }
-    seen += &format!("{:?}", state.delayed_after(None, 100));
-    seen + &format!("{:?}", state.clients(None, 100))
+    seen += &format!("{:?}", state.delayed().after(None, 100));
+    seen + &format!("{:?}", state.sessions().clients(None, 100))
 }
 
 proptest! {
@@ -247,7 +254,7 @@ proptest! {
         // With such a short queue, retained messages often wait.
         let queue = QueueLimits { messages: 3, ..QueueLimits::default() };
         rig.up_with(3, NodeLimits { queue, ..NodeLimits::default() });
-        rig.state.feature_level = level;
+        rig.state.cluster.feature_level = level;
         // The twin keeps no message in memory between two commands.
         let queue_memory = Arc::new(QueueMemory::with_store(Arc::new(Cupboard), 0));
         let read = |bytes: &[u8]| State::read(&mut &*bytes, Arc::clone(&queue_memory)).expect("a snapshot");
@@ -258,7 +265,7 @@ proptest! {
                 Step::Up(strategy) => {
                     let epoch = rig.epoch(node) + 1;
                     rig.origins.insert(node, (epoch, 1));
-                    let sharing = sharing::Sharing { strategy, ..Default::default() };
+                    let sharing = shared::Sharing { strategy, ..Default::default() };
                     let info = NodeInfo { sharing, feature_level: FEATURE_LEVEL, ..NodeInfo::default() };
                     Pack { origin: node, epoch, seq: 0, commands: vec![Command::NodeUp { info }] }
                 }

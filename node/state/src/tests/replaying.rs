@@ -54,7 +54,7 @@ impl Subscriber {
 
     /// Receives and acknowledges up to `at_once` messages; returns how many there were.
     fn take(&mut self, rig: &mut Rig, at_once: usize) -> usize {
-        let page = rig.state.stored("c", self.incarnation, 0, at_once).items;
+        let page = rig.state.sessions().stored("c", self.incarnation, 0, at_once).items;
         self.got.extend(page.iter().map(|s| (s.message.topic.to_string(), text(&s.message), s.retain)));
         let steps: Vec<_> = page.iter().map(|s| (s.seq, Done)).collect();
         rig.progress(self.node, "c", self.incarnation, &steps);
@@ -65,8 +65,8 @@ impl Subscriber {
     /// Receives everything, and checks that the queue stays short.
     fn take_all(&mut self, rig: &mut Rig, at_once: usize) {
         loop {
-            let info = rig.state.client("c").expect("a session");
-            let queued_max = usize::from(persistent("c").receive_maximum) + RESERVE_AHEAD + REPLAY_BELOW;
+            let info = rig.state.sessions().client("c").expect("a session");
+            let queued_max = usize::from(u16::from(persistent("c").claimant)) + RESERVE_AHEAD + REPLAY_BELOW;
             assert!(info.queued <= queued_max + LIVE_MAX, "{} are queued", info.queued);
             assert_eq!(info.dropped, 0);
             if self.take(rig, at_once) == 0 {
@@ -176,7 +176,7 @@ fn unsubscribing_ends_a_replay_and_subscribing_again_restarts_it() {
     let mut c = Subscriber::connect(&mut rig, 1);
     c.subscribe(&mut rig, sub("#", 1));
     c.take(&mut rig, 10);
-    let queued = rig.state.client("c").expect("a session").queued;
+    let queued = rig.state.sessions().client("c").expect("a session").queued;
     let unsubscribe = |filter: &str, incarnation| Command::Unsubscribe {
         client: "c".into(),
         incarnation,
@@ -199,7 +199,7 @@ fn unsubscribing_ends_a_replay_and_subscribing_again_restarts_it() {
 
     c.got.clear();
     c.subscribe(&mut rig, sub("#", 1));
-    let before = rig.state.client("c").expect("a session").queued;
+    let before = rig.state.sessions().client("c").expect("a session").queued;
     c.subscribe(&mut rig, sub("#", 2));
     c.take_all(&mut rig, 100);
     assert_eq!(c.topics()[before..], all(), "all of them after the second SUBSCRIBE");
@@ -225,7 +225,7 @@ fn changes_during_a_replay_arrive_as_live_messages() {
     let mut rig = with_many(1);
     let mut c = Subscriber::connect(&mut rig, 1);
     c.subscribe(&mut rig, sub("#", 1));
-    let queued = rig.state.client("c").expect("a session").queued;
+    let queued = rig.state.sessions().client("c").expect("a session").queued;
     let (gone, set, new, live) = (MANY - 1, MANY - 2, MANY, MANY - 3);
     rig.publish(1, retained(&topic(gone), "", 1));
     rig.publish(1, retained(&topic(set), "newer", 1));
@@ -331,7 +331,7 @@ proptest! {
             }
         }
         let mut replays = Replays::default();
-        replays.set(filter, rig.state.replay(filter, SubOptions::default(), 0, true));
+        replays.set(filter, rig.state.retained().replay(filter, SubOptions::default(), 0, true));
         prop_assert!(owed.is_empty() || !replays.is_empty());
         let mut given: Vec<(String, String)> = Vec::new();
         for (n, act) in acts.into_iter().enumerate() {
@@ -344,7 +344,7 @@ proptest! {
                 Act::Live(topic) => {
                     let topic = TOPICS[topic];
                     if replays.is_ahead(topic) {
-                        rig.state.catch_up(&mut replays, "", topic, &mut |r| {
+                        rig.state.retained().catch_up(&mut replays, "", topic, &mut |r| {
                             given.push((r.message.topic.to_string(), text(r.message)));
                             true
                         });
@@ -361,7 +361,7 @@ proptest! {
                 Act::Page(mut visits, room) => {
                     let mut left = room;
                     let before = given.len();
-                    rig.state.resume(&mut replays, "", &mut visits, &mut |r| {
+                    rig.state.retained().resume(&mut replays, "", &mut visits, &mut |r| {
                         let taken = left > 0;
                         if taken {
                             left -= 1;

@@ -12,7 +12,7 @@ const DAY_MS: u64 = 86_400 * SECOND_MS;
 fn restored(state: &State, away_ms: u64) -> Rig {
     let mut state = State::read(&mut bytes(state).as_slice(), Arc::default()).expect("a snapshot");
     state.prepare_for_new_cluster(away_ms);
-    assert_eq!(state.nodes().len(), 0, "no node is left");
+    assert_eq!(state.cluster().nodes().len(), 0, "no node is left");
     let state = State::read(&mut bytes(&state).as_slice(), Arc::default()).expect("a snapshot");
     let mut rig = Rig { state, ..Rig::default() };
     rig.up(1);
@@ -29,16 +29,16 @@ fn sessions_and_messages_are_restored_and_the_old_nodes_are_gone() {
     let mut rig = restored(&old, 0);
     assert_eq!(contents(&rig.state), contents(&old));
     for client in ["d", "e"] {
-        assert!(rig.state.client(client).is_none(), "the clean session of {client}");
+        assert!(rig.state.sessions().client(client).is_none(), "the clean session of {client}");
     }
     assert!(matched(&rig.state, "x/y", 1).nodes.is_empty(), "a route");
     let queued = |state: &State| {
-        let incarnation = state.client("c").expect("the session").incarnation;
-        state.stored("c", incarnation, 0, usize::MAX).items
+        let incarnation = state.sessions().client("c").expect("the session").incarnation;
+        state.sessions().stored("c", incarnation, 0, usize::MAX).items
     };
     assert_eq!(queued(&rig.state), queued(&old));
     let (incarnation, present) = rig.claim(1, persistent("c"));
-    assert!(present && incarnation > old.client("c").expect("the session").incarnation);
+    assert!(present && incarnation > old.sessions().client("c").expect("the session").incarnation);
     // Its own QoS 2 publish was not released yet.
     let own = Arc::new(Message { publisher: "c".into(), ..message("x", "own", 2) });
     let again = Command::Publish { message: own, exactly_once: Some((incarnation, 9)), or_refuse: false };
@@ -54,7 +54,7 @@ fn everything_in_a_backup_can_be_counted() {
         assert_eq!(rig.run(1, Command::Settings(change)), Outcome::Ok);
     }
     assert_eq!(contents(&rig.state), Contents { flows: 1, ..Contents::default() });
-    assert_eq!(restored(&rig.state, 0).state.flow_count(), 1);
+    assert_eq!(restored(&rig.state, 0).state.settings().flow_count(), 1);
 }
 
 #[test]
@@ -72,10 +72,10 @@ fn messages_expire_while_there_is_no_cluster_and_sessions_do_not() {
     rig.publish(1, Message { expires_at_ms: 61 * SECOND_MS, ..message("a", "for a second", 1) });
 
     let mut rig = restored(&rig.state, 10 * DAY_MS);
-    assert_eq!(rig.state.clock_ms(), 10 * DAY_MS + 60 * SECOND_MS);
+    assert_eq!(rig.state.cluster().clock_ms(), 10 * DAY_MS + 60 * SECOND_MS);
     let has = |rig: &mut Rig, client: &str| {
         rig.sweep(client);
-        rig.state.client(client).is_some()
+        rig.state.sessions().client(client).is_some()
     };
     rig.tick(39 * SECOND_MS);
     assert!(rig.claim(1, persistent("back")).1);

@@ -51,8 +51,8 @@ fn removing_a_group_does_not_search_the_others() {
             let pack = rig.pack(1, removed.collect());
             rig.apply(&pack);
         });
-        assert!(rig.state.index.group(&filters[0]).is_none());
-        assert!(rig.state.index.group(&filters[groups - 1]).is_some());
+        assert!(rig.state.routing.index.group(&filters[0]).is_none());
+        assert!(rig.state.routing.index.group(&filters[groups - 1]).is_some());
         cost
     });
 }
@@ -60,7 +60,7 @@ fn removing_a_group_does_not_search_the_others() {
 /// A client with this many groups, which is offline when a message comes.
 fn member(groups: usize) -> Rig {
     let mut rig = Rig::new(1);
-    rig.state.feature_level = FEATURE_LEVEL;
+    rig.state.cluster.feature_level = FEATURE_LEVEL;
     let (incarnation, _) = rig.claim(1, persistent("c"));
     for portion in filters(groups).chunks(PACK) {
         let subscriptions: Vec<_> = portion.iter().map(|filter| sub(filter, 1)).collect();
@@ -78,12 +78,16 @@ fn progress_does_not_slow_down_with_the_number_of_waiting_groups() {
         let mut rig = member(groups);
         let (incarnation, _) = rig.claim(1, persistent("c"));
         let cost = least(|| {
-            let head = rig.state.queue_head("c").expect("a session");
+            let head = rig.state.sessions().queue_head("c").expect("a session");
             let steps: Vec<_> = (head..head + 8).map(|seq| (seq, DeliveryStep::Done)).collect();
             rig.progress(1, "c", incarnation, &steps);
         });
         let given = groups - rig.state.counts().shared_waiting;
-        assert_eq!(given - 8 * TURNS, rig.state.client("c").expect("a session").queued, "as it has room");
+        assert_eq!(
+            given - 8 * TURNS,
+            rig.state.sessions().client("c").expect("a session").queued,
+            "as it has room"
+        );
         cost
     });
 }
@@ -92,7 +96,7 @@ fn progress_does_not_slow_down_with_the_number_of_waiting_groups() {
 fn messages_that_wait_in_many_groups_are_all_delivered_in_bounded_steps() {
     let groups = 3 * HANDED_OUT_MAX + 1;
     let mut rig = member(groups);
-    let (incarnation, _) = rig.claim(1, Claim { receive_maximum: u16::MAX, ..persistent("c") });
+    let (incarnation, _) = rig.claim(1, Claim { claimant: Claimant::client(u16::MAX), ..persistent("c") });
     let mut got = 0;
     loop {
         let steps: Vec<_> = rig.stored("c").iter().map(|s| (s.seq, DeliveryStep::Done)).collect();

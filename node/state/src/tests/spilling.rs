@@ -49,11 +49,11 @@ fn spilled_messages_are_listed_and_can_be_read_once_loaded() {
     assert_eq!(rig.payloads("c").len(), 10);
     queue_memory.spill(queue_memory.take_surplus()).expect("stored");
     assert_eq!(queue_memory.held_bytes(), 0);
-    let incarnation = rig.state.client("c").expect("a session").incarnation;
-    let page = rig.state.stored("c", incarnation, 0, 4);
+    let incarnation = rig.state.sessions().client("c").expect("a session").incarnation;
+    let page = rig.state.sessions().stored("c", incarnation, 0, 4);
     assert_eq!((page.items.len(), page.spilled.len(), page.next), (0, 4, 0));
     page.spilled.iter().try_for_each(QueuedMessage::load).expect("read");
-    let page = rig.state.stored("c", incarnation, 0, 100);
+    let page = rig.state.sessions().stored("c", incarnation, 0, 100);
     assert_eq!((page.items.len(), page.spilled.len(), page.next), (4, 6, 4));
     page.spilled.iter().try_for_each(QueuedMessage::load).expect("read");
     assert_eq!(rig.payloads("c"), (0..10).map(|i| i.to_string()).collect::<Vec<_>>());
@@ -75,7 +75,7 @@ fn spilling_does_not_change_a_snapshot() {
 #[test]
 fn messages_of_shared_subscriptions_are_spilled_too() {
     let (mut rig, queue_memory) = rig();
-    let c = rig.state.client("c").expect("a session").incarnation;
+    let c = rig.state.sessions().client("c").expect("a session").incarnation;
     rig.release(1, "c", c, WillFate::Discard);
     rig.publish(1, message("b", "shared", 1));
     let put_away = || queue_memory.spill(queue_memory.take_surplus()).expect("stored");
@@ -85,7 +85,7 @@ fn messages_of_shared_subscriptions_are_spilled_too() {
     let (d, _) = rig.claim(1, persistent("d"));
     rig.subscribe(1, "d", d, &[sub("$share/g/b", 1)]);
     assert_eq!(queue_memory.held_bytes(), 0, "it was moved without being loaded");
-    let page = rig.state.stored("d", d, 0, 4);
+    let page = rig.state.sessions().stored("d", d, 0, 4);
     page.spilled.iter().try_for_each(QueuedMessage::load).expect("read");
     assert_eq!(rig.payloads("d"), ["shared"]);
     put_away();

@@ -51,7 +51,7 @@ fn commands_of_a_superseded_incarnation_are_stale() {
         assert_eq!(rig.run(1, command), Outcome::Stale);
         assert!(rig.effects.is_empty());
     }
-    assert!(rig.state.subscriptions("c").is_empty());
+    assert!(rig.state.sessions().subscriptions("c").is_empty());
 }
 
 #[test]
@@ -141,9 +141,9 @@ fn an_empty_retained_payload_clears_and_is_delivered() {
     let mut rig = Rig::new(1);
     let (inc, _) = rig.claim(1, persistent("c"));
     rig.publish(1, retained("a", "x", 1));
-    assert!(rig.state.retained_get("a").is_some());
+    assert!(rig.state.retained().get("a").is_some());
     rig.subscribe(1, "c", inc, &[sub("a", 1)]);
     assert_eq!(rig.publish(1, retained("a", "", 1)), 1);
-    assert!(rig.state.retained_get("a").is_none());
+    assert!(rig.state.retained().get("a").is_none());
     assert_eq!(rig.payloads("c"), ["x", ""]);
 }

@@ -176,7 +176,7 @@ impl Table {
     }
 
     fn sweep(&mut self) {
-        let due = self.rig.state.due(self.rig.state.clock_ms(), &mut SweepCursor::default(), 100);
+        let due = self.rig.state.due(self.rig.state.cluster().clock_ms(), &mut SweepCursor::default(), 100);
         if !due.is_empty() {
             self.run(1, Command::Sweep { clients: due.clients, routes: due.routes });
         }
@@ -253,10 +253,10 @@ impl Table {
         };
         let again = Claim { clean_start: row.clean_start, ..persistent("c") };
         let (incarnation, present) = self.claim(node, again);
-        let owner = self.rig.state.owner("c").map(|(node, _, incarnation)| (node, incarnation));
+        let owner = self.rig.state.sessions().owner("c").map(|(node, _, incarnation)| (node, incarnation));
         assert_eq!(owner, Some((node, incarnation)), "{row:?}");
         let queued = self.rig.payloads("c");
-        let subscriptions = self.rig.state.subscriptions("c").len();
+        let subscriptions = self.rig.state.sessions().subscriptions("c").len();
         match present {
             true => {
                 assert_eq!((queued, subscriptions), (vec!["before".into(), "after".into()], 2), "{row:?}")
@@ -266,14 +266,14 @@ impl Table {
         // The new connection stays until the end: nothing of the old one may happen any more.
         self.pass_until(END_S);
         self.sweep();
-        assert!(self.rig.state.owner("c").is_some(), "{row:?}");
+        assert!(self.rig.state.sessions().owner("c").is_some(), "{row:?}");
         assert_eq!(self.rig.state.counts().claims, 2, "{row:?}");
         (Expected { will_s: self.fired.first().copied(), present }, self.fired.len())
     }
 }
 
-/// Fails if `State::supersede` also fires delayed wills or ignores `ends_with_connection`, or if
-/// `State::node_up` does not end the older epoch.
+/// Fails if `ClaimHandler::supersede` also fires delayed wills or ignores `ends_with_connection`, or if
+/// `Cluster::node_up` does not end the older epoch.
 #[test]
 fn every_end_of_a_connection_follows_the_standard() {
     let mut count = 0;
@@ -288,7 +288,7 @@ fn every_end_of_a_connection_follows_the_standard() {
 }
 
 /// Without any sweep, the claim itself does what was due. Wills are then late, but as many as before. Also
-/// fails if `State::settle` counts from now instead of from `down_at_ms`.
+/// fails if `ClaimHandler::settle` counts from now instead of from `down_at_ms`.
 #[test]
 fn a_claim_does_what_was_due_without_a_sweep() {
     for row in rows() {

@@ -5,7 +5,7 @@ use super::limits::{
     GROUPS_PER_USER_MAX,
 };
 use super::*;
-use crate::features::MEMBER_NAMES_LEVEL;
+use crate::cluster::features::MEMBER_NAMES_LEVEL;
 
 fn names(names: &[&str]) -> Vec<Arc<str>> {
     names.iter().map(|name| (*name).into()).collect()
@@ -25,14 +25,14 @@ fn remove(name: &str) -> Command {
 }
 
 fn connect(rig: &mut Rig, client: &str, user: &str) -> Incarnation {
-    match rig.log_in(1, persistent(client), login(user, "phone"), Rivals::default()) {
+    match rig.log_in(1, persistent(client), login(user, "phone"), ConflictPolicy::default()) {
         Outcome::Claimed { incarnation, .. } => incarnation,
         other => panic!("{other:?}"),
     }
 }
 
 fn filters(rig: &Rig, client: &str) -> Vec<String> {
-    rig.state.subscriptions(client).into_iter().map(|s| s.filter.into()).collect()
+    rig.state.sessions().subscriptions(client).into_iter().map(|s| s.filter.into()).collect()
 }
 
 #[test]
@@ -58,21 +58,21 @@ fn the_clients_of_a_user_follow_its_groups() {
     rig.run(1, members("43", &["ann"], &[]));
     rig.run(1, members("42", &[], &["ann"]));
     assert_eq!(filters(&rig, "away"), ["im/h/42"], "the other group has it too");
-    assert_eq!(rig.state.groups_of("ann"), names(&["43"]));
+    assert_eq!(rig.state.cluster().groups_of("ann"), names(&["43"]));
     assert_eq!(rig.run(1, remove("43")), Outcome::Ok);
-    assert!(filters(&rig, "away").is_empty() && !rig.state.has_groups("ann"));
+    assert!(filters(&rig, "away").is_empty() && !rig.state.cluster().has_groups("ann"));
     assert_eq!(rig.run(1, remove("43")), Outcome::Unchanged(Unchanged::NotFound));
 }
 
 #[test]
 fn the_node_of_a_clean_session_is_told() {
     let mut rig = Rig::new(2);
-    rig.log_in(1, clean("web"), login("ann", "web"), Rivals::default());
+    rig.log_in(1, clean("web"), login("ann", "web"), ConflictPolicy::default());
     rig.run(2, set("42", &["im"]));
     rig.run(2, members("42", &["ann"], &[]));
     let told = |effect: &Effect| matches!(effect, Effect::FollowGroups { client, node: 1, .. } if **client == *"web");
     assert!(rig.effects.iter().any(told), "{:?}", rig.effects);
-    let wanted = rig.state.group_subscriptions("ann", "web", "web", |_, _| {});
+    let wanted = rig.state.cluster().group_subscriptions("ann", "web", "web", |_, _| {});
     assert_eq!(wanted.iter().map(|s| &*s.filter).collect::<Vec<_>>(), ["im"]);
     assert_eq!(Maker::of(wanted[0].options), Maker::Group);
 }
@@ -86,7 +86,7 @@ fn a_user_with_very_many_clients_is_done_in_steps_that_a_snapshot_keeps() {
     }
     rig.run(1, set("g", &["all"]));
     rig.run(1, members("g", &["device"], &[]));
-    let subscribed = |rig: &Rig| rig.state.persistent_subscribers("all").0;
+    let subscribed = |rig: &Rig| rig.state.routing().persistent_subscribers("all").0;
     assert_eq!(subscribed(&rig), FOLLOWED_PER_STEP);
     rig.state = State::read(&mut bytes(&rig.state).as_slice(), Arc::default()).expect("a snapshot");
     rig.tick(250);
@@ -102,7 +102,7 @@ fn a_step_has_a_bounded_number_of_subscriptions_too() {
     const CLIENTS: usize = 20;
     const EACH: usize = GROUPS * GROUP_SUBSCRIPTIONS_MAX;
     let mut rig = Rig::new(1);
-    rig.state.feature_level = FEATURE_LEVEL;
+    rig.state.cluster.feature_level = FEATURE_LEVEL;
     let all: Vec<String> = (0..GROUP_SUBSCRIPTIONS_MAX).map(|n| format!("${{group}}/{n}")).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
     for group in 0..GROUPS {
@@ -144,7 +144,7 @@ fn groups_have_bounds() {
     }
     rig.run(1, set("last", &[]));
     assert_eq!(rig.run(1, members("last", &["6", "7"], &[])), full);
-    assert_eq!(rig.state.groups_of("6").len(), 1, "all or none");
+    assert_eq!(rig.state.cluster().groups_of("6").len(), 1, "all or none");
 }
 
 /// Earlier releases stored members as they were written, and compared them bytewise.
@@ -153,7 +153,7 @@ fn a_member_in_another_unicode_form_counts_from_its_feature_level_on() {
     let (composed, decomposed) = ("Zo\u{eb}", "Zoe\u{308}");
     let mut rig = Rig::default();
     rig.up_as(1, NodeInfo { feature_level: MEMBER_NAMES_LEVEL, ..NodeInfo::default() });
-    rig.state.feature_level = MEMBER_NAMES_LEVEL - 1;
+    rig.state.cluster.feature_level = MEMBER_NAMES_LEVEL - 1;
     connect(&mut rig, "password", composed);
     connect(&mut rig, "token", decomposed);
     rig.run(1, set("42", &["im/${group}"]));
@@ -164,7 +164,7 @@ fn a_member_in_another_unicode_form_counts_from_its_feature_level_on() {
     rig.run(1, Command::Raise { level: MEMBER_NAMES_LEVEL });
     rig.run(1, Command::Tick { elapsed_ms: 1 });
     assert_eq!(subscribed(&rig), [true, true]);
-    assert!(rig.state.is_member(composed, "42"));
+    assert!(rig.state.cluster().is_member(composed, "42"));
 
     rig.run(1, members("42", &[], &[decomposed]));
     assert_eq!(subscribed(&rig), [false, false]);

@@ -1,6 +1,6 @@
 //! After a stop of all nodes the replicated clock advances by the time they were down, by their wall clocks.
 
-use super::super::limits::{RESTART_PATIENCE_MS, WITNESS_AGE_MAX_MS};
+use super::super::limits::{RESTART_TIMEOUT_MS, WALL_CLOCK_AGE_MAX_MS};
 use super::*;
 
 const MINUTE_MS: u64 = 60_000;
@@ -29,7 +29,7 @@ fn three() -> Rig {
 }
 
 fn settled(rig: &Rig) -> [bool; 3] {
-    [1, 2, 3].map(|node| rig.state.is_clock_settled(node))
+    [1, 2, 3].map(|node| rig.state.cluster().is_clock_settled(node))
 }
 
 #[test]
@@ -40,21 +40,21 @@ fn the_clock_advances_once_all_nodes_are_back_or_declared_down() {
             rig.up(node);
             tell(&mut rig, node, 10_000 + DAY_MS);
         }
-        assert_eq!(rig.state.clock_ms(), 10_000, "node 3 may have been up all the time");
+        assert_eq!(rig.state.cluster().clock_ms(), 10_000, "node 3 may have been up all the time");
         assert_eq!(settled(&rig), [false, false, true]);
         if declared_down {
             rig.down(1, 3);
         } else {
             rig.up(3);
-            assert_eq!(rig.state.clock_ms(), 10_000, "its report is still missing");
+            assert_eq!(rig.state.cluster().clock_ms(), 10_000, "its report is still missing");
             tell(&mut rig, 3, 10_000 + DAY_MS);
         }
-        assert_eq!(rig.state.clock_ms(), 10_000 + DAY_MS, "{declared_down}");
+        assert_eq!(rig.state.cluster().clock_ms(), 10_000 + DAY_MS, "{declared_down}");
         assert_eq!(rig.effects.last(), Some(&Effect::ClockAdvanced { by_ms: DAY_MS }));
         assert_eq!(settled(&rig), [true; 3]);
         // Only once, whatever they report later.
         tell(&mut rig, 1, 10_000 + 2 * DAY_MS);
-        assert_eq!(rig.state.clock_ms(), 10_000 + DAY_MS);
+        assert_eq!(rig.state.cluster().clock_ms(), 10_000 + DAY_MS);
     }
 }
 
@@ -70,7 +70,7 @@ fn the_clock_advances_after_each_of_several_stops() {
         for node in 1..=3 {
             tell(&mut rig, node, true_ms);
         }
-        assert_eq!(rig.state.clock_ms(), true_ms);
+        assert_eq!(rig.state.cluster().clock_ms(), true_ms);
         rig.tick(2_000);
         true_ms += 2_000;
     }
@@ -86,7 +86,7 @@ fn ticks_since_the_return_are_not_counted_twice() {
     tell(&mut rig, 2, 10_000 + DAY_MS + 1_500);
     rig.tick(500);
     rig.down(1, 3);
-    assert_eq!(rig.state.clock_ms(), 10_000 + DAY_MS + 2_000);
+    assert_eq!(rig.state.cluster().clock_ms(), 10_000 + DAY_MS + 2_000);
 }
 
 /// Whatever one of three wall clocks shows after the stop, and in whatever order the nodes report.
@@ -102,7 +102,7 @@ fn one_wrong_wall_clock_moves_nothing() {
                     let wall_ms = if node == wrong { says } else { right(node) };
                     tell_exactly(&mut rig, node, wall_ms);
                 }
-                let clock_ms = rig.state.clock_ms();
+                let clock_ms = rig.state.cluster().clock_ms();
                 assert_eq!(clock_ms, 10_000 + DAY_MS, "node {wrong} says {says}, in the order {order:?}");
             }
         }
@@ -118,7 +118,7 @@ fn of_two_clocks_that_disagree_the_earlier_one_counts() {
             tell(&mut rig, node, 10_000 + DAY_MS + if node == wrong { YEAR_MS } else { 0 });
         }
         rig.down(1, 3);
-        assert_eq!(rig.state.clock_ms(), 10_000 + DAY_MS);
+        assert_eq!(rig.state.cluster().clock_ms(), 10_000 + DAY_MS);
     }
 }
 
@@ -129,7 +129,7 @@ fn the_clock_never_goes_back() {
         rig.up(node);
         tell_exactly(&mut rig, node, 0);
     }
-    assert_eq!(rig.state.clock_ms(), 10_000);
+    assert_eq!(rig.state.cluster().clock_ms(), 10_000);
     assert_eq!(settled(&rig), [true; 3]);
 }
 
@@ -145,7 +145,7 @@ fn a_node_that_stayed_up_shows_that_the_cluster_did() {
     for node in [1, 3] {
         tell(&mut rig, node, 10_000 + DAY_MS);
     }
-    assert_eq!(rig.state.clock_ms(), 10_000);
+    assert_eq!(rig.state.cluster().clock_ms(), 10_000);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_void_pack_does_not_show_that_the_cluster_was_up() {
     for node in [1, 2] {
         tell(&mut rig, node, 10_000 + DAY_MS);
     }
-    assert_eq!(rig.state.clock_ms(), 10_000 + DAY_MS);
+    assert_eq!(rig.state.cluster().clock_ms(), 10_000 + DAY_MS);
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn a_rolling_restart_moves_nothing() {
         }
         assert_eq!(settled(&rig), [true; 3]);
     }
-    assert_eq!(rig.state.clock_ms(), 13_000);
+    assert_eq!(rig.state.cluster().clock_ms(), 13_000);
 }
 
 #[test]
@@ -189,19 +189,19 @@ fn the_clock_also_advances_after_a_planned_stop_of_all() {
         rig.up(node);
         tell(&mut rig, node, 10_000 + DAY_MS);
     }
-    assert_eq!(rig.state.clock_ms(), 10_000 + DAY_MS);
+    assert_eq!(rig.state.cluster().clock_ms(), 10_000 + DAY_MS);
 }
 
 #[test]
 fn a_new_node_does_not_show_that_the_cluster_was_up() {
     let mut rig = three();
     rig.up(4);
-    assert!(rig.state.is_clock_settled(4), "it has no earlier epoch");
+    assert!(rig.state.cluster().is_clock_settled(4), "it has no earlier epoch");
     rig.up(1);
     rig.up(5);
     rig.run(5, Command::Sweep { clients: vec![], routes: vec![] });
-    assert!(!rig.state.is_clock_settled(1), "a node that came later was not there before");
-    assert!(!rig.state.is_clock_settled(5));
+    assert!(!rig.state.cluster().is_clock_settled(1), "a node that came later was not there before");
+    assert!(!rig.state.cluster().is_clock_settled(5));
 }
 
 #[test]
@@ -209,10 +209,10 @@ fn a_single_node_relies_on_its_own_clock() {
     let mut rig = Rig::new(1);
     tell_exactly(&mut rig, 1, 5);
     rig.up(1);
-    assert!(!rig.state.is_clock_settled(1));
+    assert!(!rig.state.cluster().is_clock_settled(1));
     tell_exactly(&mut rig, 1, 5 + DAY_MS);
-    assert!(rig.state.is_clock_settled(1));
-    assert_eq!(rig.state.clock_ms(), DAY_MS);
+    assert!(rig.state.cluster().is_clock_settled(1));
+    assert_eq!(rig.state.cluster().clock_ms(), DAY_MS);
 }
 
 #[test]
@@ -223,11 +223,15 @@ fn the_wait_for_missing_nodes_is_bounded() {
         rig.up(node);
         tell(&mut rig, node, 10_000 + DAY_MS);
     }
-    rig.tick(RESTART_PATIENCE_MS - 1);
+    rig.tick(RESTART_TIMEOUT_MS - 1);
     assert_eq!(settled(&rig), [false, false, true]);
     rig.tick(1);
     assert_eq!(settled(&rig), [true; 3]);
-    assert_eq!(rig.state.clock_ms(), 10_000 + RESTART_PATIENCE_MS, "node 3 may have been up all the time");
+    assert_eq!(
+        rig.state.cluster().clock_ms(),
+        10_000 + RESTART_TIMEOUT_MS,
+        "node 3 may have been up all the time"
+    );
 
     // Node 2 reports nothing, and there is no quorum.
     let mut rig = three();
@@ -235,9 +239,9 @@ fn the_wait_for_missing_nodes_is_bounded() {
     tell(&mut rig, 1, 10_000 + DAY_MS);
     rig.up(2);
     rig.down(1, 3);
-    rig.tick(RESTART_PATIENCE_MS);
+    rig.tick(RESTART_TIMEOUT_MS);
     assert_eq!(settled(&rig)[..2], [true; 2]);
-    assert_eq!(rig.state.clock_ms(), 10_000 + RESTART_PATIENCE_MS);
+    assert_eq!(rig.state.cluster().clock_ms(), 10_000 + RESTART_TIMEOUT_MS);
 
     // Node 3 reports nothing, but a quorum does.
     let mut rig = three();
@@ -246,8 +250,8 @@ fn the_wait_for_missing_nodes_is_bounded() {
         tell(&mut rig, node, 10_000 + DAY_MS);
     }
     assert_eq!(settled(&rig), [false; 3]);
-    rig.tick(RESTART_PATIENCE_MS);
-    assert_eq!(rig.state.clock_ms(), 10_000 + RESTART_PATIENCE_MS + DAY_MS);
+    rig.tick(RESTART_TIMEOUT_MS);
+    assert_eq!(rig.state.cluster().clock_ms(), 10_000 + RESTART_TIMEOUT_MS + DAY_MS);
 }
 
 #[test]
@@ -260,31 +264,31 @@ fn nodes_that_left_long_before_are_not_waited_for() {
         tell_exactly(&mut rig, node, 0);
         rig.down(1, node);
     }
-    rig.tick(WITNESS_AGE_MAX_MS + 1);
+    rig.tick(WALL_CLOCK_AGE_MAX_MS + 1);
     for node in 1..=3 {
-        tell(&mut rig, node, WITNESS_AGE_MAX_MS + 1);
+        tell(&mut rig, node, WALL_CLOCK_AGE_MAX_MS + 1);
     }
     rig.down(1, 3);
     // Two of the three that were up lately; of all five they would be no quorum.
     for node in [1, 2] {
         rig.up(node);
-        tell(&mut rig, node, WITNESS_AGE_MAX_MS + 1 + DAY_MS);
+        tell(&mut rig, node, WALL_CLOCK_AGE_MAX_MS + 1 + DAY_MS);
     }
-    assert_eq!(rig.state.clock_ms(), WITNESS_AGE_MAX_MS + 1 + DAY_MS);
+    assert_eq!(rig.state.cluster().clock_ms(), WALL_CLOCK_AGE_MAX_MS + 1 + DAY_MS);
 }
 
-/// The removed witnesses in a cluster where all nodes understand `Command::Removed`.
-fn removed_witnesses(rig: &mut Rig, members: &[NodeId]) -> Vec<NodeId> {
-    let level = std::mem::replace(&mut rig.state.feature_level, FEATURE_LEVEL);
-    let removed = rig.state.removed_witnesses(members);
-    rig.state.feature_level = level;
+/// The removed clock reporters in a cluster where all nodes understand `Command::Removed`.
+fn removed_reporters(rig: &mut Rig, members: &[NodeId]) -> Vec<NodeId> {
+    let level = std::mem::replace(&mut rig.state.cluster.feature_level, FEATURE_LEVEL);
+    let removed = rig.state.cluster().removed_clock_reporters(members);
+    rig.state.cluster.feature_level = level;
     removed
 }
 
 /// Disks were replaced, and each of these nodes came back as another one. Removed members are neither waited
 /// for nor counted, whether the leader reports them before the stop or after it.
 #[test]
-fn a_removed_member_is_no_witness() {
+fn the_wall_clock_of_a_removed_member_does_not_count() {
     for said_before in [true, false] {
         let mut rig = three();
         for gone in 11..=13 {
@@ -292,12 +296,12 @@ fn a_removed_member_is_no_witness() {
             tell_exactly(&mut rig, gone, 0);
             rig.down(1, gone);
         }
-        assert_eq!(removed_witnesses(&mut rig, &[1, 2, 3, 13]), [11, 12]);
+        assert_eq!(removed_reporters(&mut rig, &[1, 2, 3, 13]), [11, 12]);
         let remove = |rig: &mut Rig| {
-            for node in removed_witnesses(rig, &[1, 2, 3]) {
+            for node in removed_reporters(rig, &[1, 2, 3]) {
                 rig.run(1, Command::Removed { node });
             }
-            assert!(removed_witnesses(rig, &[1, 2, 3]).is_empty());
+            assert!(removed_reporters(rig, &[1, 2, 3]).is_empty());
         };
         if said_before {
             remove(&mut rig);
@@ -313,16 +317,16 @@ fn a_removed_member_is_no_witness() {
             remove(&mut rig);
         }
         assert_eq!(settled(&rig), [true; 3]);
-        assert_eq!(rig.state.clock_ms(), 10_000 + DAY_MS);
+        assert_eq!(rig.state.cluster().clock_ms(), 10_000 + DAY_MS);
     }
 }
 
 #[test]
 fn removed_members_are_not_reported_before_all_nodes_understand_it() {
     let mut rig = three();
-    assert_eq!(removed_witnesses(&mut rig, &[1]), [2, 3]);
-    rig.state.feature_level = 4;
-    assert!(rig.state.removed_witnesses(&[1]).is_empty());
+    assert_eq!(removed_reporters(&mut rig, &[1]), [2, 3]);
+    rig.state.cluster.feature_level = 4;
+    assert!(rig.state.cluster().removed_clock_reporters(&[1]).is_empty());
 }
 
 #[test]
@@ -331,13 +335,13 @@ fn a_second_restart_during_the_wait_counts_as_one() {
     rig.up(1);
     tell(&mut rig, 1, 10_000 + DAY_MS);
     rig.up(1);
-    assert!(!rig.state.is_clock_settled(1));
+    assert!(!rig.state.cluster().is_clock_settled(1));
     for node in [2, 3] {
         rig.up(node);
         tell(&mut rig, node, 10_000 + 2 * DAY_MS);
     }
     tell(&mut rig, 1, 10_000 + 2 * DAY_MS);
-    assert_eq!(rig.state.clock_ms(), 10_000 + 2 * DAY_MS);
+    assert_eq!(rig.state.cluster().clock_ms(), 10_000 + 2 * DAY_MS);
 }
 
 #[test]
@@ -348,7 +352,7 @@ fn a_snapshot_in_between_changes_nothing() {
         let node = step / 2 + 1;
         if step % 2 == 0 { rig.up(node) } else { tell(&mut rig, node, 10_000 + DAY_MS) }
     }
-    assert_eq!(rig.state.clock_ms(), 10_000 + DAY_MS);
+    assert_eq!(rig.state.cluster().clock_ms(), 10_000 + DAY_MS);
 }
 
 #[test]
@@ -360,7 +364,8 @@ fn sessions_wills_and_messages_expire_during_a_stop() {
     for (client, expiry_s) in [("short", 3_600), ("long", 3 * 86_400), ("never", u32::MAX)] {
         rig.claim(2, Claim { expiry_s, will: will(client, 1_800), ..persistent(client) });
     }
-    let message = Message { expires_at_ms: rig.state.clock_ms() + 3_600_000, ..message("x", "old", 1) };
+    let message =
+        Message { expires_at_ms: rig.state.cluster().clock_ms() + 3_600_000, ..message("x", "old", 1) };
     rig.publish(1, message);
     for node in 1..=3 {
         rig.up(node);
@@ -369,7 +374,7 @@ fn sessions_wills_and_messages_expire_during_a_stop() {
         tell(&mut rig, node, 10_000 + DAY_MS);
     }
     assert!(rig.claim(1, watch).1);
-    let due = rig.state.due(rig.state.clock_ms(), &mut SweepCursor::default(), 9).clients;
+    let due = rig.state.due(rig.state.cluster().clock_ms(), &mut SweepCursor::default(), 9).clients;
     rig.run(1, Command::Sweep { clients: due, routes: vec![] });
     let mut fired = rig.delivered();
     fired.sort();

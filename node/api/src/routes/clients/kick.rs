@@ -68,7 +68,7 @@ async fn end_client(
 ) -> Result<(), ApiError> {
     refuse_flow_queue(id)?;
     let member = member_of(node)?;
-    let known = member.broker.state().client(id);
+    let known = member.broker.state().sessions().client(id);
     let known = known.filter(|client| listed.is_none_or(|listed| client.incarnation == listed));
     let Some(state::ClientInfo { incarnation, owner, .. }) = known else {
         return Err(no_such_client(id));
@@ -84,7 +84,7 @@ async fn end_client(
         return Err(ApiError::new(ErrorKind::Unavailable, what));
     }
     let is_there = || {
-        let client = member.broker.state().client(id);
+        let client = member.broker.state().sessions().client(id);
         client.is_some_and(|client| client.owner.is_some() && client.incarnation == incarnation)
     };
     let gone = async {

@@ -233,7 +233,7 @@ fn client_info(
 /// Adds what the log knows of clients whose connection does not say it: they are away, or their node does not answer.
 fn add_logins(state: &state::State, clients: &mut [ClientInfo]) {
     for client in clients.iter_mut().filter(|client| client.connection.address.is_none()) {
-        if let Some(login) = state.login(&client.id) {
+        if let Some(login) = state.sessions().login(&client.id) {
             client.connection.username = known(&login.user);
             client.connection.device = known(&login.device);
         }

@@ -18,10 +18,10 @@ pub async fn show(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Re
     let member = member_of(&node)?;
     let names = Names::new(&member);
     let state = member.broker.state();
-    let devices = state.online_devices(&name);
-    let clients = state.clients_of_user(&name).take(CLIENTS_MAX).map(|client| {
-        let login = state.login(client.client).unwrap_or_default();
-        let owner = state.owner(client.client).filter(|_| client.connected);
+    let devices = state.sessions().online_devices(&name);
+    let clients = state.sessions().clients_of_user(&name).take(CLIENTS_MAX).map(|client| {
+        let login = state.sessions().login(client.client).unwrap_or_default();
+        let owner = state.sessions().owner(client.client).filter(|_| client.connected);
         UserClient {
             clientid: client.client.to_owned(),
             online: client.connected,

@@ -41,7 +41,7 @@ async fn queue_page(
     limit: usize,
 ) -> Result<QueuePage, ApiError> {
     let member = member_of(node)?;
-    let known = member.broker.state().client(&client).ok_or_else(|| no_such_client(&client))?;
+    let known = member.broker.state().sessions().client(&client).ok_or_else(|| no_such_client(&client))?;
     let owner = known.owner.map_or(node.id(), |(node, _)| node);
     let question = Question::Queue { client: client.clone(), from, limit };
     let (answers, _) = ask::<Option<QueuePage>>(node, &member, [owner], &question).await;

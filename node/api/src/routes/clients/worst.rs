@@ -38,7 +38,7 @@ pub async fn page(node: &Arc<Node>, lag: Lag, limit: usize) -> Result<ClientPage
     let mut clients: Vec<ClientInfo> = connected
         .chain(away)
         .filter_map(|(id, incarnation, connected)| {
-            let known = member.broker.state().client(&id)?;
+            let known = member.broker.state().sessions().client(&id)?;
             // It may have moved meanwhile, or come back.
             let is_same = known.incarnation == incarnation && known.owner.is_some() == connected.is_some();
             let on = known.owner.map(|(node, _)| names.of(node));

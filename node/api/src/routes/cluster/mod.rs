@@ -167,7 +167,7 @@ pub async fn forget(
 /// The member answers, or the cluster has no quorum.
 async fn wait_until_down(member: &Member, node: NodeId, name: &str) -> Result<(), ApiError> {
     let deadline = env::now() + COMMIT_TIMEOUT;
-    while member.broker.state().node(node).is_some_and(|known| known.up) {
+    while member.broker.state().cluster().node(node).is_some_and(|known| known.up) {
         if round_trip(&member.channels, node).await.is_ok() {
             let what = format!("{name} is up; run `rookery cluster leave` on it, or stop it first");
             return Err(ApiError::new(ErrorKind::Unsafe, what));

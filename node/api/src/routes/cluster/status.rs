@@ -17,7 +17,7 @@ pub async fn cluster_health(node: &Node) -> ClusterStatus {
     let Some(member) = node.member() else { return cluster_status(node) };
     // Read this before asking the others how far they are: the log grows.
     let end = log_end(&member.raft.status());
-    let up = |id| member.broker.state().node(id).is_some_and(|n| n.up);
+    let up = |id| member.broker.state().cluster().node(id).is_some_and(|n| n.up);
     let (sight, told) =
         tokio::join!(MemberView::fresh(&member, node.reach()), member.raft.member_reports(up));
     build_status(node, &member, &sight, end, Some(told))
@@ -57,10 +57,10 @@ fn build_status(
     let leader = member.raft.leadership().present_leader();
     let state = member.broker.state();
     answer.term = status.term;
-    answer.feature_level = state.feature_level();
+    answer.feature_level = state.cluster().feature_level();
     answer.ca = Some(member.channels.identity().keyring.standing().current.to_string());
     for peer in status.members() {
-        let known = state.node(peer.node);
+        let known = state.cluster().node(peer.node);
         let info = known.as_ref().map(|n| n.info.clone()).unwrap_or_default();
         let is_up = sight.is_up(peer.node, known.is_some_and(|n| n.up));
         let says = told.as_mut().map(|told| told.remove(&peer.node));
@@ -85,7 +85,7 @@ fn build_status(
             role: if status.is_voter(peer.node) { Role::Voter } else { Role::Learner },
             state: if is_up { MemberState::Up } else { MemberState::Down },
             heard_s_ago: sight.heard_s_ago(peer.node),
-            draining: state.draining(peer.node).is_some(),
+            draining: state.cluster().draining(peer.node).is_some(),
             peer_addr: member.channels.address(peer.node).unwrap_or_else(|| peer.peer_addr.clone()),
             api_addr: info.api_addr,
             mqtt_addr: info.mqtt_addr,

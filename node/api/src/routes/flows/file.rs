@@ -34,7 +34,7 @@ const ERRORS: usize = 10;
 type All = BTreeMap<Arc<str>, Flow>;
 
 fn all(node: &Node) -> Result<All, ApiError> {
-    Ok(member_of(node)?.broker.state().flows(None, usize::MAX).into_iter().collect())
+    Ok(member_of(node)?.broker.state().settings().flows(None, usize::MAX).into_iter().collect())
 }
 
 pub async fn export(State(node): State<Arc<Node>>) -> Result<Text, ApiError> {

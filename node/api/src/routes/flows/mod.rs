@@ -35,7 +35,7 @@ pub async fn list(
 ) -> Reply<FlowPage> {
     let limit = page_limit(limit);
     let member = member_of(&node)?;
-    let page = member.broker.state().flows(cursor.as_deref(), limit);
+    let page = member.broker.state().settings().flows(cursor.as_deref(), limit);
     let next = next_cursor(&page, limit);
     let names = page.iter().map(|(name, _)| name.to_string()).collect();
     let Counters { nodes, unanswered } = Counters::of(&node, &member, names).await;
@@ -76,7 +76,7 @@ fn warnings(statement: &Statement) -> Vec<String> {
 }
 
 fn stored(node: &Node, name: &str) -> Result<Flow, ApiError> {
-    let flow = member_of(node)?.broker.state().flow(name).cloned();
+    let flow = member_of(node)?.broker.state().settings().flow(name).cloned();
     flow.ok_or_else(|| ApiError::new(ErrorKind::NotFound, format!("there is no flow {name:?}")))
 }
 
@@ -193,7 +193,10 @@ async fn in_force(node: &Arc<Node>, flows: &[(String, Definition)]) -> Result<()
     let late = || ApiError::new(ErrorKind::Timeout, "the flow is stored, but not yet in force on all nodes");
     let (live, revision) = {
         let state = member.broker.state();
-        (state.live_nodes().map(|(node, ..)| node).collect::<Vec<_>>(), state.flows_revision())
+        (
+            state.cluster().live_nodes().map(|(node, ..)| node).collect::<Vec<_>>(),
+            state.settings().flows_revision(),
+        )
     };
     let (answers, _) = ask::<bool>(node, &member, live, &Question::FlowsReach { revision }).await;
     if answers.iter().any(|(_, reached)| !reached) {

@@ -138,7 +138,7 @@ fn access_to_cluster(node: &Node, member: &Member) -> Vec<Alarm> {
     }
     let heard = node.reach().heard();
     for other in status.members() {
-        let is_up = member.broker.state().node(other.node).is_some_and(|other| other.up);
+        let is_up = member.broker.state().cluster().node(other.node).is_some_and(|other| other.up);
         let is_silent = heard.get(&other.node).is_some_and(|heard| heard.round_trip.is_none());
         if is_up && is_silent {
             let text = format!("{name} does not reach {}", other.name);

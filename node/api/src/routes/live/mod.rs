@@ -161,7 +161,7 @@ impl Watch {
 async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<NodeId, Track>) -> Live {
     // Read this before asking the others how far they are: the log grows.
     let end = log_end(&member.raft.status());
-    let asked: Vec<NodeId> = member.broker.state().live_nodes().map(|(node, ..)| node).collect();
+    let asked: Vec<NodeId> = member.broker.state().cluster().live_nodes().map(|(node, ..)| node).collect();
     let (answers, _) = ask::<Vitals>(node, member, asked, &Question::Vitals).await;
     let answered: Vec<NodeId> = answers.iter().map(|(node, _)| *node).collect();
     for (of, vitals) in answers {
@@ -173,7 +173,7 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
     let state = member.broker.state();
     let (mut nodes, mut alarms) = (Vec::new(), Vec::new());
     for peer in status.members() {
-        let known = state.node(peer.node);
+        let known = state.cluster().node(peer.node);
         let answers = answered.contains(&peer.node);
         let info = known.as_ref().map(|known| known.info.clone()).unwrap_or_default();
         let shown = LiveNode {
@@ -184,7 +184,7 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
             voter: status.is_voter(peer.node),
             api: api_url(node, &info.api_addr),
             version: info.version,
-            draining: state.draining(peer.node).is_some(),
+            draining: state.cluster().draining(peer.node).is_some(),
             ..LiveNode::default()
         };
         let track = tracks.get(&peer.node).filter(|_| answers);

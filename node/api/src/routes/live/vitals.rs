@@ -70,7 +70,7 @@ pub struct Totals {
 impl Vitals {
     pub fn of(node: &Arc<Node>, member: &Arc<Member>) -> Self {
         // The state must not stay locked while the rest is read.
-        let sessions = member.broker.state().claims_of(node.id()) as u64;
+        let sessions = member.broker.state().cluster().claims_of(node.id()) as u64;
         Self {
             at_ms: env::boot_ms(),
             started_at_s: node.lifecycle().started_at_s(),

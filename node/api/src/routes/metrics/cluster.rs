@@ -38,7 +38,7 @@ impl Cluster {
         let heard = node.reach().heard();
         let (counts, seen, members) = {
             let state = member.broker.state();
-            let up = |node| state.node(node).is_some_and(|node| node.up);
+            let up = |node| state.cluster().node(node).is_some_and(|node| node.up);
             let members = status.members().map(|member| (member.name.clone(), up(member.node)));
             (state.counts(), state.seen(), members.collect())
         };

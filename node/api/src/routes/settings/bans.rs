@@ -24,9 +24,9 @@ pub async fn list(
     let after = cursor.map(Banned::try_from).transpose().map_err(ApiError::invalid)?;
     let member = member_of(&node)?;
     let state = member.broker.state();
-    let page = state.bans(after.as_ref(), limit);
+    let page = state.settings().bans(after.as_ref(), limit);
     let next = next_cursor(&page, limit);
-    let clock_ms = state.clock_ms();
+    let clock_ms = state.cluster().clock_ms();
     let in_force = page.into_iter().filter(|(_, ban)| ban.until_ms.is_none_or(|ms| ms > clock_ms));
     let bans = in_force.map(|(banned, ban)| BanInfo {
         kind: banned.kind().to_owned(),
@@ -92,7 +92,7 @@ fn in_all_forms(member: &Member, banned: Banned) -> Vec<Banned> {
         return vec![banned];
     }
     let one = in_one_form(member, &banned);
-    let kept = member.broker.state().bans(None, usize::MAX).into_iter().map(|(kept, _)| kept);
+    let kept = member.broker.state().settings().bans(None, usize::MAX).into_iter().map(|(kept, _)| kept);
     let kept: Vec<_> = kept.filter(|kept| kept.is_same(&one) || kept.is_same(&banned)).collect();
     if kept.is_empty() { vec![one] } else { kept }
 }

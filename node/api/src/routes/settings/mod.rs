@@ -52,7 +52,7 @@ pub async fn change_shown(
 pub async fn until_understood(node: &Node, level: u32, what: &str) -> Result<(), ApiError> {
     let member = member_of(node)?;
     let agreed = async {
-        while member.broker.state().feature_level() < level {
+        while member.broker.state().cluster().feature_level() < level {
             tokio::time::sleep(FEATURE_LEVEL_POLL_INTERVAL).await;
         }
     };
@@ -64,5 +64,5 @@ pub async fn until_understood(node: &Node, level: u32, what: &str) -> Result<(),
 
 /// The normalised name of a user of the cluster; `None`: there is no such user.
 pub fn user_of_cluster(member: &Member, name: &str) -> Option<String> {
-    prepare(name).ok().filter(|name| member.broker.state().user(name).is_some())
+    prepare(name).ok().filter(|name| member.broker.state().settings().user(name).is_some())
 }

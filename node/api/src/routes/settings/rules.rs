@@ -24,7 +24,7 @@ pub async fn show(State(node): State<Arc<Node>>) -> Reply<RuleList> {
 fn rule_list(node: &Node) -> Result<RuleList, ApiError> {
     let member = member_of(node)?;
     let state = member.broker.state();
-    let (rules, revision) = state.rules();
+    let (rules, revision) = state.settings().rules();
     Ok(RuleList { revision, rules: rules.0.iter().map(ToString::to_string).collect() })
 }
 
@@ -77,7 +77,8 @@ pub async fn check(State(node): State<Arc<Node>>, Body(check): Body<CheckRequest
     let member = member_of(&node)?;
     let known = check.user.as_deref().and_then(|user| user_of_cluster(&member, user));
     let user = known.as_deref().or(check.user.as_deref());
-    let is_member = |group: &str| user.is_some_and(|user| member.broker.state().is_member(user, group));
+    let is_member =
+        |group: &str| user.is_some_and(|user| member.broker.state().cluster().is_member(user, group));
     let subject = Subject {
         client_id: &check.client_id,
         user,

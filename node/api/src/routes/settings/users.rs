@@ -27,7 +27,7 @@ pub async fn list(
     Query(Paging { cursor, limit }): Query<Paging>,
 ) -> Reply<UserPage> {
     let limit = page_limit(limit);
-    let page = member_of(&node)?.broker.state().users(cursor.as_deref(), limit);
+    let page = member_of(&node)?.broker.state().settings().users(cursor.as_deref(), limit);
     let next = next_cursor(&page, limit);
     let shown = |(name, user): (Arc<str>, User)| UserInfo {
         name: name.to_string(),
@@ -50,7 +50,7 @@ pub async fn set(
         let (before, renewable) = {
             let member = member_of(&node)?;
             let state = member.broker.state();
-            (state.user(&name).cloned(), state.feature_level() >= VERIFIERS_LEVEL)
+            (state.settings().user(&name).cloned(), state.cluster().feature_level() >= VERIFIERS_LEVEL)
         };
         let verifiers = Verifiers { iterations: node.config().auth.scram_iterations, renewable };
         let wanted = env::blocking(move || change_of(name, user, before.as_ref(), verifiers)).await?;

@@ -52,7 +52,7 @@ pub async fn list(State(node): State<Arc<Node>>, Query(listing): Query<Listing>)
     for some in filters.chunks(LOOKED_UP_MAX) {
         let state = member.broker.state();
         topics.extend(some.iter().map(|filter| {
-            let nodes = state.route_nodes(filter);
+            let nodes = state.routing().route_nodes(filter);
             asked.extend(nodes.iter().copied());
             let mut nodes: Vec<String> = names.of_all(nodes);
             nodes.sort_unstable();
@@ -61,7 +61,7 @@ pub async fn list(State(node): State<Arc<Node>>, Query(listing): Query<Listing>)
                 group: parse_share(filter).map(|(group, _)| group.to_owned()),
                 nodes,
                 clean: 0,
-                persistent: state.persistent_subscribers(filter).0 as u64,
+                persistent: state.routing().persistent_subscribers(filter).0 as u64,
             }
         }));
     }
@@ -142,8 +142,8 @@ fn look(broker: &Broker, wanted: &TopicFilter, from: Stage, limit: usize) -> (Ve
             for some in filters.chunks(LOOKED_UP_MAX) {
                 let state = broker.state();
                 for filter in some {
-                    let (_, first) = state.persistent_subscribers(filter);
-                    if first != Some(client.client) || state.has_route(filter) {
+                    let (_, first) = state.routing().persistent_subscribers(filter);
+                    if first != Some(client.client) || state.routing().has_route(filter) {
                         continue;
                     }
                     if !room.take(filter.len()) {

@@ -117,18 +117,18 @@ impl Tree {
     }
 
     fn is_topic(&self, state: &Replica, topic: &str) -> bool {
-        state.retained_get(topic).is_some() || self.filters.contains(topic)
+        state.retained().get(topic).is_some() || self.filters.contains(topic)
     }
 
     fn child(&self, state: &Replica, topic: &str) -> TopicChild {
         let below = format!("{topic}/");
         let gets = |topic: &str| {
-            let found = state.match_publish(topic, "", QoS::AtMostOnce, 0);
+            let found = state.routing().match_publish(topic, "", QoS::AtMostOnce, 0);
             !found.nodes.is_empty() || !found.shared.is_empty() || found.must_log
         };
         TopicChild {
             level: topic.rsplit('/').next().unwrap_or_default().to_owned(),
-            retained: state.retained_get(topic).is_some(),
+            retained: state.retained().get(topic).is_some(),
             subscribed: self.filters.contains(topic) || (!has_wildcard(topic) && gets(topic)),
             more: self.first(state, &below, &below).is_some(),
             topic: topic.to_owned(),
@@ -154,7 +154,7 @@ impl Tree {
         for _ in 0..SEARCH_STEPS_MAX {
             let state = self.broker.state();
             let mut found = Vec::new();
-            let rest = state.list_retained("#", &next, |message| {
+            let rest = state.retained().list("#", &next, |message| {
                 let has_room = children.len() + found.len() < limit;
                 if has_room && message.topic.contains(text) && !self.filters.contains(&*message.topic) {
                     found.push(message.topic.to_string());
@@ -180,7 +180,7 @@ fn first_retained(state: &Replica, prefix: &str, from: &str) -> Option<String> {
     let (filter, mut from) = (format!("{prefix}#"), from.to_owned());
     loop {
         let mut first = None;
-        let next = state.list_retained(&filter, &from, |message| {
+        let next = state.retained().list(&filter, &from, |message| {
             first = Some(message.topic.to_string());
             false
         });

@@ -1,0 +1,118 @@
+//! The replicated clock, and the session clock that is derived from it.
+//!
+//! The replicated clock is a lower bound of elapsed time: it stands still while nothing can be committed, and catches
+//! up afterwards. Clients cannot reconnect during such an outage, so the session clock leaves it out.
+
+use serde::{Deserialize, Serialize};
+
+use super::Cluster;
+use super::features::REMOVED_LEVEL;
+use super::nodes::{EpochId, Nodes};
+use super::wall_clocks::WallClocks;
+use crate::NodeId;
+use crate::context::Context;
+use crate::limits::CLOCK_STEP_MAX_MS;
+
+/// A node's estimate of the replicated clock and its wall clock, read together. Unlike a
+/// [`WallClock`](crate::Command::WallClock), the pair stays valid however late it is committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockReport {
+    pub clock_ms: u64,
+    pub wall_ms: u64,
+    /// [`Cluster::pending_restart`] when the clocks were read. It proves that the reading is newer than that restart.
+    pub restart: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Clock {
+    pub now_ms: u64,
+    /// The part of `now_ms` that passed while nothing could be committed.
+    pub outage_ms: u64,
+    /// How far the wall clocks are ahead of `now_ms`, as the last client's node saw it.
+    pub date_ahead_ms: u64,
+    pub wall_clocks: WallClocks,
+}
+
+impl Clock {
+    /// `Command::Tick`.
+    pub(crate) fn tick(&mut self, elapsed_ms: u64) {
+        self.now_ms = self.now_ms.saturating_add(elapsed_ms);
+    }
+
+    /// `Command::Clock`.
+    pub(crate) fn advance(&mut self, epoch_id: EpochId, to_ms: u64) {
+        let step_ms = to_ms.saturating_sub(self.now_ms);
+        self.outage_ms = self.outage_ms.saturating_add(step_ms.saturating_sub(CLOCK_STEP_MAX_MS));
+        self.wall_clocks.advanced_by(epoch_id, step_ms);
+        self.tick(step_ms);
+    }
+
+    /// `Command::WallClock`.
+    pub(crate) fn wall_clock_reported(&mut self, cx: &Context, wall_ms: u64) {
+        // The level may have been raised after a node that stayed up answered a restart with this command.
+        self.wall_clocks.heard_from(cx.epoch_id);
+        self.wall_clocks.told(cx.origin, wall_ms, self.now_ms);
+    }
+
+    /// `Command::ClockReport`. Returns whether it answers the pending restart, and so counts as a tick.
+    pub(crate) fn reported(&mut self, cx: &Context, report: ClockReport) -> bool {
+        let answers = report.restart.is_some() && report.restart == self.wall_clocks.restart_began_ms();
+        if answers {
+            self.advance(cx.epoch_id, report.clock_ms);
+            self.wall_clocks.heard_from(cx.epoch_id);
+        }
+        self.wall_clocks.sample(cx.origin, report.wall_ms, report.clock_ms);
+        answers
+    }
+
+    /// After a stop of all nodes: advances both clocks by the downtime once it is known, and returns it.
+    #[inline]
+    pub(crate) fn settle(&mut self, nodes: &Nodes) -> Option<u64> {
+        let by_ms = self.wall_clocks.verdict(self.now_ms, nodes).filter(|by_ms| *by_ms > 0)?;
+        self.tick(by_ms);
+        Some(by_ms)
+    }
+
+    /// A node's wall clock shows `at_ms` now.
+    pub(crate) fn set_date(&mut self, at_ms: u64) {
+        self.date_ahead_ms = at_ms.saturating_sub(self.now_ms);
+    }
+}
+
+impl Cluster {
+    /// The replicated clock, milliseconds.
+    #[inline]
+    pub fn clock_ms(&self) -> u64 {
+        self.clock.now_ms
+    }
+
+    /// The clock of session expiry and will delays, milliseconds.
+    pub fn session_clock_ms(&self) -> u64 {
+        self.clock.now_ms.saturating_sub(self.clock.outage_ms)
+    }
+
+    /// Identifies the restart for which it is not yet known how much time the clock has missed.
+    pub fn pending_restart(&self) -> Option<u64> {
+        self.clock.wall_clocks.restart_began_ms()
+    }
+
+    /// The node's wall clock at the replicated clock's current time, by its last
+    /// [`Command::WallClock`](crate::Command::WallClock). `None`: it has not reported any.
+    pub fn wall_ms(&self, node: NodeId) -> Option<u64> {
+        self.clock.wall_clocks.wall_at(node, self.clock.now_ms)
+    }
+
+    /// Whether the node can rely on the replicated clock: not while all nodes may have been down for a time
+    /// that is not known yet.
+    pub fn is_clock_settled(&self, node: NodeId) -> bool {
+        self.nodes.epoch_id_of(node).is_none_or(|epoch_id| self.clock.wall_clocks.is_settled(epoch_id))
+    }
+
+    /// Nodes that are not among the `members`, but whose wall clocks would still count after a stop of all
+    /// nodes. The leader proposes [`Command::Removed`](crate::Command::Removed) for them. Empty until all
+    /// members understand that command.
+    pub fn removed_clock_reporters(&self, members: &[NodeId]) -> Vec<NodeId> {
+        let is_supported = self.feature_level >= REMOVED_LEVEL;
+        self.clock.wall_clocks.reporters().filter(|node| is_supported && !members.contains(node)).collect()
+    }
+}

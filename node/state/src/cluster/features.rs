@@ -1,0 +1,107 @@
+//! Feature levels: what nodes of different versions may use towards each other.
+//!
+//! A release that adds a command, or a new meaning of one, increments the level. Nodes report their level
+//! when they start. The leader raises the cluster's level once every member understands it; until then nobody
+//! uses what is new. After that, nodes of older releases are kept out: they would have to stop at the first
+//! such command.
+
+use super::Cluster;
+use crate::limits::QueueLimits;
+use crate::{Effect, NodeId, NodeInfo};
+
+/// The level that this build understands.
+///
+/// 1: the first release. 2: API keys. 3: a node's client limit can change. 4: messages that wait in shared
+/// subscriptions are handed out in bounded steps. 5: the log names removed members. 6: a user's verifier can
+/// be replaced by another one of the same password. 7: flows. 8: the log knows who is behind a client id,
+/// the server subscribes clients, and messages can be delayed. 9: what a session was sent counts for its limits, a
+/// client id can be claimed for nobody, and a step of a change of groups has a bounded number of subscriptions.
+/// 10: a retained message names the connection that published it. 11: a late claim displaces no newer connection,
+/// a node can be asked to flush its commands, the clock catches up after an outage, delayed messages have quotas, and
+/// group members match in normalized form.
+pub const FEATURE_LEVEL: u32 = 11;
+/// Since this level there may be API keys.
+pub const API_KEYS_LEVEL: u32 = 2;
+/// Since this level a node may change its client limit after its start.
+pub const ROOM_LEVEL: u32 = 3;
+/// Since this level one command hands out a bounded number of the messages that wait in a client's shared
+/// subscriptions. This decides who gets what, so all nodes must switch at the same log entry.
+pub(crate) const HANDING_OUT_LEVEL: u32 = 4;
+/// Since this level the leader proposes `Command::Removed` for nodes that are no longer members.
+pub(crate) const REMOVED_LEVEL: u32 = 5;
+
+/// Since this level a verifier can be replaced without disconnecting its user's clients.
+pub const VERIFIERS_LEVEL: u32 = 6;
+/// Since this level there may be flows.
+pub const FLOWS_LEVEL: u32 = 7;
+/// Since this level connections propose [`Command::LogIn`](crate::Command::LogIn) and
+/// [`Command::LogOff`](crate::Command::LogOff).
+pub const LOGINS_LEVEL: u32 = 8;
+/// Since this level the server subscribes clients.
+pub const PRESUBSCRIPTION_LEVEL: u32 = 8;
+/// Since this level messages can be delayed.
+pub const DELAYED_LEVEL: u32 = 8;
+/// Since this level the limits of a session's queue also hold for what may have been sent. This decides who gets what.
+pub(crate) const RESERVED_LIMITS_LEVEL: u32 = 9;
+/// Since this level a client id can be claimed for nobody.
+pub(crate) const CLAIM_FOR_NOBODY_LEVEL: u32 = 9;
+/// Since this level a step of a change of groups ends after a number of subscriptions.
+pub(crate) const BOUNDED_FOLLOWING_LEVEL: u32 = 9;
+/// Since this level connections propose [`Command::Retain`](crate::Command::Retain).
+pub const RETAIN_LEVEL: u32 = 10;
+/// Since this level connections propose [`Command::FencedLogIn`](crate::Command::FencedLogIn) and
+/// [`Command::Flush`](crate::Command::Flush).
+pub const FENCED_CLAIMS_LEVEL: u32 = 11;
+/// Since this level the leader proposes [`Command::Clock`](crate::Command::Clock), and the clock catches up with time
+/// that passed without a leader.
+pub const CLOCK_LEVEL: u32 = 11;
+/// Since this level publishers have quotas of delayed messages.
+pub const DELAYED_QUOTA_LEVEL: u32 = 11;
+/// Since this level the name of a group member also stands for its normalized form.
+pub(crate) const MEMBER_NAMES_LEVEL: u32 = 11;
+
+impl Cluster {
+    /// The cluster's level; 0: none has been agreed on yet.
+    pub fn feature_level(&self) -> u32 {
+        self.feature_level
+    }
+
+    /// The level to which the cluster can be raised: what all `members` understand. A member that is down
+    /// counts with the level of its last start. `None`: the cluster has that level already, or a member never
+    /// started.
+    pub fn feature_level_to_raise(&self, members: &[NodeId]) -> Option<u32> {
+        let levels = members.iter().map(|node| Some(self.node(*node)?.info.feature_level));
+        let common = levels.min_by_key(|level| level.unwrap_or(0))??;
+        (common > self.feature_level).then_some(common)
+    }
+
+    /// `Command::Raise`. Void if a node that is up would not understand it: it may have started
+    /// since the leader looked.
+    pub(crate) fn raise(&mut self, level: u32) {
+        let all_understand = self.nodes.live().all(|(.., info)| info.feature_level >= level);
+        if all_understand && level > self.feature_level {
+            if self.feature_level < MEMBER_NAMES_LEVEL && level >= MEMBER_NAMES_LEVEL {
+                self.settings.groups.follow_normalized_names();
+            }
+            self.feature_level = level;
+        }
+    }
+
+    /// The limits of what has a position in a session's queue. Nodes of older releases have none, and must agree with
+    /// this one.
+    pub(crate) fn reserved_limits(&self, queue: QueueLimits) -> QueueLimits {
+        if self.feature_level >= RESERVED_LIMITS_LEVEL {
+            return queue;
+        }
+        QueueLimits { messages: u32::MAX, bytes: u64::MAX, ..queue }
+    }
+
+    /// Whether a starting node understands the cluster's level. If not, it may not take part.
+    pub(crate) fn understands(&self, node: NodeId, info: &NodeInfo, effects: &mut Vec<Effect>) -> bool {
+        let understands = info.feature_level >= self.feature_level;
+        if !understands {
+            effects.push(Effect::Outdated { node, understood: info.feature_level, used: self.feature_level });
+        }
+        understands
+    }
+}

@@ -1,0 +1,127 @@
+//! Cluster control: nodes and their epochs, the clock, the feature level, and the operators' settings.
+
+pub(crate) mod clock;
+pub(crate) mod drain;
+pub(crate) mod features;
+pub(crate) mod nodes;
+pub(crate) mod settings;
+pub(crate) mod wall_clocks;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use bytes::Bytes;
+
+use self::clock::Clock;
+use self::drain::Drain;
+use self::features::CLOCK_LEVEL;
+use self::nodes::{Accepted, EpochId, NodeStatus, Nodes};
+use self::settings::Settings;
+use crate::{Command, Effect, Epoch, NodeId, NodeInfo, Pack, PackError};
+
+/// The control plane of the state. It depends on no other part.
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    pub(crate) nodes: Nodes,
+    pub(crate) clock: Clock,
+    pub(crate) feature_level: u32,
+    pub(crate) settings: Settings,
+    /// Chunks of commands whose last chunk is still missing, by the epoch that sent them. Only of epochs that
+    /// are up.
+    pub(crate) chunks: BTreeMap<EpochId, Vec<Bytes>>,
+    /// The epochs that are up and draining.
+    pub(crate) drains: BTreeMap<EpochId, Drain>,
+}
+
+impl Cluster {
+    /// Nodes that are up, by id.
+    pub fn live_nodes(&self) -> impl Iterator<Item = (NodeId, Epoch, &NodeInfo)> {
+        self.nodes.live()
+    }
+
+    /// Whether this epoch of the node is up.
+    pub fn is_live(&self, node: NodeId, epoch: Epoch) -> bool {
+        self.nodes.status(node).is_some_and(|s| s.up && s.epoch == epoch)
+    }
+
+    pub fn node(&self, node: NodeId) -> Option<NodeStatus> {
+        self.nodes.status(node)
+    }
+
+    /// Every node that ever was up, by id.
+    pub fn nodes(&self) -> Vec<NodeStatus> {
+        self.nodes.statuses().collect()
+    }
+
+    /// Client ids the node owns.
+    pub fn claims_of(&self, node: NodeId) -> usize {
+        self.nodes.claims_of(node)
+    }
+
+    /// Whether the address is in a banned network.
+    pub fn is_address_banned(&self, address: IpAddr) -> bool {
+        self.settings.is_address_banned(address, self.clock_ms())
+    }
+
+    /// Whether the client id, the user or the address is banned.
+    pub fn is_banned(&self, client: &str, user: Option<&str>, address: Option<IpAddr>) -> bool {
+        self.settings.is_banned(client, user, address, self.clock_ms())
+    }
+
+    /// Counts a pack as applied, and returns the epoch that sent it. `None`: the pack must be ignored.
+    #[inline]
+    pub(crate) fn accept(&mut self, pack: &Pack, effects: &mut Vec<Effect>) -> Option<EpochId> {
+        let epoch_id = match self.nodes.accept(pack)? {
+            Accepted::Opens => self.node_up(pack, effects)?,
+            Accepted::Continues(epoch_id) => {
+                // Any pack shows that its node is up. Since `CLOCK_LEVEL` that does not settle a restart: the restarted
+                // nodes also need the time that this node has measured.
+                if self.feature_level < CLOCK_LEVEL {
+                    self.clock.wall_clocks.heard_from(epoch_id);
+                }
+                epoch_id
+            }
+        };
+        self.nodes.advance(pack.origin);
+        Some(epoch_id)
+    }
+
+    fn node_up(&mut self, pack: &Pack, effects: &mut Vec<Effect>) -> Option<EpochId> {
+        let Some(Command::NodeUp { info }) = pack.commands.first() else { return None };
+        let node = pack.origin;
+        if !self.understands(node, info, effects) {
+            return None;
+        }
+        let returns = self.nodes.knows(node);
+        self.node_down(node, None, effects);
+        let epoch_id = self.nodes.open(node, pack.epoch, info.clone());
+        self.clock.wall_clocks.epoch_began(epoch_id, returns, self.clock.now_ms);
+        effects.push(Effect::NodeUp { node, epoch: pack.epoch, info: info.clone() });
+        Some(epoch_id)
+    }
+
+    /// Ends the node's current epoch if it is `epoch` (any, if `None`).
+    pub(crate) fn node_down(&mut self, node: NodeId, epoch: Option<Epoch>, effects: &mut Vec<Effect>) {
+        if let Some(epoch) = self.nodes.down(node, epoch, self.session_clock_ms()) {
+            self.chunks.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
+            self.drains.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
+            effects.push(Effect::NodeDown { node, epoch });
+        }
+    }
+
+    /// Reassembles the command that ends with the chunk `last`.
+    pub(crate) fn reassemble(&self, epoch_id: EpochId, last: &Bytes) -> Result<Command, PackError> {
+        let chunks = self.chunks.get(&epoch_id).into_iter().flatten().chain([last]);
+        let mut whole = Vec::with_capacity(chunks.clone().map(Bytes::len).sum());
+        chunks.for_each(|chunk| whole.extend_from_slice(chunk));
+        Command::decode(&whole)
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        debug_assert!(self.clock.outage_ms <= self.clock.now_ms, "outages are part of the elapsed time");
+        debug_assert!(
+            self.chunks.keys().chain(self.drains.keys()).all(|epoch_id| self.nodes.is_up(*epoch_id)),
+            "chunks and drains end with their epoch"
+        );
+    }
+}

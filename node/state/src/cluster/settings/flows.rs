@@ -1,0 +1,140 @@
+//! The definitions of flows: text under a name. Only the crates above know what it says.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::Unchanged;
+use crate::cow::CowMap;
+use crate::limits::{FLOW_BYTES_MAX, FLOWS_BYTES_MAX, FLOWS_MAX};
+
+/// A flow as the cluster stores it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Flow {
+    pub text: Arc<str>,
+    /// That of all flows when this one was set.
+    pub revision: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Flows {
+    all: CowMap<Flow>,
+    /// Bytes of names and texts.
+    bytes: usize,
+    /// How often flows have been changed. It never decreases, so no two texts of a name have the same revision.
+    revision: u64,
+}
+
+fn size(name: &str, text: &str) -> usize {
+    name.len() + text.len()
+}
+
+impl Flows {
+    /// Returns whether anything is different now.
+    pub(crate) fn set(
+        &mut self,
+        name: &Arc<str>,
+        text: &Arc<str>,
+        expected: Option<u64>,
+    ) -> Result<bool, Unchanged> {
+        let before = self.all.get(name);
+        match (before, expected) {
+            (Some(_), Some(0)) => return Err(Unchanged::Exists),
+            (None, Some(1..)) => return Err(Unchanged::NotFound),
+            (Some(flow), Some(expected)) if flow.revision != expected => return Err(Unchanged::Conflict),
+            (Some(flow), _) if flow.text == *text => return Ok(false),
+            _ => {}
+        }
+        let replaced = before.map_or(0, |flow| size(name, &flow.text));
+        let is_full = before.is_none() && self.all.len() >= FLOWS_MAX;
+        if is_full
+            || text.len() > FLOW_BYTES_MAX
+            || self.bytes - replaced + size(name, text) > FLOWS_BYTES_MAX
+        {
+            return Err(Unchanged::Full);
+        }
+        self.revision += 1;
+        self.put(Arc::clone(name), Flow { text: Arc::clone(text), revision: self.revision });
+        Ok(true)
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) -> Result<(), Unchanged> {
+        let removed = self.all.remove(name).ok_or(Unchanged::NotFound)?;
+        self.bytes -= size(name, &removed.text);
+        self.revision += 1;
+        Ok(())
+    }
+
+    /// Stores a flow as it is.
+    pub(crate) fn put(&mut self, name: Arc<str>, flow: Flow) {
+        self.bytes += size(&name, &flow.text);
+        if let Some(replaced) = self.all.insert(Arc::clone(&name), flow) {
+            self.bytes -= size(&name, &replaced.text);
+        }
+    }
+
+    pub(crate) fn restore_revision(&mut self, revision: u64) {
+        self.revision = revision;
+    }
+
+    pub(crate) fn all(&self) -> &CowMap<Flow> {
+        &self.all
+    }
+
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(length: usize) -> Arc<str> {
+        "x".repeat(length).into()
+    }
+
+    #[test]
+    fn a_flow_is_set_only_at_the_expected_revision() {
+        let mut flows = Flows::default();
+        let mut set = |name: &str, text: &str, expected| flows.set(&name.into(), &text.into(), expected);
+        for (name, text, expected, result) in [
+            ("a", "1", Some(1), Err(Unchanged::NotFound)),
+            ("a", "1", Some(0), Ok(true)),
+            ("a", "2", Some(0), Err(Unchanged::Exists)),
+            ("a", "1", None, Ok(false)),
+            ("b", "1", None, Ok(true)),
+            ("a", "2", Some(2), Err(Unchanged::Conflict)),
+            ("a", "2", Some(1), Ok(true)),
+            ("a", "3", Some(1), Err(Unchanged::Conflict)),
+        ] {
+            assert_eq!(set(name, text, expected), result, "{name} {text} {expected:?}");
+        }
+        assert_eq!((flows.revision(), flows.all().get("a").map(|flow| flow.revision)), (3, Some(3)));
+        assert_eq!(flows.remove("a"), Ok(()));
+        assert_eq!(flows.remove("a"), Err(Unchanged::NotFound));
+        assert_eq!(flows.set(&"a".into(), &"2".into(), Some(0)), Ok(true));
+        assert_eq!(flows.all().get("a").map(|flow| flow.revision), Some(5), "one of its own again");
+    }
+
+    #[test]
+    fn flows_have_a_bound_in_number_and_in_bytes() {
+        let mut flows = Flows::default();
+        assert_eq!(flows.set(&"a".into(), &text(FLOW_BYTES_MAX + 1), None), Err(Unchanged::Full));
+        let many = FLOWS_BYTES_MAX / (FLOW_BYTES_MAX + 4);
+        for i in 0..many {
+            assert_eq!(flows.set(&format!("{i:04}").into(), &text(FLOW_BYTES_MAX), None), Ok(true), "{i}");
+        }
+        assert_eq!(flows.set(&"last".into(), &text(FLOW_BYTES_MAX), None), Err(Unchanged::Full));
+        assert_eq!(flows.set(&"0000".into(), &text(FLOW_BYTES_MAX - 1), None), Ok(true), "it replaces one");
+        for i in 0..many {
+            assert_eq!(flows.remove(&format!("{i:04}")), Ok(()));
+        }
+        assert_eq!(flows.bytes, 0);
+        for i in 0..FLOWS_MAX {
+            assert_eq!(flows.set(&i.to_string().into(), &text(1), None), Ok(true), "{i}");
+        }
+        assert_eq!(flows.set(&"last".into(), &text(1), None), Err(Unchanged::Full));
+        assert_eq!(flows.set(&"0".into(), &text(2), None), Ok(true));
+    }
+}

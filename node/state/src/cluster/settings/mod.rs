@@ -1,0 +1,444 @@
+//! What operators set for the whole cluster: users, their groups, rules, bans, API keys and flows.
+
+pub(crate) mod flows;
+#[cfg(test)]
+mod tests;
+pub(crate) mod user_groups;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use auth::scram::{Shape, Shapes, Verifier};
+use auth::{Banned, Network, Role, Rules, SecretHash, SubscriptionTemplate, User};
+use serde::{Deserialize, Serialize};
+
+use self::flows::{Flow, Flows};
+use self::user_groups::{UserGroup, UserGroups};
+use crate::Holding;
+use crate::cow::CowMap;
+use crate::limits::{API_KEYS_MAX, BANS_LIFTED_PER_TICK, BANS_MAX, RULES_MAX, USERS_MAX};
+
+/// How long a ban lasts, and why.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ban {
+    pub reason: Box<str>,
+    /// By the replicated clock, milliseconds; `None`: until it is lifted.
+    pub until_ms: Option<u64>,
+}
+
+/// An API key. An expired one stays until it is removed: without any key, the API is open to programs on this
+/// machine, and an expiry must not open it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiKey {
+    pub role: Role,
+    pub hash: SecretHash,
+    /// By the replicated clock, milliseconds; `None`: until it is removed.
+    pub until_ms: Option<u64>,
+}
+
+impl ApiKey {
+    pub fn is_over(&self, clock_ms: u64) -> bool {
+        self.until_ms.is_some_and(|until_ms| until_ms <= clock_ms)
+    }
+}
+
+/// One change of the settings. New variants go to the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Adds or replaces a user.
+    SetUser {
+        name: Arc<str>,
+        user: User,
+    },
+    RemoveUser {
+        name: Arc<str>,
+    },
+    /// Replaces all rules; with `expected`, only if that is their revision.
+    SetRules {
+        rules: Rules,
+        expected: Option<u64>,
+    },
+    /// `for_ms`: `None`: until it is lifted.
+    Ban {
+        banned: Banned,
+        reason: Box<str>,
+        for_ms: Option<u64>,
+    },
+    LiftBan {
+        banned: Banned,
+    },
+    /// Since [`API_KEYS_LEVEL`](crate::API_KEYS_LEVEL). `for_ms`: `None`: until it is removed.
+    AddApiKey {
+        name: Arc<str>,
+        role: Role,
+        hash: SecretHash,
+        for_ms: Option<u64>,
+    },
+    RemoveApiKey {
+        name: Arc<str>,
+    },
+    /// Since [`VERIFIERS_LEVEL`](crate::VERIFIERS_LEVEL). Replaces the user's verifier by another one of the
+    /// same password; the user's clients stay connected. Changes nothing if the user has another password
+    /// than `user` by now.
+    RenewVerifier {
+        name: Arc<str>,
+        user: User,
+    },
+    /// Since [`FLOWS_LEVEL`](crate::FLOWS_LEVEL). Adds or replaces a flow. `text`: its definition, which the state
+    /// does not read. With `expected`, only if that is its revision; 0: only if there is none of this name.
+    SetFlow {
+        name: Arc<str>,
+        text: Arc<str>,
+        expected: Option<u64>,
+    },
+    RemoveFlow {
+        name: Arc<str>,
+    },
+    /// Since [`PRESUBSCRIPTION_LEVEL`](crate::PRESUBSCRIPTION_LEVEL). Adds a group of users, or replaces its
+    /// subscriptions.
+    SetGroup {
+        name: Arc<str>,
+        subscriptions: Arc<[SubscriptionTemplate]>,
+    },
+    RemoveGroup {
+        name: Arc<str>,
+    },
+    /// Users join and leave a group.
+    SetMembers {
+        group: Arc<str>,
+        add: Vec<Arc<str>>,
+        remove: Vec<Arc<str>>,
+    },
+}
+
+/// Why a [`Change`] changed nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unchanged {
+    #[error("there is none")]
+    NotFound,
+    /// The rules or the flow have another revision than expected.
+    #[error("somebody else has changed this meanwhile; read it again")]
+    Conflict,
+    #[error("there are as many as there can be")]
+    Full,
+    #[error("there is one of this name already")]
+    Exists,
+}
+
+/// Users, their groups, rules, bans, keys and flows.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    pub(crate) users: CowMap<User>,
+    /// Of the users' verifiers.
+    shapes: Shapes,
+    rules: Rules,
+    /// Of the rules: how often they have been replaced.
+    revision: u64,
+    bans: CowMap<Ban>,
+    /// Bans that older releases stored under a name that is not in its canonical form: (canonical key, stored
+    /// key).
+    other_forms: BTreeSet<(Arc<str>, Arc<str>)>,
+    /// When temporary bans end.
+    ends: BTreeSet<(u64, Arc<str>)>,
+    /// Prefix lengths of banned networks, with the number of bans that have each.
+    prefixes: Vec<(Prefix, usize)>,
+    pub(crate) api_keys: CowMap<ApiKey>,
+    pub(crate) flows: Flows,
+    pub(crate) groups: UserGroups,
+}
+
+type Prefix = (bool, u8);
+
+fn shape(user: &User) -> Option<Shape> {
+    user.scram.as_ref()?.parse().ok().as_ref().map(Verifier::shape)
+}
+
+fn prefix(network: &Network) -> Prefix {
+    (network.is_ipv4(), network.prefix_bits())
+}
+
+/// The key of a ban.
+fn key(banned: &Banned) -> String {
+    banned.to_string()
+}
+
+/// The reverse of [`key`].
+fn banned(key: &str) -> Option<Banned> {
+    Banned::try_from(key.to_owned()).ok()
+}
+
+impl Settings {
+    /// See [`State::holdings`](crate::State::holdings).
+    pub(crate) fn holdings(&self) -> impl Iterator<Item = Holding> {
+        // No `..`: a new field does not compile until it is counted here, or explained.
+        let Self {
+            users,
+            groups,
+            rules,
+            bans,
+            api_keys,
+            flows,
+            // Derived from these.
+            shapes: _,
+            revision: _,
+            other_forms: _,
+            ends: _,
+            prefixes: _,
+        } = self;
+        [
+            Holding::new(users.len(), "user"),
+            Holding::new(groups.all().len(), "group"),
+            Holding::new(rules.0.len(), "rule"),
+            Holding::new(bans.len(), "ban"),
+            Holding::new(api_keys.len(), "API key"),
+            Holding::new(flows.all().len(), "flow"),
+        ]
+        .into_iter()
+    }
+
+    /// Makes a change; returns whether anything is different now.
+    pub(crate) fn change(&mut self, change: &Change, clock_ms: u64) -> Result<bool, Unchanged> {
+        match change {
+            Change::SetUser { name, user } => match self.users.get(name) {
+                Some(before) if before == user => return Ok(false),
+                None if self.users.len() >= USERS_MAX => return Err(Unchanged::Full),
+                _ => self.set_user(Arc::clone(name), user.clone()),
+            },
+            Change::RemoveUser { name } => {
+                let removed = self.users.remove(name).ok_or(Unchanged::NotFound)?;
+                shape(&removed).into_iter().for_each(|shape| self.shapes.remove(shape));
+            }
+            Change::RenewVerifier { name, user } => {
+                let before = self.users.get(name).ok_or(Unchanged::NotFound)?;
+                if before.password != user.password || before == user {
+                    return Ok(false);
+                }
+                self.set_user(Arc::clone(name), user.clone());
+            }
+            Change::SetRules { rules, expected } => {
+                if expected.is_some_and(|expected| expected != self.revision) {
+                    return Err(Unchanged::Conflict);
+                }
+                if rules.0.len() > RULES_MAX {
+                    return Err(Unchanged::Full);
+                }
+                self.set_rules(rules.clone(), self.revision + 1);
+            }
+            Change::Ban { banned, reason, for_ms } => {
+                if self.bans.len() >= BANS_MAX && self.bans.get(&key(banned)).is_none() {
+                    return Err(Unchanged::Full);
+                }
+                let until_ms = for_ms.map(|for_ms| clock_ms.saturating_add(for_ms));
+                self.ban(banned, Ban { reason: reason.clone(), until_ms });
+            }
+            Change::LiftBan { banned } => {
+                if !self.lift(&key(banned)) {
+                    return Err(Unchanged::NotFound);
+                }
+            }
+            Change::AddApiKey { name, .. } if self.api_keys.get(name).is_some() => {
+                return Err(Unchanged::Exists);
+            }
+            Change::AddApiKey { .. } if self.api_keys.len() >= API_KEYS_MAX => return Err(Unchanged::Full),
+            Change::AddApiKey { name, role, hash, for_ms } => {
+                let until_ms = for_ms.map(|for_ms| clock_ms.saturating_add(for_ms));
+                self.api_keys.insert(Arc::clone(name), ApiKey { role: *role, hash: hash.clone(), until_ms });
+            }
+            Change::RemoveApiKey { name } => {
+                self.api_keys.remove(name).ok_or(Unchanged::NotFound)?;
+            }
+            Change::SetFlow { name, text, expected } => return self.flows.set(name, text, *expected),
+            Change::RemoveFlow { name } => self.flows.remove(name)?,
+            Change::SetGroup { .. } | Change::RemoveGroup { .. } | Change::SetMembers { .. } => {
+                return self.groups.change(change);
+            }
+        }
+        Ok(true)
+    }
+
+    pub(crate) fn set_user(&mut self, name: Arc<str>, user: User) {
+        shape(&user).into_iter().for_each(|shape| self.shapes.add(shape));
+        let before = self.users.insert(name, user);
+        before.as_ref().and_then(shape).into_iter().for_each(|shape| self.shapes.remove(shape));
+    }
+
+    pub(crate) fn set_rules(&mut self, rules: Rules, revision: u64) {
+        (self.rules, self.revision) = (rules, revision);
+    }
+
+    pub(crate) fn ban(&mut self, banned: &Banned, ban: Ban) {
+        let key: Arc<str> = key(banned).into();
+        self.lift(&key);
+        if let Some(until_ms) = ban.until_ms {
+            self.ends.insert((until_ms, Arc::clone(&key)));
+        }
+        let canonical = self::key(&banned.canonical());
+        if canonical != *key {
+            self.other_forms.insert((canonical.into(), Arc::clone(&key)));
+        }
+        if let Banned::Network(network) = banned {
+            let prefix = prefix(network);
+            match self.prefixes.iter_mut().find(|(known, _)| *known == prefix) {
+                Some((_, count)) => *count += 1,
+                None => self.prefixes.push((prefix, 1)),
+            }
+        }
+        self.bans.insert(key, ban);
+    }
+
+    fn lift(&mut self, key: &str) -> bool {
+        let Some(ban) = self.bans.remove(key) else { return false };
+        if let Some(until_ms) = ban.until_ms {
+            self.ends.remove(&(until_ms, key.into()));
+        }
+        let banned = banned(key);
+        if let Some(banned) = &banned {
+            self.other_forms.remove(&(self::key(&banned.canonical()).into(), key.into()));
+        }
+        if let Some(Banned::Network(network)) = banned {
+            let prefix = prefix(&network);
+            self.prefixes.iter_mut().filter(|(known, _)| *known == prefix).for_each(|(_, count)| *count -= 1);
+            self.prefixes.retain(|(_, count)| *count > 0);
+        }
+        true
+    }
+
+    /// Removes expired bans, a bounded number of them. The others have no effect any more.
+    pub(crate) fn expire(&mut self, clock_ms: u64) {
+        for _ in 0..BANS_LIFTED_PER_TICK {
+            match self.ends.first() {
+                Some((until_ms, key)) if *until_ms <= clock_ms => {
+                    let key = Arc::clone(key);
+                    self.lift(&key);
+                }
+                _ => return,
+            }
+        }
+    }
+
+    pub fn user(&self, name: &str) -> Option<&User> {
+        self.users.get(name)
+    }
+
+    /// The shapes of all users' verifiers.
+    pub fn verifier_shapes(&self) -> Shapes {
+        self.shapes.clone()
+    }
+
+    pub fn user_count(&self) -> usize {
+        self.users.len()
+    }
+
+    /// Up to `limit` users that follow `after` in a fixed order.
+    pub fn users(&self, after: Option<&str>, limit: usize) -> Vec<(Arc<str>, User)> {
+        let page = self.users.page(after, limit).into_iter();
+        page.map(|(name, user)| (Arc::clone(name), user.clone())).collect()
+    }
+
+    pub fn api_key_count(&self) -> usize {
+        self.api_keys.len()
+    }
+
+    /// The API key with this secret, even if it has expired.
+    pub fn find_api_key(&self, secret: &SecretHash) -> Option<(&Arc<str>, &ApiKey)> {
+        let keys = &self.api_keys;
+        (0..CowMap::<ApiKey>::shards())
+            .flat_map(|shard| keys.shard(shard))
+            .find(|(_, key)| key.hash.is(secret))
+    }
+
+    /// Up to `limit` keys that follow `after` in a fixed order.
+    pub fn api_keys(&self, after: Option<&str>, limit: usize) -> Vec<(Arc<str>, ApiKey)> {
+        let page = self.api_keys.page(after, limit).into_iter();
+        page.map(|(name, key)| (Arc::clone(name), key.clone())).collect()
+    }
+
+    pub fn flow(&self, name: &str) -> Option<&Flow> {
+        self.flows.all().get(name)
+    }
+
+    pub fn flow_count(&self) -> usize {
+        self.flows.all().len()
+    }
+
+    /// Up to `limit` flows that follow `after` in a fixed order.
+    pub fn flows(&self, after: Option<&str>, limit: usize) -> Vec<(Arc<str>, Flow)> {
+        let page = self.flows.all().page(after, limit).into_iter();
+        page.map(|(name, flow)| (Arc::clone(name), flow.clone())).collect()
+    }
+
+    /// How often flows have been changed. Those with a higher [`Flow::revision`] than this was before were set since
+    /// then.
+    pub fn flows_revision(&self) -> u64 {
+        self.flows.revision()
+    }
+
+    pub fn user_group(&self, name: &str) -> Option<&UserGroup> {
+        self.groups.all().get(name)
+    }
+
+    /// Up to `limit` groups that follow `after` in a fixed order.
+    pub fn user_groups(&self, after: Option<&str>, limit: usize) -> Vec<(Arc<str>, UserGroup)> {
+        let page = self.groups.all().page(after, limit).into_iter();
+        page.map(|(name, group)| (Arc::clone(name), group.clone())).collect()
+    }
+
+    /// The rules, and how often they have been replaced.
+    pub fn rules(&self) -> (&Rules, u64) {
+        (&self.rules, self.revision)
+    }
+
+    /// Up to `limit` bans that follow `after` in a fixed order, expired ones included.
+    pub fn bans(&self, after: Option<&Banned>, limit: usize) -> Vec<(Banned, Ban)> {
+        let after = after.map(key);
+        let page = self.bans.page(after.as_deref(), limit).into_iter();
+        page.filter_map(|(key, ban)| Some((banned(key)?, ban.clone()))).collect()
+    }
+
+    fn is_in_force(&self, banned: &Banned, clock_ms: u64) -> bool {
+        self.is_key_in_force(&key(banned), clock_ms)
+    }
+
+    fn is_key_in_force(&self, key: &str, clock_ms: u64) -> bool {
+        self.bans.get(key).is_some_and(|ban| ban.until_ms.is_none_or(|until_ms| until_ms > clock_ms))
+    }
+
+    /// Whether the address is in a banned network.
+    pub(crate) fn is_address_banned(&self, address: IpAddr, clock_ms: u64) -> bool {
+        let address = address.to_canonical();
+        let lengths = self.prefixes.iter().filter(|((is_ipv4, _), _)| *is_ipv4 == address.is_ipv4());
+        let mut networks = lengths.filter_map(|((_, length), _)| Network::of(address, *length));
+        networks.any(|network| self.is_in_force(&Banned::Network(network), clock_ms))
+    }
+
+    /// Whether a name is banned, in whatever Unicode form it is written.
+    fn is_name_banned(&self, kind: fn(Arc<str>) -> Banned, name: &str, clock_ms: u64) -> bool {
+        let banned = kind(name.into());
+        if self.is_in_force(&banned, clock_ms) {
+            return true;
+        }
+        if name.is_ascii() && self.other_forms.is_empty() {
+            return false;
+        }
+        let canonical: Arc<str> = key(&banned.canonical()).into();
+        let others = self.other_forms.range((Arc::clone(&canonical), "".into())..);
+        let mut others = others.take_while(|(form, _)| *form == canonical);
+        self.is_key_in_force(&canonical, clock_ms)
+            || others.any(|(_, kept)| self.is_key_in_force(kept, clock_ms))
+    }
+
+    /// Whether the client id, the user or the address is banned.
+    pub(crate) fn is_banned(
+        &self,
+        client: &str,
+        user: Option<&str>,
+        address: Option<IpAddr>,
+        clock_ms: u64,
+    ) -> bool {
+        self.bans.len() > 0
+            && (self.is_name_banned(Banned::Client, client, clock_ms)
+                || user.is_some_and(|user| self.is_name_banned(Banned::User, user, clock_ms))
+                || address.is_some_and(|address| self.is_address_banned(address, clock_ms)))
+    }
+}

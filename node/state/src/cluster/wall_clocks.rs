@@ -1,0 +1,162 @@
+//! Measures how long all nodes were down, by their wall clocks.
+//!
+//! The replicated clock counts the time that leaders measure. While all nodes are down, nobody measures it:
+//! their wall clocks then tell, once, how long that was. Each node reports its wall clock when it starts,
+//! from time to time, and whenever another node starts. A report of an earlier epoch shows that its node was
+//! up all the time. If no earlier epoch is left, the whole cluster was down, and the clock advances by the
+//! lower median of what a quorum of nodes estimates, so one wrong wall clock does not move it. Nor does
+//! setting a clock: nodes report what theirs would show otherwise (`server/steady_clock/`). Removed members
+//! are neither waited for nor counted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::nodes::{EpochId, Nodes};
+use crate::NodeId;
+use crate::limits::{RESTART_TIMEOUT_MS, WALL_CLOCK_AGE_MAX_MS};
+
+/// What one node's wall clock showed at one moment of the replicated clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Sample {
+    clock_ms: u64,
+    wall_ms: u64,
+}
+
+/// A node has returned, and it is not known yet whether others were up meanwhile.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Restart {
+    /// The replicated clock at its beginning.
+    began_ms: u64,
+    /// The epochs that began since.
+    begun: BTreeSet<EpochId>,
+    told: BTreeMap<NodeId, Sample>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WallClocks {
+    /// The last report of each node, but for those of the current restart.
+    samples: BTreeMap<NodeId, Sample>,
+    restart: Option<Restart>,
+}
+
+impl WallClocks {
+    /// An epoch has begun; `returns`: its node had an earlier one.
+    pub(crate) fn epoch_began(&mut self, epoch_id: EpochId, returns: bool, clock_ms: u64) {
+        if let Some(restart) = &mut self.restart {
+            restart.begun.insert(epoch_id);
+        } else if returns && !self.samples.is_empty() {
+            let begun = BTreeSet::from([epoch_id]);
+            self.restart = Some(Restart { began_ms: clock_ms, begun, told: BTreeMap::new() });
+        }
+    }
+
+    /// If the epoch began before the restart, its node was up all the time: wall clocks are not needed.
+    pub(crate) fn heard_from(&mut self, epoch_id: EpochId) {
+        if self.restart.as_ref().is_some_and(|restart| !restart.begun.contains(&epoch_id)) {
+            self.settle(0);
+        }
+    }
+
+    /// This epoch has advanced the clock. If it began before the restart, the step may cover time during which the
+    /// restarted nodes were down, and their wall clocks must not count that again.
+    pub(crate) fn advanced_by(&mut self, epoch_id: EpochId, step_ms: u64) {
+        if let Some(restart) = self.restart.as_mut().filter(|restart| !restart.begun.contains(&epoch_id)) {
+            for sample in restart.told.values_mut() {
+                sample.clock_ms = sample.clock_ms.saturating_add(step_ms);
+            }
+        }
+    }
+
+    pub(crate) fn restart_began_ms(&self) -> Option<u64> {
+        self.restart.as_ref().map(|restart| restart.began_ms)
+    }
+
+    /// The node's wall clock shows `wall_ms` now. During a restart, `clock_ms` may be behind.
+    pub(crate) fn told(&mut self, node: NodeId, wall_ms: u64, clock_ms: u64) {
+        match &mut self.restart {
+            Some(restart) => {
+                restart.told.insert(node, Sample { clock_ms, wall_ms });
+            }
+            None => self.sample(node, wall_ms, clock_ms),
+        }
+    }
+
+    /// The node's wall clock showed `wall_ms` at `clock_ms`.
+    pub(crate) fn sample(&mut self, node: NodeId, wall_ms: u64, clock_ms: u64) {
+        self.samples.retain(|_, s| s.clock_ms.saturating_add(WALL_CLOCK_AGE_MAX_MS) >= clock_ms);
+        self.samples.insert(node, Sample { clock_ms, wall_ms });
+    }
+
+    /// The node is no longer a member.
+    pub(crate) fn removed(&mut self, node: NodeId) {
+        self.samples.remove(&node);
+        if let Some(restart) = &mut self.restart {
+            restart.told.remove(&node);
+        }
+    }
+
+    /// Nodes whose wall clocks count, or may.
+    pub(crate) fn reporters(&self) -> impl Iterator<Item = NodeId> {
+        self.samples.keys().chain(self.restart.iter().flat_map(|restart| restart.told.keys())).copied()
+    }
+
+    /// How much the clock must advance, milliseconds, once that is known.
+    pub(crate) fn verdict(&mut self, clock_ms: u64, nodes: &Nodes) -> Option<u64> {
+        let restart = self.restart.as_ref()?;
+        let all_are_new = nodes.live_epochs().all(|(_, epoch_id)| restart.begun.contains(&epoch_id));
+        let all_have_told = nodes.live_epochs().all(|(node, _)| restart.told.contains_key(&node));
+        let behind_ms = if all_are_new { restart.behind(&self.samples) } else { None };
+        let ahead_ms = if clock_ms.saturating_sub(restart.began_ms) >= RESTART_TIMEOUT_MS {
+            behind_ms.unwrap_or(0)
+        } else {
+            behind_ms.filter(|_| all_have_told)?
+        };
+        self.settle(ahead_ms);
+        Some(ahead_ms)
+    }
+
+    /// What the node's wall clock shows when the replicated clock is at `clock_ms`; `None`: it has not
+    /// reported any.
+    pub(crate) fn wall_at(&self, node: NodeId, clock_ms: u64) -> Option<u64> {
+        let sample = self.samples.get(&node)?;
+        Some(sample.wall_ms.saturating_add(clock_ms.saturating_sub(sample.clock_ms)))
+    }
+
+    /// Whether a node in this epoch can rely on the clock. Before that, it may not let a client begin or end
+    /// a session.
+    pub(crate) fn is_settled(&self, epoch_id: EpochId) -> bool {
+        self.restart.as_ref().is_none_or(|restart| !restart.begun.contains(&epoch_id))
+    }
+
+    fn settle(&mut self, ahead_ms: u64) {
+        let Some(restart) = self.restart.take() else { return };
+        for (node, sample) in restart.told {
+            let clock_ms = sample.clock_ms.saturating_add(ahead_ms);
+            self.samples.insert(node, Sample { clock_ms, ..sample });
+        }
+    }
+}
+
+impl Restart {
+    /// How far the clock is behind, by the lower median of the nodes that reported before and since; `None`
+    /// while they are no quorum.
+    fn behind(&self, samples: &BTreeMap<NodeId, Sample>) -> Option<u64> {
+        let was_there = |s: &&Sample| s.clock_ms.saturating_add(WALL_CLOCK_AGE_MAX_MS) >= self.began_ms;
+        let quorum = samples.values().filter(was_there).count() / 2 + 1;
+        let mut behind: Vec<u64> = self
+            .told
+            .iter()
+            .filter_map(|(node, now)| {
+                let then = samples.get(node).filter(was_there)?;
+                let elapsed_ms = now.wall_ms.saturating_sub(then.wall_ms);
+                Some(then.clock_ms.saturating_add(elapsed_ms).saturating_sub(now.clock_ms))
+            })
+            .collect();
+        behind.sort_unstable();
+        if behind.len() < quorum {
+            return None;
+        }
+        behind.get((behind.len() - 1) / 2).copied()
+    }
+}

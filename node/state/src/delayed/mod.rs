@@ -1,0 +1,225 @@
+//! Messages that wait for their time. The leader names those that are due, and `apply` publishes them.
+
+pub(crate) mod usage;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use mqtt::Message;
+use serde::{Deserialize, Serialize};
+
+use self::usage::{DelayedLimit, DelayedLimits, DelayedQuota, DelayedUsage};
+use crate::cow::CowMap;
+use crate::routing::publish::PublishHandler;
+use crate::{Incarnation, Outcome, Seen, Unchanged};
+
+/// Names a delayed message. One that came later has a higher id.
+pub type DelayedId = u64;
+
+/// A message that waits for its time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delayed {
+    /// As it will be published. Its expiry counts from `due_ms` on.
+    pub message: Arc<Message>,
+    /// When it is due, by the replicated clock.
+    pub due_ms: u64,
+    /// `None`: an operator or a flow, for whom there are no rules.
+    pub sender: Option<Sender>,
+}
+
+/// The client that sent a delayed message, as the rules see it. Its client id is in the message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sender {
+    /// The user as whom it was authenticated.
+    pub user: Option<Arc<str>>,
+    pub common_name: Option<Arc<str>>,
+    pub address: Option<IpAddr>,
+    pub own_rule: OwnRule,
+}
+
+/// Whether one of the client's own rules allowed a delayed message. They come before those of the cluster, and never
+/// change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OwnRule {
+    #[default]
+    None,
+    Allows,
+    /// As long as the user is a member of these groups.
+    AllowsMembers(Box<[Arc<str>]>),
+}
+
+impl Delayed {
+    /// Bytes that it holds, for limits.
+    pub fn size_bytes(&self) -> usize {
+        let names = self.sender.iter().flat_map(|sender| [&sender.user, &sender.common_name]);
+        self.message.size_bytes() + names.flatten().map(|name| name.len()).sum::<usize>()
+    }
+
+    /// How long it may live once it is published, milliseconds; `None`: for ever.
+    pub fn lifetime_ms(&self) -> Option<u64> {
+        let expires_at_ms = self.message.expires_at_ms;
+        (expires_at_ms != 0).then(|| expires_at_ms.saturating_sub(self.due_ms))
+    }
+}
+
+/// A change of the delayed messages. New variants go to the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DelayedChange {
+    Add {
+        delayed: Arc<Delayed>,
+        /// As in [`Command::Publish`](crate::Command::Publish).
+        exactly_once: Option<(Incarnation, u16)>,
+        /// If there is no room, refuses the message, so that the publisher can be told, instead of dropping it.
+        or_refuse: bool,
+        /// Those of the proposing node.
+        limits: DelayedLimits,
+    },
+    /// The leader names messages that are due, in their order, and those that must not be published any more.
+    /// Void if the rules have another revision by now.
+    Deliver { rules: u64, due: Vec<DelayedId>, forbidden: Vec<DelayedId> },
+    /// An operator does not want the message to be published.
+    Cancel { id: DelayedId },
+    /// As `Add` with `or_refuse`, within the publisher's quota. Since
+    /// [`DELAYED_QUOTA_LEVEL`](crate::DELAYED_QUOTA_LEVEL).
+    AddWithinQuota {
+        delayed: Arc<Delayed>,
+        exactly_once: Option<(Incarnation, u16)>,
+        limits: DelayedLimits,
+        quota: DelayedQuota,
+    },
+}
+
+/// The delayed messages of the cluster.
+#[derive(Debug, Default)]
+pub struct DelayedMessages {
+    /// By id, in decimal digits.
+    messages: CowMap<Arc<Delayed>>,
+    order: BTreeSet<(u64, DelayedId)>,
+    usage: DelayedUsage,
+}
+
+impl DelayedMessages {
+    pub(crate) fn insert(&mut self, id: DelayedId, delayed: &Arc<Delayed>) {
+        self.remove(id);
+        self.usage.add(delayed);
+        self.order.insert((delayed.due_ms, id));
+        self.messages.insert(id.to_string().into(), Arc::clone(delayed));
+    }
+
+    fn remove(&mut self, id: DelayedId) -> Option<Arc<Delayed>> {
+        let delayed = self.messages.remove(&id.to_string())?;
+        self.usage.remove(&delayed);
+        self.order.remove(&(delayed.due_ms, id));
+        Some(delayed)
+    }
+
+    /// Removes it if it is due.
+    fn take(&mut self, id: DelayedId, clock_ms: u64) -> Option<Arc<Delayed>> {
+        self.get(id).filter(|delayed| delayed.due_ms <= clock_ms)?;
+        self.remove(id)
+    }
+
+    pub fn get(&self, id: DelayedId) -> Option<&Arc<Delayed>> {
+        self.messages.get(&id.to_string())
+    }
+
+    /// Up to `max` delayed messages in the order in which they are due. `after`: the due time and the id of the one
+    /// before them.
+    pub fn after(&self, after: Option<(u64, DelayedId)>, max: usize) -> Vec<(DelayedId, Arc<Delayed>)> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let page = self.order.range((from, Bound::Unbounded)).take(max);
+        page.filter_map(|(_, id)| Some((*id, Arc::clone(self.get(*id)?)))).collect()
+    }
+
+    /// Up to `max` delayed messages that were due when the clock showed `until_ms`, in their order.
+    pub fn due(&self, until_ms: u64, max: usize) -> Vec<(DelayedId, Arc<Delayed>)> {
+        let due = self.order.iter().take_while(|(due_ms, _)| *due_ms <= until_ms).take(max);
+        due.filter_map(|(_, id)| Some((*id, Arc::clone(self.get(*id)?)))).collect()
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        debug_assert_eq!(self.order.len(), self.messages.len(), "every delayed message has one due time");
+        debug_assert!(!self.order.is_empty() || self.bytes() == 0);
+    }
+
+    pub(crate) fn all(&self) -> &CowMap<Arc<Delayed>> {
+        &self.messages
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.usage.bytes() as usize
+    }
+}
+
+/// Applies `Command::Delayed`.
+pub(crate) struct DelayedHandler<'a> {
+    pub delayed: &'a mut DelayedMessages,
+    pub seen: &'a mut Seen,
+    pub publisher: PublishHandler<'a>,
+}
+
+impl DelayedHandler<'_> {
+    pub(crate) fn change(&mut self, change: &DelayedChange) -> Outcome {
+        let cluster = self.publisher.cluster;
+        match change {
+            DelayedChange::Add { delayed, exactly_once, or_refuse, limits } => {
+                let room = self.delayed.usage.check(delayed, limits, None);
+                self.delay(delayed, *exactly_once, *or_refuse, room)
+            }
+            DelayedChange::AddWithinQuota { delayed, exactly_once, limits, quota } => {
+                let room = self.delayed.usage.check(delayed, limits, Some(quota));
+                self.delay(delayed, *exactly_once, true, room)
+            }
+            DelayedChange::Deliver { rules, .. } if *rules != cluster.settings.rules().1 => {
+                Outcome::Unchanged(Unchanged::Conflict)
+            }
+            DelayedChange::Deliver { due, forbidden, .. } => {
+                for id in forbidden {
+                    let dropped = self.delayed.take(*id, cluster.clock_ms());
+                    self.seen.delayed_forbidden += u64::from(dropped.is_some());
+                }
+                for id in due {
+                    if let Some(delayed) = self.delayed.take(*id, cluster.clock_ms()) {
+                        self.seen.delayed_published += 1;
+                        self.publisher.publish_deferred(&delayed.message, delayed.lifetime_ms());
+                    }
+                }
+                Outcome::Ok
+            }
+            DelayedChange::Cancel { id } => match self.delayed.remove(*id) {
+                Some(_) => Outcome::Ok,
+                None => Outcome::Unchanged(Unchanged::NotFound),
+            },
+        }
+    }
+
+    fn delay(
+        &mut self,
+        delayed: &Arc<Delayed>,
+        exactly_once: Option<(Incarnation, u16)>,
+        or_refuse: bool,
+        room: Result<(), DelayedLimit>,
+    ) -> Outcome {
+        let publisher = &delayed.message.publisher;
+        if let Some(void) = self.publisher.sessions.void_publish(publisher, exactly_once) {
+            return void;
+        }
+        if let Err(limit) = room {
+            match limit {
+                DelayedLimit::Store => self.seen.delayed_refused += 1,
+                DelayedLimit::User | DelayedLimit::Anonymous => self.seen.delayed_over_quota += 1,
+            }
+            if or_refuse {
+                return Outcome::DelayRefused(limit);
+            }
+        }
+        self.publisher.sessions.note_received(publisher, exactly_once);
+        let id = room.is_ok().then(|| self.publisher.sessions.next_incarnation(self.publisher.cx));
+        if let Some(id) = id {
+            self.delayed.insert(id, delayed);
+        }
+        Outcome::Delayed { id }
+    }
+}

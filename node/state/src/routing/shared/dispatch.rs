@@ -1,0 +1,394 @@
+//! Chooses the member of a shared subscription that gets a message, and keeps messages that wait for one.
+//!
+//! A message at QoS 1 or 2 that no connected member has room for waits in the subscription's own queue, if
+//! there is a persistent member. Persistent members draw from it when they connect, subscribe or acknowledge.
+//! Clean members draw when their node asks, since only it knows their room. When a session's connection ends,
+//! messages that it was given and did not send return to the queue.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mqtt::{Message, QoS};
+
+use super::group::{Group, Member, Party};
+use super::strategy::Strategy;
+use super::{Shared, choose};
+use crate::cluster::features::HANDING_OUT_LEVEL;
+use crate::context::Context;
+use crate::limits::{HANDED_OUT_MAX, MOVES_MAX, STUCK_MAX};
+use crate::queues::{Entry, Queues};
+use crate::routing::Routing;
+use crate::routing::index::TopicIndex;
+use crate::routing::publish::Reach;
+use crate::routing::retained::Retained;
+use crate::sessions::Sessions;
+use crate::{Cluster, Effect, NodeId, QueuedMessage};
+
+/// Who gets a message.
+enum Pick {
+    /// A persistent member queues it.
+    Queue { client: Arc<str>, qos: QoS, retain: bool, id: u32 },
+    /// A member on the node takes it without the log.
+    Node(NodeId),
+}
+
+/// The candidates for a message.
+#[derive(Clone, Copy)]
+struct Among<'a> {
+    /// Include nodes with clean members.
+    nodes: bool,
+    /// Leave out this persistent member.
+    except: Option<&'a str>,
+}
+
+impl Among<'_> {
+    const ALL: Self = Among { nodes: true, except: None };
+    const PERSISTENT: Self = Among { nodes: false, except: None };
+}
+
+/// Distributes logged messages among the members of shared subscriptions. It changes no membership.
+pub(crate) struct Dispatcher<'a> {
+    cluster: &'a Cluster,
+    index: &'a TopicIndex,
+    retained: &'a Retained,
+    shared: &'a mut Shared,
+    sessions: &'a mut Sessions,
+    queues: &'a Queues,
+    cx: &'a mut Context,
+}
+
+impl<'a> Dispatcher<'a> {
+    #[inline]
+    pub(crate) fn new(
+        cluster: &'a Cluster,
+        routing: &'a mut Routing,
+        sessions: &'a mut Sessions,
+        queues: &'a Queues,
+        cx: &'a mut Context,
+    ) -> Self {
+        let Routing { index, retained, shared, .. } = routing;
+        Self { cluster, index, retained, shared, sessions, queues, cx }
+    }
+
+    /// Gives the message to one member of the group, or queues it until a member has room.
+    pub(crate) fn deliver_to_group(
+        &mut self,
+        full: &Arc<str>,
+        queued_message: &Arc<QueuedMessage>,
+        head: &Message,
+    ) -> Reach {
+        let Some(group) = self.index.group(full) else { return Reach::default() };
+        let durable = group.is_durable() && head.qos > QoS::AtMostOnce;
+        // A new message must not overtake waiting ones.
+        let in_line = durable && self.shared.backlog(full).is_some();
+        match if in_line { None } else { self.pick(full, queued_message, head, Among::ALL) } {
+            Some(pick) => self.give_and_wake(full, queued_message, head, 0, pick),
+            None if durable => self.wait(full, queued_message, head, 0),
+            None => Reach::default(),
+        }
+    }
+
+    /// `Command::Redeliver`.
+    pub(crate) fn redeliver(&mut self, filter: &str, message: &Arc<Message>, moves: u8) {
+        let Some(group) = self.index.group(filter) else { return };
+        let (full, durable) = (Arc::clone(&group.full), group.is_durable());
+        if moves > MOVES_MAX {
+            return;
+        }
+        let queued_message = self.queues.store_shared(message);
+        if let Some(pick) = self.pick(&full, &queued_message, message, Among::PERSISTENT) {
+            self.give_and_wake(&full, &queued_message, message, moves, pick);
+        } else if durable && message.qos > QoS::AtMostOnce {
+            self.wait(&full, &queued_message, message, moves);
+        }
+    }
+
+    /// Queues the message until a member has room.
+    fn wait(
+        &mut self,
+        full: &Arc<str>,
+        queued_message: &Arc<QueuedMessage>,
+        head: &Message,
+        moves: u8,
+    ) -> Reach {
+        let entry = waiting(full, queued_message, head, moves);
+        match self.shared.wait(self.index, full, entry, &self.cx.limits.queue, self.cluster.clock_ms()) {
+            true => Reach { queued: 1, ..Reach::default() },
+            false => Reach { refused: 1, ..Reach::default() },
+        }
+    }
+
+    /// `Command::Draw`: the origin has room for `max` messages.
+    pub(crate) fn draw_waiting(&mut self, filter: &str, max: u32) {
+        for _ in 0..HANDED_OUT_MAX.min(max as usize) {
+            let Some(entry) = self.shared.take_waiting(filter, self.cluster.clock_ms()) else { return };
+            let moves = entry.moves();
+            let (node, filter) = (self.cx.origin, filter.into());
+            self.cx.effects.push(Effect::DeliverShared {
+                node,
+                filter,
+                queued_message: Arc::clone(entry.message()),
+                moves,
+            });
+        }
+    }
+
+    /// The client has connected, subscribed or acknowledged: gives messages that wait in its shared
+    /// subscriptions to members with room. A later acknowledgement continues with the rest. There will be
+    /// one: either a member was given something, or the client has no room.
+    pub(crate) fn hand_out_to(&mut self, client: &str) {
+        if self.shared.backlogs().len() == 0 {
+            return;
+        }
+        if self.cluster.feature_level < HANDING_OUT_LEVEL {
+            return self.hand_out_all_to(client);
+        }
+        let (mut left, mut stuck, mut last) = (HANDED_OUT_MAX, 0, None);
+        while left > 0
+            && stuck < STUCK_MAX
+            && let Some(full) = self.shared.next_offer(client, last.as_deref())
+        {
+            left -= self.hand_out(&full, left);
+            stuck += usize::from(self.shared.backlog(&full).is_some());
+            last = Some(full);
+        }
+    }
+
+    /// The behaviour before [`HANDING_OUT_LEVEL`], without a bound on subscriptions.
+    fn hand_out_all_to(&mut self, client: &str) {
+        let Some(session) = self.sessions.session(client) else { return };
+        let waits = |filter: &&str| self.shared.backlog(filter).is_some();
+        let filters: Vec<Arc<str>> = session.shared_filters().filter(waits).map(Arc::from).collect();
+        for filter in filters {
+            self.hand_out(&filter, HANDED_OUT_MAX);
+        }
+    }
+
+    /// Gives up to `most` waiting messages to persistent members with room; returns how many.
+    fn hand_out(&mut self, full: &Arc<str>, most: usize) -> usize {
+        let mut receivers: Vec<Arc<str>> = Vec::new();
+        let mut given = 0;
+        for _ in 0..most {
+            let Some(entry) = self.shared.take_waiting(full, self.cluster.clock_ms()) else { break };
+            let Some(head) = entry.message().head() else { continue };
+            let Some(pick) = self.pick(full, entry.message(), &head, Among::PERSISTENT) else {
+                self.shared.wait_first(self.index, full, entry);
+                break;
+            };
+            if let Pick::Queue { client, .. } = &pick
+                && !receivers.contains(client)
+            {
+                receivers.push(Arc::clone(client));
+            }
+            self.give(full, entry.message(), &head, entry.moves(), pick);
+            given += 1;
+        }
+        for client in receivers {
+            self.sessions.wake(&client, self.cluster, self.cx);
+        }
+        given
+    }
+
+    /// The client's connection ended: messages of shared subscriptions that were certainly not sent go to
+    /// other members.
+    pub(crate) fn give_back(&mut self, client: &str) {
+        // Check first: most sessions have none, and `session_mut` may copy the session.
+        if self.sessions.session(client).is_none_or(|s| s.shared_filters().next().is_none()) {
+            return;
+        }
+        let Some(session) = self.sessions.session_mut(client) else { return };
+        let entries = session.queue.take_waiting_shared();
+        self.requeue(entries);
+        self.hand_out_to(client);
+    }
+
+    /// Puts these entries, the oldest first, back in front of their subscriptions' queues. Those of a group
+    /// without members are dropped.
+    pub(crate) fn requeue(&mut self, entries: Vec<Entry>) {
+        let (mut groups, mut known) = (Vec::new(), BTreeSet::new());
+        for entry in entries.into_iter().rev() {
+            let Some(full) = entry.group().cloned() else { continue };
+            if self.index.group(&full).is_none() {
+                continue;
+            }
+            let Some(head) = entry.message().head() else { continue };
+            let entry = waiting(&full, entry.message(), &head, entry.moves());
+            self.shared.wait_first(self.index, &full, entry);
+            if known.insert(Arc::clone(&full)) {
+                groups.push(full);
+            }
+        }
+        for full in groups.into_iter().rev() {
+            self.hand_out(&full, HANDED_OUT_MAX);
+        }
+    }
+
+    /// A member refused the delivery: another one gets it, preferably a connected one. The message is dropped
+    /// if there is none, or if it was moved too often.
+    pub(crate) fn reassign_refused(&mut self, entry: Entry, refused_by: &str) {
+        let Some(full) = entry.group().cloned() else { return };
+        let moves = entry.moves().saturating_add(1);
+        if moves > MOVES_MAX {
+            return;
+        }
+        let among = Among { nodes: true, except: Some(refused_by) };
+        let queued_message = entry.message();
+        let Some(head) = queued_message.head() else { return };
+        let pick = self
+            .pick(&full, queued_message, &head, among)
+            .or_else(|| self.offline_member(&full, &head, refused_by));
+        if let Some(pick) = pick {
+            self.give_and_wake(&full, queued_message, &head, moves, pick);
+        }
+    }
+
+    /// A persistent member that is not connected or has no room, but stores the message.
+    fn offline_member(&self, full: &str, message: &Message, except: &str) -> Option<Pick> {
+        let group = self.index.group(full)?;
+        let mut others = group.members().iter().filter(|m| *m.client != *except && m.sub.is_durable());
+        others.next().map(|member| queue(member, message))
+    }
+
+    /// Gives the message to the picked member, and wakes the owner that has to send it.
+    fn give_and_wake(
+        &mut self,
+        full: &Arc<str>,
+        queued_message: &Arc<QueuedMessage>,
+        head: &Message,
+        moves: u8,
+        pick: Pick,
+    ) -> Reach {
+        let receiver = match &pick {
+            Pick::Queue { client, .. } => Some(Arc::clone(client)),
+            Pick::Node(_) => None,
+        };
+        let reach = self.give(full, queued_message, head, moves, pick);
+        if let Some(client) = receiver {
+            self.sessions.wake(&client, self.cluster, self.cx);
+        }
+        reach
+    }
+
+    /// Gives the message to the picked member.
+    fn give(
+        &mut self,
+        full: &Arc<str>,
+        queued_message: &Arc<QueuedMessage>,
+        head: &Message,
+        moves: u8,
+        pick: Pick,
+    ) -> Reach {
+        match pick {
+            Pick::Node(node) => {
+                let (filter, queued_message) = (full.as_ref().into(), Arc::clone(queued_message));
+                self.cx.effects.push(Effect::DeliverShared { node, filter, queued_message, moves });
+                Reach { elsewhere: true, ..Reach::default() }
+            }
+            Pick::Queue { client, qos, retain, id } => {
+                let entry = Entry::shared(queued_message, qos, retain, id, full, moves);
+                let (limits, clock_ms) = (&self.cx.limits.queue, self.cluster.clock_ms());
+                let Some(session) = self.sessions.session_mut(&client) else { return Reach::default() };
+                session.queue_retained_of(head, self.retained, &client, self.queues, limits, clock_ms);
+                if !session.queue.push(entry, limits, clock_ms) {
+                    return Reach { refused: 1, ..Reach::default() };
+                }
+                Reach { queued: 1, ..Reach::default() }
+            }
+        }
+    }
+
+    /// The member whose turn it is among those that are connected and have room.
+    fn pick(
+        &mut self,
+        full: &Arc<str>,
+        queued_message: &QueuedMessage,
+        head: &Message,
+        among: Among<'_>,
+    ) -> Option<Pick> {
+        let group = self.index.group(full)?;
+        let strategy = self.cx.sharing.strategy_of(full);
+        let key = strategy.key(full, &head.borrow());
+        let (before, mut draw) = (self.shared.turn(full), self.cx.random);
+        let mut turn = before;
+        let mut choice = |near: bool| {
+            choose(strategy, group.slots(), key, &mut (&mut turn, &mut draw), |at| {
+                (!near || self.is_near(group, at))
+                    && self.is_able(group, at, queued_message, head, strategy, among)
+            })
+        };
+        let near = if strategy == Strategy::Local { choice(true) } else { None };
+        let at = near.or_else(|| choice(false));
+        let pick = at.and_then(|at| self.pick_at(group, at, head));
+        if turn != before {
+            self.shared.set_turn(full, turn);
+        }
+        self.cx.random = draw;
+        pick
+    }
+
+    /// Whether this slot's member is connected and has room, as far as the state knows.
+    fn is_able(
+        &self,
+        group: &Group,
+        at: usize,
+        queued_message: &QueuedMessage,
+        head: &Message,
+        strategy: Strategy,
+        among: Among<'_>,
+    ) -> bool {
+        let member = match group.party(at) {
+            Some(Party::Member(member)) => member,
+            Some(Party::Node(epoch_id)) => return among.nodes && self.cluster.nodes.is_up(epoch_id),
+            None => return false,
+        };
+        if !member.owner.is_some_and(|owner| self.cluster.nodes.is_up(owner))
+            || among.except == Some(&*member.client)
+        {
+            return false;
+        }
+        if member.sub.options.qos.min(head.qos) == QoS::AtMostOnce {
+            return among.nodes;
+        }
+        self.sessions.session(&member.client).is_some_and(|session| {
+            debug_assert_eq!(session.owner, member.owner, "a group follows the owners of its members");
+            (strategy.is_affine() || session.has_credit())
+                && session.queue.has_room(queued_message.size_bytes(), &self.cx.limits.queue)
+        })
+    }
+
+    /// Whether this slot's member is on the node that the command comes from.
+    fn is_near(&self, group: &Group, at: usize) -> bool {
+        let epoch_id = match group.party(at) {
+            Some(Party::Member(member)) => member.owner,
+            Some(Party::Node(epoch_id)) => Some(epoch_id),
+            None => None,
+        };
+        epoch_id
+            .and_then(|epoch_id| self.cluster.nodes.up(epoch_id))
+            .is_some_and(|(node, _)| node == self.cx.origin)
+    }
+
+    fn pick_at(&self, group: &Group, at: usize, message: &Message) -> Option<Pick> {
+        let node = |epoch_id| self.cluster.nodes.up(epoch_id).map(|(node, _)| Pick::Node(node));
+        match group.party(at)? {
+            Party::Node(epoch_id) => node(epoch_id),
+            // It is not queued at QoS 0: the owner delivers it, if there is one.
+            Party::Member(member) if member.sub.options.qos.min(message.qos) == QoS::AtMostOnce => {
+                node(member.owner?)
+            }
+            Party::Member(member) => Some(queue(member, message)),
+        }
+    }
+}
+
+fn queue(member: &Member, message: &Message) -> Pick {
+    let options = member.sub.options;
+    let retain = message.retain && options.retain_as_published;
+    let qos = options.qos.min(message.qos);
+    Pick::Queue { client: Arc::clone(&member.client), qos, retain, id: member.sub.id }
+}
+
+/// A queue entry of a message that no member has yet.
+fn waiting(full: &Arc<str>, queued_message: &Arc<QueuedMessage>, head: &Message, moves: u8) -> Entry {
+    Entry::shared(queued_message, head.qos, head.retain, 0, full, moves)
+}

@@ -1,0 +1,289 @@
+//! Shared subscriptions: their members, the choice of one for each message, and the messages that wait for a member.
+//!
+//! ```text
+//! group      the members of one shared subscription
+//! dispatch   gives a logged message to a member, or to the backlog;  offers: a client's backlogs
+//! choose     one choice among slots with weights;  hash: keys and rendezvous hashing
+//! strategy   the strategies, by name;  rules: which group uses which, by a node's configuration
+//! cursor     what a group remembers from choice to choice
+//! ```
+//!
+//! [`choose()`] is pure: the caller provides the members, a memory of earlier choices, and randomness. Nodes also use it
+//! for messages that bypass the log.
+
+mod choose;
+mod cursor;
+pub(crate) mod dispatch;
+pub(crate) mod group;
+mod hash;
+mod offers;
+mod rules;
+mod strategy;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use mqtt::QoS;
+use smallvec::SmallVec;
+
+use self::group::Group;
+use self::offers::Offers;
+use super::Routing;
+use super::index::TopicIndex;
+use super::subscribers::Sub;
+use crate::cluster::nodes::EpochId;
+use crate::cow::CowMap;
+use crate::limits::QueueLimits;
+use crate::queues::{Entry, Queue};
+use crate::{Cluster, NodeId};
+
+pub use choose::{Slot, choose};
+pub use cursor::{GroupCursor, Memory, SeededRandom};
+pub use hash::{key_of, key_of_node};
+pub use rules::{GroupRule, Sharing, SharingError};
+pub use strategy::Strategy;
+
+/// The numbers of clean members that nodes have reported.
+pub(crate) type MemberCounts = Vec<(EpochId, u32)>;
+
+/// Everything about shared subscriptions but their members, which are in the topic index. The maps have whole
+/// filters as keys.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    /// Who had the last message.
+    turns: CowMap<GroupCursor>,
+    /// The reported numbers of clean members, except 1.
+    counts: CowMap<MemberCounts>,
+    /// The messages that wait for a member. No queue is empty.
+    backlogs: CowMap<Arc<Queue>>,
+    /// The number of messages in `backlogs`. Derived.
+    waiting: usize,
+    /// The `backlogs` that persistent members with QoS 1 or 2 can take messages from. Derived.
+    offers: Offers,
+}
+
+impl Shared {
+    pub(crate) fn join(
+        &mut self,
+        index: &mut TopicIndex,
+        full: &str,
+        client: &Arc<str>,
+        sub: Sub,
+        owner: Option<EpochId>,
+    ) {
+        index.change_group(full, |group| group.join(client, sub, owner));
+        match self.backlogs.get_key_value(full) {
+            Some((full, _)) if sub.is_durable() => self.offers.add(client, full),
+            _ => self.offers.remove(client, full),
+        }
+    }
+
+    pub(crate) fn leave(&mut self, index: &mut TopicIndex, full: &str, client: &str) {
+        index.change_group(full, |group| group.leave(client));
+        self.offers.remove(client, full);
+        self.forget_if_over(index, full);
+    }
+
+    pub(crate) fn remove_node(&mut self, index: &mut TopicIndex, full: &str, epoch_id: EpochId) {
+        index.change_group(full, |group| group.remove_node(epoch_id));
+        self.note_count(full, epoch_id, 1);
+        self.forget_if_over(index, full);
+    }
+
+    /// A node reports the number of its clean members.
+    pub(crate) fn count_members(
+        &mut self,
+        index: &mut TopicIndex,
+        full: &str,
+        epoch_id: EpochId,
+        members: u32,
+    ) {
+        let members = members.max(1);
+        if index.group_mut(full).is_some_and(|group| group.set_weight(epoch_id, members)) {
+            self.note_count(full, epoch_id, members);
+        }
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        debug_assert!(self.waiting >= self.backlogs.len(), "no backlog is empty");
+        debug_assert!(self.waiting == 0 || self.backlogs.len() > 0, "waiting messages are in a backlog");
+    }
+
+    fn note_count(&mut self, full: &str, epoch_id: EpochId, members: u32) {
+        let Some(counts) = self.counts.get_mut(full) else {
+            if members != 1 {
+                self.counts.insert(full.into(), vec![(epoch_id, members)]);
+            }
+            return;
+        };
+        counts.retain(|(l, _)| *l != epoch_id);
+        if members != 1 {
+            counts.push((epoch_id, members));
+            counts.sort_unstable();
+        }
+        if counts.is_empty() {
+            self.counts.remove(full);
+        }
+    }
+
+    /// Removes what is left of a shared subscription without members.
+    fn forget_if_over(&mut self, index: &TopicIndex, full: &str) {
+        if index.group(full).is_none() {
+            self.turns.remove(full);
+            self.waiting -= self.backlogs.remove(full).map_or(0, |queue| queue.len());
+        }
+    }
+
+    pub(crate) fn turn(&self, full: &str) -> GroupCursor {
+        self.turns.get(full).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn set_turn(&mut self, full: &Arc<str>, turn: GroupCursor) {
+        match self.turns.get_mut(full) {
+            Some(old) => *old = turn,
+            None => {
+                self.turns.insert(Arc::clone(full), turn);
+            }
+        }
+    }
+
+    pub(crate) fn turns(&self) -> &CowMap<GroupCursor> {
+        &self.turns
+    }
+
+    pub(crate) fn counts(&self) -> &CowMap<MemberCounts> {
+        &self.counts
+    }
+
+    pub(crate) fn backlogs(&self) -> &CowMap<Arc<Queue>> {
+        &self.backlogs
+    }
+
+    pub(crate) fn backlog(&self, full: &str) -> Option<&Queue> {
+        self.backlogs.get(full).map(Arc::as_ref)
+    }
+
+    /// Restores what [`Shared::backlogs`] held.
+    pub(crate) fn set_backlog(&mut self, index: &TopicIndex, full: Arc<str>, queue: Queue) {
+        if queue.len() > 0 {
+            self.waiting += queue.len();
+            self.open_backlog(index, &full, queue);
+        }
+    }
+
+    fn open_backlog(&mut self, index: &TopicIndex, full: &Arc<str>, queue: Queue) {
+        self.backlogs.insert(Arc::clone(full), Arc::new(queue));
+        let members = index.group(full).map_or(&[][..], Group::members);
+        for member in members.iter().filter(|member| member.sub.is_durable()) {
+            self.offers.add(&member.client, full);
+        }
+    }
+
+    /// The client's first shared subscription behind `after` that has a message waiting for it.
+    pub(crate) fn next_offer(&mut self, client: &str, after: Option<&str>) -> Option<Arc<str>> {
+        self.offers.next(client, after, |full| self.backlogs.get(full).is_some())
+    }
+
+    /// The number of messages that wait for a member.
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting
+    }
+
+    fn fill_backlog<R>(
+        &mut self,
+        index: &TopicIndex,
+        full: &Arc<str>,
+        fill: impl FnOnce(&mut Queue) -> R,
+    ) -> Option<R> {
+        if self.backlogs.get(full).is_none() {
+            self.open_backlog(index, full, Queue::default());
+        }
+        let queue = Arc::make_mut(self.backlogs.get_mut(full)?);
+        let before = queue.len();
+        let result = fill(queue);
+        // What is put in may push others out.
+        self.waiting = self.waiting + queue.len() - before;
+        Some(result)
+    }
+
+    /// Queues a message until a member can take it. False if there is no room.
+    pub(crate) fn wait(
+        &mut self,
+        index: &TopicIndex,
+        full: &Arc<str>,
+        entry: Entry,
+        limits: &QueueLimits,
+        clock_ms: u64,
+    ) -> bool {
+        self.fill_backlog(index, full, |queue| queue.push(entry, limits, clock_ms)) == Some(true)
+    }
+
+    /// Queues a message again, before all others.
+    pub(crate) fn wait_first(&mut self, index: &TopicIndex, full: &Arc<str>, entry: Entry) {
+        self.fill_backlog(index, full, |queue| queue.put_first(entry));
+    }
+
+    /// Takes the first message that has not expired.
+    pub(crate) fn take_waiting(&mut self, full: &str, clock_ms: u64) -> Option<Entry> {
+        let queue = Arc::make_mut(self.backlogs.get_mut(full)?);
+        let before = queue.len();
+        let mut entry = queue.take_first();
+        while entry.as_ref().is_some_and(|e| e.is_expired(clock_ms)) {
+            entry = queue.take_first();
+        }
+        self.waiting -= before - queue.len();
+        if queue.len() == 0 {
+            self.backlogs.remove(full);
+        }
+        entry
+    }
+}
+
+/// Read access to the shared subscriptions.
+#[derive(Clone, Copy)]
+pub struct SharedView<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) routing: &'a Routing,
+}
+
+impl SharedView<'_> {
+    /// Nodes with connected members of a shared subscription that could take a message of `qos`
+    /// without the log, by id.
+    pub fn nodes(self, filter: &str, qos: QoS) -> SmallVec<[NodeId; 8]> {
+        let found =
+            self.routing.index.group(filter).map(|group| group.online_nodes(&self.cluster.nodes, qos));
+        let mut nodes: SmallVec<[NodeId; 8]> = found.into_iter().flatten().map(|(node, _)| node).collect();
+        nodes.sort_unstable();
+        nodes
+    }
+
+    /// Whether a persistent member of the shared subscription wants QoS 1 or 2.
+    pub fn is_durable(self, filter: &str) -> bool {
+        self.routing.index.group(filter).is_some_and(Group::is_durable)
+    }
+
+    /// Shared subscriptions with messages that wait for a member, and how many; up to `max` that follow
+    /// `after`.
+    pub fn backlogs(self, after: Option<&str>, max: usize) -> Vec<(Arc<str>, usize)> {
+        let backlogs = self.routing.shared.backlogs();
+        if backlogs.len() == 0 {
+            return Vec::new();
+        }
+        let page = backlogs.page(after, max).into_iter();
+        page.map(|(full, queue)| (Arc::clone(full), queue.len())).collect()
+    }
+
+    /// Calls `f(client, subscription id or 0, retain as published)` for each persistent member of a shared
+    /// group (named by its whole filter) on `node` that gets a message of `qos` at effective QoS 0. These
+    /// members share the node's turns with its clean members.
+    pub fn online_qos0(self, filter: &str, node: NodeId, qos: QoS, mut f: impl FnMut(&Arc<str>, u32, bool)) {
+        let Some(group) = self.routing.index.group(filter) else { return };
+        for member in group.members() {
+            let (sub, owner) = (member.sub, member.owner.and_then(|owner| self.cluster.nodes.up(owner)));
+            if sub.options.qos.min(qos) == QoS::AtMostOnce && owner.is_some_and(|(n, _)| n == node) {
+                f(&member.client, sub.id, sub.options.retain_as_published);
+            }
+        }
+    }
+}

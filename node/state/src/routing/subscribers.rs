@@ -1,0 +1,213 @@
+//! The persistent sessions that subscribe to a filter, shared subscriptions aside.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use mqtt::topic::parse_share;
+use mqtt::{Message, QoS, SubOptions};
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use super::retained::replay::Replayed;
+use crate::{AtQos0, Subscription, retain_handling};
+
+/// What a subscription says besides its filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sub {
+    pub options: SubOptions,
+    /// Subscription identifier; 0: none.
+    pub id: u32,
+}
+
+impl Sub {
+    pub(crate) fn with_filter(&self, filter: &str) -> Subscription {
+        Subscription { filter: filter.into(), options: self.options, id: self.id }
+    }
+
+    pub(crate) fn is_durable(&self) -> bool {
+        self.options.qos > QoS::AtMostOnce
+    }
+
+    /// Whether the retained messages go to a subscription [MQTT-3.3.1-9 to MQTT-3.3.1-11]: to a
+    /// shared one they do not [MQTT-4.8.2].
+    pub(crate) fn wants_retained(&self, filter: &str, is_new: bool) -> bool {
+        parse_share(filter).is_none()
+            && match retain_handling(self.options) {
+                0 => true,
+                1 => is_new,
+                _ => false,
+            }
+    }
+
+    /// A message as the first one of the subscription.
+    pub(crate) fn replayed<'a>(&self, message: &'a Arc<Message>) -> Replayed<'a> {
+        Replayed { message, qos: message.qos.min(self.options.qos), subscription_id: self.id }
+    }
+
+    /// Whether a message of `publisher` must not go to `client` [MQTT-3.8.3-3].
+    #[inline]
+    pub(crate) fn excludes(&self, client: &str, publisher: &str) -> bool {
+        self.options.no_local && client == publisher
+    }
+}
+
+/// The persistent sessions that subscribe to one filter. Most filters have one, which needs no allocation.
+#[derive(Debug, Default)]
+pub(crate) enum Subscribers {
+    #[default]
+    None,
+    One(Arc<str>, Sub),
+    Many(Box<Many>),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Many {
+    subs: BTreeMap<Arc<str>, Sub>,
+    /// How many of them have a QoS above 0.
+    durable: usize,
+}
+
+impl Many {
+    fn insert(&mut self, client: Arc<str>, sub: Sub) {
+        let old = self.subs.insert(client, sub);
+        self.durable -= usize::from(old.is_some_and(|s| s.is_durable()));
+        self.durable += usize::from(sub.is_durable());
+    }
+}
+
+impl Subscribers {
+    /// In the order of client ids.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Sub)> {
+        let (one, many) = match self {
+            Self::None => (None, None),
+            Self::One(client, sub) => (Some((client, sub)), None),
+            Self::Many(many) => (None, Some(many.subs.iter())),
+        };
+        one.into_iter().chain(many.into_iter().flatten())
+    }
+
+    /// Those whose client ids follow `client`.
+    pub(crate) fn after<'a>(
+        &'a self,
+        client: &str,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Sub)> + use<'a> {
+        let (one, many) = match self {
+            Self::One(only, sub) if **only > *client => (Some((only, sub)), None),
+            Self::Many(many) => {
+                (None, Some(many.subs.range::<str, _>((Bound::Excluded(client), Bound::Unbounded))))
+            }
+            _ => (None, None),
+        };
+        one.into_iter().chain(many.into_iter().flatten())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::None => 0,
+            Self::One(..) => 1,
+            Self::Many(many) => many.subs.len(),
+        }
+    }
+
+    pub(crate) fn insert(&mut self, client: &Arc<str>, sub: Sub) {
+        match self {
+            Self::Many(many) => many.insert(Arc::clone(client), sub),
+            Self::One(only, old) if *only != *client => {
+                let mut many = Many::default();
+                many.insert(Arc::clone(only), *old);
+                many.insert(Arc::clone(client), sub);
+                *self = Self::Many(Box::new(many));
+            }
+            _ => *self = Self::One(Arc::clone(client), sub),
+        }
+    }
+
+    pub(crate) fn remove(&mut self, client: &str) {
+        match self {
+            Self::One(only, _) if **only == *client => *self = Self::None,
+            Self::Many(many) => {
+                if let Some(sub) = many.subs.remove(client) {
+                    many.durable -= usize::from(sub.is_durable());
+                }
+                if many.subs.len() == 1
+                    && let Some((only, sub)) = many.subs.pop_first()
+                {
+                    *self = Self::One(only, sub);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether any of them gets `publisher`'s messages at QoS 1 or 2.
+    pub(crate) fn is_durable_for(&self, publisher: &str) -> bool {
+        match self {
+            Self::None => false,
+            Self::One(client, sub) => sub.is_durable() && !sub.excludes(client, publisher),
+            Self::Many(many) => {
+                let own = many.subs.get(publisher);
+                let excluded = own.is_some_and(|s| s.is_durable() && s.options.no_local);
+                many.durable > usize::from(excluded)
+            }
+        }
+    }
+}
+
+/// A session that a message reaches. It gets one copy, however many of its subscriptions match: at the
+/// highest QoS of them, with all their identifiers [MQTT-3.3.4-2, MQTT-3.3.4-4].
+#[derive(Debug)]
+pub(crate) struct Hit<'a> {
+    pub client: &'a Arc<str>,
+    /// The highest granted; the QoS of the message may be lower.
+    pub qos: QoS,
+    pub retain_as_published: bool,
+    pub ids: SmallVec<[u32; 4]>,
+}
+
+impl From<Hit<'_>> for AtQos0 {
+    fn from(hit: Hit<'_>) -> Self {
+        Self {
+            client: Arc::clone(hit.client),
+            subscription_ids: hit.ids,
+            retain_as_published: hit.retain_as_published,
+        }
+    }
+}
+
+/// The sessions that `publisher`'s message reaches, by client id. `matching`: the subscribers of each filter
+/// that matches.
+pub(crate) fn hits<'a>(
+    matching: impl Iterator<Item = impl Iterator<Item = (&'a Arc<str>, &'a Sub)>>,
+    publisher: &str,
+) -> Vec<Hit<'a>> {
+    let mut hits: Vec<Hit<'_>> = Vec::new();
+    let mut filters = 0;
+    for subscribers in matching {
+        filters += 1;
+        hits.extend(subscribers.filter(|(client, sub)| !sub.excludes(client, publisher)).map(
+            |(client, sub)| Hit {
+                client,
+                qos: sub.options.qos,
+                retain_as_published: sub.options.retain_as_published,
+                ids: std::iter::once(sub.id).filter(|id| *id != 0).collect(),
+            },
+        ));
+    }
+    if filters > 1 {
+        hits.sort_by(|a, b| a.client.cmp(b.client));
+        hits.dedup_by(|next, kept| {
+            let same = next.client == kept.client;
+            if same {
+                kept.qos = kept.qos.max(next.qos);
+                kept.retain_as_published |= next.retain_as_published;
+                kept.ids.append(&mut next.ids);
+            }
+            same
+        });
+        for hit in &mut hits {
+            hit.ids.sort_unstable();
+        }
+    }
+    hits
+}

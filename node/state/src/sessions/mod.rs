@@ -1,0 +1,348 @@
+//! The owners of client ids, and the persistent sessions.
+
+pub(crate) mod logins;
+pub(crate) mod ownership;
+pub(crate) mod presence;
+pub(crate) mod presubscribe;
+pub(crate) mod session;
+pub(crate) mod subscribe;
+pub(crate) mod view;
+pub(crate) mod will;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use self::logins::{Login, Logins};
+use self::session::Session;
+use self::will::Will;
+use crate::cluster::nodes::{EpochId, Nodes};
+use crate::context::Context;
+use crate::cow::CowMap;
+use crate::limits::REPLACED_MAX;
+use crate::{Cluster, Effect, Epoch, Incarnation, LogIn, NodeId, Outcome};
+
+/// A claimed client id. A clean session is nothing but its claim; there may be millions.
+#[derive(Clone, Debug)]
+pub(crate) enum Claimed {
+    Clean(CleanClaim),
+    Persistent(Arc<Session>),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum CleanClaim {
+    WithoutWill {
+        incarnation: Incarnation,
+        owner: EpochId,
+    },
+    /// Few have one. The others are smaller for it.
+    WithWill(Box<(Incarnation, EpochId, Arc<Will>)>),
+}
+
+impl CleanClaim {
+    pub(crate) fn new(incarnation: Incarnation, owner: EpochId, will: Option<Arc<Will>>) -> Self {
+        match will {
+            None => Self::WithoutWill { incarnation, owner },
+            Some(will) => Self::WithWill(Box::new((incarnation, owner, will))),
+        }
+    }
+
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        match self {
+            Self::WithoutWill { incarnation, .. } => *incarnation,
+            Self::WithWill(claim) => claim.0,
+        }
+    }
+
+    fn owner(&self) -> EpochId {
+        match self {
+            Self::WithoutWill { owner, .. } => *owner,
+            Self::WithWill(claim) => claim.1,
+        }
+    }
+
+    pub(crate) fn will(&self) -> Option<&Arc<Will>> {
+        match self {
+            Self::WithoutWill { .. } => None,
+            Self::WithWill(claim) => Some(&claim.2),
+        }
+    }
+}
+
+impl Claimed {
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        match self {
+            Self::Clean(claim) => claim.incarnation(),
+            Self::Persistent(session) => session.incarnation(),
+        }
+    }
+
+    pub(crate) fn owner(&self) -> Option<EpochId> {
+        match self {
+            Self::Clean(claim) => Some(claim.owner()),
+            Self::Persistent(session) => session.owner,
+        }
+    }
+
+    pub(crate) fn has_will(&self) -> bool {
+        match self {
+            Self::Clean(claim) => claim.will().is_some(),
+            Self::Persistent(session) => session.will.is_some(),
+        }
+    }
+
+    pub(crate) fn session(&self) -> Option<&Session> {
+        match self {
+            Self::Clean(_) => None,
+            Self::Persistent(session) => Some(session),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Sessions {
+    claims: CowMap<Claimed>,
+    persistent: usize,
+    /// Of all persistent sessions.
+    subscriptions: usize,
+    /// When something is due for sessions without an owner.
+    deadlines: BTreeSet<(u64, Arc<str>)>,
+    logins: Logins,
+    /// No claim so far has a higher incarnation. Ids of delayed messages and presence events use this sequence too.
+    pub last_incarnation: Incarnation,
+    /// See [`State::set_presence_tapped`](crate::State::set_presence_tapped). Not replicated.
+    pub is_presence_tapped: bool,
+}
+
+impl Sessions {
+    pub(crate) fn claims(&self) -> &CowMap<Claimed> {
+        &self.claims
+    }
+
+    /// Persistent sessions, connected or not.
+    pub(crate) fn persistent(&self) -> usize {
+        self.persistent
+    }
+
+    /// Subscriptions of persistent sessions.
+    pub(crate) fn subscriptions(&self) -> usize {
+        self.subscriptions
+    }
+
+    /// A session has `after` subscriptions instead of `before`.
+    pub(crate) fn note_subscriptions(&mut self, before: usize, after: usize) {
+        self.subscriptions = self.subscriptions + after - before;
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, client: &str) -> Option<&Claimed> {
+        self.claims.get(client)
+    }
+
+    #[inline]
+    pub(crate) fn session(&self, client: &str) -> Option<&Session> {
+        self.claims.get(client)?.session()
+    }
+
+    /// The id as the map holds it, so that all who keep it share one copy.
+    pub(crate) fn key(&self, client: &str) -> Option<&Arc<str>> {
+        Some(self.claims.get_key_value(client)?.0)
+    }
+
+    /// For changes that leave owner and deadlines alone.
+    pub(crate) fn session_mut(&mut self, client: &str) -> Option<&mut Session> {
+        match self.claims.get_mut(client)? {
+            Claimed::Clean(_) => None,
+            Claimed::Persistent(session) => Some(Arc::make_mut(session)),
+        }
+    }
+
+    /// As [`Self::session`], if the session is of this incarnation.
+    pub(crate) fn current(&self, client: &str, incarnation: Incarnation) -> Option<&Session> {
+        self.session(client).filter(|session| session.incarnation() == incarnation)
+    }
+
+    /// As [`Self::session_mut`], if the session is of this incarnation.
+    pub(crate) fn current_mut(&mut self, client: &str, incarnation: Incarnation) -> Option<&mut Session> {
+        self.current(client, incarnation)?;
+        self.session_mut(client)
+    }
+
+    /// Changes a session's owner, will or expiry, and keeps the index of deadlines in step.
+    pub(crate) fn update<R>(&mut self, client: &str, change: impl FnOnce(&mut Session) -> R) -> Option<R> {
+        let session = self.session_mut(client)?;
+        let (before, was_connected) = (session.deadline_ms(), session.owner.is_some());
+        let result = change(session);
+        let (after, is_connected) = (session.deadline_ms(), session.owner.is_some());
+        if was_connected != is_connected {
+            self.logins.set_connected(client, is_connected);
+        }
+        if before != after {
+            let key = Arc::clone(self.key(client)?);
+            if let Some(at) = before {
+                self.deadlines.remove(&(at, Arc::clone(&key)));
+            }
+            if let Some(at) = after {
+                self.deadlines.insert((at, key));
+            }
+        }
+        Some(result)
+    }
+
+    /// Adds a claim whose client id has none.
+    pub(crate) fn insert(&mut self, client: Arc<str>, claimed: Claimed) {
+        debug_assert!(self.get(&client).is_none(), "{client:?} is claimed twice");
+        if let Claimed::Persistent(session) = &claimed {
+            self.persistent += 1;
+            self.subscriptions += session.subs.len();
+            if let Some(at) = session.deadline_ms() {
+                self.deadlines.insert((at, Arc::clone(&client)));
+            }
+        }
+        self.claims.insert(client, claimed);
+    }
+
+    pub(crate) fn remove(&mut self, client: &str) -> Option<(Arc<str>, Claimed)> {
+        let key = Arc::clone(self.key(client)?);
+        let claimed = self.claims.remove(client)?;
+        self.logins.remove(client);
+        if let Claimed::Persistent(session) = &claimed {
+            self.persistent -= 1;
+            self.subscriptions -= session.subs.len();
+            if let Some(at) = session.deadline_ms() {
+                self.deadlines.remove(&(at, Arc::clone(&key)));
+            }
+        }
+        Some((key, claimed))
+    }
+
+    /// The live owner of a client id.
+    #[inline]
+    pub(crate) fn owner(&self, client: &str, nodes: &Nodes) -> Option<(NodeId, Epoch, Incarnation)> {
+        let claimed = self.get(client)?;
+        let (node, epoch) = nodes.up(claimed.owner()?)?;
+        Some((node, epoch, claimed.incarnation()))
+    }
+
+    /// Grows with every claim and every delayed message, even if a rebuilt log starts again from a lower index.
+    pub(crate) fn next_incarnation(&mut self, cx: &Context) -> Incarnation {
+        self.last_incarnation = cx.log_position().max(self.last_incarnation + 1);
+        self.last_incarnation
+    }
+
+    /// The outcome of a publish at QoS 2 that must not happen: the session has another owner, or the packet id was
+    /// published before. `None`: it may happen.
+    pub(crate) fn void_publish(
+        &self,
+        publisher: &str,
+        exactly_once: Option<(Incarnation, u16)>,
+    ) -> Option<Outcome> {
+        let (incarnation, packet_id) = exactly_once?;
+        match self.current(publisher, incarnation) {
+            None => Some(Outcome::Stale),
+            Some(session) if session.received.contains(&packet_id) => {
+                Some(Outcome::Published { matched: 0, duplicate: true })
+            }
+            Some(_) => None,
+        }
+    }
+
+    /// Remembers the packet id of a publish at QoS 2 until its PUBREL.
+    pub(crate) fn note_received(&mut self, publisher: &str, exactly_once: Option<(Incarnation, u16)>) {
+        if let Some((incarnation, packet_id)) = exactly_once
+            && let Some(session) = self.current_mut(publisher, incarnation)
+        {
+            session.received.insert(packet_id);
+        }
+    }
+
+    /// `Command::Forget`.
+    pub(crate) fn forget_received(
+        &mut self,
+        client: &str,
+        incarnation: Incarnation,
+        packet_id: u16,
+    ) -> Outcome {
+        match self.current_mut(client, incarnation) {
+            Some(session) => Outcome::Forgotten { known: session.received.remove(&packet_id) },
+            None => Outcome::Stale,
+        }
+    }
+
+    /// Reserves positions for messages that can be sent now, and wakes the owner if there are new ones.
+    pub(crate) fn wake(&mut self, client: &str, cluster: &Cluster, cx: &mut Context) {
+        let Some(session) = self.session_mut(client) else { return };
+        let Some((node, epoch)) = session.owner.and_then(|owner| cluster.nodes.up(owner)) else { return };
+        let limits = cluster.reserved_limits(cx.limits.queue);
+        if session.queue.reserve(session.reserved_max(), &limits, cluster.clock_ms()) {
+            let incarnation = session.incarnation();
+            if let Some(client) = self.key(client) {
+                cx.effects.push(Effect::Wake { client: Arc::clone(client), node, epoch, incarnation });
+            }
+        }
+    }
+
+    /// The user's other connected clients that a log-in competes with.
+    pub(crate) fn of_same_device<'a>(&'a self, log_in: &'a LogIn) -> impl Iterator<Item = &'a str> {
+        let LogIn { claim, login, policy } = log_in;
+        let device = Some(&login.device).filter(|device| policy.one_per_device && !device.is_empty());
+        let same = device.into_iter().flat_map(|device| self.logins().connected(&login.user, device));
+        same.filter(|other| **other != *claim.client).take(REPLACED_MAX)
+    }
+
+    /// The claims that a log-in would take over, end or disconnect.
+    pub(crate) fn displaced<'a>(&'a self, log_in: &'a LogIn) -> impl Iterator<Item = &'a Claimed> {
+        let clients = std::iter::once(&*log_in.claim.client).chain(self.of_same_device(log_in));
+        clients.filter_map(|client| self.get(client))
+    }
+
+    /// The fence of `Command::FencedLogIn`.
+    pub(crate) fn displaces_newer(&self, log_in: &LogIn, seen: Incarnation, origin: EpochId) -> bool {
+        self.displaced(log_in).any(|old| old.incarnation() > seen && old.owner() != Some(origin))
+    }
+
+    pub(crate) fn check_invariants(&self, nodes: &Nodes) {
+        let (claims, owned) = (self.claims.len(), nodes.claims());
+        debug_assert!(self.persistent <= claims && self.logins.all().len() <= claims);
+        debug_assert!(owned >= claims - self.persistent, "every clean session has an owner");
+        debug_assert!(
+            owned + self.deadlines.len() <= claims,
+            "only sessions without an owner have a deadline"
+        );
+        debug_assert!(self.persistent > 0 || self.subscriptions == 0);
+    }
+
+    pub(crate) fn logins(&self) -> &Logins {
+        &self.logins
+    }
+
+    /// Notes who is behind a claimed client id.
+    pub(crate) fn set_login(&mut self, client: &str, login: &Login) {
+        if let Some((client, claimed)) = self.claims.get_key_value(client) {
+            self.logins.set(client, login, claimed.owner().is_some());
+        }
+    }
+
+    pub(crate) fn forget_login(&mut self, client: &str) {
+        self.logins.remove(client);
+    }
+
+    /// Clients with a deadline at or before the clock, the oldest first.
+    pub(crate) fn due(&self, clock_ms: u64) -> impl Iterator<Item = &Arc<str>> {
+        self.deadlines.iter().take_while(move |(at, _)| *at <= clock_ms).map(|(_, c)| c)
+    }
+
+    /// Clients of one shard whose owner's epoch has ended.
+    pub(crate) fn ended<'a>(&'a self, shard: usize, nodes: &'a Nodes) -> impl Iterator<Item = &'a Arc<str>> {
+        self.claims.shard(shard).filter(|(_, c)| c.owner().is_some_and(|o| !nodes.is_up(o))).map(|(c, _)| c)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_claim_of_a_clean_session_is_small() {
+        assert!(size_of::<(Arc<str>, Claimed)>() <= 32);
+    }
+}

@@ -1,0 +1,354 @@
+//! Claims and releases of client ids, and expiry of sessions.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use super::presence::{Presence, UserPresence};
+use super::session::{LastClaim, NEVER, Session};
+use super::subscribe::SubscriptionHandler;
+use super::will::WillFate;
+use super::{Claimed, CleanClaim, Sessions};
+use crate::cluster::features::CLAIM_FOR_NOBODY_LEVEL;
+use crate::context::Context;
+use crate::queues::Queues;
+use crate::routing::Routing;
+use crate::routing::publish::PublishHandler;
+use crate::routing::shared::dispatch::Dispatcher;
+use crate::{
+    Claim, Claimant, Cluster, Conflict, Effect, Gone, Incarnation, LogIn, LogOff, Outcome, QueueSeq, Release,
+    Seen,
+};
+
+/// Applies claims and releases, and ends sessions.
+pub(crate) struct ClaimHandler<'a> {
+    pub cluster: &'a mut Cluster,
+    pub routing: &'a mut Routing,
+    pub sessions: &'a mut Sessions,
+    pub queues: &'a Queues,
+    pub seen: &'a mut Seen,
+    pub cx: &'a mut Context,
+}
+
+impl ClaimHandler<'_> {
+    /// `Command::Claim`.
+    pub(crate) fn claim(&mut self, claim: &Claim) -> Outcome {
+        let user = self.presence().user_of(&claim.client);
+        let outcome = self.take_over(claim, None);
+        self.sessions.forget_login(&claim.client);
+        self.tell_users(user);
+        outcome
+    }
+
+    /// `Command::LogIn`.
+    pub(crate) fn log_in(&mut self, log_in: &LogIn) -> Outcome {
+        let LogIn { claim, login, .. } = log_in;
+        let presence = self.presence();
+        let before = presence.user_of(&claim.client).filter(|before| !before.is_of(&login.user));
+        let users: SmallVec<[_; 2]> = before.into_iter().chain(presence.user(&login.user)).collect();
+        let outcome = self.admit(log_in);
+        self.tell_users(users);
+        outcome
+    }
+
+    /// Claims the client id, unless the log-in's policy protects a conflicting connection.
+    fn admit(&mut self, log_in: &LogIn) -> Outcome {
+        let LogIn { claim, login, policy } = log_in;
+        self.cluster.clock.set_date(login.at_ms);
+        let others: Vec<Arc<str>> = self.sessions.of_same_device(log_in).map(Arc::from).collect();
+        // A connection whose node has died conflicts with no other.
+        self.settle(&claim.client);
+        others.iter().for_each(|other| self.settle(other));
+        if policy.refuse {
+            if self.sessions.owner(&claim.client, &self.cluster.nodes).is_some() {
+                return Outcome::Occupied(Conflict::ClientId);
+            }
+            if others.iter().any(|other| self.sessions.owner(other, &self.cluster.nodes).is_some()) {
+                return Outcome::Occupied(Conflict::Device);
+            }
+        }
+        for other in others {
+            self.replace(&other);
+        }
+        let outcome = self.take_over(claim, Some(Conflict::ClientId));
+        self.sessions.set_login(&claim.client, login);
+        if let Some(message) = self.presence().connected(&claim.client, login, self.cx.epoch_id) {
+            self.publisher().publish(&message);
+        }
+        outcome
+    }
+
+    /// `Command::LogOff`.
+    pub(crate) fn log_off(&mut self, log_off: &LogOff) -> Outcome {
+        let LogOff { release, why, at_ms } = log_off;
+        let Release { client, incarnation, will, expiry_s, sent } = release;
+        let user = self.presence().user_of(client);
+        self.cluster.clock.set_date(*at_ms);
+        if self.sessions.get(client).is_some_and(|claimed| claimed.incarnation() == *incarnation) {
+            self.tell_gone(client, *why, self.cluster.clock_ms());
+        }
+        let outcome = self.release(client, *incarnation, *will, *expiry_s, *sent);
+        self.tell_users(user);
+        outcome
+    }
+
+    /// Ends a client's connection in favour of one with another client id. Its session stays.
+    fn replace(&mut self, client: &str) {
+        let Some((.., incarnation)) = self.sessions.owner(client, &self.cluster.nodes) else { return };
+        self.close_connection(client, Some(Conflict::Device));
+        self.tell_gone(client, Gone::TakenOver, self.cluster.clock_ms());
+        self.release(client, incarnation, WillFate::Fire, None, None);
+    }
+
+    /// Has the owner close the client's connection, if it has one.
+    fn close_connection(&mut self, client: &str, by: Option<Conflict>) {
+        if let Some((node, epoch, incarnation)) = self.sessions.owner(client, &self.cluster.nodes)
+            && let Some(client) = self.sessions.key(client).cloned()
+        {
+            self.cx.effects.push(Effect::TakenOver { client, node, epoch, incarnation, by });
+        }
+    }
+
+    /// `by`: what the connection that this one replaces is told.
+    fn take_over(&mut self, claim: &Claim, by: Option<Conflict>) -> Outcome {
+        let client = claim.client.as_ref();
+        self.settle(client);
+        // Only flows and operators claim client ids without a name.
+        let why = if by.is_some() { Gone::TakenOver } else { Gone::Server };
+        self.tell_gone(client, why, self.cluster.clock_ms());
+        self.supersede(client, claim.clean_start, by);
+
+        let incarnation = self.sessions.next_incarnation(self.cx);
+        if claim.claimant == Claimant::Nobody && self.cluster.feature_level >= CLAIM_FOR_NOBODY_LEVEL {
+            return Outcome::Claimed { incarnation, session_present: false };
+        }
+        let will = claim.will.clone().map(Arc::new);
+        self.cluster.nodes.claim_added(self.cx.epoch_id);
+        let (clock_ms, queue_limits) = (self.cluster.clock_ms(), self.cx.limits.queue);
+        let reserved_limits = self.cluster.reserved_limits(self.cx.limits.queue);
+        let owner = self.cx.epoch_id;
+        let resumed = self.update_owner(client, |session| {
+            // A client that has never connected does not expect a session [MQTT-3.2.2-4].
+            let session_present = session.last_claim != LastClaim::Never;
+            session.own(owner, incarnation, claim, will.clone());
+            session.queue.reserve(session.reserved_max(), &reserved_limits, clock_ms);
+            session.replay_answered();
+            (session.can_queue_retained(&queue_limits), session_present)
+        });
+        if let Some((has_room, session_present)) = resumed {
+            self.dispatcher().hand_out_to(client);
+            if has_room {
+                self.subscriptions().refill(client);
+            }
+            return Outcome::Claimed { incarnation, session_present };
+        }
+        let claimed = if claim.expiry_s == 0 {
+            Claimed::Clean(CleanClaim::new(incarnation, owner, will))
+        } else {
+            let mut session = Session::new();
+            session.own(owner, incarnation, claim, will);
+            Claimed::Persistent(Arc::new(session))
+        };
+        self.sessions.insert(Arc::clone(&claim.client), claimed);
+        Outcome::Claimed { incarnation, session_present: false }
+    }
+
+    /// Ends the ownership of the connection that the new one replaces, and the session unless it is resumed.
+    /// Afterwards there is either no claim or a session without owner and will.
+    fn supersede(&mut self, client: &str, clean_start: bool, by: Option<Conflict>) {
+        self.close_connection(client, by);
+        let Some(claimed) = self.sessions.get(client) else { return };
+        let owner = claimed.owner();
+        let Some(session) = claimed.session() else {
+            self.end(client);
+            return;
+        };
+        // A session with expiry 0 ends with its connection, whichever side closes it.
+        let ends_with_connection = owner.is_some() && session.expiry_s == 0;
+        if clean_start || ends_with_connection {
+            self.end(client);
+            return;
+        }
+        // The session is resumed: a will with a delay is cancelled [MQTT-3.1.3-9]; one without is due, since
+        // the old connection is closed.
+        let will = self.update_owner(client, |session| {
+            session.owner = None;
+            (session.expires_at_ms, session.will_at_ms) = (NEVER, NEVER);
+            session.will.take()
+        });
+        if let Some(owner) = owner {
+            self.cluster.nodes.claim_removed(owner);
+        }
+        if let Some(Some(will)) = will
+            && owner.is_some()
+            && will.delay_s == 0
+        {
+            self.publish_will(&will);
+        }
+    }
+
+    pub(crate) fn release(
+        &mut self,
+        client: &str,
+        incarnation: Incarnation,
+        fate: WillFate,
+        expiry_s: Option<u32>,
+        sent: Option<QueueSeq>,
+    ) -> Outcome {
+        let claimed = self.sessions.get(client).filter(|c| c.incarnation() == incarnation);
+        let Some(owner) = claimed.and_then(Claimed::owner) else { return Outcome::Stale };
+        if let Some(Claimed::Clean(_)) = claimed {
+            if let Some((_, Claimed::Clean(claim))) = self.sessions.remove(client) {
+                self.cluster.nodes.claim_removed(owner);
+                if let (WillFate::Fire, Some(will)) = (fate, claim.will()) {
+                    self.publish_will(will);
+                }
+            }
+            return Outcome::Ok;
+        }
+        let clock_ms = self.cluster.session_clock_ms();
+        self.update_owner(client, |session| {
+            if let Some(expiry_s) = expiry_s {
+                session.expiry_s = expiry_s;
+            }
+            if fate == WillFate::Discard {
+                session.will = None;
+            }
+            if let Some(sent) = sent {
+                session.queue.unreserve(sent);
+            }
+            session.disown(clock_ms);
+        });
+        self.cluster.nodes.claim_removed(owner);
+        self.dispatcher().give_back(client);
+        self.expire(client);
+        Outcome::Ok
+    }
+
+    /// Changes a session's owner, and updates it in the session's shared subscriptions.
+    fn update_owner<R>(&mut self, client: &str, change: impl FnOnce(&mut Session) -> R) -> Option<R> {
+        let result = self.sessions.update(client, change)?;
+        if let Some(session) = self.sessions.session(client) {
+            for filter in session.shared_filters() {
+                if let Some(group) = self.routing.index.group_mut(filter) {
+                    group.own(client, session.owner);
+                }
+            }
+        }
+        Some(result)
+    }
+
+    /// Does what is due for the client, if anything: its owner's epoch may have ended, its will may have to
+    /// fire, or its session may have expired.
+    pub(crate) fn sweep(&mut self, client: &str) {
+        let user = self.presence().user_of(client);
+        self.settle(client);
+        self.tell_users(user);
+    }
+
+    /// As [`Self::sweep`], but the caller tells what has changed of the client's user. If the owner's epoch has ended,
+    /// the connection ended at that moment.
+    fn settle(&mut self, client: &str) {
+        let Some(claimed) = self.sessions.get(client) else { return };
+        let Some(owner) = claimed.owner() else {
+            return self.expire(client);
+        };
+        if self.cluster.nodes.is_up(owner) {
+            return;
+        }
+        let is_clean = claimed.session().is_none();
+        let down_at_ms = self
+            .cluster
+            .nodes
+            .record(owner)
+            .and_then(|l| l.down_at_ms)
+            .unwrap_or(self.cluster.session_clock_ms());
+        self.tell_gone(client, Gone::NodeDown, down_at_ms.saturating_add(self.cluster.clock.outage_ms));
+        if is_clean {
+            self.end(client);
+            return;
+        }
+        self.update_owner(client, |session| session.disown(down_at_ms));
+        self.cluster.nodes.claim_removed(owner);
+        self.dispatcher().give_back(client);
+        self.expire(client);
+    }
+
+    /// Ends a session without owner, or fires its will, if that is due.
+    fn expire(&mut self, client: &str) {
+        let Some(session) = self.sessions.session(client).filter(|s| s.owner.is_none()) else { return };
+        if session.expires_at_ms <= self.cluster.session_clock_ms() {
+            self.seen.sessions_expired += u64::from(session.expiry_s > 0);
+            self.end(client);
+        } else if session.will_at_ms <= self.cluster.session_clock_ms() {
+            self.publish_due_will(client);
+        }
+    }
+
+    /// Ends the claim, and the session with all that belongs to it; its will, if it still has
+    /// one, fires now [MQTT-3.1.2-8].
+    fn end(&mut self, client: &str) {
+        let Some((client, claimed)) = self.sessions.remove(client) else { return };
+        if let Some(owner) = claimed.owner() {
+            self.cluster.nodes.claim_removed(owner);
+        }
+        let will = match claimed {
+            Claimed::Clean(claim) => claim.will().cloned(),
+            Claimed::Persistent(session) => {
+                for filter in session.subs.keys() {
+                    self.routing.unlink(filter, &client);
+                }
+                let will = session.will.clone();
+                if session.queue.has_reassignable() {
+                    let entries = Arc::unwrap_or_clone(session).queue.into_reassignable().collect();
+                    self.dispatcher().requeue(entries);
+                }
+                will
+            }
+        };
+        if let Some(will) = will {
+            self.publish_will(&will);
+        }
+    }
+
+    /// Reports that the client is about to lose its owner. `at_clock_ms`: when its connection ended, by the replicated
+    /// clock.
+    fn tell_gone(&mut self, client: &str, why: Gone, at_clock_ms: u64) {
+        let claimed = self.sessions.get(client).filter(|_| self.presence().is_enabled());
+        let Some((owner, incarnation)) = claimed.and_then(|c| Some((c.owner()?, c.incarnation()))) else {
+            return;
+        };
+        // Each event about a user needs a higher number than the one before.
+        self.sessions.last_incarnation += 1;
+        if let Some(message) = self.presence().gone(client, owner, incarnation, why, at_clock_ms) {
+            self.publisher().publish(&message);
+        }
+    }
+
+    /// Reports the users whose presence has changed since `before`.
+    fn tell_users(&mut self, before: impl IntoIterator<Item = UserPresence>) {
+        for before in before {
+            if let Some(message) = self.presence().user_changed(&before) {
+                self.publisher().publish(&message);
+            }
+        }
+    }
+
+    fn presence(&self) -> Presence<'_> {
+        Presence { cluster: self.cluster, routing: self.routing, sessions: self.sessions }
+    }
+
+    pub(super) fn publisher(&mut self) -> PublishHandler<'_> {
+        let Self { cluster, routing, sessions, queues, cx, .. } = self;
+        PublishHandler { cluster, routing, sessions, queues, cx }
+    }
+
+    fn subscriptions(&mut self) -> SubscriptionHandler<'_> {
+        let Self { cluster, routing, sessions, queues, cx, .. } = self;
+        SubscriptionHandler { cluster, routing, sessions, queues, cx }
+    }
+
+    fn dispatcher(&mut self) -> Dispatcher<'_> {
+        Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx)
+    }
+}

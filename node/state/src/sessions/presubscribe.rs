@@ -1,0 +1,194 @@
+//! Subscriptions that the server makes for clients.
+
+use std::sync::Arc;
+
+use mqtt::SubOptions;
+
+use super::session::{LastClaim, Session};
+use super::subscribe::SubscriptionHandler;
+use super::view::SessionsView;
+use super::{Claimed, Sessions};
+use crate::cluster::features::BOUNDED_FOLLOWING_LEVEL;
+use crate::context::Context;
+use crate::limits::{FOLLOWED_PER_STEP, FOLLOWED_SUBSCRIPTIONS_PER_STEP};
+use crate::queues::Queues;
+use crate::routing::Routing;
+use crate::{Cluster, Effect, Outcome, Subscription, Unchanged};
+
+/// Who made a subscription.
+///
+/// Stored subscriptions have no field for it, and their format stays as it is. Retain Handling needs two bits of its
+/// byte; this is in those above.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Maker {
+    /// The client, by SUBSCRIBE.
+    #[default]
+    Client,
+    /// The server, when the client connected.
+    Connect,
+    /// The server, because the client's user is a member of a group.
+    Group,
+    /// An operator. It stays like one that the client made.
+    Operator,
+}
+
+/// The bits of Retain Handling.
+const HANDLING: u8 = 0b11;
+const MAKER_SHIFT: u32 = 4;
+
+impl Maker {
+    pub fn of(options: SubOptions) -> Self {
+        match options.retain_handling >> MAKER_SHIFT {
+            1 => Self::Connect,
+            2 => Self::Group,
+            3 => Self::Operator,
+            _ => Self::Client,
+        }
+    }
+
+    /// The options, with their maker.
+    #[must_use]
+    pub fn sign(self, options: SubOptions) -> SubOptions {
+        let maker = match self {
+            Self::Client => 0,
+            Self::Connect => 1,
+            Self::Group => 2,
+            Self::Operator => 3,
+        };
+        SubOptions { retain_handling: retain_handling(options) | maker << MAKER_SHIFT, ..options }
+    }
+
+    /// As the HTTP API calls it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Connect => "connect",
+            Self::Group => "group",
+            Self::Operator => "api",
+        }
+    }
+
+    /// Whether the subscription ends at the next CONNECT unless the server makes it again.
+    pub fn is_renewed(self) -> bool {
+        matches!(self, Self::Connect | Self::Group)
+    }
+}
+
+/// The Retain Handling of a stored subscription.
+pub fn retain_handling(options: SubOptions) -> u8 {
+    options.retain_handling & HANDLING
+}
+
+impl SubscriptionHandler<'_> {
+    /// `Command::SubscribeClient`, after a sweep of the client. The owner of a clean session does it; see
+    /// [`Effect::Presubscribe`].
+    pub(crate) fn subscribe_client(
+        &mut self,
+        client: &Arc<str>,
+        subscriptions: &[Subscription],
+        expiry_s: Option<u32>,
+    ) -> Outcome {
+        let expiry_s = expiry_s.filter(|expiry_s| *expiry_s > 0);
+        match (self.sessions.get(client), expiry_s) {
+            (None, None) => return Outcome::Unchanged(Unchanged::NotFound),
+            (None, Some(expiry_s)) => {
+                let mut session = Session::new();
+                session.expiry_s = expiry_s;
+                session.disown(self.cluster.session_clock_ms());
+                self.sessions.insert(Arc::clone(client), Claimed::Persistent(Arc::new(session)));
+            }
+            (Some(Claimed::Clean(_)), _) => {
+                self.tell_owner(client, subscriptions.to_vec(), Vec::new());
+                return Outcome::Ok;
+            }
+            (Some(Claimed::Persistent(session)), Some(expiry_s))
+                if session.last_claim == LastClaim::Never =>
+            {
+                let clock_ms = self.cluster.session_clock_ms();
+                self.sessions.update(client, |session| {
+                    session.expiry_s = expiry_s;
+                    session.disown(clock_ms);
+                });
+            }
+            (Some(Claimed::Persistent(_)), _) => {}
+        }
+        match self.sessions.key(client).map(Arc::clone) {
+            Some(key) => Outcome::Subscribed { added: self.add_subscriptions(&key, subscriptions) },
+            None => Outcome::Stale,
+        }
+    }
+
+    /// `Command::UnsubscribeClient`, after a sweep of the client.
+    pub(crate) fn unsubscribe_client(&mut self, client: &str, filters: &[Box<str>]) -> Outcome {
+        match self.sessions.get(client) {
+            None => Outcome::Unchanged(Unchanged::NotFound),
+            Some(Claimed::Clean(_)) => {
+                self.tell_owner(client, Vec::new(), filters.to_vec());
+                Outcome::Ok
+            }
+            Some(Claimed::Persistent(_)) => {
+                Outcome::Unsubscribed { existed: self.remove_subscriptions(client, filters) }
+            }
+        }
+    }
+
+    /// Has the owner of a clean session change its subscriptions.
+    fn tell_owner(&mut self, client: &str, add: Vec<Subscription>, remove: Vec<Box<str>>) {
+        if let Some((node, epoch, incarnation)) = self.sessions.owner(client, &self.cluster.nodes)
+            && let Some(client) = self.sessions.key(client).cloned()
+        {
+            self.cx.effects.push(Effect::Presubscribe { client, node, epoch, incarnation, add, remove });
+        }
+    }
+
+    /// Returns how many subscriptions were looked at or changed.
+    fn follow_groups_of(&mut self, user: &str, client: &str, device: &str) -> usize {
+        let Some((key, claimed)) = self.sessions.claims().get_key_value(client) else { return 0 };
+        let (key, is_clean) = (Arc::clone(key), matches!(claimed, Claimed::Clean(_)));
+        if let Some((node, epoch, incarnation)) = self.sessions.owner(client, &self.cluster.nodes) {
+            self.cx.effects.push(Effect::FollowGroups { client: key.clone(), node, epoch, incarnation });
+        }
+        if is_clean {
+            return 0;
+        }
+        let wanted = self.cluster.group_subscriptions(user, client, device, |_, _| {});
+        let count = wanted.len();
+        let sessions = SessionsView { cluster: self.cluster, sessions: self.sessions };
+        let (add, remove) = sessions.subscriptions_due(client, wanted, |maker| maker == Maker::Group);
+        if !remove.is_empty() {
+            self.remove_subscriptions(&key, &remove);
+        }
+        if !add.is_empty() {
+            self.add_subscriptions(&key, &add);
+        }
+        count + remove.len()
+    }
+}
+
+/// Gives clients the subscriptions of their groups where these have changed: a bounded number of clients and of
+/// subscriptions.
+pub(crate) fn follow_groups(
+    cluster: &mut Cluster,
+    routing: &mut Routing,
+    sessions: &mut Sessions,
+    queues: &Queues,
+    cx: &mut Context,
+) {
+    let is_bounded = cluster.feature_level >= BOUNDED_FOLLOWING_LEVEL;
+    let mut subscriptions = 0;
+    // A user without clients is work too.
+    for _ in 0..FOLLOWED_PER_STEP {
+        if is_bounded && subscriptions >= FOLLOWED_SUBSCRIPTIONS_PER_STEP {
+            return;
+        }
+        let Some((user, from)) = cluster.next_user_behind() else { return };
+        let (client, next) = sessions.logins().page(&user, &from, 1);
+        for (client, device) in &client {
+            let mut handler = SubscriptionHandler { cluster, routing, sessions, queues, cx };
+            subscriptions += handler.follow_groups_of(&user, client, device);
+        }
+        if let Some(next) = next {
+            cluster.settings.groups.resume_at(user, next);
+        }
+    }
+}

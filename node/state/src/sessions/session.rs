@@ -1,0 +1,245 @@
+//! One persistent session.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use mqtt::Message;
+use serde::{Deserialize, Serialize};
+
+use super::will::Will;
+use crate::cluster::nodes::EpochId;
+use crate::limits::{QueueLimits, RESERVE_AHEAD, RESERVED_MAX, SHARED_AHEAD};
+use crate::queues::{Entry, Queue, Queues};
+use crate::routing::retained::Retained;
+use crate::routing::subscribers::Sub;
+use crate::{Claim, Claimant, Incarnation, Replay, Replayed, Replays};
+
+/// A moment that never comes.
+pub(crate) const NEVER: u64 = u64::MAX;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Session {
+    pub last_claim: LastClaim,
+    /// The epoch that has the connection; it may have ended and not been swept yet.
+    pub owner: Option<EpochId>,
+    /// Session Expiry Interval, seconds; `u32::MAX`: never.
+    pub expiry_s: u32,
+    pub receive_maximum: u16,
+    /// Without an owner: when the session ends, by the session clock.
+    pub expires_at_ms: u64,
+    /// With an owner: the connection's will. Without: one that waits for `will_at_ms`.
+    pub will: Option<Arc<Will>>,
+    /// Without an owner: when the will fires, by the session clock.
+    pub will_at_ms: u64,
+    pub subs: BTreeMap<Box<str>, Sub>,
+    pub queue: Queue,
+    /// Retained messages that are still to be queued.
+    pub replaying: Option<Box<Replaying>>,
+    /// Packet ids of the client's own QoS 2 publishes whose PUBREL has not arrived.
+    pub received: BTreeSet<u16>,
+}
+
+/// The most recent claim of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LastClaim {
+    /// An operator prepared the session for a client that has never connected.
+    Never,
+    Incarnation(NonZeroU64),
+}
+
+/// Claims count from 1. Snapshots, commands and listings have 0 for [`LastClaim::Never`].
+impl From<Incarnation> for LastClaim {
+    fn from(incarnation: Incarnation) -> Self {
+        NonZeroU64::new(incarnation).map_or(Self::Never, Self::Incarnation)
+    }
+}
+
+/// Retained messages on their way into a session's queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Replaying {
+    pub replays: Replays,
+    /// The owner was asked for a `Command::Replay` that has not arrived.
+    pub asked: bool,
+}
+
+impl Session {
+    /// A session that no client has claimed yet.
+    pub(crate) fn new() -> Self {
+        Self {
+            last_claim: LastClaim::Never,
+            owner: None,
+            expiry_s: 0,
+            receive_maximum: 1,
+            expires_at_ms: NEVER,
+            will: None,
+            will_at_ms: NEVER,
+            subs: BTreeMap::new(),
+            queue: Queue::default(),
+            replaying: None,
+            received: BTreeSet::new(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        match self.last_claim {
+            LastClaim::Never => 0,
+            LastClaim::Incarnation(incarnation) => incarnation.get(),
+        }
+    }
+
+    /// Gives the session to the claiming connection.
+    pub(crate) fn own(
+        &mut self,
+        owner: EpochId,
+        incarnation: Incarnation,
+        claim: &Claim,
+        will: Option<Arc<Will>>,
+    ) {
+        debug_assert!(self.owner.is_none() && self.will.is_none(), "the previous owner was superseded");
+        debug_assert!(incarnation > self.incarnation(), "incarnations grow");
+        self.last_claim = incarnation.into();
+        self.owner = Some(owner);
+        self.expiry_s = claim.expiry_s;
+        self.receive_maximum = match claim.claimant {
+            Claimant::Client { receive_maximum } => receive_maximum.get(),
+            // Only below `CLAIM_FOR_NOBODY_LEVEL`.
+            Claimant::Nobody => 1,
+        };
+        (self.expires_at_ms, self.will_at_ms) = (NEVER, NEVER);
+        self.will = will;
+        self.queue.claimed();
+    }
+
+    /// The connection ended at `at_ms`: the session's expiry interval and the delay of its will begin. The
+    /// will fires after its delay or when the session ends, whichever comes first [MQTT-3.1.3.2.2].
+    pub(crate) fn disown(&mut self, at_ms: u64) {
+        self.owner = None;
+        self.expires_at_ms = after(at_ms, self.expiry_s);
+        self.will_at_ms = match &self.will {
+            Some(will) => at_ms.saturating_add(u64::from(will.delay_s) * 1000).min(self.expires_at_ms),
+            None => NEVER,
+        };
+    }
+
+    /// Postpones what is due without an owner.
+    pub(crate) fn postpone(&mut self, by_ms: u64) {
+        // `NEVER` stays as it is.
+        self.expires_at_ms = self.expires_at_ms.saturating_add(by_ms);
+        self.will_at_ms = self.will_at_ms.saturating_add(by_ms);
+    }
+
+    /// When a session without an owner expires or its will fires, whichever comes first.
+    pub(crate) fn deadline_ms(&self) -> Option<u64> {
+        let at = self.expires_at_ms.min(self.will_at_ms);
+        (self.owner.is_none() && at != NEVER).then_some(at)
+    }
+
+    /// Whether there are retained messages to queue, and room for them.
+    pub(crate) fn can_queue_retained(&self, limits: &QueueLimits) -> bool {
+        self.replaying.is_some() && self.queue.has_room_for_retained(limits)
+    }
+
+    /// Replaces the filter's replay: `None` ends it.
+    pub(crate) fn set_replay(&mut self, filter: &str, replay: Option<Replay>) {
+        if replay.is_some() || self.replaying.is_some() {
+            let replaying = self.replaying.get_or_insert_default();
+            replaying.replays.set(filter, replay);
+            if replaying.replays.is_empty() {
+                self.replaying = None;
+            }
+        }
+    }
+
+    /// The `Command::Replay` that the owner was asked for has arrived, or there is a new owner to ask.
+    pub(crate) fn replay_answered(&mut self) {
+        if let Some(replaying) = &mut self.replaying {
+            replaying.asked = false;
+        }
+    }
+
+    /// Queues retained messages of the session's replays while the queue has room and `visits` last.
+    pub(crate) fn queue_retained(
+        &mut self,
+        retained: &Retained,
+        client: &str,
+        queues: &Queues,
+        limits: &QueueLimits,
+        clock_ms: u64,
+        visits: &mut usize,
+    ) {
+        let Self { replaying: Some(replaying), queue, .. } = self else { return };
+        let replays = &mut replaying.replays;
+        retained.resume(replays, client, clock_ms, visits, &mut |replayed| {
+            let has_room = queue.has_room_for_retained(limits);
+            if has_room {
+                queue.append(entry(replayed, queues));
+            }
+            has_room
+        });
+        if replays.is_empty() {
+            self.replaying = None;
+        }
+    }
+
+    /// Queues the first message of a subscription to a topic of presence.
+    pub(crate) fn queue_present(
+        &mut self,
+        present: Replayed<'_>,
+        queues: &Queues,
+        limits: &QueueLimits,
+        clock_ms: u64,
+    ) {
+        self.queue.push(entry(present, queues), limits, clock_ms);
+    }
+
+    /// Queues a topic's retained message early if a replay still has to send it, before a newer message of
+    /// that topic is queued. (A newer one with RETAIN has replaced it.)
+    pub(crate) fn queue_retained_of(
+        &mut self,
+        newer: &Message,
+        retained: &Retained,
+        client: &str,
+        queues: &Queues,
+        limits: &QueueLimits,
+        clock_ms: u64,
+    ) {
+        let Self { replaying: Some(replaying), queue, .. } = self else { return };
+        if newer.retain {
+            return;
+        }
+        retained.catch_up(&mut replaying.replays, &newer.topic, client, clock_ms, &mut |replayed| {
+            queue.accepts(replayed.message.size_bytes(), limits, clock_ms)
+                && queue.push(entry(replayed, queues), limits, clock_ms)
+        });
+    }
+
+    /// Whether the client has room for a message of a shared subscription that any member may get.
+    pub(crate) fn has_credit(&self) -> bool {
+        self.queue.len() < usize::from(self.receive_maximum) + SHARED_AHEAD
+    }
+
+    /// The filters of its shared subscriptions.
+    pub(crate) fn shared_filters(&self) -> impl Iterator<Item = &str> {
+        // '0' follows '/'.
+        let bounds = (Bound::Included("$share/"), Bound::Excluded("$share0"));
+        self.subs.range::<str, _>(bounds).map(|(filter, _)| &**filter)
+    }
+
+    /// How many deliveries may have a position: the client's own window and some beyond it.
+    pub(crate) fn reserved_max(&self) -> usize {
+        (usize::from(self.receive_maximum) + RESERVE_AHEAD).min(RESERVED_MAX)
+    }
+}
+
+fn entry(replayed: Replayed<'_>, queues: &Queues) -> Entry {
+    let ids = std::iter::once(replayed.subscription_id).filter(|id| *id != 0).collect();
+    Entry::new(queues.store(replayed.message), replayed.qos, true, ids)
+}
+
+/// `at_ms` plus an expiry interval in seconds.
+pub(crate) fn after(at_ms: u64, expiry_s: u32) -> u64 {
+    if expiry_s == u32::MAX { NEVER } else { at_ms.saturating_add(u64::from(expiry_s) * 1000) }
+}

@@ -1,0 +1,247 @@
+//! Subscriptions and acknowledgements of persistent sessions.
+
+use std::sync::Arc;
+
+use mqtt::Message;
+
+use super::Sessions;
+use super::presence::Presence;
+use super::session::Session;
+use crate::context::Context;
+use crate::limits::REPLAY_VISITS_MAX;
+use crate::queues::Queues;
+use crate::routing::Routing;
+use crate::routing::retained::replay::Scope;
+use crate::routing::shared::dispatch::Dispatcher;
+use crate::routing::subscribers::Sub;
+use crate::{Added, Cluster, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq, Replay, Subscription};
+
+/// Applies the commands that change what a persistent session's queue receives.
+pub(crate) struct SubscriptionHandler<'a> {
+    pub cluster: &'a Cluster,
+    pub routing: &'a mut Routing,
+    pub sessions: &'a mut Sessions,
+    pub queues: &'a Queues,
+    pub cx: &'a mut Context,
+}
+
+impl SubscriptionHandler<'_> {
+    pub(crate) fn subscribe(
+        &mut self,
+        client: &str,
+        incarnation: Incarnation,
+        subscriptions: &[Subscription],
+    ) -> Outcome {
+        let Some(key) = self.sessions.key(client).map(Arc::clone) else { return Outcome::Stale };
+        if self.sessions.current(client, incarnation).is_none() {
+            return Outcome::Stale;
+        }
+        Outcome::Subscribed { added: self.add_subscriptions(&key, subscriptions) }
+    }
+
+    /// Adds subscriptions to a persistent session, regardless of its owner.
+    pub(crate) fn add_subscriptions(&mut self, key: &Arc<str>, subscriptions: &[Subscription]) -> Vec<Added> {
+        let client = &**key;
+        let Some(session) = self.sessions.session_mut(client) else { return Vec::new() };
+        let most = self.cx.limits.subscriptions_per_client as usize;
+        // A subscription to the same filter replaces the earlier one [MQTT-3.8.4-3], even at the limit.
+        let before = session.subs.len();
+        let added: Vec<Added> = subscriptions
+            .iter()
+            .map(|s| {
+                if let Some(old) = session.subs.get_mut(&s.filter) {
+                    *old = sub_of(s);
+                    Added::Replaced
+                } else if session.subs.len() >= most {
+                    Added::Refused
+                } else {
+                    session.subs.insert(s.filter.clone(), sub_of(s));
+                    Added::New
+                }
+            })
+            .collect();
+        let after = session.subs.len();
+        self.sessions.note_subscriptions(before, after);
+        let mut visits = REPLAY_VISITS_MAX;
+        for (subscription, added) in subscriptions.iter().zip(&added).filter(|(_, a)| **a != Added::Refused) {
+            let owner = self.sessions.session(client).and_then(|session| session.owner);
+            self.routing.link(&subscription.filter, key, sub_of(subscription), owner);
+            self.begin_replay(key, subscription, *added == Added::New);
+            self.queue_retained(key, &mut visits);
+        }
+        self.dispatcher().hand_out_to(client);
+        self.sessions.wake(client, self.cluster, self.cx);
+        self.ask_for_replay(client);
+        added
+    }
+
+    /// Starts sending a subscription its retained messages [MQTT-3.3.1-9 to MQTT-3.3.1-11]: those at QoS 1
+    /// and 2 are queued, the owner sends those at QoS 0. Shared subscriptions get none. If this subscription
+    /// gets none, the replay of an earlier one to the same filter continues.
+    fn begin_replay(&mut self, client: &Arc<str>, subscription: &Subscription, is_new: bool) {
+        let (filter, sub) = (&subscription.filter, sub_of(subscription));
+        if !sub.wants_retained(filter, is_new) {
+            return;
+        }
+        let presence = Presence { cluster: self.cluster, routing: self.routing, sessions: self.sessions };
+        if let Some(present) = presence.current(filter) {
+            return self.begin_with_presence(client, filter, sub, &present, is_new);
+        }
+        let retained = &self.routing.retained;
+        let Some(session) = self.sessions.session_mut(client) else { return };
+        let queued = sub.is_durable().then(|| retained.replay(filter, sub, Scope::Queued)).flatten();
+        session.set_replay(filter, queued);
+        let unqueued = retained.replay(filter, sub, Scope::Unqueued);
+        if unqueued.is_some() || !is_new {
+            self.replay_at_owner(client, filter, unqueued);
+        }
+    }
+
+    /// The first message of a subscription to a topic of presence: what is true now.
+    fn begin_with_presence(
+        &mut self,
+        client: &Arc<str>,
+        filter: &str,
+        sub: Sub,
+        present: &Arc<Message>,
+        is_new: bool,
+    ) {
+        let Self { cluster, sessions, queues, cx, .. } = self;
+        let Some(session) = sessions.session_mut(client) else { return };
+        let unqueued = if sub.is_durable() {
+            session.queue_present(sub.replayed(present), queues, &cx.limits.queue, cluster.clock_ms());
+            None
+        } else {
+            Some(Replay::of_presence(sub))
+        };
+        if unqueued.is_some() || !is_new {
+            self.replay_at_owner(client, filter, unqueued);
+        }
+    }
+
+    fn replay_at_owner(&mut self, client: &str, filter: &str, replay: Option<Replay>) {
+        let Some(session) = self.sessions.session(client) else { return };
+        if let Some((node, epoch)) = session.owner.and_then(|owner| self.cluster.nodes.up(owner))
+            && let Some(client) = self.sessions.key(client)
+        {
+            let (client, incarnation) = (Arc::clone(client), session.incarnation());
+            self.cx.effects.push(Effect::Replay {
+                client,
+                node,
+                epoch,
+                incarnation,
+                filter: filter.into(),
+                replay,
+            });
+        }
+    }
+
+    /// Queues retained messages of the session's replays; see [`Session::queue_retained`].
+    fn queue_retained(&mut self, client: &str, visits: &mut usize) {
+        let Self { cluster, routing, sessions, queues, cx } = self;
+        let limits = &cx.limits.queue;
+        if sessions.session(client).is_some_and(|session| session.can_queue_retained(limits))
+            && let Some(session) = sessions.session_mut(client)
+        {
+            session.queue_retained(&routing.retained, client, queues, limits, cluster.clock_ms(), visits);
+        }
+    }
+
+    /// If the queue still has room for retained messages, asks the owner for a command that queues more.
+    pub(crate) fn ask_for_replay(&mut self, client: &str) {
+        let limits = &self.cx.limits.queue;
+        let waits =
+            |s: &Session| s.can_queue_retained(limits) && s.replaying.as_ref().is_some_and(|r| !r.asked);
+        let Some(session) = self.sessions.session(client).filter(|s| waits(s)) else { return };
+        let Some((node, epoch)) = session.owner.and_then(|owner| self.cluster.nodes.up(owner)) else {
+            return;
+        };
+        let Some(key) = self.sessions.key(client).map(Arc::clone) else { return };
+        let Some(session) = self.sessions.session_mut(client) else { return };
+        if let Some(replaying) = &mut session.replaying {
+            replaying.asked = true;
+        }
+        self.cx.effects.push(Effect::ReplayNext {
+            client: key,
+            node,
+            epoch,
+            incarnation: session.incarnation(),
+        });
+    }
+
+    /// `Command::Replay`.
+    pub(crate) fn replay_next(&mut self, client: &str, incarnation: Incarnation) -> Outcome {
+        let Some(session) = self.sessions.current_mut(client, incarnation) else { return Outcome::Stale };
+        session.replay_answered();
+        self.refill(client);
+        Outcome::Ok
+    }
+
+    /// Called when the session's queue may have room again.
+    pub(crate) fn refill(&mut self, client: &str) {
+        let mut visits = REPLAY_VISITS_MAX;
+        self.queue_retained(client, &mut visits);
+        self.sessions.wake(client, self.cluster, self.cx);
+        self.ask_for_replay(client);
+    }
+
+    pub(crate) fn unsubscribe(
+        &mut self,
+        client: &str,
+        incarnation: Incarnation,
+        filters: &[Box<str>],
+    ) -> Outcome {
+        if self.sessions.current(client, incarnation).is_none() {
+            return Outcome::Stale;
+        }
+        Outcome::Unsubscribed { existed: self.remove_subscriptions(client, filters) }
+    }
+
+    /// Removes subscriptions of a persistent session, regardless of its owner. Returns which existed.
+    pub(crate) fn remove_subscriptions(&mut self, client: &str, filters: &[Box<str>]) -> Vec<bool> {
+        let Some(session) = self.sessions.session_mut(client) else { return vec![false; filters.len()] };
+        let before = session.subs.len();
+        let existed: Vec<bool> = filters.iter().map(|f| session.subs.remove(f).is_some()).collect();
+        filters.iter().for_each(|filter| session.set_replay(filter, None));
+        let after = session.subs.len();
+        self.sessions.note_subscriptions(before, after);
+        for (filter, _) in filters.iter().zip(&existed).filter(|(_, existed)| **existed) {
+            self.routing.unlink(filter, client);
+            self.replay_at_owner(client, filter, None);
+        }
+        existed
+    }
+
+    pub(crate) fn progress(
+        &mut self,
+        client: &str,
+        incarnation: Incarnation,
+        steps: &[(QueueSeq, DeliveryStep)],
+    ) -> Outcome {
+        let Some(session) = self.sessions.current_mut(client, incarnation) else { return Outcome::Stale };
+        let mut refused = Vec::new();
+        for (seq, step) in steps {
+            let over = session.queue.progress(*seq, *step);
+            refused.extend(over.filter(|_| *step == DeliveryStep::Refused));
+        }
+        let replays = session.replaying.is_some();
+        for entry in refused {
+            self.dispatcher().reassign_refused(entry, client);
+        }
+        self.dispatcher().hand_out_to(client);
+        if replays {
+            self.refill(client);
+        } else {
+            self.sessions.wake(client, self.cluster, self.cx);
+        }
+        Outcome::Ok
+    }
+
+    fn dispatcher(&mut self) -> Dispatcher<'_> {
+        Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx)
+    }
+}
+
+fn sub_of(subscription: &Subscription) -> Sub {
+    Sub { options: subscription.options, id: subscription.id }
+}

@@ -1,0 +1,194 @@
+//! Queries of client ids and sessions.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use mqtt::topic::{is_servers, matches, parse_share};
+
+use super::logins::{ClientOfUser, Login};
+use super::presubscribe::Maker;
+use super::{Claimed, Sessions};
+use crate::routing::subscribers::Sub;
+use crate::{Cluster, Epoch, Incarnation, Listed, LogIn, NodeId, QueueSeq, StoredPage, Subscription};
+
+/// A client id with details for operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientInfo {
+    pub client: Arc<str>,
+    pub incarnation: Incarnation,
+    /// Where it is connected, if it is.
+    pub owner: Option<(NodeId, Epoch)>,
+    pub persistent: bool,
+    /// Session Expiry Interval, seconds; `u32::MAX`: never.
+    pub expiry_s: u32,
+    /// Clock at which the disconnected session ends; `None`: connected, or never.
+    pub expires_at_ms: Option<u64>,
+    /// Of a persistent session; only the owner's node knows those of a clean one.
+    pub subscriptions: usize,
+    /// Incomplete deliveries, those in flight included.
+    pub queued: usize,
+    pub queued_bytes: usize,
+    /// Messages lost to the queue's limits.
+    pub dropped: u64,
+}
+
+/// Read access to client ids and sessions.
+#[derive(Clone, Copy)]
+pub struct SessionsView<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) sessions: &'a Sessions,
+}
+
+impl<'a> SessionsView<'a> {
+    /// No claim so far has a higher incarnation, and every later one has.
+    pub fn last_incarnation(self) -> Incarnation {
+        self.sessions.last_incarnation
+    }
+
+    /// The live node of a connection with a will that this log-in would displace.
+    pub fn node_of_displaced_will(self, log_in: &LogIn) -> Option<NodeId> {
+        let mut with_will = self.sessions.displaced(log_in).filter(|old| old.has_will());
+        with_will.find_map(|old| self.cluster.nodes.up(old.owner()?)).map(|(node, _)| node)
+    }
+
+    /// The live owner of a client id.
+    pub fn owner(self, client: &str) -> Option<(NodeId, Epoch, Incarnation)> {
+        self.sessions.owner(client, &self.cluster.nodes)
+    }
+
+    /// Whether a connection leaves neither a session nor a will when it ends.
+    pub fn leaves_nothing(self, client: &str, incarnation: Incarnation) -> bool {
+        match self.sessions.get(client) {
+            Some(Claimed::Clean(claim)) => claim.incarnation() == incarnation && claim.will().is_none(),
+            _ => false,
+        }
+    }
+
+    /// Who is behind a client id, connected or not; `None`: it has no user.
+    pub fn login(self, client: &str) -> Option<Login> {
+        self.sessions.logins().get(client)
+    }
+
+    /// The clients of a user, those that are connected first. Each has a session or a connection.
+    pub fn clients_of_user(self, user: &str) -> impl Iterator<Item = ClientOfUser<'a>> {
+        self.sessions.logins().of(user)
+    }
+
+    /// Whether the user has a connection, and from which kinds of devices.
+    pub fn online_devices(self, user: &str) -> Option<Vec<&'a str>> {
+        let logins = self.sessions.logins();
+        logins.is_online(user).then(|| logins.devices(user))
+    }
+
+    /// The state's own copy of a claimed client id, for sharing it.
+    pub fn client_id(self, client: &str) -> Option<&'a Arc<str>> {
+        self.sessions.key(client)
+    }
+
+    /// Up to `max` deliveries of a persistent session from position `from` on, only those reserved for
+    /// sending. Empty if the incarnation is not the current one.
+    pub fn stored(self, client: &str, incarnation: Incarnation, from: QueueSeq, max: usize) -> StoredPage {
+        match self.sessions.current(client, incarnation) {
+            Some(session) => session.queue.page(from, max, self.cluster.clock_ms()),
+            None => StoredPage { next: from, ..StoredPage::default() },
+        }
+    }
+
+    /// Position of the oldest incomplete delivery of a persistent session, or of the next one.
+    pub fn queue_head(self, client: &str) -> Option<QueueSeq> {
+        Some(self.sessions.session(client)?.queue.head())
+    }
+
+    /// Whether the client's QoS 2 message with this packet id was published and its PUBREL has not arrived.
+    /// False if the incarnation is not the current one.
+    pub fn has_received(self, client: &str, incarnation: Incarnation, packet_id: u16) -> bool {
+        self.sessions.current(client, incarnation).is_some_and(|s| s.received.contains(&packet_id))
+    }
+
+    /// The owner may send positions below this one.
+    pub fn sent_upto(self, client: &str) -> Option<QueueSeq> {
+        Some(self.sessions.session(client)?.queue.sent_upto())
+    }
+
+    pub fn client(self, client: &str) -> Option<ClientInfo> {
+        let (client, claimed) = self.sessions.claims().get_key_value(client)?;
+        Some(self.info(client, claimed))
+    }
+
+    /// Up to `limit` clients that follow `after` in a fixed order (not that of the ids).
+    pub fn clients(self, after: Option<&str>, limit: usize) -> Vec<ClientInfo> {
+        let page = self.sessions.claims().page(after, limit);
+        page.into_iter().map(|(client, claimed)| self.info(client, claimed)).collect()
+    }
+
+    fn info(self, client: &Arc<str>, claimed: &Claimed) -> ClientInfo {
+        let owner = claimed.owner().and_then(|epoch_id| self.cluster.nodes.up(epoch_id));
+        Listed::new(client, claimed, owner).info()
+    }
+
+    /// Whether a persistent session has a subscription to exactly this filter.
+    pub fn is_subscribed(self, client: &str, filter: &str) -> bool {
+        self.sessions.session(client).is_some_and(|session| session.subs.contains_key(filter))
+    }
+
+    /// How many shared subscriptions a persistent session has; it counts up to `max`.
+    pub fn shared_subscriptions(self, client: &str, max: usize) -> usize {
+        self.sessions.session(client).map_or(0, |session| session.shared_filters().take(max).count())
+    }
+
+    /// The subscriptions of a persistent session, ordered by filter.
+    pub fn subscriptions(self, client: &str) -> Vec<Subscription> {
+        let subs = self.sessions.session(client).into_iter().flat_map(|s| &s.subs);
+        subs.map(|(filter, sub)| sub.with_filter(filter)).collect()
+    }
+
+    /// The subscriptions of a persistent session to `$SYS` topics.
+    pub fn server_subscriptions(self, client: &str) -> Vec<Subscription> {
+        // '0' follows '/'.
+        let bounds = (Bound::Included("$SYS"), Bound::Excluded("$SYS0"));
+        let subs = self.sessions.session(client).into_iter().flat_map(|s| s.subs.range::<str, _>(bounds));
+        subs.filter(|(filter, _)| is_servers(filter)).map(|(filter, sub)| sub.with_filter(filter)).collect()
+    }
+
+    /// Who made the subscription of a persistent session to exactly this filter.
+    pub fn subscription_maker(self, client: &str, filter: &str) -> Option<Maker> {
+        Some(Maker::of(self.sessions.session(client)?.subs.get(filter)?.options))
+    }
+
+    /// Whether `topic` matches a subscription of a persistent session that one of `makers` has made.
+    pub fn has_matching_subscription(
+        self,
+        client: &str,
+        topic: &str,
+        makers: impl Fn(Maker) -> bool,
+    ) -> bool {
+        let Some(session) = self.sessions.session(client) else { return false };
+        let counts = |sub: &Sub| makers(Maker::of(sub.options));
+        let is_match =
+            |filter: &str| matches(parse_share(filter).map_or(filter, |(_, filter)| filter), topic);
+        session.subs.get(topic).is_some_and(counts)
+            || session.subs.iter().any(|(filter, sub)| counts(sub) && is_match(filter))
+    }
+
+    /// What a persistent session lacks of the subscriptions that the server wants it to have, and the filters of those
+    /// that it no longer wants. Of what there is, only what such `makers` made is changed.
+    pub fn subscriptions_due(
+        self,
+        client: &str,
+        wanted: Vec<Subscription>,
+        makers: impl Fn(Maker) -> bool,
+    ) -> (Vec<Subscription>, Vec<Box<str>>) {
+        let Some(session) = self.sessions.session(client) else { return (wanted, Vec::new()) };
+        let made = session.subs.iter().filter(|(_, sub)| makers(Maker::of(sub.options)));
+        // Groups can make thousands for each of very many clients.
+        let filters: BTreeSet<&str> = wanted.iter().map(|wanted| &*wanted.filter).collect();
+        let unwanted = made.filter(|(filter, _)| !filters.contains(&***filter));
+        let unwanted = unwanted.map(|(filter, _)| filter.clone()).collect();
+        let lacks = |wanted: &Subscription| match session.subs.get(&wanted.filter) {
+            Some(sub) => makers(Maker::of(sub.options)) && sub.options != wanted.options,
+            None => true,
+        };
+        (wanted.into_iter().filter(lacks).collect(), unwanted)
+    }
+}

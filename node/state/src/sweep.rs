@@ -1,0 +1,82 @@
+//! Finds what the leader has to sweep: due wills, expired sessions, and the claims and routes of ended epochs.
+
+use std::sync::Arc;
+
+use crate::State;
+use crate::cow::CowMap;
+use crate::limits::DUE_VISITS_MAX;
+
+/// What a [`crate::Command::Sweep`] should name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Due {
+    pub clients: Vec<Arc<str>>,
+    pub routes: Vec<Box<str>>,
+    /// The search was cut short: there may be more.
+    pub more: bool,
+}
+
+impl Due {
+    pub fn is_empty(&self) -> bool {
+        self.clients.is_empty() && self.routes.is_empty()
+    }
+}
+
+/// Where the search for claims and routes of ended epochs continues; it may start anywhere.
+#[derive(Clone, Debug, Default)]
+pub struct SweepCursor {
+    claims: usize,
+    routes: usize,
+}
+
+impl State {
+    /// What the leader should sweep now: up to `max` clients whose will or expiry was due when the clock
+    /// showed `until_ms`, or whose owner's epoch has ended, and up to `max` filters with routes of ended
+    /// epochs. One call looks at a bounded part, and the cursor remembers where to continue: calls until
+    /// nothing is due cover everything.
+    pub fn due(&self, until_ms: u64, cursor: &mut SweepCursor, max: usize) -> Due {
+        let mut due = Due::default();
+        due.clients.extend(self.sessions.due(until_ms).take(max).cloned());
+        due.more = due.clients.len() == max;
+        let (claims, routes) = self.cluster.nodes.unswept();
+        if claims {
+            let room = max - due.clients.len();
+            let sizes = |s| self.sessions.claims().shard_len(s);
+            let found = |s| self.sessions.ended(s, &self.cluster.nodes).cloned();
+            due.more |= !search(&mut cursor.claims, room, sizes, found, &mut due.clients);
+        }
+        if routes {
+            let sizes = |s| self.routing.routes.table().shard_len(s);
+            let found = |s| self.routing.routes.ended(s, &self.cluster.nodes).map(|f| Box::from(f.as_ref()));
+            due.more |= !search(&mut cursor.routes, max, sizes, found, &mut due.routes);
+        }
+        due
+    }
+}
+
+/// Collects up to `room` items, shard by shard from `at` on, at most once around. Returns false if it stopped
+/// early. A shard that it did not finish is searched again next time: the items found in it will be gone by
+/// then.
+fn search<T, I: Iterator<Item = T>>(
+    at: &mut usize,
+    room: usize,
+    size: impl Fn(usize) -> usize,
+    find: impl Fn(usize) -> I,
+    found: &mut Vec<T>,
+) -> bool {
+    let (mut left, mut visited) = (room, 0);
+    for _ in 0..CowMap::<()>::shards() {
+        let before = found.len();
+        found.extend(find(*at).take(left));
+        left -= found.len() - before;
+        visited += size(*at);
+        if left == 0 || visited > DUE_VISITS_MAX {
+            // With no room left, this shard may have more.
+            if left > 0 {
+                *at = (*at + 1) % CowMap::<()>::shards();
+            }
+            return false;
+        }
+        *at = (*at + 1) % CowMap::<()>::shards();
+    }
+    true
+}
