@@ -95,7 +95,8 @@ impl Machine {
 
     pub fn has_lease(&self) -> bool {
         let member = self.member();
-        member.is_some_and(|member| simulated::with_clock(&self.clock, || member.broker.may_acknowledge()))
+        member
+            .is_some_and(|member| simulated::with_clock(&self.clock, || member.broker.node.may_acknowledge()))
     }
 
     /// Switches the machine on. Runs on its host in the simulated network.
@@ -223,7 +224,7 @@ impl Machine {
             }
         }
         member.start_epoch();
-        member.broker.begun().await;
+        member.broker.node.epoch_begun().await;
         member.feature_level_agreed().await;
         if self.runs_flow {
             tokio::spawn(flow::run(member.broker.clone(), history));

@@ -100,7 +100,7 @@ impl World {
 
     /// The node's current epoch; 0 if it is down.
     pub fn epoch(&self, number: usize) -> Epoch {
-        self.machine(number).member().map_or(0, |member| member.broker.epoch())
+        self.machine(number).member().map_or(0, |member| member.broker.node.epoch())
     }
 
     pub fn has_lease(&self, number: usize) -> bool {
@@ -113,7 +113,7 @@ impl World {
         let mut seen = self.seen();
         for (at, machine) in self.0.machines.iter().enumerate() {
             let Some(member) = machine.member() else { continue };
-            let life = member.broker.is_alive().then(|| member.broker.epoch());
+            let life = member.broker.node.is_alive().then(|| member.broker.node.epoch());
             if let Some(epoch) = std::mem::replace(&mut seen.lives[at], life).filter(|_| life.is_none()) {
                 given_up.push((machine.number, epoch));
             }

@@ -90,7 +90,7 @@ pub(super) async fn guard(State(guard): State<Arc<Guard>>, request: Request, nex
                 parts.extensions.insert(caller);
                 if let Some(member) = guard.node.member().filter(|_| parts.uri.path().starts_with(API)) {
                     // Reads on a follower see what the cluster has acknowledged. Probes must not wait for the log.
-                    member.broker.catch_up().await;
+                    member.broker.node.log.catch_up().await;
                 }
                 next.run(Request::from_parts(parts, body)).await
             }
@@ -250,7 +250,7 @@ impl Guard {
             return Ok(());
         }
         let caught_up = async {
-            while !node.member().is_some_and(|member| member.broker.is_alive()) {
+            while !node.member().is_some_and(|member| member.broker.node.is_alive()) {
                 tokio::time::sleep(CATCH_UP_POLL).await;
             }
         };

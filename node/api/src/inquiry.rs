@@ -149,7 +149,7 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
             json(&subscriptions::of_clean_sessions(&member, &span, &after, &filter, limit))
         }
         Question::CleanSubscribers { filters } => {
-            let count = |filter: &String| member.broker.clean_subscribers(filter) as u64;
+            let count = |filter: &String| member.broker.subscriptions.clean_subscribers(filter) as u64;
             json(&filters.iter().map(count).collect::<Vec<_>>())
         }
         Question::Queue { client, from, limit } => {
@@ -189,7 +189,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
         } else {
             tokio::select! {
                 answer = member.channels.inquire(id, question) => answer,
-                () = member.broker.gone(id) => Err(Status::unavailable("the node is down")),
+                () = member.broker.node.gone(id) => Err(Status::unavailable("the node is down")),
             }
         };
         (id, answer)

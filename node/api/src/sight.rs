@@ -49,7 +49,7 @@ impl MemberView {
 
 /// Whether this node does not learn from the log what happens in the cluster.
 pub fn is_cut_off(member: &Member) -> bool {
-    member.broker.without_lease_ms() >= CUT_OFF_MS
+    member.broker.gate.without_lease_ms() >= CUT_OFF_MS
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ pub(super) async fn access(
             Some(users)
         }
     };
-    let users = Arc::new(FileAndClusterUsers::new(file, broker.clone()));
+    let users = Arc::new(FileAndClusterUsers::new(file, broker.acl.clone()));
     let mut now = Authenticators::default();
     let mut chain: Vec<Box<dyn Authenticator>> = Vec::new();
     for method in &auth.chain {
@@ -87,7 +87,7 @@ pub(super) async fn access(
                 let passwords = match &before.passwords {
                     Some(passwords) => passwords.clone(),
                     None => {
-                        let passwords = Passwords::new(broker.clone(), auth.scram_iterations);
+                        let passwords = Passwords::new(broker.acl.clone(), auth.scram_iterations);
                         Arc::new(passwords.map_err(StartError::Runtime)?)
                     }
                 };

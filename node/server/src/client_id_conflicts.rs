@@ -16,14 +16,14 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Logs conflicts until this node stops.
 pub(super) async fn log(node: Arc<Node>, member: Arc<Member>) {
-    let Some(mut disputes) = member.broker.disputes() else { return };
+    let Some(mut conflicts) = member.broker.disconnect.conflicts.take_receiver() else { return };
     let mut stopping = node.lifecycle().stopping();
     loop {
-        let dispute = tokio::select! {
-            dispute = disputes.recv() => dispute,
+        let conflict = tokio::select! {
+            conflict = conflicts.recv() => conflict,
             _ = stopping.wait_for(|stop| *stop) => return,
         };
-        let Some(ClientIdConflict { client, address }) = dispute else { return };
+        let Some(ClientIdConflict { client, address }) = conflict else { return };
         let other = conflicting_address(&node, &client, address).await;
         warn!(
             // Debug format: a client id must not end the line or look like another field.

@@ -60,7 +60,7 @@ impl RemainingClients {
             group.push(next);
         }
         if !group.is_empty() {
-            self.broker.disconnect_all(&group, drain);
+            self.broker.drain.disconnect_all(&group, drain);
         }
         pause.max(STEP)
     }
@@ -68,7 +68,7 @@ impl RemainingClients {
 
 /// Disconnects the clients whenever the node drains, until `stop`.
 pub(super) async fn run(broker: Arc<Broker>, raft: raft::Node, mut stop: watch::Receiver<bool>) {
-    let mut drains = broker.drains();
+    let mut drains = broker.drain.watch();
     loop {
         let begun = async { drains.wait_for(Option::is_some).await.is_ok() };
         tokio::select! {

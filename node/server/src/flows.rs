@@ -66,7 +66,7 @@ impl FlowRunner {
             cluster: Arc::new(Queues::new(&broker)),
         };
         let flows = Flows::start(parts).map_err(StartError::Runtime)?;
-        broker.set_tap(flows.tap());
+        broker.observers.set_tap(flows.tap());
         let _ = self.flows.set(flows.clone());
         env::spawn(follow(flows, broker, self.revision.clone(), node.lifecycle().stopping()));
         Ok(())
@@ -103,7 +103,7 @@ async fn follow(
     applied: watch::Sender<u64>,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let mut changes = broker.changes();
+    let mut changes = broker.node.changes();
     let mut seen = None;
     loop {
         changes.mark_unchanged();
@@ -129,7 +129,7 @@ struct Publisher(Arc<Broker>);
 
 impl Publish for Publisher {
     fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>> {
-        let published = self.0.publish_as_operator(message);
+        let published = self.0.publisher.publish_as_operator(message);
         Box::pin(async move {
             match published.await {
                 Ok(Published { reason: ReasonCode::NotAuthorized, .. }) => Err(NotPublished::Never(
@@ -170,7 +170,7 @@ impl Queues {
     fn session(&self, flow: &str, filters: Vec<Box<str>>) -> Session {
         let client = client_of(flow);
         let closing = self.closing.lock().remove(&client);
-        let (broker, changes) = (self.broker.clone(), self.broker.changes());
+        let (broker, changes) = (self.broker.clone(), self.broker.node.changes());
         Session { broker, client, filters, closing, changes, consumer: None }
     }
 }
@@ -195,7 +195,7 @@ impl Cluster for Queues {
             None => return 0,
         };
         let queued = session.dropped.saturating_sub(before);
-        self.broker.dropped_in_passing(&client).map_or(0, |passing| queued + passing)
+        self.broker.consumers.take_dropped(&client).map_or(0, |passing| queued + passing)
     }
 
     fn claim(&self, flow: &str) -> Box<dyn Claim> {
@@ -210,8 +210,8 @@ impl Cluster for Queues {
             // One node does it. If that dies now, the session stays until the flow is set and removed again.
             let is_there = broker.state().sessions().client(&ended).is_some();
             if is_there
-                && broker.is_chosen_for(&ended)
-                && let Err(error) = broker.end_session(&ended).await
+                && broker.node.is_chosen_for(&ended)
+                && let Err(error) = broker.disconnect.end_session(&ended).await
             {
                 warn!(%error, client = %ended, "the queue of a removed flow may still be there");
             }
@@ -242,12 +242,12 @@ impl Session {
         }
         while self.consumer.is_none() {
             self.changes.mark_unchanged();
-            if !self.broker.may_acknowledge() || !self.broker.is_chosen_for(&self.client) {
+            if !self.broker.node.may_acknowledge() || !self.broker.node.is_chosen_for(&self.client) {
                 // The channel lives as long as the broker.
                 let _ = tokio::time::timeout(CHECK_PAUSE, self.changes.changed()).await;
                 continue;
             }
-            match self.broker.consume(&self.client, &self.filters).await {
+            match self.broker.consumers.consume(&self.client, &self.filters).await {
                 Ok(consumer) => {
                     info!(client = %self.client, "this node reads for the flow");
                     self.consumer = Some(consumer);
@@ -274,7 +274,7 @@ impl Claim for Session {
         Box::pin(async move {
             if let Some(consumer) = &self.consumer {
                 let cut_off = async {
-                    while self.broker.may_acknowledge() {
+                    while self.broker.node.may_acknowledge() {
                         tokio::time::sleep(LEASE_POLL_INTERVAL).await;
                     }
                 };
@@ -367,7 +367,7 @@ pub async fn is_subscribed(broker: &Arc<Broker>, flow: &str, filters: &[Box<str>
         while !filters.iter().all(|filter| broker.state().sessions().is_subscribed(&client, filter)) {
             tokio::time::sleep(SUBSCRIPTION_POLL_INTERVAL).await;
         }
-        broker.applied_everywhere().await
+        broker.node.log.barrier().await
     };
     tokio::time::timeout(IN_FORCE_WITHIN, subscribed).await.unwrap_or(false)
 }

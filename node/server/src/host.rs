@@ -17,7 +17,7 @@ pub struct Host {
 
 impl LeaseHost for Host {
     fn me(&self) -> (NodeId, Epoch) {
-        (self.raft.id(), self.broker.epoch())
+        (self.raft.id(), self.broker.node.epoch())
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -63,15 +63,15 @@ impl LeaseHost for Host {
     }
 
     fn propose_down(&self, node: NodeId, epoch: Epoch, term: u64) {
-        self.broker.declare_down(node, epoch, term);
+        self.broker.node.declare_down(node, epoch, term);
     }
 
     fn regained(&self) {
-        self.broker.lease_regained();
+        self.broker.gate.lease_regained();
     }
 
     fn clock_ms(&self) -> Option<u64> {
-        self.broker.leader_clock_ms()
+        self.broker.node.leader_clock_ms()
     }
 
     fn leader_clock(&self, bounds_ms: RangeInclusive<u64>) {

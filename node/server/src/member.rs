@@ -1,18 +1,18 @@
 //! A member of a cluster: wires Raft, broker, forward streams and lease together. Nothing here uses sockets or files,
 //! so that the simulation runs the same code.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use broker::{Applier, Broker, DelayPolicy, LeaseLossRules, Permissions, Wiring};
+use broker::{Applier, Broker, BrokerConfig, DelayPolicy, LeaseLossRules, NodeServices, Permissions};
 use cluster::peer::forward::{ForwardConfig, Forwarder};
-use cluster::peer::lease::{Lease, LeaseTimes};
+use cluster::peer::lease::{Lease, LeaseService, LeaseTimes};
 use cluster::peer::{self, Channels, Connector, JoinToken, Keyring, NoRandomness, Verifier};
 use cluster::raft::{self, Machine, NodeConfig, Proposer, RaftLog, Snapshots};
 use cluster::store::{Identity, LogStore};
 use state::{Epoch, NodeId, NodeInfo, QueueMemory};
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tracing::{error, info, warn};
@@ -65,6 +65,7 @@ pub struct Member {
     pub lease: Arc<Lease>,
     /// How long writes of the log take.
     pub log_writes: Durations,
+    lease_service: LeaseService,
     info: NodeInfo,
     identity: Arc<Identity>,
     clock: Arc<SteadyClock>,
@@ -99,8 +100,36 @@ impl Member {
         for (node, addr) in &parts.known {
             channels.learn_from_other(*node, addr);
         }
-        let broker = Broker::new(parts.queue_memory);
+        let dial = Arc::new(channels.clone());
         let proposer = Proposer::new(me, broker::run_stored);
+        let forwarder = Forwarder::start(ForwardConfig::default(), me, dial.clone(), stopped.clone());
+        let clock = SteadyClock::resume(parts.identity.clone()).await;
+        let lease = Lease::new(env::blocking(PauseWitnesses::of_this_machine).await);
+        let epoch_ended = Arc::new(Notify::new());
+        let services = NodeServices {
+            me,
+            proposer: Arc::new(proposer.clone()),
+            forwarder: forwarder.clone(),
+            lease: lease.clone(),
+            queue_memory: parts.queue_memory,
+            disk_is_short: Box::new(move || parts.disk.is_short()),
+            steady_ms: Box::new({
+                let clock = clock.clone();
+                move || clock.now_ms()
+            }),
+            runtime: parts.runtime.clone(),
+            start_epoch: Box::new({
+                let epoch_ended = epoch_ended.clone();
+                move || epoch_ended.notify_one()
+            }),
+        };
+        let config = BrokerConfig {
+            lease_loss: parts.lease_loss,
+            permissions: parts.permissions,
+            sharing: parts.info.sharing.clone(),
+            delayed: parts.delayed_limits,
+        };
+        let broker = Broker::new(services, config);
         let log_writes = parts.log.stats().writes.clone();
         let log = RaftLog::new(parts.log).with_proposer(proposer.clone());
         let purged = log.purged().map_err(StartError::Runtime)?;
@@ -117,76 +146,45 @@ impl Member {
             (log, parts.identity.clone()),
             machine,
             channels.clone(),
-            proposer.clone(),
+            proposer,
             parts.runtime.clone(),
         )
         .await?;
-        let dial = Arc::new(channels.clone());
-        let forwarder = Forwarder::start(ForwardConfig::default(), me, dial.clone(), stopped.clone());
+        broker.finish_recovery();
         let host = Arc::new(Host { broker: broker.clone(), raft: raft.clone() });
-        let clock = SteadyClock::resume(parts.identity.clone()).await;
-        let witnesses = env::blocking(PauseWitnesses::of_this_machine).await;
-        let lease = Lease::start(host, dial, LeaseTimes::default(), witnesses, stopped.clone());
+        let lease_service = lease.start(host, dial, LeaseTimes::default(), stopped.clone());
         let member = Arc::new(Self {
             broker: broker.clone(),
             raft: raft.clone(),
             verifier: Verifier::new(channels.clone()),
             channels,
-            forwarder: forwarder.clone(),
+            forwarder,
             lease: lease.clone(),
+            lease_service,
             log_writes,
             info: parts.info,
             identity: parts.identity,
             clock: clock.clone(),
-            runtime: parts.runtime.clone(),
+            runtime: parts.runtime,
             stop,
             epoch_lock: Mutex::default(),
         });
-        let reborn = Arc::downgrade(&member);
-        let runtime = parts.runtime;
-        let sharing = member.info.sharing.clone();
-        broker.set_permissions(parts.permissions);
-        broker.wire(Wiring {
-            me,
-            proposer: Arc::new(proposer),
-            forwarder,
-            lease: lease.clone(),
-            lease_loss: parts.lease_loss,
-            disk_is_short: Box::new(move || parts.disk.is_short()),
-            steady_ms: Box::new({
-                let clock = clock.clone();
-                move || clock.now_ms()
-            }),
-            runtime: runtime.clone(),
-            sharing,
-            delayed_limits: parts.delayed_limits,
-            rebirth: Box::new(move || {
-                if let Some(member) = reborn.upgrade() {
-                    runtime.spawn(raft::scoped(member.next_epoch()));
-                }
-            }),
-        });
-        env::spawn(raft::scoped(broker.clone().lead(
-            {
-                let raft = raft.clone();
-                move || raft.is_leader().then(|| raft.members().iter().map(|member| member.node).collect())
-            },
-            stopped.clone(),
-        )));
+        let members_if_leader = {
+            let raft = raft.clone();
+            move || raft.is_leader().then(|| raft.members().iter().map(|member| member.node).collect())
+        };
+        broker.spawn_tasks(members_if_leader, &stopped);
+        env::spawn(raft::scoped(Self::restart_epochs(Arc::downgrade(&member), epoch_ended, stopped.clone())));
         env::spawn(clock.watch(stopped.clone()));
-        env::spawn(raft::scoped(broker.clone().tend(stopped.clone())));
         env::spawn({
-            let (mut leader, lease) = (raft.leader_changes(), lease.clone());
+            let mut leader = raft.leader_changes();
             async move {
                 while leader.changed().await.is_ok() {
                     lease.poke();
                 }
             }
         });
-        env::spawn(raft::scoped(broker.clone().spill_queues(stopped.clone())));
-        env::spawn(raft::scoped(drain::run(broker, raft.clone(), stopped)));
-        // What was applied before the broker could tell.
-        lease.applied(raft.applied_index(), false);
+        env::spawn(raft::scoped(drain::run(broker, raft, stopped)));
         Ok(member)
     }
 
@@ -194,7 +192,7 @@ impl Member {
     pub fn routes(&self) -> Routes {
         let sink = Arc::new(broker::FromPeers(self.broker.clone()));
         let forward = self.forwarder.service(sink, self.lease.applied_watch()).into_server();
-        let lease = self.lease.service().into_server();
+        let lease = self.lease_service.clone().into_server();
         raft::routes(&self.raft, &self.verifier)
             .add_service(self.for_members(forward))
             .add_service(self.for_members(lease))
@@ -248,9 +246,16 @@ impl Member {
         }
     }
 
-    /// Starts another epoch, since the cluster has ended the present one.
-    async fn next_epoch(self: Arc<Self>) {
-        self.propose_epoch(Identity::advance_epoch).await;
+    /// Starts another epoch whenever the cluster has ended the present one, until this member stops.
+    async fn restart_epochs(member: Weak<Self>, epoch_ended: Arc<Notify>, mut stop: watch::Receiver<bool>) {
+        loop {
+            tokio::select! {
+                () = epoch_ended.notified() => {}
+                _ = stop.wait_for(|stop| *stop) => return,
+            }
+            let Some(member) = member.upgrade() else { return };
+            member.propose_epoch(Identity::advance_epoch).await;
+        }
     }
 
     /// Takes an epoch from `draw` and proposes its start.
@@ -263,7 +268,7 @@ impl Member {
             match env::blocking(move || draw(&identity)).await {
                 Ok(epoch) => {
                     info!(epoch, "starting an epoch");
-                    self.broker.expect_epoch(epoch);
+                    self.broker.node.expect_epoch(epoch);
                     drop(self.raft.proposer().begin_epoch(epoch, self.info.clone()));
                     return self.lease.poke();
                 }

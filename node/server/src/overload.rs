@@ -113,8 +113,8 @@ impl Watched {
             let broker = &self.member.broker;
             self.context.pressure.set_elsewhere(broker.state().cluster().redirect_target(self.member.id()));
             // Each epoch starts with the limit that the process started with, so announce the present one again.
-            let room = (broker.epoch(), self.context.limits().connections_max);
-            if said != Some(room) && broker.announce_room(room.1) {
+            let room = (broker.node.epoch(), self.context.limits().connections_max);
+            if said != Some(room) && broker.node.announce_room(room.1) {
                 said = Some(room);
             }
         }

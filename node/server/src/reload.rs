@@ -98,9 +98,9 @@ async fn try_reload(node: &Node) -> Result<Reload, ReloadError> {
     }
     if let Some((member, front, (access, made))) = new_access {
         front.set_access(access);
-        member.broker.set_permissions((&*config).into());
-        member.broker.set_log_in_rules((&config.clients).into());
-        member.broker.set_subscriptions(config.clients.subscriptions.clone());
+        member.broker.acl.set_permissions((&*config).into());
+        member.broker.log_ins.set_rules((&config.clients).into());
+        member.broker.presubscriptions.set_templates(config.clients.subscriptions.clone());
         *authenticators = made;
     }
     if before.limits.max_connections != config.limits.max_connections {

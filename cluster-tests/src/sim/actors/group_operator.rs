@@ -50,7 +50,7 @@ async fn apply(change: Change, stage: &mut Stage) -> usize {
     loop {
         let (node, change) = (stage.any_node(), change.clone());
         let call =
-            stage.world.machine(node).call(|broker| async move { broker.change_settings(change).await });
+            stage.world.machine(node).call(|broker| async move { broker.node.change_settings(change).await });
         if let Some(call) = call {
             attempts += 1;
             // No timeout: a change that is still queued on its node could overtake the next one.

@@ -6,8 +6,8 @@
 //! at the end of the calm phase.
 //! The same holds for the queue of a flow, for delayed messages, for a subscription that the server makes at CONNECT,
 //! and for that of a group while the user is a member.
-//! Seen to fail when `send_logged` (broker/publish.rs) acknowledges a publish before it is committed: seeds 1 and 8.
-//! Also when a flow's messages leave the queue as soon as they are read (broker/consumer.rs): seeds 9 and 12; and when
+//! Seen to fail when `send_logged` (broker/publish/) acknowledges a publish before it is committed: seeds 1 and 8.
+//! Also when a flow's messages leave the queue as soon as they are read (broker/deliver/consumer.rs): seeds 9 and 12; and when
 //! `follow_groups_of` (state/user_groups.rs) adds no subscription: seed 5.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 //! A flow gets a message again if its reader is replaced before the message is done. Sinks drop such duplicates by id,
 //! so an id must not be reused for another message, and a message that was published once must keep its id.
 //! [`delivered`](super::delivered) and [`order`](super::order) check the flow's queue like any persistent session.
-//! Seen to fail when each owner of the queue has its own `origin` (broker/consumer.rs): seeds 182 and 206.
+//! Seen to fail when each owner of the queue has its own `origin` (broker/deliver/consumer.rs): seeds 182 and 206.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -87,7 +87,7 @@ impl Invariant for Punctual {
         }
         let mut running = world.members().filter_map(|machine| Some((machine.number, machine.member()?)));
         let (leader, member) =
-            running.find(|(_, member)| member.raft.is_leader() && member.broker.is_clock_known())?;
+            running.find(|(_, member)| member.raft.is_leader() && member.broker.node.is_clock_known())?;
         let state = member.broker.state();
         let since_ms = self.committing_since_ms(leader, state.cluster().clock_ms());
         state.delayed().due(u64::MAX, usize::MAX).into_iter().find_map(|(_, waiting)| {

@@ -3,9 +3,9 @@
 //! If a SUBSCRIBE is sent, to any node, after a retained message got its PUBACK, it returns that message or a later one
 //! of the topic. It would return an old one if a node acknowledged before every live node has applied the message, if a
 //! lease outlived its grant, or if a lagging node sent the SUBACK.
-//! Seen to fail when the PUBACK of a retained message is sent as soon as its own node has applied it (`Broker::logged`
-//! in broker/publish.rs): seeds 4, 10 and 55. It also failed while a late message of an earlier connection could replace
-//! that of the next one (broker/late_retained.rs).
+//! Seen to fail when the PUBACK of a retained message is sent as soon as its own node has applied it (`Publisher::applied`
+//! in broker/publish/): seeds 4, 10 and 55. It also failed while a late message of an earlier connection could replace
+//! that of the next one (broker/publish/logged.rs).
 
 use super::Invariant;
 use crate::sim::actors::cast::RETAINING_PUBLISHER;

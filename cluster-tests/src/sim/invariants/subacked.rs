@@ -6,7 +6,7 @@
 //! message over. A connection is up as long as a node with a lease answers on it.
 //! If the server makes the subscription, the same holds from the CONNACK on; for that of a group, while the user is a
 //! member.
-//! Seen to fail when a publish is acknowledged as soon as its forwards are queued (`send_direct` in broker/publish.rs):
+//! Seen to fail when a publish is acknowledged as soon as its forwards are queued (`send_direct` in broker/publish/):
 //! seeds 6, 10 and 37.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -45,7 +45,7 @@ pub async fn make(
     let turn = node.backup_turn().ok_or_else(|| {
         ApiError::new(ErrorKind::Conflict, "this node is making another backup; ask another node")
     })?;
-    let frozen = tokio::time::timeout(COMMIT_TIMEOUT, member.broker.frozen()).await;
+    let frozen = tokio::time::timeout(COMMIT_TIMEOUT, member.broker.node.frozen()).await;
     let state = frozen.ok().and_then(Result::ok).ok_or_else(|| {
         let what =
             "the cluster did not commit the start of the backup in time; check whether it has a quorum";

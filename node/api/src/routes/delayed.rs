@@ -95,7 +95,7 @@ pub async fn cancel(
         let cancelled = async {
             let member = member_of(&node)?;
             let number = id.parse().map_err(|_| none_with(&id))?;
-            let cancelled = wait_committed(member.broker.cancel_delayed(number)).await;
+            let cancelled = wait_committed(member.broker.delayed.cancel(number)).await;
             cancelled.map_err(|error| if error.kind == ErrorKind::NotFound { none_with(&id) } else { error })
         };
         audit::noted(&caller.name, "delayed_cancelled", &id, cancelled.await)
@@ -155,7 +155,7 @@ pub async fn clear(
 async fn cancel_all(node: &Node, selection: &Selection) -> Result<DelayedCleared, ApiError> {
     let broker = &member_of(node)?.broker;
     let cancel = |id| async move {
-        match broker.cancel_delayed(id).await {
+        match broker.delayed.cancel(id).await {
             Ok(()) => Ok(1),
             // It was published or cancelled meanwhile.
             Err(ChangeFailed::Unchanged(Unchanged::NotFound)) => Ok(0),

@@ -186,7 +186,7 @@ pub async fn remove(
             if member.broker.state().retained().get(&topic).is_none() {
                 return Err(none_on(&topic));
             }
-            wait_committed(member.broker.remove_retained(&topic)).await
+            wait_committed(member.broker.publisher.remove_retained(&topic)).await
         };
         audit::noted(&caller.name, "retained_removed", &topic, removed.await)
     })
@@ -229,7 +229,7 @@ async fn remove_all(node: &Node, filter: &str, expected: usize) -> Result<Cleare
         return Err(ApiError::new(ErrorKind::Conflict, what));
     }
     for some in topics.chunks(CLEARED_AT_ONCE) {
-        let removals = some.iter().map(|topic| member.broker.remove_retained(topic));
+        let removals = some.iter().map(|topic| member.broker.publisher.remove_retained(topic));
         wait_committed(futures::future::try_join_all(removals)).await?;
     }
     Ok(Cleared { removed: topics.len() as u64 })
@@ -316,7 +316,7 @@ fn message_of(node: &Node, member: &Member, request: PublishRequest) -> Result<A
         Some(delay_s) => format!("$delayed/{delay_s}/{}", request.topic),
         None => request.topic,
     };
-    match member.broker.check_delay(&topic) {
+    match member.broker.delayed.check(&topic) {
         // The caller waits for the feature level.
         Ok(()) | Err(NotDelayed::Release) => {}
         Err(error) => return Err(error.to_string()),
@@ -368,7 +368,7 @@ fn properties_of(request: &PublishRequest, levels_max: usize) -> Result<Vec<u8>,
 async fn publish_all(member: &Member, messages: Vec<Arc<Message>>) -> Result<PublishedList, ApiError> {
     // Start all publishes before waiting for the first.
     let published: Vec<_> =
-        messages.into_iter().map(|message| member.broker.publish_as_operator(message)).collect();
+        messages.into_iter().map(|message| member.broker.publisher.publish_as_operator(message)).collect();
     let all = async {
         let mut results = Vec::with_capacity(published.len());
         for one in published {

@@ -129,7 +129,7 @@ async fn propose_drain(
     drain: Option<Drain>,
 ) -> Result<(), ApiError> {
     wait_committed(async {
-        member.broker.drain_node(id, drain).await.map_err(|failed| match failed {
+        member.broker.drain.drain_node(id, drain).await.map_err(|failed| match failed {
             ChangeFailed::Unchanged(Unchanged::NotFound) => {
                 ApiError::new(ErrorKind::Conflict, format!("{name} is down"))
             }

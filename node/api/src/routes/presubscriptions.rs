@@ -44,7 +44,9 @@ pub async fn subscribe(
         let expiry_s = request.session_expiry_s.map(|expiry_s| expiry_s.min(longest_s));
         let filled = fill(&member, &id, &templates, levels_max(&node))?;
         refuse_forbidden(&node, &member, &id, &filled).await?;
-        let change = async { wait_committed(member.broker.subscribe_client(&id, &filled, expiry_s)).await };
+        let change = async {
+            wait_committed(member.broker.presubscriptions.subscribe_client(&id, &filled, expiry_s)).await
+        };
         let added = change.await.map_err(|error| not_found(error, &id));
         let shown = (&id, filled.iter().map(|(filter, _)| filter).collect::<Vec<_>>());
         let added = audit::noted(&caller.name, "client_subscribed", &shown, added)?;
@@ -81,7 +83,7 @@ pub async fn unsubscribe(
         until_understood(&node, PRESUBSCRIPTION_LEVEL, "subscriptions by the server").await?;
         let member = member_of(&node)?;
         let filters = vec![filter.as_str().into()];
-        let ended = wait_committed(member.broker.unsubscribe_client(&id, filters)).await;
+        let ended = wait_committed(member.broker.presubscriptions.unsubscribe_client(&id, filters)).await;
         let ended = match ended {
             Ok(Some(existed)) if !existed.contains(&true) => {
                 let what = format!("{id:?} has no subscription to {filter:?}");
@@ -187,7 +189,7 @@ pub fn forbidden(
         address: login.address,
         groups: Membership(Some(&is_member)),
     };
-    let policy = member.broker.policy();
+    let policy = member.broker.acl.policy();
     let decided = policy.rules.deciding(&subject, Ask::Subscribe { filter, qos });
     match decided {
         Some(rule) if rule.effect == Effect::Allow => None,
@@ -218,7 +220,7 @@ pub fn forbidden_here(
     let conn = member.broker.clients().owner(client, incarnation)?;
     Some(filters.iter().find_map(|(filter, qos)| {
         let qos = QoS::from_u8(*qos).unwrap_or(QoS::AtLeastOnce);
-        let (allowed, rule) = member.broker.judged(&conn, Ask::Subscribe { filter, qos });
+        let (allowed, rule) = member.broker.acl.deciding_rule(&conn, Ask::Subscribe { filter, qos });
         (!allowed).then(|| not_allowed(client, filter, rule))
     }))
 }

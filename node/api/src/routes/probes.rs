@@ -78,15 +78,15 @@ fn not_ready(node: &Node) -> Vec<String> {
             reasons.extend(member.raft.rejoin().incomplete().map(|incomplete| incomplete.to_string()));
             let checks = [
                 (member.raft.leadership().present_leader().is_some(), "this node hears no leader"),
-                (member.broker.is_alive(), "this node has not applied the start of its epoch yet"),
-                (member.broker.is_clock_known(), "determining how long the cluster was down"),
+                (member.broker.node.is_alive(), "this node has not applied the start of its epoch yet"),
+                (member.broker.node.is_clock_known(), "determining how long the cluster was down"),
                 (member.lease.is_valid(), NO_LEASE),
             ];
             reasons.extend(checks.iter().filter(|(holds, _)| !holds).map(|(_, why)| (*why).to_owned()));
             if !node.mqtt().is_listening() {
                 reasons.push(node.mqtt().why_not_listening());
             }
-            if member.broker.is_draining() {
+            if member.broker.drain.is_draining() {
                 reasons.push("draining".to_owned());
             }
         }
@@ -105,7 +105,7 @@ fn not_started(node: &Node) -> Vec<String> {
     }
     match node.member() {
         None => vec![node.why_not_member()],
-        Some(member) if member.broker.is_alive() => vec![node.mqtt().why_not_listening()],
+        Some(member) if member.broker.node.is_alive() => vec![node.mqtt().why_not_listening()],
         Some(member) => {
             let mut reasons = vec!["this node has not applied the start of its epoch yet".to_owned()];
             if member.raft.leadership().present_leader().is_none() {

@@ -249,7 +249,7 @@ pub fn of_clean_sessions(
     };
     let (part, _) = collect(member, span, after, filter, limit, is_own, |client, behind, take| {
         let conn = broker.clients().owner(client.client, client.incarnation());
-        conn.is_none_or(|conn| broker.clean_subscriptions(conn, behind).all(take))
+        conn.is_none_or(|conn| broker.subscriptions.clean_subscriptions(conn, behind).all(take))
     });
     part
 }

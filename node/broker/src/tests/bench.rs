@@ -19,12 +19,12 @@ use parking_lot::Mutex;
 use session::testing::{MemoryTransport, encoded, packets};
 use session::{Conn, Context, Flow, Inbound, Limits, batch_writes};
 use state::limits::DelayedLimits;
-use state::shared::Sharing;
 use state::{At, FEATURE_LEVEL, NodeInfo, NodeStatus, Outcome, Pack, State};
 use tokio::sync::watch;
 
 use super::*;
-use crate::{Applier, DelayPolicy, FromPeers, Front, LeaseLossRules, Wiring};
+use crate::leader::LeaderDuties;
+use crate::{Applier, BrokerConfig, DelayPolicy, FromPeers, Front, LeaseLossRules, NodeServices};
 
 /// The term of all entries, unless a test says otherwise.
 pub const TERM: u64 = 1;
@@ -80,7 +80,7 @@ pub struct Node {
     pub lease: Arc<Lease>,
     pub forwarder: Arc<Forwarder>,
     /// How often a new epoch was requested.
-    pub reborn: Arc<AtomicUsize>,
+    pub epochs_requested: Arc<AtomicUsize>,
     hand: Arc<Hand>,
     context: Arc<Context>,
     applied: LogIndex,
@@ -105,7 +105,7 @@ impl Bench {
         Self::with_patience(nodes, 0).await
     }
 
-    /// As [`Bench::start`], but requests wait this long for a lease. The test calls `Broker::look_at_lease`.
+    /// As [`Bench::start`], but requests wait this long for a lease. The test calls `Broker::check_lease`.
     pub async fn with_patience(nodes: u64, patience_ms: u64) -> Self {
         Self::with(nodes, patience_ms, ForwardConfig::default()).await
     }
@@ -154,37 +154,40 @@ impl Bench {
     }
 
     fn add(&mut self, id: NodeId, forwarder: Arc<Forwarder>) {
-        let broker = Broker::new(Arc::default());
         let (lease, hand) = (Lease::in_hand(), Arc::new(Hand::default()));
-        let reborn = Arc::new(AtomicUsize::new(0));
-        let count = reborn.clone();
-        broker.wire(Wiring {
+        let epochs_requested = Arc::new(AtomicUsize::new(0));
+        let count = epochs_requested.clone();
+        let services = NodeServices {
             me: id,
             proposer: hand.clone(),
             forwarder: forwarder.clone(),
             lease: lease.clone(),
+            queue_memory: Arc::default(),
+            disk_is_short: Box::new(|| false),
+            // `commit_in` sets it.
+            steady_ms: Box::new(|| 0),
+            runtime: tokio::runtime::Handle::current(),
+            start_epoch: Box::new(move || {
+                count.fetch_add(1, Ordering::Relaxed);
+            }),
+        };
+        let limits = DelayedLimits { messages: DELAYED_MAX, ..DelayedLimits::default() };
+        let config = BrokerConfig {
             // The test decides when there is a lease.
             lease_loss: LeaseLossRules {
                 patience_ms: self.patience_ms,
                 under_way_ms: 0,
                 ..LeaseLossRules::default()
             },
-            disk_is_short: Box::new(|| false),
-            // `commit_in` sets it.
-            steady_ms: Box::new(|| 0),
-            runtime: tokio::runtime::Handle::current(),
-            sharing: Sharing::default(),
-            delayed_limits: DelayPolicy {
-                limits: DelayedLimits { messages: DELAYED_MAX, ..DelayedLimits::default() },
-                ..DelayPolicy::default()
-            },
-            rebirth: Box::new(move || {
-                count.fetch_add(1, Ordering::Relaxed);
-            }),
-        });
+            delayed: DelayPolicy { limits, ..DelayPolicy::default() },
+            ..BrokerConfig::default()
+        };
+        let broker = Broker::new(services, config);
+        broker.finish_recovery();
         let front = Front::new(broker.clone(), Access::new(false));
         let context = Context::new(Limits::default(), Arc::new(front));
-        let node = Node { id, broker, lease, forwarder, reborn, hand, context, applied: 0, paused: false };
+        let node =
+            Node { id, broker, lease, forwarder, epochs_requested, hand, context, applied: 0, paused: false };
         self.nodes.push(node);
     }
 
@@ -206,6 +209,11 @@ impl Bench {
         &self.node(id).broker
     }
 
+    pub fn leader_duties(&self, id: NodeId) -> LeaderDuties {
+        let Broker { node, delayed, .. } = &**self.broker(id);
+        LeaderDuties { node: node.clone(), delayed: delayed.clone() }
+    }
+
     /// The proxy in front of the node.
     pub fn proxy(&self, id: NodeId) -> &Proxy {
         &self.network.proxies[id as usize - 1]
@@ -215,8 +223,8 @@ impl Bench {
     /// the node applies that. The lease is granted, as to any live node.
     pub fn begin_epoch(&mut self, id: NodeId) {
         let node = self.node(id);
-        let epoch = node.broker.epoch() + 1;
-        node.broker.expect_epoch(epoch);
+        let epoch = node.broker.node.epoch() + 1;
+        node.broker.node.expect_epoch(epoch);
         let abandoned = {
             let mut commands = node.hand.0.lock();
             commands.open = Some((epoch, 0));
@@ -236,11 +244,11 @@ impl Bench {
     /// Restarts the process with nothing on disk but the log. Its epoch has not begun, and no frames reach
     /// it.
     pub fn restart(&mut self, id: NodeId) {
-        let epoch = self.broker(id).epoch();
+        let epoch = self.broker(id).node.epoch();
         let old = self.nodes.remove(id as usize - 1);
         self.add(id, old.forwarder);
         let new = self.nodes.pop().expect("just added");
-        new.broker.expect_epoch(epoch);
+        new.broker.node.expect_epoch(epoch);
         self.nodes.insert(id as usize - 1, new);
         self.apply(id, old.applied);
     }
@@ -367,7 +375,7 @@ impl Bench {
     }
 
     pub fn declare_down(&self, by: NodeId, node: NodeId, epoch: Epoch) {
-        self.broker(by).declare_down(node, epoch, TERM);
+        self.broker(by).node.declare_down(node, epoch, TERM);
     }
 
     /// Proposes one command, lets all nodes apply it, and returns its outcome.

@@ -26,7 +26,7 @@ async fn crowd(bench: &mut Bench, expiry_s: u32, qos: QoS) -> Vec<Client> {
     clients
 }
 
-/// Fails if `Broker::deliver_here` delivers to all at once, if `PublishOrder` lets the next message pass, or if a forward
+/// Fails if `Dispatcher::deliver` delivers to all at once, if `PublishOrder` lets the next message pass, or if a forward
 /// stream does.
 #[tokio::test]
 async fn nobody_waits_for_a_broadcast_but_its_publisher() {

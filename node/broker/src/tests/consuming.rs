@@ -14,7 +14,7 @@ const FLOW: &str = "$flow/f";
 async fn consume(bench: &mut Bench, node: NodeId, filters: &[&str]) -> Result<Consumer, ConsumeError> {
     let (broker, filters) =
         (bench.broker(node).clone(), filters.iter().map(|f| (*f).into()).collect::<Vec<_>>());
-    let mut taken = tokio::spawn(async move { broker.consume(FLOW, &filters).await });
+    let mut taken = tokio::spawn(async move { broker.consumers.consume(FLOW, &filters).await });
     loop {
         bench.settle().await;
         tokio::select! {
@@ -137,8 +137,8 @@ impl Tap for Log {
 async fn a_tap_sees_each_accepted_message_once() {
     let mut bench = Bench::start(2).await;
     let (here, there) = (Arc::new(Log::default()), Arc::new(Log::default()));
-    bench.broker(A).set_tap(here.clone());
-    bench.broker(B).set_tap(there.clone());
+    bench.broker(A).observers.set_tap(here.clone());
+    bench.broker(B).observers.set_tap(there.clone());
     let mut publisher = bench.client(A, "p", 0).await;
     publisher.publish("direct", "1", Q0);
     publisher.publish("direct", "2", Q1);
@@ -157,7 +157,7 @@ async fn a_tap_sees_each_accepted_message_once() {
 async fn a_tap_sees_events_of_clients() {
     let mut bench = Bench::start(1).await;
     let log = Arc::new(Log::default());
-    bench.broker(A).set_tap(log.clone());
+    bench.broker(A).observers.set_tap(log.clone());
     for (client, kept) in [("clean", 0), ("kept", KEPT)] {
         let mut subscriber = bench.subscriber(A, client, kept, "t", Q1).await;
         subscriber.unsubscribe("t");

@@ -58,10 +58,10 @@ impl Asked {
 
 fn cut_off(bench: &Bench, node: NodeId) {
     bench.node(node).lease.lapse();
-    bench.broker(node).look_at_lease();
+    bench.broker(node).check_lease();
 }
 
-/// Fails if `Broker::look_at_lease` leaves requests under way to their outcome.
+/// Fails if `LeaseMonitor::check` leaves requests under way to their outcome.
 #[tokio::test]
 async fn every_client_that_waits_for_other_nodes_gets_an_answer() {
     for asked in ASKED {
@@ -91,7 +91,7 @@ async fn every_client_that_waits_for_other_nodes_gets_an_answer() {
             }
             // With the lease back the cluster carries it out. The client gets no second answer.
             bench.node(A).lease.grant();
-            bench.broker(A).look_at_lease();
+            bench.broker(A).check_lease();
             bench.proxy(B).release();
             bench.settle().await;
             assert!(client.take().is_empty(), "{what}");
@@ -99,7 +99,7 @@ async fn every_client_that_waits_for_other_nodes_gets_an_answer() {
     }
 }
 
-/// PUBREL arrives when its node has been cut off for long. Fails if `Broker::release_from` proposes it all
+/// PUBREL arrives when its node has been cut off for long. Fails if `Publisher::release` proposes it all
 /// the same.
 #[tokio::test]
 async fn a_pubrel_is_not_left_waiting() {
@@ -128,7 +128,7 @@ async fn a_claim_that_was_given_up_holds_no_session() {
     assert!(late.is_closed());
     late.lose();
     bench.node(A).lease.grant();
-    bench.broker(A).look_at_lease();
+    bench.broker(A).check_lease();
     bench.settle().await;
     // The cluster could not know that the CONNECT was given up. Its claim came after the reader's.
     assert_eq!(reader.take(), ["DISCONNECT 8e"]);
@@ -142,8 +142,8 @@ async fn a_claim_that_was_given_up_holds_no_session() {
 
 /// A publisher's message is on its way through the log, and others wait behind it, when A is cut off. Those
 /// are refused for sure: they are published to nobody. Its QoS 0 goes on, and its requests are answered. With
-/// the lease back its messages follow the first. Fails if `PublishOrder::give_up` frees less, or if
-/// `Broker::take_up` does nothing.
+/// the lease back its messages follow the first. Fails if `PublishOrder::stop_waiting` frees less, or if
+/// `Publisher::wait_again_if_leased` does nothing.
 #[tokio::test]
 async fn publishes_under_way_hold_up_nothing_while_the_node_is_cut_off() {
     let mut bench = Bench::with_patience(2, 0).await;
@@ -163,7 +163,7 @@ async fn publishes_under_way_hold_up_nothing_while_the_node_is_cut_off() {
     let id = publisher.subscribe("f", Q1);
     assert_eq!(publisher.take(), [format!("SUBACK {id}")]);
     bench.node(A).lease.grant();
-    bench.broker(A).look_at_lease();
+    bench.broker(A).check_lease();
     publisher.publish("t", "after", Q0);
     assert!(reader.take().is_empty(), "it waits for the publishes that are still under way");
     bench.settle().await;

@@ -27,9 +27,9 @@ async fn a_node_that_applies_its_own_node_down_closes_all_connections_and_return
         assert!(client.is_closed());
     }
     assert!(old.take().is_empty() && old.is_closed());
-    assert_eq!(bench.node(B).reborn.load(std::sync::atomic::Ordering::Relaxed), 1);
+    assert_eq!(bench.node(B).epochs_requested.load(std::sync::atomic::Ordering::Relaxed), 1);
     assert!(!bench.node(B).lease.is_valid() && bench.broker(B).clients().is_empty());
-    assert_eq!(bench.broker(B).local_filters(), 0);
+    assert_eq!(bench.broker(B).subscriptions.local_filters(), 0);
 
     bench.begin_epoch(B);
     bench.settle().await;
@@ -79,7 +79,7 @@ async fn publishes_read_in_one_epoch_are_not_published_in_the_next() {
         bench.settle().await;
         bench.begin_epoch(B);
         bench.settle().await;
-        assert!(bench.broker(B).is_alive());
+        assert!(bench.broker(B).node.is_alive());
         let rest = Publication {
             topic: "t",
             payload: b"x",
@@ -89,7 +89,7 @@ async fn publishes_read_in_one_epoch_are_not_published_in_the_next() {
             expires_at_ms: 0,
             publisher: "publisher",
         };
-        session::batch_writes(|| bench.broker(B).publish_from(&conn, &rest, None, 1));
+        session::batch_writes(|| bench.broker(B).publisher.route(&conn, &rest, None, 1));
         bench.settle().await;
         assert!(subscriber.take().is_empty(), "{path}");
     }
@@ -113,6 +113,6 @@ async fn a_lease_regained_in_time_costs_no_connection() {
     bench.settle().await;
     assert_eq!(clean.take(), ["PUBLISH t after q0 id 0", "PUBACK 2 00"]);
     assert_eq!(kept.take(), ["PUBLISH t after q1 id 1"]);
-    assert_eq!(bench.node(B).reborn.load(std::sync::atomic::Ordering::Relaxed), 0);
+    assert_eq!(bench.node(B).epochs_requested.load(std::sync::atomic::Ordering::Relaxed), 0);
     assert_eq!(bench.status(A, B).epoch, 1);
 }

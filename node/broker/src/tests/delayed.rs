@@ -9,7 +9,7 @@ use state::{Change, DelayedChange, FEATURE_LEVEL, Outcome, Unchanged};
 use super::bench::DELAYED_MAX;
 use super::*;
 use crate::DelayPolicy;
-use crate::leader_duties::TICK_MS;
+use crate::leader::TICK_MS;
 
 const SECOND_MS: u64 = 1_000;
 /// A node's estimate of the clock is ahead of the last tick by less than this, seconds.
@@ -30,7 +30,7 @@ async fn set_rules(bench: &mut Bench, rules: &[&str]) {
 async fn pass(bench: &mut Bench, by: NodeId, seconds: u64) {
     bench.tick(A, seconds * SECOND_MS);
     bench.settle().await;
-    let _delivered = bench.broker(by).deliver_delayed();
+    let _delivered = bench.broker(by).delayed.publish_due();
     bench.settle().await;
 }
 
@@ -56,7 +56,7 @@ async fn a_delayed_message_arrives_once_and_not_before_its_time() {
         bench.tick(A, AHEAD_S * SECOND_MS);
         bench.settle().await;
         // A leader proposes it, and its successor too.
-        let _both = (bench.broker(A).deliver_delayed(), bench.broker(B).deliver_delayed());
+        let _both = (bench.broker(A).delayed.publish_due(), bench.broker(B).delayed.publish_due());
         bench.settle().await;
         let got = subscriber.take();
         assert!(got.len() == 1 && got[0].contains("PUBLISH") && got[0].contains(" t"), "{got:?}");
@@ -142,7 +142,7 @@ async fn the_rules_are_asked_when_it_is_sent_and_when_it_is_due() {
         expires_at_ms: 0,
         publisher: "",
     };
-    let published = bench.broker(A).publish_as_operator(message.to_message());
+    let published = bench.broker(A).publisher.publish_as_operator(message.to_message());
     bench.settle().await;
     assert!(published.await.expect("published").delayed.is_some());
     pass(&mut bench, A, AHEAD_S).await;
@@ -160,7 +160,7 @@ async fn rules_that_overtake_a_delivery_count() {
     publisher.publish("$delayed/0/t", "x", Q1);
     bench.tick(A, AHEAD_S * SECOND_MS);
     bench.settle().await;
-    let _decided = bench.broker(A).deliver_delayed();
+    let _decided = bench.broker(A).delayed.publish_due();
     let rules = Rules(["deny publish t".parse().expect("a rule")].into_iter().collect());
     bench.propose(B, Command::Settings(Change::SetRules { rules, expected: None }));
     bench.commit(B);
@@ -194,7 +194,7 @@ async fn messages_of_banned_clients_and_cancelled_ones_are_not_published() {
 /// Runs the node's duties as the leader, and commits what follows from them, for this many ticks.
 async fn lead(bench: &mut Bench, leader: NodeId, ticks: u64) {
     let (_stop, stopped) = tokio::sync::watch::channel(false);
-    let duties = tokio::spawn(bench.broker(leader).clone().lead(|| Some(Vec::new()), stopped));
+    let duties = tokio::spawn(bench.leader_duties(leader).run(|| Some(Vec::new()), stopped));
     for _ in 0..ticks {
         tokio::time::advance(Duration::from_millis(TICK_MS)).await;
         tokio::task::yield_now().await;
@@ -238,7 +238,7 @@ async fn a_restarted_leader_learns_the_time_from_a_node_that_stayed_up() {
     for node in [B, C] {
         bench.restart(node);
         bench.begin_epoch(node);
-        assert_eq!(bench.broker(node).leader_clock_ms(), None);
+        assert_eq!(bench.broker(node).node.leader_clock_ms(), None);
     }
     bench.settle().await;
     arrives_in(&mut bench, B, &mut subscriber, 10).await;
@@ -250,7 +250,7 @@ async fn a_restarted_leader_learns_the_time_from_a_node_that_stayed_up() {
 async fn a_lagging_log_does_not_make_a_message_early() {
     let (mut bench, mut subscriber) = paused().await;
     tokio::time::advance(Duration::from_secs(8)).await;
-    let leader_ms = bench.broker(A).leader_clock_ms().expect("it has been up all the time");
+    let leader_ms = bench.broker(A).node.leader_clock_ms().expect("it has been up all the time");
     // What the log alone tells it.
     bench.broker(B).clock().synchronize(&(0..=0));
     // A slow renewal.

@@ -46,7 +46,7 @@ async fn no_client_is_accepted_before_the_node_has_applied_its_start() {
 }
 
 /// B's epoch ends, or the client leaves, just when the client is accepted and its connection is not
-/// registered. The connection must not stay open, or keep its client id on B. Fails if `Broker::let_in`
+/// registered. The connection must not stay open, or keep its client id on B. Fails if `ConnectHandler::accept`
 /// checks either before it registers the connection.
 #[tokio::test]
 async fn a_client_accepted_at_the_end_of_an_epoch_is_closed() {
@@ -59,7 +59,7 @@ async fn a_client_accepted_at_the_end_of_an_epoch_is_closed() {
                 return broker.close_all();
             }
             conn.close(Cause::Lost, ReasonCode::Success);
-            broker.ended_from(&conn, Ended::Closed(Cause::Lost));
+            broker.disconnect.ended(&conn, Ended::Closed(Cause::Lost));
         }));
         bench.settle().await;
         assert!(client.conn.is_accepted() && client.conn.is_closing(), "epoch ends {epoch_ends}");
@@ -69,7 +69,7 @@ async fn a_client_accepted_at_the_end_of_an_epoch_is_closed() {
 
 /// B restarts before anybody has missed it. When A applies the start, everything of the old epoch is over for
 /// A: the owner of the session, and the route of the clean one. Late commands of the old epoch have no
-/// effect. Fails if `Cluster::node_up` does not end the older epoch.
+/// effect. Fails if `State::node_up` does not end the older epoch.
 #[tokio::test]
 async fn a_start_ends_the_older_epoch() {
     let mut bench = Bench::start(2).await;
@@ -105,7 +105,7 @@ async fn a_suback_waits_for_the_nodes_that_are_up() {
 }
 
 /// B dies with more clients than one sweep names. Its NodeDown is one entry and fires no wills. Each sweep of
-/// the leader does a limited part, and each will fires once. Fails if `Cluster::node_down` settles the clients
+/// the leader does a limited part, and each will fires once. Fails if `State::node_down` settles the clients
 /// itself.
 #[tokio::test]
 async fn node_down_is_cheap_and_its_wills_are_fired_in_sweeps() {

@@ -139,7 +139,7 @@ async fn a_delayed_message_needs_its_group_when_it_is_due() {
     members(&mut bench, &[], &["own-left", "left"]).await;
     bench.tick(A, 11_000);
     bench.settle().await;
-    let _delivered = bench.broker(A).deliver_delayed();
+    let _delivered = bench.broker(A).delayed.publish_due();
     bench.settle().await;
     assert_eq!(reader.take(), ["PUBLISH im/42 own q1 id 1"]);
 }
@@ -174,7 +174,7 @@ fn received(client: &mut Client) -> Vec<String> {
 
 async fn flush(bench: &mut Bench) {
     bench.settle().await;
-    bench.broker(B).flush_progress();
+    bench.broker(B).queues.flush_progress();
     bench.settle().await;
 }
 
@@ -295,9 +295,9 @@ async fn leaving_a_group_ends_what_the_api_subscribed_for_a_member() {
     let mut client = connect(&mut bench, B, "clean", 0).await;
     let mut publisher = connect(&mut bench, B, "publisher", 0).await;
     bench.outcome(A, subscribe_client("clean", &["im/42"], Q1)).await;
-    eventually(|| bench.broker(B).clean_subscribers("im/42") == 1).await;
+    eventually(|| bench.broker(B).subscriptions.clean_subscribers("im/42") == 1).await;
     members(&mut bench, &[], &["clean"]).await;
-    eventually(|| bench.broker(B).clean_subscribers("im/42") == 0).await;
+    eventually(|| bench.broker(B).subscriptions.clean_subscribers("im/42") == 0).await;
     publish(&mut bench, &mut publisher, "im/42").await;
     assert_eq!(client.take(), [""; 0]);
 }

@@ -4,7 +4,7 @@
 use state::FEATURE_LEVEL;
 
 use super::*;
-use crate::claim::RETRY_WINDOW;
+use crate::connect::RETRY_WINDOW;
 
 async fn start() -> Bench {
     let mut bench = Bench::without_network(2).await;

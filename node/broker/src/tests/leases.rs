@@ -7,7 +7,7 @@ use super::*;
 
 /// A's client publishes at QoS 1 to B's subscriber. A's lease lapses while the frame is under way, and B
 /// confirms the frame. A must not acknowledge: it may have been declared down, and the subscriber may be
-/// elsewhere by now. Fails if `Broker::acknowledge` does not check the lease.
+/// elsewhere by now. Fails if `Publisher::acknowledge` does not check the lease.
 #[tokio::test]
 async fn a_confirmed_forward_is_not_acknowledged_without_a_lease() {
     let mut bench = Bench::start(2).await;
@@ -24,7 +24,7 @@ async fn a_confirmed_forward_is_not_acknowledged_without_a_lease() {
 
 /// A's client publishes at QoS 1 to B's subscriber, then a retained message, which must not overtake the
 /// first. B confirms the frame while A has no lease; nobody had noticed that when the second was read. With
-/// the lease back, the second is published. Fails if `Broker::drain_held` only puts it back.
+/// the lease back, the second is published. Fails if `Publisher::drain_held` only puts it back.
 #[tokio::test]
 async fn a_publish_that_waited_for_a_forward_continues_with_the_lease() {
     let mut bench = Bench::with_patience(2, u64::from(u32::MAX)).await;
@@ -40,7 +40,7 @@ async fn a_publish_that_waited_for_a_forward_continues_with_the_lease() {
     assert!(publisher.take().is_empty());
     assert!(bench.waiting(A).is_empty());
     bench.node(A).lease.grant();
-    bench.broker(A).look_at_lease();
+    bench.broker(A).check_lease();
     session::flush_writes();
     assert_eq!(publisher.wait(1).await, ["PUBACK 1 00"]);
     assert!(matches!(&bench.waiting(A)[..], [Command::Publish { message, .. }] if &*message.topic == "u"));
@@ -48,8 +48,8 @@ async fn a_publish_that_waited_for_a_forward_continues_with_the_lease() {
 
 /// A retained message waits for B's lease, and one at QoS 0 behind it, when their connection is lost. The
 /// client sends the first again through A, then a newer one, and both are acknowledged. With B's lease back,
-/// the old ones must not replace that. Fails if `Broker::ended_from` leaves held messages to
-/// `Broker::drain_held`.
+/// the old ones must not replace that. Fails if `DisconnectHandler::ended` leaves held messages to
+/// `Publisher::drain_held`.
 #[tokio::test]
 async fn retained_publishes_that_wait_for_a_lease_end_with_their_connection() {
     let mut bench = Bench::with_patience(2, u64::from(u32::MAX)).await;
@@ -64,7 +64,7 @@ async fn retained_publishes_that_wait_for_a_lease_end_with_their_connection() {
     bench.settle().await;
     assert_eq!(second.take(), ["PUBACK 1 00", "PUBACK 2 00"]);
     bench.node(B).lease.grant();
-    bench.broker(B).look_at_lease();
+    bench.broker(B).check_lease();
     bench.settle().await;
     let retained = bench.broker(A).state().retained().get("t").map(|message| message.payload.to_vec());
     assert_eq!(retained.as_deref(), Some(&b"new"[..]));
@@ -72,7 +72,7 @@ async fn retained_publishes_that_wait_for_a_lease_end_with_their_connection() {
 
 /// A's client has three publishes under way when A's lease lapses for too long. The first is refused; the
 /// others are read when the lease is back. If they were accepted, a client that sends all three again, as
-/// most do, would find them published before the first. Fails if `Broker::refuses` only checks the lease.
+/// most do, would find them published before the first. Fails if `Publisher::admit` only checks the lease.
 #[tokio::test]
 async fn nothing_overtakes_a_refused_publish() {
     let mut bench = Bench::start(1).await;
@@ -133,7 +133,7 @@ async fn the_acknowledgement_of_a_retained_message_waits_for_a_lease() {
 
 /// B's claim is committed. Before B applies it, B's lease lapses, and a client with the same id is accepted
 /// on A. B must not send CONNACK when it applies the claim, although its own log, so far, says that it owns
-/// the client id. Fails if `Broker::claim` does not check the lease.
+/// the client id. Fails if `ConnectHandler::confirm` does not check the lease.
 #[tokio::test]
 async fn no_connack_without_a_lease() {
     let mut bench = Bench::start(2).await;
@@ -155,7 +155,7 @@ async fn no_connack_without_a_lease() {
 }
 
 /// The same where B waits a moment for its lease, as during an election. With the lease back the client is
-/// accepted, but not if A owns its id by then. Fails if `Broker::claim` refuses at once, or accepts every
+/// accepted, but not if A owns its id by then. Fails if `ConnectHandler::confirm` refuses at once, or accepts every
 /// client that has waited.
 #[tokio::test]
 async fn a_claim_waits_for_a_lease() {
@@ -171,13 +171,13 @@ async fn a_claim_waits_for_a_lease() {
             bench.connected(A, &connect).await;
         }
         bench.node(B).lease.grant();
-        bench.broker(B).look_at_lease();
+        bench.broker(B).check_lease();
         assert_eq!(late.take(), [if is_taken { "CONNACK 88" } else { "CONNACK 00" }]);
     }
 }
 
 /// The queue of a persistent session is sent only with a lease, because another node may own the session.
-/// Fails if `Broker::pump` does not check it.
+/// Fails if `SessionQueues::deliver_queued` does not check it.
 #[tokio::test]
 async fn stored_messages_wait_for_a_lease() {
     let mut bench = Bench::start(2).await;
@@ -189,6 +189,6 @@ async fn stored_messages_wait_for_a_lease() {
     assert_eq!(publisher.take(), ["PUBACK 1 00"]);
     assert!(kept.take().is_empty());
     bench.node(B).lease.grant();
-    session::batch_writes(|| bench.broker(B).pump_all());
+    session::batch_writes(|| bench.broker(B).queues.deliver_all_queued());
     assert_eq!(kept.take(), ["PUBLISH t x q1 id 1"]);
 }

@@ -4,7 +4,7 @@
 use super::*;
 
 /// A and B cannot reach each other, but both reach the leader. So B is live, and its stream is down. What A's
-/// clients publish to B's clean subscriber goes through the log, except at QoS 0. Fails if `Broker::plan`
+/// clients publish to B's clean subscriber goes through the log, except at QoS 0. Fails if `Publisher::plan`
 /// ignores `unreachable`.
 #[tokio::test]
 async fn publishes_for_it_go_through_the_log() {
@@ -33,7 +33,7 @@ async fn publishes_for_it_go_through_the_log() {
 }
 
 /// B hangs, and the queue for it is full. What A's clients publish to subscribers on B and C goes through the
-/// log: PUBACK must not be sent when only C has the message. Fails if `Broker::plan` only checks whether B is
+/// log: PUBACK must not be sent when only C has the message. Fails if `Publisher::plan` only checks whether B is
 /// up.
 #[tokio::test]
 async fn publishes_for_an_owner_with_a_full_queue_go_through_the_log() {

@@ -88,7 +88,7 @@ impl World {
                 filters.retain(|known| *known != filter);
             }
             Step::Die(node) => {
-                self.bench.declare_down(A, node, self.bench.broker(node).epoch());
+                self.bench.declare_down(A, node, self.bench.broker(node).node.epoch());
                 self.bench.settle().await;
                 self.begin_epoch(node);
             }

@@ -36,7 +36,7 @@ use mqtt::{Connect, Publication, PublishOut, QoS, ReasonCode, SubOptions, Subscr
 use state::{Claim, Claimant, Command, Epoch, LogIndex, NodeId, SweepCursor};
 
 use super::Broker;
-use super::leader_duties::SWEEP_MAX;
+use super::leader::SWEEP_MAX;
 use bench::{Bench, Client, eventually};
 
 const A: NodeId = 1;

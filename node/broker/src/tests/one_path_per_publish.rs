@@ -8,7 +8,7 @@ use session::Durability;
 use super::*;
 
 /// A clean subscriber on B and a persistent one on C match a publish on A. It goes through the log, reaches
-/// each once, and is not forwarded. Fails if `Broker::plan` ignores `found.must_log`, or if `Path::Log`
+/// each once, and is not forwarded. Fails if `Publisher::plan` ignores `found.must_log`, or if `Path::Log`
 /// forwards as well.
 #[tokio::test]
 async fn a_logged_publish_is_not_forwarded() {
@@ -59,7 +59,7 @@ async fn a_subscription_gets_a_retained_publish_once_whenever_it_is_made() {
 
 /// A does not know yet of a persistent session's subscription on B, and forwards a publish to B's clean
 /// subscriber. When the frame arrives, B knows the session. It must not deliver the message to it at QoS 1,
-/// because it is in no queue. After the SUBACK everything is logged. Fails if `deliver_here` delivers to
+/// because it is in no queue. After the SUBACK everything is logged. Fails if `Dispatcher::deliver` delivers to
 /// persistent sessions at any QoS.
 #[tokio::test]
 async fn a_forward_at_qos_1_reaches_no_persistent_session() {
@@ -126,7 +126,7 @@ async fn a_direct_publish_waits_for_the_logged_one_before_it() {
 
 /// A publisher's first message is on its way to B, and its second has to be logged. It is proposed once B has
 /// confirmed the first. At QoS 0 a fence does that. Fails if `PublishOrder::admits` lets `Path::Log` pass
-/// forwards, or if `Broker::fence` does nothing.
+/// forwards, or if `Publisher::fence` does nothing.
 #[tokio::test]
 async fn a_logged_publish_waits_for_the_forwards_before_it() {
     for qos in [Q0, Q1, Q2] {
@@ -150,7 +150,7 @@ async fn a_logged_publish_waits_for_the_forwards_before_it() {
 }
 
 /// QoS 2 of a persistent publisher is always logged with its packet id. If it is sent again through another
-/// node after a takeover, it is delivered once. Fails if `Broker::plan` ignores `exactly_once`.
+/// node after a takeover, it is delivered once. Fails if `Publisher::plan` ignores `exactly_once`.
 #[tokio::test]
 async fn qos_2_of_a_persistent_publisher_is_delivered_once_across_a_takeover() {
     let mut bench = Bench::start(3).await;
@@ -177,7 +177,7 @@ async fn qos_2_of_a_persistent_publisher_is_delivered_once_across_a_takeover() {
 
 /// PUBCOMP is lost, so the client sends PUBREL again when it is back. The message is complete, and a client
 /// that got 0x92 would report a failure. Without a resumed session the packet id is just unknown. Fails if
-/// `Broker::release_from` only looks at the outcome.
+/// `Publisher::release` only looks at the outcome.
 #[tokio::test]
 async fn a_repeated_pubrel_is_answered_with_success() {
     let mut bench = Bench::start(2).await;
@@ -198,7 +198,7 @@ async fn a_repeated_pubrel_is_answered_with_success() {
 
 /// QoS 2 is committed, and PUBREC lost. B has no lease when the message is sent again. After a refusal the
 /// client could use the packet id for another message, which the cluster would take for the first:
-/// acknowledged, and published to nobody. Fails if `Front::publish` does not ask `Broker::is_repeated` before
+/// acknowledged, and published to nobody. Fails if `Publisher::receive` does not ask `Publisher::is_repeated` before
 /// it refuses anything.
 #[tokio::test]
 async fn qos_2_that_the_cluster_has_is_not_refused() {
@@ -218,7 +218,7 @@ async fn qos_2_that_the_cluster_has_is_not_refused() {
 
 /// A listener that promises less than a majority acknowledges QoS 1 at once. It does not do so for QoS 2 of a
 /// persistent publisher, because a takeover before the message is in the log would void it. Fails if
-/// `Broker::send_logged` only looks at the listener.
+/// `Publisher::send_logged` only looks at the listener.
 #[tokio::test]
 async fn qos_2_of_a_persistent_publisher_is_acknowledged_when_it_is_in_the_log() {
     for (qos, at_once) in [(Q1, true), (Q2, false)] {

@@ -71,14 +71,14 @@ async fn a_second_connection_replaces_the_first_one_or_is_refused() {
         topic: "to/${clientid}".parse().expect("one"),
         payload: "bye".parse().expect("one"),
     };
-    bench.broker(A).set_log_in_rules(LogInRules { notice: Some(notice), ..LogInRules::default() });
+    bench.broker(A).log_ins.set_rules(LogInRules { notice: Some(notice), ..LogInRules::default() });
     let mut first = bench.client(A, "c", 0).await;
     let mut second = bench.client(B, "c", 0).await;
     assert_eq!(first.take(), ["PUBLISH to/c bye q0 id 0", "DISCONNECT 8e"]);
     assert!(first.is_closed());
 
-    let rivals = ConflictPolicy { refuse: true, ..ConflictPolicy::default() };
-    bench.broker(A).set_log_in_rules(LogInRules { rivals, ..LogInRules::default() });
+    let conflict_policy = ConflictPolicy { refuse: true, ..ConflictPolicy::default() };
+    bench.broker(A).log_ins.set_rules(LogInRules { conflict_policy, ..LogInRules::default() });
     let connect = Connect { client_id: "c", ..Connect::new(Version::V311) };
     let mut third = bench.dial(A, &connect);
     bench.settle().await;
@@ -90,7 +90,7 @@ async fn a_second_connection_replaces_the_first_one_or_is_refused() {
     // An operator ends it: nobody has replaced it.
     let mut kicked = bench.client(B, "kicked", 0).await;
     let broker = bench.broker(A).clone();
-    let ended = tokio::spawn(async move { broker.end_session("kicked").await });
+    let ended = tokio::spawn(async move { broker.disconnect.end_session("kicked").await });
     while !ended.is_finished() {
         bench.settle().await;
     }
@@ -113,8 +113,8 @@ async fn only_what_a_client_leaves_behind_delays_the_end_of_its_stream() {
     bench.settle().await;
     assert!(clients.iter_mut().all(Client::is_closed));
 
-    let rivals = ConflictPolicy { refuse: true, ..ConflictPolicy::default() };
-    bench.broker(A).set_log_in_rules(LogInRules { rivals, ..LogInRules::default() });
+    let conflict_policy = ConflictPolicy { refuse: true, ..ConflictPolicy::default() };
+    bench.broker(A).log_ins.set_rules(LogInRules { conflict_policy, ..LogInRules::default() });
     let mut clean = bench.client(A, "clean", 0).await;
     clean.send(&DISCONNECT);
     assert!(!clean.is_closed());
@@ -146,8 +146,8 @@ impl Tap for Log {
 async fn a_tap_sees_each_event_on_one_node() {
     let mut bench = start(2).await;
     let (here, there) = (Arc::new(Log::default()), Arc::new(Log::default()));
-    bench.broker(A).set_tap(here.clone());
-    bench.broker(B).set_tap(there.clone());
+    bench.broker(A).observers.set_tap(here.clone());
+    bench.broker(B).observers.set_tap(there.clone());
     let _first = bench.client(A, "c", 0).await;
     let _second = bench.client(B, "c", 0).await;
     let topic = "$presence/clients/c";

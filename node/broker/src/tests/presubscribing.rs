@@ -19,7 +19,7 @@ async fn bench(subscriptions: &[&str]) -> Bench {
 fn configure(bench: &Bench, subscriptions: &[&str]) {
     let templates: Vec<SubscriptionTemplate> =
         subscriptions.iter().map(|text| text.parse().expect("a subscription")).collect();
-    [A, B, C].iter().for_each(|node| bench.broker(*node).set_subscriptions(templates.clone()));
+    [A, B, C].iter().for_each(|node| bench.broker(*node).presubscriptions.set_templates(templates.clone()));
 }
 
 /// How many commands of the log concern subscriptions.
@@ -89,7 +89,7 @@ async fn an_operator_subscribes_clients_of_other_nodes() {
     let change = |client: &'static str, expiry_s| {
         let broker: Arc<Broker> = broker.clone();
         let all = [("a".into(), SubOptions { qos: Q1, ..SubOptions::default() })];
-        tokio::spawn(async move { broker.subscribe_client(client, &all, expiry_s).await })
+        tokio::spawn(async move { broker.presubscriptions.subscribe_client(client, &all, expiry_s).await })
     };
     for (client, expiry_s, answer) in [
         ("clean", None, Ok(None)),
@@ -110,7 +110,9 @@ async fn an_operator_subscribes_clients_of_other_nodes() {
     assert_eq!(later.wait(1).await, ["PUBLISH a x q1 id 1"]);
     for (client, existed) in [("clean", None), ("kept", Some(vec![true]))] {
         let broker = broker.clone();
-        let asked = tokio::spawn(async move { broker.unsubscribe_client(client, vec!["a".into()]).await });
+        let asked = tokio::spawn(async move {
+            broker.presubscriptions.unsubscribe_client(client, vec!["a".into()]).await
+        });
         eventually(|| !bench.waiting(A).is_empty()).await;
         bench.settle().await;
         assert_eq!(asked.await.expect("no panic"), Ok(existed), "{client}");

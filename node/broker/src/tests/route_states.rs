@@ -108,7 +108,7 @@ async fn the_last_announcement_in_the_log_is_right_however_changes_race() {
         assert!(changes.windows(2).all(|pair| pair[0] != pair[1]), "each undoes the one before");
         let routed = !bench.broker(A).state().routing().route_nodes("t").is_empty();
         assert_eq!(routed, wanted);
-        assert_eq!(bench.broker(B).local_filters(), usize::from(wanted));
+        assert_eq!(bench.broker(B).subscriptions.local_filters(), usize::from(wanted));
     }
 }
 

@@ -11,7 +11,7 @@ fn ban(client: &str) -> Change {
 
 /// A ban is committed before the claim of a client that was checked before the ban. When the ban is applied,
 /// nobody finds the connection. So the client must be checked again when it is accepted. Fails without
-/// `Broker::is_unwanted`.
+/// `Acl::is_revoked`.
 #[tokio::test]
 async fn a_ban_that_overtakes_a_claim_is_enforced() {
     let mut bench = Bench::start(2).await;
@@ -26,12 +26,12 @@ async fn a_ban_that_overtakes_a_claim_is_enforced() {
     assert_eq!(later.take(), ["CONNACK 8a"]);
 }
 
-/// Fails if `Broker::change_settings` answers when the change is applied on its own node.
+/// Fails if `LocalNode::change_settings` answers when the change is applied on its own node.
 #[tokio::test]
 async fn a_change_is_answered_when_every_live_node_has_applied_it() {
     let mut bench = Bench::start(2).await;
     let broker = bench.broker(A).clone();
-    let change = tokio::spawn(async move { broker.change_settings(ban("c")).await });
+    let change = tokio::spawn(async move { broker.node.change_settings(ban("c")).await });
     eventually(|| !bench.waiting(A).is_empty()).await;
     let index = bench.commit(A);
     bench.apply(A, index);

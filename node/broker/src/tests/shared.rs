@@ -38,7 +38,7 @@ async fn every_node_picks_the_same_member() {
 }
 
 /// B dies, which takes the cluster a moment to notice. What `apply` gives to its clean member until then goes
-/// to the member on C, and is not acknowledged before. Fails if `Broker::hand_over` does nothing.
+/// to the member on C, and is not acknowledged before. Fails if `SharedSubscriptions::request_confirmations` does nothing.
 #[tokio::test]
 async fn logged_messages_for_a_dead_node_go_to_another_member() {
     let mut bench = Bench::start(3).await;
@@ -84,7 +84,7 @@ async fn messages_that_a_snapshot_skips_go_to_another_member() {
 }
 
 /// A member's session ends with an unacknowledged delivery. At QoS 1 another member gets it, at QoS 2 nobody
-/// [MQTT-4.8.2-5]. Fails if `ClaimHandler::end` does not reassign it, or if `into_reassignable` accepts QoS 2 that
+/// [MQTT-4.8.2-5]. Fails if `State::end` does not reassign it, or if `into_reassignable` accepts QoS 2 that
 /// was sent.
 #[tokio::test]
 async fn unacknowledged_messages_of_an_ended_session_are_reassigned_at_qos_1_only() {
@@ -144,8 +144,8 @@ async fn an_error_acknowledgement_discards_the_message() {
     let refusal =
         session::testing::encoded(|out| encode::puback(out, Version::V5, 1, ReasonCode::UnspecifiedError));
     holder.send(&refusal);
-    bench.broker(A).flush_progress();
-    [B, C].iter().for_each(|node| bench.broker(*node).flush_progress());
+    bench.broker(A).queues.flush_progress();
+    [B, C].iter().for_each(|node| bench.broker(*node).queues.flush_progress());
     bench.settle().await;
     assert!(other.take().is_empty());
     let name = holder.conn.client().to_owned();
@@ -156,7 +156,7 @@ async fn an_error_acknowledgement_discards_the_message() {
 }
 
 /// In a group of clean members only, a QoS 1 message that a lost connection has not acknowledged goes to
-/// another member, on this node or another. Fails if `ended_from` does not reassign it.
+/// another member, on this node or another. Fails if `DisconnectHandler::ended` does not reassign it.
 #[tokio::test]
 async fn messages_of_a_lost_clean_member_are_reassigned() {
     for qos in [Q1, Q2] {
@@ -201,7 +201,7 @@ async fn clean_members_get_waiting_messages_however_many_groups_wait() {
     let mut clean = bench.subscriber(A, "clean", 0, &waiting[299].0, Q1).await;
     let mut last = None;
     for _ in 0..2 {
-        bench.broker(A).draw_waiting(&mut last);
+        bench.broker(A).shared.draw_waiting(&mut last);
         bench.settle().await;
     }
     assert_eq!(clean.take(), ["PUBLISH t x q1 id 1"]);

@@ -23,7 +23,7 @@ async fn a_node_that_skips_entries_starts_a_new_epoch() {
         assert!(client.is_closed());
     }
     assert!(!bench.node(B).lease.is_valid());
-    assert_eq!(bench.node(B).reborn.load(std::sync::atomic::Ordering::Relaxed), 1);
+    assert_eq!(bench.node(B).epochs_requested.load(std::sync::atomic::Ordering::Relaxed), 1);
     let connect = Connect { client_id: "early", ..Connect::new(Version::V5) };
     assert_eq!(bench.dial(B, &connect).take(), ["CONNACK 88"]);
 
@@ -58,7 +58,11 @@ async fn a_node_that_skips_its_own_start_starts_another_epoch() {
         assert_eq!((bench.status(A, B).epoch, bench.status(A, B).up), (2, !is_over));
         bench.node_mut(B).paused = true;
         bench.install(B, A);
-        assert_eq!(bench.node(B).reborn.load(std::sync::atomic::Ordering::Relaxed), 1, "over: {is_over}");
+        assert_eq!(
+            bench.node(B).epochs_requested.load(std::sync::atomic::Ordering::Relaxed),
+            1,
+            "over: {is_over}"
+        );
 
         bench.node_mut(B).paused = false;
         bench.begin_epoch(B);

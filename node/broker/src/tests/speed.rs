@@ -113,6 +113,6 @@ async fn a_direct_publish_to_one_subscriber() {
     let all =
         search(&|topic| assert!(!broker.state().routing().match_publish(topic, "", Q0, A).nodes.is_empty()));
     println!("{all:>7} ns  of it to search the state");
-    let here = search(&|topic| assert_eq!(broker.local.read().matches(topic).len(), 1));
+    let here = search(&|topic| assert_eq!(broker.index.read().matches(topic).len(), 1));
     println!("{here:>7} ns  of it to search the clean subscribers of this node");
 }

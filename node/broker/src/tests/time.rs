@@ -35,7 +35,7 @@ async fn no_client_is_accepted_before_it_is_known_how_long_all_nodes_were_down()
     }
     for node in [A, B] {
         bench.apply(node, bench.last());
-        assert!(bench.broker(node).is_alive());
+        assert!(bench.broker(node).node.is_alive());
         assert_eq!(bench.dial(node, &connect("early")).take(), ["CONNACK 88"]);
     }
     assert_eq!(bench.broker(A).state().cluster().clock_ms(), 5_000, "C may have been up all the time");
@@ -83,7 +83,7 @@ async fn live_nodes_tell_a_restarted_one_that_they_were_up() {
 
 /// A session has expired, and the leader proposes to sweep it. Before that is committed, the client comes
 /// back. Its claim ends the old session and starts a new one, which the sweep leaves alone. Fails if
-/// `ClaimHandler::take_over` does not first settle what is due.
+/// `State::claim` does not first settle what is due.
 #[tokio::test]
 async fn a_late_sweep_does_not_end_a_newer_session() {
     let mut bench = Bench::start(2).await;
@@ -107,7 +107,7 @@ async fn a_late_sweep_does_not_end_a_newer_session() {
 
 /// The client came back in time. A leader had proposed the sweep before, and it is committed when the old
 /// deadline would have passed. Either of two checks is enough to keep the session: `own` removes the
-/// deadline, and `ClaimHandler::expire` checks the owner.
+/// deadline, and `State::expire` checks the owner.
 #[tokio::test]
 async fn a_late_sweep_does_not_end_a_resumed_session() {
     let mut bench = Bench::start(2).await;
@@ -126,13 +126,13 @@ async fn a_late_sweep_does_not_end_a_resumed_session() {
 
 /// A leader that is cut off keeps measuring time and cannot commit, and its successor measures the same time.
 /// What the first had proposed is committed when it is back, so at most one step of it may count twice. Fails
-/// if `Broker::lead` proposes a tick while one is under way.
+/// if `LeaderDuties::run` proposes a tick while one is under way.
 #[tokio::test]
 async fn a_leader_that_cannot_commit_proposes_one_tick() {
     let mut bench = Bench::start(2).await;
     tokio::time::pause();
     let (_stop, stopped) = tokio::sync::watch::channel(false);
-    let steward = tokio::spawn(bench.broker(A).clone().lead(|| Some(Vec::new()), stopped));
+    let duties = tokio::spawn(bench.leader_duties(A).run(|| Some(Vec::new()), stopped));
     let ticks = |bench: &Bench| {
         let waiting = bench.waiting(A);
         let elapsed = waiting.iter().filter_map(|command| match command {
@@ -156,5 +156,5 @@ async fn a_leader_that_cannot_commit_proposes_one_tick() {
         tokio::task::yield_now().await;
     }
     assert_eq!(ticks(&bench).len(), 1, "and the next one when it is applied");
-    steward.abort();
+    duties.abort();
 }

@@ -64,7 +64,7 @@ async fn publishes_on_their_way_through_the_log_are_bounded() {
 }
 
 /// The log is congested. A publisher that cannot be told so has one message there at a time, and keeps its
-/// connection. Fails if `Broker::send_logged` treats all versions alike.
+/// connection. Fails if `Publisher::send_logged` treats all versions alike.
 #[tokio::test]
 async fn a_3_x_publisher_waits_for_a_congested_log() {
     let mut bench = Bench::start(1).await;

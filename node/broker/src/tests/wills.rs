@@ -4,7 +4,7 @@ use mqtt::{ForwardProperties, Will};
 use state::FEATURE_LEVEL;
 
 use super::*;
-use crate::flush::FLUSH_TIMEOUT;
+use crate::connect::flush::FLUSH_TIMEOUT;
 
 const DISCONNECT: [u8; 2] = [0xe0, 0];
 
@@ -96,7 +96,7 @@ async fn a_node_that_hangs_delays_a_takeover_only_until_the_timeout() {
     assert!(new.take().is_empty());
     tokio::time::pause();
     tokio::time::advance(FLUSH_TIMEOUT).await;
-    bench.broker(B).flushes.expire(bench.broker(B));
+    bench.broker(B).connect.flushes.expire();
     bench.settle().await;
     assert_eq!((new.take(), wills(&bench)), (vec!["CONNACK 00".to_owned()], 1));
 }

@@ -1,7 +1,7 @@
 //! What the cluster does for clients that connect.
 
 use auth::{DeviceRule, SUBSCRIPTIONS_MAX, SubscriptionTemplate};
-use broker::{DevicesPerUser, LogInRules, NoticeTemplate, ReplacedNotice, WhenRivals};
+use broker::{DevicesPerUser, LogInRules, NoticeTemplate, OnConflict, ReplacedNotice};
 use state::ConflictPolicy;
 use util::settings::{SettingError, at_most, rule, section};
 
@@ -27,7 +27,7 @@ section! {
         /// older connection is closed, as MQTT wants it. refuse: the new connection is refused, also while the
         /// older one is broken and its keep-alive has not run out.
         #[applies(NewConnections)]
-        same_client_id: WhenRivals = WhenRivals::Replace;
+        same_client_id: OnConflict = OnConflict::Replace;
         /// any, or one_per_kind: a user has one connection from each kind of device. What happens to the
         /// second one is as for same_client_id.
         #[applies(NewConnections)]
@@ -53,8 +53,8 @@ impl From<&ClientsConfig> for LogInRules {
         let payload = config.replaced_payload.clone();
         Self {
             devices: config.device_kinds.clone(),
-            rivals: ConflictPolicy {
-                refuse: config.same_client_id == WhenRivals::Refuse,
+            conflict_policy: ConflictPolicy {
+                refuse: config.same_client_id == OnConflict::Refuse,
                 one_per_device: config.devices_per_user == DevicesPerUser::OnePerKind,
             },
             notice: config.replaced_topic.clone().map(|topic| ReplacedNotice { topic, payload }),

@@ -74,8 +74,8 @@ const PARTS: [(&str, &str); 19] = [
     ("session", "rookery_session"),
     ("state", "rookery_state"),
     ("store", "rookery_cluster::store"),
-    ("telemetry", "rookery_broker::telemetry"),
-    ("trace", "rookery_broker::trace"),
+    ("telemetry", "rookery_broker::observe::telemetry"),
+    ("trace", "rookery_broker::observe::trace"),
     ("workers", "rookery_util::workers"),
     // Crates on top of this one.
     ("admin", "rookery_api"),

@@ -323,7 +323,7 @@ impl Node {
     pub async fn stop(&self, disconnect_timeout: Duration) {
         let is_replaced = self.lifecycle.end_reason() == Some(Ended::Replaced);
         if let Some(member) = self.member() {
-            member.broker.stop();
+            member.broker.node.stop();
             // The clients of a replaced node can reconnect at once.
             if !is_replaced {
                 self.disconnect_clients(&member).await;
@@ -335,7 +335,7 @@ impl Node {
         self.flows.stop().await;
         if let Some(member) = self.member() {
             // Without a farewell, the others wait for this node's lease to expire.
-            let said = tokio::time::timeout(FAREWELL_TIMEOUT, member.broker.farewell()).await;
+            let said = tokio::time::timeout(FAREWELL_TIMEOUT, member.broker.node.farewell()).await;
             if said.is_err() {
                 warn!("the farewell was not committed in time; stopping without it");
             }
@@ -370,7 +370,11 @@ impl Node {
         if clients == 0 || within.is_zero() {
             return;
         }
-        member.broker.drain_to_stop(drain::rate_to_end_within(clients, self.config().drain.rate, within));
+        member.broker.drain.drain_to_stop(drain::rate_to_end_within(
+            clients,
+            self.config().drain.rate,
+            within,
+        ));
         let deadline = env::now() + within;
         while !member.broker.clients().is_empty() && env::now() < deadline {
             tokio::time::sleep(DISCONNECT_POLL_INTERVAL).await;

@@ -120,7 +120,7 @@ impl Node {
         env::spawn(async move {
             // Accept clients once this node has applied the start of its epoch, all expected voters vote, and the
             // cluster uses the features of its members.
-            serving.broker.begun().await;
+            serving.broker.node.epoch_begun().await;
             let mut stopping = node.lifecycle.stopping();
             tokio::select! {
                 () = node.wait_for_voters(&serving) => {}
@@ -196,8 +196,8 @@ impl Node {
         let none = Authenticators::default();
         let (access, made) = access(&config, &member.broker, &seed, &self.runtime, &none).await?;
         *authenticators = made;
-        member.broker.set_log_in_rules((&config.clients).into());
-        member.broker.set_subscriptions(config.clients.subscriptions.clone());
+        member.broker.log_ins.set_rules((&config.clients).into());
+        member.broker.presubscriptions.set_templates(config.clients.subscriptions.clone());
         let front =
             Arc::new(Front::new(member.broker.clone(), access).traced_by(self.monitors.tracer.clone()));
         let _ = self.mqtt.front.set(front.clone());
@@ -234,7 +234,7 @@ impl Node {
     async fn notice_removal(self: Arc<Self>, member: Arc<Member>) {
         let mut removed = member.channels.removed();
         let Ok(why) = removed.wait_for(Option::is_some).await.map(|why| why.clone()) else { return };
-        let wanted = member.broker.is_leaving();
+        let wanted = member.broker.drain.is_leaving();
         let forgotten = || Ended::Forgotten(why.unwrap_or_default());
         self.end_membership(if wanted { Ended::Left } else { forgotten() }).await;
     }
@@ -256,7 +256,7 @@ impl Node {
             why = member.raft.failed() => why,
             _ = stopping.wait_for(|stop| *stop) => return,
         };
-        if !member.broker.is_stopping() {
+        if !member.broker.node.is_stopping() {
             error!(why, "Raft has stopped on this node");
             self.lifecycle.end(Ended::Failed(why));
         }

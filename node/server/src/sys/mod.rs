@@ -57,7 +57,7 @@ pub(super) async fn tell(
     interval: Duration,
     mut stop: watch::Receiver<bool>,
 ) {
-    let subscribers = member.broker.sys_subscribers();
+    let subscribers = &member.broker.subscriptions.sys;
     subscribers.open();
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -93,6 +93,6 @@ pub(super) async fn tell(
             }
         }
         values.extend(own.into_iter().map(|(of, value)| (format!("$SYS/broker/{of}"), value)));
-        subscribers.tell(values, member.broker.clock().now_ms());
+        subscribers.publish(values, member.broker.clock().now_ms());
     }
 }

@@ -114,8 +114,8 @@ pub(super) fn values(
     let totals = Totals::of(counters);
     let connected = counters.get(Metric::Connections);
     let offline = counts.claims.saturating_sub(counts.connected) as u64;
-    let stored = counts.retained_messages as u64 + member.broker.queued_messages();
-    let stored_bytes = counts.retained_bytes as u64 + member.broker.queue_memory_bytes();
+    let stored = counts.retained_messages as u64 + member.broker.node.queue_memory.messages();
+    let stored_bytes = counts.retained_bytes as u64 + member.broker.node.queue_memory.held_bytes();
     let memory_bytes = resident_bytes().unwrap_or(0);
     let mut values = vec![
         ("version".to_owned(), concat!("rookery version ", env!("CARGO_PKG_VERSION")).to_owned()),
@@ -145,7 +145,10 @@ pub(super) fn values(
         ("publish/messages/dropped", totals.dropped),
         ("bytes/received", totals.bytes_received),
         ("bytes/sent", totals.bytes_sent),
-        ("subscriptions/count", (member.broker.local_subscriptions() + counts.subscriptions) as u64),
+        (
+            "subscriptions/count",
+            (member.broker.subscriptions.local_subscriptions() + counts.subscriptions) as u64,
+        ),
         ("retained messages/count", counts.retained_messages as u64),
         ("heap/current", memory_bytes),
         ("heap/maximum", samples.memory_max_bytes.max(memory_bytes)),

@@ -30,7 +30,7 @@ pub async fn list(State(node): State<Arc<Node>>, Path(client): Path<String>) -> 
 /// The events on this node, the newest first.
 pub fn here(member: &Member, client: &str) -> Vec<ClientEventInfo> {
     let conn = member.broker.clients().get(client);
-    let events = member.broker.client_log().of(client, conn.as_deref(), EVENTS_MAX).into_iter();
+    let events = member.broker.observers.client_log.of(client, conn.as_deref(), EVENTS_MAX).into_iter();
     let node = &member.info().name;
     let shown = events.map(|ClientEvent { at_ms, what }| ClientEventInfo {
         at_ms,

@@ -74,7 +74,7 @@ async fn end_client(
         return Err(no_such_client(id));
     };
     if !keep_session {
-        return wait_committed(member.broker.end_session(id)).await;
+        return wait_committed(member.broker.disconnect.end_session(id)).await;
     }
     let Some((owner, _)) = owner else { return Ok(()) };
     let question = Question::Disconnect { client: id.to_owned(), incarnation };

@@ -173,7 +173,7 @@ fn connection_info(broker: &Broker, conn: &Conn) -> ConnectionInfo {
     ConnectionInfo {
         address: Some(conn.peer()),
         username: conn.principal().map(|principal| principal.name.to_string()),
-        device: known(&broker.device_of(conn, conn.client())),
+        device: known(&broker.log_ins.device_of(conn, conn.client())),
         protocol: Some(protocol.to_owned()),
         listener: Some(conn.listener().to_owned()),
         connected_for_s: Some(conn.accepted_for_s().into()),
@@ -191,9 +191,9 @@ fn connected_info(broker: &Broker, conn: &Conn) -> Option<Connected> {
     Some(Connected {
         id: conn.client().to_owned(),
         incarnation: conn.incarnation()?,
-        subscriptions: broker.clean_subscription_count(conn) as u64,
+        subscriptions: broker.subscriptions.clean_subscription_count(conn) as u64,
         queued: u64::from(backlog.in_flight) + backlog.queued as u64,
-        dropped: broker.client_log().drops(conn).map_or(0, |drops| drops.count),
+        dropped: broker.observers.client_log.drops(conn).map_or(0, |drops| drops.count),
         connection: connection_info(broker, conn),
     })
 }
@@ -338,7 +338,7 @@ pub async fn page(
     if let Some(end) = end.as_deref() {
         found.retain(|client| rank(&client.client) <= rank(end));
     }
-    let (names, now_ms) = (Names::new(&member), member.broker.session_clock_ms());
+    let (names, now_ms) = (Names::new(&member), member.broker.node.session_clock_ms());
     let shown = found.into_iter().filter_map(|info| {
         let connected =
             connected.remove(&*info.client).filter(|client| client.incarnation == info.incarnation);

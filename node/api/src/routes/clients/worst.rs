@@ -34,7 +34,7 @@ pub async fn page(node: &Arc<Node>, lag: Lag, limit: usize) -> Result<ClientPage
     let away = away.map(|laggard| (laggard.client.to_string(), laggard.incarnation, None));
     let connected = answers.into_iter().flat_map(|(_, clients)| clients);
     let connected = connected.map(|client| (client.id.clone(), client.incarnation, Some(client)));
-    let now_ms = member.broker.session_clock_ms();
+    let now_ms = member.broker.node.session_clock_ms();
     let mut clients: Vec<ClientInfo> = connected
         .chain(away)
         .filter_map(|(id, incarnation, connected)| {

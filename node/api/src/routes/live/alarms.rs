@@ -124,7 +124,7 @@ fn load(node: &Node) -> Vec<Alarm> {
 fn access_to_cluster(node: &Node, member: &Member) -> Vec<Alarm> {
     let name = &node.info().name;
     let mut alarms = Vec::new();
-    if node.mqtt().is_listening() && member.broker.without_lease_ms() >= CUT_OFF_MS {
+    if node.mqtt().is_listening() && member.broker.gate.without_lease_ms() >= CUT_OFF_MS {
         let text = format!("{name} is cut off from the majority and acknowledges nothing");
         let help = "check its network to the cluster ports of the others, and its load";
         alarms.push(critical("no_lease", text, help));

@@ -147,7 +147,7 @@ impl Watch {
                 }
             }
             let Some(member) = node.member() else { continue };
-            changes.get_or_insert_with(|| member.broker.changes()).mark_unchanged();
+            changes.get_or_insert_with(|| member.broker.node.changes()).mark_unchanged();
             let live = look(&node, &member, &mut tracks).await;
             match serde_json::to_string(&live) {
                 Ok(json) => drop(self.event.send_replace(format!("data: {json}\n\n").into())),
@@ -199,7 +199,7 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
             None => shown,
         });
     }
-    let (counts, queued_messages) = (state.counts(), member.broker.queued_messages());
+    let (counts, queued_messages) = (state.counts(), member.broker.node.queue_memory.messages());
     drop(state);
     let has_leader = leader.is_some() && !cut_off;
     let standing: Vec<_> =

@@ -82,7 +82,7 @@ impl Vitals {
             disk_free_bytes: node.disk().free_bytes(),
             applied: member.raft.applied_index(),
             totals: Totals::of(node, member),
-            publishes: buckets(member.broker.publish_times()),
+            publishes: buckets(member.broker.observers.publish_times()),
             log_writes: buckets(&member.log_writes),
             alarms: alarms::of_node(node, member),
         }

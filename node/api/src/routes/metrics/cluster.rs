@@ -82,7 +82,7 @@ pub(super) const FAMILIES: &[Entry] = &[
     Entry::gauge(
         "rookery_epoch",
         "This node's epoch, which grows with every start and when the cluster has declared the node down",
-        |c, to| to.set(c.member.broker.epoch()),
+        |c, to| to.set(c.member.broker.node.epoch()),
     ),
     Entry::gauge("rookery_leader", "1 on the leader", |c, to| to.set(c.member.raft.is_leader())),
     Entry::gauge("rookery_leader_known", "1 while this node knows the leader", |c, to| {
@@ -95,12 +95,12 @@ pub(super) const FAMILIES: &[Entry] = &[
         to.set(c.member.lease.is_valid());
     }),
     Entry::gauge("rookery_draining", "1 while this node drains", |c, to| {
-        to.set(c.member.broker.is_draining());
+        to.set(c.member.broker.drain.is_draining());
     }),
     Entry::counter(
         "rookery_connections_drained_total",
         "Connections closed because this node drains",
-        |c, to| to.set(c.member.broker.drained_clients()),
+        |c, to| to.set(c.member.broker.drain.drained_clients()),
     ),
     Entry::gauge("rookery_peer_up", "1 if the other node answered this one when last asked", |c, to| {
         for other in &c.others {
@@ -132,7 +132,7 @@ pub(super) const FAMILIES: &[Entry] = &[
     Entry::histogram(
         "rookery_publish_duration_seconds",
         "Time from a PUBLISH at QoS 1 or 2 until it is acknowledged: a sample of them",
-        |c, to| to.set_durations(c.member.broker.publish_times()),
+        |c, to| to.set_durations(c.member.broker.observers.publish_times()),
     ),
     Entry::histogram(
         "rookery_commit_duration_seconds",
@@ -192,7 +192,7 @@ pub(super) const FAMILIES: &[Entry] = &[
         "Subscriptions. clean: those of clean sessions on this node; persistent: those of persistent \
          sessions in the whole cluster",
         |c, to| {
-            to.set_of(["clean"], c.member.broker.local_subscriptions());
+            to.set_of(["clean"], c.member.broker.subscriptions.local_subscriptions());
             to.set_of(["persistent"], c.counts.subscriptions);
         },
     )
@@ -201,7 +201,7 @@ pub(super) const FAMILIES: &[Entry] = &[
         "rookery_local_filters",
         "Filters that clean sessions on this node subscribe to",
         |c, to| {
-            to.set(c.member.broker.local_filters());
+            to.set(c.member.broker.subscriptions.local_filters());
         },
     ),
     Entry::gauge("rookery_routes", "Filters that clean sessions on any node subscribe to", |c, to| {
@@ -244,18 +244,18 @@ pub(super) const FAMILIES: &[Entry] = &[
     Entry::gauge(
         "rookery_queued_messages",
         "Messages queued for persistent sessions in the whole cluster; one in several queues counts once",
-        |c, to| to.set(c.member.broker.queued_messages()),
+        |c, to| to.set(c.member.broker.node.queue_memory.messages()),
     ),
     Entry::counter(
         "rookery_session_messages_dropped_total",
         "Deliveries to persistent sessions in the whole cluster that were dropped because the queue was \
          full",
-        |c, to| to.set(c.member.broker.session_messages_dropped()),
+        |c, to| to.set(c.member.broker.node.queue_memory.dropped()),
     ),
     Entry::gauge(
         "rookery_queue_memory_bytes",
         "Bytes of persistent sessions' messages held in memory",
-        |c, to| to.set(c.member.broker.queue_memory_bytes()),
+        |c, to| to.set(c.member.broker.node.queue_memory.held_bytes()),
     ),
     Entry::gauge("rookery_forward_queue_bytes", "Bytes waiting to be sent to other nodes", |c, to| {
         to.set(c.forward.queued_bytes);

@@ -43,7 +43,7 @@ pub async fn change_shown(
     change: Change,
     shown: &(dyn Debug + Sync),
 ) -> Result<(), ApiError> {
-    let changed = async { wait_committed(member_of(node)?.broker.change_settings(change)).await };
+    let changed = async { wait_committed(member_of(node)?.broker.node.change_settings(change)).await };
     audit::noted(&caller.name, action, shown, changed.await)
 }
 

@@ -86,7 +86,7 @@ pub async fn check(State(node): State<Arc<Node>>, Body(check): Body<CheckRequest
         address: address.map_err(|_| ApiError::invalid("address is no IP address"))?,
         groups: Membership(Some(&is_member)),
     };
-    let policy = member.broker.policy();
+    let policy = member.broker.acl.policy();
     let decided = match (ask, topic::delayed(&check.topic)) {
         (Ask::Publish { topic, qos, retain }, Some(delay)) => {
             let target = delay.map_err(|error| ApiError::invalid(format!("topic: {error}")))?.topic;

@@ -176,9 +176,9 @@ impl Cluster {
                 witnesses.counter =
                     Some(Box::new(move || (env::boot_ms() + paused_ms.load(Ordering::Relaxed)) * 1_000));
             }
-            let lease = Lease::start(host, Arc::new(channels.clone()), times, witnesses, stopped);
+            let lease = Lease::new(witnesses);
+            let service = lease.start(host, Arc::new(channels.clone()), times, stopped).into_server();
             lease.applied(1, false);
-            let service = lease.service().into_server();
             network.serve(id, Network::server().add_service(network.guard(id, service)));
             assert!(world.leases[id as usize - 1].set(lease).is_ok());
             stop.push(stop_sender);

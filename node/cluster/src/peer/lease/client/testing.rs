@@ -1,101 +1,100 @@
 //! A lease that a test controls, without a leader, tasks or a clock.
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
-
 use super::*;
-use crate::peer::PeerChannel;
-use crate::peer::lease::Live;
-
-/// Nobody leads, and nobody can be reached.
-struct Nobody;
-
-impl LeaseHost for Nobody {
-    fn me(&self) -> (NodeId, Epoch) {
-        (0, 0)
-    }
-
-    fn leader(&self) -> Option<NodeId> {
-        None
-    }
-
-    fn leading(&self) -> Option<u64> {
-        None
-    }
-
-    fn heard_leaders(&self, _: u64) -> Option<u64> {
-        None
-    }
-
-    fn term_applied(&self) -> bool {
-        false
-    }
-
-    fn committed(&self) -> LogIndex {
-        0
-    }
-
-    fn live(&self) -> Vec<Live> {
-        Vec::new()
-    }
-
-    fn quorum_round(&self) -> BoxFuture<'static, bool> {
-        std::future::ready(false).boxed()
-    }
-
-    fn propose_down(&self, _: NodeId, _: Epoch, _: u64) {}
-}
-
-impl Dial for Nobody {
-    fn bulk(&self, _: NodeId) -> Option<PeerChannel> {
-        None
-    }
-
-    fn consensus(&self, _: NodeId) -> Option<PeerChannel> {
-        None
-    }
-}
 
 impl Lease {
     /// A lease that is not valid until [`Self::grant`].
     pub fn in_hand() -> Arc<Self> {
-        let (host, times) = (Arc::new(Nobody), LeaseTimes::default());
-        let (applied, told) = watch::channel(0);
-        let core = Core::new(host.clone(), times, told);
-        let shared = Shared::new(host.clone(), times, PauseWitnesses::default(), host, core.clone(), applied);
-        Arc::new(Self { shared, core, shutdown: watch::channel(false).1 })
+        Self::new(PauseWitnesses::default())
     }
 
     /// Makes the lease valid from now on.
     pub fn grant(&self) {
-        self.shared.deadline.never_ends();
-        self.shared.tell_ready();
+        self.deadline.never_ends();
+        self.tell_ready();
     }
 
     /// Lets the lease expire.
     pub fn lapse(&self) {
-        self.shared.deadline.end();
+        self.deadline.end();
     }
 
     /// Reports, as the leader would, that every live node has applied the log up to `index`.
     pub fn learn(&self, index: LogIndex) {
-        self.shared.advance(index);
+        self.advance(index);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use futures::FutureExt;
+    use futures::future::BoxFuture;
 
-    fn granted(lease: &Lease, epoch: Epoch, sent_ms: u64) {
+    use super::*;
+    use crate::peer::PeerChannel;
+    use crate::peer::lease::Live;
+
+    /// Nobody leads, and nobody can be reached.
+    struct Nobody;
+
+    impl LeaseHost for Nobody {
+        fn me(&self) -> (NodeId, Epoch) {
+            (0, 0)
+        }
+
+        fn leader(&self) -> Option<NodeId> {
+            None
+        }
+
+        fn leading(&self) -> Option<u64> {
+            None
+        }
+
+        fn heard_leaders(&self, _: u64) -> Option<u64> {
+            None
+        }
+
+        fn term_applied(&self) -> bool {
+            false
+        }
+
+        fn committed(&self) -> LogIndex {
+            0
+        }
+
+        fn live(&self) -> Vec<Live> {
+            Vec::new()
+        }
+
+        fn quorum_round(&self) -> BoxFuture<'static, bool> {
+            std::future::ready(false).boxed()
+        }
+
+        fn propose_down(&self, _: NodeId, _: Epoch, _: u64) {}
+    }
+
+    impl Dial for Nobody {
+        fn bulk(&self, _: NodeId) -> Option<PeerChannel> {
+            None
+        }
+
+        fn consensus(&self, _: NodeId) -> Option<PeerChannel> {
+            None
+        }
+    }
+
+    fn granted(lease: &Arc<Lease>, epoch: Epoch, sent_ms: u64) {
         let mut asked = Asked::default();
         asked.renewals.push_back((1, epoch, Moment::at(sent_ms)));
         let answer = LeaseAnswer::Granted as i32;
         let grant = LeaseGrant { renewal: 1, answer, ..LeaseGrant::default() };
-        lease.shared.granted(&grant, &mut asked);
+        let (host, times) = (Arc::new(Nobody), LeaseTimes::default());
+        let core = Core::new(host.clone(), times, lease.applied_watch());
+        RenewalTask { lease: lease.clone(), host: host.clone(), times, dial: host, core }
+            .granted(&grant, &mut asked);
     }
 
-    /// The grant arrived after the lease had expired, or the node slept before it read it. Fails if `Shared::renewed`
+    /// The grant arrived after the lease had expired, or the node slept before it read it. Fails if `renewed`
     /// counts from now.
     #[test]
     fn a_lease_counts_from_when_its_renewal_was_sent() {

@@ -1,0 +1,200 @@
+//! Authenticates clients, by the credentials in CONNECT or by an exchange of AUTH packets.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use auth::{Access, Ask, Failure, Login, Outcome, Password, Principal, TOO_MANY, Verdict};
+use mqtt::{Connect, ReasonCode};
+use session::{AuthStep, Conn, ConnectRequest, Event, LogIn, Metric, Reason};
+use state::{CONSUMER_PREFIX, Change};
+use util::env;
+
+use super::Acl;
+use crate::observe::audit::Refusal;
+
+const BANNED: Failure = Failure::new(ReasonCode::Banned, "banned");
+const NOT_PROVED: Failure = Failure::new(ReasonCode::NotAuthorized, "the client has not proved who it is");
+const UNKNOWN: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "a wrong user name or password");
+const EXPIRED: Failure = Failure::new(ReasonCode::NotAuthorized, "the authorization has expired");
+const NOT_ITS_ID: Failure =
+    Failure::new(ReasonCode::ClientIdentifierNotValid, "a client id that the user may not have");
+const WILL_DENIED: Failure = Failure::new(ReasonCode::NotAuthorized, "a will that no rule allows");
+
+/// Runs the configured authentication methods for connections.
+pub(crate) struct Authentication {
+    acl: Arc<Acl>,
+    access: ArcSwap<Access>,
+}
+
+impl Authentication {
+    pub fn new(acl: &Arc<Acl>, access: Access) -> Arc<Self> {
+        Arc::new(Self { acl: acl.clone(), access: ArcSwap::from_pointee(access) })
+    }
+
+    /// How clients are authenticated at present.
+    pub fn access(&self) -> Arc<Access> {
+        self.access.load_full()
+    }
+
+    /// Changes how clients are authenticated. Connected clients stay.
+    pub fn set_access(&self, access: Access) {
+        access.take_over_failures(&self.access.load());
+        self.access.store(Arc::new(access));
+    }
+
+    pub fn log_in(self: &Arc<Self>, conn: &Arc<Conn>, connect: &Connect<'_>) -> LogIn {
+        // Before any costly work.
+        if self.acl.is_banned(conn, connect.client_id, connect.username) {
+            self.note_refused(conn, connect.client_id, connect.username, BANNED);
+            return LogIn::Refused(BANNED);
+        }
+        let certificate = conn.certificate();
+        let has_credentials =
+            connect.username.is_some() || connect.password.is_some() || certificate.is_some();
+        if !has_credentials || !self.access.load().has_authenticators() {
+            return LogIn::Anonymous;
+        }
+        let (address, since_ms) = (conn.address(), env::boot_ms());
+        let from = address.map(|address| address.ip());
+        let login = Arc::new(Login {
+            client_id: connect.client_id.into(),
+            username: connect.username.map(Into::into),
+            password: connect.password.map(Password::new),
+            since_ms,
+            failure_history: self.access.load().failure_history(from, connect.username, since_ms),
+            address,
+            certificate,
+        });
+        let (this, access, conn) = (self.clone(), self.access(), conn.clone());
+        let about = login.clone();
+        self.access
+            .load()
+            .judge(login, Box::new(move |verdict| this.conclude(&access, &conn, &about, verdict)));
+        LogIn::Later
+    }
+
+    pub fn step(self: &Arc<Self>, conn: &Arc<Conn>, step: AuthStep<'_>) {
+        let (exchange, data) = match step {
+            AuthStep::Continue { exchange, data } => (exchange, data),
+            AuthStep::Begin { method, data } => match self.access.load().begin(method) {
+                Ok(exchange) => (exchange, data),
+                Err(failure) => return conn.handshake().authenticated(Outcome::Failure(failure)),
+            },
+        };
+        let (this, access, conn) = (self.clone(), self.access(), conn.clone());
+        // Read it now: a client that has gone has no address.
+        let about = Login {
+            client_id: conn.client().into(),
+            username: exchange.user().map(Into::into),
+            address: conn.address(),
+            since_ms: env::boot_ms(),
+            ..Login::default()
+        };
+        let address = about.address.map(|address| address.ip());
+        let history = access.failure_history(address, about.username.as_deref(), about.since_ms);
+        let throttled = history.throttled && !conn.is_accepted();
+        let reply = move |outcome| match outcome {
+            Outcome::Failure(failure) => this.fail(&access, &conn, &about, failure),
+            outcome => conn.handshake().authenticated(outcome),
+        };
+        if throttled {
+            return reply(Outcome::Failure(TOO_MANY));
+        }
+        exchange.step(data, Box::new(reply));
+    }
+
+    /// Answers a connection with the result of its client's authentication.
+    fn conclude(self: &Arc<Self>, access: &Access, conn: &Arc<Conn>, login: &Login, verdict: Verdict) {
+        let success = |principal: Option<Arc<Principal>>, valid_for_ms| {
+            conn.handshake().authenticated(Outcome::Success { data: Vec::new(), principal, valid_for_ms });
+        };
+        let failure = match verdict {
+            Verdict::Allow(principal) => match remaining_ms(&principal) {
+                Some(0) => EXPIRED,
+                valid_for_ms => return success(Some(principal), valid_for_ms),
+            },
+            // The client gave a user name that nobody knows.
+            Verdict::Pass if login.username.is_some() && self.acl.policy().asks_clients() => UNKNOWN,
+            Verdict::Pass if access.admits_anonymous() => return success(None, None),
+            Verdict::Pass => NOT_PROVED,
+            Verdict::Deny(failure) => failure,
+        };
+        self.fail(access, conn, login, failure);
+    }
+
+    /// Answers a connection whose client failed to authenticate. The more often that happened from the same
+    /// source, the later.
+    fn fail(self: &Arc<Self>, access: &Access, conn: &Arc<Conn>, login: &Login, failure: Failure) {
+        self.note_refused(conn, &login.client_id, login.username.as_deref(), failure);
+        let (delay_ms, ban) = access.failed(login, &failure, env::boot_ms());
+        let (node, conn) = (self.acl.node.clone(), conn.clone());
+        self.acl.node.runtime.spawn(async move {
+            if let Some((banned, for_ms)) = ban {
+                let reason = "too many failed log-ins".into();
+                let change = Change::Ban { banned, reason, for_ms: Some(for_ms) };
+                if let Err(error) = node.change_settings(change).await {
+                    tracing::warn!(%error, "cannot ban an address from which too many log-ins failed");
+                }
+            }
+            // A client that guesses passwords waits for each answer.
+            tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+            conn.handshake().authenticated(Outcome::Failure(failure));
+        });
+    }
+
+    fn note_refused(&self, conn: &Conn, client: &str, user: Option<&str>, why: Failure) {
+        self.acl.observers.client_log.refused(client, conn.address(), why.what);
+        self.acl.observers.refusals.note(|| Refusal {
+            event: "login",
+            address: conn.peer(),
+            client,
+            user,
+            topic: None,
+            reason: &why.what,
+        });
+    }
+
+    /// Whether a client that has authenticated may connect as it asks. If not, it is refused.
+    pub fn admits(&self, conn: &Arc<Conn>, request: &ConnectRequest<'_>) -> bool {
+        if let Some(failure) = self.refusal(conn, request) {
+            let user = conn.principal().map(|principal| &*principal.name);
+            self.note_refused(conn, request.client_id, user, failure);
+            conn.context().counters.increment(Metric::AuthenticationFailures);
+            conn.handshake().refuse(Reason::new(failure.reason, failure.what));
+            return false;
+        }
+        conn.trace(|| {
+            let who = match conn.principal() {
+                Some(principal) => format!("as {:?}, by {}", principal.name, principal.method),
+                None => "anonymous".to_owned(),
+            };
+            Event { client: Some(request.client_id), ..Event::here("authenticated").saying(who) }
+        });
+        true
+    }
+
+    /// Why a client is refused although it has authenticated.
+    fn refusal(&self, conn: &Conn, request: &ConnectRequest<'_>) -> Option<Failure> {
+        let user = conn.principal().map(|principal| &*principal.name);
+        if self.acl.is_banned(conn, request.client_id, user) {
+            return Some(BANNED);
+        }
+        if user.is_none() && !self.access.load().admits_anonymous() {
+            return Some(NOT_PROVED);
+        }
+        if !self.access.load().admits_id(request.client_id, user)
+            || request.client_id.starts_with(CONSUMER_PREFIX)
+        {
+            return Some(NOT_ITS_ID);
+        }
+        let will = request.will.as_ref()?;
+        let ask = Ask::Publish { topic: will.topic, qos: will.qos, retain: will.retain };
+        (!self.acl.permits_as(conn, request.client_id, ask)).then_some(WILL_DENIED)
+    }
+}
+
+/// How long a client's authorization lasts, milliseconds; `None`: as long as it is connected.
+fn remaining_ms(principal: &Principal) -> Option<u64> {
+    principal.expires_at_ms.map(|at_ms| at_ms.saturating_sub(env::wall_ms()))
+}

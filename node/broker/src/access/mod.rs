@@ -1,0 +1,176 @@
+//! Who may connect, and what a client may do: by its own rules first, and then by those of the cluster.
+
+pub mod authenticate;
+pub mod log_in;
+pub mod notice;
+pub mod policy;
+mod revoke;
+pub mod subscription_acl;
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use auth::{Ask, Effect, Membership, Rule, Subject};
+use mqtt::QoS;
+use session::{Conn, Event, Metric};
+use state::State;
+
+use self::policy::{Permissions, Policy};
+use crate::node::LocalNode;
+use crate::observe::Observers;
+use crate::publish::delayed::final_topic;
+
+/// Decides what clients may do, by their own rules and by the settings of the cluster.
+pub struct Acl {
+    node: Arc<LocalNode>,
+    observers: Arc<Observers>,
+    /// Read with every publish, without a lock.
+    policy: ArcSwap<Policy>,
+}
+
+impl Acl {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        observers: &Arc<Observers>,
+        permissions: Permissions,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            observers: observers.clone(),
+            policy: ArcSwap::from_pointee(Policy { permissions, ..Policy::default() }),
+        })
+    }
+
+    /// The current policy.
+    pub fn policy(&self) -> arc_swap::Guard<Arc<Policy>> {
+        self.policy.load()
+    }
+
+    /// Replaces what this node's configuration says about permissions.
+    pub fn set_permissions(&self, permissions: Permissions) {
+        self.policy.rcu(|now| Policy { permissions, ..Policy::clone(now) });
+    }
+
+    /// Takes over the rules and users of `state`. `apply` calls it under the state's lock.
+    pub(crate) fn follow(&self, state: &State) {
+        self.policy.rcu(|now| Policy::new(state, now.permissions));
+    }
+
+    /// Whether the client of this connection may do this.
+    pub fn permits(&self, conn: &Conn, ask: Ask<'_>) -> bool {
+        self.permits_as(conn, conn.client(), ask)
+    }
+
+    /// As [`Self::permits`], before the connection owns the client id.
+    pub fn permits_as(&self, conn: &Conn, client_id: &str, ask: Ask<'_>) -> bool {
+        self.evaluate(conn, client_id, ask, |allowed, _| allowed)
+    }
+
+    /// What the rules deny of a publish on this topic: its delay, or the topic on which it will be published.
+    pub(crate) fn publish_denial<'a>(
+        &self,
+        conn: &Conn,
+        topic: &'a str,
+        qos: QoS,
+        retain: bool,
+    ) -> Option<Ask<'a>> {
+        let delay = Ask::Delay { topic, qos, retain };
+        let is_denied = |allowed: bool, rule: Option<&Rule>| !allowed && rule.is_some();
+        if mqtt::topic::is_delayed(topic) && self.evaluate(conn, conn.client(), delay, is_denied) {
+            return Some(delay);
+        }
+        Some(Ask::Publish { topic: final_topic(topic), qos, retain }).filter(|ask| !self.permits(conn, *ask))
+    }
+
+    /// Decides. Calls `decided` with the decision and with the rule that matched, if one did.
+    #[inline]
+    pub(crate) fn evaluate<T>(
+        &self,
+        conn: &Conn,
+        client_id: &str,
+        ask: Ask<'_>,
+        decided: impl FnOnce(bool, Option<&Rule>) -> T,
+    ) -> T {
+        let user = conn.principal().map(|principal| &*principal.name);
+        let is_member =
+            |group: &str| user.is_some_and(|user| self.node.state().cluster().is_member(user, group));
+        self.evaluate_in_groups(conn, client_id, ask, Membership(Some(&is_member)), decided)
+    }
+
+    /// Whether the client may subscribe to this only as a member of a group, and is none now.
+    pub(crate) fn permits_members_only(&self, conn: &Conn, ask: Ask<'_>) -> bool {
+        let everywhere = Membership(Some(&|_| true));
+        !self.permits(conn, ask)
+            && self.evaluate_in_groups(conn, conn.client(), ask, everywhere, |allowed, _| allowed)
+    }
+
+    /// Whether a rule for this client depends on the groups of its user.
+    pub(crate) fn has_group_rules(&self, conn: &Conn) -> bool {
+        self.policy().names_groups || conn.principal().is_some_and(|principal| principal.rules.names_groups())
+    }
+
+    #[inline]
+    fn evaluate_in_groups<T>(
+        &self,
+        conn: &Conn,
+        client_id: &str,
+        ask: Ask<'_>,
+        groups: Membership<'_>,
+        decided: impl FnOnce(bool, Option<&Rule>) -> T,
+    ) -> T {
+        let policy = self.policy();
+        let principal = conn.principal();
+        let own = principal.map(|principal| &principal.rules).filter(|rules| !rules.0.is_empty());
+        if own.is_none() && policy.rules.0.is_empty() {
+            return decided(policy.permits_unmatched(), None);
+        }
+        let subject = Subject {
+            client_id,
+            user: principal.map(|principal| &*principal.name),
+            common_name: principal.and_then(|principal| principal.common_name.as_deref()),
+            // This is a system call, so only if a rule needs it.
+            address: if policy.looks_at_addresses { conn.address().map(|a| a.ip()) } else { None },
+            groups,
+        };
+        let own = own.and_then(|rules| rules.deciding(&subject, ask));
+        match own.or_else(|| policy.rules.deciding(&subject, ask)) {
+            Some(rule) => decided(rule.effect == Effect::Allow, Some(rule)),
+            None => decided(policy.permits_unmatched(), None),
+        }
+    }
+
+    /// Whether the client may do this, and the rule that decides, if one does.
+    pub fn deciding_rule(&self, conn: &Conn, ask: Ask<'_>) -> (bool, Option<String>) {
+        self.evaluate(conn, conn.client(), ask, |allowed, rule| (allowed, rule.map(ToString::to_string)))
+    }
+
+    /// The decision as an event of a trace.
+    pub(crate) fn decision_event<'a>(&self, conn: &Conn, ask: Ask<'a>) -> Event<'a> {
+        let (topic, qos) = match ask {
+            Ask::Publish { topic, qos, .. } | Ask::Delay { topic, qos, .. } => (topic, qos),
+            Ask::Subscribe { filter, qos } => (filter, qos),
+        };
+        let (allowed, why) = self.evaluate(conn, conn.client(), ask, |allowed, rule| {
+            let why = match (rule, allowed) {
+                (Some(rule), _) => format!("by the rule {:?}", rule.to_string()),
+                (None, true) => "no rule is needed here".to_owned(),
+                (None, false) => "no rule allows it".to_owned(),
+            };
+            (allowed, why)
+        });
+        let what = if allowed { "allowed" } else { "denied" };
+        Event { topic: Some(topic), qos: Some(qos), ..Event::here(what).saying(why) }
+    }
+
+    /// Counts and logs that a client was denied something.
+    pub(crate) fn note_denied(&self, conn: &Conn, ask: Ask<'_>) {
+        let (event, topic, metric) = match ask {
+            Ask::Publish { topic, .. } | Ask::Delay { topic, .. } => {
+                ("publish", topic, Metric::PublishDenied)
+            }
+            Ask::Subscribe { filter, .. } => ("subscribe", filter, Metric::SubscribeDenied),
+        };
+        conn.context().counters.increment(metric);
+        self.observers.audit_refusal(conn, event, topic, &"no rule allows it");
+    }
+}

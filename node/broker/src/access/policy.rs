@@ -1,0 +1,94 @@
+//! The rules in force on this node, and the users that the cluster stores.
+
+use std::sync::Arc;
+
+use auth::scram::Shapes;
+use auth::{Directory, Rule, Rules, User};
+use state::{Change, Command, State, VERIFIERS_LEVEL};
+use util::settings::word_setting;
+
+use super::Acl;
+
+/// What applies if no rule matches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum NoMatch {
+    /// Clients may do nothing if they could have authenticated, because this node authenticates clients or
+    /// the cluster has users. Otherwise they may do everything.
+    #[default]
+    Auto,
+    Allow,
+    Deny,
+}
+
+word_setting!(NoMatch { Auto = "auto", Allow = "allow", Deny = "deny" });
+
+/// What a node's configuration says about permissions.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Permissions {
+    pub no_match: NoMatch,
+    /// Whether the configuration has a way to authenticate clients.
+    pub asks: bool,
+}
+
+/// What decides what clients may do.
+#[derive(Clone, Debug, Default)]
+pub struct Policy {
+    pub rules: Rules,
+    /// The cluster has users, so that clients can authenticate.
+    pub has_users: bool,
+    pub looks_at_addresses: bool,
+    /// Some rule depends on the groups of the user.
+    pub names_groups: bool,
+    /// From this node's configuration.
+    pub permissions: Permissions,
+}
+
+impl Policy {
+    pub(crate) fn new(state: &State, permissions: Permissions) -> Self {
+        let (rules, _) = state.settings().rules();
+        Self {
+            has_users: state.settings().user_count() > 0,
+            looks_at_addresses: rules.0.iter().any(Rule::looks_at_address),
+            names_groups: rules.names_groups(),
+            rules: rules.clone(),
+            permissions,
+        }
+    }
+
+    /// Whether a client may do what no rule matches.
+    pub fn permits_unmatched(&self) -> bool {
+        match self.permissions.no_match {
+            NoMatch::Allow => true,
+            NoMatch::Deny => false,
+            NoMatch::Auto => !self.asks_clients(),
+        }
+    }
+
+    /// Whether clients can authenticate: this node authenticates them, or the cluster has users.
+    pub(crate) fn asks_clients(&self) -> bool {
+        self.has_users || self.permissions.asks
+    }
+}
+
+impl Directory for Acl {
+    fn find(&self, name: &str) -> Option<User> {
+        self.node.state().settings().user(name).cloned()
+    }
+
+    fn is_empty(&self) -> bool {
+        !self.policy().has_users
+    }
+
+    fn shapes(&self) -> Shapes {
+        self.node.state().settings().verifier_shapes()
+    }
+
+    fn renews(&self) -> bool {
+        self.node.state().cluster().feature_level() >= VERIFIERS_LEVEL
+    }
+
+    fn renew(&self, name: Arc<str>, user: User, decided: Box<dyn FnOnce() + Send>) {
+        let change = Change::RenewVerifier { name, user };
+        self.node.log.propose(Command::Settings(change), Box::new(move |_| decided()));
+    }
+}

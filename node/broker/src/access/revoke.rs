@@ -1,0 +1,90 @@
+//! Disconnects the clients that a ban or a changed user excludes, before the change counts as applied here.
+
+use auth::{Banned, Network, Passwords, Principal, is_same_name, scram};
+use mqtt::ReasonCode;
+use session::{Cause, Conn, Reason};
+use state::Change;
+
+use super::Acl;
+
+const BANNED: &str = "banned";
+
+impl Acl {
+    /// Closes the connections that a change excludes.
+    pub(crate) fn enforce(&self, change: &Change) {
+        match change {
+            Change::SetUser { name, .. } | Change::RemoveUser { name } => {
+                let what = "the user was changed or removed";
+                self.close_matching(ReasonCode::NotAuthorized, what, |conn| is_user(conn, name));
+            }
+            Change::Ban { banned: Banned::Client(client), .. } => {
+                if let Some(conn) = self.node.clients.get(client) {
+                    conn.close(Cause::Server, Reason::new(ReasonCode::AdministrativeAction, BANNED));
+                }
+                // Other client ids may be the same name in another Unicode form.
+                if !client.is_ascii() {
+                    self.close_matching(ReasonCode::AdministrativeAction, BANNED, |conn| {
+                        is_same_name(conn.client(), client)
+                    });
+                }
+            }
+            Change::Ban { banned: Banned::User(name), .. } => {
+                self.close_matching(ReasonCode::AdministrativeAction, BANNED, |conn| {
+                    conn.principal().is_some_and(|principal| is_same_name(&principal.name, name))
+                });
+            }
+            Change::Ban { banned: Banned::Network(network), .. } => {
+                self.close_matching(ReasonCode::AdministrativeAction, BANNED, |conn| is_from(conn, network));
+            }
+            Change::SetRules { .. }
+            | Change::LiftBan { .. }
+            | Change::AddApiKey { .. }
+            | Change::RenewVerifier { .. }
+            | Change::RemoveApiKey { .. }
+            | Change::SetFlow { .. }
+            | Change::RemoveFlow { .. }
+            // The state and the clients' nodes follow groups.
+            | Change::SetGroup { .. }
+            | Change::RemoveGroup { .. }
+            | Change::SetMembers { .. } => {}
+        }
+    }
+
+    /// Whether a client that has just been accepted was banned or removed meanwhile. A change before its
+    /// claim found no connection to close.
+    pub(crate) fn is_revoked(&self, conn: &Conn) -> bool {
+        let principal = conn.principal();
+        let is_gone = |p: &Principal| {
+            p.method == Passwords::NAME && self.node.state().settings().user(&p.name).is_none()
+        };
+        principal.is_some_and(is_gone)
+            || self.is_banned(conn, conn.client(), principal.map(|principal| &*principal.name))
+    }
+
+    /// Whether a client is banned: its address, its client id, or the user name that it gives or has
+    /// authenticated with.
+    pub(crate) fn is_banned(&self, conn: &Conn, client_id: &str, user: Option<&str>) -> bool {
+        // A system call, made before the state is locked.
+        let address = conn.address().map(|address| address.ip());
+        self.node.state().cluster().is_banned(client_id, user, address)
+    }
+
+    fn close_matching(&self, reason: ReasonCode, what: &str, concerns: impl Fn(&Conn) -> bool) {
+        for conn in self.node.clients.all() {
+            if concerns(&conn) {
+                conn.close(Cause::Server, Reason::new(reason, what));
+            }
+        }
+    }
+}
+
+/// Whether the client has authenticated as this user, with what the cluster stores about users.
+fn is_user(conn: &Conn, name: &str) -> bool {
+    conn.principal().is_some_and(|principal| {
+        *principal.name == *name && [Passwords::NAME, scram::NAME].contains(&principal.method)
+    })
+}
+
+fn is_from(conn: &Conn, network: &Network) -> bool {
+    conn.address().is_some_and(|address| network.contains(address.ip()))
+}

@@ -1,0 +1,143 @@
+//! The end of a connection. Its release tells the state what becomes of the will; the state publishes it when it is due.
+
+use std::sync::Arc;
+
+use mqtt::ReasonCode;
+use session::{Cause, Conn, Ended};
+use state::{Claim, Claimant, Command, Conflict, Gone, LogOff, Outcome, Release, WillFate};
+use util::env;
+
+use super::conflicts::ClientIdConflicts;
+use super::events::ConnectionEvents;
+use crate::access::log_in::LogInPolicy;
+use crate::deliver::queue::SessionQueues;
+use crate::node::LocalNode;
+use crate::node::log::ChangeFailed;
+use crate::shared::SharedSubscriptions;
+use crate::subscribe::Subscriptions;
+
+/// Ends connections in the replicated state.
+pub struct DisconnectHandler {
+    node: Arc<LocalNode>,
+    log_ins: Arc<LogInPolicy>,
+    subscriptions: Arc<Subscriptions>,
+    shared: Arc<SharedSubscriptions>,
+    queues: Arc<SessionQueues>,
+    events: Arc<ConnectionEvents>,
+    pub conflicts: ClientIdConflicts,
+}
+
+impl DisconnectHandler {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        log_ins: &Arc<LogInPolicy>,
+        subscriptions: &Arc<Subscriptions>,
+        shared: &Arc<SharedSubscriptions>,
+        queues: &Arc<SessionQueues>,
+        events: &Arc<ConnectionEvents>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            log_ins: log_ins.clone(),
+            subscriptions: subscriptions.clone(),
+            shared: shared.clone(),
+            queues: queues.clone(),
+            events: events.clone(),
+            conflicts: ClientIdConflicts::default(),
+        })
+    }
+
+    /// Called once when an accepted connection has ended.
+    pub(crate) fn ended(&self, conn: &Arc<Conn>, why: Ended) {
+        let Some((client, incarnation)) = conn.claim() else { return };
+        let has_disconnected = matches!(why, Ended::Disconnect { .. });
+        match conn.publish_order().lock().as_mut() {
+            Some(order) if has_disconnected => order.disconnect(),
+            Some(order) => order.connection_lost(),
+            None => {}
+        }
+        self.node.clients.leave(conn);
+        self.events.disconnected(conn, why);
+        let unacknowledged = self.shared.take_unacknowledged(conn);
+        self.subscriptions.remove_all(conn);
+        for (filter, message) in unacknowledged {
+            self.shared.reassign(&filter, &message);
+        }
+        if why == Ended::Closed(Cause::TakenOver) {
+            return;
+        }
+        self.queues.flush_session(client, incarnation);
+        let (will, expiry_s) = match why {
+            Ended::Disconnect { with_will: false, expiry_s } => (WillFate::Discard, expiry_s),
+            Ended::Disconnect { with_will: true, expiry_s } => (WillFate::Fire, expiry_s),
+            Ended::Closed(_) => (WillFate::Fire, None),
+        };
+        let sent = conn.is_persistent().then(|| conn.stored().next_seq());
+        let release = Release { client: client.clone(), incarnation, will, expiry_s, sent };
+        let log_off = release_command(&self.node, release, gone(why));
+        // With the policy `refuse`, the client could not connect to another node before this is committed.
+        if self.node.state().sessions().leaves_nothing(client, incarnation)
+            && !self.log_ins.conflict_policy().refuse
+        {
+            self.node.log.propose_deferred(log_off);
+            return conn.disconnect_recorded();
+        }
+        let conn = conn.clone();
+        // Whether it was committed or abandoned, the client has nothing more to wait for.
+        let done = Box::new(move |_| conn.disconnect_recorded());
+        self.node.log.propose_while(log_off, Box::new(|| true), done);
+    }
+
+    /// Ends a client's connection, on whatever node, and its session: claims the client id for nobody, with a
+    /// clean start. In a cluster with nodes of older releases this node gets it, and releases it.
+    ///
+    /// # Errors
+    /// This node's epoch ended before the outcome was known.
+    pub async fn end_session(&self, client: &str) -> Result<(), ChangeFailed> {
+        let client: Arc<str> = client.into();
+        let claim = Claim {
+            client: client.clone(),
+            clean_start: true,
+            expiry_s: 0,
+            will: None,
+            claimant: Claimant::Nobody,
+        };
+        let applied = self.node.log.propose_and_wait(Command::Claim(claim)).await?;
+        let Outcome::Claimed { incarnation, .. } = applied.outcome else { return Ok(()) };
+        let will = WillFate::Discard;
+        self.node.log.change(Command::Release { client, incarnation, will, expiry_s: None, sent: None }).await
+    }
+
+    /// Closes a connection of this node that another one has displaced, or that was kicked.
+    pub(crate) fn close_replaced(&self, conn: &Arc<Conn>, by: Option<Conflict>) {
+        // Once connections claim by `LogIn`, an anonymous claim of a client's id is a kick. Presence says the same.
+        if by.is_none() && self.node.knows_logins() {
+            return conn.close(Cause::Server, ReasonCode::AdministrativeAction);
+        }
+        if by != Some(Conflict::Device) {
+            self.conflicts.lost(conn);
+        }
+        match by {
+            Some(_) => self.log_ins.close_with_notice(conn),
+            None => conn.replace(None),
+        }
+    }
+}
+
+/// The command that ends a claim, in the newest form that all nodes understand.
+pub(super) fn release_command(node: &LocalNode, release: Release, why: Gone) -> Command {
+    if node.knows_logins() {
+        return Command::LogOff(LogOff { release, why, at_ms: env::wall_ms() });
+    }
+    let Release { client, incarnation, will, expiry_s, sent } = release;
+    Command::Release { client, incarnation, will, expiry_s, sent }
+}
+
+fn gone(why: Ended) -> Gone {
+    match why {
+        Ended::Disconnect { .. } => Gone::Disconnect,
+        Ended::Closed(Cause::Lost) => Gone::Lost,
+        Ended::Closed(Cause::TakenOver) => Gone::TakenOver,
+        Ended::Closed(Cause::Server) => Gone::Server,
+    }
+}

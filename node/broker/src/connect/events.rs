@@ -1,0 +1,129 @@
+//! Messages on `$SYS/brokers/NODE/clients/ID/connected` and `…/disconnected`, for subscribers on any node.
+//! Without subscribers they only cost a lookup in the index.
+
+use std::sync::Arc;
+
+use cluster::peer::forward::Frame;
+use mqtt::topic::as_level;
+use mqtt::{Publication, QoS};
+use serde_json::{Value, json};
+use session::{Cause, Conn, Ended, WriteBatch};
+use util::env;
+
+use crate::access::log_in::LogInPolicy;
+use crate::deliver::Dispatcher;
+use crate::node::LocalNode;
+use crate::observe::Observers;
+use crate::observe::tap::event;
+
+/// Reports that clients connect and disconnect: to the client log, to flows, and on `$SYS`.
+pub(crate) struct ConnectionEvents {
+    node: Arc<LocalNode>,
+    observers: Arc<Observers>,
+    log_ins: Arc<LogInPolicy>,
+    dispatcher: Arc<Dispatcher>,
+}
+
+impl ConnectionEvents {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        observers: &Arc<Observers>,
+        log_ins: &Arc<LogInPolicy>,
+        dispatcher: &Arc<Dispatcher>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            observers: observers.clone(),
+            log_ins: log_ins.clone(),
+            dispatcher: dispatcher.clone(),
+        })
+    }
+
+    pub(crate) fn connected(&self, conn: &Conn) {
+        self.observers.client_log.connected(conn);
+        self.observers.tap_event(event::CONNECTED, conn, || {
+            json!({
+                "connected_at": env::wall_ms(),
+                "incarnation": conn.incarnation(),
+                "proto_ver": conn.version() as u8,
+                "keepalive": conn.keep_alive_s(),
+                "clean_start": conn.asked_clean_start(),
+                "session_present": conn.is_resumed(),
+                "listener": conn.listener(),
+                "device": self.device_text(conn),
+            })
+        });
+        self.publish_on_sys(conn, "connected", |fields| fields["connected_at"] = env::wall_ms().into());
+    }
+
+    pub(crate) fn disconnected(&self, conn: &Conn, why: Ended) {
+        self.observers.client_log.ended(conn, why);
+        let reason = match why {
+            Ended::Disconnect { .. } => "disconnect",
+            Ended::Closed(Cause::Lost) => "lost",
+            Ended::Closed(Cause::TakenOver) => "taken_over",
+            Ended::Closed(Cause::Server) => "server",
+        };
+        self.observers.tap_event(event::DISCONNECTED, conn, || {
+            json!({
+                "disconnected_at": env::wall_ms(),
+                "incarnation": conn.incarnation(),
+                "reason": reason,
+                "device": self.device_text(conn),
+            })
+        });
+        self.publish_on_sys(conn, "disconnected", |fields| {
+            fields["disconnected_at"] = env::wall_ms().into();
+            fields["reason"] = reason.into();
+        });
+    }
+
+    /// `None`: unknown.
+    fn device_text(&self, conn: &Conn) -> Option<Arc<str>> {
+        Some(self.log_ins.device_of(conn, conn.client())).filter(|device| !device.is_empty())
+    }
+
+    fn publish_on_sys(&self, conn: &Conn, event: &str, details: impl FnOnce(&mut Value)) {
+        let (topic, found) = {
+            let state = self.node.state();
+            let Some((.., me)) = state.cluster().live_nodes().find(|(node, ..)| *node == self.node.me) else {
+                return;
+            };
+            let topic =
+                format!("$SYS/brokers/{}/clients/{}/{event}", as_level(&me.name), as_level(conn.client()));
+            let found = state.routing().match_publish(&topic, "", QoS::AtMostOnce, self.node.me);
+            (topic, found)
+        };
+        if found.nodes.is_empty() {
+            return;
+        }
+        let mut fields = json!({
+            "clientid": conn.client(),
+            "username": conn.principal().map(|principal| &*principal.name),
+            "ipaddress": conn.address().map(|address| address.ip().to_string()),
+            "proto_ver": conn.version() as u8,
+            "device": self.device_text(conn),
+        });
+        details(&mut fields);
+        let payload = fields.to_string();
+        let publication = Publication {
+            topic: &topic,
+            payload: payload.as_bytes(),
+            properties: &[],
+            qos: QoS::AtMostOnce,
+            retain: false,
+            expires_at_ms: 0,
+            publisher: "",
+        };
+        let _batch = WriteBatch::begin();
+        for node in found.nodes {
+            if node == self.node.me {
+                self.dispatcher.deliver(&publication, &found.online, || Box::new(|| {}));
+            } else {
+                // If there is no room, it is dropped and counted.
+                let _ =
+                    self.node.forwarder.send(node, 0, Frame { publication, barrier: 0, share: None }, None);
+            }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Waits until the commands that another node has proposed so far are applied here. A node's commands reach the log in
+//! order, so its answer to [`Command::Flush`] follows all of them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use state::{Command, LogIndex, NodeId, Pack};
+use util::env::{self, Instant};
+
+use crate::node::LocalNode;
+
+/// How long a node that hangs, or is cut off, holds up a waiter.
+pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+
+type Resume = Box<dyn FnOnce() + Send>;
+
+struct Waiter {
+    node: NodeId,
+    /// The entry with the request.
+    index: LogIndex,
+    deadline: Instant,
+    resume: Resume,
+}
+
+/// This node's unanswered flush requests.
+pub(crate) struct Flushes {
+    node: Arc<LocalNode>,
+    /// Oldest first. There is at most one for each connection.
+    waiters: Mutex<Vec<Waiter>>,
+}
+
+impl Flushes {
+    pub(crate) fn new(node: &Arc<LocalNode>) -> Arc<Self> {
+        Arc::new(Self { node: node.clone(), waiters: Mutex::default() })
+    }
+
+    /// Calls `resume` when `node` has answered, after [`FLUSH_TIMEOUT`], or when this node's epoch has ended.
+    pub(crate) fn request(self: &Arc<Self>, node: NodeId, resume: Resume) {
+        let this = self.clone();
+        self.node.log.propose(
+            Command::Flush { node },
+            Box::new(move |result| {
+                let Ok(applied) = result else { return resume() };
+                let (index, deadline) = (applied.at.index, env::now() + FLUSH_TIMEOUT);
+                this.waiters.lock().push(Waiter { node, index, deadline, resume });
+            }),
+        );
+    }
+
+    /// Answers the requests in a pack that has just been applied, and resumes the waiters that it answers.
+    pub(crate) fn applied(&self, index: LogIndex, pack: &Pack) {
+        let mut is_requested = false;
+        for command in &pack.commands {
+            match *command {
+                Command::Flush { node } => is_requested |= node == self.node.me,
+                Command::Flushed { upto } => {
+                    self.resume(|waiter| waiter.node == pack.origin && waiter.index <= upto);
+                }
+                _ => {}
+            }
+        }
+        if is_requested && self.node.is_alive() {
+            self.node.log.propose_detached(Command::Flushed { upto: index });
+        }
+    }
+
+    /// Call this regularly.
+    pub(crate) fn expire(&self) {
+        let now = env::now();
+        self.resume(|waiter| waiter.deadline <= now);
+    }
+
+    fn resume(&self, is_ready: impl Fn(&Waiter) -> bool) {
+        let ready: Vec<Waiter> = self.waiters.lock().extract_if(.., |waiter| is_ready(waiter)).collect();
+        session::batch_writes(|| ready.into_iter().for_each(|waiter| (waiter.resume)()));
+    }
+}

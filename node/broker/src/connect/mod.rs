@@ -1,0 +1,352 @@
+//! CONNECT, after authentication. Every client id is claimed through the log, also for clean sessions: the committed claim
+//! makes this connection the only owner.
+//!
+//! The steps follow each other in this file: `connect`, `claim`, `claim_applied`, `confirm`, `accept`. Where one has to
+//! wait, for the lease, for another node or for the log, it hands its [`PendingConnect`] to the next.
+
+pub mod conflicts;
+pub mod disconnect;
+pub mod drain;
+pub mod events;
+pub mod flush;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::raft::{Abandoned, Applied};
+use mqtt::{Message, ReasonCode};
+use parking_lot::Mutex;
+use session::{AuthenticationWait, Cause, Conn, ConnectRequest, Grant, Reason, WillRequest};
+use state::{
+    Claim, Claimant, Command, Conflict, FENCED_CLAIMS_LEVEL, Gone, Incarnation, LOGINS_LEVEL, LogIn, NodeId,
+    Outcome, Release, Will, WillFate,
+};
+use util::env::{self, Instant};
+
+use self::disconnect::release_command;
+use self::events::ConnectionEvents;
+use self::flush::Flushes;
+use crate::access::Acl;
+use crate::access::log_in::LogInPolicy;
+use crate::deliver::queue::SessionQueues;
+use crate::lease::{LeaseCheck, LeaseGate, refuse_without_lease};
+use crate::node::LocalNode;
+use crate::subscribe::presubscribe::Presubscriptions;
+
+/// Prefix of the client ids that the server assigns [MQTT-3.1.3-6].
+const ASSIGNED_PREFIX: &str = "rk-";
+
+/// How long after CONNECT a stale claim is proposed again. Early on, the other claim is most likely an older one that this
+/// node had not applied yet. Later, the client has probably given up and connected elsewhere, and a close is not always
+/// visible before CONNACK.
+pub(crate) const RETRY_WINDOW: Duration = Duration::from_secs(1);
+const SUPERSEDED: &str = "a newer connection of this client was accepted in the meantime";
+
+/// A connection that waits for its client id.
+struct PendingConnect {
+    conn: Arc<Conn>,
+    log_in: LogIn,
+    /// This node assigned the client id.
+    assigned: bool,
+    /// The claim displaces no connection of another node that is newer than this.
+    seen: Incarnation,
+    retry_until: Instant,
+    /// The node of the connection that it displaces has had its chance to commit a DISCONNECT.
+    has_flushed: bool,
+}
+
+/// A client id that a connection owns according to the log.
+struct Claimed {
+    client: Arc<str>,
+    /// This node assigned it.
+    assigned: bool,
+    incarnation: Incarnation,
+    session_present: bool,
+    expiry_s: u32,
+}
+
+/// Takes a CONNECT through the log until its client id is claimed or the connection is refused.
+pub(crate) struct ConnectHandler {
+    node: Arc<LocalNode>,
+    gate: Arc<LeaseGate>,
+    acl: Arc<Acl>,
+    log_ins: Arc<LogInPolicy>,
+    presubscriptions: Arc<Presubscriptions>,
+    queues: Arc<SessionQueues>,
+    events: Arc<ConnectionEvents>,
+    pub flushes: Arc<Flushes>,
+    /// Connections whose claim is on its way through the log, by connection id.
+    claiming: Mutex<BTreeMap<u64, Arc<Conn>>>,
+}
+
+impl ConnectHandler {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        gate: &Arc<LeaseGate>,
+        acl: &Arc<Acl>,
+        log_ins: &Arc<LogInPolicy>,
+        presubscriptions: &Arc<Presubscriptions>,
+        queues: &Arc<SessionQueues>,
+        events: &Arc<ConnectionEvents>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            gate: gate.clone(),
+            acl: acl.clone(),
+            log_ins: log_ins.clone(),
+            presubscriptions: presubscriptions.clone(),
+            queues: queues.clone(),
+            events: events.clone(),
+            flushes: Flushes::new(node),
+            claiming: Mutex::default(),
+        })
+    }
+
+    /// Step 1: checks that this node can serve the client, and waits for the lease if it has just been lost.
+    pub fn connect(self: &Arc<Self>, conn: &Arc<Conn>, request: &ConnectRequest<'_>) {
+        if self.node.is_stopping() {
+            return conn.handshake().refuse(ReasonCode::ServerUnavailable);
+        }
+        if self.node.refuses_writes() {
+            return conn
+                .handshake()
+                .refuse(Reason::new(ReasonCode::QuotaExceeded, "the disk of this node is full"));
+        }
+        let lease = self.gate.check();
+        if lease == LeaseCheck::Refuse {
+            return refuse_without_lease(conn);
+        }
+        let pending = self.prepare(conn, request);
+        if lease == LeaseCheck::Serve {
+            return self.claim(pending);
+        }
+        let this = self.clone();
+        self.gate.defer(size_of(&pending.log_in.claim), move |leased| {
+            if pending.conn.is_closing() {
+                // Its client may be connected elsewhere by now, and must not lose that connection.
+            } else if leased && !this.node.is_stopping() {
+                this.claim(pending);
+            } else {
+                refuse_without_lease(&pending.conn);
+            }
+        });
+    }
+
+    /// Must run before CONNECT waits for anything but its authentication, since it records what the claim may displace.
+    fn prepare(&self, conn: &Arc<Conn>, request: &ConnectRequest<'_>) -> PendingConnect {
+        let assigned = request.client_id.is_empty();
+        let client: Arc<str> = if assigned {
+            format!("{ASSIGNED_PREFIX}{:016x}{:08x}", env::random_u64(), env::random_u64() as u32).into()
+        } else {
+            request.client_id.into()
+        };
+        let claim = Claim {
+            client: client.clone(),
+            clean_start: request.clean_start,
+            expiry_s: request.expiry_s,
+            will: request.will.as_ref().map(|will| stored_will(will, &client)),
+            claimant: Claimant::client(request.receive_maximum),
+        };
+        let log_in = LogIn {
+            claim,
+            login: self.log_ins.login_of(conn, &client),
+            policy: self.log_ins.conflict_policy(),
+        };
+        let AuthenticationWait { seen, elapsed_ms } = request.waited.unwrap_or_else(|| AuthenticationWait {
+            seen: self.node.state().sessions().last_incarnation(),
+            elapsed_ms: 0,
+        });
+        let retry_until = env::now() + RETRY_WINDOW.saturating_sub(Duration::from_millis(elapsed_ms));
+        PendingConnect { conn: conn.clone(), log_in, assigned, seen, retry_until, has_flushed: false }
+    }
+
+    /// Step 2: proposes the claim, after a flush of the previous owner's node if a will is at stake.
+    fn claim(self: &Arc<Self>, mut pending: PendingConnect) {
+        // If this takes too long, the client is refused meanwhile and may connect elsewhere. Then this claim must not
+        // follow that one. If it is in a log already, `accept` releases the client id.
+        self.claiming.lock().insert(pending.conn.id(), pending.conn.clone());
+        let this = self.clone();
+        if let Some(node) = self.node_to_flush(&pending) {
+            pending.has_flushed = true;
+            return self.flushes.request(node, Box::new(move || this.claim_again(pending)));
+        }
+        let level = self.node.state().cluster().feature_level();
+        let command = match level {
+            FENCED_CLAIMS_LEVEL.. => {
+                Command::FencedLogIn { log_in: pending.log_in.clone(), seen: pending.seen }
+            }
+            LOGINS_LEVEL.. => Command::LogIn(pending.log_in.clone()),
+            _ => Command::Claim(pending.log_in.claim.clone()),
+        };
+        let conn = pending.conn.clone();
+        let is_needed = Box::new(move || !conn.is_closing());
+        self.node.log.propose_while(
+            command,
+            is_needed,
+            Box::new(move |result| this.claim_applied(pending, result)),
+        );
+    }
+
+    /// The node whose connection this claim would end with a will. The client may have sent DISCONNECT there a moment
+    /// ago, which discards the will only if it is committed first [MQTT-3.14.4-3].
+    fn node_to_flush(&self, pending: &PendingConnect) -> Option<NodeId> {
+        let node = {
+            let state = self.node.state();
+            let may_flush = !pending.has_flushed && state.cluster().feature_level() >= FENCED_CLAIMS_LEVEL;
+            may_flush.then(|| state.sessions().node_of_displaced_will(&pending.log_in))??
+        };
+        // The clients of a node that has just died must not wait for it.
+        (node == self.node.me || self.node.forwarder.is_connected(node)).then_some(node)
+    }
+
+    /// Repeats step 2 after a flush or a stale claim. Later CONNECTs on this node may have overtaken this one.
+    fn claim_again(self: &Arc<Self>, pending: PendingConnect) {
+        let current = self.node.clients.get(&pending.log_in.claim.client);
+        if pending.conn.is_closing() || current.is_some_and(|current| current.id() > pending.conn.id()) {
+            self.claiming.lock().remove(&pending.conn.id());
+            return pending.conn.handshake().refuse(Reason::new(ReasonCode::ServerUnavailable, SUPERSEDED));
+        }
+        self.claim(pending);
+    }
+
+    /// Step 3: the log has decided about the claim.
+    fn claim_applied(self: &Arc<Self>, mut pending: PendingConnect, result: Result<Applied, Abandoned>) {
+        self.claiming.lock().remove(&pending.conn.id());
+        let Ok(applied) = result else {
+            return pending.conn.handshake().refuse(ReasonCode::ServerUnavailable);
+        };
+        match applied.outcome {
+            Outcome::Claimed { incarnation, session_present } => {
+                let PendingConnect { conn, log_in: LogIn { claim, .. }, assigned, .. } = pending;
+                let (client, expiry_s) = (claim.client, claim.expiry_s);
+                self.confirm(conn, Claimed { client, assigned, incarnation, session_present, expiry_s });
+            }
+            Outcome::Occupied(conflict) => refuse_conflict(&pending.conn, conflict),
+            Outcome::Stale if env::now() < pending.retry_until => {
+                pending.seen = self.node.state().sessions().last_incarnation();
+                self.claim_again(pending);
+            }
+            Outcome::Stale => {
+                pending.conn.handshake().refuse(Reason::new(ReasonCode::ServerUnavailable, SUPERSEDED))
+            }
+            _ => pending.conn.handshake().refuse(ReasonCode::UnspecifiedError),
+        }
+    }
+
+    /// Step 4: CONNACK needs the lease. Without one, the claim may have been committed long ago, and the client id claimed
+    /// elsewhere since. Most often there is just an election, and the lease is back in a moment.
+    fn confirm(self: &Arc<Self>, conn: Arc<Conn>, claimed: Claimed) {
+        if self.node.may_acknowledge() {
+            return self.accept(&conn, claimed);
+        }
+        let this = self.clone();
+        self.gate.defer(claimed.client.len(), move |leased| {
+            if leased && this.is_owner(&claimed.client, claimed.incarnation) {
+                return this.accept(&conn, claimed);
+            }
+            this.release(&claimed.client, claimed.incarnation);
+            refuse_without_lease(&conn);
+        });
+    }
+
+    /// Step 5: answers CONNECT with success, and serves the client.
+    fn accept(self: &Arc<Self>, conn: &Arc<Conn>, claimed: Claimed) {
+        let Claimed { client, assigned, incarnation, session_present, expiry_s } = claimed;
+        let queue_head = self.node.state().sessions().queue_head(&client);
+        // A resumed session stays replicated, even if it now ends with the connection. One that an operator prepared
+        // is not reported as present.
+        let persistent = session_present || expiry_s > 0 || queue_head.is_some();
+        // Use the state's copy of the id, so that the node has only one.
+        let client = self.node.state().sessions().client_id(&client).cloned().unwrap_or(client);
+        let presubscribed = self.presubscriptions.is_presubscribed(conn, &client, session_present);
+        if presubscribed {
+            conn.handshake().hold_output();
+        }
+        let granted = conn.handshake().accept(Grant {
+            client_id: client.clone(),
+            assigned,
+            incarnation,
+            session_present,
+            persistent,
+            expiry_s,
+            queue_head: queue_head.unwrap_or(0),
+        });
+        if !granted {
+            // The client left before its claim was committed.
+            return self.release(&client, incarnation);
+        }
+        // Register first, then check ownership again: an earlier takeover, or an earlier end of this epoch,
+        // could not see this connection.
+        self.node.clients.insert(conn.clone());
+        let is_owner = self.is_owner(&client, incarnation);
+        if !self.node.is_alive() {
+            conn.close(Cause::Server, ReasonCode::ServerShuttingDown);
+        } else if !is_owner {
+            conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver);
+        }
+        if conn.is_closing() {
+            // Its end may have been handled before it was registered.
+            return self.node.clients.leave(conn);
+        }
+        self.presubscriptions.resume_sys(conn);
+        self.events.connected(conn);
+        if self.acl.is_revoked(conn) {
+            return conn.close(Cause::Server, ReasonCode::AdministrativeAction);
+        }
+        if presubscribed {
+            self.presubscriptions.presubscribe_soon(conn);
+        }
+        self.queues.deliver_queued(conn);
+    }
+
+    fn is_owner(&self, client: &str, incarnation: Incarnation) -> bool {
+        self.node.state().sessions().owner(client).is_some_and(|(.., current)| current == incarnation)
+    }
+
+    /// Releases a client id that was claimed for a connection that ended meanwhile.
+    fn release(&self, client: &Arc<str>, incarnation: Incarnation) {
+        let (client, will) = (client.clone(), WillFate::Fire);
+        let release = Release { client, incarnation, will, expiry_s: None, sent: None };
+        self.node.log.propose_detached(release_command(&self.node, release, Gone::Lost));
+    }
+
+    /// Refuses the connections whose claims are in flight, because this node is cut off.
+    pub fn refuse_pending(&self) {
+        let claiming = std::mem::take(&mut *self.claiming.lock());
+        claiming.into_values().for_each(|conn| refuse_without_lease(&conn));
+    }
+}
+
+/// Tells a client why it cannot log in: another client id would do, or no other device of this kind.
+fn refuse_conflict(conn: &Arc<Conn>, conflict: Conflict) {
+    conn.handshake().refuse(match conflict {
+        Conflict::ClientId => {
+            Reason::new(ReasonCode::ClientIdentifierNotValid, "a connected client has this client id")
+        }
+        Conflict::Device => {
+            Reason::new(ReasonCode::QuotaExceeded, "the user is connected from another device of this kind")
+        }
+    });
+}
+
+/// About how many bytes a claim holds.
+fn size_of(claim: &Claim) -> usize {
+    claim.client.len() + claim.will.as_ref().map_or(0, |will| will.message.payload.len())
+}
+
+fn stored_will(will: &WillRequest<'_>, client: &Arc<str>) -> Will {
+    Will {
+        message: Arc::new(Message {
+            topic: will.topic.into(),
+            payload: will.payload.into(),
+            properties: will.properties.into(),
+            qos: will.qos,
+            retain: will.retain,
+            expires_at_ms: 0,
+            publisher: (&**client).into(),
+        }),
+        expiry_s: will.expiry_s,
+        delay_s: will.delay_s,
+    }
+}

@@ -1,0 +1,370 @@
+//! Sessions that this node reads itself: the queues of flows with the guarantee of the cluster. They are persistent
+//! sessions like those of clients, with a claim, subscriptions and a queue, but there is no connection.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use cluster::raft::Abandoned;
+use mqtt::{Message, QoS, SubOptions};
+use parking_lot::Mutex;
+use state::{
+    Added, Claim, Claimant, Command, DeliveryStep, Incarnation, Outcome, QueueSeq, Subscription, WillFate,
+};
+use tokio::sync::Notify;
+use util::env;
+
+use crate::lease::LeaseGate;
+use crate::node::LocalNode;
+
+/// Messages at QoS 0 that wait for a consumer. Further ones are dropped.
+const QOS_0_MAX: usize = 4_096;
+/// How often a consumer checks the lease after it was lost.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Acknowledgements in one command.
+const STEPS_MAX: usize = 4_096;
+/// Subscription identifiers are in `1..=ORIGIN_MAX`.
+const ORIGIN_MAX: u64 = 268_435_455;
+/// Do not send retained messages of new subscriptions.
+const NO_RETAINED: u8 = 2;
+
+/// This consumer no longer owns its session: another node does, or this node's epoch has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this node no longer owns the session of the flow")]
+pub struct Ended;
+
+/// Why a node cannot read a session.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConsumeError {
+    #[error(transparent)]
+    Ended(#[from] Ended),
+    #[error(transparent)]
+    Abandoned(#[from] Abandoned),
+    #[error("the limit of subscriptions refuses {0}")]
+    Refused(Box<str>),
+}
+
+/// A message for a consumer.
+#[derive(Clone, Debug)]
+pub struct Consumed {
+    /// Its position in the queue; `None` at QoS 0, which is not queued.
+    pub seq: Option<QueueSeq>,
+    /// Drawn when the session was created. With it, a position names one message.
+    pub origin: u32,
+    pub message: Arc<Message>,
+    pub retain: bool,
+}
+
+/// What the log tells a consumer.
+#[derive(Debug)]
+struct Link {
+    incarnation: Incarnation,
+    changed: Notify,
+    is_over: AtomicBool,
+    qos_0: Mutex<VecDeque<Arc<Message>>>,
+    dropped: AtomicU64,
+}
+
+impl Link {
+    fn end(&self) {
+        self.is_over.store(true, Ordering::Release);
+        self.changed.notify_one();
+    }
+}
+
+/// The sessions that this node reads itself.
+pub struct Consumers {
+    node: Arc<LocalNode>,
+    gate: Arc<LeaseGate>,
+    /// By client id.
+    links: Mutex<HashMap<Arc<str>, Arc<Link>>>,
+}
+
+impl Consumers {
+    pub(crate) fn new(node: &Arc<LocalNode>, gate: &Arc<LeaseGate>) -> Arc<Self> {
+        Arc::new(Self { node: node.clone(), gate: gate.clone(), links: Mutex::default() })
+    }
+
+    /// Takes over the session `client` with subscriptions to exactly these filters, and reads its queue. When it
+    /// returns, every live node routes matching messages to the session.
+    ///
+    /// # Errors
+    /// See [`ConsumeError`].
+    pub async fn consume(
+        self: &Arc<Self>,
+        client: &str,
+        filters: &[Box<str>],
+    ) -> Result<Consumer, ConsumeError> {
+        let client: Arc<str> = client.into();
+        let claim = Claim {
+            client: client.clone(),
+            clean_start: false,
+            expiry_s: u32::MAX,
+            will: None,
+            claimant: Claimant::client(u16::MAX),
+        };
+        let claimed = self.node.log.propose_and_wait(Command::Claim(claim)).await?;
+        let Outcome::Claimed { incarnation, .. } = claimed.outcome else { return Err(Ended.into()) };
+        let link = Arc::new(Link {
+            incarnation,
+            changed: Notify::new(),
+            is_over: AtomicBool::new(false),
+            qos_0: Mutex::default(),
+            dropped: AtomicU64::new(0),
+        });
+        // Register first, then check ownership again: an earlier takeover, or an earlier end of this epoch, could not
+        // see this consumer.
+        self.insert(&client, &link);
+        let next = self.node.state().sessions().queue_head(&client).unwrap_or(0);
+        let mut consumer = Consumer { consumers: self.clone(), client, link, next, origin: 0 };
+        let owner = self.node.state().sessions().owner(&consumer.client);
+        if !self.node.is_alive() || owner.is_none_or(|(.., current)| current != incarnation) {
+            consumer.link.end();
+            return Err(Ended.into());
+        }
+        consumer.origin = self.subscribe_consumer(&consumer, filters).await?;
+        Ok(consumer)
+    }
+
+    /// Makes the subscriptions of a session equal to `filters`. Returns the identifier of all of them, which is drawn
+    /// for the first ones of the session.
+    async fn subscribe_consumer(
+        self: &Arc<Self>,
+        consumer: &Consumer,
+        filters: &[Box<str>],
+    ) -> Result<u32, ConsumeError> {
+        let present = self.node.state().sessions().subscriptions(&consumer.client);
+        let drawn = || 1 + env::random_below(ORIGIN_MAX) as u32;
+        let id = present.first().map_or_else(drawn, |subscription| subscription.id);
+        let (client, incarnation) = (consumer.client.clone(), consumer.link.incarnation);
+        let missing: Vec<Subscription> = filters
+            .iter()
+            .filter(|filter| !present.iter().any(|subscription| subscription.filter == **filter))
+            .map(|filter| Subscription { filter: filter.clone(), options: options(), id })
+            .collect();
+        let mut last = None;
+        if !missing.is_empty() {
+            let added_filters: Vec<Box<str>> =
+                missing.iter().map(|subscription| subscription.filter.clone()).collect();
+            let command = Command::Subscribe { client: client.clone(), incarnation, subscriptions: missing };
+            let applied = self.node.log.propose_and_wait(command).await?;
+            let Outcome::Subscribed { added } = &applied.outcome else { return Err(Ended.into()) };
+            if let Some(at) = added.iter().position(|added| *added == Added::Refused) {
+                return Err(ConsumeError::Refused(added_filters[at].clone()));
+            }
+            last = Some(applied.at.index);
+        }
+        // After the new ones, so that at least one keeps the identifier.
+        let surplus: Vec<Box<str>> = present
+            .into_iter()
+            .map(|present| present.filter)
+            .filter(|filter| !filters.contains(filter))
+            .collect();
+        if !surplus.is_empty() {
+            let command = Command::Unsubscribe { client, incarnation, filters: surplus };
+            self.node.log.propose_and_wait(command).await?;
+        }
+        if let Some(index) = last
+            && !self.node.log.applied_everywhere(index).await
+        {
+            return Err(Ended.into());
+        }
+        Ok(id)
+    }
+
+    /// Messages at QoS 0 that a session has lost since the last call, because too many waited. `None`: this node does
+    /// not read it.
+    pub fn take_dropped(&self, client: &str) -> Option<u64> {
+        let consumers = self.links.lock();
+        let link = consumers.get(client).filter(|link| !link.is_over.load(Ordering::Acquire))?;
+        Some(link.dropped.swap(0, Ordering::Relaxed))
+    }
+
+    fn insert(&self, client: &Arc<str>, link: &Arc<Link>) {
+        if let Some(older) = self.links.lock().insert(client.clone(), link.clone()) {
+            older.end();
+        }
+    }
+
+    fn remove(&self, client: &str, incarnation: Incarnation) {
+        let mut all = self.links.lock();
+        if all.get(client).is_some_and(|link| link.incarnation == incarnation) {
+            all.remove(client);
+        }
+    }
+
+    fn with(&self, client: &str, incarnation: Incarnation, f: impl FnOnce(&Link)) {
+        if let Some(link) = self.links.lock().get(client).filter(|link| link.incarnation == incarnation) {
+            f(link);
+        }
+    }
+
+    /// There is something new in the queue.
+    pub(crate) fn wake(&self, client: &str, incarnation: Incarnation) {
+        self.with(client, incarnation, |link| link.changed.notify_one());
+    }
+
+    /// Another connection or node has taken the session over.
+    pub(crate) fn end(&self, client: &str, incarnation: Incarnation) {
+        self.with(client, incarnation, Link::end);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.links.lock().is_empty()
+    }
+
+    /// This node's epoch has ended.
+    pub(crate) fn end_all(&self) {
+        self.links.lock().drain().for_each(|(_, link)| link.end());
+    }
+
+    /// A message at QoS 0. Returns false if no consumer has this client id.
+    pub(crate) fn pass(&self, client: &str, message: impl FnOnce() -> Arc<Message>) -> bool {
+        let Some(link) = self.links.lock().get(client).cloned() else { return false };
+        let mut qos_0 = link.qos_0.lock();
+        if qos_0.len() < QOS_0_MAX {
+            qos_0.push_back(message());
+            drop(qos_0);
+            link.changed.notify_one();
+        } else {
+            link.dropped.fetch_add(1, Ordering::Relaxed);
+        }
+        true
+    }
+}
+
+/// Reads the queue of a session. Dropping it gives the session up; what was not [done](Self::done) waits for the next
+/// owner.
+pub struct Consumer {
+    consumers: Arc<Consumers>,
+    client: Arc<str>,
+    link: Arc<Link>,
+    next: QueueSeq,
+    origin: u32,
+}
+
+impl std::fmt::Debug for Consumer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Consumer")
+            .field("client", &self.client)
+            .field("next", &self.next)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Consumer {
+    /// The next messages, oldest first, at most `max`. Waits until there is one. A message is returned once.
+    ///
+    /// # Errors
+    /// [`Ended`]: the session has another owner.
+    pub async fn next(&mut self, max: usize) -> Result<Vec<Consumed>, Ended> {
+        loop {
+            if self.link.is_over.load(Ordering::Acquire) {
+                return Err(Ended);
+            }
+            if !self.consumers.node.may_acknowledge() {
+                // Another node may own the session by now.
+                self.consumers.gate.note_lease_loss();
+                tokio::time::sleep(LEASE_POLL_INTERVAL).await;
+                continue;
+            }
+            let taken = self.take(max).await;
+            if !taken.is_empty() {
+                return Ok(taken);
+            }
+            self.link.changed.notified().await;
+        }
+    }
+
+    async fn take(&mut self, max: usize) -> Vec<Consumed> {
+        let (origin, mut taken) = (self.origin, Vec::new());
+        while taken.len() < max {
+            let from = self.next;
+            let room = max - taken.len();
+            let page = self.consumers.node.state().sessions().stored(
+                &self.client,
+                self.link.incarnation,
+                from,
+                room,
+            );
+            self.next = page.next;
+            taken.extend(page.items.into_iter().map(|item| Consumed {
+                seq: Some(item.seq),
+                origin,
+                message: item.message,
+                retain: item.retain,
+            }));
+            if !page.expired.is_empty() {
+                self.consumers.node.log.propose_detached(self.progress(&page.expired));
+            }
+            if !page.spilled.is_empty() {
+                let spilled = page.spilled;
+                env::blocking(move || spilled.iter().try_for_each(state::QueuedMessage::load))
+                    .await
+                    .unwrap_or_else(|error| super::spill::unreadable(&error));
+            } else if page.next == from {
+                break;
+            }
+        }
+        let mut qos_0 = self.link.qos_0.lock();
+        let count = qos_0.len().min(max - taken.len());
+        let unqueued = qos_0.drain(..count);
+        taken.extend(unqueued.map(|message| Consumed { seq: None, origin, retain: message.retain, message }));
+        taken
+    }
+
+    fn progress(&self, done: &[QueueSeq]) -> Command {
+        let steps = done.iter().map(|seq| (*seq, DeliveryStep::Done)).collect();
+        Command::Progress { client: self.client.clone(), incarnation: self.link.incarnation, steps }
+    }
+
+    /// Removes messages from the queue. When it returns, no later owner gets them.
+    ///
+    /// # Errors
+    /// [`Ended`]: the session has another owner, which may process them again.
+    pub async fn done(&self, positions: &[QueueSeq]) -> Result<(), Ended> {
+        for some in positions.chunks(STEPS_MAX) {
+            let applied =
+                self.consumers.node.log.propose_and_wait(self.progress(some)).await.map_err(|_| Ended)?;
+            if applied.outcome == Outcome::Stale {
+                return Err(Ended);
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes when the session has another owner.
+    pub async fn ended(&self) {
+        while !self.link.is_over.load(Ordering::Acquire) {
+            self.link.changed.notified().await;
+        }
+    }
+}
+
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        let (client, incarnation) = (self.client.clone(), self.link.incarnation);
+        self.consumers.remove(&client, incarnation);
+        if !self.link.is_over.load(Ordering::Acquire) {
+            let release = Command::Release {
+                client,
+                incarnation,
+                will: WillFate::Discard,
+                expiry_s: None,
+                sent: Some(self.next),
+            };
+            self.consumers.node.log.propose_detached(release);
+        }
+    }
+}
+
+/// A republished message does not come back to its own flow.
+fn options() -> SubOptions {
+    SubOptions {
+        qos: QoS::AtLeastOnce,
+        no_local: true,
+        retain_as_published: true,
+        retain_handling: NO_RETAINED,
+    }
+}

@@ -1,0 +1,174 @@
+//! Delivers one message to many connections, which share its encodings.
+
+use super::retained;
+use std::sync::Arc;
+
+use mqtt::{Message, Publication, QoS};
+use session::{Conn, Copies, Delivered, Delivery, GroupDelivery, Metric};
+use smallvec::SmallVec;
+use state::AtQos0;
+
+use super::Dispatcher;
+use crate::access::subscription_acl::SubscriptionAcl;
+use crate::subscribe::index::Matches;
+use crate::subscribe::subscribers::{Recipients, Subscriber};
+
+/// A publish's delivery to one connection with overlapping subscriptions: the highest QoS, and the
+/// identifiers of all of them [MQTT-3.3.4-2].
+struct Merged<'a> {
+    conn: &'a Arc<Conn>,
+    qos: QoS,
+    retain_as_published: bool,
+    ids: SmallVec<[u32; 2]>,
+}
+
+/// The subscription identifiers of one subscription.
+pub(crate) fn ids(id: &u32) -> &[u32] {
+    if *id == 0 { &[] } else { std::slice::from_ref(id) }
+}
+
+/// One message for many receivers.
+pub(crate) struct Fanout<'a> {
+    dispatcher: &'a Dispatcher,
+    publication: &'a Publication<'a>,
+    copies: Copies,
+    /// The cluster's clock; 0 for a message that does not expire.
+    now_ms: u64,
+}
+
+impl<'a> Fanout<'a> {
+    pub(crate) fn new(dispatcher: &'a Dispatcher, publication: &'a Publication<'a>) -> Self {
+        let now_ms = if publication.expires_at_ms == 0 { 0 } else { dispatcher.node.clock.now_ms() };
+        Self { dispatcher, publication, copies: Copies::default(), now_ms }
+    }
+
+    pub(crate) fn of(
+        dispatcher: &'a Dispatcher,
+        message: &Arc<Message>,
+        publication: &'a Publication<'a>,
+    ) -> Self {
+        Self { copies: Copies::of(message.clone()), ..Self::new(dispatcher, publication) }
+    }
+
+    fn deliver(&self, conn: &Arc<Conn>, qos: QoS, retain_as_published: bool, ids: &[u32]) -> Delivered {
+        let delivery = self.delivery(qos, retain_as_published, ids, None);
+        match conn.deliveries().deliver(&delivery, &self.copies, self.now_ms) {
+            Delivered::TooEarly => self.after_retained(conn, &delivery),
+            delivered => delivered,
+        }
+    }
+
+    fn after_retained(&self, conn: &Arc<Conn>, delivery: &Delivery<'_>) -> Delivered {
+        retained::deliver_after(&self.dispatcher.node, conn, delivery, &self.copies)
+    }
+
+    fn delivery<'b>(
+        &'b self,
+        qos: QoS,
+        retain_as_published: bool,
+        ids: &'b [u32],
+        share: Option<GroupDelivery>,
+    ) -> Delivery<'b> {
+        Delivery {
+            publication: self.publication,
+            qos: qos.min(self.publication.qos),
+            retain: retain_as_published && self.publication.retain,
+            subscription_ids: ids,
+            share,
+        }
+    }
+
+    /// Delivers to a member of a shared subscription, if it can take the message.
+    pub(crate) fn offer(
+        &self,
+        member: &Subscriber,
+        share: Option<GroupDelivery>,
+    ) -> Result<Delivered, Metric> {
+        if member.conn.is_persistent() && !self.is_permitted(&member.conn) {
+            return Err(Metric::DroppedDenied);
+        }
+        let options = member.options;
+        let delivery = self.delivery(options.qos, options.retain_as_published, ids(&member.id), share);
+        match member.conn.deliveries().offer(&delivery, &self.copies, self.now_ms)? {
+            Delivered::TooEarly => Ok(self.after_retained(&member.conn, &delivery)),
+            delivered => Ok(delivered),
+        }
+    }
+
+    /// For a persistent session. The subscriptions of a clean one are checked before they are made.
+    fn is_permitted(&self, conn: &Arc<Conn>) -> bool {
+        SubscriptionAcl::new(&self.dispatcher.acl, conn).permits_message(self.publication.topic)
+    }
+
+    fn deliver_to(&self, subscriber: &Subscriber) -> bool {
+        let publisher = self.publication.publisher;
+        if subscriber.options.no_local && subscriber.conn.client() == publisher {
+            return false;
+        }
+        let options = subscriber.options;
+        self.deliver(&subscriber.conn, options.qos, options.retain_as_published, ids(&subscriber.id));
+        true
+    }
+
+    /// Delivers to the clean subscribers found in the index, and to the persistent sessions that get the
+    /// message at QoS 0. Returns how many subscriptions there were.
+    pub(crate) fn deliver_to_all(&self, matches: &Matches, online: &[AtQos0]) -> usize {
+        let clean = self.deliver_to_clean(matches);
+        for to in online {
+            if let Some(conn) =
+                self.dispatcher.node.clients.get(&to.client).filter(|conn| conn.is_persistent())
+            {
+                if self.is_permitted(&conn) {
+                    self.deliver(&conn, QoS::AtMostOnce, to.retain_as_published, &to.subscription_ids);
+                } else {
+                    conn.deliveries().count_denied(self.publication);
+                }
+            } else {
+                let copy = || self.copies.owned(self.publication);
+                self.dispatcher.consumers.pass(&to.client, copy);
+            }
+        }
+        clean + online.len()
+    }
+
+    fn deliver_to_clean(&self, matches: &Matches) -> usize {
+        if let [only] = matches.as_slice() {
+            return only.iter().filter(|s| self.deliver_to(s)).count();
+        }
+        let mut all: SmallVec<[&Subscriber; 16]> = matches.iter().flat_map(Recipients::iter).collect();
+        all.sort_by_key(|s| s.conn.id());
+        let mut merged: Option<Merged<'_>> = None;
+        let mut taken = 0;
+        for s in all {
+            let own = s.conn.client() == self.publication.publisher;
+            if s.options.no_local && own {
+                continue;
+            }
+            taken += 1;
+            match &mut merged {
+                Some(m) if m.conn.id() == s.conn.id() => {
+                    m.qos = m.qos.max(s.options.qos);
+                    m.retain_as_published |= s.options.retain_as_published;
+                    m.ids.extend((s.id != 0).then_some(s.id));
+                }
+                _ => {
+                    self.deliver_merged(merged.take());
+                    merged = Some(Merged {
+                        conn: &s.conn,
+                        qos: s.options.qos,
+                        retain_as_published: s.options.retain_as_published,
+                        ids: (s.id != 0).then_some(s.id).into_iter().collect(),
+                    });
+                }
+            }
+        }
+        self.deliver_merged(merged);
+        taken
+    }
+
+    fn deliver_merged(&self, merged: Option<Merged<'_>>) {
+        if let Some(m) = merged {
+            self.deliver(m.conn, m.qos, m.retain_as_published, &m.ids);
+        }
+    }
+}

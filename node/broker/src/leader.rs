@@ -1,0 +1,147 @@
+//! What the leader does for the cluster: it advances the clock, and proposes what has become due.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use state::limits::CLOCK_STEP_MAX_MS;
+use state::{CLOCK_LEVEL, Command, NodeId, SweepCursor};
+use tokio::sync::{oneshot, watch};
+use util::env;
+
+use crate::node::LocalNode;
+use crate::publish::delayed::DelayedMessages;
+
+/// The cluster's clock advances in steps of this.
+pub const TICK_MS: u64 = 250;
+/// How often a node reports its wall clock.
+const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(60);
+/// Clients and routes named in one sweep, so that none holds the log up for long.
+pub const SWEEP_MAX: usize = 512;
+
+/// The background task that acts for the cluster while this node leads.
+pub(crate) struct LeaderDuties {
+    pub node: Arc<LocalNode>,
+    pub delayed: Arc<DelayedMessages>,
+}
+
+impl LeaderDuties {
+    /// Advances the cluster's clock, and proposes what is due and what follows from the membership, while
+    /// this node leads: `members_if_leader` then returns them. On every node, reports the wall clock from time to
+    /// time.
+    ///
+    /// One sweep is under way at a time, and the next one follows when it is applied. So due work is done as
+    /// fast as the log allows, and other commands wait for one sweep at most. The same holds for delayed messages.
+    pub async fn run(
+        self,
+        members_if_leader: impl Fn() -> Option<Vec<NodeId>>,
+        mut stop: watch::Receiver<bool>,
+    ) {
+        let mut last = env::now();
+        let mut reported = last;
+        let mut cursor = SweepCursor::default();
+        let mut ticks = env::ticks(Duration::from_millis(TICK_MS));
+        let mut tick: Option<oneshot::Receiver<()>> = None;
+        let mut sweep: Option<oneshot::Receiver<()>> = None;
+        let mut delivery: Option<oneshot::Receiver<()>> = None;
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {
+                    let now = env::now();
+                    if now.saturating_duration_since(reported) >= WALL_CLOCK_INTERVAL {
+                        reported = now;
+                        self.node.report_wall_clock();
+                    }
+                    let Some(members) = members_if_leader().filter(|_| self.node.is_alive()) else {
+                        last = now;
+                        (sweep, delivery) = (None, None);
+                        continue;
+                    };
+                    // One tick at a time, or they would pile up while nothing can be committed.
+                    if tick.is_none() {
+                        let elapsed_ms = now.saturating_duration_since(last).as_millis() as u64;
+                        last = now;
+                        tick = Some(self.node.log.propose_with_signal(self.tick(elapsed_ms)));
+                        self.follow_membership(&members);
+                    }
+                }
+                // Clients wait for the feature level, which need not wait for the next tick.
+                () = self.node.next_epoch_begun() => {
+                    if let Some(members) = members_if_leader() {
+                        self.follow_membership(&members);
+                    }
+                    continue;
+                }
+                // More may be due now.
+                () = ended(&mut tick) => if members_if_leader().is_none() { continue },
+                () = ended(&mut sweep) => {}
+                () = ended(&mut delivery) => {}
+                _ = stop.wait_for(|stop| *stop) => return,
+            }
+            if delivery.is_none() {
+                delivery = self.delayed.publish_due();
+            }
+            if sweep.is_none() {
+                sweep = self.sweep(&mut cursor);
+                // A search that found nothing continues at once, but lets other tasks run.
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// The command that advances the cluster's clock. `elapsed_ms`: since this node's last one, or since it leads.
+    fn tick(&self, elapsed_ms: u64) -> Command {
+        let elapsed_ms = elapsed_ms.min(CLOCK_STEP_MAX_MS);
+        let state = self.node.state();
+        if state.cluster().feature_level() < CLOCK_LEVEL {
+            Command::Tick { elapsed_ms }
+        } else if self.node.is_clock_known() {
+            Command::Clock { now_ms: self.node.clock.lead() }
+        } else {
+            // Only measures the wait for the other nodes. Their reports decide how much the clock has missed.
+            Command::Clock { now_ms: state.cluster().clock_ms() + elapsed_ms }
+        }
+    }
+
+    /// Proposes what follows from the membership.
+    fn follow_membership(&self, members: &[NodeId]) {
+        let (level, removed) = {
+            let state = self.node.state();
+            (
+                state.cluster().feature_level_to_raise(members),
+                state.cluster().removed_clock_reporters(members),
+            )
+        };
+        if let Some(level) = level {
+            self.node.log.propose_detached(Command::Raise { level });
+        }
+        for node in removed {
+            self.node.log.propose_detached(Command::Removed { node });
+        }
+    }
+
+    /// Proposes what is due, if anything is. The receiver completes when that is done and there may be more.
+    fn sweep(&self, cursor: &mut SweepCursor) -> Option<oneshot::Receiver<()>> {
+        let due = {
+            let state = self.node.state();
+            // What began between two ticks was counted from the earlier one, and must not expire early
+            // because of that.
+            state.due(state.cluster().session_clock_ms().saturating_sub(TICK_MS), cursor, SWEEP_MAX)
+        };
+        if due.is_empty() {
+            // The sender is dropped, so the receiver completes and the search continues at once.
+            return due.more.then(|| oneshot::channel().1);
+        }
+        Some(self.node.log.propose_with_signal(Command::Sweep { clients: due.clients, routes: due.routes }))
+    }
+}
+
+/// Completes when the proposed command is done, and forgets it; never, if there is none.
+async fn ended(proposed: &mut Option<oneshot::Receiver<()>>) {
+    match proposed {
+        Some(ended) => {
+            let _ = ended.await;
+            *proposed = None;
+        }
+        None => std::future::pending().await,
+    }
+}

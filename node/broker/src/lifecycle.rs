@@ -1,0 +1,117 @@
+//! What concerns all components at once: the start of the broker, its periodic work, and changes of epoch.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cluster::raft::scoped;
+use mqtt::ReasonCode;
+use session::Cause;
+use state::NodeId;
+use tokio::sync::watch;
+use util::env;
+
+use crate::Broker;
+use crate::leader::LeaderDuties;
+use crate::lease::monitor::LeaseMonitor;
+
+/// How long acknowledgements and deferred commands wait for others at most.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(50);
+/// The same without clients: a node that does nothing should cost nothing.
+const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+
+impl Broker {
+    /// Call this when Raft has replayed what this node had stored. Until then `apply` only rebuilds the state: the effects
+    /// of those entries concerned an earlier process.
+    pub fn finish_recovery(&self) {
+        self.recovering.store(false, Ordering::Release);
+    }
+
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.recovering.load(Ordering::Acquire)
+    }
+
+    /// Spawns the background tasks, which run until `stop`. `members_if_leader` returns the members of the cluster while
+    /// this node leads.
+    pub fn spawn_tasks(
+        self: &Arc<Self>,
+        members_if_leader: impl Fn() -> Option<Vec<NodeId>> + Send + 'static,
+        stop: &watch::Receiver<bool>,
+    ) {
+        let leader = LeaderDuties { node: self.node.clone(), delayed: self.delayed.clone() };
+        env::spawn(scoped(leader.run(members_if_leader, stop.clone())));
+        env::spawn(scoped(self.clone().maintain(stop.clone())));
+        env::spawn(scoped(self.queues.clone().spill(stop.clone())));
+    }
+
+    /// Serves requests that wait for the lease, and flushes batched acknowledgements and commands.
+    async fn maintain(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
+        let mut ticks = env::ticks(MAINTENANCE_INTERVAL);
+        let mut idle_ticks = env::ticks(IDLE_INTERVAL);
+        let mut last_drawn = None;
+        loop {
+            let is_idle = self.node.clients.is_empty() && self.consumers.is_empty();
+            tokio::select! {
+                _ = ticks.tick(), if !is_idle => {}
+                _ = idle_ticks.tick(), if is_idle => {}
+                // Requests that wait for the lease do not wait for the next tick as well.
+                () = self.gate.regained() => {
+                    self.check_lease();
+                    continue;
+                }
+                _ = stop.wait_for(|stop| *stop) => return,
+            }
+            self.check_lease();
+            self.connect.flushes.expire();
+            self.queues.flush_progress();
+            self.shared.draw_waiting(&mut last_drawn);
+            self.node.log.flush_deferred();
+        }
+    }
+
+    pub(crate) fn check_lease(&self) {
+        let Self { gate, connect, publisher, queues, .. } = self;
+        LeaseMonitor { gate, connect, publisher, queues }.check();
+    }
+
+    /// Called when the NodeUp of the expected epoch has been applied.
+    pub(crate) fn begin_epoch(&self) {
+        let node = &self.node;
+        node.begin_epoch();
+        self.gate.epoch_begun();
+        node.forwarder.peer_up(node.me, node.epoch());
+        for (peer, epoch) in node.live_peers() {
+            node.forwarder.peer_up(peer, epoch);
+        }
+        node.report_wall_clock();
+        self.drain.announce();
+    }
+
+    /// Called when the cluster has declared this epoch down.
+    pub(crate) fn end_epoch(&self) {
+        if !self.node.is_stopping() {
+            tracing::warn!(epoch = self.node.epoch(), "the cluster declared this node's life over");
+        }
+        self.restart_epoch();
+    }
+
+    /// Ends this epoch with all of its connections, and starts the next one.
+    pub fn restart_epoch(&self) {
+        self.close_all();
+        self.node.request_next_epoch();
+    }
+
+    /// Closes every connection of this node with 0x8B. 3.x clients only see the close.
+    pub(crate) fn close_all(&self) {
+        self.node.stop_serving();
+        for conn in self.node.clients.drain() {
+            conn.close(Cause::Server, ReasonCode::ServerShuttingDown);
+            // The event loop may be in the middle of what it has read. The rest must not be published in
+            // another epoch, before the publishes that the client has to send again [MQTT-4.6.0-1].
+            conn.publish_order().lock().get_or_insert_default().end();
+        }
+        self.consumers.end_all();
+        self.subscriptions.clear();
+        self.queues.clear();
+    }
+}

@@ -1,0 +1,144 @@
+//! This node's estimate of the cluster's clock.
+//!
+//! Every node runs the clock on by its own monotonic clock, also while there is no leader. The leader writes its
+//! estimate to the log. The log may lag by seconds, so the others correct theirs by the readings in lease grants.
+
+use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering;
+
+use arc_swap::ArcSwap;
+use state::limits::CLOCK_STEP_MAX_MS;
+use state::{CLOCK_LEVEL, ClockReport, Command, State};
+use util::env::{self, Instant};
+
+use super::LocalNode;
+
+/// Below [`CLOCK_LEVEL`] the cluster's clock never catches up, so the estimate leads the last tick by at most this.
+const LEGACY_AHEAD_MAX_MS: u64 = 5_000;
+
+/// The replicated clock as this node sees it, milliseconds.
+pub struct ClusterClock(ArcSwap<Estimate>);
+
+#[derive(Clone, Copy)]
+struct Estimate {
+    /// What the clock showed `at` that instant.
+    clock_ms: u64,
+    at: Instant,
+    /// How far the leader's clock may be ahead.
+    error_ms: u64,
+    catches_up: bool,
+}
+
+impl Estimate {
+    fn at(&self, now: Instant) -> u64 {
+        let since_ms = now.saturating_duration_since(self.at).as_millis() as u64;
+        self.clock_ms + if self.catches_up { since_ms } else { since_ms.min(LEGACY_AHEAD_MAX_MS) }
+    }
+}
+
+impl ClusterClock {
+    pub(crate) fn new() -> Self {
+        Self(ArcSwap::from_pointee(Estimate { clock_ms: 0, at: env::now(), error_ms: 0, catches_up: false }))
+    }
+
+    /// Called when an entry has been applied to `state`.
+    pub(crate) fn follow(&self, state: &State) {
+        let (clock_ms, catches_up) =
+            (state.cluster().clock_ms(), state.cluster().feature_level() >= CLOCK_LEVEL);
+        let old = **self.0.load();
+        let is_outdated = match catches_up && old.catches_up {
+            true => clock_ms > old.clock_ms && clock_ms > old.at(env::now()),
+            false => clock_ms != old.clock_ms || catches_up != old.catches_up,
+        };
+        if is_outdated {
+            self.0.rcu(|old| Estimate { clock_ms, at: env::now(), error_ms: old.error_ms, catches_up });
+        }
+    }
+
+    /// The leader's clock is now within `bounds_ms`. An estimate within them is kept: a slow round trip must not undo
+    /// what a fast one has measured.
+    pub fn synchronize(&self, bounds_ms: &RangeInclusive<u64>) {
+        let (earliest_ms, latest_ms) = (*bounds_ms.start(), *bounds_ms.end().max(bounds_ms.start()));
+        self.0.rcu(|old| {
+            if !old.catches_up {
+                return **old;
+            }
+            let now = env::now();
+            let estimate_ms = old.at(now);
+            match estimate_ms.clamp(earliest_ms, latest_ms) {
+                // Setting it again would lose a fraction of a millisecond each time.
+                clock_ms if clock_ms == estimate_ms => Estimate { error_ms: latest_ms - clock_ms, ..**old },
+                clock_ms => Estimate { clock_ms, at: now, error_ms: latest_ms - clock_ms, ..**old },
+            }
+        });
+    }
+
+    /// This node leads: its estimate is the cluster's clock. Returns it.
+    pub(crate) fn lead(&self) -> u64 {
+        if self.0.load().error_ms > 0 {
+            self.0.rcu(|old| Estimate { error_ms: 0, ..**old });
+        }
+        self.now_ms()
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.0.load().at(env::now())
+    }
+
+    /// An upper bound of the leader's clock. A delay that counts from it never ends early.
+    pub(crate) fn latest_ms(&self) -> u64 {
+        let estimate = self.0.load();
+        estimate.at(env::now()) + estimate.error_ms
+    }
+
+    /// When something that is valid for `expiry_s` seconds from now expires; 0: never.
+    pub fn expires_at_ms(&self, expiry_s: Option<u32>) -> u64 {
+        expiry_s.map_or(0, |s| self.now_ms() + u64::from(s) * 1000)
+    }
+}
+
+impl LocalNode {
+    /// Whether the cluster's clock can be relied on. After this node has started, it cannot until it is known
+    /// how long all nodes were down.
+    pub fn is_clock_known(&self) -> bool {
+        self.clock_known.load(Ordering::Acquire)
+    }
+
+    /// Records whether `state` knows how long the cluster was down before this epoch. Returns true if it has just
+    /// learned that.
+    pub(crate) fn update_clock_known(&self, state: &State) -> bool {
+        let known = state.cluster().is_clock_settled(self.me);
+        let was_known = self.clock_known.swap(known, Ordering::AcqRel);
+        known && !was_known
+    }
+
+    /// The cluster's clock, if this node can vouch for it as the leader.
+    pub fn leader_clock_ms(&self) -> Option<u64> {
+        let is_known = self.is_alive() && self.is_clock_known();
+        (is_known && self.state().cluster().feature_level() >= CLOCK_LEVEL).then(|| self.clock.now_ms())
+    }
+
+    /// This node's estimate of the clock by which sessions expire, milliseconds.
+    pub fn session_clock_ms(&self) -> u64 {
+        let state = self.state();
+        let since_tick_ms = self.clock.now_ms().saturating_sub(state.cluster().clock_ms());
+        state.cluster().session_clock_ms() + since_tick_ms.min(CLOCK_STEP_MAX_MS)
+    }
+
+    /// Reports this node's clocks. A restarted node learns from them how much time it has missed, and the cluster how
+    /// long all nodes were down.
+    pub(crate) fn report_wall_clock(&self) {
+        if !self.is_alive() {
+            return;
+        }
+        let (level, restart) = {
+            let state = self.state();
+            (state.cluster().feature_level(), state.cluster().pending_restart())
+        };
+        let (clock_ms, wall_ms) = (self.clock.now_ms(), (self.steady_ms)());
+        self.log.propose_detached(match level >= CLOCK_LEVEL && self.is_clock_known() {
+            true => Command::ClockReport(ClockReport { clock_ms, wall_ms, restart }),
+            false => Command::WallClock { wall_ms },
+        });
+    }
+}

@@ -1,0 +1,185 @@
+//! This node as a member of the cluster: its replica of the state, its epoch, its clock and its links to the others.
+//! Every other component builds on it.
+
+pub mod clients;
+pub mod clock;
+mod epoch;
+pub mod log;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use cluster::peer::forward::Forwarder;
+use cluster::peer::lease::Lease;
+use cluster::raft::{Abandoned, Propose};
+use state::shared::{key_of, key_of_node};
+use state::{Change, Command, Epoch, Frozen, LOGINS_LEVEL, NodeId, QueueMemory, State};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, watch};
+use util::sharded::{ReadGuard, ShardedRwLock, WriteGuard};
+
+use self::clients::Clients;
+use self::clock::ClusterClock;
+use self::log::{ChangeFailed, Log};
+
+/// Starts a new epoch of this node: draws its number and proposes the NodeUp.
+pub type StartEpoch = Box<dyn Fn() + Send + Sync>;
+
+/// The services that the rest of the node provides to the broker.
+pub struct NodeServices {
+    pub me: NodeId,
+    pub proposer: Arc<dyn Propose>,
+    pub forwarder: Arc<Forwarder>,
+    pub lease: Arc<Lease>,
+    /// Holds the messages of persistent sessions.
+    pub queue_memory: Arc<QueueMemory>,
+    /// Whether the disk is so full that only necessary writes should happen.
+    pub disk_is_short: Box<dyn Fn() -> bool + Send + Sync>,
+    /// A wall clock that does not change when the machine's clock is set, milliseconds.
+    pub steady_ms: Box<dyn Fn() -> u64 + Send + Sync>,
+    /// For work that must not block its caller.
+    pub runtime: Handle,
+    /// Called when the current epoch was declared down.
+    pub start_epoch: StartEpoch,
+}
+
+/// This node's view of the cluster.
+pub struct LocalNode {
+    pub log: Log,
+    pub queue_memory: Arc<QueueMemory>,
+    pub(crate) me: NodeId,
+    pub(crate) clients: Clients,
+    pub(crate) clock: ClusterClock,
+    pub(crate) forwarder: Arc<Forwarder>,
+    pub(crate) lease: Arc<Lease>,
+    pub(crate) runtime: Handle,
+    state: ShardedRwLock<State>,
+    /// Counts changes of the nodes and of the settings.
+    changes: watch::Sender<u64>,
+    /// The epoch of this node that its connections belong to.
+    epoch: AtomicU64,
+    /// Whether this node has applied the start of its epoch, so that effects are carried out.
+    alive: AtomicBool,
+    /// Notified when an epoch begins.
+    begun: Notify,
+    /// Whether the cluster's clock includes the time that the cluster was down before this epoch, if it was.
+    clock_known: AtomicBool,
+    /// A planned stop has begun: no client is accepted, and no further epoch follows.
+    stopping: AtomicBool,
+    disk_is_short: Box<dyn Fn() -> bool + Send + Sync>,
+    steady_ms: Box<dyn Fn() -> u64 + Send + Sync>,
+    start_epoch: StartEpoch,
+}
+
+impl LocalNode {
+    pub(crate) fn new(services: NodeServices) -> Arc<Self> {
+        Arc::new(Self {
+            log: Log::new(services.proposer, services.lease.clone()),
+            state: ShardedRwLock::new(State::new(services.queue_memory.clone())),
+            queue_memory: services.queue_memory,
+            me: services.me,
+            clients: Clients::default(),
+            clock: ClusterClock::new(),
+            forwarder: services.forwarder,
+            lease: services.lease,
+            runtime: services.runtime,
+            changes: watch::channel(0).0,
+            epoch: AtomicU64::new(0),
+            alive: AtomicBool::new(false),
+            begun: Notify::new(),
+            clock_known: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
+            disk_is_short: services.disk_is_short,
+            steady_ms: services.steady_ms,
+            start_epoch: services.start_epoch,
+        })
+    }
+
+    /// The replicated state, for reading.
+    pub fn state(&self) -> ReadGuard<'_, State> {
+        self.state.read()
+    }
+
+    /// Only `apply` changes the state.
+    pub(crate) fn state_mut(&self) -> WriteGuard<'_, State> {
+        self.state.write()
+    }
+
+    /// The state at one moment, for a backup. It holds everything that any node acknowledged before the call.
+    ///
+    /// # Errors
+    /// [`Abandoned`]: this epoch of the node ended meanwhile.
+    pub async fn frozen(&self) -> Result<Frozen, Abandoned> {
+        self.log.propose_and_wait(Log::no_op()).await?;
+        Ok(self.state().freeze())
+    }
+
+    /// Changes a setting. When it returns, the change is in force on every live node.
+    ///
+    /// # Errors
+    /// See [`ChangeFailed`].
+    pub async fn change_settings(&self, change: Change) -> Result<(), ChangeFailed> {
+        self.log.change(Command::Settings(change)).await
+    }
+
+    /// Changes whenever nodes come, go or drain, and when settings change.
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+
+    pub(crate) fn notify_changed(&self) {
+        self.changes.send_modify(|changes| *changes += 1);
+    }
+
+    /// Completes once the cluster has declared this node down, or if it is none of its nodes.
+    pub async fn gone(&self, node: NodeId) {
+        let is_up = || self.state().cluster().node(node).is_some_and(|known| known.up);
+        let mut changes = self.changes();
+        while is_up() && changes.changed().await.is_ok() {}
+    }
+
+    /// The other nodes that are up, with their epochs.
+    pub(crate) fn live_peers(&self) -> Vec<(NodeId, Epoch)> {
+        let state = self.state();
+        state
+            .cluster()
+            .live_nodes()
+            .map(|(node, epoch, _)| (node, epoch))
+            .filter(|(node, _)| *node != self.me)
+            .collect()
+    }
+
+    /// Whether this node is the one that reads this session: each live node finds the same one, and a node that comes
+    /// or goes moves only its own share.
+    pub fn is_chosen_for(&self, client: &str) -> bool {
+        let state = self.state();
+        let key = key_of(client);
+        let live = state.cluster().live_nodes().map(|(node, ..)| node);
+        // While all nodes drain, one of them has to do it.
+        let chosen = live.max_by_key(|node| {
+            let stays = state.cluster().draining(*node).is_none();
+            (stays, key_of_node(*node ^ key), *node)
+        });
+        chosen == Some(self.me)
+    }
+
+    /// Whether all nodes understand the commands that say who a client is.
+    pub(crate) fn knows_logins(&self) -> bool {
+        self.state().cluster().feature_level() >= LOGINS_LEVEL
+    }
+
+    /// Whether this node may acknowledge what the cluster must not contradict.
+    pub fn may_acknowledge(&self) -> bool {
+        self.is_alive() && self.is_clock_known() && self.lease.is_valid()
+    }
+
+    /// Whether clients are refused what would have to be written to disk.
+    pub(crate) fn refuses_writes(&self) -> bool {
+        (self.disk_is_short)()
+    }
+
+    /// Runs `work` as a task of its own; never, once the node is stopped.
+    pub(crate) fn spawn(&self, work: impl FnOnce() + Send + 'static) {
+        self.runtime.spawn(async move { session::batch_writes(work) });
+    }
+}

@@ -1,0 +1,241 @@
+//! What has happened to this node's clients lately, for operators who look at one of them. Nothing of it is stored.
+
+use std::collections::{HashMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use mqtt::{ReasonCode, Version};
+use parking_lot::Mutex;
+use session::{Cause, Conn, Ended, Metric, drop_reason};
+use util::env;
+
+/// How many events a node remembers, those of refused log-ins counted apart: unauthenticated clients cause them.
+const EVENTS_MAX: usize = 2_000;
+/// How long the client ids of remembered events may be in all, bytes.
+const IDS_MAX_BYTES: usize = 2 << 20;
+/// Connections whose dropped messages are counted, in each of [`SHARDS`].
+const COUNTED_MAX: usize = 256;
+/// Threads that drop messages rarely wait for each other.
+const SHARDS: usize = 16;
+/// A connection that has dropped nothing for this long makes room for others, milliseconds.
+const FORGET_AFTER_MS: u64 = 60_000;
+
+/// An event of a client.
+#[derive(Clone, Debug)]
+pub struct ClientEvent {
+    /// Unix time in milliseconds.
+    pub at_ms: u64,
+    pub what: Happened,
+}
+
+#[derive(Clone, Debug)]
+pub enum Happened {
+    Connected {
+        address: Option<SocketAddr>,
+        listener: &'static str,
+        version: Version,
+        resumed: bool,
+    },
+    /// The connection has ended. `closed_for`: the reason for which this node closed it, if it did.
+    Ended {
+        why: Ended,
+        closed_for: Option<ReasonCode>,
+    },
+    /// A log-in was refused.
+    Refused {
+        address: Option<SocketAddr>,
+        why: &'static str,
+    },
+    /// The client did not get some messages.
+    Dropped(Drops),
+}
+
+/// Messages that a connection did not get.
+#[derive(Clone, Copy, Debug)]
+pub struct Drops {
+    pub count: u64,
+    /// Unix time of the first and the last one, milliseconds.
+    pub since_ms: u64,
+    pub last_ms: u64,
+    /// Why the last one was dropped.
+    pub why: Metric,
+}
+
+impl Happened {
+    /// A word for programs.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Connected { .. } => "connected",
+            Self::Ended { why: Ended::Closed(Cause::TakenOver), .. } => "taken_over",
+            Self::Ended { .. } => "disconnected",
+            Self::Refused { .. } => "refused",
+            Self::Dropped(_) => "dropped",
+        }
+    }
+
+    /// For people.
+    pub fn text(&self) -> String {
+        let from = |address: &Option<SocketAddr>| address.map(|at| format!(" from {at}")).unwrap_or_default();
+        match self {
+            Self::Connected { address, listener, version, resumed } => {
+                let version = match version {
+                    Version::V31 => "3.1",
+                    Version::V311 => "3.1.1",
+                    Version::V5 => "5.0",
+                };
+                let session = if *resumed { "goes on with its session" } else { "has a new session" };
+                format!("MQTT {version}{} over {listener}; {session}", from(address))
+            }
+            Self::Ended { why, closed_for } => {
+                let what = match why {
+                    Ended::Disconnect { .. } => return "the client sent DISCONNECT".to_owned(),
+                    Ended::Closed(Cause::TakenOver) => {
+                        return "another connection has the client id now".to_owned();
+                    }
+                    Ended::Closed(Cause::Server) => "this node closed the connection",
+                    Ended::Closed(Cause::Lost) if closed_for.is_some() => {
+                        "this node closed the connection for what the client did"
+                    }
+                    Ended::Closed(Cause::Lost) => "the connection was lost",
+                };
+                closed_for.map_or_else(|| what.to_owned(), |reason| format!("{what}: {}", reason.name()))
+            }
+            Self::Refused { address, why } => format!("a log-in{}: {why}", from(address)),
+            Self::Dropped(Drops { count, why, .. }) => {
+                let messages = if *count == 1 { "message was" } else { "messages were" };
+                format!("{count} {messages} dropped: {}", drop_reason(*why))
+            }
+        }
+    }
+}
+
+/// The newest events.
+#[derive(Default)]
+struct Events {
+    events: VecDeque<(Arc<str>, ClientEvent)>,
+    ids_bytes: usize,
+}
+
+impl Events {
+    fn add(&mut self, client: Arc<str>, event: ClientEvent) {
+        self.ids_bytes += client.len();
+        self.events.push_back((client, event));
+        while self.events.len() > EVENTS_MAX || self.ids_bytes > IDS_MAX_BYTES {
+            let Some((oldest, _)) = self.events.pop_front() else { return };
+            self.ids_bytes -= oldest.len();
+        }
+    }
+
+    fn of(&self, client: &str) -> impl Iterator<Item = ClientEvent> {
+        self.events.iter().rev().filter(move |(id, _)| **id == *client).map(|(_, event)| event.clone())
+    }
+}
+
+/// The events of this node's clients.
+#[derive(Default)]
+pub struct ClientLog {
+    events: Mutex<Events>,
+    refusals: Mutex<Events>,
+    /// By the connection's id.
+    drops: [Mutex<HashMap<u64, Drops>>; SHARDS],
+}
+
+impl ClientLog {
+    pub(crate) fn connected(&self, conn: &Conn) {
+        self.add(
+            conn,
+            Happened::Connected {
+                address: conn.address(),
+                listener: conn.listener(),
+                version: conn.version(),
+                resumed: conn.is_resumed(),
+            },
+        );
+    }
+
+    pub(crate) fn ended(&self, conn: &Conn, why: Ended) {
+        if let Some(drops) = self.shard(conn).lock().remove(&conn.id()) {
+            self.add(conn, Happened::Dropped(drops));
+        }
+        self.add(conn, Happened::Ended { why, closed_for: conn.closed_for() });
+    }
+
+    fn add(&self, conn: &Conn, what: Happened) {
+        if let Some((client, _)) = conn.claim() {
+            self.events.lock().add(client.clone(), ClientEvent { at_ms: env::wall_ms(), what });
+        }
+    }
+
+    pub(crate) fn refused(&self, client: &str, address: Option<SocketAddr>, why: &'static str) {
+        let event = ClientEvent { at_ms: env::wall_ms(), what: Happened::Refused { address, why } };
+        self.refusals.lock().add(client.into(), event);
+    }
+
+    /// Counts a message that a client did not get. The connection may be locked.
+    pub(crate) fn dropped(&self, conn: &Conn, why: Metric) {
+        let now_ms = env::wall_ms();
+        let mut drops = self.shard(conn).lock();
+        if let Some(known) = drops.get_mut(&conn.id()) {
+            *known = Drops { count: known.count + 1, last_ms: now_ms, why, ..*known };
+            return;
+        }
+        if drops.len() >= COUNTED_MAX {
+            drops.retain(|_, known| known.last_ms + FORGET_AFTER_MS > now_ms);
+        }
+        if drops.len() < COUNTED_MAX {
+            drops.insert(conn.id(), Drops { count: 1, since_ms: now_ms, last_ms: now_ms, why });
+        }
+    }
+
+    /// Messages that this connection did not get.
+    pub fn drops(&self, conn: &Conn) -> Option<Drops> {
+        self.shard(conn).lock().get(&conn.id()).copied()
+    }
+
+    /// The last events of a client, the newest first. `conn`: its connection, if it has one here.
+    pub fn of(&self, client: &str, conn: Option<&Conn>, max: usize) -> Vec<ClientEvent> {
+        let drops = conn.and_then(|conn| self.drops(conn));
+        let drops = drops.map(|drops| ClientEvent { at_ms: drops.last_ms, what: Happened::Dropped(drops) });
+        let mut found: Vec<ClientEvent> = self.events.lock().of(client).take(max).collect();
+        found.extend(self.refusals.lock().of(client).take(max));
+        found.extend(drops);
+        found.sort_by_key(|event| std::cmp::Reverse(event.at_ms));
+        found.truncate(max);
+        found
+    }
+
+    fn shard(&self, conn: &Conn) -> &Mutex<HashMap<u64, Drops>> {
+        &self.drops[conn.id() as usize % SHARDS]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_events_are_kept_in_bounded_memory() {
+        let log = ClientLog::default();
+        for _ in 0..3 {
+            log.refused("a", None, "a wrong user name or password");
+        }
+        let texts =
+            |client| log.of(client, None, 2).into_iter().map(|event| event.what.text()).collect::<Vec<_>>();
+        assert_eq!(texts("a"), ["a log-in: a wrong user name or password"; 2]);
+        assert!(texts("b").is_empty());
+        for _ in 0..EVENTS_MAX {
+            log.refused("b", None, "banned");
+        }
+        assert!(texts("a").is_empty());
+        let long = "c".repeat(IDS_MAX_BYTES / 4);
+        for _ in 0..10 {
+            log.refused(&long, None, "banned");
+        }
+        let refusals = log.refusals.lock();
+        assert!(
+            refusals.events.len() <= 4 && refusals.ids_bytes <= IDS_MAX_BYTES,
+            "{}",
+            refusals.events.len()
+        );
+    }
+}

@@ -1,0 +1,78 @@
+//! What operators and flows see of this node's clients: the audit log, recent events, traces and spans, and the tap.
+
+pub mod audit;
+pub mod client_log;
+mod publish_timer;
+pub mod tap;
+pub mod telemetry;
+pub mod trace;
+
+use std::fmt::Display;
+use std::sync::{Arc, OnceLock};
+
+use mqtt::SubOptions;
+use serde_json::{Value, json};
+use session::Conn;
+
+use self::audit::{Refusal, Refusals};
+use self::client_log::ClientLog;
+use self::publish_timer::PublishTimer;
+use self::tap::{Tap, event};
+
+/// Everything that records what clients do. None of it affects a client.
+#[derive(Default)]
+pub struct Observers {
+    /// What has happened to this node's clients lately.
+    pub client_log: ClientLog,
+    pub(crate) refusals: Refusals,
+    pub(crate) publish_timer: PublishTimer,
+    tap: OnceLock<Arc<dyn Tap>>,
+}
+
+impl Observers {
+    /// How long clients of this node wait for the acknowledgement of a publish: a sample.
+    pub fn publish_times(&self) -> &util::durations::Durations {
+        self.publish_timer.took()
+    }
+
+    /// Writes to the audit log that a connected client was refused something.
+    pub(crate) fn audit_refusal(&self, conn: &Conn, event: &'static str, topic: &str, reason: &dyn Display) {
+        self.refusals.note(|| Refusal {
+            event,
+            address: conn.peer(),
+            client: conn.client(),
+            user: conn.principal().map(|principal| &*principal.name),
+            topic: Some(topic),
+            reason,
+        });
+    }
+
+    /// Sets the tap, once. Flows start after the broker, since they publish through it.
+    pub fn set_tap(&self, tap: Arc<dyn Tap>) {
+        let _ = self.tap.set(tap);
+    }
+
+    /// The tap, if it wants messages on this topic, or events of this name.
+    pub(crate) fn tap_for(&self, topic: &str) -> Option<&dyn Tap> {
+        self.tap.get().map(|tap| &**tap).filter(|tap| tap.wants(topic))
+    }
+
+    pub(crate) fn taps_presence(&self) -> bool {
+        self.tap.get().is_some_and(|tap| tap.wants_presence())
+    }
+
+    /// Reports an event, if it is wanted.
+    pub(crate) fn tap_event(&self, name: &'static str, conn: &Conn, fields: impl FnOnce() -> Value) {
+        if let Some(tap) = self.tap_for(name) {
+            tap.event(name, conn, fields());
+        }
+    }
+
+    pub(crate) fn tap_subscribed(&self, conn: &Conn, filter: &str, options: SubOptions) {
+        self.tap_event(event::SUBSCRIBED, conn, || json!({ "topic": filter, "qos": options.qos as u8 }));
+    }
+
+    pub(crate) fn tap_unsubscribed(&self, conn: &Conn, filter: &str) {
+        self.tap_event(event::UNSUBSCRIBED, conn, || json!({ "topic": filter }));
+    }
+}

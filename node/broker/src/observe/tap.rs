@@ -1,0 +1,33 @@
+//! What happens on this node, for programs inside of it: flows.
+
+use mqtt::Publication;
+use serde_json::Value;
+use session::Conn;
+
+/// Events of clients.
+pub(crate) mod event {
+    pub const CONNECTED: &str = "$events/connected";
+    pub const DISCONNECTED: &str = "$events/disconnected";
+    pub const SUBSCRIBED: &str = "$events/subscribed";
+    pub const UNSUBSCRIBED: &str = "$events/unsubscribed";
+    pub const DROPPED: &str = "$events/dropped";
+    pub const EXPIRED: &str = "$events/expired";
+}
+
+/// Sees each message that this node takes from its clients, from operators and from wills, once, and what happens to
+/// its clients. Called by threads that must not wait.
+pub trait Tap: Send + Sync {
+    /// Whether a message on this topic is wanted, or an event of this name, such as `$events/connected`.
+    fn wants(&self, topic: &str) -> bool;
+
+    /// Whether any message below `$presence` may be wanted.
+    fn wants_presence(&self) -> bool {
+        false
+    }
+
+    /// A message that was accepted. `from`: the connection that sent it, if it is still there.
+    fn published(&self, message: &Publication<'_>, from: Option<&Conn>);
+
+    /// An event of a client, such as `$events/connected`, with the fields that not every event has.
+    fn event(&self, name: &'static str, conn: &Conn, fields: Value);
+}

@@ -1,0 +1,257 @@
+//! Delayed messages: what is published on `$delayed/SECONDS/TOPIC`, and what the leader does when it is due.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use auth::{Ask, Effect, Membership, Subject};
+use mqtt::topic::{self, Delay, DelayError};
+use mqtt::{Message, Publication, ReasonCode};
+use session::Conn;
+use state::limits::{DelayedLimits, DelayedQuota};
+use state::{
+    Command, DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, Delayed, DelayedChange, DelayedId, Incarnation, OwnRule,
+    Sender,
+};
+use tokio::sync::oneshot;
+
+use crate::access::Acl;
+use crate::access::policy::Policy;
+use crate::leader::TICK_MS;
+use crate::node::LocalNode;
+use crate::node::log::ChangeFailed;
+use crate::observe::Observers;
+use crate::observe::audit::Refusal;
+
+/// Messages that one command publishes. The rules are asked for each of them before.
+const DELIVERED_MAX: usize = 256;
+
+/// What a node's configuration allows of delayed messages.
+#[derive(Clone, Copy, Debug)]
+pub struct DelayPolicy {
+    pub limits: DelayedLimits,
+    pub quota: DelayedQuota,
+    pub max_delay_s: u32,
+}
+
+impl DelayPolicy {
+    /// Five years.
+    pub const DEFAULT_MAX_DELAY_S: u32 = 157_680_000;
+}
+
+impl Default for DelayPolicy {
+    fn default() -> Self {
+        let limits = DelayedLimits::default();
+        Self { limits, quota: DelayedQuota::new(limits, None, None), max_delay_s: Self::DEFAULT_MAX_DELAY_S }
+    }
+}
+
+/// Why a message cannot be delayed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotDelayed {
+    #[error(transparent)]
+    Topic(#[from] DelayError),
+    #[error("some member runs a release without delayed messages: upgrade all members first")]
+    Release,
+    #[error("the delay exceeds limits.max_delay_s, {max_s} s")]
+    TooLong { max_s: u32 },
+}
+
+impl NotDelayed {
+    /// The reason code for a 5.0 client.
+    pub(crate) const fn code(self) -> ReasonCode {
+        match self {
+            Self::Topic(_) | Self::TooLong { .. } => ReasonCode::TopicNameInvalid,
+            Self::Release => ReasonCode::ImplementationSpecificError,
+        }
+    }
+}
+
+/// The topic that rules decide about: that on which a delayed message will be published.
+pub(crate) fn final_topic(name: &str) -> &str {
+    match topic::delayed(name) {
+        Some(Ok(delay)) => delay.topic,
+        _ => name,
+    }
+}
+
+/// Admits delayed messages, and publishes them when they are due.
+pub struct DelayedMessages {
+    node: Arc<LocalNode>,
+    acl: Arc<Acl>,
+    observers: Arc<Observers>,
+    policy: DelayPolicy,
+}
+
+impl DelayedMessages {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        acl: &Arc<Acl>,
+        observers: &Arc<Observers>,
+        policy: DelayPolicy,
+    ) -> Arc<Self> {
+        Arc::new(Self { node: node.clone(), acl: acl.clone(), observers: observers.clone(), policy })
+    }
+
+    /// Checks whether a message on this topic can be delayed, if the topic asks for that.
+    ///
+    /// # Errors
+    /// See [`NotDelayed`].
+    pub fn check(&self, name: &str) -> Result<(), NotDelayed> {
+        let Some(delay) = topic::delayed(name) else { return Ok(()) };
+        let max_s = self.policy.max_delay_s;
+        if delay?.seconds > max_s {
+            return Err(NotDelayed::TooLong { max_s });
+        }
+        if self.node.state().cluster().feature_level() < DELAYED_LEVEL {
+            Err(NotDelayed::Release)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The command that stores a message until it is due, and the message as it will be published then. `None`: its
+    /// topic asks for no delay. `from`: the client that sent it. A delayed message without room is always refused.
+    pub(crate) fn command(
+        &self,
+        publication: &Publication<'_>,
+        from: Option<&Conn>,
+        exactly_once: Option<(Incarnation, u16)>,
+    ) -> Option<(Arc<Message>, Command)> {
+        let delay = topic::delayed(publication.topic)?.ok()?;
+        let sender = from.map(|conn| self.sender(conn, publication, delay.topic));
+        let delayed = self.prepare(publication, delay, sender);
+        let DelayPolicy { limits, quota, .. } = self.policy;
+        let (message, delayed) = (Arc::clone(&delayed.message), Arc::new(delayed));
+        let change = match self.node.state().cluster().feature_level() >= DELAYED_QUOTA_LEVEL {
+            true => DelayedChange::AddWithinQuota { delayed, exactly_once, limits, quota },
+            false => DelayedChange::Add { delayed, exactly_once, or_refuse: true, limits },
+        };
+        Some((message, Command::Delayed(change)))
+    }
+
+    fn prepare(&self, publication: &Publication<'_>, delay: Delay<'_>, sender: Option<Sender>) -> Delayed {
+        let delay_ms = u64::from(delay.seconds) * 1_000;
+        let now_ms = self.node.clock.now_ms();
+        let due_ms = self.node.clock.latest_ms() + delay_ms;
+        let expires_at_ms = match publication.expires_at_ms {
+            0 => 0,
+            at_ms => due_ms + at_ms.saturating_sub(now_ms),
+        };
+        let message = Publication { topic: delay.topic, expires_at_ms, ..*publication }.to_message();
+        Delayed { message, due_ms, sender }
+    }
+
+    /// The client of a delayed message, which it may publish on `topic`.
+    fn sender(&self, conn: &Conn, publication: &Publication<'_>, topic: &str) -> Sender {
+        let Publication { qos, retain, .. } = *publication;
+        // A system call under the lock of the publisher's order, but one that never waits.
+        let address = conn.address().map(|address| address.ip());
+        let Some(principal) = conn.principal() else { return Sender { address, ..Sender::default() } };
+        let asked = RefCell::new(Vec::new());
+        let is_member = |group: &str| {
+            let is_member = self.node.state().cluster().is_member(&principal.name, group);
+            if is_member {
+                asked.borrow_mut().push(group.into());
+            }
+            is_member
+        };
+        let subject = Subject {
+            client_id: conn.client(),
+            user: Some(&principal.name),
+            common_name: principal.common_name.as_deref(),
+            address,
+            groups: Membership(Some(&is_member)),
+        };
+        let own_rule = principal.rules.decide(&subject, Ask::Publish { topic, qos, retain });
+        let own_rule = match (own_rule, asked.take()) {
+            (None, _) => OwnRule::None,
+            (Some(_), groups) if groups.is_empty() => OwnRule::Allows,
+            (Some(_), groups) => OwnRule::AllowsMembers(groups.into()),
+        };
+        Sender {
+            user: Some(principal.name.clone()),
+            common_name: principal.common_name.clone(),
+            address,
+            own_rule,
+        }
+    }
+
+    /// Proposes to publish the delayed messages that are due, and to drop those that their clients may not publish any
+    /// more. The receiver completes when that is done.
+    pub(crate) fn publish_due(&self) -> Option<oneshot::Receiver<()>> {
+        let (all, rules, policy) = {
+            let state = self.node.state();
+            // A margin for the difference between the clocks of successive leaders.
+            let until_ms = state.cluster().clock_ms().saturating_sub(TICK_MS);
+            // The policy follows the rules under the state's lock, so it is that of this revision.
+            (state.delayed().due(until_ms, DELIVERED_MAX), state.settings().rules().1, self.acl.policy())
+        };
+        if all.is_empty() {
+            return None;
+        }
+        let (mut due, mut forbidden) = (Vec::new(), Vec::new());
+        for (id, delayed) in all {
+            match self.revocation_reason(&delayed, &policy) {
+                None => due.push(id),
+                Some(reason) => {
+                    self.note_forbidden(&delayed, reason);
+                    forbidden.push(id);
+                }
+            }
+        }
+        Some(self.node.log.propose_with_signal(Command::Delayed(DelayedChange::Deliver {
+            rules,
+            due,
+            forbidden,
+        })))
+    }
+
+    /// Why the client of a delayed message may not publish it now; `None`: it may.
+    fn revocation_reason(&self, delayed: &Delayed, policy: &Policy) -> Option<&'static str> {
+        let sender = delayed.sender.as_ref()?;
+        let Message { topic, qos, retain, publisher, .. } = &*delayed.message;
+        if self.node.state().cluster().is_banned(publisher, sender.user.as_deref(), None) {
+            return Some("the client of a delayed message was banned meanwhile");
+        }
+        let is_member = |group: &str| {
+            sender.user.as_ref().is_some_and(|user| self.node.state().cluster().is_member(user, group))
+        };
+        let subject = Subject {
+            client_id: publisher,
+            user: sender.user.as_deref(),
+            common_name: sender.common_name.as_deref(),
+            address: sender.address,
+            groups: Membership(Some(&is_member)),
+        };
+        let ask = Ask::Publish { topic, qos: *qos, retain: *retain };
+        let is_allowed = match &sender.own_rule {
+            OwnRule::Allows => true,
+            OwnRule::AllowsMembers(groups) => groups.iter().all(|group| is_member(group)),
+            OwnRule::None => match policy.rules.decide(&subject, ask) {
+                Some(effect) => effect == Effect::Allow,
+                None => policy.permits_unmatched(),
+            },
+        };
+        (!is_allowed).then_some("no rule allows a delayed message any more")
+    }
+
+    fn note_forbidden(&self, delayed: &Delayed, reason: &'static str) {
+        let sender = delayed.sender.as_ref();
+        self.observers.refusals.note(|| Refusal {
+            event: "publish",
+            address: sender.and_then(|sender| sender.address).map(|at| at.to_string()).unwrap_or_default(),
+            client: &delayed.message.publisher,
+            user: sender.and_then(|sender| sender.user.as_deref()),
+            topic: Some(&delayed.message.topic),
+            reason: &reason,
+        });
+    }
+
+    /// Cancels a delayed message. When it returns, the message is on no live node.
+    ///
+    /// # Errors
+    /// There is none with this id, or see [`ChangeFailed`].
+    pub async fn cancel(&self, id: DelayedId) -> Result<(), ChangeFailed> {
+        self.node.log.change(Command::Delayed(DelayedChange::Cancel { id })).await
+    }
+}

@@ -1,0 +1,172 @@
+//! The path through the log: a publish is proposed as a command, and acknowledged by its outcome.
+
+use std::sync::Arc;
+
+use cluster::raft::{Abandoned, Applied};
+use mqtt::{Message, Publication, QoS, ReasonCode, Version, topic};
+use session::{AckTicket, Cause, Conn, Durability, PublishOrder, PublishRefusal, Reason};
+use state::{Command, Incarnation, Outcome, RETAIN_LEVEL};
+
+use super::{Order, Publisher, Request, refuse};
+use crate::lease::NO_QUORUM;
+
+impl Publisher {
+    pub(crate) fn send_logged(self: &Arc<Self>, request: &Request<'_>, order: &mut Order) {
+        let Request { conn, publication, ticket, packet_id } = *request;
+        let congested = self.node.log.is_congested();
+        // A 3.x client can be refused only by closing its connection. So its message is taken, and the client
+        // is not read until that is applied.
+        let cannot_refuse = ticket.is_some() && conn.version() != Version::V5;
+        if self.node.refuses_writes() {
+            return refuse(conn, ticket, PublishRefusal::DiskShort);
+        }
+        if congested && !cannot_refuse {
+            return refuse(conn, ticket, PublishRefusal::LogFull);
+        }
+        let bytes = publication.size_bytes();
+        let incarnation = self.required_incarnation(request, order);
+        let order = order.get_or_insert_default();
+        order.log_started(bytes);
+        if congested {
+            order.log_is_congested();
+        }
+        let exactly_once = (publication.qos == QoS::ExactlyOnce && conn.is_persistent())
+            .then(|| Some((conn.incarnation()?, packet_id)))
+            .flatten();
+        // At QoS 2 from a persistent session, the command has no effect if the session is taken over before the
+        // command is in the log. So it must not be acknowledged earlier.
+        // Nor may a delayed message, which only `apply` can refuse.
+        let needs_quorum = exactly_once.is_some() || topic::is_delayed(publication.topic);
+        let durability = if needs_quorum { Durability::Quorum } else { conn.durability() };
+        // Only a 5.0 client's publish at QoS 1 or 2 that is not acknowledged yet can be refused.
+        let or_refuse = ticket.is_some() && conn.version() == Version::V5 && durability == Durability::Quorum;
+        let (message, command) = match incarnation {
+            Some(incarnation) => {
+                let message = publication.to_message();
+                (Arc::clone(&message), Command::Retain { message, incarnation, or_refuse })
+            }
+            None => self.delayed.command(publication, Some(conn), exactly_once).unwrap_or_else(|| {
+                let message = publication.to_message();
+                (Arc::clone(&message), Command::Publish { message, exactly_once, or_refuse })
+            }),
+        };
+        let (this, publisher) = (self.clone(), conn.clone());
+        let done = Box::new(move |result: Result<Applied, Abandoned>| {
+            // If it was abandoned, this epoch has ended, and the connection with it. Return before locking: the
+            // caller of `propose` may hold that lock.
+            let Ok(applied) = result else { return };
+            if let Some(order) = publisher.publish_order().lock().as_mut() {
+                order.log_ended(applied.at.index, bytes);
+            }
+            this.applied(&publisher, &applied, ticket, &message);
+            this.drain_held(&publisher);
+        });
+        match durability {
+            Durability::Quorum => self.node.log.propose(command, done),
+            // `done` acknowledges a second time, which has no effect.
+            Durability::Leader => {
+                let (this, conn) = (self.clone(), conn.clone());
+                let stored = move || this.acknowledge(&conn, ticket, ReasonCode::Success);
+                self.node.log.propose_stored(command, Box::new(stored), done);
+            }
+            Durability::Memory => {
+                self.node.log.propose(command, done);
+                self.acknowledge(conn, ticket, ReasonCode::Success);
+            }
+        }
+    }
+
+    /// A logged publish has been applied here.
+    fn applied(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        applied: &Applied,
+        ticket: Option<AckTicket>,
+        message: &Message,
+    ) {
+        if let Outcome::DelayRefused(limit) = applied.outcome {
+            self.observers.audit_refusal(conn, "publish", &message.topic, &limit);
+            return refuse(conn, ticket, PublishRefusal::Limit);
+        }
+        let Some(ticket) = ticket else { return };
+        let reason = match applied.outcome {
+            Outcome::Stale => return conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver),
+            Outcome::Refused => return refuse(conn, Some(ticket), PublishRefusal::Limit),
+            // A quorum has it, and nobody gets it yet.
+            Outcome::Delayed { .. } => return conn.acks().acknowledge(ticket, ReasonCode::Success),
+            // A retained message is kept for later subscribers.
+            Outcome::Published { matched: 0, duplicate: false }
+                if !message.retain && !self.has_unqueued_subscribers(message) =>
+            {
+                ReasonCode::NoMatchingSubscribers
+            }
+            _ => ReasonCode::Success,
+        };
+        let conn = conn.clone();
+        self.shared.when_published(applied.at.index, message, move |epoch_is_current| {
+            if epoch_is_current {
+                conn.acks().acknowledge(ticket, reason);
+            }
+        });
+    }
+
+    /// Whether a logged message has subscribers that do not get it from a queue. Also true if a persistent session
+    /// matches by now: then the others are not searched.
+    pub(super) fn has_unqueued_subscribers(&self, message: &Message) -> bool {
+        let found = self.node.state().routing().match_publish(
+            &message.topic,
+            &message.publisher,
+            message.qos,
+            self.node.me,
+        );
+        found.must_log || !found.nodes.is_empty() || !found.shared.is_empty()
+    }
+
+    /// PUBREL of a persistent session's own publish.
+    pub(crate) fn release(&self, conn: &Arc<Conn>, packet_id: u16) {
+        let Some((client, incarnation)) = conn.claim() else { return };
+        if self.gate.is_cut_off() {
+            // PUBCOMP has no error code for this. On another node the client sends PUBREL again.
+            return conn.close(Cause::Server, Reason::new(ReasonCode::ServerShuttingDown, NO_QUORUM));
+        }
+        let (client, conn) = (client.clone(), conn.clone());
+        self.node.log.propose(
+            Command::Forget { client, incarnation, packet_id },
+            Box::new(move |result| match result.map(|applied| applied.outcome) {
+                // A resumed session may repeat a PUBREL whose PUBCOMP was lost. The cluster forgets a packet
+                // id only with its PUBREL, so that message is complete.
+                Ok(Outcome::Forgotten { known }) if known || conn.is_resumed() => {
+                    conn.acks().pubcomp(packet_id, ReasonCode::Success);
+                }
+                Ok(Outcome::Forgotten { .. }) => {
+                    conn.acks().pubcomp(packet_id, ReasonCode::PacketIdentifierNotFound);
+                }
+                Ok(_) => conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver),
+                Err(_) => {}
+            }),
+        );
+    }
+
+    /// The incarnation that must still own the client id when the publish is applied. `None`: it is applied in any case.
+    ///
+    /// This keeps a client's retained messages in order when it moves: its old node may get a message into the log long
+    /// after that.
+    fn required_incarnation(&self, request: &Request<'_>, order: &Order) -> Option<Incarnation> {
+        let may_drop_if_late = is_retained_before_acknowledged(request.conn, request.publication)
+            // After DISCONNECT the client id is released already, and the client may never send the message again.
+            && !order.as_deref().is_some_and(PublishOrder::is_disconnected)
+            && self.node.state().cluster().feature_level() >= RETAIN_LEVEL;
+        may_drop_if_late.then(|| request.conn.incarnation())?
+    }
+}
+
+/// Whether the client hears nothing of this message before it is retained, and so cannot rely on it.
+fn is_retained_before_acknowledged(conn: &Conn, publication: &Publication<'_>) -> bool {
+    // That command names the incarnation together with the packet id.
+    let is_exactly_once = || publication.qos == QoS::ExactlyOnce && conn.is_persistent();
+    publication.retain
+        && publication.qos != QoS::AtMostOnce
+        && conn.durability() == Durability::Quorum
+        && !is_exactly_once()
+        && !topic::is_delayed(publication.topic)
+}

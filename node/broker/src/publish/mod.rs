@@ -1,0 +1,342 @@
+//! PUBLISH, in the order of this file: [`Publisher::receive`] validates and authorizes it, `plan` chooses its path,
+//! `admit` checks the lease, and `send` takes one of two paths once the client's earlier publishes allow it.
+//!
+//! Through the log (`logged.rs`), it is stored by a quorum, and `apply` delivers it on every node. Directly (`direct.rs`),
+//! it goes to the subscribers here, and over the forward streams to the nodes with other subscribers.
+
+mod acknowledge;
+pub mod delayed;
+mod direct;
+mod explain;
+mod logged;
+pub mod operator;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use auth::Denied;
+use mqtt::{Publication, QoS, ReasonCode, Version, topic};
+use parking_lot::Mutex;
+use session::{AckTicket, Cause, Conn, Held, Metric, Path, PublishOrder, PublishRefusal, Reason};
+use smallvec::SmallVec;
+use state::{NodeId, NodeIds, Online, SharedMatch};
+
+use self::delayed::{DelayedMessages, NotDelayed};
+use crate::access::Acl;
+use crate::deliver::Dispatcher;
+use crate::lease::LeaseGate;
+use crate::node::LocalNode;
+use crate::observe::Observers;
+use crate::shared::SharedSubscriptions;
+
+/// A search of so many steps in the topic index takes about as long as a delivery.
+const STEPS_PER_DELIVERY: usize = 16;
+
+/// A publisher's unfinished publishes; `None`: there are none.
+type Order = Option<Box<PublishOrder>>;
+
+/// A PUBLISH of a client of this node.
+#[derive(Clone, Copy)]
+pub(crate) struct Request<'a> {
+    pub conn: &'a Arc<Conn>,
+    pub publication: &'a Publication<'a>,
+    /// For its acknowledgement; `None` at QoS 0.
+    pub ticket: Option<AckTicket>,
+    pub packet_id: u16,
+}
+
+/// Where a publish goes.
+struct Plan {
+    path: Path,
+    /// Other nodes with subscribers.
+    nodes: NodeIds,
+    /// The filters of the shared subscriptions that match, each with the node that gets the message.
+    shared: SmallVec<[(Arc<str>, NodeId); 1]>,
+    /// The persistent sessions here that get it at QoS 0.
+    online: Online,
+    /// The length of the search in the topic index.
+    steps: usize,
+}
+
+impl Plan {
+    /// Of a publish that goes through the log, regardless of its subscribers.
+    fn logged() -> Self {
+        let (nodes, shared) = (SmallVec::new(), SmallVec::new());
+        Self { path: Path::Log, nodes, shared, online: Online::default(), steps: 0 }
+    }
+}
+
+/// Whether a publish may go now.
+#[derive(PartialEq, Eq)]
+enum Admission {
+    Admitted,
+    /// It waits for the lease to come back.
+    Waits,
+    /// The client has been told so.
+    Refused,
+}
+
+/// Handles the PUBLISH and PUBREL packets of this node's clients, and the messages of operators.
+pub struct Publisher {
+    node: Arc<LocalNode>,
+    gate: Arc<LeaseGate>,
+    acl: Arc<Acl>,
+    observers: Arc<Observers>,
+    dispatcher: Arc<Dispatcher>,
+    shared: Arc<SharedSubscriptions>,
+    delayed: Arc<DelayedMessages>,
+    /// The last applied entry that may have published a will.
+    last_will_index: AtomicU64,
+    /// Publishes that other nodes have confirmed. They are acknowledged once there is a lease.
+    deferred_acks: Mutex<Vec<(Arc<Conn>, AckTicket, ReasonCode)>>,
+}
+
+impl Publisher {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        gate: &Arc<LeaseGate>,
+        acl: &Arc<Acl>,
+        observers: &Arc<Observers>,
+        dispatcher: &Arc<Dispatcher>,
+        shared: &Arc<SharedSubscriptions>,
+        delayed: &Arc<DelayedMessages>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            gate: gate.clone(),
+            acl: acl.clone(),
+            observers: observers.clone(),
+            dispatcher: dispatcher.clone(),
+            shared: shared.clone(),
+            delayed: delayed.clone(),
+            last_will_index: AtomicU64::default(),
+            deferred_acks: Mutex::default(),
+        })
+    }
+
+    /// Handles a PUBLISH. Returns the work that this took, in deliveries. `denied` says how a 3.x client is refused.
+    pub(crate) fn receive(
+        self: &Arc<Self>,
+        request: Request<'_>,
+        expiry_s: Option<u32>,
+        denied: impl FnOnce() -> Denied,
+    ) -> usize {
+        let Request { conn, publication, ticket, packet_id } = request;
+        let Publication { topic, qos, retain, .. } = *publication;
+        debug_assert_eq!(ticket.is_some(), qos != QoS::AtMostOnce, "QoS 1 and 2 are acknowledged");
+        if let Some(ticket) = ticket
+            && self.is_repeated(conn, qos, packet_id)
+        {
+            conn.acks().acknowledge(ticket, ReasonCode::Success);
+            return 0;
+        }
+        if let Err(why) = self.delayed.check(topic) {
+            conn.context().counters.increment(Metric::PublishDenied);
+            self.observers.audit_refusal(conn, "publish", topic, &why);
+            match (why, ticket) {
+                // The message is valid, so a 3.x client must not take it for accepted: this closes its connection.
+                (NotDelayed::Release | NotDelayed::TooLong { .. }, Some(ticket)) => {
+                    conn.acks().acknowledge(ticket, why.code())
+                }
+                _ => deny(conn, ticket, Reason::new(why.code(), &why.to_string()), denied()),
+            }
+            return 0;
+        }
+        if let Some(ask) = self.acl.publish_denial(conn, topic, qos, retain) {
+            self.acl.note_denied(conn, ask);
+            let why = Reason::new(ReasonCode::NotAuthorized, "a publish that no rule allows");
+            deny(conn, ticket, why, denied());
+            return 0;
+        }
+        let expires_at_ms = self.node.clock.expires_at_ms(expiry_s);
+        let publication = Publication { expires_at_ms, publisher: conn.client(), ..*publication };
+        self.route(conn, &publication, ticket, packet_id)
+    }
+
+    /// Whether the cluster already has this publish, from a connection whose PUBREC was lost. This must be
+    /// checked before anything can refuse the publish: a client that is refused may use the packet id for its
+    /// next message [MQTT-4.3.3-9], which would then be taken for this one. This node knows the answer: it
+    /// has applied the connection's claim, after which no publish of an earlier connection counts.
+    fn is_repeated(&self, conn: &Conn, qos: QoS, packet_id: u16) -> bool {
+        qos == QoS::ExactlyOnce
+            && conn.is_persistent()
+            && conn.claim().is_some_and(|(client, incarnation)| {
+                self.node.state().sessions().has_received(client, incarnation, packet_id)
+            })
+    }
+
+    /// Sends a publish to its subscribers, or holds it until the earlier ones of its publisher have gone.
+    /// Returns the work that this took, in deliveries.
+    pub(crate) fn route(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        publication: &Publication<'_>,
+        ticket: Option<AckTicket>,
+        packet_id: u16,
+    ) -> usize {
+        if topic::is_reserved(publication.topic) {
+            if let Some(ticket) = ticket {
+                conn.acks().acknowledge(ticket, ReasonCode::NotAuthorized);
+            }
+            return 0;
+        }
+        let request = Request { conn, publication, ticket, packet_id };
+        let plan = self.plan(conn, publication);
+        let mut order = conn.publish_order().lock();
+        self.wait_again_if_leased(&mut order);
+        if order.as_deref().is_some_and(PublishOrder::is_over) {
+            return 0;
+        }
+        let admission = self.admit(&request, &mut order, &plan, publication.size_bytes());
+        if admission == Admission::Refused {
+            return 0;
+        }
+        if ticket.is_none() && plan.path == Path::Log && self.gate.is_cut_off() {
+            // This message waits for the majority. Later ones at QoS 0 need not wait behind it.
+            let order = order.get_or_insert_default();
+            order.stop_waiting();
+            if order.is_full() {
+                refuse(conn, ticket, PublishRefusal::LogFull);
+                return 0;
+            }
+        }
+        self.fence(conn, &mut order, plan.path);
+        let is_free = order.as_deref().is_none_or(|order| order.admits(plan.path));
+        let made = if is_free && admission == Admission::Admitted {
+            self.send(&request, &mut order, &plan)
+        } else {
+            let message = publication.to_message();
+            order.get_or_insert_default().hold(Held { message, ticket, packet_id, epoch: self.node.epoch() });
+            0
+        };
+        if let Some(order) = order.as_deref() {
+            conn.backpressure().update(order);
+        }
+        made + plan.steps / STEPS_PER_DELIVERY
+    }
+
+    /// Decides which path a publish takes and who gets it.
+    fn plan(&self, conn: &Conn, publication: &Publication<'_>) -> Plan {
+        if topic::is_delayed(publication.topic) {
+            return Plan::logged();
+        }
+        let me = self.node.me;
+        let Publication { topic, publisher, qos, .. } = *publication;
+        let found = self.node.state().routing().match_own_publish(topic, publisher, qos, me);
+        let at_least_once = qos != QoS::AtMostOnce;
+        let exactly_once = qos == QoS::ExactlyOnce && conn.is_persistent();
+        let mut shared = SmallVec::new();
+        for SharedMatch { filter, nodes } in found.shared {
+            if let Some(node) = self.shared.choose_node(&filter, &nodes, publication) {
+                shared.push((filter, node));
+            }
+        }
+        // A live node that cannot be reached, or takes no more, gets the publish through the log.
+        let mut targets = found.nodes.iter().chain(shared.iter().map(|(_, node)| node).filter(|n| **n != me));
+        let unreachable = at_least_once && targets.any(|node| !self.node.forwarder.has_room(*node));
+        let logged = publication.retain || found.must_log || exactly_once || unreachable;
+        let path = if logged { Path::Log } else { Path::Direct };
+        Plan { path, nodes: found.nodes, shared, online: found.online, steps: found.steps }
+    }
+
+    /// Checks the lease before a publish at QoS 1 or 2. `bytes`: its size; 0 if it is held already.
+    ///
+    /// After a refusal, this also refuses what the client sent before it could read the refusal. Otherwise that
+    /// would overtake the refused message, which is sent again.
+    fn admit(
+        self: &Arc<Self>,
+        request: &Request<'_>,
+        order: &mut Order,
+        plan: &Plan,
+        bytes: usize,
+    ) -> Admission {
+        let Request { conn, ticket: Some(ticket), .. } = *request else { return Admission::Admitted };
+        let follows_refused =
+            || order.as_deref().is_some_and(PublishOrder::has_refused) && conn.acks().follows_refused();
+        if self.may_acknowledge_as(conn, plan) {
+            // Without a lease, purely local publishes are accepted even after a refusal.
+            if !(follows_refused() && self.node.may_acknowledge()) {
+                return Admission::Admitted;
+            }
+            refuse(conn, Some(ticket), PublishRefusal::NoLease);
+            return Admission::Refused;
+        }
+        if self.gate.is_patient() && !follows_refused() && self.drain_when_leased(conn, bytes) {
+            return Admission::Waits;
+        }
+        order.get_or_insert_default().note_refused();
+        conn.context().counters.publish_refused(PublishRefusal::NoLease);
+        conn.acks().refuse_publish(ticket, PublishRefusal::NoLease.code());
+        Admission::Refused
+    }
+
+    /// Returns the deliveries made.
+    fn send(self: &Arc<Self>, request: &Request<'_>, order: &mut Order, plan: &Plan) -> usize {
+        match plan.path {
+            Path::Log => {
+                self.send_logged(request, order);
+                0
+            }
+            Path::Direct => self.send_direct(request, order, plan),
+        }
+    }
+
+    /// Sends held publishes until one has to wait.
+    fn drain_held(self: &Arc<Self>, conn: &Arc<Conn>) {
+        let mut order = conn.publish_order().lock();
+        self.send_held(conn, &mut order);
+        let Some(order) = order.as_deref() else { return };
+        conn.backpressure().update(order);
+        if order.is_settled() {
+            conn.backpressure().publishes_settled();
+        }
+    }
+
+    /// Stops at the first publish that has to go on waiting.
+    fn send_held(self: &Arc<Self>, conn: &Arc<Conn>, order: &mut Order) {
+        self.wait_again_if_leased(order);
+        while let Some(held) = order.as_mut().and_then(|order| order.next_held()) {
+            // It arrived in an epoch that has ended. Its client was disconnected, and sends the message again.
+            if held.epoch != self.node.epoch() {
+                continue;
+            }
+            let publication = held.message.borrow();
+            let request =
+                Request { conn, publication: &publication, ticket: held.ticket, packet_id: held.packet_id };
+            let plan = self.plan(conn, &publication);
+            let admission = self.admit(&request, order, &plan, 0);
+            if admission == Admission::Refused {
+                continue;
+            }
+            if admission == Admission::Admitted {
+                self.fence(conn, order, plan.path);
+                if order.as_deref().is_none_or(|order| order.admits_held(plan.path)) {
+                    self.send(&request, order, &plan);
+                    continue;
+                }
+            }
+            order.get_or_insert_default().put_back(held);
+            return;
+        }
+    }
+}
+
+/// Refuses a publish permanently. Only a 5.0 client learns why.
+fn deny(conn: &Arc<Conn>, ticket: Option<AckTicket>, why: Reason<'_>, denied: Denied) {
+    match ticket {
+        Some(ticket) if conn.version() == Version::V5 => conn.acks().acknowledge(ticket, why.code),
+        // Acknowledgements of 3.x have no error code [MQTT-3.3.5-2].
+        Some(ticket) if denied == Denied::Ignore => conn.acks().acknowledge(ticket, ReasonCode::Success),
+        _ if denied == Denied::Disconnect => conn.close(Cause::Lost, why),
+        _ => {}
+    }
+}
+
+/// Refuses a publish and counts that. At QoS 0 the client is not told; a 3.x client is told by closing its
+/// connection.
+fn refuse(conn: &Arc<Conn>, ticket: Option<AckTicket>, why: PublishRefusal) {
+    conn.context().counters.publish_refused(why);
+    if let Some(ticket) = ticket {
+        conn.acks().acknowledge(ticket, why.code());
+    }
+}

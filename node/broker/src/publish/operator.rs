@@ -1,0 +1,119 @@
+//! Messages that an operator publishes or removes, without a connection. All go through the log, as wills do,
+//! so they need no order between two paths.
+
+use std::sync::Arc;
+
+use cluster::raft::Abandoned;
+use mqtt::{Message, QoS, ReasonCode, topic};
+use state::{Command, DelayedId, Outcome};
+use tokio::sync::oneshot;
+
+use super::Publisher;
+use crate::node::log::ChangeFailed;
+
+/// The result of an operator's publish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Published {
+    /// The topic has a subscriber.
+    pub matched: bool,
+    /// The reason code that a client would get.
+    pub reason: ReasonCode,
+    /// The message waits for its time.
+    pub delayed: Option<DelayedId>,
+}
+
+impl Published {
+    fn refused(reason: ReasonCode) -> Self {
+        Self { matched: false, reason, delayed: None }
+    }
+}
+
+impl Publisher {
+    /// Publishes a message, after those of earlier calls, or lets it wait if its topic says so. Completes when a
+    /// client would get its acknowledgement: a retained message can then be seen on every live node.
+    ///
+    /// # Errors
+    /// [`Abandoned`]: the message may still be published.
+    pub fn publish_as_operator(
+        self: &Arc<Self>,
+        message: Arc<Message>,
+    ) -> impl Future<Output = Result<Published, Abandoned>> + Send + 'static {
+        let (sender, outcome) = oneshot::channel();
+        let answer = move |answer| {
+            // The caller may have stopped waiting.
+            let _ = sender.send(answer);
+        };
+        if topic::is_reserved(&message.topic) {
+            answer(Ok(Published::refused(ReasonCode::NotAuthorized)));
+        } else if let Err(why) = self.delayed.check(&message.topic) {
+            answer(Ok(Published::refused(why.code())));
+        } else if self.node.refuses_writes() || self.node.log.is_congested() {
+            answer(Ok(Published::refused(ReasonCode::QuotaExceeded)));
+        } else {
+            let this = self.clone();
+            let (message, command) =
+                self.delayed.command(&message.borrow(), None, None).unwrap_or_else(|| {
+                    // It is shared, not copied.
+                    let command = Command::Publish {
+                        message: Arc::clone(&message),
+                        exactly_once: None,
+                        or_refuse: true,
+                    };
+                    (message, command)
+                });
+            self.node.log.propose(
+                command,
+                Box::new(move |result| {
+                    let applied = match result {
+                        Ok(applied) => applied,
+                        Err(abandoned) => return answer(Err(abandoned)),
+                    };
+                    let published = this.published(&applied.outcome, &message);
+                    if published.reason == ReasonCode::QuotaExceeded || published.delayed.is_some() {
+                        return answer(Ok(published));
+                    }
+                    this.shared.when_published(applied.at.index, &message, move |epoch_is_current| {
+                        answer(if epoch_is_current { Ok(published) } else { Err(Abandoned) });
+                    });
+                }),
+            );
+        }
+        async { outcome.await.unwrap_or(Err(Abandoned)) }
+    }
+
+    fn published(&self, outcome: &Outcome, message: &Message) -> Published {
+        let queued = match outcome {
+            Outcome::Refused | Outcome::DelayRefused(_) => {
+                return Published::refused(ReasonCode::QuotaExceeded);
+            }
+            Outcome::Delayed { id } => {
+                return Published { matched: false, reason: ReasonCode::Success, delayed: *id };
+            }
+            Outcome::Published { matched, .. } => *matched,
+            _ => 0,
+        };
+        let matched = queued > 0 || self.has_unqueued_subscribers(message);
+        // A retained message is kept for later subscribers.
+        let reason =
+            if matched || message.retain { ReasonCode::Success } else { ReasonCode::NoMatchingSubscribers };
+        Published { matched, reason, delayed: None }
+    }
+
+    /// Removes a topic's retained message, like an empty retained publish of a client. When it returns, no
+    /// live node has the message.
+    ///
+    /// # Errors
+    /// [`ChangeFailed::Abandoned`]: the message may still be removed.
+    pub async fn remove_retained(self: &Arc<Self>, topic: &str) -> Result<(), ChangeFailed> {
+        let message = Arc::new(Message {
+            topic: topic.into(),
+            payload: Box::default(),
+            properties: Box::default(),
+            qos: QoS::AtLeastOnce,
+            retain: true,
+            expires_at_ms: 0,
+            publisher: Box::default(),
+        });
+        self.node.log.change(Command::Publish { message, exactly_once: None, or_refuse: false }).await
+    }
+}

@@ -1,0 +1,122 @@
+//! Checks the filters of a SUBSCRIBE against the client's ACL and limits.
+
+use std::collections::BTreeSet;
+
+use auth::Ask;
+use mqtt::{QoS, ReasonCode, topic};
+use session::{Conn, SubscribeItem};
+
+use super::Subscriptions;
+use super::filters::Filters;
+use super::index::is_shared;
+
+impl Subscriptions {
+    /// The reason code of each subscription.
+    pub(crate) fn authorize(&self, conn: &Conn, items: &[SubscribeItem<'_>]) -> Vec<ReasonCode> {
+        let limits = conn.limits();
+        let levels_max = usize::from(limits.topic_levels_max);
+        let mut codes: Vec<ReasonCode> = items
+            .iter()
+            .map(|item| match topic::valid_filter(item.filter, levels_max) {
+                Ok(()) if item.filter.len() <= usize::from(limits.topic_max_bytes) => {
+                    let ask = Ask::Subscribe { filter: item.filter, qos: item.options.qos };
+                    conn.trace(|| self.acl.decision_event(conn, ask));
+                    if self.acl.permits(conn, ask) {
+                        granted(item.options.qos)
+                    } else {
+                        self.acl.note_denied(conn, ask);
+                        ReasonCode::NotAuthorized
+                    }
+                }
+                _ => ReasonCode::TopicFilterInvalid,
+            })
+            .collect();
+        self.enforce_limits(conn, items, &mut codes);
+        codes
+    }
+
+    /// Refuses subscriptions beyond the client's limits. The count of a clean session is exact, because
+    /// nothing else of the connection changes it before these are made: small requests are processed at once,
+    /// and a large one is alone under way. The subscriptions of a persistent session are counted where they
+    /// are stored, except shared ones. Of these a client may get a few more than allowed, by several
+    /// SUBSCRIBEs that are under way together.
+    fn enforce_limits(&self, conn: &Conn, items: &[SubscribeItem<'_>], codes: &mut [ReasonCode]) {
+        let (all, shared) = (conn.limits().subscriptions_max, conn.limits().shared_subscriptions_max);
+        let (all, shared) = (all as usize, shared as usize);
+        if !conn.is_persistent() {
+            let index = self.index.read();
+            let have = index.filters(conn.id());
+            let is_there = |filter: &str| have.is_some_and(|have| have.contains(filter));
+            refuse_more(shared, index.shared(conn.id()), is_shared, is_there, items, codes);
+            refuse_more(all, have.map_or(0, Filters::len), |_| true, is_there, items, codes);
+        } else if items.iter().any(|item| is_shared(item.filter)) {
+            let (state, client) = (self.node.state(), conn.client());
+            let is_there = |filter: &str| state.sessions().is_subscribed(client, filter);
+            refuse_more(
+                shared,
+                state.sessions().shared_subscriptions(client, shared),
+                is_shared,
+                is_there,
+                items,
+                codes,
+            );
+        }
+    }
+}
+
+fn granted(qos: QoS) -> ReasonCode {
+    match qos {
+        QoS::AtMostOnce => ReasonCode::Success,
+        QoS::AtLeastOnce => ReasonCode::GrantedQoS1,
+        QoS::ExactlyOnce => ReasonCode::GrantedQoS2,
+    }
+}
+
+/// Refuses new filters beyond `most`. Only those that `counts` selects are counted, and `have` of them exist
+/// already. A filter that `is_there` may be replaced.
+fn refuse_more(
+    most: usize,
+    have: usize,
+    counts: impl Fn(&str) -> bool,
+    is_there: impl Fn(&str) -> bool,
+    items: &[SubscribeItem<'_>],
+    codes: &mut [ReasonCode],
+) {
+    if have + items.len() <= most {
+        return;
+    }
+    let mut new: BTreeSet<&str> = BTreeSet::new();
+    for (item, code) in items.iter().zip(codes).filter(|(item, code)| !code.is_error() && counts(item.filter))
+    {
+        if is_there(item.filter) || new.contains(item.filter) {
+            continue;
+        }
+        if have + new.len() < most {
+            new.insert(item.filter);
+        } else {
+            *code = ReasonCode::QuotaExceeded;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mqtt::SubOptions;
+
+    use super::*;
+
+    #[test]
+    fn new_filters_beyond_the_limit_are_refused() {
+        let filters = ["a", "$share/g/a", "$share/h/a", "$share/g/a", "$share/i/a", "$share/h/a", "b"];
+        let items = filters.map(|filter| SubscribeItem { filter, options: SubOptions::default() });
+        let refused = |most, have| {
+            let mut codes = items.map(|_| ReasonCode::Success);
+            refuse_more(most, have, is_shared, |filter| filter == "$share/g/a", &items, &mut codes);
+            let refused = items.iter().zip(codes).filter(|(_, code)| *code == ReasonCode::QuotaExceeded);
+            refused.map(|(item, _)| item.filter).collect::<Vec<_>>()
+        };
+        assert_eq!(refused(3, 1), [""; 0]);
+        assert_eq!(refused(2, 1), ["$share/i/a"]);
+        assert_eq!(refused(2, 2), ["$share/h/a", "$share/i/a", "$share/h/a"]);
+    }
+}

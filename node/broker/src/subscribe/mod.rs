@@ -1,0 +1,241 @@
+//! SUBSCRIBE and UNSUBSCRIBE. SUBACK is sent once every live node routes matching messages to this subscriber: all of them
+//! have applied the announcement of a clean session's filter, or the subscription of a persistent session.
+//!
+//! Very many filters are processed in batches. Otherwise a request with a hundred thousand filters, or the end of a
+//! connection with as many, would hold an event loop or the index for long, and fill the proposal queue that all clients
+//! share. The next batch begins as a new task when the last one is applied.
+
+mod authorize;
+mod clean;
+mod filters;
+pub mod index;
+mod initial_presence;
+pub mod presubscribe;
+pub mod subscribers;
+pub mod sys;
+mod unsubscribe;
+
+use std::sync::Arc;
+
+use mqtt::{ReasonCode, SubOptions, Version, topic};
+use session::{Cause, Conn, FILTERS_AT_ONCE, SubscribeItem};
+use state::{Added, Command, LogIndex, Outcome, Subscription, retain_handling};
+
+use self::index::IndexLock;
+use self::sys::SysSubscribers;
+use crate::access::Acl;
+use crate::deliver::queue::SessionQueues;
+use crate::lease::{LeaseCheck, LeaseGate};
+use crate::node::LocalNode;
+use crate::observe::Observers;
+use crate::observe::tap::event;
+
+/// Handles SUBSCRIBE and UNSUBSCRIBE, and keeps the routes of the cluster in step with the index.
+pub struct Subscriptions {
+    node: Arc<LocalNode>,
+    gate: Arc<LeaseGate>,
+    acl: Arc<Acl>,
+    observers: Arc<Observers>,
+    index: Arc<IndexLock>,
+    queues: Arc<SessionQueues>,
+    /// The subscribers of `$SYS` on this node.
+    pub sys: SysSubscribers,
+}
+
+impl Subscriptions {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        gate: &Arc<LeaseGate>,
+        acl: &Arc<Acl>,
+        observers: &Arc<Observers>,
+        index: &Arc<IndexLock>,
+        queues: &Arc<SessionQueues>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            gate: gate.clone(),
+            acl: acl.clone(),
+            observers: observers.clone(),
+            index: index.clone(),
+            queues: queues.clone(),
+            sys: SysSubscribers::default(),
+        })
+    }
+
+    pub(crate) fn subscribe(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        packet_id: u16,
+        subscription_id: u32,
+        items: &[SubscribeItem<'_>],
+    ) {
+        if self.node.refuses_writes() {
+            return refuse_subscribe(conn, packet_id, ReasonCode::QuotaExceeded, items.len());
+        }
+        match self.gate.check() {
+            LeaseCheck::Serve => return self.subscribe_now(conn, packet_id, subscription_id, items),
+            // More filters go in batches, which wait for the log.
+            _ if self.gate.serves_local_sessions()
+                && !conn.is_persistent()
+                && items.len() <= FILTERS_AT_ONCE =>
+            {
+                return self.subscribe_now(conn, packet_id, subscription_id, items);
+            }
+            LeaseCheck::Refuse => {
+                return refuse_subscribe(conn, packet_id, ReasonCode::UnspecifiedError, items.len());
+            }
+            LeaseCheck::Wait => {}
+        }
+        let owned: Vec<(Box<str>, SubOptions)> = items.iter().map(|i| (i.filter.into(), i.options)).collect();
+        let bytes = owned.iter().map(|(filter, _)| filter.len() + size_of::<SubscribeItem<'_>>()).sum();
+        let (this, waiting) = (self.clone(), conn.clone());
+        self.gate.defer(bytes, move |leased| {
+            if leased {
+                let items: Vec<_> = owned
+                    .iter()
+                    .map(|(filter, options)| SubscribeItem { filter, options: *options })
+                    .collect();
+                this.subscribe_now(&waiting, packet_id, subscription_id, &items);
+            } else {
+                refuse_subscribe(&waiting, packet_id, ReasonCode::UnspecifiedError, owned.len());
+            }
+        });
+    }
+
+    fn subscribe_now(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        packet_id: u16,
+        subscription_id: u32,
+        items: &[SubscribeItem<'_>],
+    ) {
+        let codes = self.authorize(conn, items);
+        // Refused filters take no further part.
+        let items: Vec<SubscribeItem<'_>> =
+            items.iter().zip(&codes).filter(|(_, code)| !code.is_error()).map(|(item, _)| *item).collect();
+        if items.len() > FILTERS_AT_ONCE || conn.is_persistent() {
+            let subscriptions: Vec<Subscription> = items
+                .iter()
+                .map(|i| Subscription { filter: i.filter.into(), options: i.options, id: subscription_id })
+                .collect();
+            return self.subscribe_in_batches(conn, packet_id, subscriptions, codes, Vec::new());
+        }
+        if !self.node.may_acknowledge() && self.gate.serves_local_sessions() {
+            // The other nodes learn of it when they can.
+            self.subscribe_clean(conn, subscription_id, &items, Box::new(|| {}));
+            return conn.acks().suback(packet_id, &codes);
+        }
+        let waiting = conn.clone();
+        let answer = Box::new(move || waiting.acks().suback(packet_id, &codes));
+        self.subscribe_clean(conn, subscription_id, &items, answer);
+    }
+
+    /// Adds the subscriptions of one SUBSCRIBE in order. Answers it with `codes`, except for subscriptions
+    /// that turn out to be too many. `added` has the results of the earlier batches.
+    pub(crate) fn subscribe_in_batches(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        packet_id: u16,
+        mut rest: Vec<Subscription>,
+        mut codes: Vec<ReasonCode>,
+        mut added: Vec<Added>,
+    ) {
+        if conn.is_closing() {
+            return;
+        }
+        let batch = take_batch(&mut rest);
+        let (this, owned_conn) = (self.clone(), conn.clone());
+        if conn.is_persistent() {
+            let done = move |index, of_batch| {
+                added.extend(of_batch);
+                if !rest.is_empty() {
+                    return this.subscribe_in_batches(&owned_conn, packet_id, rest, codes, added);
+                }
+                let asked = codes.iter_mut().filter(|code| !code.is_error());
+                for (code, _) in asked.zip(added).filter(|(_, added)| *added == Added::Refused) {
+                    *code = ReasonCode::QuotaExceeded;
+                }
+                this.node.log.when_applied_everywhere(index, move |epoch_is_current| {
+                    if epoch_is_current {
+                        owned_conn.acks().suback(packet_id, &codes);
+                    }
+                });
+            };
+            return self.subscribe_persistent(conn, batch, Box::new(done));
+        }
+        let done = move || {
+            if rest.is_empty() {
+                return owned_conn.acks().suback(packet_id, &codes);
+            }
+            let again = this.clone();
+            this.node.spawn(move || again.subscribe_in_batches(&owned_conn, packet_id, rest, codes, added));
+        };
+        let id = batch.first().map_or(0, |s| s.id);
+        let items: Vec<_> =
+            batch.iter().map(|s| SubscribeItem { filter: &s.filter, options: s.options }).collect();
+        self.subscribe_clean(conn, id, &items, Box::new(done));
+    }
+
+    /// Adds subscriptions of a persistent session. `done` is called when they are applied here, with the log
+    /// index and the result of each.
+    pub(crate) fn subscribe_persistent(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        subscriptions: Vec<Subscription>,
+        done: Box<dyn FnOnce(LogIndex, Vec<Added>) + Send>,
+    ) {
+        debug_assert!(conn.is_persistent(), "clean sessions subscribe in the index");
+        let Some((client, incarnation)) = conn.claim() else { return };
+        let (this, client, conn) = (self.clone(), client.clone(), conn.clone());
+        let all = subscriptions.iter().enumerate();
+        let of_servers = all.filter(|(_, s)| topic::is_servers(&s.filter)).map(|(at, s)| (at, s.clone()));
+        let of_servers: Vec<_> = of_servers.collect();
+        let tapped = self.observers.tap_for(event::SUBSCRIBED).is_some();
+        let tapped = if tapped { subscriptions.clone() } else { Vec::new() };
+        self.node.log.propose(
+            Command::Subscribe { client, incarnation, subscriptions },
+            Box::new(move |result| {
+                let Ok(applied) = result else { return };
+                let Outcome::Subscribed { added } = applied.outcome else {
+                    return conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver);
+                };
+                for (at, Subscription { filter, options, id }) in of_servers {
+                    let added = added.get(at).copied().unwrap_or(Added::Refused);
+                    if added != Added::Refused {
+                        this.sys.join(&conn, &filter, options, id, gets_all(options, added == Added::New));
+                    }
+                }
+                for (subscription, _) in
+                    tapped.iter().zip(&added).filter(|(_, added)| **added != Added::Refused)
+                {
+                    this.observers.tap_subscribed(&conn, &subscription.filter, subscription.options);
+                }
+                this.queues.deliver_queued(&conn);
+                done(applied.at.index, added);
+            }),
+        );
+    }
+}
+
+/// Takes the first batch out of `all`.
+pub(super) fn take_batch<T>(all: &mut Vec<T>) -> Vec<T> {
+    let rest = all.split_off(all.len().min(FILTERS_AT_ONCE));
+    std::mem::replace(all, rest)
+}
+
+/// Whether a subscription gets the messages from before it [MQTT-3.3.1-9 to MQTT-3.3.1-11].
+pub fn gets_all(options: SubOptions, is_new: bool) -> bool {
+    match retain_handling(options) {
+        0 => true,
+        1 => is_new,
+        _ => false,
+    }
+}
+
+/// Refuses all filters. SUBACK of 3.x cannot say why, so a 3.x connection is closed.
+fn refuse_subscribe(conn: &Arc<Conn>, packet_id: u16, why: ReasonCode, filters: usize) {
+    if conn.version() == Version::V5 {
+        return conn.acks().suback(packet_id, &vec![why; filters]);
+    }
+    conn.close(Cause::Server, ReasonCode::ServerUnavailable);
+}

@@ -1,0 +1,365 @@
+//! Subscriptions that the server makes for its clients: when they connect, and when an operator says so. The
+//! client sees nothing of them on the wire.
+//!
+//! CONNACK waits in the outbox until they are live, like SUBACK: a message that is published after a client has
+//! its CONNACK reaches it.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use auth::{SubscriptionTemplate, TemplateValues};
+use mqtt::{ReasonCode, SubOptions};
+use parking_lot::Mutex;
+use session::{Conn, SubscribeItem};
+use state::{Command, Maker, Outcome, PRESUBSCRIPTION_LEVEL, Subscription};
+
+use super::{Subscriptions, take_batch};
+use crate::access::Acl;
+use crate::access::log_in::LogInPolicy;
+use crate::access::subscription_acl::SubscriptionAcl;
+use crate::node::LocalNode;
+use crate::node::log::ChangeFailed;
+use crate::observe::Observers;
+
+/// Clients that get their subscriptions in one task.
+const PRESUBSCRIBED_AT_ONCE: usize = 16;
+
+/// What is called when all subscriptions are live.
+type Done = Box<dyn FnOnce() + Send>;
+
+/// Makes subscriptions on behalf of clients.
+pub struct Presubscriptions {
+    node: Arc<LocalNode>,
+    acl: Arc<Acl>,
+    observers: Arc<Observers>,
+    log_ins: Arc<LogInPolicy>,
+    subscriptions: Arc<Subscriptions>,
+    /// What every client is subscribed to when it connects.
+    templates: ArcSwap<Vec<SubscriptionTemplate>>,
+    /// Clients that have just connected and wait for their subscriptions.
+    pending: Mutex<Vec<Arc<Conn>>>,
+}
+
+impl Presubscriptions {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        acl: &Arc<Acl>,
+        observers: &Arc<Observers>,
+        log_ins: &Arc<LogInPolicy>,
+        subscriptions: &Arc<Subscriptions>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            acl: acl.clone(),
+            observers: observers.clone(),
+            log_ins: log_ins.clone(),
+            subscriptions: subscriptions.clone(),
+            templates: ArcSwap::default(),
+            pending: Mutex::default(),
+        })
+    }
+
+    /// Replaces the subscriptions that every client gets when it connects.
+    pub fn set_templates(&self, templates: Vec<SubscriptionTemplate>) {
+        self.templates.store(Arc::new(templates));
+    }
+
+    /// Whether the server may have to change the subscriptions of a client that connects. Otherwise CONNACK waits for
+    /// nothing.
+    pub(crate) fn is_presubscribed(&self, conn: &Conn, client: &str, resumes: bool) -> bool {
+        let principal = conn.principal();
+        !self.templates.load().is_empty()
+            || principal.is_some_and(|principal| !principal.subscriptions.is_empty())
+            || principal.is_some_and(|principal| self.node.state().cluster().has_groups(&principal.name))
+            || (resumes && self.acl.has_group_rules(conn))
+            || self.has_server_made_subscriptions(client)
+    }
+
+    /// Whether a session has subscriptions that are checked again at CONNECT. A prepared session may, although it is not
+    /// resumed.
+    fn has_server_made_subscriptions(&self, client: &str) -> bool {
+        let (_, made) = self
+            .node
+            .state()
+            .sessions()
+            .subscriptions_due(client, Vec::new(), |maker| maker != Maker::Client);
+        !made.is_empty()
+    }
+
+    /// Resumes the `$SYS` subscriptions of a persistent session on its new connection.
+    pub(crate) fn resume_sys(&self, conn: &Arc<Conn>) {
+        let subscriptions = self.node.state().sessions().server_subscriptions(conn.client());
+        for Subscription { filter, options, id } in subscriptions {
+            if SubscriptionAcl::new(&self.acl, conn).permits_filter(&filter) {
+                self.subscriptions.sys.join(conn, &filter, options, id, false);
+            }
+        }
+    }
+
+    /// Has a client that has just connected get its subscriptions, and then its CONNACK, as a task: the log must not wait
+    /// while very many clients get theirs.
+    pub(crate) fn presubscribe_soon(self: &Arc<Self>, conn: &Arc<Conn>) {
+        let mut waiting = self.pending.lock();
+        waiting.push(conn.clone());
+        if waiting.len() == 1 {
+            drop(waiting);
+            self.presubscribe_some();
+        }
+    }
+
+    fn presubscribe_some(self: &Arc<Self>) {
+        let this = self.clone();
+        self.node.spawn(move || {
+            let mut waiting = this.pending.lock();
+            let count = waiting.len().min(PRESUBSCRIBED_AT_ONCE);
+            let some: Vec<_> = waiting.drain(..count).collect();
+            let has_more = !waiting.is_empty();
+            drop(waiting);
+            if has_more {
+                this.presubscribe_some();
+            }
+            for conn in some {
+                let held = conn.clone();
+                this.presubscribe(&conn, Box::new(move || held.handshake().release_output()));
+            }
+        });
+    }
+
+    /// Gives a client that has just connected the subscriptions that it should have, and takes away what the server
+    /// made earlier and no source names any more. If nothing differs, nothing goes through the log.
+    pub(crate) fn presubscribe(self: &Arc<Self>, conn: &Arc<Conn>, done: Done) {
+        let mut wanted = self.permitted_of(conn, self.configured(conn));
+        if !conn.is_persistent() {
+            return self.subscriptions.change(conn, wanted, Vec::new(), done);
+        }
+        let (add, obsolete) = {
+            let state = self.node.state();
+            if state.cluster().feature_level() < PRESUBSCRIPTION_LEVEL {
+                // Older nodes would misread who made them. So they stay, like the client's own.
+                wanted.iter_mut().for_each(|wanted| wanted.options = Maker::Client.sign(wanted.options));
+            }
+            state.sessions().subscriptions_due(conn.client(), wanted, Maker::is_renewed)
+        };
+        let remove = self.filters_to_remove(conn, obsolete);
+        self.subscriptions.change(conn, add, remove, done);
+    }
+
+    /// Carries out what an operator changed about a clean session of this node.
+    pub(crate) fn presubscribe_clean(
+        self: &Arc<Self>,
+        conn: Arc<Conn>,
+        add: Vec<Subscription>,
+        remove: Vec<Box<str>>,
+    ) {
+        let this = self.clone();
+        // `apply` must not wait for it.
+        self.node.spawn(move || {
+            let add = this.permitted_of(&conn, add);
+            this.subscriptions.change(&conn, add, remove, Box::new(|| {}));
+        });
+    }
+
+    /// Gives a clean session of this node the subscriptions of its user's groups, and takes away what it had from them.
+    /// The log has done that for a persistent one. Both lose what their ACL no longer allows.
+    pub(crate) fn follow_groups(self: &Arc<Self>, conn: Arc<Conn>) {
+        let this = self.clone();
+        self.node.spawn(move || {
+            if conn.is_persistent() {
+                let remove = this.filters_to_remove(&conn, Vec::new());
+                return this.subscriptions.change(&conn, Vec::new(), remove, Box::new(|| {}));
+            }
+            let wanted = this.permitted_of(&conn, this.group_subscriptions(&conn));
+            let present: Vec<Subscription> =
+                this.subscriptions.clean_subscriptions(conn.clone(), "").collect();
+            let is_in = |all: &[Subscription], filter: &str| all.iter().any(|known| *known.filter == *filter);
+            let of_groups = present.iter().filter(|known| Maker::of(known.options) == Maker::Group);
+            let left = of_groups.filter(|known| !is_in(&wanted, &known.filter));
+            let remove = this.filters_to_remove(&conn, left.map(|known| known.filter.clone()).collect());
+            let add = wanted.into_iter().filter(|wanted| !is_in(&present, &wanted.filter)).collect();
+            this.subscriptions.change(&conn, add, remove, Box::new(|| {}));
+        });
+    }
+
+    /// See [`SubscriptionAcl::filters_to_remove`].
+    fn filters_to_remove(&self, conn: &Arc<Conn>, obsolete: Vec<Box<str>>) -> Vec<Box<str>> {
+        let clean = || self.subscriptions.clean_subscriptions(conn.clone(), "").collect();
+        SubscriptionAcl::new(&self.acl, conn).filters_to_remove(obsolete, clean)
+    }
+
+    fn group_subscriptions(&self, conn: &Conn) -> Vec<Subscription> {
+        let Some(principal) = conn.principal() else { return Vec::new() };
+        let mut skipped: Vec<(Box<str>, String)> = Vec::new();
+        let found = {
+            let state = self.node.state();
+            let login = state.sessions().login(conn.client()).unwrap_or_default();
+            state.cluster().group_subscriptions(
+                &principal.name,
+                conn.client(),
+                &login.device,
+                |template, why| {
+                    skipped.push((template.filter().into(), why));
+                },
+            )
+        };
+        skipped.iter().for_each(|(filter, why)| self.note_skipped(conn, filter, why));
+        found
+    }
+
+    /// What the configuration, the client's authentication and its user's groups name for it, each filter once.
+    fn configured(&self, conn: &Conn) -> Vec<Subscription> {
+        let principal = conn.principal();
+        // The log knows the devices of users only.
+        let device = self.log_ins.device_of(conn, conn.client());
+        let values = TemplateValues {
+            client_id: conn.client(),
+            username: principal.map(|principal| &*principal.name),
+            device: Some(&device),
+            common_name: principal.and_then(|principal| principal.common_name.as_deref()),
+            claims: principal.map_or(&[], |principal| &principal.claims),
+            ..TemplateValues::default()
+        };
+        let of_all = self.templates.load();
+        let own = principal.into_iter().flat_map(|principal| principal.subscriptions.iter());
+        let mut wanted: Vec<Subscription> = Vec::new();
+        for template in of_all.iter().chain(own) {
+            match template.fill(&values) {
+                Ok(filter) if wanted.iter().any(|known| known.filter == filter) => {}
+                Ok(filter) => {
+                    wanted.push(Subscription {
+                        filter,
+                        options: Maker::Connect.sign(template.options),
+                        id: 0,
+                    });
+                }
+                Err(why) => self.note_skipped(conn, template.filter(), &why.to_string()),
+            }
+        }
+        // Those of groups differ from each other, and may be many.
+        let named = wanted.len();
+        for of_group in self.group_subscriptions(conn) {
+            if !wanted[..named].iter().any(|known| known.filter == of_group.filter) {
+                wanted.push(of_group);
+            }
+        }
+        wanted
+    }
+
+    /// The subscriptions that the rules and the limits of the client allow.
+    fn permitted_of(&self, conn: &Conn, wanted: Vec<Subscription>) -> Vec<Subscription> {
+        let codes = self.subscriptions.authorize(conn, &items(&wanted));
+        let judged = wanted.into_iter().zip(codes);
+        let admitted = judged.filter(|(subscription, code)| {
+            match code {
+                // It is counted and logged like a SUBSCRIBE.
+                ReasonCode::NotAuthorized => {}
+                ReasonCode::QuotaExceeded => {
+                    self.note_skipped(conn, &subscription.filter, "too many subscriptions");
+                }
+                code if code.is_error() => {
+                    self.note_skipped(conn, &subscription.filter, "too long, or too many levels");
+                }
+                _ => {}
+            }
+            !code.is_error()
+        });
+        admitted.map(|(subscription, _)| subscription).collect()
+    }
+
+    fn note_skipped(&self, conn: &Conn, filter: &str, why: &str) {
+        self.observers.audit_refusal(conn, "presubscribe", filter, &why);
+    }
+
+    /// Subscribes a client of any node, connected or not. When it returns, every live node has applied it. Returns what
+    /// became of each subscription; `None`: the client has a clean session, and its node makes them now.
+    ///
+    /// # Errors
+    /// See [`ChangeFailed`].
+    pub async fn subscribe_client(
+        &self,
+        client: &str,
+        subscriptions: &[(Box<str>, SubOptions)],
+        expiry_s: Option<u32>,
+    ) -> Result<Option<Vec<state::Added>>, ChangeFailed> {
+        let signed = subscriptions.iter().map(|(filter, options)| Subscription {
+            filter: filter.clone(),
+            options: Maker::Operator.sign(*options),
+            id: 0,
+        });
+        let command =
+            Command::SubscribeClient { client: client.into(), subscriptions: signed.collect(), expiry_s };
+        Ok(match self.node.log.outcome_of(command).await? {
+            Outcome::Subscribed { added } => Some(added),
+            _ => None,
+        })
+    }
+
+    /// Removes subscriptions of a client, as [`Self::subscribe_client`] adds them. Returns which existed.
+    ///
+    /// # Errors
+    /// See [`ChangeFailed`].
+    pub async fn unsubscribe_client(
+        &self,
+        client: &str,
+        filters: Vec<Box<str>>,
+    ) -> Result<Option<Vec<bool>>, ChangeFailed> {
+        let command = Command::UnsubscribeClient { client: client.into(), filters };
+        Ok(match self.node.log.outcome_of(command).await? {
+            Outcome::Unsubscribed { existed } => Some(existed),
+            _ => None,
+        })
+    }
+}
+
+impl Subscriptions {
+    /// Removes and adds subscriptions of a connected client, in batches. `done` is called when the new ones are live;
+    /// never, if the connection ends first.
+    fn change(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        mut add: Vec<Subscription>,
+        mut remove: Vec<Box<str>>,
+        done: Done,
+    ) {
+        if add.is_empty() && remove.is_empty() {
+            return done();
+        }
+        let (this, owned_conn) = (self.clone(), conn.clone());
+        if !conn.is_persistent() {
+            let batch = take_batch(&mut remove);
+            if !batch.is_empty() {
+                self.unsubscribe_clean(conn, batch);
+            }
+            let batch = take_batch(&mut add);
+            let rest: Done = match add.is_empty() && remove.is_empty() {
+                true => done,
+                false => Box::new(move || {
+                    let again = this.clone();
+                    this.node.spawn(move || again.change(&owned_conn, add, remove, done));
+                }),
+            };
+            return self.subscribe_clean(conn, 0, &items(&batch), rest);
+        }
+        if !remove.is_empty() {
+            let batch = take_batch(&mut remove);
+            batch.iter().for_each(|filter| self.sys.leave(conn, filter));
+            let next = move |_| this.change(&owned_conn, add, remove, done);
+            return self.unsubscribe_persistent(conn, batch, Box::new(next));
+        }
+        let batch = take_batch(&mut add);
+        let next = move |index, _| {
+            if !add.is_empty() {
+                return this.change(&owned_conn, add, Vec::new(), done);
+            }
+            this.node.log.when_applied_everywhere(index, move |epoch_is_current| {
+                if epoch_is_current {
+                    done();
+                }
+            });
+        };
+        self.subscribe_persistent(conn, batch, Box::new(next));
+    }
+}
+
+fn items(subscriptions: &[Subscription]) -> Vec<SubscribeItem<'_>> {
+    subscriptions.iter().map(|s| SubscribeItem { filter: &s.filter, options: s.options }).collect()
+}

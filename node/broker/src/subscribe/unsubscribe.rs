@@ -1,0 +1,205 @@
+//! UNSUBSCRIBE, and the removal of the subscriptions of a clean session that ends.
+
+use std::sync::Arc;
+
+use mqtt::{ReasonCode, Version};
+use session::{Cause, Conn, FILTERS_AT_ONCE};
+use state::{Command, Outcome};
+use util::sharded::WriteGuard;
+
+use super::index::{RouteChange, SubscriberIndex, is_shared};
+use super::{Subscriptions, take_batch};
+use crate::lease::LeaseCheck;
+use crate::observe::tap::event;
+
+impl Subscriptions {
+    pub(crate) fn unsubscribe(self: &Arc<Self>, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]) {
+        let filters: Vec<Box<str>> = filters.iter().map(|f| (*f).into()).collect();
+        // Only this node has to know that a clean session unsubscribed; but batches wait for the log.
+        let is_local = !conn.is_persistent() && filters.len() <= FILTERS_AT_ONCE;
+        match self.gate.check() {
+            LeaseCheck::Wait if !is_local || !self.gate.serves_local_sessions() => {}
+            LeaseCheck::Refuse if !is_local => return refuse_unsubscribe(conn, packet_id, filters.len()),
+            _ => return self.unsubscribe_in_batches(conn, packet_id, filters, Vec::new()),
+        }
+        let (this, waiting) = (self.clone(), conn.clone());
+        self.gate.defer(filters.iter().map(|filter| filter.len()).sum(), move |leased| {
+            if leased || is_local {
+                this.unsubscribe_in_batches(&waiting, packet_id, filters, Vec::new());
+            } else {
+                refuse_unsubscribe(&waiting, packet_id, filters.len());
+            }
+        });
+    }
+
+    /// `codes` are those of the earlier batches.
+    fn unsubscribe_in_batches(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        packet_id: u16,
+        mut rest: Vec<Box<str>>,
+        mut codes: Vec<ReasonCode>,
+    ) {
+        let batch = take_batch(&mut rest);
+        batch.iter().for_each(|filter| self.sys.leave(conn, filter));
+        let (this, owned_conn) = (self.clone(), conn.clone());
+        if conn.is_persistent() {
+            let done = move |existed: Vec<bool>| {
+                codes.extend(existed.into_iter().map(code));
+                if rest.is_empty() {
+                    owned_conn.acks().unsuback(packet_id, &codes);
+                } else {
+                    this.unsubscribe_in_batches(&owned_conn, packet_id, rest, codes);
+                }
+            };
+            return self.unsubscribe_persistent(conn, batch, Box::new(done));
+        }
+        let mut index = self.index.write();
+        let (existed, gone) = self.remove_from_index(&mut index, conn, batch);
+        codes.extend(existed.into_iter().map(code));
+        if rest.is_empty() {
+            self.withdraw(index, gone);
+            return conn.acks().unsuback(packet_id, &codes);
+        }
+        self.withdraw_and_then(index, gone, move || {
+            this.unsubscribe_in_batches(&owned_conn, packet_id, rest, codes);
+        });
+    }
+
+    /// Removes subscriptions of a clean session from the index. Returns which existed, and what to tell the cluster.
+    fn remove_from_index(
+        &self,
+        index: &mut SubscriberIndex,
+        conn: &Arc<Conn>,
+        filters: Vec<Box<str>>,
+    ) -> (Vec<bool>, Vec<Command>) {
+        let (mut all, mut gone) = (Vec::with_capacity(filters.len()), Vec::new());
+        for filter in filters {
+            let (existed, change) = index.unsubscribe(&filter, conn.id());
+            conn.retained().set_replay(&filter, None);
+            if existed {
+                self.observers.tap_unsubscribed(conn, &filter);
+            }
+            all.push(existed);
+            gone.extend(withdrawal(&filter, change));
+        }
+        (all, gone)
+    }
+
+    /// Removes subscriptions of a clean session that the client did not ask to remove.
+    pub(crate) fn unsubscribe_clean(self: &Arc<Self>, conn: &Arc<Conn>, filters: Vec<Box<str>>) {
+        filters.iter().for_each(|filter| self.sys.leave(conn, filter));
+        let mut index = self.index.write();
+        let (_, gone) = self.remove_from_index(&mut index, conn, filters);
+        self.withdraw(index, gone);
+    }
+
+    /// Drops a clean connection's subscriptions.
+    pub(crate) fn remove_all(self: &Arc<Self>, conn: &Conn) {
+        let filters = self.index.write().take_filters(conn.id());
+        if !filters.is_empty() {
+            self.remove_in_batches(conn.id(), filters);
+        }
+    }
+
+    fn remove_in_batches(self: &Arc<Self>, conn_id: u64, mut rest: Vec<Arc<str>>) {
+        let batch = take_batch(&mut rest);
+        let mut index = self.index.write();
+        let mut gone = Vec::new();
+        for filter in batch {
+            let change = index.remove(&filter, conn_id);
+            gone.extend(withdrawal(&filter, change));
+        }
+        if rest.is_empty() {
+            return self.withdraw(index, gone);
+        }
+        let this = self.clone();
+        self.withdraw_and_then(index, gone, move || this.remove_in_batches(conn_id, rest));
+    }
+
+    /// Tells the cluster which filters have no subscribers here any more, and which shared ones have fewer
+    /// members. Proposed under the index's lock, so that announcements and withdrawals reach the log in
+    /// order.
+    fn withdraw(&self, index: WriteGuard<'_, SubscriberIndex>, commands: Vec<Command>) {
+        for command in commands {
+            match &command {
+                // Until it is applied, this node gets messages for nobody.
+                Command::RouteRemove { filter } if !is_shared(filter) => {
+                    self.node.log.propose_deferred(command)
+                }
+                // Others would choose a member that is not there.
+                _ => self.node.log.propose_detached(command),
+            }
+        }
+        drop(index);
+    }
+
+    /// As [`Self::withdraw`]. `done` is called once all is applied here; not if this epoch ends first, because that
+    /// empties the index.
+    fn withdraw_and_then(
+        self: &Arc<Self>,
+        index: WriteGuard<'_, SubscriberIndex>,
+        mut commands: Vec<Command>,
+        done: impl FnOnce() + Send + 'static,
+    ) {
+        let Some(last) = commands.pop() else { return self.node.spawn(done) };
+        for command in commands {
+            self.node.log.propose_detached(command);
+        }
+        let this = self.clone();
+        let done = move |result: Result<_, _>| {
+            if result.is_ok() {
+                this.node.spawn(done);
+            }
+        };
+        self.node.log.propose(last, Box::new(done));
+        drop(index);
+    }
+
+    /// Removes subscriptions of a persistent session. `done` is called with which existed.
+    pub(crate) fn unsubscribe_persistent(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        filters: Vec<Box<str>>,
+        done: Box<dyn FnOnce(Vec<bool>) + Send>,
+    ) {
+        let Some((client, incarnation)) = conn.claim() else { return };
+        let (this, client, conn) = (self.clone(), client.clone(), conn.clone());
+        let tapped = self.observers.tap_for(event::UNSUBSCRIBED).is_some();
+        let tapped = if tapped { filters.clone() } else { Vec::new() };
+        self.node.log.propose(
+            Command::Unsubscribe { client, incarnation, filters },
+            Box::new(move |result| match result.map(|applied| applied.outcome) {
+                Ok(Outcome::Unsubscribed { existed }) => {
+                    for (filter, _) in tapped.iter().zip(&existed).filter(|(_, existed)| **existed) {
+                        this.observers.tap_unsubscribed(&conn, filter);
+                    }
+                    done(existed);
+                }
+                Ok(_) => conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver),
+                Err(_) => {}
+            }),
+        );
+    }
+}
+
+fn code(existed: bool) -> ReasonCode {
+    if existed { ReasonCode::Success } else { ReasonCode::NoSubscriptionExisted }
+}
+
+/// Refuses an UNSUBSCRIBE that has to go through the log, because there is no lease.
+fn refuse_unsubscribe(conn: &Arc<Conn>, packet_id: u16, filters: usize) {
+    if conn.version() == Version::V5 {
+        return conn.acks().unsuback(packet_id, &vec![ReasonCode::UnspecifiedError; filters]);
+    }
+    conn.close(Cause::Server, ReasonCode::ServerUnavailable);
+}
+
+/// The command that tells the cluster that a subscription has ended.
+fn withdrawal(filter: &str, change: RouteChange) -> Option<Command> {
+    match change {
+        RouteChange::Remove => Some(Command::RouteRemove { filter: filter.into() }),
+        RouteChange::Members(members) => Some(Command::SharedMembers { filter: filter.into(), members }),
+        RouteChange::None | RouteChange::Add(_) => None,
+    }
+}
