@@ -107,11 +107,6 @@ impl Metric {
         Self::SubscribeDenied,
         Self::PublishersSlowed,
     ];
-
-    /// Whether the metric can also go down.
-    pub const fn is_gauge(self) -> bool {
-        matches!(self, Self::Sockets | Self::Handshakes | Self::Connections)
-    }
 }
 
 /// A type of packet that clients send. PUBLISH is divided by QoS.

@@ -28,11 +28,6 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    /// Whether the cluster works with all its members.
-    pub fn is_healthy(&self) -> bool {
-        self.problems().is_empty()
-    }
-
     /// The reasons why the cluster is not healthy, for people.
     pub fn problems(&self) -> Vec<String> {
         if self.cluster_id.is_none() {

@@ -36,8 +36,6 @@ impl Default for Controller {
 impl Controller {
     /// Time between two samples.
     pub const PERIOD_MS: u64 = 100;
-    /// The longest pause in accepting.
-    pub const PAUSE_MAX_MS: u64 = PAUSE_SAMPLES as u64 * Self::PERIOD_MS;
 
     /// Adds a sample, and returns the level from now on.
     pub fn sample(&mut self, inputs: &Inputs) -> Level {
