@@ -33,13 +33,13 @@ impl Stopped {
     ///
     /// # Errors
     /// I/O errors; `InvalidData`: damage, or a newer version wrote it.
-    pub fn read(log: LogStore, snapshots: &Snapshots, stock: Arc<QueueMemory>) -> io::Result<Self> {
+    pub fn read(log: LogStore, snapshots: &Snapshots, memory: Arc<QueueMemory>) -> io::Result<Self> {
         let log = RaftLog::new(log);
         let (mut last, mut membership) = (None, Membership::default());
-        let mut state = State::new(stock.clone());
+        let mut state = State::new(memory.clone());
         if let Some(snapshot) = snapshots.newest(log.purged()?)? {
             with_reader(&snapshot.data, |from| {
-                state = State::read(from, stock)?;
+                state = State::read(from, memory)?;
                 Ok(())
             })?;
             last = snapshot.meta.last_log_id;

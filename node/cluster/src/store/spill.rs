@@ -215,21 +215,21 @@ mod tests {
     }
 
     /// A queue memory with a limit of 0 bytes: all of it is surplus.
-    fn stock(dir: &Path) -> (Arc<QueueFiles>, Arc<QueueMemory>) {
-        let shelf = Arc::new(QueueFiles::open(dir).expect("opens"));
-        (shelf.clone(), Arc::new(QueueMemory::with_store(shelf, 0)))
+    fn open(dir: &Path) -> (Arc<QueueFiles>, Arc<QueueMemory>) {
+        let store = Arc::new(QueueFiles::open(dir).expect("opens"));
+        (store.clone(), Arc::new(QueueMemory::with_store(store, 0)))
     }
 
     #[test]
     fn spilled_messages_can_be_loaded_and_the_file_goes_with_the_last() {
         let dir = tempfile::tempdir().expect("a folder");
-        let (shelf, stock) = stock(dir.path());
+        let (store, memory) = open(dir.path());
         let texts = ["one", "two", "three"];
         let queued_messages: Vec<_> =
-            texts.iter().map(|text| QueuedMessage::new(message(text), &stock)).collect();
-        assert!(stock.held_bytes() > 0);
-        stock.spill(stock.take_surplus()).expect("stored");
-        assert_eq!((stock.held_bytes(), files(dir.path())), (0, 1));
+            texts.iter().map(|text| QueuedMessage::new(message(text), &memory)).collect();
+        assert!(memory.held_bytes() > 0);
+        memory.spill(memory.take_surplus()).expect("stored");
+        assert_eq!((memory.held_bytes(), files(dir.path())), (0, 1));
         for (queued_message, text) in queued_messages.iter().zip(texts) {
             assert!(queued_message.here().is_none());
             assert_eq!(queued_message.read().expect("stored"), message(text));
@@ -237,31 +237,31 @@ mod tests {
             queued_message.load().expect("stored");
             assert_eq!(queued_message.here(), Some(message(text)));
         }
-        assert_eq!(stock.held_bytes(), queued_messages.iter().map(|p| p.size_bytes() as u64).sum::<u64>());
+        assert_eq!(memory.held_bytes(), queued_messages.iter().map(|p| p.size_bytes() as u64).sum::<u64>());
         // The file still has a copy, so memory is freed without writing.
-        stock.spill(stock.take_surplus()).expect("stored");
-        assert_eq!(stock.held_bytes(), 0);
-        shelf.segments.lock().current = None;
+        memory.spill(memory.take_surplus()).expect("stored");
+        assert_eq!(memory.held_bytes(), 0);
+        store.segments.lock().current = None;
         drop(queued_messages);
-        assert_eq!((stock.held_bytes(), files(dir.path())), (0, 0));
+        assert_eq!((memory.held_bytes(), files(dir.path())), (0, 0));
     }
 
     #[test]
     fn a_sparse_file_is_emptied() {
         let dir = tempfile::tempdir().expect("a folder");
-        let (shelf, stock) = stock(dir.path());
+        let (store, memory) = open(dir.path());
         let mut queued_messages: Vec<_> =
-            (0..100).map(|i| QueuedMessage::new(message(&format!("{i:1000}")), &stock)).collect();
-        shelf.store(&queued_messages).expect("stored");
-        let segment = shelf.segments.lock().current.take().expect("written to");
-        shelf.segments.lock().full.push(Arc::downgrade(&segment));
+            (0..100).map(|i| QueuedMessage::new(message(&format!("{i:1000}")), &memory)).collect();
+        store.store(&queued_messages).expect("stored");
+        let segment = store.segments.lock().current.take().expect("written to");
+        store.segments.lock().full.push(Arc::downgrade(&segment));
         let first = segment.path.clone();
         drop(segment);
         queued_messages.truncate(50);
-        shelf.tidy().expect("tidy");
+        store.tidy().expect("tidy");
         assert!(first.exists(), "half of it is in use");
         queued_messages.truncate(20);
-        shelf.tidy().expect("tidy");
+        store.tidy().expect("tidy");
         assert!(!first.exists() && files(dir.path()) == 1);
         for (i, queued_message) in queued_messages.iter().enumerate() {
             assert_eq!(queued_message.read().expect("stored"), message(&format!("{i:1000}")));
@@ -271,10 +271,10 @@ mod tests {
     #[test]
     fn damage_is_noticed_and_the_file_is_named() {
         let dir = tempfile::tempdir().expect("a folder");
-        let (shelf, stock) = stock(dir.path());
-        let queued_message = QueuedMessage::new(message("some text"), &stock);
-        shelf.store(std::slice::from_ref(&queued_message)).expect("stored");
-        let path = shelf.segments.lock().current.as_ref().expect("written to").path.clone();
+        let (store, memory) = open(dir.path());
+        let queued_message = QueuedMessage::new(message("some text"), &memory);
+        store.store(std::slice::from_ref(&queued_message)).expect("stored");
+        let path = store.segments.lock().current.as_ref().expect("written to").path.clone();
         let good = fs::read(&path).expect("readable");
         for at in 0..good.len() {
             let mut bad = good.clone();
