@@ -40,7 +40,7 @@ pub enum StartError {
     #[error("cluster.{0}")]
     JoinSecret(BadSetting),
     #[error("telemetry.otlp_endpoint: {0}")]
-    Telemetry(String),
+    Telemetry(broker::telemetry::SpansError),
     #[error("cannot join the cluster: {0}")]
     Join(#[from] JoinError),
     #[error("cannot restore this backup: {0}")]

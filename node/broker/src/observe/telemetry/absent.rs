@@ -6,6 +6,8 @@ use std::time::Duration;
 use auth::http::Url;
 use session::{Conn, Event};
 
+use super::SpansError;
+
 /// Never created: such a program refuses a configuration that asks for spans.
 pub enum Spans {}
 
@@ -14,7 +16,7 @@ impl Spans {
     ///
     /// # Errors
     /// Never.
-    pub fn start(_: Option<&Url>, _: &str) -> Result<Option<Arc<Self>>, String> {
+    pub fn start(_: Option<&Url>, _: &str) -> Result<Option<Arc<Self>>, SpansError> {
         Ok(None)
     }
 

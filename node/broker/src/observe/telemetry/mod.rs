@@ -14,5 +14,13 @@ pub use absent::Spans;
 #[cfg(feature = "otel")]
 pub use spans::Spans;
 
+/// Why spans cannot be sent.
+#[derive(Debug, thiserror::Error)]
+pub enum SpansError {
+    /// Boxed, because the exporter's error type exists only with the feature `otel`.
+    #[error(transparent)]
+    Exporter(Box<dyn std::error::Error + Send + Sync>),
+}
+
 /// Whether this program can send spans.
 pub const IS_BUILT_IN: bool = cfg!(feature = "otel");

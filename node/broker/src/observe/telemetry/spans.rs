@@ -21,6 +21,8 @@ use session::{Conn, Direction, Event};
 use tonic::transport::ClientTlsConfig;
 use tracing::warn;
 
+use super::SpansError;
+
 /// Most spans that wait for an acknowledgement. Further ones end at once.
 const OPEN_MAX: usize = 65_536;
 
@@ -40,14 +42,14 @@ impl Spans {
     ///
     /// # Errors
     /// Says why the collector cannot be used.
-    pub fn start(collector: Option<&Url>, node: &str) -> Result<Option<Arc<Self>>, String> {
+    pub fn start(collector: Option<&Url>, node: &str) -> Result<Option<Arc<Self>>, SpansError> {
         let Some(collector) = collector else { return Ok(None) };
         let exporter = SpanExporter::builder()
             .with_tonic()
             .with_tls_config(ClientTlsConfig::new().with_enabled_roots())
             .with_endpoint(collector.uri().to_string())
             .build()
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| SpansError::Exporter(error.into()))?;
         let described = Resource::builder_empty()
             .with_attributes([
                 KeyValue::new("service.name", "rookery"),
