@@ -3,6 +3,7 @@
 //! property.
 
 pub mod attack;
+pub mod bench;
 pub mod clients;
 pub mod cluster;
 pub mod conformance;
@@ -16,16 +17,17 @@ pub mod mqtt;
 pub mod peers;
 pub mod proxy;
 pub mod reconnect;
-pub mod servers;
+pub mod report;
 #[cfg(feature = "simulation")]
 pub mod sim;
 pub mod tls;
 pub mod tools;
 pub mod traffic;
-pub mod wait;
 pub mod websocket;
 
 use std::sync::atomic::{AtomicU32, Ordering};
+
+pub use test_servers::{self as servers, wait};
 
 /// A client id or topic level that no other test of this run uses.
 pub fn fresh(prefix: &str) -> String {

@@ -3,18 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The directory that `scripts/test-tools` installs to.
-pub fn tools_dir() -> PathBuf {
-    if let Some(dir) = std::env::var_os("ROOKERY_TEST_TOOLS") {
-        return PathBuf::from(dir);
-    }
-    repository().join("target/test-tools")
-}
-
-/// The root of the repository.
-pub fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
+pub use test_servers::{repository, tools_dir};
 
 /// Python in the virtual environment with the client libraries.
 pub fn python() -> Command {

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use super::bystanders::{NOISE, Samples};
+use super::bystanders::NOISE;
 use super::{Bystanders, LONG_VARIABLE, Plan, Process, SEED_VARIABLE, seed_and_length};
 use crate::cluster::{Cluster, PATIENT};
+use crate::report::quantile;
 use crate::wait::{eventually, within};
 
 /// Measurements of each kind in the quiet phase, and at least during the attack.
@@ -66,7 +67,7 @@ impl Arena {
         arena.rounds(QUIET_ROUNDS);
         let quiet = arena.bystanders.take();
         show("quiet", &quiet);
-        arena.quiet = quiet.into_iter().map(|(name, mut samples)| (name, samples.quantile(0.99))).collect();
+        arena.quiet = quiet.into_iter().map(|(name, samples)| (name, quantile(&samples, 0.99))).collect();
         arena
     }
 
@@ -84,14 +85,14 @@ impl Arena {
         let peak_kb = self.plan.process.memory_kb();
         show(&format!("{what}, {took:.1?}"), &measured);
         self.bystanders.check();
-        let mut noise = measured.iter().find(|(name, _)| name == NOISE).expect("a row").1.clone();
-        let (late, latest) = (noise.quantile(0.99) * STEPS, noise.max() * STEPS);
+        let (_, noise) = measured.iter().find(|(name, _)| name == NOISE).expect("a row");
+        let (late, latest) = (quantile(noise, 0.99) * STEPS, quantile(noise, 1.0) * STEPS);
         let mut slow = Vec::new();
-        for ((name, quiet), (_, mut samples)) in self.quiet.iter().zip(measured) {
+        for ((name, quiet), (_, samples)) in self.quiet.iter().zip(measured) {
             let (bound, max_bound) = ((*quiet * P99_FACTOR).max(P99_FLOOR) + late, MAX_FLOOR + latest);
             // With few samples, use the 90th percentile.
             let share = if samples.len() < FEW { 0.9 } else { 0.99 };
-            let (p99, max) = (samples.quantile(share), samples.max());
+            let (p99, max) = (quantile(&samples, share), quantile(&samples, 1.0));
             if name != NOISE && (p99 > bound || max > max_bound) {
                 slow.push(format!("{name}: p99 {p99:.1?} of {bound:.1?}, max {max:.1?} of {max_bound:.1?}"));
             }
@@ -136,11 +137,10 @@ impl Arena {
     }
 }
 
-fn show(what: &str, measured: &[(String, Samples)]) {
+fn show(what: &str, measured: &[(String, Vec<Duration>)]) {
     println!("{what}");
     for (name, samples) in measured {
-        let mut samples = Samples::clone(samples);
-        let (p50, p99, max) = (samples.quantile(0.5), samples.quantile(0.99), samples.max());
+        let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| quantile(samples, share));
         println!("    {name:<44} {:>5}  p50 {p50:>9.1?}  p99 {p99:>9.1?}  max {max:>9.1?}", samples.len());
     }
 }

@@ -21,45 +21,16 @@ const ARRIVES: Duration = Duration::from_secs(20);
 /// Rounds between two PINGREQs of the subscriber, which sends nothing else at QoS 0.
 const PING_EVERY: u64 = 50;
 
-/// Latencies of one kind, microseconds.
-#[derive(Debug, Default, Clone)]
-pub struct Samples(Vec<u32>);
-
-impl Samples {
-    fn record(&mut self, took: Duration) {
-        self.0.push(took.as_micros().try_into().unwrap_or(u32::MAX));
-    }
-
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// The value below which a `share` (0 to 1) of the samples lie.
-    pub fn quantile(&mut self, share: f64) -> Duration {
-        self.0.sort_unstable();
-        let at = ((self.0.len() as f64 * share) as usize).min(self.0.len().saturating_sub(1));
-        Duration::from_micros(self.0.get(at).copied().unwrap_or(0).into())
-    }
-
-    pub fn max(&self) -> Duration {
-        Duration::from_micros(self.0.iter().max().copied().unwrap_or(0).into())
-    }
-}
-
 /// The latencies of one client or pair.
 #[derive(Debug)]
 pub(super) struct Row {
     name: String,
-    samples: Mutex<Samples>,
+    samples: Mutex<Vec<Duration>>,
 }
 
 impl Row {
     pub fn record(&self, took: Duration) {
-        self.samples.lock().expect("no panic with the lock held").record(took);
+        self.samples.lock().expect("no panic with the lock held").push(took);
     }
 }
 
@@ -138,7 +109,7 @@ impl Bystanders {
     }
 
     /// Takes the measurements since the last call.
-    pub fn take(&self) -> Vec<(String, Samples)> {
+    pub fn take(&self) -> Vec<(String, Vec<Duration>)> {
         let take = |row: &Arc<Row>| {
             (row.name.clone(), std::mem::take(&mut *row.samples.lock().expect("no panic with the lock held")))
         };

@@ -2,8 +2,6 @@
 
 use std::fs;
 
-use crate::load::cpu_seconds;
-
 #[derive(Clone, Copy, Debug)]
 pub struct Process(pub u32);
 
@@ -32,7 +30,13 @@ impl Process {
 
     /// CPU seconds used so far.
     pub fn cpu_s(self) -> f64 {
-        cpu_seconds(self.0).unwrap_or_else(|e| panic!("process {} is gone: {e}", self.0))
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.0));
+        let stat = stat.unwrap_or_else(|e| panic!("process {} is gone: {e}", self.0));
+        // The name in parentheses may contain anything; utime and stime are the 12th and 13th field after it.
+        let (_, fields) = stat.rsplit_once(") ").expect("a name in /proc/PID/stat");
+        let ticks: u64 = fields.split(' ').skip(11).take(2).filter_map(|n| n.parse::<u64>().ok()).sum();
+        // USER_HZ is 100 on every Linux that Rust runs on.
+        ticks as f64 / 100.0
     }
 
     pub fn descriptors(self) -> usize {

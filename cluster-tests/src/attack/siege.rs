@@ -2,7 +2,6 @@
 //! attacked phases alternate, so that other load on the machine affects both. The attackers run at low priority, since
 //! they share the cores with the nodes.
 
-use std::fmt::Write as _;
 use std::io::{Read, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -15,9 +14,11 @@ use socket2::{Domain, Socket, Type};
 
 use super::crowd::{has_ended, push};
 use super::{Crowd, Process, malformed};
+use crate::bench::{at_least, duration};
 use crate::cluster::Cluster;
-use crate::load::{Steady, Window, low_priority, own_thread};
+use crate::load::{Steady, low_priority, own_thread};
 use crate::mqtt::{Options, connect};
+use crate::report::{Table, quantile};
 use crate::{fresh, http, tls, wait};
 
 /// Half-open connections that an attack starts with.
@@ -45,13 +46,20 @@ const QUIET: Duration = Duration::from_secs(3);
 const RECOVERS: Duration = Duration::from_secs(60);
 pub const TOML: &str = "[auth]\nno_match = \"allow\"\n[limits]\nconnect_timeout_ms = 5000\n";
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
+#[group(skip)]
 pub struct Siege {
+    /// Well-behaved clients.
+    #[arg(long = "clients", default_value_t = 1_000, value_parser = at_least(2))]
     pub good_clients: usize,
+    /// Their messages per second.
+    #[arg(long = "messages", default_value_t = 500)]
     pub messages_per_s: u32,
     /// Quiet and attacked phases for each attack.
+    #[arg(long, default_value_t = 3, value_parser = at_least(1))]
     pub rounds: usize,
     /// The length of an attacked phase.
+    #[arg(long = "seconds", default_value = "10", value_parser = duration)]
     pub attacked: Duration,
 }
 
@@ -59,8 +67,8 @@ pub struct Siege {
 #[derive(Debug)]
 pub struct AttackResult {
     what: &'static str,
-    quiet: Window,
-    attacked: Window,
+    quiet: Vec<Duration>,
+    attacked: Vec<Duration>,
     /// Connections that the attackers opened.
     opened: u64,
     /// Memory of the attacked node, kB.
@@ -141,10 +149,10 @@ fn measure_attack(
     siege: Siege,
 ) -> AttackResult {
     let &Target { listeners, api, process, before_kb } = target;
-    let (mut quiet, mut attacked) = (Window::default(), Window::default());
+    let (mut quiet, mut attacked) = (Vec::new(), Vec::new());
     let (opened, mut peak_kb) = (AtomicU64::new(0), process.memory_kb());
     for _ in 0..siege.rounds {
-        quiet = quiet.and(steady.during(|| wait::pass(QUIET)).0);
+        quiet.extend(steady.during(|| wait::pass(QUIET)).0);
         let stop = AtomicBool::new(false);
         let attack = Attack { listeners, stop: &stop, opened: &opened };
         std::thread::scope(|scope| {
@@ -160,7 +168,7 @@ fn measure_attack(
                     wait::pass(Duration::from_millis(100));
                 }
             });
-            attacked = std::mem::take(&mut attacked).and(during.0);
+            attacked.extend(during.0);
             drop(stops);
             attackers.join().expect("the attackers stop");
         });
@@ -301,7 +309,7 @@ fn client_hello() -> Arc<[u8]> {
 impl AttackResult {
     /// By which factor the attack raised the 99th percentile of the good clients' latency.
     pub fn p99_factor(&self) -> f64 {
-        let [attacked, quiet] = [&self.attacked, &self.quiet].map(|w| w.quantile(0.99).as_secs_f64());
+        let [attacked, quiet] = [&self.attacked, &self.quiet].map(|w| quantile(w, 0.99).as_secs_f64());
         attacked / quiet.max(1e-6)
     }
 
@@ -328,31 +336,19 @@ impl AttackResult {
 }
 
 /// Formats the results as a Markdown table.
-pub fn table(endured: &[AttackResult]) -> String {
-    let mut table = String::from(
-        "| attack | connections opened | quiet: median / p99 | attacked: median / p99 | \
-         p99, factor | memory before / at most / after | memory kept |\n\
-         |---|---:|---:|---:|---:|---:|---:|\n",
-    );
-    for row in endured {
-        let two = |window: &Window| {
-            let [median, high] = [0.5, 0.99].map(|share| window.quantile(share).as_secs_f64() * 1_000.0);
+pub fn table(results: &[AttackResult]) -> Table {
+    let headings = "connections opened|quiet: median / p99|attacked: median / p99|p99, factor|\
+                    memory before / at most / after|memory kept";
+    let mut table = Table::new("attack", headings.split('|'));
+    for row in results {
+        let [quiet, attacked] = [&row.quiet, &row.attacked].map(|times| {
+            let [median, high] = [0.5, 0.99].map(|share| quantile(times, share).as_secs_f64() * 1_000.0);
             format!("{median:.2} / {high:.2} ms")
-        };
-        let mib = |kb: u64| format!("{:.1}", kb as f64 / 1_024.0);
-        let _ = writeln!(
-            table,
-            "| {} | {} | {} | {} | {:.2} | {} / {} / {} MiB | {:.1} % |",
-            row.what,
-            row.opened,
-            two(&row.quiet),
-            two(&row.attacked),
-            row.p99_factor(),
-            mib(row.before_kb),
-            mib(row.peak_kb),
-            mib(row.after_kb),
-            row.kept() * 100.0
-        );
+        });
+        let mib = [row.before_kb, row.peak_kb, row.after_kb].map(|kb| format!("{:.1}", kb as f64 / 1_024.0));
+        let (factor, kept) = (format!("{:.2}", row.p99_factor()), format!("{:.1} %", row.kept() * 100.0));
+        table
+            .row(row.what, [row.opened.to_string(), quiet, attacked, factor, mib.join(" / ") + " MiB", kept]);
     }
     table
 }

@@ -1,4 +1,4 @@
-//! Runs the scenario with every client against a cluster and prints the table.
+//! Runs the scenario with every client against a cluster and prints the table. `--write` puts it into the reference.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,18 +6,21 @@ use std::sync::{Mutex, PoisonError};
 
 use cluster_tests::clients::{CLIENTS, Row, VERSIONS, table};
 use cluster_tests::cluster::Cluster;
+use cluster_tests::report::write_section;
 
 /// Rows that run at the same time; the clients do most of the work.
 const WORKERS: usize = 2;
 
 fn main() -> ExitCode {
     let wanted: Vec<String> = std::env::args().skip(1).collect();
-    let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|part| name.contains(part.as_str()));
+    let write = wanted == ["--write"];
+    let is_wanted =
+        |name: &str| write || wanted.is_empty() || wanted.iter().any(|part| name.contains(part.as_str()));
     let clients = CLIENTS.iter().filter(|client| is_wanted(client.name));
     let jobs: Vec<_> =
         clients.flat_map(|client| VERSIONS.iter().map(move |version| (client, *version))).collect();
     if jobs.is_empty() {
-        eprintln!("usage: clients [PART_OF_THE_NAME_OF_A_CLIENT]...");
+        eprintln!("usage: clients [--write | PART_OF_THE_NAME_OF_A_CLIENT...]");
         return ExitCode::from(2);
     }
 
@@ -46,6 +49,13 @@ fn main() -> ExitCode {
     rows.sort_by_key(|(at, _)| *at);
     let rows: Vec<Row> = rows.into_iter().map(|(_, row)| row).collect();
 
-    print!("{}", table(&rows));
-    if rows.iter().all(|row| row.failures().is_empty()) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let table = table(&rows);
+    print!("{table}");
+    if rows.iter().any(|row| !row.failures().is_empty()) {
+        return ExitCode::FAILURE;
+    }
+    if write {
+        write_section("reference/clients.md", "table", &table).expect("the page is written");
+    }
+    ExitCode::SUCCESS
 }

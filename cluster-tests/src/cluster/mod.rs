@@ -2,7 +2,6 @@
 
 pub mod cli;
 mod node;
-mod ports;
 pub mod threads;
 
 use std::collections::BTreeSet;
@@ -13,8 +12,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 pub use cli::{CommandOutput, Status, binary, rookery};
-pub use node::{Node, pause, signal};
-pub use ports::{PortBlock, Ports};
+pub use node::Node;
+pub use test_servers::{PortBlock, Ports, pause, signal};
 
 use crate::faults::{Links, Namespaces, SmallDisk};
 use crate::mqtt::Transport;
@@ -58,6 +57,8 @@ pub struct Setup {
     pub referring: bool,
     /// The binary that the nodes start with, instead of the one under test.
     pub binary: Option<PathBuf>,
+    /// `KEY=VALUE` for `--set` of every node.
+    pub settings: Vec<String>,
 }
 
 impl Cluster {
@@ -155,6 +156,7 @@ impl Cluster {
                 let mut node = Node::new(&format!("n{i}"), dir.path(), ports.node());
                 node.configure(&setup.toml);
                 node.configure_tls(&setup.encrypted);
+                node.settings.clone_from(&setup.settings);
                 if let Some(binary) = &setup.binary {
                     node.set_binary(binary);
                 }
@@ -267,6 +269,10 @@ impl Cluster {
 
     pub fn pid(&self, i: usize) -> u32 {
         self.nodes[i - 1].pid()
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.nodes.iter().map(Node::pid).collect()
     }
 
     pub fn mqtt(&self, i: usize) -> SocketAddr {

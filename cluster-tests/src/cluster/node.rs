@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use super::{Ports, binary, threads};
+use super::{Ports, binary, pause, signal, threads};
 use crate::wait::within;
 use crate::{http, tls, wait};
 
@@ -36,6 +36,8 @@ pub struct Node {
     descriptors: Option<u32>,
     /// More environment variables of the process.
     variables: Vec<(String, String)>,
+    /// `KEY=VALUE` for `--set`.
+    pub(super) settings: Vec<String>,
     child: Option<Child>,
 }
 
@@ -56,6 +58,7 @@ impl Node {
             encrypted,
             descriptors: None,
             variables: Vec::new(),
+            settings: Vec::new(),
             child: None,
         }
     }
@@ -152,6 +155,7 @@ impl Node {
             }
         };
         command.arg("serve").arg("--config").arg(self.write_config());
+        command.args(self.settings.iter().flat_map(|setting| ["--set", setting]));
         command.envs(threads::variable(&self.binary()));
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         command.stdin(Stdio::null());
@@ -260,27 +264,4 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.kill9();
     }
-}
-
-/// Sends SIGSTOP to a process that this test started, and waits until every thread has stopped. The thread that receives
-/// the signal stops the others; on a busy machine they keep serving until then.
-pub fn pause(pid: u32) {
-    signal(pid, "STOP");
-    wait::eventually("every thread to stop", STOP_TIMEOUT, || stands_still(pid).then_some(()));
-}
-
-/// Whether all threads of a process have stopped or ended.
-fn stands_still(pid: u32) -> bool {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("a running process");
-    threads.flatten().all(|thread| {
-        // The state follows the name, which may contain anything, even parentheses.
-        let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-        stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['T', 'Z']))
-    })
-}
-
-/// Sends a signal to a process that this test started.
-pub fn signal(pid: u32, name: &str) {
-    let status = Command::new("sh").args(["-c", "kill -\"$0\" \"$1\"", name, &pid.to_string()]).status();
-    assert!(status.is_ok_and(|s| s.success()), "kill -{name} {pid}");
 }

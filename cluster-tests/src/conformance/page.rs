@@ -48,7 +48,7 @@ pub fn page(suites: &[Suite]) -> String {
          Each normative statement of the standards, by its id in their appendices, and the cases that\n\
          prove it: `cluster-tests/tests/conformance/`, one file per suite. Every case runs over TCP and\n\
          WebSocket on one node, and on a cluster with its two ends on different nodes. Cases for 3.1.1\n\
-         also run with MQTT 3.1 where that has the same rule. `scripts/conformance --write` generates\n\
+         also run with MQTT 3.1 where that has the same rule. `scripts/test conformance --write` generates\n\
          this page. The tests fail when it is out of date, or when a statement that binds a server has\n\
          no case. Where the standards leave a choice, [conformance-notes.md](conformance-notes.md) says\n\
          what Rookery does.\n",

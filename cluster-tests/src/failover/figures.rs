@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::report::quantile;
 
 /// Which node is killed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 pub enum Role {
+    #[default]
     Leader,
     Follower,
     /// The node with the clients: each node in turn, leader or not.
@@ -17,10 +21,6 @@ pub enum Role {
 
 impl Role {
     pub const ALL: [Role; 3] = [Role::Leader, Role::Follower, Role::Owner];
-
-    pub fn parse(text: &str) -> Option<Self> {
-        Role::ALL.into_iter().find(|role| role.to_string() == text)
-    }
 }
 
 impl fmt::Display for Role {
@@ -34,7 +34,7 @@ impl fmt::Display for Role {
 }
 
 /// A time that is measured at each kill, milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Figure {
     /// The longest wait for a PUBACK on a live node, the message for a persistent session whose owner is alive.
     Durable,
@@ -80,36 +80,16 @@ impl Figure {
         Figure::SubAckBefore,
         Figure::RetainedBefore,
     ];
-
-    /// The key in the file.
-    fn key(self) -> &'static str {
-        match self {
-            Figure::Durable => "durable_ms",
-            Figure::Direct => "direct_ms",
-            Figure::DurableDead => "durable_dead_ms",
-            Figure::DirectDead => "direct_dead_ms",
-            Figure::SubAck => "suback_ms",
-            Figure::Retained => "retained_ms",
-            Figure::Back => "back_ms",
-            Figure::Queue => "queue_ms",
-            Figure::Will => "will_ms",
-            Figure::Takeover => "takeover_ms",
-            Figure::DurableBefore => "durable_before_ms",
-            Figure::DirectBefore => "direct_before_ms",
-            Figure::SubAckBefore => "suback_before_ms",
-            Figure::RetainedBefore => "retained_before_ms",
-        }
-    }
 }
 
 /// All measurements for one role.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Figures {
     pub role: Role,
     pub kills: usize,
     /// How many of the killed nodes were leaders.
     pub leaders: usize,
-    samples_ms: BTreeMap<Figure, Vec<f64>>,
+    pub(super) samples: BTreeMap<Figure, Vec<Duration>>,
     /// Wills that were not sent.
     pub wills_missing: u64,
     /// Wills that arrived more than once.
@@ -140,34 +120,17 @@ const LOAD: [&str; 13] = [
 ];
 
 impl Figures {
-    pub fn new(role: Role) -> Self {
-        Figures {
-            role,
-            kills: 0,
-            leaders: 0,
-            samples_ms: BTreeMap::new(),
-            wills_missing: 0,
-            wills_twice: 0,
-            queues_wrong: 0,
-            errors: 0,
-            load: BTreeMap::new(),
-        }
-    }
-
     pub fn add(&mut self, figure: Figure, took: Duration) {
-        self.samples_ms.entry(figure).or_default().push(took.as_secs_f64() * 1000.0);
+        self.samples.entry(figure).or_default().push(took);
     }
 
     pub fn count(&self, figure: Figure) -> usize {
-        self.samples_ms.get(&figure).map_or(0, Vec::len)
+        self.samples.get(&figure).map_or(0, Vec::len)
     }
 
-    /// The smallest sample that is not exceeded by this share (0 to 1) of all; 0 without samples.
+    /// In milliseconds; 0 without samples.
     pub fn quantile(&self, figure: Figure, share: f64) -> f64 {
-        let mut sorted = self.samples_ms.get(&figure).cloned().unwrap_or_default();
-        sorted.sort_by(f64::total_cmp);
-        let rank = (sorted.len() as f64 * share).ceil() as usize;
-        sorted.get(rank.saturating_sub(1)).copied().unwrap_or(0.0)
+        self.samples.get(&figure).map_or(0.0, |samples| quantile(samples, share).as_secs_f64() * 1000.0)
     }
 
     /// Takes the counters from the report of the checked load.
@@ -192,58 +155,22 @@ impl Figures {
             + self.wills_twice
             + self.queues_wrong
     }
-
-    pub fn to_json(&self) -> Value {
-        let samples: serde_json::Map<String, Value> =
-            self.samples_ms.iter().map(|(figure, all)| (figure.key().to_owned(), json!(all))).collect();
-        json!({
-            "role": self.role.to_string(),
-            "kills": self.kills,
-            "leaders": self.leaders,
-            "wills_missing": self.wills_missing,
-            "wills_twice": self.wills_twice,
-            "queues_wrong": self.queues_wrong,
-            "errors": self.errors,
-            "load": self.load,
-            "samples": samples,
-        })
-    }
-
-    /// `None` if [`to_json`](Self::to_json) did not write this value.
-    pub fn from_json(value: &Value) -> Option<Self> {
-        let number = |key: &str| value[key].as_u64();
-        let mut figures = Figures::new(Role::parse(value["role"].as_str()?)?);
-        figures.kills = number("kills")? as usize;
-        figures.leaders = number("leaders")? as usize;
-        figures.wills_missing = number("wills_missing")?;
-        figures.wills_twice = number("wills_twice")?;
-        figures.queues_wrong = number("queues_wrong")?;
-        figures.errors = number("errors")?;
-        for (name, count) in value["load"].as_object()? {
-            figures.load.insert(name.clone(), count.as_u64()?);
-        }
-        for figure in Figure::ALL {
-            if let Some(samples) = value["samples"][figure.key()].as_array() {
-                let samples = samples.iter().filter_map(Value::as_f64).collect();
-                figures.samples_ms.insert(figure, samples);
-            }
-        }
-        Some(figures)
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn figures_round_trip_through_json() {
-        let mut figures = Figures::new(Role::Owner);
+        let mut figures = Figures { role: Role::Owner, ..Figures::default() };
         (1..=100).for_each(|ms| figures.add(Figure::Will, Duration::from_millis(ms)));
         figures.checked(&json!({"acknowledged": 5, "violations": {"lost": 2}}));
         figures.wills_twice = 1;
         assert_eq!((figures.quantile(Figure::Will, 0.99), figures.quantile(Figure::Will, 0.5)), (99.0, 50.0));
         assert_eq!((figures.wrong(), figures.of_load("acknowledged")), (3, 5));
-        assert_eq!(Figures::from_json(&figures.to_json()), Some(figures));
+        assert_eq!(serde_json::from_str(&json!(figures).to_string()).ok(), Some(figures));
     }
 }

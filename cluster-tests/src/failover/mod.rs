@@ -1,11 +1,10 @@
 //! Measures what the death of a node costs clients: real processes, kill -9, and probes that time every answer around
 //! the kill. Meanwhile `rookery failover test` runs against the same cluster and checks that nothing is lost.
-//! `scripts/failover-report` writes the page.
+//! `scripts/bench failover --write` writes the page.
 
 mod figures;
 mod kill;
 mod load;
-mod machine;
 mod page;
 mod probe;
 mod queue;
@@ -14,8 +13,7 @@ mod wills;
 
 pub use figures::{Figure, Figures, Role};
 pub use load::Load;
-pub use machine::Machine;
-pub use page::page;
+pub use page::tables;
 
 use crate::cluster::Cluster;
 
@@ -30,7 +28,7 @@ const LOAD_RATE: u32 = 100;
 /// # Panics
 /// When the cluster fails to form, elect or restart.
 pub fn measure(cluster: &mut Cluster, role: Role, kills: usize) -> Figures {
-    let mut figures = Figures::new(role);
+    let mut figures = Figures { role, ..Figures::default() };
     let addresses = cluster.mqtt_all().iter().map(ToString::to_string).collect::<Vec<_>>();
     let mut args = vec!["--rate".to_owned(), LOAD_RATE.to_string(), "--mqtt".to_owned()];
     args.extend(addresses);

@@ -1,8 +1,7 @@
-//! Writes `docs/explanation/failover.md`.
+//! The tables of `docs/explanation/failover.md`.
 
-use std::fmt::Write;
-
-use super::{Figure, Figures, Machine, Role};
+use super::{Figure, Figures, Role};
+use crate::report::{Table, thousands};
 
 /// Bound for everything that has to wait for a dead node, leader or not: its lease must expire, and its death must be
 /// noticed, committed and applied.
@@ -56,38 +55,15 @@ fn rows(role: Role) -> Vec<Row> {
     ]
 }
 
-/// The whole page. `version` is the version that was measured.
-pub fn page(all: &[Figures], machine: &Machine, version: &str) -> String {
-    let mut out = String::from(
-        "# Failover in figures\n\n\
-         `scripts/failover-report` wrote this page. Three nodes run as separate processes on one machine, with\n\
-         clients on each. One node is killed with kill -9 and started again before the next kill. Meanwhile,\n\
-         `rookery failover test` publishes on all nodes and checks what arrives.\n",
-    );
-    let Machine { cpu, cores, memory_gib, kernel, load, sync_ms } = machine;
-    let _ = write!(
-        out,
-        "\n{version}, release build. {cores} cores ({cpu}), {memory_gib} GiB, Linux {kernel}; a write of 4 KiB\n\
-         and its fdatasync took {sync_ms:.2} ms (median). Nodes, clients and checks shared these cores; load\n\
-         average {load:.1} over the last 15 minutes.\n"
-    );
-    losses(&mut out, all);
-    all.iter().for_each(|figures| times(&mut out, figures));
-    out.push_str(NOTES);
-    out
+/// What was lost, and a section with the times for each role.
+pub fn tables(all: &[Figures]) -> String {
+    format!("## What was lost\n\n{}{}", losses(all), all.iter().map(times).collect::<String>())
 }
 
-fn losses(out: &mut String, all: &[Figures]) {
-    out.push_str("\n## What was lost\n\n| |");
-    all.iter().for_each(|figures| _ = write!(out, " {} killed |", figures.role));
-    out.push_str("\n|---|");
-    all.iter().for_each(|_| out.push_str("---:|"));
-    out.push('\n');
-    let mut row = |what: &str, of: &dyn Fn(&Figures) -> u64| {
-        let _ = write!(out, "| {what} |");
-        all.iter().for_each(|figures| _ = write!(out, " {} |", thousands(of(figures))));
-        out.push('\n');
-    };
+fn losses(all: &[Figures]) -> Table {
+    let mut table = Table::new("", all.iter().map(|figures| format!("{} killed", figures.role)));
+    let mut row =
+        |what: &str, of: &dyn Fn(&Figures) -> u64| table.row(what, all.iter().map(of).map(thousands));
     row("kills", &|f| f.kills as u64);
     row("of these, kills of the leader", &|f| f.leaders as u64);
     row("messages acknowledged", &|f| f.of_load("acknowledged"));
@@ -106,15 +82,11 @@ fn losses(out: &mut String, all: &[Figures]) {
     row("**queues with changed messages, packet ids or order**", &|f| f.queues_wrong);
     row("repeated at QoS 1 (allowed)", &|f| f.of_load("repeated_qos1"));
     row("errors to clients of live nodes (they tried again)", &|f| f.errors);
+    table
 }
 
-fn times(out: &mut String, figures: &Figures) {
-    let _ = write!(
-        out,
-        "\n## When a node dies: {}, {} kills\n\n\
-         | milliseconds | at most | median | p99 | longest | kept |\n|---|---:|---:|---:|---:|---|\n",
-        figures.role, figures.kills
-    );
+fn times(figures: &Figures) -> String {
+    let mut table = Table::new("milliseconds", ["at most", "median", "p99", "longest", "kept"]);
     for Row { figure, what, bound } in rows(figures.role) {
         if figures.count(figure) == 0 {
             continue;
@@ -128,55 +100,17 @@ fn times(out: &mut String, figures: &Figures) {
             }
         };
         let kept = if high <= most { "yes" } else { "**no**" };
-        let _ = writeln!(out, "| {what} | {bound} | {median:.1} | {high:.1} | {longest:.1} | {kept} |");
+        let [median, high, longest] = [median, high, longest].map(|ms| format!("{ms:.1}"));
+        table.row(what, [&bound, &median, &high, &longest, kept]);
     }
-    let _ = writeln!(
-        out,
-        "\nThe clients of `rookery failover test` reconnected within {} ms (p99).",
+    format!(
+        "\n## When a node dies: {}, {} kills\n\n{table}\n\
+         The clients of `rookery failover test` reconnected within {} ms (p99).\n",
+        figures.role,
+        figures.kills,
         figures.of_load("reconnect/p99_ms")
-    );
+    )
 }
-
-/// 1234567 as 1,234,567.
-fn thousands(number: u64) -> String {
-    let digits = number.to_string();
-    let mut out = String::new();
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
-}
-
-const NOTES: &str = "\n\
-## How to read it\n\n\
-- Each PUBACK and SUBACK figure is the longest wait of a client on one live node after one kill. The client\n  \
-sends its next request 10 ms after each answer. \"As before\" gives the median and p99 in the four seconds before\n  \
-the kill; a p99 up to 50 ms above that counts as kept.\n\
-- A message for a persistent session waits for a quorum. There still is one when a follower dies; when the leader\n  \
-dies, the nodes must first elect another. A message for clean sessions on live nodes waits only for those nodes.\n\
-- A message for clean sessions of the dead node, a SUBACK and a retained message need an answer of every live node.\n  \
-They wait until the lease of the dead node has expired (1.7 s) and its death is committed. The election takes place\n  \
-within that time: voters say when they last heard a leader, and no lease is counted from later than that.\n\
-- Wills are those of clean and persistent sessions, 3.1.1 and 5.0. All times of the dead node's clients start with\n  \
-the kill.\n\
-- The owner is the node with the clients; each of the three nodes in turn.\n\n\
-## Your own cluster\n\n\
-<!-- sh\n\
-rookery dev     # until Ctrl-C\n\
--->\n\
-<!-- text\n\
-The cluster serves. Try it from another terminal:\n\
--->\n\
-```sh\n\
-rookery failover test --duration 10s\n\
-```\n\n\
-publishes and subscribes on all nodes of a running cluster, at QoS 1 and 2, with clean and persistent sessions and\n\
-retained messages. It uses a topic of its own and clears it at the end. The exit code is 8 if an acknowledged message\n\
-was lost, arrived twice at QoS 2, or arrived out of order; `-o json` prints all figures for programs.\n\
-In [a tutorial](../tutorials/failover-lab.md), nodes fail meanwhile.\n";
 
 #[cfg(test)]
 mod tests {
@@ -186,17 +120,14 @@ mod tests {
 
     #[test]
     fn missed_bounds_are_marked() {
-        let mut figures = Figures::new(Role::Follower);
-        figures.kills = 1;
+        let mut figures = Figures { role: Role::Follower, kills: 1, ..Figures::default() };
         for (figure, ms) in
             [(Figure::DurableBefore, 5), (Figure::Durable, 50), (Figure::Direct, 60), (Figure::Will, 2_000)]
         {
             figures.add(figure, Duration::from_millis(ms));
         }
         figures.load.insert("violations/lost".to_owned(), 1_234);
-        let (cpu, kernel) = ("c".to_owned(), "6".to_owned());
-        let machine = Machine { cpu, cores: 2, memory_gib: 8, kernel, load: 1.0, sync_ms: 0.5 };
-        let page = page(&[figures], &machine, "rookery 1");
+        let page = crate::report::unpadded(&tables(&[figures]));
         let line = |what: &str| page.lines().find(|line| line.contains(what)).unwrap_or_default();
         assert!(line("persistent session on a live node").ends_with("| yes |"), "{page}");
         assert!(

@@ -6,26 +6,13 @@ use std::time::{Duration, Instant};
 
 use super::Grown;
 use crate::cluster::{Cluster, CommandOutput, cli, rookery};
+use crate::report::{Table, mb, seconds};
 use crate::wait;
 
 /// Payload of the message that is queued for each session.
 const MESSAGE_BYTES: usize = 100;
 /// How long publishes are measured before the backup.
 const QUIET: Duration = Duration::from_secs(3);
-
-/// What a backup costs.
-#[derive(Clone, Debug)]
-pub struct BackedUp {
-    pub bytes: u64,
-    /// Duration of the backup command.
-    pub made: Duration,
-    pub checked: Duration,
-    /// From the start of the command until the new cluster serves.
-    pub restored: Duration,
-    /// From PUBLISH to PUBACK, before and during the backup.
-    pub quiet: Vec<Duration>,
-    pub during: Vec<Duration>,
-}
 
 fn timed(command: impl FnOnce() -> CommandOutput) -> Duration {
     let begun = Instant::now();
@@ -39,7 +26,7 @@ impl Grown {
     ///
     /// # Panics
     /// When a command fails or something is missing.
-    pub fn back_up(&self) -> BackedUp {
+    pub fn back_up(&self, table: &mut Table) {
         let mut publisher = self.publisher();
         for number in 0..self.count {
             let code = publisher.publish(&self.sessions.topic(number), [b'x'; MESSAGE_BYTES], 1);
@@ -50,28 +37,24 @@ impl Grown {
         let path = file.to_str().expect("a path");
         let stop = AtomicBool::new(false);
         let (begun, made, samples) = std::thread::scope(|scope| {
-            let probe = scope.spawn(|| {
-                let (mut client, topic) = (self.publisher(), self.sessions.topic(1));
-                let mut samples = Vec::new();
-                while !stop.load(Ordering::Relaxed) {
-                    let begun = Instant::now();
-                    assert_eq!(client.publish(&topic, "probe", 1).expect("acknowledged"), 0);
-                    samples.push((begun, begun.elapsed()));
-                }
-                samples
-            });
+            let probe = scope.spawn(|| self.probe(&stop));
             wait::pass(QUIET);
             let begun = Instant::now();
             let made = timed(|| rookery(&["backup", path, "--api", &self.cluster.api(1).to_string()]));
             stop.store(true, Ordering::Relaxed);
             (begun, made, probe.join().expect("the probe ends"))
         });
-        let (quiet, during): (Vec<_>, Vec<_>) = samples.into_iter().partition(|(at, _)| *at < begun);
-        let times = |samples: Vec<(Instant, Duration)>| samples.into_iter().map(|(_, took)| took).collect();
         let checked = timed(|| rookery(&["backup", "check", path]));
         let restored = timed(|| cli::cluster(new.api(1), &["init", "--restore", path]));
         assert_eq!(new.metric(1, "rookery_persistent_sessions"), self.count as f64);
         let bytes = fs::metadata(&file).expect("written").len();
-        BackedUp { bytes, made, checked, restored, quiet: times(quiet), during: times(during) }
+        table.add("backup, with a subscription and a message per session", mb(bytes));
+        table.add("making it", seconds(made));
+        table.add("checking it", seconds(checked));
+        table.add("restoring it, until the node serves", seconds(restored));
+        let times: Vec<Duration> = samples.iter().map(|(sent, acked)| *acked - *sent).collect();
+        let (quiet, during) = times.split_at(samples.partition_point(|(sent, _)| *sent < begun));
+        table.add_times("PUBLISH to PUBACK, no backup", quiet);
+        table.add_times("PUBLISH to PUBACK, during the backup", during);
     }
 }

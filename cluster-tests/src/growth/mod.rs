@@ -12,22 +12,8 @@ mod split;
 mod stall;
 mod trend;
 
-pub use backup::BackedUp;
 pub use churn::{Arenas, Churn, Sample, churn};
-pub use restart::{Grown, Latency, Restarted};
-pub use rig::Applied;
+pub use restart::Grown;
 pub use split::{Share, Split, share};
-pub use stall::{Stall, connected_bytes, stall};
+pub use stall::{connected_bytes, stall};
 pub use trend::slope;
-
-use std::time::Duration;
-
-/// The given quantile (0 to 1) of the times.
-///
-/// # Panics
-/// When there are none.
-pub fn quantile(times: &[Duration], share: f64) -> Duration {
-    let mut times = times.to_vec();
-    times.sort_unstable();
-    times[((times.len() - 1) as f64 * share) as usize]
-}

@@ -9,6 +9,7 @@ use crate::attack::Process;
 use crate::cluster::Cluster;
 use crate::load::Sessions;
 use crate::mqtt::{Client, Options};
+use crate::report::{Table, mb, seconds};
 use crate::{fresh, wait};
 
 /// Clients that make sessions at the same time.
@@ -28,28 +29,6 @@ pub struct Grown {
     pub(super) count: usize,
     /// How long it took to make the sessions.
     pub made: Duration,
-}
-
-/// The measurements of a restart.
-#[derive(Clone, Debug)]
-pub struct Restarted {
-    /// From the start of the process until `/readyz` answers 200.
-    pub ready: Duration,
-    /// From the start of the process until a session received a message published to it.
-    pub served: Duration,
-    pub snapshot_bytes: u64,
-    pub log_bytes: u64,
-    pub memory_kb: u64,
-}
-
-/// How long publishes waited for their PUBACK while other clients filled the log.
-#[derive(Clone, Debug, Default)]
-pub struct Latency {
-    /// While no snapshot was written.
-    pub quiet: Vec<Duration>,
-    /// While one was written.
-    pub during: Vec<Duration>,
-    pub snapshots: u64,
 }
 
 /// Bytes of the files in a directory.
@@ -87,14 +66,15 @@ impl Grown {
     ///
     /// # Panics
     /// When a session is missing afterwards, or does not receive a message published to it.
-    pub fn restart(&mut self) -> Restarted {
+    pub fn restart(&mut self, table: &mut Table) {
         self.cluster.kill9(1);
         let data = self.cluster.node(1).data_dir();
-        let (snapshot_bytes, log_bytes) = (size_of(&data.join("snapshot")), size_of(&data.join("raft")));
+        table.add("snapshots on disk", mb(size_of(&data.join("snapshot"))));
+        table.add("log on disk", mb(size_of(&data.join("raft"))));
 
         let begun = Instant::now();
         self.cluster.restart(1);
-        let ready = begun.elapsed();
+        table.add("from start to ready", seconds(begun.elapsed()));
         let one = self.count / 2;
         let mut client =
             Client::connect(self.cluster.mqtt(1), &self.sessions.options(one)).expect("connects");
@@ -103,27 +83,38 @@ impl Grown {
         let code = publisher.publish(&self.sessions.topic(one), "for one", 1);
         assert_eq!(code.expect("acknowledged"), 0);
         assert_eq!(client.recv(SOON).expect("delivered").text(), "for one");
-        let served = begun.elapsed();
+        table.add("from start until one session had its message", seconds(begun.elapsed()));
         client.disconnect().expect("disconnects");
         assert!(self.is_whole(), "sessions are missing");
-        let memory_kb = Process(self.cluster.pid(1)).memory_kb();
-        Restarted { ready, served, snapshot_bytes, log_bytes, memory_kb }
+        table.add("resident memory", mb(Process(self.cluster.pid(1)).memory_kb() * 1024));
     }
 
     pub(super) fn publisher(&self) -> Client {
         Client::connect(self.cluster.mqtt(1), &Options::v5(&fresh("publisher"))).expect("connects")
     }
 
+    /// Publishes to an offline session until `stop`, and returns when each message was sent and acknowledged.
+    pub(super) fn probe(&self, stop: &AtomicBool) -> Vec<(Instant, Instant)> {
+        let (mut client, topic) = (self.publisher(), self.sessions.topic(1));
+        let mut samples = Vec::new();
+        while !stop.load(Ordering::Relaxed) {
+            let sent = Instant::now();
+            assert_eq!(client.publish(&topic, "probe", 1).expect("acknowledged"), 0);
+            samples.push((sent, Instant::now()));
+        }
+        samples
+    }
+
     /// Fills the log until two snapshots have been written, and measures other publishes meanwhile.
     ///
     /// # Panics
     /// When a publish is not acknowledged, or no snapshot is written.
-    pub fn latency(&self) -> Latency {
+    pub fn latency(&self, table: &mut Table) {
         let stop = AtomicBool::new(false);
         let metric = |name| self.cluster.metric(1, name);
         let written = || metric("rookery_snapshots_written_total") as u64;
         let before = written();
-        let mut found = Latency::default();
+        let (mut quiet, mut during) = (Vec::new(), Vec::new());
         std::thread::scope(|scope| {
             // Both clients publish to offline sessions, so their messages go through the log.
             scope.spawn(|| {
@@ -133,16 +124,7 @@ impl Grown {
                     assert_eq!(client.publish(&topic, &payload, 1).expect("acknowledged"), 0);
                 }
             });
-            let probe = scope.spawn(|| {
-                let (mut client, topic) = (self.publisher(), self.sessions.topic(1));
-                let mut samples = Vec::new();
-                while !stop.load(Ordering::Relaxed) {
-                    let begun = Instant::now();
-                    assert_eq!(client.publish(&topic, "probe", 1).expect("acknowledged"), 0);
-                    samples.push((begun, Instant::now()));
-                }
-                samples
-            });
+            let probe = scope.spawn(|| self.probe(&stop));
             // Observations over time of whether a snapshot is being written.
             let mut seen: Vec<(Instant, bool)> = Vec::new();
             let two = wait::within(SNAPSHOTS_TIMEOUT, || {
@@ -155,15 +137,12 @@ impl Grown {
                 // Counts as quiet only if all observations around the publish say so.
                 let first = seen.partition_point(|(at, _)| *at <= begun).saturating_sub(1);
                 let last = seen.partition_point(|(at, _)| *at < ended).min(seen.len() - 1);
-                let writing = seen[first..=last].iter().map(|(_, writing)| *writing);
-                if writing.clone().all(|w| !w) {
-                    found.quiet.push(ended - begun);
-                } else {
-                    found.during.push(ended - begun);
-                }
+                let was_writing = seen[first..=last].iter().any(|(_, writing)| *writing);
+                if was_writing { &mut during } else { &mut quiet }.push(ended - begun);
             }
         });
-        found.snapshots = written() - before;
-        found
+        table.add("snapshots written under load", written() - before);
+        table.add_times("PUBLISH to PUBACK, no snapshot", &quiet);
+        table.add_times("PUBLISH to PUBACK, during a snapshot", &during);
     }
 }

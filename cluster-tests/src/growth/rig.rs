@@ -8,6 +8,8 @@ use mqtt::{QoS, SubOptions};
 use rustix::time::{ClockId, clock_gettime};
 use state::{Claim, Claimant, Command, NodeInfo, Outcome, Pack, State, Subscription, WillFate};
 
+use crate::report::Table;
+
 const NODE: u64 = 1;
 const TERM: u64 = 1;
 
@@ -120,12 +122,19 @@ impl Rig {
     pub(super) fn take_applied(&mut self) -> Applied {
         std::mem::take(&mut self.applied)
     }
+
+    /// Adds how long the packs since the last call took.
+    pub(super) fn report(&mut self, table: &mut Table, phase: &str) {
+        let Applied { wall, cpu } = self.take_applied();
+        table.add_times(&format!("apply of {MAX_PACK_COMMANDS} commands, {phase}, CPU"), &cpu);
+        table.add_times(&format!("apply of {MAX_PACK_COMMANDS} commands, {phase}, elapsed"), &wall);
+    }
 }
 
 /// How long packs took to apply.
-#[derive(Clone, Debug, Default)]
-pub struct Applied {
-    pub wall: Vec<Duration>,
+#[derive(Default)]
+pub(super) struct Applied {
+    wall: Vec<Duration>,
     /// CPU time of the applying thread.
     pub cpu: Vec<Duration>,
 }

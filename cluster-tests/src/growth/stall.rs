@@ -4,13 +4,14 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use cluster::raft::MAX_PACK_COMMANDS;
 use state::{Command, Outcome, State};
 
-use super::rig::{Applied, Rig, claims, filter, subscribe};
+use super::rig::{Rig, claims, filter, subscribe};
 use crate::attack::Process;
+use crate::report::{Table, mb, ms};
 
 /// Resident memory of a connected client in the state, and of its one subscription there, bytes each.
 pub fn connected_bytes(clients: usize, is_persistent: bool) -> [u64; 2] {
@@ -34,26 +35,6 @@ pub fn connected_bytes(clients: usize, is_persistent: bool) -> [u64; 2] {
     [claimed_kb - before_kb, own.memory_kb() - claimed_kb].map(|kb| kb * 1024 / clients as u64)
 }
 
-#[derive(Clone, Debug)]
-pub struct Stall {
-    pub sessions: usize,
-    /// Resident memory per session.
-    pub session_bytes: u64,
-    /// While the state was built.
-    pub growing: Applied,
-    /// Without a snapshot.
-    pub quiet: Applied,
-    /// While a snapshot was being written.
-    pub frozen: Applied,
-    /// Time to freeze the state for the snapshot.
-    pub freeze: Duration,
-    pub snapshot_bytes: u64,
-    pub write: Duration,
-    pub read: Duration,
-    /// Time to free the whole state.
-    pub free: Duration,
-}
-
 /// Packs applied without a snapshot, for comparison.
 const QUIET_ROUNDS: usize = 200;
 
@@ -61,21 +42,22 @@ const QUIET_ROUNDS: usize = 200;
 ///
 /// # Errors
 /// When the file fails.
-pub fn stall(sessions: usize) -> io::Result<Stall> {
+pub fn stall(sessions: usize, table: &mut Table) -> io::Result<()> {
     let own = Process(std::process::id());
     let before_kb = own.memory_kb();
     let mut rig = Rig::new(sessions);
     let session_bytes = (own.memory_kb() - before_kb) * 1024 / sessions as u64;
-    let growing = rig.take_applied();
+    table.add("resident memory of a session with one subscription", format!("{session_bytes} B"));
+    rig.report(table, "state growing");
     for _ in 0..QUIET_ROUNDS {
         rig.visit();
     }
-    let quiet = rig.take_applied();
+    rig.report(table, "no snapshot");
 
     let file = tempfile::NamedTempFile::new()?;
     let begun = Instant::now();
     let view = rig.state.freeze();
-    let freeze = begun.elapsed();
+    table.add("freezing the state for a snapshot", ms(begun.elapsed()));
     let done = AtomicBool::new(false);
     let write = std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
@@ -92,26 +74,16 @@ pub fn stall(sessions: usize) -> io::Result<Stall> {
         }
         writer.join().expect("the writer ends")
     })?;
-    let frozen = rig.take_applied();
-    let snapshot_bytes = file.as_file().metadata()?.len();
+    rig.report(table, "during a snapshot");
+    table.add("snapshot", mb(file.as_file().metadata()?.len()));
+    table.add("writing it while commands go on being applied", ms(write));
     let begun = Instant::now();
     let read =
         State::read(&mut BufReader::with_capacity(256 << 10, File::open(file.path())?), Arc::default())?;
-    let read_time = begun.elapsed();
+    table.add("reading it", ms(begun.elapsed()));
     assert_eq!(read.counts().persistent_sessions, sessions);
     let begun = Instant::now();
     drop(read);
-    let free = begun.elapsed();
-    Ok(Stall {
-        sessions,
-        session_bytes,
-        growing,
-        quiet,
-        frozen,
-        freeze,
-        snapshot_bytes,
-        write,
-        read: read_time,
-        free,
-    })
+    table.add("freeing the state", ms(begun.elapsed()));
+    Ok(())
 }

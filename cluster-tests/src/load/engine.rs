@@ -8,12 +8,10 @@ use mio::{Events, Interest, Poll, Token};
 
 use util::histogram::Histogram;
 
-use super::frames::{
-    Frame, Stamp, Template, connect_frame, connect_persistent_frame, split, subscribe_frame,
-};
-use super::idle::open;
+use super::frames::{Frame, Stamp, Template, connect_frame, connect_persistent_frame, split};
+use super::idle::{connect_all, subscribe_all};
 use super::link::Link;
-use super::{Job, Measured, Shape, Subscribed, WARM_UP, cpu_seconds};
+use super::{CpuTimer, Job, Measured, Shape, Subscribed, WARM_UP};
 
 /// Without a delivery for this long, a message was lost and the loop has stalled.
 const STALL: Duration = Duration::from_secs(5);
@@ -21,11 +19,8 @@ const STALL: Duration = Duration::from_secs(5);
 const READ_BUFFER: usize = 256 * 1024;
 
 /// How often a steady rate is checked, at least.
-const TICK: Duration = Duration::from_millis(1);
+pub(super) const TICK: Duration = Duration::from_millis(1);
 const IDLE: Duration = Duration::from_millis(100);
-
-/// Handshakes in flight at a time.
-const BATCH: usize = 64;
 
 const DISCONNECT: [u8; 2] = [0xE0, 0];
 const PUBACK: u8 = 0x40;
@@ -58,9 +53,18 @@ struct Publisher {
     sent_us: VecDeque<u64>,
 }
 
-struct Engine {
+/// A delivered message.
+pub(super) struct Arrival {
+    pub sent: Instant,
+    pub latency: Duration,
+}
+
+/// Connected publishers and subscribers.
+pub struct Engine {
     job: Job,
     poll: Poll,
+    /// Reused by every turn.
+    buffers: Option<(Events, Vec<u8>)>,
     conns: Vec<Conn>,
     publishers: Vec<Publisher>,
     /// Connections with data to write.
@@ -71,73 +75,48 @@ struct Engine {
     copies: VecDeque<u64>,
     start: Instant,
     now_us: u64,
-    /// At a steady rate, messages sent so far.
+    /// At a steady rate, messages that were due so far.
+    due: usize,
     sent: usize,
     delivered: u64,
     latency: Histogram,
+    /// Set for bystanders, which record every delivery, check the order of messages, and skip most of the messages that
+    /// were due during a delay.
+    pub(super) arrivals: Option<Vec<Arrival>>,
 }
 
-/// Connects, subscribes and measures.
+/// Connects, warms up and measures for `time`. `pids` are the broker's processes.
 ///
 /// # Errors
 /// When the broker refuses a client, closes a connection or loses a message.
-pub fn run(job: &Job) -> io::Result<Measured> {
-    let mut engine = Engine::new(job.clone())?;
-    engine.ready = (0..engine.publishers.len()).collect();
+pub fn run(job: &Job, time: Duration, pids: &[u32]) -> io::Result<Measured> {
+    let mut engine = Engine::connect(job.clone())?;
     engine.drive(WARM_UP)?;
     engine.latency.clear();
-    let cpu = || job.pids.iter().map(|pid| cpu_seconds(*pid)).sum::<io::Result<f64>>();
-    let (before, own_before) = (cpu()?, cpu_seconds(std::process::id())?);
-    let (delivered, start) = (engine.delivered, Instant::now());
-    engine.drive(job.measured)?;
-    let seconds = start.elapsed().as_secs_f64();
-    let (after, own_after) = (cpu()?, cpu_seconds(std::process::id())?);
+    let (cpu, delivered, start) = (CpuTimer::start(pids), engine.delivered, Instant::now());
+    engine.drive(time)?;
     Ok(Measured {
         delivered: engine.delivered - delivered,
-        seconds,
+        seconds: start.elapsed().as_secs_f64(),
         p50_us: engine.latency.quantile(0.5),
         p99_us: engine.latency.quantile(0.99),
-        broker_cpu_s: (!job.pids.is_empty()).then_some(after - before),
-        own_cpu_s: own_after - own_before,
+        broker_cpu_s: cpu.seconds(),
     })
 }
 
-/// Sends a request on each connection, in batches, and checks the answers.
-fn handshake(links: &mut [Link], request: impl Fn(usize) -> Vec<u8>, reply: usize) -> io::Result<()> {
-    for (batch, links) in links.chunks_mut(BATCH).enumerate() {
-        for (i, link) in links.iter_mut().enumerate() {
-            link.send(&mut request(batch * BATCH + i))?;
-        }
-        for link in links {
-            let mut answer = vec![0; reply];
-            link.read_exact(&mut answer)?;
-            match split(&answer) {
-                Some((Frame::Answer(code), _)) if code < 0x80 => {}
-                other => return Err(io::Error::other(format!("the broker answered {other:?}"))),
-            }
-        }
-    }
-    Ok(())
-}
-
 impl Engine {
-    fn new(job: Job) -> io::Result<Self> {
+    /// # Errors
+    /// When the broker refuses a client or a subscription.
+    pub fn connect(job: Job) -> io::Result<Self> {
         let (subscribers, publishers) = (job.shape.subscribers(), job.shape.publishers());
-        let all = (0..subscribers + publishers).map(|i| {
-            let node = if i < subscribers { &job.broker } else { &job.entry };
-            let stream = open(node.address(), i)?;
-            stream.set_nodelay(true)?;
-            Link::open(node, stream)
-        });
-        let mut links = all.collect::<io::Result<Vec<_>>>()?;
-        let run = std::process::id();
-        let connect = |i| {
-            let client_id = format!("load-{run}-{i}");
-            let stays = job.subscribed != Subscribed::Clean && i < subscribers;
-            if stays { connect_persistent_frame(&client_id) } else { connect_frame(&client_id) }
-        };
-        handshake(&mut links, connect, 4)?;
-        handshake(&mut links[..subscribers], |i| subscribe_frame(&job.shape.topic(i), job.qos), 5)?;
+        let frame =
+            if job.subscribed == Subscribed::Clean { connect_frame } else { connect_persistent_frame };
+        let mut links = connect_all(&job.subscribe_at, subscribers, frame)?;
+        subscribe_all(&mut links, job.qos, |i| job.shape.topic(i))?;
+        links.extend(connect_all(&job.publish_at, publishers, connect_frame)?);
+        if matches!(job.shape, Shape::Echo(..)) && job.subscribed != Subscribed::Away {
+            subscribe_all(&mut links, 0, |i| job.shape.topic(i))?;
+        }
         if job.subscribed == Subscribed::Away {
             for mut link in links.drain(..subscribers) {
                 link.send(&mut DISCONNECT.to_vec())?;
@@ -156,7 +135,12 @@ impl Engine {
         }
         let publishers = (0..publishers).map(|p| Publisher {
             conn: first_publisher + p,
-            template: Template::new(&job.shape.topic(p), job.qos),
+            template: match job.shape {
+                Shape::Echo(_, payload) => {
+                    Template::verbatim(&job.shape.topic(p), job.qos, payload.as_bytes())
+                }
+                shape => Template::new(&shape.topic(p), job.qos),
+            },
             sent: 0,
             acked: 0,
             delivered: 0,
@@ -164,51 +148,68 @@ impl Engine {
         });
         Ok(Engine {
             publishers: publishers.collect(),
+            ready: (0..job.shape.publishers()).collect(),
             job,
             poll,
+            buffers: None,
             conns,
             dirty: Vec::new(),
-            ready: Vec::new(),
             copies: VecDeque::new(),
             start: Instant::now(),
             now_us: 0,
+            due: 0,
             sent: 0,
             delivered: 0,
             latency: Histogram::new(),
+            arrivals: None,
         })
     }
 
-    fn drive(&mut self, time: Duration) -> io::Result<()> {
-        let mut events = Events::with_capacity(1024);
-        let mut buffer = vec![0; READ_BUFFER];
-        let end = Instant::now() + time;
-        let mut progress = (self.delivered, Instant::now());
-        loop {
-            let now = Instant::now();
-            self.now_us = (now - self.start).as_micros() as u64;
-            self.send();
-            self.flush()?;
-            if now >= end {
-                return Ok(());
-            }
+    /// Messages published so far.
+    pub fn sent(&self) -> usize {
+        self.sent
+    }
+
+    /// Publishes and receives for some time.
+    ///
+    /// # Errors
+    /// When the broker closes a connection or loses a message.
+    pub fn drive(&mut self, time: Duration) -> io::Result<()> {
+        let pause = if self.job.rate.is_some() { TICK } else { IDLE };
+        let mut now = Instant::now();
+        let (end, mut progress) = (now + time, (self.delivered, now));
+        while now < end {
+            self.turn((end - now).min(pause))?;
+            now = Instant::now();
             if progress.0 != self.delivered {
                 progress = (self.delivered, now);
             } else if now - progress.1 > STALL {
                 return Err(io::Error::other(format!("nothing delivered for {STALL:?}: a message was lost")));
             }
-            let pause = if self.job.rate.is_some() { TICK } else { IDLE };
-            super::poll(&mut self.poll, &mut events, (end - now).min(pause))?;
-            self.now_us = self.start.elapsed().as_micros() as u64;
-            for event in &events {
-                let conn = event.token().0;
-                if event.is_writable() && self.conns[conn].waits() {
-                    self.mark(conn);
-                }
-                if event.is_readable() {
-                    self.read(conn, &mut buffer)?;
-                }
+        }
+        Ok(())
+    }
+
+    /// Sends what is due, and handles the events of one poll.
+    pub(super) fn turn(&mut self, timeout: Duration) -> io::Result<()> {
+        let (mut events, mut buffer) =
+            self.buffers.take().unwrap_or_else(|| (Events::with_capacity(1024), vec![0; READ_BUFFER]));
+        self.now_us = self.start.elapsed().as_micros() as u64;
+        self.send();
+        self.flush()?;
+        super::poll(&mut self.poll, &mut events, timeout)?;
+        self.now_us = self.start.elapsed().as_micros() as u64;
+        for event in &events {
+            let conn = event.token().0;
+            if event.is_writable() && self.conns[conn].waits() {
+                self.mark(conn);
+            }
+            if event.is_readable() {
+                self.read(conn, &mut buffer)?;
             }
         }
+        self.buffers = Some((events, buffer));
+        Ok(())
     }
 
     /// Sends what is due: at a steady rate in turns, otherwise for all publishers that have room in their window.
@@ -216,10 +217,11 @@ impl Engine {
         let ready = std::mem::take(&mut self.ready);
         if let Some(rate) = self.job.rate {
             let due = (self.now_us as f64 * rate as f64 / 1e6) as usize;
-            for message in self.sent..due {
-                self.publish(message % self.publishers.len());
+            let burst = if self.arrivals.is_some() { (rate / 100).max(1) } else { usize::MAX };
+            for _ in 0..(due - self.due).min(burst) {
+                self.publish(self.sent % self.publishers.len());
             }
-            self.sent = due;
+            self.due = due;
             return;
         }
         let window = self.job.shape.window();
@@ -239,11 +241,12 @@ impl Engine {
         let conn = publisher.conn;
         publisher.template.write(&mut self.conns[conn].out, packet_id, stamp);
         publisher.sent += 1;
+        self.sent += 1;
         if self.job.subscribed == Subscribed::Away {
             publisher.sent_us.push_back(self.now_us);
         }
-        if let Shape::FanOut(_) = self.job.shape {
-            self.copies.push_back(self.job.shape.copies());
+        if let Shape::FanOut(subscribers) = self.job.shape {
+            self.copies.push_back(subscribers as u64);
         }
         self.mark(conn);
     }
@@ -292,7 +295,18 @@ impl Engine {
 
     fn take(&mut self, i: usize, frame: Frame) -> io::Result<()> {
         match frame {
+            Frame::Publish { .. } if matches!(self.job.shape, Shape::Echo(..)) => {
+                self.deliver(Stamp { sent_us: self.now_us, publisher: i as u32, number: 0 });
+            }
             Frame::Publish { packet_id, stamp } => {
+                if let Some(arrivals) = &mut self.arrivals {
+                    let expected = self.publishers[i].delivered as u32;
+                    if (stamp.publisher as usize, stamp.number) != (i, expected) {
+                        return Err(io::Error::other(format!("{stamp:?} came instead of {expected} of {i}")));
+                    }
+                    let sent = self.start + Duration::from_micros(stamp.sent_us);
+                    arrivals.push(Arrival { sent, latency: sent.elapsed() });
+                }
                 if packet_id > 0 {
                     let answer = if self.job.qos == 2 { PUBREC } else { PUBACK };
                     self.answer(i, answer, packet_id.to_be_bytes());

@@ -25,7 +25,10 @@ pub fn subscribe_frame(filter: &str, qos: u8) -> Vec<u8> {
 /// A PUBLISH frame; packet id and payload are filled in for each message.
 pub struct Template {
     frame: Vec<u8>,
+    /// Where the payload begins.
+    payload: usize,
     qos: u8,
+    is_stamped: bool,
 }
 
 /// The first bytes of each payload.
@@ -39,26 +42,31 @@ pub struct Stamp {
 
 impl Template {
     pub fn new(topic: &str, qos: u8) -> Self {
+        Template { is_stamped: true, ..Template::verbatim(topic, qos, &[b'.'; PAYLOAD]) }
+    }
+
+    /// A template whose payload is sent as it is, without a stamp.
+    pub fn verbatim(topic: &str, qos: u8, payload: &[u8]) -> Self {
         let id = if qos > 0 { 2 } else { 0 };
         let mut frame = vec![0x30 | qos << 1];
-        remaining_length(&mut frame, 2 + topic.len() + id + PAYLOAD);
+        remaining_length(&mut frame, 2 + topic.len() + id + payload.len());
         frame.extend_from_slice(&(topic.len() as u16).to_be_bytes());
         frame.extend_from_slice(topic.as_bytes());
-        frame.resize(frame.len() + id + PAYLOAD, b'.');
-        Template { frame, qos }
+        frame.resize(frame.len() + id, 0);
+        Template { payload: frame.len(), frame: [&frame, payload].concat(), qos, is_stamped: false }
     }
 
     pub fn write(&self, out: &mut Vec<u8>, packet_id: u16, stamp: Stamp) {
-        let start = out.len();
+        let payload = out.len() + self.payload;
         out.extend_from_slice(&self.frame);
-        let payload = out.len() - PAYLOAD;
         if self.qos > 0 {
             out[payload - 2..payload].copy_from_slice(&packet_id.to_be_bytes());
         }
-        out[payload..payload + 8].copy_from_slice(&stamp.sent_us.to_be_bytes());
-        out[payload + 8..payload + 12].copy_from_slice(&stamp.publisher.to_be_bytes());
-        out[payload + 12..payload + 16].copy_from_slice(&stamp.number.to_be_bytes());
-        debug_assert!(out.len() - start == self.frame.len());
+        if self.is_stamped {
+            out[payload..payload + 8].copy_from_slice(&stamp.sent_us.to_be_bytes());
+            out[payload + 8..payload + 12].copy_from_slice(&stamp.publisher.to_be_bytes());
+            out[payload + 12..payload + 16].copy_from_slice(&stamp.number.to_be_bytes());
+        }
     }
 }
 

@@ -1,25 +1,14 @@
-//! Idle connections, to measure what one costs.
+//! Blocking set-up of many connections, and idle connections to measure what one costs.
 
 use std::io::{self, Read as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::time::Duration;
 
-use socket2::{Domain, Socket, Type};
-
+use super::Run;
 use super::frames::{connect_frame, subscribe_frame};
-use super::link::{Link, Target};
+use super::link::Link;
+use crate::mqtt::Transport;
 
 /// Requests in flight at a time.
 const BATCH: usize = 64;
-
-const CONNACK: [u8; 4] = [0x20, 2, 0, 0];
-/// Grants QoS 1 to the packet id of `subscribe_frame`.
-const SUBACK: [u8; 5] = [0x90, 3, 0, 1, 1];
-
-/// Connections per source address. Beyond a few thousand, the kernel searches long for a free port.
-const PER_SOURCE: usize = 4_000;
-
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connected clients that send nothing; dropping this closes them.
 pub struct Idle {
@@ -31,21 +20,8 @@ impl Idle {
     ///
     /// # Errors
     /// When one is refused or gets no answer.
-    pub fn connect(broker: impl Into<Target>, count: usize) -> io::Result<Self> {
-        let broker = broker.into();
-        // Clients of two runs may be connected at a time.
-        let run = std::process::id();
-        let mut connections: Vec<Link> = Vec::with_capacity(count);
-        while connections.len() < count {
-            let start = connections.len();
-            for i in start..(start + BATCH).min(count) {
-                let mut link = Link::open(&broker, open(broker.address(), i)?)?;
-                link.send(&mut connect_frame(&format!("idle-{run}-{i}")))?;
-                connections.push(link);
-            }
-            connections[start..].iter_mut().try_for_each(|link| expect(link, &CONNACK))?;
-        }
-        Ok(Idle { connections })
+    pub fn connect(broker: impl Into<Transport>, count: usize) -> io::Result<Self> {
+        Ok(Idle { connections: connect_all(&[broker.into()], count, connect_frame)? })
     }
 
     /// Subscribes each client to a topic of its own, and waits for the SUBACKs.
@@ -53,26 +29,37 @@ impl Idle {
     /// # Errors
     /// When one is refused or gets no answer.
     pub fn subscribe(&mut self) -> io::Result<()> {
-        for (batch, connections) in self.connections.chunks_mut(BATCH).enumerate() {
-            for (i, link) in connections.iter_mut().enumerate() {
-                link.send(&mut subscribe_frame(&format!("idle/{}", batch * BATCH + i), 1))?;
-            }
-            connections.iter_mut().try_for_each(|link| expect(link, &SUBACK))?;
-        }
-        Ok(())
+        subscribe_all(&mut self.connections, 1, |i| format!("idle/{i}"))
     }
 }
 
-/// Connects from a loopback address that depends on `i`.
-pub(super) fn open(broker: SocketAddr, i: usize) -> io::Result<TcpStream> {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    // Ports of an earlier run stay in use for a minute, and would make the search as long.
-    let run = (std::process::id() % 250) as u8;
-    let source = Ipv4Addr::new(127, 1 + run, 1, 1 + (i / PER_SOURCE) as u8);
-    socket.bind(&SocketAddr::from((source, 0)).into())?;
-    socket.connect_timeout(&broker.into(), ANSWER_TIMEOUT)?;
-    socket.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-    Ok(socket.into())
+/// Connects client i to target i, modulo their count. `frame` builds the CONNECT for a client id.
+pub(super) fn connect_all(
+    targets: &[Transport],
+    count: usize,
+    frame: fn(&str) -> Vec<u8>,
+) -> io::Result<Vec<Link>> {
+    let (run, mut links) = (Run::new(), Vec::with_capacity(count));
+    for start in (0..count).step_by(BATCH) {
+        for i in start..(start + BATCH).min(count) {
+            let target = targets[i % targets.len()];
+            let mut link = Link::open(target, run.connect(i, target.address())?)?;
+            link.send(&mut frame(&run.client_id(i)))?;
+            links.push(link);
+        }
+        links[start..].iter_mut().try_for_each(|link| expect(link, &[0x20, 2, 0, 0]))?;
+    }
+    Ok(links)
+}
+
+pub(super) fn subscribe_all(links: &mut [Link], qos: u8, filter: impl Fn(usize) -> String) -> io::Result<()> {
+    for (batch, links) in links.chunks_mut(BATCH).enumerate() {
+        for (i, link) in links.iter_mut().enumerate() {
+            link.send(&mut subscribe_frame(&filter(batch * BATCH + i), qos))?;
+        }
+        links.iter_mut().try_for_each(|link| expect(link, &[0x90, 3, 0, 1, qos]))?;
+    }
+    Ok(())
 }
 
 fn expect(link: &mut Link, wanted: &[u8]) -> io::Result<()> {

@@ -2,16 +2,11 @@
 //! measurement shows the broker's: all that is sent at a time is one write, and without layers nothing is copied.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use mio::net::TcpStream;
 use rustls::client::Resumption;
-use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, ClientConnection, RootCertStore};
+use rustls::{ClientConfig, ClientConnection};
 use socket2::SockRef;
 
 use super::frames::packet_length;
@@ -22,55 +17,12 @@ const MASK: [u8; 4] = [0x37, 0xfa, 0x21, 0x3d];
 /// FIN and the opcode of binary frames.
 const BINARY: u8 = 0x82;
 
-/// A broker's address, and whom its certificate must be signed by.
-#[derive(Clone, Debug)]
-pub struct Target {
-    transport: Transport,
-    trust: Option<Arc<ClientConfig>>,
-}
-
-impl From<SocketAddr> for Target {
-    fn from(address: SocketAddr) -> Self {
-        Target { transport: address.into(), trust: None }
-    }
-}
-
-impl Target {
-    /// Reads `HOST:PORT`, with the scheme `mqtt`, `mqtts`, `ws` or `wss` before it unless it is the first. `ca`: a PEM
-    /// file with the authority that encrypted brokers are trusted for.
-    ///
-    /// # Errors
-    /// The address cannot be resolved, or the file cannot be used.
-    pub fn new(address: &str, ca: Option<&Path>) -> io::Result<Self> {
-        let (scheme, host) = address.split_once("://").unwrap_or(("mqtt", address));
-        let over = match scheme {
-            "mqtt" => Transport::Tcp,
-            "mqtts" => Transport::Tls,
-            "ws" => Transport::Ws,
-            "wss" => Transport::Wss,
-            other => return Err(io::Error::other(format!("{other}:// is not mqtt, mqtts, ws or wss"))),
-        };
-        let address = host.to_socket_addrs()?.next();
-        let address = address.ok_or_else(|| io::Error::other(format!("{host} has no address")))?;
-        Ok(Target { transport: over(address), trust: ca.map(trust).transpose()?.map(Arc::new) })
-    }
-
-    pub(super) fn address(&self) -> SocketAddr {
-        self.transport.address()
-    }
-}
-
-fn trust(ca: &Path) -> io::Result<ClientConfig> {
-    let mut roots = RootCertStore::empty();
-    let authority = CertificateDer::from_pem_file(ca).map_err(io::Error::other)?;
-    roots.add(authority).map_err(io::Error::other)?;
-    let builder = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into());
-    let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
-    // Each connection stands for a client of its own.
+/// Trusts the tests' authority. Each connection stands for a client of its own, so none resumes a session.
+static TLS: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
+    let mut config = crate::tls::authority().client(None, rustls::ALL_VERSIONS);
     config.resumption = Resumption::disabled();
-    Ok(config)
-}
+    Arc::new(config)
+});
 
 /// A connection that carries MQTT.
 pub struct Link {
@@ -98,12 +50,11 @@ impl Read for Socket {
 
 impl Link {
     /// Opens the layers on a connected socket that blocks.
-    pub(super) fn open(target: &Target, mut tcp: std::net::TcpStream) -> io::Result<Self> {
+    pub(super) fn open(target: Transport, mut tcp: std::net::TcpStream) -> io::Result<Self> {
         let mut tls = None;
-        if let Transport::Tls(address) | Transport::Wss(address) = target.transport {
-            let trust = target.trust.clone();
-            let trust = trust.ok_or_else(|| io::Error::other("TLS needs the broker's authority"))?;
-            let mut client = ClientConnection::new(trust, address.ip().into()).map_err(io::Error::other)?;
+        if let Transport::Tls(address) | Transport::Wss(address) = target {
+            let mut client =
+                ClientConnection::new(TLS.clone(), address.ip().into()).map_err(io::Error::other)?;
             client.set_buffer_limit(None);
             while client.is_handshaking() {
                 client.complete_io(&mut tcp)?;
@@ -112,7 +63,7 @@ impl Link {
         }
         let socket = Socket { tcp: TcpStream::from_std(tcp), was_short: false };
         let mut link = Link { socket, tls, frames: None, framed: Vec::new(), is_drained: false };
-        if let Transport::Ws(_) | Transport::Wss(_) = target.transport {
+        if let Transport::Ws(_) | Transport::Wss(_) = target {
             link.send(&mut RawSocket::request("Sec-WebSocket-Protocol: mqtt\r\n").into_bytes())?;
             let mut answer = Vec::new();
             while !answer.ends_with(b"\r\n\r\n") {

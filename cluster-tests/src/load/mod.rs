@@ -1,34 +1,49 @@
-//! A load generator that is cheap enough not to distort the measurement: one thread, one epoll, prebuilt frames, no
-//! packet library. It sends MQTT 3.1.1 with 64-byte payloads, either at a steady rate or in closed loops: a fixed number
-//! of messages is in flight, and the next is sent when one has arrived (and, above QoS 0, was acknowledged).
+//! Load generators that are cheap enough not to distort a measurement: one thread, one epoll, prebuilt MQTT 3.1.1 frames.
+//!
+//! - [`Engine`] publishes, either at a steady rate or in closed loops: a fixed number of messages is in flight, and the
+//!   next is sent when one has arrived (and, above QoS 0, was acknowledged). [`Steady`] runs it in the background, and
+//!   [`Idle`] only sets up its connections.
+//! - [`Fleet`] connects and reconnects clients.
+//! - [`Sessions`] creates persistent sessions whose clients are offline.
 
 mod engine;
+mod fleet;
 pub(crate) mod frames;
 mod idle;
 mod link;
 mod priority;
 mod sessions;
 mod steady;
-mod subscribers;
 
+use std::collections::HashMap;
+use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use mio::net::TcpStream;
 use mio::{Events, Poll};
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
 
-pub use engine::run;
+use crate::mqtt::Transport;
+
+pub use engine::{Engine, run};
+pub use fleet::{Counters, Fleet, FleetConfig, Reconnect};
 pub use idle::Idle;
-pub use link::{Link, Target};
+pub use link::Link;
 pub(crate) use priority::{low_priority, own_thread};
 pub use sessions::Sessions;
-pub use steady::{Steady, Window};
-pub use subscribers::{Connected, Subscribers};
+pub use steady::Steady;
 
-/// Bytes of payload in every message.
+/// Connections per source address. With many more, the kernel searches long for a free port.
+const PER_SOURCE: usize = 500;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Bytes of payload in a message, unless its shape has its own.
 pub const PAYLOAD: usize = 64;
 
 /// Load before each measurement: connections settle, caches fill, allocators grow.
@@ -43,18 +58,22 @@ pub enum Shape {
     FanOut(usize),
     /// `n` publishers, each with its own subscriber, 1 message in flight.
     Pairs(usize),
+    /// `n` publishers of this payload, each to its own topic, 10 messages in flight. Unless they are
+    /// [`Subscribed::Away`], they receive their own messages at QoS 0. Latency is not measured.
+    Echo(usize, &'static str),
 }
 
 impl Shape {
     fn publishers(self) -> usize {
         match self {
-            Shape::FanIn(n) | Shape::Pairs(n) => n,
+            Shape::FanIn(n) | Shape::Pairs(n) | Shape::Echo(n, _) => n,
             Shape::FanOut(_) => 1,
         }
     }
 
     fn subscribers(self) -> usize {
         match self {
+            Shape::Echo(..) => 0,
             Shape::FanIn(_) => 1,
             Shape::FanOut(n) | Shape::Pairs(n) => n,
         }
@@ -63,17 +82,9 @@ impl Shape {
     /// Messages that each publisher keeps in flight.
     fn window(self) -> u64 {
         match self {
-            Shape::FanIn(_) => 10,
+            Shape::FanIn(_) | Shape::Echo(..) => 10,
             Shape::FanOut(_) => 4,
             Shape::Pairs(_) => 1,
-        }
-    }
-
-    /// Deliveries that one publish causes.
-    fn copies(self) -> u64 {
-        match self {
-            Shape::FanOut(n) => n as u64,
-            _ => 1,
         }
     }
 
@@ -81,7 +92,7 @@ impl Shape {
         match self {
             Shape::FanIn(_) => "load/in".into(),
             Shape::FanOut(_) => "load/out".into(),
-            Shape::Pairs(_) => format!("load/pair/{publisher}"),
+            Shape::Pairs(_) | Shape::Echo(..) => format!("load/pair/{publisher}"),
         }
     }
 }
@@ -98,17 +109,28 @@ pub enum Subscribed {
 #[derive(Clone, Debug)]
 pub struct Job {
     pub shape: Shape,
-    /// Where subscribers connect.
-    pub broker: Target,
-    /// Where publishers connect: the same broker, or another node of its cluster.
-    pub entry: Target,
+    /// Subscriber i connects to target i, modulo their count. So do publishers.
+    pub subscribe_at: Vec<Transport>,
+    pub publish_at: Vec<Transport>,
     pub qos: u8,
     pub subscribed: Subscribed,
     /// Messages a second of all publishers together. Without it, they publish in closed loops.
     pub rate: Option<usize>,
-    pub measured: Duration,
-    /// The broker's processes, to read their CPU time.
-    pub pids: Vec<u32>,
+}
+
+impl Job {
+    /// Clean sessions on one broker, in closed loops.
+    pub fn new(shape: Shape, qos: u8, broker: impl Into<Transport>) -> Self {
+        let at = vec![broker.into()];
+        Job {
+            shape,
+            subscribe_at: at.clone(),
+            publish_at: at,
+            qos,
+            subscribed: Subscribed::Clean,
+            rate: None,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -117,10 +139,7 @@ pub struct Measured {
     pub seconds: f64,
     pub p50_us: u64,
     pub p99_us: u64,
-    /// CPU time of the broker's processes, user and system, in steps of 10 ms.
-    pub broker_cpu_s: Option<f64>,
-    /// CPU time of this generator.
-    pub own_cpu_s: f64,
+    pub broker_cpu_s: f64,
 }
 
 impl Measured {
@@ -128,26 +147,85 @@ impl Measured {
         self.delivered as f64 / self.seconds
     }
 
-    /// Seconds of the broker's CPU per million deliveries.
-    pub fn cpu_s_per_million(&self) -> Option<f64> {
-        Some(self.broker_cpu_s? * 1e6 / self.delivered.max(1) as f64)
+    /// Microseconds of the broker's CPU per delivery, which is also seconds per million.
+    pub fn cpu_us(&self) -> f64 {
+        self.broker_cpu_s * 1e6 / self.delivered.max(1) as f64
     }
 }
 
-/// CPU seconds that all threads of a process have used, from `/proc/<pid>/stat`.
-///
-/// # Errors
-/// When there is no such process.
-pub fn cpu_seconds(pid: u32) -> std::io::Result<f64> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The name in parentheses may contain anything; utime and stime are the 12th and 13th after it.
-    let ticks = stat.rsplit_once(") ").map(|(_, rest)| {
-        let numbers = rest.split(' ').skip(11).take(2);
-        numbers.filter_map(|n| n.parse::<u64>().ok()).sum::<u64>()
-    });
-    let ticks = ticks.ok_or_else(|| std::io::Error::other("unexpected /proc/<pid>/stat"))?;
-    // USER_HZ is 100 on every Linux that Rust runs on.
-    Ok(ticks as f64 / 100.0)
+/// Measures the CPU time of processes. `/proc/PID/stat` counts in steps of 10 ms, too coarse for an idle broker, so this
+/// sums the scheduler's figures per thread. It misses threads that end during the measurement.
+pub struct CpuTimer {
+    pids: Vec<u32>,
+    began: Instant,
+    before_ns: HashMap<String, u64>,
+}
+
+impl CpuTimer {
+    pub fn start(pids: &[u32]) -> Self {
+        CpuTimer { pids: pids.to_vec(), began: Instant::now(), before_ns: Self::threads_ns(pids).collect() }
+    }
+
+    fn threads_ns(pids: &[u32]) -> impl Iterator<Item = (String, u64)> {
+        let threads =
+            pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task"))).flatten().flatten();
+        threads.filter_map(|thread| {
+            let ns =
+                fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse().ok()?;
+            Some((thread.file_name().into_string().ok()?, ns))
+        })
+    }
+
+    pub fn seconds(&self) -> f64 {
+        let used =
+            |(thread, ns): (String, u64)| ns.saturating_sub(*self.before_ns.get(&thread).unwrap_or(&0));
+        Self::threads_ns(&self.pids).map(used).sum::<u64>() as f64 / 1e9
+    }
+
+    /// The CPU seconds beyond those of an idle load of this many cores.
+    pub fn seconds_above(&self, idle_cores: f64) -> f64 {
+        self.seconds() - idle_cores * self.began.elapsed().as_secs_f64()
+    }
+
+    /// The average number of busy cores.
+    pub fn cores(&self) -> f64 {
+        self.seconds() / self.began.elapsed().as_secs_f64()
+    }
+}
+
+/// A thread that repeats a step until it fails or this is dropped.
+struct Background {
+    stop: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Background {
+    /// `init` runs on the new thread and returns the step.
+    fn spawn<F: FnMut() -> io::Result<()>>(init: impl FnOnce() -> F + Send + 'static) -> Self {
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = stop.clone();
+        let thread = std::thread::spawn(move || {
+            let mut step = init();
+            while !stopped.load(Ordering::Relaxed) {
+                if let Err(error) = step() {
+                    return eprintln!("a load thread failed: {error}");
+                }
+            }
+        });
+        Background { stop, thread: Some(thread) }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.thread.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+        // A panic of the thread has been printed already.
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
 }
 
 /// Writes as much of `out` as the socket accepts and keeps the rest.
@@ -163,20 +241,51 @@ fn flush(stream: &mut TcpStream, out: &mut Vec<u8>) -> io::Result<()> {
 }
 
 /// Waits for events. An interruption by a signal is not an error.
-pub(crate) fn poll(poll: &mut Poll, events: &mut Events, timeout: Duration) -> io::Result<()> {
+fn poll(poll: &mut Poll, events: &mut Events, timeout: Duration) -> io::Result<()> {
     match poll.poll(events, Some(timeout)) {
         Err(error) if error.kind() == ErrorKind::Interrupted => Ok(()),
         done => done,
     }
 }
 
-/// Begins to connect from a loopback address.
-pub(crate) fn dial(from: Ipv4Addr, to: SocketAddr) -> io::Result<TcpStream> {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    socket.bind(&SocketAddr::from((from, 0)).into())?;
-    socket.set_nonblocking(true)?;
-    match socket.connect(&to.into()) {
-        Err(error) if error.raw_os_error() != Some(Errno::INPROGRESS.raw_os_error()) => Err(error),
-        _ => Ok(TcpStream::from_std(socket.into())),
+/// Gives a group of clients its own client ids and loopback source addresses. The ports of an earlier group stay in
+/// TIME_WAIT for a minute, and would slow down the kernel's search for a free one.
+struct Run(u32);
+
+impl Run {
+    fn new() -> Self {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        Run(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
+
+    fn client_id(&self, client: usize) -> String {
+        format!("{}-{}-{client}", std::process::id(), self.0)
+    }
+
+    fn socket(&self, client: usize) -> io::Result<Socket> {
+        let network = Ipv4Addr::new(127, 1 + ((std::process::id() + self.0) % 250) as u8, 1, 1);
+        let source = Ipv4Addr::from_bits(network.to_bits() + (client / PER_SOURCE) as u32);
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.bind(&SocketAddr::from((source, 0)).into())?;
+        socket.set_tcp_nodelay(true)?;
+        Ok(socket)
+    }
+
+    /// Connects a blocking socket.
+    fn connect(&self, client: usize, to: SocketAddr) -> io::Result<std::net::TcpStream> {
+        let socket = self.socket(client)?;
+        socket.connect_timeout(&to.into(), ANSWER_TIMEOUT)?;
+        socket.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+        Ok(socket.into())
+    }
+
+    /// Begins to connect a non-blocking socket.
+    fn dial(&self, client: usize, to: SocketAddr) -> io::Result<TcpStream> {
+        let socket = self.socket(client)?;
+        socket.set_nonblocking(true)?;
+        match socket.connect(&to.into()) {
+            Err(error) if error.raw_os_error() != Some(Errno::INPROGRESS.raw_os_error()) => Err(error),
+            _ => Ok(TcpStream::from_std(socket.into())),
+        }
     }
 }

@@ -1,18 +1,17 @@
 //! A node dies, and all its clients reconnect to the remaining nodes at once. Measures how long that takes and what it
 //! costs the clients there, and checks that nothing else fails.
 
-mod fleet;
 mod watch;
 
-use std::fmt::Write as _;
 use std::fs;
 use std::time::{Duration, Instant};
 
-pub use fleet::Fleet;
 use watch::Watch;
 
+use crate::bench::at_least;
 use crate::cluster::Cluster;
-use crate::load::{Steady, Window, low_priority};
+use crate::load::{Fleet, Steady, low_priority};
+use crate::report::{Table, ms, quantile};
 use crate::wait;
 
 /// Time for the fleet to connect initially.
@@ -26,24 +25,30 @@ pub const P99_FACTOR: f64 = 3.0;
 const QUIET: Duration = Duration::from_secs(5);
 const STORM_AT_LEAST: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Plan {
     /// Clients of the node that is killed.
+    #[arg(long, default_value_t = 15_000)]
     pub clients: usize,
-    /// Clients on the other nodes that publish all the time, and their messages per second.
+    /// Clients on the other nodes that publish all the time.
+    #[arg(long, default_value_t = 1_000, value_parser = at_least(2))]
     pub steady: usize,
+    /// Their messages per second.
+    #[arg(long = "messages", default_value_t = 2_000)]
     pub messages_per_s: u32,
     /// `limits.accept_rate` of the nodes.
+    #[arg(long = "rate", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub accept_rate: u32,
-    /// Kill the leader.
+    /// Kill the leader instead of a follower.
+    #[arg(long)]
     pub leader: bool,
 }
 
 #[derive(Debug)]
 pub struct Outcome {
     plan: Plan,
-    quiet: Window,
-    storm: Window,
+    quiet: Vec<Duration>,
+    storm: Vec<Duration>,
     /// When each client of the fleet was connected again.
     back: Vec<Duration>,
     refused: usize,
@@ -75,9 +80,9 @@ pub fn run(cluster: &mut Cluster, plan: Plan) -> Outcome {
     let fleet = Fleet::start(plan.clients, &[cluster.mqtt(victim)]);
     wait::eventually("the fleet to be connected", CONNECTS, || {
         steady.check();
-        (fleet.connected() == fleet.size()).then_some(())
+        (fleet.counters().ready == plan.clients).then_some(())
     });
-    let refused = fleet.refused();
+    let refused = fleet.counters().refused;
     let apis: Vec<_> = others.iter().map(|i| cluster.api(*i)).collect();
     let logs: Vec<_> = others.iter().map(|i| cluster.node(*i).log_file()).collect();
     // Watch during the quiet phase too, so that both phases have the same extra load.
@@ -87,18 +92,21 @@ pub fn run(cluster: &mut Cluster, plan: Plan) -> Outcome {
     // at low priority.
     threads_of(cluster.pid(victim)).into_iter().for_each(low_priority);
     fleet.aim(&left);
-    let killed = Instant::now();
-    let granted = fleet.granted();
+    let (killed, before) = (Instant::now(), fleet.counters());
+    let connects = before.ready + before.lost;
     let (storm, ()) = steady.during(|| {
         cluster.kill9(victim);
         // Clients that are not back in time are reported by `failures`.
-        let _ = wait::within(3 * plan.bound(), || (fleet.granted() >= granted + plan.clients).then_some(()));
+        wait::within(3 * plan.bound(), || {
+            let counters = fleet.counters();
+            (counters.ready + counters.lost >= connects + plan.clients).then_some(())
+        });
         wait::pass(STORM_AT_LEAST.saturating_sub(killed.elapsed()));
     });
-    let back = fleet.granted_since(killed);
-    let lost_again = fleet.lost().saturating_sub(plan.clients);
+    let back = fleet.ready_since(killed);
+    let lost_again = fleet.counters().lost.saturating_sub(plan.clients);
     let watched = watch.stop();
-    Outcome { plan, quiet, storm, back, refused: fleet.refused() - refused, lost_again, watched }
+    Outcome { plan, quiet, storm, back, refused: fleet.counters().refused - refused, lost_again, watched }
 }
 
 fn threads_of(pid: u32) -> Vec<i32> {
@@ -116,7 +124,7 @@ impl Outcome {
                 failures.push(what);
             }
         };
-        let (last, bound) = (self.back.last().copied().unwrap_or_default(), self.plan.bound());
+        let (last, bound) = (quantile(&self.back, 1.0), self.plan.bound());
         must(self.back.len() >= clients, format!("{} of {clients} reconnected", self.back.len()));
         must(
             last <= bound,
@@ -133,25 +141,20 @@ impl Outcome {
 
     /// By which factor the storm raised the 99th percentile of the other clients' latency.
     pub fn p99_factor(&self) -> f64 {
-        self.storm.quantile(0.99).as_secs_f64() / self.quiet.quantile(0.99).as_secs_f64().max(1e-6)
+        quantile(&self.storm, 0.99).as_secs_f64() / quantile(&self.quiet, 0.99).as_secs_f64().max(1e-6)
     }
 
     /// Formats the figures as a Markdown table.
-    pub fn table(&self) -> String {
+    pub fn table(&self) -> Table {
         let Plan { clients, steady, messages_per_s, accept_rate, leader } = self.plan;
-        let ms = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1_000.0);
-        let back = |share: f64| {
-            let at = ((self.back.len() as f64 * share) as usize).min(self.back.len().saturating_sub(1));
-            self.back.get(at).map_or("never".to_owned(), |time| ms(*time))
-        };
-        let three = |window: &Window| [0.5, 0.99, 1.0].map(|share| ms(window.quantile(share))).join(" / ");
+        let three = |times: &[Duration]| [0.5, 0.99, 1.0].map(|share| ms(quantile(times, share))).join(" / ");
         let watch::Seen { downs, lapses, leaders, level, loop_lag, consensus_lag, refused, redirected } =
             &self.watched;
         let rows = [
             ("clients of the killed node", format!("{clients}")),
             ("the killed node was", if leader { "the leader" } else { "a follower" }.to_owned()),
             ("connections accepted per second on each other node, at most", format!("{accept_rate}")),
-            ("reconnected: half / 99 % / all", format!("{} / {} / {}", back(0.5), back(0.99), back(1.0))),
+            ("reconnected: half / 99 % / all", three(&self.back)),
             ("time limit for all, from the accept rate", ms(self.plan.bound())),
             ("CONNECTs refused or cut off", format!("{}", self.refused)),
             ("of these 0x97 or 3 / 0x9C, for overload", format!("{refused} / {redirected}")),
@@ -167,10 +170,8 @@ impl Outcome {
             ("and during the storm", three(&self.storm)),
             ("p99 during the storm / p99 before", format!("{:.2}", self.p99_factor())),
         ];
-        let mut table = String::from("| | |\n|---|---:|\n");
-        for (what, value) in rows {
-            let _ = writeln!(table, "| {what} | {value} |");
-        }
+        let mut table = Table::default();
+        rows.into_iter().for_each(|(what, value)| table.add(what, value));
         table
     }
 }

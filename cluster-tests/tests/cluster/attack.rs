@@ -1,7 +1,7 @@
 //! Attacks by one or a thousand clients on one node. Meanwhile, all other clients are served as before and lose no
 //! connection and no message. Afterwards, the node has released its memory.
 //!
-//! `scripts/attack` runs the same at full length. Each test prints the seed to repeat it.
+//! `scripts/test attack` runs the same at full length. Each test prints the seed to repeat it.
 
 use std::time::Duration;
 

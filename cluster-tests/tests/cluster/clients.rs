@@ -1,5 +1,5 @@
 //! Third-party clients, unmodified, in both versions over every transport that they support: see
-//! `cluster_tests::clients`. `scripts/clients` prints the results as a table.
+//! `cluster_tests::clients`. `scripts/test clients` prints the results as a table.
 
 use cluster_tests::clients::{Cell, Client};
 use cluster_tests::cluster::Cluster;

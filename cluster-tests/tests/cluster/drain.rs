@@ -9,9 +9,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, CommandOutput, PATIENT, Setup, cli};
+use cluster_tests::load::Fleet;
 use cluster_tests::login::{UNAVAILABLE_3, USE_ANOTHER_SERVER, connack};
 use cluster_tests::mqtt::{Client, Error, Options, Packet, Prop, Version, Will, prop};
-use cluster_tests::reconnect::Fleet;
 use cluster_tests::traffic::{Acked, Collector, Traffic};
 use cluster_tests::wait::{eventually, pass};
 use cluster_tests::{fresh, http};
@@ -112,7 +112,7 @@ fn five_thousand_clients_move_at_a_thousand_a_second() {
     let others: Vec<usize> = (1..=3).filter(|i| *i != drained).collect();
     let left: Vec<SocketAddr> = others.iter().map(|i| cluster.mqtt(*i)).collect();
     let fleet = Fleet::start(CLIENTS, &[cluster.mqtt(drained)]);
-    eventually("the fleet to be connected", CONNECTS, || (fleet.connected() == CLIENTS).then_some(()));
+    eventually("the fleet to be connected", CONNECTS, || (fleet.counters().ready == CLIENTS).then_some(()));
     fleet.aim(&left);
     let prefix = fresh("load");
     let mut collector = Collector::subscribe(cluster.mqtt(drained), &prefix);
@@ -132,8 +132,8 @@ fn five_thousand_clients_move_at_a_thousand_a_second() {
     assert_eq!((&told["name"], &told["clients"]), (&Value::from(name.as_str()), &Value::from(0)), "{told}");
     assert_eq!(told["draining"]["rate_per_s"], 1000, "{told}");
 
-    eventually("the fleet to reconnect", CONNECTS, || (fleet.connected() == CLIENTS).then_some(()));
-    assert_eq!(fleet.lost(), CLIENTS, "each lost its connection once");
+    eventually("the fleet to reconnect", CONNECTS, || (fleet.counters().ready == CLIENTS).then_some(()));
+    assert_eq!(fleet.counters().lost, CLIENTS, "each lost its connection once");
     collector.collect(Duration::from_millis(200));
     traffic.wait_more(500);
     // All nodes report the same. Publishers and subscribers have moved too.
@@ -320,7 +320,9 @@ fn a_stopping_node_drains_at_its_rate_within_its_time_limit() {
         let stopped = cluster.leader();
         let left: Vec<SocketAddr> = (1..=3).filter(|i| *i != stopped).map(|i| cluster.mqtt(i)).collect();
         let fleet = Fleet::start(CLIENTS, &[cluster.mqtt(stopped)]);
-        eventually("the fleet to be connected", CONNECTS, || (fleet.connected() == CLIENTS).then_some(()));
+        eventually("the fleet to be connected", CONNECTS, || {
+            (fleet.counters().ready == CLIENTS).then_some(())
+        });
         fleet.aim(&left);
         let mut new = connect_retrying(
             cluster.mqtt(stopped),
@@ -335,8 +337,8 @@ fn a_stopping_node_drains_at_its_rate_within_its_time_limit() {
         assert!(status.success(), "{status}");
         println!("{CLIENTS} clients and the node stopped in {took:.2?}");
         assert!((Duration::from_millis(least)..Duration::from_millis(most)).contains(&took), "{took:?}");
-        eventually("the fleet to reconnect", CONNECTS, || (fleet.connected() == CLIENTS).then_some(()));
-        assert_eq!(fleet.lost(), CLIENTS, "each lost its connection once");
+        eventually("the fleet to reconnect", CONNECTS, || (fleet.counters().ready == CLIENTS).then_some(()));
+        assert_eq!(fleet.counters().lost, CLIENTS, "each lost its connection once");
     }
 }
 

@@ -2,7 +2,8 @@
 //! is a debug build on a busy machine.
 
 use cluster_tests::cluster::Cluster;
-use cluster_tests::failover::{Figure, Machine, Role, measure, page};
+use cluster_tests::failover::{Figure, Role, measure, tables};
+use cluster_tests::report::{environment, unpadded};
 
 #[test]
 #[ignore = "release: measures"]
@@ -10,15 +11,15 @@ fn the_report_measures_everything_and_finds_nothing_lost() {
     let mut cluster = Cluster::start(3);
     let all = Role::ALL.map(|role| measure(&mut cluster, role, 1));
     for figures in &all {
-        assert_eq!(figures.wrong(), 0, "{}", figures.to_json());
+        assert_eq!(figures.wrong(), 0, "{figures:?}");
         assert_eq!(figures.kills, 1);
         for figure in Figure::ALL {
             assert!(figures.count(figure) >= 1, "{figure:?} when the {} dies", figures.role);
         }
-        assert!(figures.of_load("delivered") > figures.of_load("acknowledged"), "{}", figures.to_json());
+        assert!(figures.of_load("delivered") > figures.of_load("acknowledged"), "{figures:?}");
         assert!(figures.quantile(Figure::Will, 0.0) > 0.0);
     }
     assert_eq!((all[0].leaders, all[1].leaders), (1, 0));
-    let page = page(&all, &Machine::here(cluster.path()).expect("writable"), "rookery");
+    let page = environment().expect("writable") + &unpadded(&tables(&all));
     assert!(page.contains("| **acknowledged and lost** | 0 | 0 | 0 |"), "{page}");
 }

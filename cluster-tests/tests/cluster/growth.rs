@@ -1,6 +1,6 @@
 //! Growing state and logs: snapshots, restarts, and sessions that come and go.
 //!
-//! `scripts/growth` does the same with a million sessions and prints the figures.
+//! `scripts/bench growth` does the same with a million sessions and prints the figures.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use cluster_tests::fresh;
 use cluster_tests::growth::{Arenas, Grown, churn};
 use cluster_tests::load::Sessions;
 use cluster_tests::mqtt::{Client, Options};
+use cluster_tests::report::Table;
 use cluster_tests::traffic::{Collector, Traffic};
 use cluster_tests::wait::within;
 
@@ -113,9 +114,9 @@ fn crowd_of(brokers: &[std::net::SocketAddr], crowd: &Sessions) -> Sessions {
 #[test]
 #[ignore = "release: takes much memory or disk"]
 fn a_restart_restores_every_session() {
-    let mut grown = Grown::make(10_000);
-    let restarted = grown.restart();
-    println!("{restarted:?}");
+    let mut table = Table::default();
+    Grown::make(10_000).restart(&mut table);
+    println!("{table}");
 }
 
 #[test]

@@ -105,20 +105,11 @@ fn the_load_generator_measures_every_shape() {
     for shape in [Shape::FanIn(10), Shape::FanOut(20), Shape::Pairs(10)] {
         for qos in [0, 1, 2] {
             let measured = Duration::from_millis(200);
-            let pids = vec![broker.server.pid()];
-            let mut job = Job {
-                shape,
-                broker: mqtt.into(),
-                entry: mqtt.into(),
-                qos,
-                subscribed: Subscribed::Clean,
-                rate: None,
-                measured,
-                pids,
-            };
+            let run = |job: &Job| run(job, measured, &[broker.server.pid()]);
+            let mut job = Job::new(shape, qos, mqtt);
             let m = run(&job).expect("measures");
             assert!(m.delivered > 100 && m.p50_us <= m.p99_us && m.p99_us > 0, "{shape:?} {qos}: {m:?}");
-            assert!(m.seconds >= 0.2 && m.broker_cpu_s.is_some_and(|s| s < 0.5), "{m:?}");
+            assert!(m.seconds >= 0.2 && m.broker_cpu_s > 0.0 && m.broker_cpu_s < 0.5, "{m:?}");
             job.rate = Some(50);
             let messages =
                 run(&job).expect("measures").delivered / if shape == Shape::FanOut(20) { 20 } else { 1 };

@@ -9,6 +9,7 @@ use cluster_tests::cluster::cli::run_json;
 use cluster_tests::cluster::{Cluster, CommandOutput, PATIENT};
 use cluster_tests::load::Sessions;
 use cluster_tests::mqtt::{Client, Error, Options};
+use cluster_tests::report::quantile;
 use cluster_tests::wait::eventually;
 use cluster_tests::{fresh, http};
 use serde_json::{Value, json};
@@ -313,12 +314,10 @@ fn listings_are_complete_while_other_sessions_change() {
             let rare = format!("like={}", crowd.client_id(count - 1));
             for (what, filter, expected) in [("all", "limit=100", count), ("a rare one", &rare, 1)] {
                 let mut found = BTreeSet::new();
-                let mut times = timed(cluster.api(node), &format!("/api/v1/clients?{filter}"), &mut found);
+                let times = timed(cluster.api(node), &format!("/api/v1/clients?{filter}"), &mut found);
                 found.retain(|id| id.starts_with(&crowd.prefix));
                 assert_eq!(found.len(), expected, "{what} from n{node}");
-                times.sort_unstable();
-                let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
-                let p99 = times[times.len() * 99 / 100];
+                let [median, p99, longest] = [0.5, 0.99, 1.0].map(|share| quantile(&times, share));
                 println!(
                     "n{node}, {what} of {count}: {} pages, median {median:?}, p99 {p99:?}, longest {longest:?}",
                     times.len()

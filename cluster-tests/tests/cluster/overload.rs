@@ -1,5 +1,5 @@
-//! Overloaded nodes: new clients get a reason code, and connected clients notice nothing. `scripts/storm` and
-//! `scripts/overload-report` do the same at full size.
+//! Overloaded nodes: new clients get a reason code, and connected clients notice nothing. `scripts/bench storm` and
+//! `scripts/bench siege` do the same at full size.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

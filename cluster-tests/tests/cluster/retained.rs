@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::fresh;
 use cluster_tests::mqtt::{AckKind, Client, Options, Prop, Props, Publish, Version, prop, publish};
+use cluster_tests::report::quantile;
 use cluster_tests::wait;
 
 const COUNT: usize = 100_000;
@@ -126,11 +127,6 @@ fn ping_pong(cluster: &Cluster, topic: &str, going: &AtomicBool) -> Vec<Duration
     times
 }
 
-fn p99(mut times: Vec<Duration>) -> Duration {
-    times.sort_unstable();
-    times[times.len() * 99 / 100]
-}
-
 #[test]
 #[ignore = "release: measures"]
 fn every_subscriber_gets_all_of_them_without_delaying_others() {
@@ -175,7 +171,7 @@ fn every_subscriber_gets_all_of_them_without_delaying_others() {
         }
         pair.join().expect("the thread ends")
     });
-    let (quiet, busy) = (p99(quiet), p99(busy));
+    let (quiet, busy) = (quantile(&quiet, 0.99), quantile(&busy, 0.99));
     println!("p99 latency of other messages: {quiet:.1?} before, {busy:.1?} meanwhile");
     assert!(busy <= 10 * quiet + CROWDED, "p99 latency {quiet:?} before, {busy:?} meanwhile");
 }

@@ -106,7 +106,9 @@ fn page_is_current() -> Result<(), Failed> {
     }
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     if found != expected {
-        return Err("docs/reference/conformance.md is out of date; run scripts/conformance --write".into());
+        return Err(
+            "docs/reference/conformance.md is out of date; run scripts/test conformance --write".into()
+        );
     }
     Ok(())
 }

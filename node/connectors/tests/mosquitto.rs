@@ -2,8 +2,6 @@
 
 #![allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs")]
 
-use std::io::ErrorKind;
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,71 +9,20 @@ use client::{Login, Session};
 use mqtt::{Connect, ForwardProperties, QoS, Version};
 use rookery_connectors::{Action, Context, Item, Reach, Source, Target, connector, source};
 use sql::{Row, Value};
-use tempfile::TempDir;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::time::sleep;
 
 const SOON: Duration = Duration::from_secs(20);
-const POLL: Duration = Duration::from_millis(20);
 
-/// The broker, which ends with its value.
-struct Mosquitto {
-    folder: TempDir,
-    port: u16,
-    child: Child,
-}
+struct Mosquitto(test_servers::Server);
 
 impl Mosquitto {
     /// `None`: there is no such program here.
-    async fn start() -> Option<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let port = listener.local_addr().expect("bound").port();
-        drop(listener);
-        let folder = tempfile::tempdir().expect("a folder");
-        let settings = format!("listener {port} 127.0.0.1\nallow_anonymous true\nmax_queued_messages 0\n");
-        std::fs::write(folder.path().join("m.conf"), settings).expect("written");
-        let child = Self::run(&folder)?;
-        let mosquitto = Self { folder, port, child };
-        mosquitto.ready().await;
-        Some(mosquitto)
-    }
-
-    fn run(folder: &TempDir) -> Option<Child> {
-        for program in ["mosquitto", "/usr/sbin/mosquitto"] {
-            let mut command = Command::new(program);
-            command.arg("-c").arg(folder.path().join("m.conf")).stderr(Stdio::null()).stdout(Stdio::null());
-            match command.spawn() {
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                child => return Some(child.expect("it starts")),
-            }
-        }
-        assert_ne!(std::env::var("ROOKERY_TEST_SERVERS").as_deref(), Ok("1"), "mosquitto is not installed");
-        println!("skipped: mosquitto is not installed");
-        None
-    }
-
-    async fn ready(&self) {
-        let waiting = async {
-            while TcpStream::connect(("127.0.0.1", self.port)).await.is_err() {
-                sleep(POLL).await;
-            }
-        };
-        tokio::time::timeout(SOON, waiting).await.expect("mosquitto listens");
-    }
-
-    fn kill(&mut self) {
-        self.child.kill().expect("it runs");
-        self.child.wait().expect("it ends");
-    }
-
-    async fn restart(&mut self) {
-        self.child = Self::run(&self.folder).expect("it was there before");
-        self.ready().await;
+    fn start() -> Option<Self> {
+        Some(Self(test_servers::Mosquitto::start_with("max_queued_messages 0")?.server))
     }
 
     fn target(&self, options: &[(&str, &str)]) -> Target {
         let options = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Target { url: format!("mqtt://127.0.0.1:{}", self.port), options: options.collect() }
+        Target { url: format!("mqtt://{}", self.0.address), options: options.collect() }
     }
 
     fn lane(&self, options: &[(&str, &str)]) -> Box<dyn Action> {
@@ -90,7 +37,7 @@ impl Mosquitto {
 
     async fn subscriber(&self) -> Session {
         let login = Login::new(&Connect { client_id: "sub", ..Connect::new(Version::V5) }).expect("fits");
-        let url = format!("127.0.0.1:{}", self.port).parse().expect("a URL");
+        let url = self.0.address.to_string().parse().expect("a URL");
         let target = client::Target { url, tls: None };
         let mut session = Session::connect(target, login, SOON).await.expect("connected");
         session.subscribe(&["#".to_owned()], QoS::ExactlyOnce).await.expect("subscribed");
@@ -105,14 +52,6 @@ fn context(cluster: &str) -> Arc<Context> {
         reach: Reach { allowed: vec!["127.0.0.1".parse().expect("a network")] },
         ..Context::default()
     })
-}
-
-impl Drop for Mosquitto {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 fn items(numbers: std::ops::Range<usize>) -> Vec<Item> {
@@ -139,7 +78,7 @@ async fn numbers(subscriber: &mut Session, last: usize) -> Vec<usize> {
 
 #[tokio::test]
 async fn rows_arrive_in_order_with_each_version_and_qos() {
-    let Some(mosquitto) = Mosquitto::start().await else { return };
+    let Some(mosquitto) = Mosquitto::start() else { return };
     for options in [
         &[][..],
         &[("qos", "0")],
@@ -159,13 +98,13 @@ async fn rows_arrive_in_order_with_each_version_and_qos() {
 
 #[tokio::test]
 async fn nothing_is_lost_when_the_broker_is_killed() {
-    let Some(mut mosquitto) = Mosquitto::start().await else { return };
+    let Some(mut mosquitto) = Mosquitto::start() else { return };
     let mut lane = mosquitto.lane(&[]);
     assert_eq!(lane.send(&items(0..10)).await, Ok(Vec::new()));
-    mosquitto.kill();
+    mosquitto.0.kill();
     let stopped = lane.send(&items(10..20)).await.expect_err("nobody listens");
     assert_eq!(stopped.taken, 0, "{stopped:?}");
-    mosquitto.restart().await;
+    mosquitto.0.restart();
     let mut subscriber = mosquitto.subscriber().await;
     assert_eq!(lane.send(&items(10..20)).await, Ok(Vec::new()));
     assert_eq!(numbers(&mut subscriber, 19).await, (10..20).collect::<Vec<_>>());
@@ -173,7 +112,7 @@ async fn nothing_is_lost_when_the_broker_is_killed() {
 
 #[tokio::test]
 async fn another_broker_passes_on_where_a_message_has_been() {
-    let Some(mosquitto) = Mosquitto::start().await else { return };
+    let Some(mosquitto) = Mosquitto::start() else { return };
     let mut subscriber = mosquitto.subscriber().await;
     let mut lane = mosquitto.lane(&[]);
     assert_eq!(lane.send(&items(0..1)).await, Ok(Vec::new()));
@@ -205,7 +144,7 @@ async fn read(source: &mut dyn Source, count: usize) -> Vec<usize> {
 
 #[tokio::test]
 async fn a_topic_goes_on_where_it_was_with_the_next_node() {
-    let Some(mosquitto) = Mosquitto::start().await else { return };
+    let Some(mosquitto) = Mosquitto::start() else { return };
     for version in ["5", "3.1.1"] {
         let open = || mosquitto.source(&format!("in-{version}"), &[("version", version)]);
         let mut first = open();

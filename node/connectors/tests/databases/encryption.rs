@@ -41,7 +41,7 @@ async fn connections_are_encrypted_as_asked() {
         let mut runs = (Has::Nothing, String::new());
         for (has, url_end, names_ca, expected) in CASES {
             if runs.0 != has {
-                runs = (has, certify(&mut server, has).await);
+                runs = (has, certify(&mut server, has));
             }
             let sql = per(
                 &server,
@@ -77,12 +77,12 @@ async fn connections_are_encrypted_as_asked() {
 }
 
 /// Starts the server again with a certificate, and returns it.
-async fn certify(server: &mut Server, has: Has) -> String {
+fn certify(server: &mut Server, has: Has) -> String {
     let name = if has == Has::Certificate { "localhost" } else { "db.example" };
     let own = rcgen::generate_simple_self_signed([name.to_owned()]).expect("a certificate");
-    let certificate = server.write("certificate", &own.cert.pem()).display().to_string();
-    let key = server.write("key", &own.signing_key.serialize_pem()).display().to_string();
-    server.kill();
+    let certificate = server.process.sandbox.write("certificate", &own.cert.pem()).display().to_string();
+    let key = server.process.sandbox.write("key", &own.signing_key.serialize_pem()).display().to_string();
+    server.process.kill();
     let options = match server.product {
         Product::PostgreSql => vec![
             "--ssl=on".to_owned(),
@@ -91,6 +91,7 @@ async fn certify(server: &mut Server, has: Has) -> String {
         ],
         Product::MariaDb => vec![format!("--ssl-cert={certificate}"), format!("--ssl-key={key}")],
     };
-    server.run_with(&options).await;
+    server.process.command.args(options);
+    server.process.restart();
     own.cert.pem()
 }

@@ -3,10 +3,9 @@
 use std::time::{Duration, Instant};
 
 use rookery_connectors::{Action, Item, Reach, Unavailable};
-use rustix::process::Signal;
 use sql::Value;
+use test_servers::PASSWORD;
 
-use super::server::PASSWORD;
 use super::{Flow, PRODUCTS, Server, item, per};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -39,18 +38,18 @@ async fn a_database_that_dies_or_hangs_gets_all_later() {
         let mut action = Flow::new(&server, "hot", &["t"]).with("timeout_ms", "1000").open();
         deliver(&mut *action, &rows(0, 10)).await;
 
-        server.kill();
+        server.process.kill();
         let place = format!("localhost:{}", server.port);
         refused(action.send(&rows(10, 10)).await, &[&place]);
         refused(action.send(&rows(10, 10)).await, &[&place]);
-        server.run().await;
+        server.process.restart();
         deliver(&mut *action, &rows(10, 10)).await;
 
-        server.signal(Signal::STOP);
+        server.process.hang();
         // First on the open connection, then on a new one.
         refused(action.send(&rows(20, 10)).await, &[&place, "no answer in 1000 ms"]);
         refused(action.send(&rows(20, 10)).await, &[&place, "no answer"]);
-        server.signal(Signal::CONT);
+        server.process.resume();
         deliver(&mut *action, &rows(20, 10)).await;
         assert_eq!(server.query("SELECT count(*), sum(t) FROM hot").await, ["30|435"], "{product:?}");
     }

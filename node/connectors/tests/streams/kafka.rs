@@ -8,25 +8,26 @@ use krafka::admin::CreateTopicsOptions;
 use krafka::consumer::{AutoOffsetReset, ConsumerRecord};
 use rookery_connectors::Reach;
 use sql::Value;
+use test_servers::{KafkaStandIn, Server};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-use super::server::Server;
 use super::{Flow, NASTY, item, items};
 
 pub fn start() -> Option<Server> {
-    let arguments =
-        ["start", "--host", "127.0.0.1", "--only", "kafka", "--kafka-port", "PORT", "--data-dir", "DIR"];
-    Server::start("noida-db", &arguments)
+    Some(KafkaStandIn::start()?.server)
 }
 
 pub fn url(server: &Server) -> String {
-    format!("kafka://127.0.0.1:{}", server.port)
+    format!("kafka://127.0.0.1:{}", server.address.port())
 }
 
 /// All records of a topic, once there are as many.
 async fn records(server: &Server, topic: &str, count: usize) -> Vec<ConsumerRecord> {
-    let kafka = krafka::Kafka::builder(format!("127.0.0.1:{}", server.port)).connect().await.expect("Kafka");
+    let kafka = krafka::Kafka::builder(format!("127.0.0.1:{}", server.address.port()))
+        .connect()
+        .await
+        .expect("Kafka");
     let consumer = kafka.consumer_without_group().auto_offset_reset(AutoOffsetReset::Earliest);
     let consumer = consumer.build().await.expect("a consumer");
     consumer.subscribe([topic]).await.expect("a topic");
@@ -96,13 +97,13 @@ async fn a_server_that_hangs_gets_each_row_once() {
     let Some(server) = start() else { return };
     let mut flow = Flow::new(&url(&server), &[("timeout_ms", "700")], &[]);
     assert_eq!(flow.lane.send(&items(0..10)).await, Ok(vec![]));
-    server.signal("STOP");
+    server.hang();
     for _ in 0..2 {
         let unavailable = flow.lane.send(&items(10..500)).await.expect_err("it hangs");
         assert_eq!(unavailable.taken, 0);
         assert!(unavailable.why.contains("no answer in 700 ms"), "{unavailable:?}");
     }
-    server.signal("CONT");
+    server.resume();
     let mut from = 10;
     while let Err(unavailable) = flow.lane.send(&items(from..500)).await {
         from += unavailable.taken;
@@ -118,7 +119,7 @@ async fn a_server_that_dies_is_sent_the_rest_later() {
     server.kill();
     let unavailable = flow.lane.send(&items(10..20)).await.expect_err("it is dead");
     assert!(unavailable.why.contains("refused"), "{unavailable:?}");
-    server.start_again();
+    server.restart();
     let mut from = 10;
     while let Err(unavailable) = flow.lane.send(&items(from..20)).await {
         from += unavailable.taken;
@@ -140,7 +141,10 @@ async fn a_topic_that_is_missing_is_waited_for() {
     let mut flow = Flow::new(&url(&server), &[("create", "false"), ("timeout_ms", "1000")], &[]);
     let unavailable = flow.lane.send(&items(0..3)).await.expect_err("no topic");
     assert!(unavailable.why.ends_with("there is no topic hot: create it"), "{unavailable:?}");
-    let kafka = krafka::Kafka::builder(format!("127.0.0.1:{}", server.port)).connect().await.expect("Kafka");
+    let kafka = krafka::Kafka::builder(format!("127.0.0.1:{}", server.address.port()))
+        .connect()
+        .await
+        .expect("Kafka");
     let topic = krafka::admin::NewTopic::new("hot", 2, 1).expect("a topic");
     kafka.admin().create_topics([topic], CreateTopicsOptions::default()).await.expect("created");
     assert_eq!(flow.lane.send(&items(0..3)).await, Ok(vec![]));
@@ -153,7 +157,7 @@ async fn a_closed_lane_connects_no_more() {
     assert_eq!(flow.lane.send(&items(0..10)).await, Ok(vec![]));
     server.kill();
     flow.lane.send(&items(10..20)).await.expect_err("it is dead");
-    let listener = TcpListener::bind(("127.0.0.1", server.port)).await.expect("the port");
+    let listener = TcpListener::bind(("127.0.0.1", server.address.port())).await.expect("the port");
     // It tries again at least once a second.
     listener.accept().await.expect("a connection");
     drop(flow);

@@ -5,7 +5,6 @@
 mod brokers;
 mod kafka;
 mod redis;
-mod server;
 mod sources;
 
 use std::fs;

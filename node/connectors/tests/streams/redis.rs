@@ -1,45 +1,28 @@
 use std::process::Command;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
 use rookery_connectors::{Item, Reach, Rejected};
 use serde_json::{Value as Json, json};
 use sql::Value;
+use test_servers::{Redis, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::server::Server;
 use super::{Flow, NASTY, item, items};
 
-const LOADED_WITHIN: Duration = Duration::from_secs(30);
-
 pub fn start(more: &[&str]) -> Option<Server> {
-    let usual =
-        ["--port", "PORT", "--bind", "127.0.0.1", "--save", "", "--appendonly", "yes", "--dir", "DIR"];
-    Server::start("redis-server", &[&usual, more].concat())
+    Some(Redis::start_with(more)?.server)
 }
 
 /// What another client says.
 pub fn ask(server: &Server, arguments: &[&str]) -> Json {
-    let port = server.port.to_string();
+    let port = server.address.port().to_string();
     let answer =
         Command::new("redis-cli").args(["-p", &port, "--json"]).args(arguments).output().expect("redis-cli");
     serde_json::from_slice(&answer.stdout).unwrap_or_else(|_| panic!("{answer:?}"))
 }
 
-/// A server listens before it has loaded its data.
-fn wait_until_loaded(server: &Server) {
-    let (port, began) = (server.port.to_string(), Instant::now());
-    while Command::new("redis-cli").args(["-p", &port, "PING"]).output().expect("redis-cli").stdout
-        != b"PONG\n"
-    {
-        assert!(began.elapsed() < LOADED_WITHIN, "redis-server does not load its data");
-        sleep(Duration::from_millis(10));
-    }
-}
-
 pub fn url(server: &Server) -> String {
-    format!("redis://127.0.0.1:{}", server.port)
+    format!("redis://127.0.0.1:{}", server.address.port())
 }
 
 #[tokio::test]
@@ -77,8 +60,7 @@ async fn a_server_that_dies_is_sent_the_rest_later() {
         unavailable.why.contains("refused") && unavailable.why.contains("redis 127.0.0.1:"),
         "{unavailable:?}"
     );
-    server.start_again();
-    wait_until_loaded(&server);
+    server.restart();
     assert_eq!(flow.lane.send(&items(10..20)).await, Ok(vec![]));
     assert_eq!(ask(&server, &["XLEN", "hot"]), 20);
 }
@@ -88,19 +70,19 @@ async fn a_server_that_hangs_is_given_up() {
     let Some(server) = start(&[]) else { return };
     let mut flow = Flow::new(&url(&server), &[("timeout_ms", "300")], &[]);
     assert_eq!(flow.lane.send(&items(0..1)).await, Ok(vec![]));
-    server.signal("STOP");
+    server.hang();
     for _ in 0..2 {
         let unavailable = flow.lane.send(&items(1..2)).await.expect_err("it hangs");
         assert!(unavailable.why.ends_with("no answer in 300 ms"), "{unavailable:?}");
     }
-    server.signal("CONT");
+    server.resume();
     assert_eq!(flow.lane.send(&items(1..2)).await, Ok(vec![]));
 }
 
 #[tokio::test]
 async fn what_an_operator_can_repair_rejects_nothing() {
     let Some(server) = start(&["--requirepass", "good"]) else { return };
-    let place = format!("127.0.0.1:{}", server.port);
+    let place = format!("127.0.0.1:{}", server.address.port());
     for (url, password, named) in [
         (format!("redis://{place}"), "", "NOAUTH"),
         (format!("redis://:${{secret.r}}@{place}"), "bad", "WRONGPASS"),
@@ -155,7 +137,7 @@ async fn a_lost_connection_leaves_what_was_answered() {
 #[tokio::test]
 async fn a_cluster_passes_rows_on() {
     let Some(server) = start(&[]) else { return };
-    let moved = format!("-MOVED 7 127.0.0.1:{}\r\n", server.port);
+    let moved = format!("-MOVED 7 127.0.0.1:{}\r\n", server.address.port());
     let port = scripted(format!("+1-0\r\n{moved}+1-1\r\n{moved}")).await;
     let mut flow = Flow::new(&format!("redis://127.0.0.1:{port}"), &[], &[]);
     assert_eq!(flow.lane.send(&items(0..4)).await, Ok(vec![]));
@@ -188,7 +170,7 @@ async fn encrypted_connections_check_the_server() {
         &cert_file,
     ];
     let Some(server) = start(&tls) else { return };
-    let url = format!("rediss://127.0.0.1:{}", server.port);
+    let url = format!("rediss://127.0.0.1:{}", server.address.port());
     assert_eq!(Flow::new(&url, &[("ca", "ca")], &[("ca", &cert)]).lane.send(&items(0..3)).await, Ok(vec![]));
     let other = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).expect("a certificate");
     let mut flow = Flow::new(&url, &[("ca", "ca")], &[("ca", &other.cert.pem())]);

@@ -1,0 +1,91 @@
+//! Third-party servers for tests and benchmarks, each with its data in a temporary directory. `scripts/test-tools servers`
+//! installs them. They are the real ones, except for Kafka, which no package registry has.
+//!
+//! This is a crate of its own so that the tests of the connectors need not build a node.
+
+mod hook;
+mod kafka;
+mod mariadb;
+mod mosquitto;
+mod ports;
+mod postgres;
+mod redis;
+mod server;
+pub mod wait;
+
+use std::env;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+pub use hook::{Answer, Hook, Request};
+pub use kafka::KafkaStandIn;
+pub use mariadb::MariaDb;
+pub use mosquitto::Mosquitto;
+pub use ports::{PortBlock, Ports};
+pub use postgres::Postgres;
+pub use redis::Redis;
+pub use server::{Sandbox, Server, listens, pause, signal};
+
+/// The password of the user `rookery` in the databases. Its characters mean something in URLs, SQL or shells.
+pub const PASSWORD: &str = "p@ss:w/o?r%41d '\"";
+
+/// Set where all servers are installed, so that no test is skipped there.
+const REQUIRED: &str = "ROOKERY_TEST_SERVERS";
+
+/// The root of the repository.
+pub fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// The directory that `scripts/test-tools` installs to.
+pub fn tools_dir() -> PathBuf {
+    env::var_os("ROOKERY_TEST_TOOLS").map_or_else(|| repository().join("target/test-tools"), PathBuf::from)
+}
+
+/// Whether this process can make network namespaces, mount file systems and change its user.
+pub fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}
+
+/// Prints why a test is skipped. Tests that need root pass without it.
+pub fn skip(what: &str, why: &str) {
+    eprintln!("skipped, {what}: {why}");
+}
+
+/// Finds a program of a server. Prints why the test is skipped if there is none.
+///
+/// # Panics
+/// When there is none and tests must not be skipped.
+pub fn program(name: &str) -> Option<PathBuf> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    // Debian keeps these folders out of the users' PATH.
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let others = versions.map(|version| version.path().join("bin")).chain(["/usr/sbin".into()]);
+    let folders = env::split_paths(&path).chain([tools_dir().join("bin")]).chain(others);
+    let found = folders.map(|folder| folder.join(name)).find(|path| path.is_file());
+    if found.is_none() {
+        let why = format!("there is no {name}: scripts/test-tools servers");
+        assert!(env::var_os(REQUIRED).is_none(), "{why}");
+        skip("a test with a real server", &why);
+    }
+    found
+}
+
+/// The address of a server, as clients of databases take it.
+fn at(address: SocketAddr) -> [String; 2] {
+    [format!("--host={}", address.ip()), format!("--port={}", address.port())]
+}
+
+/// The lines that a client prints.
+///
+/// # Errors
+/// What it says when it fails.
+fn lines(client: &mut Command) -> Result<Vec<String>, String> {
+    let output = client.stdin(Stdio::null()).output().map_err(|error| format!("{client:?}: {error}"))?;
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
+}

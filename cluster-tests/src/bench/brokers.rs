@@ -1,0 +1,185 @@
+//! Starts the brokers that are compared. The others run with anonymous access, large queues, no persistence and no
+//! Nagle delay, as far as they have settings for that. Rookery runs with its defaults, disk and all.
+
+use std::any::Any;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{fs, io};
+
+use crate::cluster::{Cluster, Setup};
+use crate::mqtt::Transport;
+use crate::servers::{Sandbox, Server, listens, program};
+use crate::tools::repository;
+
+/// A running broker of one or more nodes. Dropping it kills them.
+pub struct Broker {
+    pub name: String,
+    pub pids: Vec<u32>,
+    pub nodes: Vec<Transport>,
+    pub _processes: Box<dyn Any>,
+}
+
+impl Broker {
+    /// Starts Rookery. `transport` is an index into [`Cluster::transports`].
+    pub fn rookery(name: &str, count: usize, transport: usize, setup: Setup) -> Self {
+        let cluster = Cluster::set_up(count, setup).expect("plain processes work on every machine");
+        let nodes = (1..=count).map(|i| cluster.transports(i)[transport]).collect();
+        Broker { name: name.into(), pids: cluster.pids(), nodes, _processes: Box::new(cluster) }
+    }
+}
+
+/// How to start a third-party broker. Arguments and files may contain the placeholders of [`Peer::start`].
+#[derive(Clone)]
+pub struct Peer {
+    pub name: String,
+    pub nodes: usize,
+    program: PathBuf,
+    arguments: String,
+    files: &'static [(&'static str, &'static str)],
+}
+
+const MOSQUITTO: &str = "listener {port} 127.0.0.1
+allow_anonymous true
+persistence false
+set_tcp_nodelay true
+max_inflight_messages 128
+max_queued_messages 100000
+log_type error
+";
+
+const RUMQTTD: &str = r#"id = 0
+[router]
+id = 0
+max_connections = 100000
+max_outgoing_packet_count = 200
+max_segment_size = 104857600
+max_segment_count = 10
+[v4.1]
+name = "tcp"
+listen = "127.0.0.1:{port}"
+next_connection_delay_ms = 0
+[v4.1.connections]
+connection_timeout_ms = 60000
+max_payload_size = 20480
+max_inflight_count = 100
+dynamic_filters = true
+"#;
+
+const FLASHMQ: &str = "log_level warning
+log_file {folder}/flashmq.log
+allow_anonymous true
+max_qos_msg_pending_per_client 10000
+listen {
+    protocol mqtt
+    port {port}
+    inet_protocol ip4
+    inet4_bind_address 127.0.0.1
+    tcp_nodelay true
+}
+";
+
+/// With the busy check, a node refuses clients while the machine is busy. The HTTP API of every node would listen on the
+/// same port, on all addresses.
+const RMQTT: &str = r#"node.id = {node}
+node.busy.check_enable = false
+rpc.server_addr = "127.0.0.1:{rpc_port}"
+log.to = "off"
+plugins.dir = "{folder}"
+plugins.default_startups = ["rmqtt-cluster-raft"]
+plugins.disabled_default_startups = ["rmqtt-http-api"]
+listener.tcp.external.addr = "127.0.0.1:{port}"
+listener.tcp.external.allow_anonymous = true
+listener.tcp.external.nodelay = true
+listener.tcp.external.max_inflight = 128
+listener.tcp.external.max_mqueue_len = 100000
+"#;
+
+/// Without a named leader, nodes that start together form a cluster each.
+const RMQTT_RAFT: &str = r#"laddr = "127.0.0.1:{raft_port}"
+node_grpc_addrs = {rpc_addresses}
+raft_peer_addrs = {raft_addresses}
+leader_id = 1
+"#;
+
+impl Peer {
+    /// Parses `NAME` or `NAME=PROGRAM` for a known broker, and `NAME=COMMAND` for any other. Installs a known broker
+    /// that is missing, if a registry has it.
+    pub fn parse(text: &str) -> io::Result<Self> {
+        let (name, command) = text.split_once('=').unwrap_or((text, text));
+        let (path, arguments) = command.split_once(' ').unwrap_or((command, ""));
+        let (name, nodes, arguments, files): (_, _, _, &[_]) = match name {
+            "mosquitto" => (name, 1, "-c {folder}/conf", &[("conf", MOSQUITTO)]),
+            "rumqttd" => (name, 1, "-c {folder}/conf.toml", &[("conf.toml", RUMQTTD)]),
+            "flashmq" => ("FlashMQ", 1, "-c {folder}/conf", &[("conf", FLASHMQ)]),
+            "rmqttd" => (
+                "RMQTT",
+                3,
+                "-f {folder}/rmqtt.toml",
+                &[("rmqtt.toml", RMQTT), ("rmqtt-cluster-raft.toml", RMQTT_RAFT)],
+            ),
+            _ => (name, 1, arguments, &[]),
+        };
+        let installed = || {
+            super::stdout(Command::new(repository().join("scripts/test-tools")).args(["peer", path])).ok()?;
+            program(path)
+        };
+        let program = if path.contains('/') {
+            Path::new(path).canonicalize().ok()
+        } else {
+            program(path).or_else(installed)
+        };
+        let program = program.ok_or_else(|| io::Error::other(format!("there is no program {path}")))?;
+        Ok(Peer { name: name.into(), nodes, program, arguments: arguments.into(), files })
+    }
+
+    /// Its name and version. mosquitto prints that for any unknown option; others ignore the option and serve.
+    pub fn version(&self) -> io::Result<String> {
+        let output = Command::new("timeout").arg("2").arg(&self.program).arg("--version").output()?;
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let mut numbers = text.split(|c: char| !c.is_ascii_digit() && c != '.');
+        let version = numbers.find(|number| number.split('.').filter(|part| !part.is_empty()).count() == 3);
+        Ok(format!("{} {}", self.name, version.unwrap_or("of unknown version")))
+    }
+
+    pub fn start(&self) -> Broker {
+        let mut sandboxes: Vec<Sandbox> = (0..self.nodes).map(|_| Sandbox::create()).collect();
+        let addresses: Vec<_> =
+            sandboxes.iter_mut().map(|sandbox| [(); 3].map(|()| sandbox.address())).collect();
+        let list = |kind: usize| {
+            format!(
+                "{:?}",
+                Vec::from_iter((1..).zip(&addresses).map(|(node, all)| format!("{node}@{}", all[kind])))
+            )
+        };
+        // In parallel: a node may listen only once its cluster has formed.
+        let start = |node: usize, sandbox: Sandbox| {
+            let [mqtt, rpc, raft] = addresses[node];
+            let placeholders = [
+                ("{folder}", sandbox.path().display().to_string()),
+                ("{node}", (node + 1).to_string()),
+                ("{port}", mqtt.port().to_string()),
+                ("{rpc_port}", rpc.port().to_string()),
+                ("{raft_port}", raft.port().to_string()),
+                ("{rpc_addresses}", list(1)),
+                ("{raft_addresses}", list(2)),
+            ];
+            let fill = |text: &str| {
+                placeholders.iter().fold(text.to_owned(), |text, (key, to)| text.replace(key, to))
+            };
+            for (name, text) in self.files {
+                fs::write(sandbox.path().join(name), fill(text)).expect("written");
+            }
+            let mut command = sandbox.command(&self.program);
+            command.args(self.arguments.split_whitespace().map(fill));
+            Server::start(&self.name, sandbox, mqtt, command, listens)
+        };
+        let servers: Vec<Server> = std::thread::scope(|scope| {
+            let spawn = |(node, sandbox)| scope.spawn(move || start(node, sandbox));
+            let threads: Vec<_> = sandboxes.into_iter().enumerate().map(spawn).collect();
+            threads.into_iter().map(|thread| thread.join().expect("the broker starts")).collect()
+        });
+        let (pids, nodes) =
+            servers.iter().map(|server| (server.pid(), Transport::from(server.address))).unzip();
+        Broker { name: self.name.clone(), pids, nodes, _processes: Box::new(servers) }
+    }
+}

@@ -1,0 +1,219 @@
+//! The figures of brokers that take turns, and their tables.
+
+use std::io;
+
+use super::brokers::Broker;
+use crate::report::{Table, median, quantile, short};
+
+/// The broker that the others are compared with.
+pub const ROOKERY: &str = "Rookery";
+
+/// A table of the comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+pub enum Metric {
+    Speed,
+    Cpu,
+    Latency,
+    Request,
+    Connect,
+    ConnAck,
+    Memory,
+    Idle,
+}
+
+/// The tables in their order, with titles and the names of their plots.
+pub const METRICS: [(Metric, &str, Option<&str>); 8] = [
+    (Metric::Speed, "Messages delivered a second", Some("speed")),
+    (Metric::Cpu, "CPU seconds for a million messages", Some("cpu")),
+    (Metric::Latency, "Milliseconds from publisher to subscriber", None),
+    (Metric::Request, "Milliseconds to the acknowledgement, one request at a time", None),
+    (Metric::Connect, "CPU microseconds for a client that connects and leaves", Some("connect")),
+    (Metric::ConnAck, "Milliseconds from CONNECT to CONNACK", None),
+    (Metric::Memory, "Bytes of memory for an idle connection", Some("memory")),
+    (Metric::Idle, "CPU of a node when nothing happens, in percent of a core", None),
+];
+
+/// A figure with its table and row.
+pub type Sample = (Metric, String, f64);
+pub type Start<'a> = Box<dyn Fn() -> Broker + 'a>;
+
+/// Samples with the name of their broker, in the order of the rounds.
+#[derive(Default, serde::Serialize)]
+pub struct Results(Vec<(String, Sample)>);
+
+impl Results {
+    /// Measures every workload with every broker in each round, so that other load on this machine affects all of them.
+    /// `measure` also gets the results so far. With `restart`, each measurement has a new broker.
+    ///
+    /// # Errors
+    /// When Rookery fails. Another broker that fails has no further figures for that workload.
+    pub fn collect<W>(
+        starts: &[Start<'_>],
+        workloads: &[W],
+        rounds: usize,
+        restart: bool,
+        mut measure: impl FnMut(&W, &Broker, &Results) -> io::Result<Vec<Sample>>,
+    ) -> io::Result<Self> {
+        let (mut results, mut failed) = (Results::default(), Vec::new());
+        let mut brokers: Vec<Option<Broker>> = starts.iter().map(|_| None).collect();
+        let mut order: Vec<usize> = (0..starts.len()).collect();
+        for _ in 0..rounds {
+            for (at, workload) in workloads.iter().enumerate() {
+                for &turn in &order {
+                    if failed.contains(&(at, turn)) {
+                        continue;
+                    }
+                    let broker = brokers[turn].take().unwrap_or_else(&starts[turn]);
+                    match measure(workload, &broker, &results) {
+                        Ok(samples) => {
+                            results.0.extend(samples.into_iter().map(|sample| (broker.name.clone(), sample)));
+                            brokers[turn] = (!restart).then_some(broker);
+                        }
+                        Err(error) if broker.name == ROOKERY => return Err(error),
+                        // It is started again: it may hang for good, and would then have no figure in any later row.
+                        Err(error) => {
+                            eprintln!("{}: {error}", broker.name);
+                            failed.push((at, turn));
+                        }
+                    }
+                }
+            }
+            // No broker is always last.
+            order.reverse();
+        }
+        Ok(results)
+    }
+
+    /// The figure of each round.
+    pub fn values(&self, metric: Metric, row: &str, broker: &str) -> Vec<f64> {
+        let matching =
+            self.0.iter().filter(|(name, (m, title, _))| name == broker && *m == metric && title == row);
+        matching.map(|(_, (.., value))| *value).collect()
+    }
+
+    pub fn rows(&self, metric: Metric) -> Vec<&str> {
+        distinct(self.0.iter().filter(|(_, sample)| sample.0 == metric).map(|(_, sample)| &*sample.1))
+    }
+
+    /// Rookery comes last, next to the ratio.
+    fn brokers(&self) -> Vec<&str> {
+        let mut names = distinct(self.0.iter().map(|(name, _)| &**name));
+        names.sort_by_key(|name| *name == ROOKERY);
+        names
+    }
+
+    /// Rookery's figure divided by the best other one: the median of this ratio over the rounds.
+    pub fn ratio(&self, metric: Metric, row: &str) -> Option<f64> {
+        let ours = self.values(metric, row, ROOKERY);
+        let others = self.brokers().into_iter().filter(|name| *name != ROOKERY);
+        // A short measurement may yield zero, to which there is no ratio.
+        let others: Vec<_> = others
+            .map(|name| self.values(metric, row, name))
+            .filter(|all| quantile(all, 0.0) > 0.0)
+            .collect();
+        let best = if metric == Metric::Speed { f64::max } else { f64::min };
+        let ratios = ours.iter().enumerate().map(|(round, own)| {
+            // A broker that failed may still be the best: its median stands in for the missing rounds.
+            let theirs =
+                others.iter().map(|all| all.get(round).copied().unwrap_or_else(|| quantile(all, 0.5)));
+            Some(own / theirs.reduce(best)?)
+        });
+        ratios.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty()).map(median)
+    }
+
+    /// Medians, with the lowest and the highest figure in brackets.
+    pub fn table(&self, metric: Metric) -> Table {
+        let (brokers, rows) = (self.brokers(), self.rows(metric));
+        let has_ratio = rows.iter().any(|row| self.ratio(metric, row).is_some());
+        let mut table = Table::new("", brokers.iter().copied().chain(has_ratio.then_some("÷ best")));
+        for row in rows {
+            let cells = brokers.iter().map(|broker| {
+                let values = self.values(metric, row, broker);
+                match [0.5, 0.0, 1.0].map(|share| short(quantile(&values, share))) {
+                    _ if values.is_empty() => "–".into(),
+                    [median, lowest, highest] if lowest == highest => median,
+                    [median, lowest, highest] => format!("{median} ({lowest}–{highest})"),
+                }
+            });
+            let ratio = self.ratio(metric, row).map_or("–".into(), |ratio| format!("{ratio:.2}"));
+            table.row(row, cells.chain(has_ratio.then_some(ratio)));
+        }
+        table
+    }
+
+    /// The median of each broker in each row.
+    pub fn medians(&self, metric: Metric) -> Vec<(&str, Vec<(&str, f64)>)> {
+        let of = |row| {
+            let values = self.brokers().into_iter().map(|name| (name, self.values(metric, row, name)));
+            (row, values.filter(|(_, all)| !all.is_empty()).map(|(name, all)| (name, median(all))).collect())
+        };
+        self.rows(metric).into_iter().map(of).collect()
+    }
+}
+
+fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut seen = std::collections::HashSet::new();
+    names.filter(|name| seen.insert(*name)).collect()
+}
+
+/// A broker that fails must not make Rookery look better.
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn a_broker_that_hangs_loses_only_that_row() {
+        let start = |name: &'static str| -> Start<'_> {
+            let hung = || Box::new(Cell::new(false));
+            Box::new(move || Broker { name: name.into(), pids: vec![], nodes: vec![], _processes: hung() })
+        };
+        let mut failures = 0;
+        let results =
+            Results::collect(&[start("fragile"), start(ROOKERY)], &["a", "b"], 3, false, |row, broker, _| {
+                let hung: &Cell<bool> = broker._processes.downcast_ref().expect("the flag");
+                hung.set(hung.get() || (broker.name == "fragile" && *row == "b"));
+                failures += usize::from(hung.get());
+                if hung.get() {
+                    Err(io::Error::other("hangs"))
+                } else {
+                    Ok(vec![(Metric::Cpu, row.to_string(), 1.0)])
+                }
+            });
+        let results = results.expect("Rookery does not fail");
+        let rounds = |broker| ["a", "b"].map(|row| results.values(Metric::Cpu, row, broker).len());
+        assert_eq!((rounds(ROOKERY), rounds("fragile"), failures), ([3, 3], [3, 0], 1));
+    }
+
+    /// The ratios if more is better, and if less is.
+    fn ratios(brokers: &[(&str, &[f64])]) -> [Option<f64>; 2] {
+        [Metric::Speed, Metric::Cpu].map(|metric| {
+            let samples = brokers.iter().flat_map(|(name, values)| {
+                values.iter().map(move |value| (name.to_string(), (metric, String::new(), *value)))
+            });
+            Results(samples.collect()).ratio(metric, "")
+        })
+    }
+
+    #[test]
+    fn each_round_has_its_own_best() {
+        let found = ratios(&[("a", &[1.0, 4.0, 1.0]), ("b", &[4.0, 1.0, 1.0]), (ROOKERY, &[8.0; 3])]);
+        assert_eq!(found, [Some(2.0), Some(8.0)]);
+    }
+
+    #[test]
+    fn a_broker_with_fewer_rounds_counts() {
+        for rounds in [1, 2] {
+            let (fast, frugal) = (&[4.0; 2][..rounds], &[1.0; 2][..rounds]);
+            let found =
+                ratios(&[("steady", &[2.0; 3]), ("fast", fast), ("frugal", frugal), (ROOKERY, &[8.0; 3])]);
+            assert_eq!(found, [Some(2.0), Some(8.0)]);
+        }
+    }
+
+    #[test]
+    fn there_is_no_ratio_to_zero() {
+        assert_eq!(ratios(&[("asleep", &[0.0]), (ROOKERY, &[1.0])]), [None, None]);
+    }
+}
