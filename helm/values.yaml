@@ -1,4 +1,4 @@
-# The values of the chart. `scripts/test-helm values` copies the comment above a value into docs/how-to/helm.md.
+# The values of the chart. `scripts/test helm values` copies the comment above a value into docs/how-to/helm.md.
 
 # The number of nodes: 1, or an odd number, since an even one survives no more losses than the next lower one. New
 # nodes join by themselves; surplus ones are removed from the cluster before their pods are deleted.

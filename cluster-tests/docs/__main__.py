@@ -1,4 +1,4 @@
-"""Runs the commands of the documentation, and checks its links. scripts/test-docs starts it.
+"""Runs the commands of the documentation, and checks its links. scripts/test docs starts it.
 
     python3 cluster-tests/docs BINARY [PAGE…]
 """

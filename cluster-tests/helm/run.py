@@ -1,4 +1,4 @@
-"""Runs scenarios, each in its own namespace. scripts/test-helm starts it inside `kube run`.
+"""Runs scenarios, each in its own namespace. ./test starts it inside `kube run`.
 
     run.py [--list] NAME…
 

@@ -9,7 +9,7 @@ import yaml
 
 PROJECT = Path(__file__).parents[2]
 PAGE = PROJECT / "docs" / "how-to" / "helm.md"
-BEGIN, END = "<!-- values: written by scripts/test-helm values -->\n", "<!-- end of values -->\n"
+BEGIN, END = "<!-- values: written by scripts/test helm values -->\n", "<!-- end of values -->\n"
 
 
 def table() -> str:
@@ -50,7 +50,7 @@ def _page() -> str:
 
 
 def differences() -> list[str]:
-    return [] if PAGE.read_text() == _page() else ["it differs from values.yaml: run scripts/test-helm values"]
+    return [] if PAGE.read_text() == _page() else ["it differs from values.yaml: run scripts/test helm values"]
 
 
 if __name__ == "__main__":

@@ -46,7 +46,7 @@ def run(release: Release) -> None:
 
 def previous_chart(release: Release) -> Path:
     checkout, archive = CHART.parent, release.folder / "chart.tar"
-    (commit,) = re.findall(r"^RELEASE=(\w+)$", (checkout / "scripts/previous-release").read_text(), re.MULTILINE)
+    (commit,) = re.findall(r"^RELEASE=(\w+)$", (checkout / "cluster-tests/previous-release").read_text(), re.MULTILINE)
     run_command("git", "-C", checkout, "archive", f"--output={archive}", commit, "helm")
     run_command("tar", "-xf", archive, "-C", release.folder)
     return release.folder / "helm"

@@ -1,4 +1,4 @@
-// See scripts/wire-cost. Three pages talk to a node each, so that the port tells whose packet it is.
+// See scripts/test chat wire-cost. Three pages talk to a node each, so that the port tells whose packet it is.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -1,4 +1,4 @@
-//! The operations whose instructions `scripts/instructions` counts. It runs this test in valgrind, which counts
+//! The operations whose instructions `scripts/test instructions` counts. It runs this test in valgrind, which counts
 //! inside of [`counted`] only.
 
 use std::hint::black_box;

@@ -1,4 +1,4 @@
-//! The publishes whose writes to memory `scripts/sharing` traces. Each of several loops has a publisher and its
+//! The publishes whose writes to memory `scripts/test sharing` traces. Each of several loops has a publisher and its
 //! subscriber. The loops take turns, and the trace shows by [`MARK`] which of them runs.
 
 use std::sync::atomic::{AtomicU64, Ordering};
