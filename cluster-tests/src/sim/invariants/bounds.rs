@@ -3,7 +3,7 @@
 //! The length of a node's log, the queue of a persistent session and the backlog of a clean connection stay within
 //! their limits, whatever is down.
 //! Seen to fail when the log is never purged (`max_in_snapshot_log_to_keep` in raft/node.rs): seeds 1 and 5; when
-//! `push` (state/queue.rs) drops nothing: seed 18.
+//! `push` (state/queues/queue.rs) drops nothing: seed 18.
 
 use std::collections::BTreeMap;
 

@@ -4,9 +4,9 @@
 //! expiry interval has passed since its client disconnected, by the cluster's clock, and not longer. Checked only if
 //! the cluster knows that the client was away: it sent DISCONNECT, its node was healthy, and its next attempt to
 //! connect succeeded.
-//! Seen to fail when nothing expires in a queue (`Entry::is_expired` in state/queue.rs and session/deliver/): seeds
+//! Seen to fail when nothing expires in a queue (`Entry::is_expired` in state/queues/queue.rs and session/deliver/): seeds
 //! 11 and 13; when `expire` ends sessions two seconds late: seeds 4 and 13; with half the session expiry interval
-//! (`disown` in state/session.rs): seed 11.
+//! (`disown` in state/sessions/session.rs): seed 11.
 
 use std::collections::BTreeMap;
 

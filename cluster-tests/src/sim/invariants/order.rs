@@ -7,7 +7,7 @@
 //! later ones, and those that a clean subscriber had missed before. What it gets before its SUBACK may have gaps: messages
 //! for its last connection that were still under way (seed 20553). Only publishers count that repeat unacknowledged
 //! messages on their next connection before they send new ones.
-//! Seen to fail when `unreserve` (state/queue.rs) puts unsent messages behind waiting ones: seeds 8, 12 and 24; when
+//! Seen to fail when `unreserve` (state/queues/queue.rs) puts unsent messages behind waiting ones: seeds 8, 12 and 24; when
 //! forwards skip the barrier of the log (broker/publish/): seed 46; when publishes to the log do not wait for
 //! forwards (session/order.rs): seeds 3 and 33.
 
