@@ -53,12 +53,21 @@ async fn a_node_whose_log_covers_a_snapshot_does_not_install_it() {
     assert_eq!(next.code(), tonic::Code::DataLoss, "{next}");
 }
 
-/// CPU time of the node's one worker thread so far.
+/// CPU time of the node's worker threads so far.
 async fn cpu(node: &TestNode) -> Duration {
     let runtime = node.runtime.as_ref().expect("alive").handle();
-    let read = runtime.spawn(async { std::fs::read_to_string("/proc/thread-self/schedstat") });
-    let text = read.await.expect("runs").expect("readable");
-    Duration::from_nanos(text.split(' ').next().and_then(|n| n.parse().ok()).expect("a number"))
+    let workers = runtime.metrics().num_workers();
+    // No task passes before all run, so each is on another worker.
+    let barrier = Arc::new(std::sync::Barrier::new(workers));
+    let reads = (0..workers).map(|_| {
+        let barrier = barrier.clone();
+        runtime.spawn(async move {
+            barrier.wait();
+            let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("readable");
+            Duration::from_nanos(text.split(' ').next().and_then(|n| n.parse().ok()).expect("a number"))
+        })
+    });
+    futures::future::try_join_all(reads).await.expect("they run").into_iter().sum()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
