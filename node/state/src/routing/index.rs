@@ -200,9 +200,9 @@ impl<'a> Matches<'a> {
         hits(self.sessions().map(Subscribers::iter), publisher)
     }
 
-    /// The first `max` of those whose client ids follow `client`.
+    /// One page of hits: at most `max`, ordered by client id, starting after `client`.
     pub(super) fn hits_after(&self, client: &str, publisher: &str, max: usize) -> Vec<Hit<'a>> {
-        // One more of each filter, because the publisher may be among them and not get it.
+        // Take one extra per filter, since No Local may exclude the publisher.
         let next = self.sessions().map(|sessions| sessions.after(client).take(max + 1));
         let mut hits = hits(next, publisher);
         hits.truncate(max);
