@@ -63,7 +63,7 @@ fn a_node_answers_for_clients_of_the_others() {
     let found = get(api, "/api/v1/clients?search=slo");
     assert_eq!(found["clients"].as_array().map(Vec::len), Some(1), "{found}");
 
-    // It comes back on another node.
+    // It comes back on another node. What was queued for its clean session is dropped.
     let _again = Client::connect(cluster.mqtt(2), &Options::v5("slow")).expect("connects");
     let events = || get(api, "/api/v1/clients/slow/events");
     let names = |events: &Value| -> Vec<(String, String)> {
@@ -71,7 +71,7 @@ fn a_node_answers_for_clients_of_the_others() {
         let events = events.as_array().expect("a list").iter();
         events.map(|event| (text(event, "node"), text(event, "event"))).collect()
     };
-    let wanted = [("n1", "connected"), ("n1", "taken_over"), ("n2", "connected")];
+    let wanted = [("n1", "connected"), ("n1", "dropped"), ("n1", "taken_over"), ("n2", "connected")];
     let wanted = wanted.map(|(node, event)| (node.to_owned(), event.to_owned()));
     eventually("all nodes tell their events", SEEN, || {
         let mut seen = names(&events());

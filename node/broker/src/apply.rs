@@ -8,7 +8,8 @@ use std::sync::Arc;
 use cluster::raft::{Replica, SnapshotView, Stored};
 use state::limits::ONLINE_MAX;
 use state::{
-    CLOCK_LEVEL, Command, DelayedChange, Effect, Epoch, LogIndex, NodeId, Outcome, Pack, PackError, State,
+    CLOCK_LEVEL, Command, DelayedChange, DropReason, Effect, Epoch, LogIndex, NodeId, Outcome, Pack,
+    PackError, State,
 };
 use util::env;
 
@@ -32,10 +33,15 @@ impl Replica for Applier {
         let (outcomes, has_learned_the_time) = {
             let mut state = node.state_mut();
             state.set_presence_tapped(is_ours() && observers.taps_presence());
-            let wills_before = state.seen().wills_published;
+            let before = state.seen();
             let outcomes = state.apply(index, term, &pack, &mut effects)?;
-            if state.seen().wills_published > wills_before {
+            let seen = state.seen();
+            if seen.wills_published > before.wills_published {
                 publisher.note_wills(index);
+            }
+            let denied = seen.delayed_forbidden - before.delayed_forbidden;
+            if denied > 0 && !is_recovering && pack.origin == node.me {
+                node.drops.local("", DropReason::Denied, denied as usize, None);
             }
             if !is_recovering {
                 check_outdated(node.me, &effects)?;
@@ -78,7 +84,7 @@ impl Replica for Applier {
             {
                 tap.published(&message.borrow(), node.clients.get(&message.publisher).as_deref());
             }
-            self.carry_out(effect, &mut matches);
+            self.carry_out(effect, pack.origin, &mut matches);
         }
         debug_assert!(matches.next().is_none(), "every match belongs to a delivery");
         if outcomes.is_some() {
@@ -157,7 +163,7 @@ impl Replica for Applier {
 
 impl Applier {
     /// Dispatches an effect to the component that it concerns.
-    fn carry_out(&self, effect: Effect, matches: &mut impl Iterator<Item = Matches>) {
+    fn carry_out(&self, effect: Effect, origin: NodeId, matches: &mut impl Iterator<Item = Matches>) {
         let (broker, local) = (&*self.0, &*self.0.node);
         if matches!(
             effect,
@@ -176,6 +182,7 @@ impl Applier {
             }
             // `check_outdated` handles it.
             Effect::Outdated { .. } => {}
+            Effect::Dropped(dropped) => local.drops.replicated(&dropped, origin == local.me),
             Effect::NodeUp { node, epoch, .. } => {
                 local.forwarder.peer_up(node, epoch);
                 // It tells the restarted node how much time it has missed.

@@ -10,6 +10,7 @@
 
 mod access;
 mod apply;
+mod backlog;
 mod connect;
 mod deliver;
 mod leader;
@@ -54,6 +55,7 @@ pub use access::log_in::{DevicesPerUser, LogInRules, OnConflict};
 pub use access::notice::{NoticeError, NoticeTemplate, ReplacedNotice};
 pub use access::policy::{NoMatch, Permissions};
 pub use apply::{Applier, run_stored};
+pub use backlog::{BacklogStats, Backlogs};
 pub use connect::conflicts::ClientIdConflict;
 pub use deliver::consumer::{ConsumeError, Consumed, Consumer, Ended};
 pub use lease::{LeaseLossRules, Minority};
@@ -62,7 +64,8 @@ pub use node::NodeServices;
 pub use node::clients::Clients;
 pub use node::clock::ClusterClock;
 pub use node::log::ChangeFailed;
-pub use observe::client_log::{ClientEvent, ClientLog, Drops, Happened};
+pub use observe::client_log::{ClientEvent, ClientLog, Happened};
+pub use observe::drops::{DropStage, DropSummary, Drops};
 pub use observe::tap::Tap;
 pub use observe::{audit, telemetry, trace};
 pub use publish::delayed::{DelayPolicy, NotDelayed};
@@ -98,6 +101,7 @@ pub struct Broker {
     pub presubscriptions: Arc<Presubscriptions>,
     pub disconnect: Arc<DisconnectHandler>,
     pub drain: Arc<Drainer>,
+    pub backlogs: Arc<Backlogs>,
     index: Arc<IndexLock>,
     queues: Arc<SessionQueues>,
     dispatcher: Arc<Dispatcher>,
@@ -127,6 +131,7 @@ impl Broker {
             connect: ConnectHandler::new(&node, &gate, &acl, &log_ins, &presubscriptions, &queues, &events),
             disconnect: DisconnectHandler::new(&node, &log_ins, &subscriptions, &shared, &queues, &events),
             drain: Drainer::new(&node),
+            backlogs: Arc::new(Backlogs),
             recovering: AtomicBool::new(true),
             node,
             observers,

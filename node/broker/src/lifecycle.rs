@@ -66,6 +66,7 @@ impl Broker {
             self.queues.flush_progress();
             self.shared.draw_waiting(&mut last_drawn);
             self.node.log.flush_deferred();
+            self.node.drops.report();
         }
     }
 

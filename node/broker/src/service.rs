@@ -12,7 +12,7 @@ use session::{
     AckTicket, AuthStep, Conn, ConnectRequest, Ended, Event, LogIn, Metric, Service, SubscribeItem,
     Unacknowledged,
 };
-use state::{DeliveryStep, NodeId, QueueSeq};
+use state::{DeliveryStep, DropReason, NodeId, QueueSeq};
 use util::env;
 
 use crate::Broker;
@@ -46,6 +46,7 @@ impl Front {
     /// Reports events of connections to `tracer`, while it wants them.
     #[must_use]
     pub fn traced_by(self, tracer: Arc<Tracer>) -> Self {
+        self.broker.node.drops.set_tracer(tracer.clone());
         Self { tracer: Some(tracer), ..self }
     }
 }
@@ -139,8 +140,8 @@ impl Service for Front {
         }
     }
 
-    fn dropped(&self, conn: &Conn, message: &Publication<'_>, why: Metric) {
-        self.broker.observers.client_log.dropped(conn, why);
+    fn dropped(&self, conn: &Conn, message: &Publication<'_>, qos: QoS, why: Metric) {
+        self.broker.node.drops.delivery(conn, message.topic, qos, why);
         let event = if why == Metric::DroppedExpired { event::EXPIRED } else { event::DROPPED };
         self.broker.observers.tap_event(event, conn, || {
             json!({
@@ -150,6 +151,10 @@ impl Service for Front {
                 "reason": session::drop_reason(why),
             })
         });
+    }
+
+    fn publish_dropped(&self, conn: &Conn) {
+        self.broker.node.drops.publish(conn, DropReason::Overloaded, None);
     }
 
     fn monotonic_ms(&self) -> u64 {

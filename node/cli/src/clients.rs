@@ -2,16 +2,29 @@
 
 use std::time::Duration;
 
-use api::clients::{ClientFilter, ClientInfo, KickRequest, Kicked, QueuedInfo};
+use api::clients::{ClientEventInfo, ClientFilter, ClientInfo, KickRequest, Kicked, QueuedInfo};
 use api::presubscriptions::{SubscribeRequest, Subscribed, SubscriptionRequest};
 use schemars::JsonSchema;
 use serde::Serialize;
+use util::env;
 
 use super::args::{ClientFilterArgs, ClientsCommand, Format, SessionKind, SessionState};
 use super::client::{Api, escape};
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 use super::listing::{ensure_complete, list, query};
 use super::out;
+
+/// Events other than drops that the table shows.
+const EVENTS_SHOWN_MAX: usize = 10;
+
+/// A client, and what has happened to it recently.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct ClientDetails {
+    #[serde(flatten)]
+    client: ClientInfo,
+    /// The newest first.
+    events: Vec<ClientEventInfo>,
+}
 
 /// Clients that were disconnected, or would be with --dry-run.
 #[derive(Debug, Default, Serialize, JsonSchema)]
@@ -29,10 +42,7 @@ pub async fn run(command: ClientsCommand, format: Format) -> Result<(), Failure>
             out::show(format, &listing.items, |clients| client_table(clients))?;
             listing.ensure_complete()
         }
-        ClientsCommand::Show { api, client } => {
-            let info: ClientInfo = Api::new(api.api).get(&path(&client)).await?;
-            out::show(format, &info, describe)
-        }
+        ClientsCommand::Show { api, client } => show(&Api::new(api.api), &client, format).await,
         ClientsCommand::Queue { api, client, limit } => {
             let path = format!("{}/queue?", path(&client));
             let listing = list::<QueuedInfo>(&Api::new(api.api), &path, limit).await?;
@@ -83,6 +93,30 @@ pub async fn run(command: ClientsCommand, format: Format) -> Result<(), Failure>
             }
             result?;
             ensure_complete(&ended.unanswered)
+        }
+    }
+}
+
+async fn show(api: &Api, client: &str, format: Format) -> Result<(), Failure> {
+    let found = match api.get::<ClientInfo>(&path(client)).await {
+        Err(failure) if failure.exit != Exit::NotFound => return Err(failure),
+        found => found,
+    };
+    let events: Vec<ClientEventInfo> = api.get(&format!("{}/events", path(client))).await?;
+    match found {
+        Ok(client) => {
+            out::show(format, &ClientDetails { client, events }, |ClientDetails { client, events }| {
+                let gap = if events.is_empty() { "" } else { "\n" };
+                format!("{}{gap}{}", describe(client), event_table(events, env::wall_ms()))
+            })
+        }
+        // The events outlive the session. Scripts still get the exit code, and no document.
+        Err(mut failure) => {
+            if !events.is_empty() {
+                let table = event_table(&events, env::wall_ms());
+                failure.message = format!("{}; its last events:\n{}", failure.message, table.trim_end());
+            }
+            Err(failure)
         }
     }
 }
@@ -177,6 +211,19 @@ fn queue_table(messages: &[QueuedInfo]) -> String {
         ]
     });
     out::listing(["POSITION", "TOPIC", "QOS", "BYTES", "SENT", "AGE (S)", "PACKET ID"], rows)
+}
+
+/// All drops, and the newest other events. Empty if there are none.
+fn event_table(events: &[ClientEventInfo], now_ms: u64) -> String {
+    if events.is_empty() {
+        return String::new();
+    }
+    let shown = events.iter().enumerate().filter(|(at, e)| *at < EVENTS_SHOWN_MAX || e.event == "dropped");
+    let rows = shown.map(|(_, e)| {
+        let age_s = now_ms.saturating_sub(e.at_ms) / 1_000;
+        [age_s.to_string(), e.node.clone(), e.event.clone(), e.text.clone()]
+    });
+    out::table(["AGE (S)", "NODE", "EVENT", "DETAILS"], rows)
 }
 
 fn describe(client: &ClientInfo) -> String {

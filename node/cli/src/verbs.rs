@@ -76,7 +76,7 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("node undrain", document::<NodeInfo>()),
     ("node decommission", document::<out::Removed<Option<String>>>()),
     ("clients ls", document::<Vec<ClientInfo>>()),
-    ("clients show", document::<ClientInfo>()),
+    ("clients show", document::<super::clients::ClientDetails>()),
     ("clients queue", document::<Vec<QueuedInfo>>()),
     ("clients subscribe", document::<Vec<SubscribedFilter>>()),
     ("clients unsubscribe", document::<out::Removed<Vec<String>>>()),

@@ -138,7 +138,7 @@ fn laggard(member: &Member, client: &Listed<'_>) -> Option<Laggard> {
         if !client.is_persistent() {
             waiting = u64::from(backlog.in_flight) + backlog.queued as u64;
         }
-        dropped += broker.observers.client_log.drops(&conn).map_or(0, |drops| drops.count);
+        dropped += broker.node.drops.of_connection(&conn);
         slow_ms = backlog.behind_for_ms;
     }
     let (client, incarnation) = (client.client.clone(), client.incarnation());

@@ -152,7 +152,7 @@ impl Conn {
             let topic = Some(notice.topic);
             self.trace(|| Event { topic, payload: Some(notice.payload), ..Event::sent("PUBLISH") });
         } else {
-            self.context().counters.increment(Metric::DroppedTooLarge);
+            self.report_dropped(notice, QoS::AtMostOnce, Metric::DroppedTooLarge);
         }
     }
 

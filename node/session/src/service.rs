@@ -185,8 +185,11 @@ pub trait Service: Send + Sync + 'static {
     /// CONNECT, the connection may be locked, so this must neither lock it nor make system calls.
     fn trace(&self, _conn: &Conn, _event: &Event<'_>) {}
 
-    /// A message that the client does not get, and why. The connection may be locked.
-    fn dropped(&self, _conn: &Conn, _message: &Publication<'_>, _why: Metric) {}
+    /// A delivery at `qos` was dropped. The connection may be locked.
+    fn dropped(&self, _conn: &Conn, _message: &Publication<'_>, _qos: QoS, _why: Metric) {}
+
+    /// A publish at QoS 0 was refused, which its client is not told.
+    fn publish_dropped(&self, _conn: &Conn) {}
 
     /// A monotonic clock of this node, milliseconds. May also be called with a connection locked.
     fn monotonic_ms(&self) -> u64;

@@ -237,6 +237,13 @@ impl Service for FakeService {
         self.clock_ms()
     }
 
+    fn dropped(&self, conn: &Conn, message: &Publication<'_>, _: QoS, why: Metric) {
+        conn.trace(|| Event {
+            topic: Some(message.topic),
+            ..Event::here("dropped").saying(drop_reason(why))
+        });
+    }
+
     fn trace(&self, _: &Conn, event: &Event<'_>) {
         let Event { way, what, topic, detail, .. } = event;
         let topic = topic.map_or(String::new(), |topic| format!(" {topic}"));

@@ -470,6 +470,8 @@ pub enum Effect {
     Drain { node: NodeId, epoch: Epoch, drain: Option<Drain> },
     /// All nodes were down; the clock has advanced by that time.
     ClockAdvanced { by_ms: u64 },
+    /// Queued messages were discarded.
+    Dropped(crate::Dropped),
 }
 
 /// An online persistent session that a message reaches at QoS 0, which is not queued.

@@ -99,11 +99,24 @@ pub struct ClientEventInfo {
     pub at_ms: u64,
     /// Name of the node where it happened.
     pub node: String,
-    /// `connected`, `disconnected`, `taken_over` by another connection, `refused`: a log-in, `dropped`: messages that the
-    /// client did not get.
+    /// `connected`, `disconnected`, `taken_over` by another connection, `refused`: a log-in, `dropped`: messages to or from
+    /// the client that were discarded for one cause; `at_ms` is the time of the last one.
     pub event: String,
     /// For people.
     pub text: String,
+    /// Set for the event `dropped`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped: Option<DropInfo>,
+}
+
+/// Discarded messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DropInfo {
+    /// As the label `reason` of `rookery_messages_discarded_total`, such as `queue_full`.
+    pub reason: String,
+    pub count: u64,
+    /// They were discarded from a replicated queue, not by the event's node alone.
+    pub replicated: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -21,7 +21,7 @@ pub struct LiveCluster {
     /// Clients that are connected or have a session.
     pub sessions: u64,
     pub retained_messages: u64,
-    /// Messages that wait for persistent sessions; one in several queues counts once.
+    /// Deliveries that wait for offline persistent sessions. It lags by a second or two.
     pub queued_messages: u64,
 }
 
@@ -45,7 +45,7 @@ pub struct LiveNode {
     pub received_per_s: Option<f64>,
     /// Messages that are sent to clients, per second.
     pub sent_per_s: Option<f64>,
-    /// Messages that clients do not get, per second.
+    /// Messages that are discarded for any reason, including denied publishes, per second.
     pub dropped_per_s: Option<f64>,
     pub connects_per_s: Option<f64>,
     /// Deliveries at QoS 1 and 2 that the node's clients have not acknowledged yet. With very many clients, the number is
@@ -72,9 +72,9 @@ pub struct Alarm {
     pub code: String,
     /// Name of the node; `null`: the whole cluster.
     pub node: Option<String>,
-    /// The flow, the listener or the other node that it is about.
+    /// The flow, the listener, the other node or the drop reason that it is about.
     pub subject: Option<String>,
-    /// The number in `text`, in the unit of the code: a rate per second, a share in percent, bytes or seconds.
+    /// The number in `text`, in the unit of the code: a rate per second, a share in percent, bytes, seconds or messages.
     pub value: Option<f64>,
     /// What is wrong.
     pub text: String,

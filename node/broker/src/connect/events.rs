@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
-use cluster::peer::forward::Frame;
+use cluster::peer::forward::{Frame, SendError};
 use mqtt::topic::as_level;
 use mqtt::{Publication, QoS};
 use serde_json::{Value, json};
 use session::{Cause, Conn, Ended, WriteBatch};
+use state::DropReason;
 use util::env;
 
 use crate::access::log_in::LogInPolicy;
@@ -120,9 +121,10 @@ impl ConnectionEvents {
             if node == self.node.me {
                 self.dispatcher.deliver(&publication, &found.online, || Box::new(|| {}));
             } else {
-                // If there is no room, it is dropped and counted.
-                let _ =
-                    self.node.forwarder.send(node, 0, Frame { publication, barrier: 0, share: None }, None);
+                let frame = Frame { publication, barrier: 0, share: None };
+                if self.node.forwarder.send(node, 0, frame, None) == Err(SendError::Congested) {
+                    self.node.drops.local("", DropReason::Overloaded, 1, Some(&topic));
+                }
             }
         }
     }

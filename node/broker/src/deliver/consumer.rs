@@ -229,6 +229,7 @@ impl Consumers {
             link.changed.notify_one();
         } else {
             link.dropped.fetch_add(1, Ordering::Relaxed);
+            self.node.drops.local(client, state::DropReason::SlowSubscriber, 1, None);
         }
         true
     }

@@ -21,6 +21,7 @@ use util::sharded::{ReadGuard, ShardedRwLock, WriteGuard};
 use self::clients::Clients;
 use self::clock::ClusterClock;
 use self::log::{ChangeFailed, Log};
+use crate::observe::drops::Drops;
 
 /// Starts a new epoch of this node: draws its number and proposes the NodeUp.
 pub type StartEpoch = Box<dyn Fn() + Send + Sync>;
@@ -47,6 +48,8 @@ pub struct NodeServices {
 pub struct LocalNode {
     pub log: Log,
     pub queue_memory: Arc<QueueMemory>,
+    /// Accounts for every message that is discarded.
+    pub drops: Drops,
     pub(crate) me: NodeId,
     pub(crate) clients: Clients,
     pub(crate) clock: ClusterClock,
@@ -77,6 +80,7 @@ impl LocalNode {
             log: Log::new(services.proposer, services.lease.clone()),
             state: ShardedRwLock::new(State::new(services.queue_memory.clone())),
             queue_memory: services.queue_memory,
+            drops: Drops::default(),
             me: services.me,
             clients: Clients::default(),
             clock: ClusterClock::new(),

@@ -1,24 +1,18 @@
 //! What has happened to this node's clients lately, for operators who look at one of them. Nothing of it is stored.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mqtt::{ReasonCode, Version};
 use parking_lot::Mutex;
-use session::{Cause, Conn, Ended, Metric, drop_reason};
+use session::{Cause, Conn, Ended};
 use util::env;
 
 /// How many events a node remembers, those of refused log-ins counted apart: unauthenticated clients cause them.
 const EVENTS_MAX: usize = 2_000;
 /// How long the client ids of remembered events may be in all, bytes.
 const IDS_MAX_BYTES: usize = 2 << 20;
-/// Connections whose dropped messages are counted, in each of [`SHARDS`].
-const COUNTED_MAX: usize = 256;
-/// Threads that drop messages rarely wait for each other.
-const SHARDS: usize = 16;
-/// A connection that has dropped nothing for this long makes room for others, milliseconds.
-const FORGET_AFTER_MS: u64 = 60_000;
 
 /// An event of a client.
 #[derive(Clone, Debug)]
@@ -46,19 +40,6 @@ pub enum Happened {
         address: Option<SocketAddr>,
         why: &'static str,
     },
-    /// The client did not get some messages.
-    Dropped(Drops),
-}
-
-/// Messages that a connection did not get.
-#[derive(Clone, Copy, Debug)]
-pub struct Drops {
-    pub count: u64,
-    /// Unix time of the first and the last one, milliseconds.
-    pub since_ms: u64,
-    pub last_ms: u64,
-    /// Why the last one was dropped.
-    pub why: Metric,
 }
 
 impl Happened {
@@ -69,7 +50,6 @@ impl Happened {
             Self::Ended { why: Ended::Closed(Cause::TakenOver), .. } => "taken_over",
             Self::Ended { .. } => "disconnected",
             Self::Refused { .. } => "refused",
-            Self::Dropped(_) => "dropped",
         }
     }
 
@@ -101,10 +81,6 @@ impl Happened {
                 closed_for.map_or_else(|| what.to_owned(), |reason| format!("{what}: {}", reason.name()))
             }
             Self::Refused { address, why } => format!("a log-in{}: {why}", from(address)),
-            Self::Dropped(Drops { count, why, .. }) => {
-                let messages = if *count == 1 { "message was" } else { "messages were" };
-                format!("{count} {messages} dropped: {}", drop_reason(*why))
-            }
         }
     }
 }
@@ -136,8 +112,6 @@ impl Events {
 pub struct ClientLog {
     events: Mutex<Events>,
     refusals: Mutex<Events>,
-    /// By the connection's id.
-    drops: [Mutex<HashMap<u64, Drops>>; SHARDS],
 }
 
 impl ClientLog {
@@ -154,9 +128,6 @@ impl ClientLog {
     }
 
     pub(crate) fn ended(&self, conn: &Conn, why: Ended) {
-        if let Some(drops) = self.shard(conn).lock().remove(&conn.id()) {
-            self.add(conn, Happened::Dropped(drops));
-        }
         self.add(conn, Happened::Ended { why, closed_for: conn.closed_for() });
     }
 
@@ -171,41 +142,13 @@ impl ClientLog {
         self.refusals.lock().add(client.into(), event);
     }
 
-    /// Counts a message that a client did not get. The connection may be locked.
-    pub(crate) fn dropped(&self, conn: &Conn, why: Metric) {
-        let now_ms = env::wall_ms();
-        let mut drops = self.shard(conn).lock();
-        if let Some(known) = drops.get_mut(&conn.id()) {
-            *known = Drops { count: known.count + 1, last_ms: now_ms, why, ..*known };
-            return;
-        }
-        if drops.len() >= COUNTED_MAX {
-            drops.retain(|_, known| known.last_ms + FORGET_AFTER_MS > now_ms);
-        }
-        if drops.len() < COUNTED_MAX {
-            drops.insert(conn.id(), Drops { count: 1, since_ms: now_ms, last_ms: now_ms, why });
-        }
-    }
-
-    /// Messages that this connection did not get.
-    pub fn drops(&self, conn: &Conn) -> Option<Drops> {
-        self.shard(conn).lock().get(&conn.id()).copied()
-    }
-
-    /// The last events of a client, the newest first. `conn`: its connection, if it has one here.
-    pub fn of(&self, client: &str, conn: Option<&Conn>, max: usize) -> Vec<ClientEvent> {
-        let drops = conn.and_then(|conn| self.drops(conn));
-        let drops = drops.map(|drops| ClientEvent { at_ms: drops.last_ms, what: Happened::Dropped(drops) });
+    /// The last events of a client, the newest first.
+    pub fn of(&self, client: &str, max: usize) -> Vec<ClientEvent> {
         let mut found: Vec<ClientEvent> = self.events.lock().of(client).take(max).collect();
         found.extend(self.refusals.lock().of(client).take(max));
-        found.extend(drops);
         found.sort_by_key(|event| std::cmp::Reverse(event.at_ms));
         found.truncate(max);
         found
-    }
-
-    fn shard(&self, conn: &Conn) -> &Mutex<HashMap<u64, Drops>> {
-        &self.drops[conn.id() as usize % SHARDS]
     }
 }
 
@@ -219,8 +162,7 @@ mod tests {
         for _ in 0..3 {
             log.refused("a", None, "a wrong user name or password");
         }
-        let texts =
-            |client| log.of(client, None, 2).into_iter().map(|event| event.what.text()).collect::<Vec<_>>();
+        let texts = |client| log.of(client, 2).into_iter().map(|event| event.what.text()).collect::<Vec<_>>();
         assert_eq!(texts("a"), ["a log-in: a wrong user name or password"; 2]);
         assert!(texts("b").is_empty());
         for _ in 0..EVENTS_MAX {

@@ -1,7 +1,8 @@
-//! What operators and flows see of this node's clients: the audit log, recent events, traces and spans, and the tap.
+//! What operators and flows see of this node's clients: the audit log, recent events, drops, traces and spans, and the tap.
 
 pub mod audit;
 pub mod client_log;
+pub mod drops;
 mod publish_timer;
 pub mod tap;
 pub mod telemetry;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use cluster::peer::forward::{Frame, PeerGone, SendError, ToGroup};
 use mqtt::{QoS, ReasonCode};
 use session::{AckTicket, Conn, Path, PublishRefusal};
-use state::LogIndex;
+use state::{DropReason, LogIndex};
 
 use super::{Order, Plan, Publisher, Request, refuse};
 
@@ -81,9 +81,13 @@ impl Publisher {
             let barrier = order.get_or_insert_default().barrier(last_will);
             let frame = Frame { publication: *publication, barrier, share };
             if ticket.is_none() {
-                // If there is no room for it, the forwarder drops and counts it.
-                if self.node.forwarder.send(node, lane, frame, None).is_ok() {
-                    order.get_or_insert_default().forwarded_unconfirmed(node);
+                match self.node.forwarder.send(node, lane, frame, None) {
+                    Ok(()) => order.get_or_insert_default().forwarded_unconfirmed(node),
+                    // The node is dead, and its clean subscribers are gone.
+                    Err(SendError::PeerGone) => {}
+                    Err(SendError::Congested | SendError::TooLarge) => {
+                        self.node.drops.publish(conn, DropReason::Overloaded, Some(publication.topic));
+                    }
                 }
                 taken = true;
                 continue;

@@ -19,7 +19,7 @@ use mqtt::{Publication, QoS, ReasonCode, Version, topic};
 use parking_lot::Mutex;
 use session::{AckTicket, Cause, Conn, Held, Metric, Path, PublishOrder, PublishRefusal, Reason};
 use smallvec::SmallVec;
-use state::{NodeId, NodeIds, Online, SharedMatch};
+use state::{DropReason, NodeId, NodeIds, Online, SharedMatch};
 
 use self::delayed::{DelayedMessages, NotDelayed};
 use crate::access::Acl;
@@ -133,6 +133,7 @@ impl Publisher {
         if let Err(why) = self.delayed.check(topic) {
             conn.context().counters.increment(Metric::PublishDenied);
             self.observers.audit_refusal(conn, "publish", topic, &why);
+            self.node.drops.publish(conn, DropReason::Denied, Some(topic));
             match (why, ticket) {
                 // The message is valid, so a 3.x client must not take it for accepted: this closes its connection.
                 (NotDelayed::Release | NotDelayed::TooLong { .. }, Some(ticket)) => {
@@ -144,6 +145,7 @@ impl Publisher {
         }
         if let Some(ask) = self.acl.publish_denial(conn, topic, qos, retain) {
             self.acl.note_denied(conn, ask);
+            self.node.drops.publish(conn, DropReason::Denied, Some(topic));
             let why = Reason::new(ReasonCode::NotAuthorized, "a publish that no rule allows");
             deny(conn, ticket, why, denied());
             return 0;
@@ -175,6 +177,7 @@ impl Publisher {
         packet_id: u16,
     ) -> usize {
         if topic::is_reserved(publication.topic) {
+            self.node.drops.publish(conn, DropReason::Denied, Some(publication.topic));
             if let Some(ticket) = ticket {
                 conn.acks().acknowledge(ticket, ReasonCode::NotAuthorized);
             }
@@ -336,7 +339,8 @@ fn deny(conn: &Arc<Conn>, ticket: Option<AckTicket>, why: Reason<'_>, denied: De
 /// connection.
 fn refuse(conn: &Arc<Conn>, ticket: Option<AckTicket>, why: PublishRefusal) {
     conn.context().counters.publish_refused(why);
-    if let Some(ticket) = ticket {
-        conn.acks().acknowledge(ticket, why.code());
+    match ticket {
+        Some(ticket) => conn.acks().acknowledge(ticket, why.code()),
+        None => conn.context().service.publish_dropped(conn),
     }
 }

@@ -14,7 +14,7 @@ use session::{Conn, Metric, Unacknowledged};
 use smallvec::SmallVec;
 use state::limits::MOVES_MAX;
 use state::shared::Sharing;
-use state::{Command, NodeId};
+use state::{Command, DropReason, NodeId};
 
 use self::backlog::Backlog;
 use self::cursors::GroupCursors;
@@ -90,7 +90,7 @@ impl SharedSubscriptions {
             match fanout.offer(&member, share) {
                 Ok(_) => return Offer::Accepted,
                 Err(Metric::DroppedExpired) => {
-                    member.conn.context().counters.increment(Metric::DroppedExpired);
+                    member.conn.report_dropped(publication, publication.qos, Metric::DroppedExpired);
                     return Offer::Accepted;
                 }
                 Err(metric) => {
@@ -136,8 +136,9 @@ impl SharedSubscriptions {
                 return true;
             }
         }
-        if let Some((conn, metric)) = why {
-            conn.context().counters.increment(metric);
+        match why {
+            Some((conn, metric)) => conn.report_dropped(publication, publication.qos, metric),
+            None => self.node.drops.local(filter, DropReason::NoMember, 1, Some(publication.topic)),
         }
         false
     }
@@ -174,10 +175,13 @@ impl SharedSubscriptions {
     /// discarded [MQTT-4.8.2-6].
     pub(crate) fn refused(self: &Arc<Self>, conn: &Arc<Conn>, refused: &Unacknowledged) {
         let moves = refused.share.moves.saturating_add(1);
-        if moves > MOVES_MAX || !self.sharing.redeliver_refused {
+        if !self.sharing.redeliver_refused {
             return;
         }
         let Some(filter) = self.index.read().group_filter(refused.share.group) else { return };
+        if moves > MOVES_MAX {
+            return self.node.drops.local(&filter, DropReason::NoMember, 1, Some(&refused.message.topic));
+        }
         let (share, publication) = (ToGroup { moves, ..ToGroup::new(&filter) }, refused.message.borrow());
         if let Offer::Declined(why) = self.deliver_to_member(share, &publication, Some(conn.id())) {
             self.pass_on(share, &publication, why);

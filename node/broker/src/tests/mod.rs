@@ -7,6 +7,7 @@ mod consuming;
 mod cut_off;
 mod declared_down_but_alive;
 mod delayed;
+mod drops;
 mod epochs;
 mod group_rules;
 mod instructions;

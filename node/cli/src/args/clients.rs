@@ -23,7 +23,7 @@ pub enum ClientsCommand {
         #[arg(long, default_value_t = 1_000)]
         limit: usize,
     },
-    /// Show a client, its connection and its session.
+    /// Show a client, its session, its recent events and why messages were dropped.
     Show {
         #[command(flatten)]
         api: ApiArgs,

@@ -114,7 +114,8 @@ pub(super) fn values(
     let totals = Totals::of(counters);
     let connected = counters.get(Metric::Connections);
     let offline = counts.claims.saturating_sub(counts.connected) as u64;
-    let stored = counts.retained_messages as u64 + member.broker.node.queue_memory.messages();
+    let queued = member.broker.node.queue_memory.messages() + member.broker.backlogs.stats().stored_messages;
+    let stored = counts.retained_messages as u64 + queued;
     let stored_bytes = counts.retained_bytes as u64 + member.broker.node.queue_memory.held_bytes();
     let memory_bytes = resident_bytes().unwrap_or(0);
     let mut values = vec![

@@ -10,7 +10,7 @@ mod window;
 
 use std::sync::Arc;
 
-use mqtt::{Publication, QoS, ReasonCode};
+use mqtt::{Message, Publication, QoS, ReasonCode};
 use state::{DeliveryStep, QueueSeq};
 
 pub use self::copies::Copies;
@@ -151,9 +151,7 @@ impl Deliveries<'_> {
 
     /// Counts and traces a message that is not sent because the client's ACL denies it.
     pub fn count_denied(self, publication: &Publication<'_>) {
-        let delivery =
-            Delivery { publication, qos: publication.qos, retain: false, subscription_ids: &[], share: None };
-        record(self.conn, &delivery, Err(Metric::DroppedDenied));
+        self.conn.report_dropped(publication, publication.qos, Metric::DroppedDenied);
     }
 
     /// Handles PUBACK, PUBREC or PUBCOMP. Adds to `steps` what the cluster has to record. Returns whether
@@ -196,6 +194,12 @@ impl Deliveries<'_> {
         Ok(wants_more)
     }
 
+    /// How many queued deliveries end with this connection, and the newest one. Another member can take those of
+    /// shared subscriptions, so they do not count.
+    pub fn unsent(self) -> Option<(usize, Arc<Message>)> {
+        self.conn.out.lock().try_sending()?.unsent()
+    }
+
     /// Takes the messages of shared subscriptions that this client has not acknowledged, oldest first, so
     /// that other members can get them. For [`Service::ended`](super::Service::ended).
     pub fn take_unacknowledged(self) -> Vec<Unacknowledged> {
@@ -209,6 +213,16 @@ impl Deliveries<'_> {
     }
 }
 
+impl Conn {
+    /// Counts a delivery that is dropped, and reports it to the broker. The connection may be locked.
+    #[cold]
+    pub fn report_dropped(&self, publication: &Publication<'_>, qos: QoS, why: Metric) {
+        let context = self.context();
+        context.counters.increment(why);
+        context.service.dropped(self, publication, qos, why);
+    }
+}
+
 /// Counts and traces the result of a delivery.
 fn record(conn: &Conn, delivery: &Delivery<'_>, delivered: Result<Delivered, Metric>) -> Delivered {
     let counters = &conn.context().counters;
@@ -218,11 +232,7 @@ fn record(conn: &Conn, delivery: &Delivery<'_>, delivered: Result<Delivered, Met
             conn.trace(|| delivery.event("waiting").saying("for the client's earlier messages"));
         }
         Ok(_) => {}
-        Err(metric) => {
-            conn.trace(|| delivery.event("dropped").saying(drop_reason(metric)));
-            conn.context().service.dropped(conn, delivery.publication, metric);
-            counters.increment(metric);
-        }
+        Err(metric) => conn.report_dropped(delivery.publication, delivery.qos, metric),
     }
     delivered.unwrap_or(Delivered::Dropped)
 }

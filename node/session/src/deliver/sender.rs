@@ -6,7 +6,7 @@ use mqtt::{Message, Publication, PublishOut, QoS, ReasonCode, Version, encode};
 
 use super::sending::Queued;
 use super::window::{Awaits, Unacknowledged, packet_id_of};
-use super::{Copies, Delivered, Delivery, GroupDelivery, drop_reason, is_expired};
+use super::{Copies, Delivered, Delivery, GroupDelivery, is_expired};
 use crate::outbound::Outbound;
 use crate::{Conn, Event, Metric};
 
@@ -144,13 +144,9 @@ impl<'a> Sender<'a> {
         self.out.append(|buf| encode::pubrel(buf, self.conn.version(), packet_id, reason));
     }
 
-    /// Traces, reports and counts a queued or stored message that is dropped.
+    /// Reports a queued or stored message that is dropped.
     pub(super) fn report_dropped(&self, message: &Message, why: Metric) {
-        let (topic, qos) = (Some(&*message.topic), Some(message.qos));
-        self.conn.trace(|| Event { topic, qos, ..Event::here("dropped").saying(drop_reason(why)) });
-        let context = self.conn.context();
-        context.service.dropped(self.conn, &message.borrow(), why);
-        context.counters.increment(why);
+        self.conn.report_dropped(&message.borrow(), message.qos, why);
     }
 }
 

@@ -189,6 +189,12 @@ impl Sending {
         Ok(acked)
     }
 
+    pub(super) fn unsent(&self) -> Option<(usize, Arc<Message>)> {
+        let mut own = self.queue.iter().filter(|queued| queued.share.is_none());
+        let newest = own.next_back()?.message.clone();
+        Some((own.count() + 1, newest))
+    }
+
     pub(super) fn take_unacknowledged(&mut self) -> Vec<Unacknowledged> {
         self.queue_bytes = 0;
         let queued = self.queue.drain(..).filter_map(|Queued { message, qos, share, .. }| {

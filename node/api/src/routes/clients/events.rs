@@ -1,19 +1,20 @@
 //! What has happened to a client lately, on all nodes.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use broker::ClientEvent;
+use broker::{ClientEvent, DropStage};
 use server::{Member, Node};
 
-use crate::clients::ClientEventInfo;
+use crate::clients::{ClientEventInfo, DropInfo};
 use crate::inquiry::{Question, ask};
 use crate::members::{Names, member_of};
 use crate::request::{Path, Reply};
 
-/// Most events in an answer.
+/// Most events in an answer, not counting drops: a client that reconnects in a loop must not hide them.
 const EVENTS_MAX: usize = 100;
 
 pub async fn list(State(node): State<Arc<Node>>, Path(client): Path<String>) -> Reply<Vec<ClientEventInfo>> {
@@ -21,22 +22,76 @@ pub async fn list(State(node): State<Arc<Node>>, Path(client): Path<String>) -> 
     let live = Names::new(&member).0.into_keys();
     let (answers, _) =
         ask::<Vec<ClientEventInfo>>(&node, &member, live, &Question::ClientEvents { client }).await;
-    let mut events: Vec<ClientEventInfo> = answers.into_iter().flat_map(|(_, events)| events).collect();
-    events.sort_by_key(|event| Reverse(event.at_ms));
-    events.truncate(EVENTS_MAX);
-    Ok(Json(events))
+    Ok(Json(merge(answers.into_iter().map(|(_, events)| events))))
 }
 
-/// The events on this node, the newest first.
+/// Merges the answers of the nodes, the newest event first.
+fn merge(answers: impl Iterator<Item = Vec<ClientEventInfo>>) -> Vec<ClientEventInfo> {
+    let (mut drops, mut events): (Vec<_>, Vec<_>) =
+        answers.flatten().partition(|event| event.dropped.is_some());
+    events.sort_by_key(|event| Reverse(event.at_ms));
+    events.truncate(EVENTS_MAX);
+    // Every node reports the drops from replicated queues. One that has restarted has seen fewer.
+    drops.sort_by_key(|event| Reverse(event.dropped.as_ref().map(|dropped| dropped.count)));
+    let mut reasons = BTreeSet::new();
+    drops.retain(|event| {
+        event
+            .dropped
+            .as_ref()
+            .is_none_or(|dropped| !dropped.replicated || reasons.insert(dropped.reason.clone()))
+    });
+    events.extend(drops);
+    events.sort_by_key(|event| Reverse(event.at_ms));
+    events
+}
+
+/// The events on this node.
 pub fn here(member: &Member, client: &str) -> Vec<ClientEventInfo> {
-    let conn = member.broker.clients().get(client);
-    let events = member.broker.observers.client_log.of(client, conn.as_deref(), EVENTS_MAX).into_iter();
     let node = &member.info().name;
-    let shown = events.map(|ClientEvent { at_ms, what }| ClientEventInfo {
+    let events = member.broker.observers.client_log.of(client, EVENTS_MAX).into_iter();
+    let events = events.map(|ClientEvent { at_ms, what }| ClientEventInfo {
         at_ms,
         node: node.clone(),
         event: what.name().to_owned(),
         text: what.text(),
+        dropped: None,
     });
-    shown.collect()
+    let drops = member.broker.node.drops.of_client(client).into_iter().map(|summary| ClientEventInfo {
+        at_ms: summary.last_ms,
+        node: node.clone(),
+        event: "dropped".to_owned(),
+        text: summary.text(),
+        dropped: Some(DropInfo {
+            reason: summary.reason.name().to_owned(),
+            count: summary.count,
+            replicated: summary.stage == DropStage::Queue,
+        }),
+    });
+    events.chain(drops).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn dropped(at_ms: u64, reason: &str, count: u64, replicated: bool) -> ClientEventInfo {
+        let dropped = Some(DropInfo { reason: reason.to_owned(), count, replicated });
+        ClientEventInfo { at_ms, dropped, ..ClientEventInfo::default() }
+    }
+
+    #[test]
+    fn replicated_drops_appear_once_and_reconnects_do_not_displace_them() {
+        let restarted = vec![dropped(5, "queue_full", 2, true), dropped(3, "denied", 1, false)];
+        let complete = vec![dropped(4, "queue_full", 7, true), dropped(2, "denied", 1, false)];
+        let reconnects = vec![ClientEventInfo { at_ms: 9, ..ClientEventInfo::default() }; 2 * EVENTS_MAX];
+        let merged = merge([restarted, complete, reconnects].into_iter());
+        assert_eq!(
+            merged[EVENTS_MAX..],
+            [
+                dropped(4, "queue_full", 7, true),
+                dropped(3, "denied", 1, false),
+                dropped(2, "denied", 1, false)
+            ]
+        );
+    }
 }

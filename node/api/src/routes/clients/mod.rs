@@ -193,7 +193,7 @@ fn connected_info(broker: &Broker, conn: &Conn) -> Option<Connected> {
         incarnation: conn.incarnation()?,
         subscriptions: broker.subscriptions.clean_subscription_count(conn) as u64,
         queued: u64::from(backlog.in_flight) + backlog.queued as u64,
-        dropped: broker.observers.client_log.drops(conn).map_or(0, |drops| drops.count),
+        dropped: broker.node.drops.of_connection(conn),
         connection: connection_info(broker, conn),
     })
 }

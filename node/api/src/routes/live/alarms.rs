@@ -2,8 +2,10 @@
 
 use std::fmt::Display;
 
+use broker::BacklogStats;
 use server::{Member, Node};
 use session::overload::Level;
+use state::DropReason;
 use util::env;
 
 use super::track::Track;
@@ -15,6 +17,7 @@ const DISK_LOW: u64 = 16;
 /// Shares of a limit from which it counts as near.
 const MEMORY_HIGH: f64 = 0.85;
 const CONNECTIONS_HIGH: f64 = 0.9;
+const BACKLOG_HIGH: f64 = 0.8;
 /// Certificates that end within this time are reported, seconds.
 const CERTIFICATE_S: i64 = 14 * 24 * 3600;
 /// A node counts as cut off after this time without a lease, milliseconds.
@@ -70,6 +73,8 @@ fn lasting(seconds: u64) -> String {
 pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
     let mut alarms = Vec::new();
     alarms.extend(disk(node));
+    alarms.extend(backlog(&node.info().name, &member.broker.backlogs.stats()));
+    alarms.extend(drops(&node.info().name, |reason| member.broker.node.drops.recent(reason)));
     alarms.extend(load(node));
     alarms.extend(access_to_cluster(node, member));
     alarms.extend(certificates(node));
@@ -94,6 +99,57 @@ fn disk(node: &Node) -> Option<Alarm> {
         let text = format!("the disk of {name} has only {} MiB left", free_bytes >> 20);
         warning("disk_low", text, help).at(free_bytes as f64)
     })
+}
+
+fn backlog(name: &str, stats: &BacklogStats) -> Vec<Alarm> {
+    let mut alarms = Vec::new();
+    let share = stats.bytes as f64 / stats.budget_bytes.max(1) as f64;
+    if stats.budget_bytes > 0 && share >= BACKLOG_HIGH {
+        let text = format!("backlogs use {:.0} % of the disk budget of {name}", share * 100.0);
+        let help = "find the largest with `rookery clients ls`, and drain or end them; or raise \
+                    limits.max_backlog_bytes";
+        alarms.push(warning("backlog_budget", text, help).at(share * 100.0));
+    }
+    if stats.missing > 0 {
+        let text = format!("{} stored messages are damaged or missing on {name}", stats.missing);
+        let help = "it repairs them from its peers: make sure that they are up, and check its disk";
+        alarms.push(critical("backlog_damaged", text, help).at(stats.missing as f64));
+    }
+    alarms
+}
+
+/// `recent` returns the size of the current burst of drops.
+fn drops(name: &str, recent: impl Fn(DropReason) -> u64) -> Vec<Alarm> {
+    let alarms = DropReason::ALL.into_iter().filter_map(|reason| {
+        let help = match reason {
+            DropReason::QueueFull => {
+                "its log names a client: drain or end that session, or raise limits.max_backlog_bytes or \
+                 limits.max_session_queued_messages"
+            }
+            DropReason::Denied => {
+                "its log names a client and a topic: check them with `rookery rules check`; 3.x publishers get \
+                 no error"
+            }
+            DropReason::TooLarge => "its log names a client: raise the Maximum Packet Size of that client",
+            DropReason::NoMember => {
+                "its log names the shared subscription: give its members persistent sessions"
+            }
+            DropReason::Overloaded => {
+                "see rookery_publishes_refused_total and rookery_forwards_refused_total for the bottleneck"
+            }
+            // `of_track` reports it, above a sustained rate.
+            DropReason::SlowSubscriber => return None,
+            DropReason::MessageExpired
+            | DropReason::SessionExpired
+            | DropReason::CleanStart
+            | DropReason::Disconnected => return None,
+        };
+        let count = Some(recent(reason)).filter(|count| *count > 0)?;
+        let plural = if count == 1 { "" } else { "s" };
+        let text = format!("{name} has recently dropped {count} message{plural}: {}", reason.description());
+        Some(warning("messages_discarded", text, help).about(reason.name()).at(count as f64))
+    });
+    alarms.collect()
 }
 
 fn load(node: &Node) -> Vec<Alarm> {
@@ -336,6 +392,27 @@ mod tests {
         let alarms = of_track("n1", &track);
         assert_eq!(alarms[0].text, "n1 drops 100 messages a second for clients that are too slow");
         assert_eq!(codes(alarms), ["messages_dropped", "reconnects", "auth_service", "disk_slow"]);
+    }
+
+    #[test]
+    fn unexpected_drops_are_reported_by_reason() {
+        assert!(drops("n1", |_| 0).is_empty());
+        for reason in DropReason::ALL {
+            let alarms = drops("n1", |asked| u64::from(asked == reason));
+            let subjects: Vec<_> = alarms.iter().filter_map(|alarm| alarm.subject.as_deref()).collect();
+            let is_reported = !reason.is_expected() && reason != DropReason::SlowSubscriber;
+            assert_eq!(subjects, Vec::from_iter(is_reported.then(|| reason.name())));
+        }
+    }
+
+    #[test]
+    fn a_nearly_full_or_damaged_store_is_reported() {
+        let of = |bytes, budget_bytes, missing| {
+            codes(backlog("n1", &BacklogStats { bytes, budget_bytes, missing, ..BacklogStats::default() }))
+        };
+        assert!(of(79, 100, 0).is_empty() && of(79, 0, 0).is_empty());
+        assert_eq!(of(80, 100, 0), ["backlog_budget"]);
+        assert_eq!(of(0, 100, 1), ["backlog_damaged"]);
     }
 
     #[test]

@@ -199,7 +199,7 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
             None => shown,
         });
     }
-    let (counts, queued_messages) = (state.counts(), member.broker.node.queue_memory.messages());
+    let counts = state.counts();
     drop(state);
     let has_leader = leader.is_some() && !cut_off;
     let standing: Vec<_> =
@@ -217,7 +217,7 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
     let cluster = LiveCluster {
         sessions: counts.claims as u64,
         retained_messages: counts.retained_messages as u64,
-        queued_messages,
+        queued_messages: member.broker.backlogs.stats().offline_messages,
     };
     Live { at_ms: env::wall_ms(), cluster, nodes, alarms }
 }

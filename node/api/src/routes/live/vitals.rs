@@ -9,6 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use server::{Member, Node};
 use session::{Metric, PacketKind};
+use state::DropReason;
 use util::durations::Durations;
 use util::env;
 
@@ -101,26 +102,18 @@ fn waiting(node: &Arc<Node>, member: &Arc<Member>) -> Option<u64> {
 impl Totals {
     fn of(node: &Node, member: &Member) -> Self {
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
-        let forward = member.forwarder.stats();
+        let (forward, drops) = (member.forwarder.stats(), &member.broker.node.drops);
         let mut totals = Self {
             cpu_us: cpu.tv_sec as u64 * 1_000_000 + cpu.tv_nsec as u64 / 1_000,
+            dropped: DropReason::ALL.into_iter().map(|reason| drops.total(reason)).sum(),
+            dropped_for_slow: drops.total(DropReason::SlowSubscriber),
             dropped_by_flows: node.flows().statuses().iter().map(|(_, flow)| flow.dropped).sum(),
             forwards_refused: forward.dropped_qos0 + forward.congested,
             ..Self::default()
         };
         if let Some(counters) = node.mqtt().counters() {
-            let sum = |metrics: &[Metric]| metrics.iter().map(|metric| counters.get(*metric)).sum();
-            let slow = [Metric::DroppedOutboxFull, Metric::DroppedQueueFull];
-            let others = [
-                Metric::DroppedExpired,
-                Metric::DroppedTooLarge,
-                Metric::DroppedClosed,
-                Metric::DroppedDenied,
-            ];
             totals.received = LEVELS.iter().map(|qos| counters.received(PacketKind::publish(*qos))).sum();
             totals.sent = LEVELS.iter().map(|qos| counters.publishes_sent(*qos)).sum();
-            totals.dropped_for_slow = sum(&slow);
-            totals.dropped = totals.dropped_for_slow + sum(&others);
             totals.connects = counters.get(Metric::ConnectAccepted);
             totals.failed_logins = counters.get(Metric::AuthenticationFailures);
         }

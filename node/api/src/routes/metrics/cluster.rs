@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use broker::BacklogStats;
 use cluster::peer::forward::ForwardStats;
 use cluster::raft::{SnapshotStats, Status};
 use server::{Member, Node};
-use state::{Counts, Seen};
+use state::{Counts, DropReason, Seen};
 
 use super::family::Family;
 
@@ -18,6 +19,7 @@ pub(super) struct Cluster {
     seen: Seen,
     forward: ForwardStats,
     snapshots: SnapshotStats,
+    backlog: BacklogStats,
     /// The members' names, and whether they are up.
     members: Vec<(String, bool)>,
     others: Vec<Other>,
@@ -48,6 +50,7 @@ impl Cluster {
         });
         Some(Self {
             forward: member.forwarder.stats(),
+            backlog: member.broker.backlogs.stats(),
             snapshots: member.raft.snapshots(),
             others: others.collect(),
             member,
@@ -244,13 +247,43 @@ pub(super) const FAMILIES: &[Entry] = &[
     Entry::gauge(
         "rookery_queued_messages",
         "Messages queued for persistent sessions in the whole cluster; one in several queues counts once",
-        |c, to| to.set(c.member.broker.node.queue_memory.messages()),
+        |c, to| to.set(c.member.broker.node.queue_memory.messages() + c.backlog.stored_messages),
     ),
     Entry::counter(
         "rookery_session_messages_dropped_total",
         "Deliveries to persistent sessions in the whole cluster that were dropped because the queue was \
          full",
-        |c, to| to.set(c.member.broker.node.queue_memory.dropped()),
+        |c, to| to.set(c.member.broker.node.drops.queue_overflows()),
+    ),
+    Entry::counter(
+        "rookery_messages_discarded_total",
+        "Messages that were discarded, once per subscriber or denied publish. Each counts on one node, so sum over \
+         the nodes. Requested by clients: message_expired, session_expired, clean_start, disconnected. Unexpected: \
+         queue_full, denied, too_large, slow_subscriber, no_member, overloaded",
+        |c, to| {
+            for reason in DropReason::ALL {
+                to.set_of([reason.name()], c.member.broker.node.drops.total(reason));
+            }
+        },
+    )
+    .by(&["reason"]),
+    Entry::gauge("rookery_backlog_bytes", "Disk space that stored messages use on this node", |c, to| {
+        to.set(c.backlog.bytes);
+    }),
+    Entry::gauge(
+        "rookery_backlog_budget_bytes",
+        "Disk space that stored messages may use on this node: limits.max_backlog_bytes",
+        |c, to| to.set(c.backlog.budget_bytes),
+    ),
+    Entry::gauge(
+        "rookery_backlog_missing_messages",
+        "Stored messages that are damaged or missing on this node, and not repaired yet",
+        |c, to| to.set(c.backlog.missing),
+    ),
+    Entry::counter(
+        "rookery_backlog_repaired_messages_total",
+        "Stored messages that this node has repaired from a peer",
+        |c, to| to.set(c.backlog.repaired),
     ),
     Entry::gauge(
         "rookery_queue_memory_bytes",

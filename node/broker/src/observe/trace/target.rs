@@ -59,6 +59,15 @@ impl Target {
         }
     }
 
+    /// Whether it covers an event that belongs to no connection, and so to no address.
+    pub(super) fn covers(&self, client: &str, topic: Option<&str>) -> bool {
+        match self {
+            Self::Client(traced) => **traced == *client,
+            Self::Topic(filter) => topic.is_some_and(|topic| topic::filters_overlap(filter, topic)),
+            Self::Address(_) => false,
+        }
+    }
+
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Client(_) => "client",

@@ -114,3 +114,24 @@ async fn a_trace_that_has_ended_elsewhere_ends_here() {
     node.tracer.note(&h.conn, &event);
     assert_eq!(node.lines("c").await, ["c PUBLISH"], "with what was recorded before");
 }
+
+#[tokio::test]
+async fn drops_of_an_offline_session_are_traced_by_the_proposer() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let node = Node::start(dir.path());
+    let traces = vec![trace("c", "client away", Phase::Running), trace("t", "topic a/+", Phase::Running)];
+    node.traces.exchange(traces).await;
+    let drops = crate::Drops::default();
+    drops.set_tracer(node.tracer.clone());
+    for (client, topic, is_proposer) in
+        [("away", None, true), ("other", Some("a/1"), true), ("away", Some("a/1"), false)]
+    {
+        let (consumer, reason) = (state::ConsumerId::Session(client.into()), state::DropReason::CleanStart);
+        drops.replicated(
+            &state::Dropped { consumer, reason, count: 1, topic: topic.map(Into::into) },
+            is_proposer,
+        );
+    }
+    assert_eq!(node.lines("c").await, ["away dropped"]);
+    assert_eq!(node.lines("t").await, ["other dropped"]);
+}

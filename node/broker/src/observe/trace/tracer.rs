@@ -102,6 +102,15 @@ impl Tracer {
         }
     }
 
+    /// Records an event of a session or a shared subscription, for the traces of its client id or its topic.
+    pub(crate) fn note_without_connection(&self, client: &str, event: &Event<'_>) {
+        for active in
+            self.active.load().iter().filter(|active| active.trace.target.covers(client, event.topic))
+        {
+            active.note(&Line::new(env::wall_ms(), &self.node, client, event, 0));
+        }
+    }
+
     /// Sends the last spans, as far as `within` allows. Blocks.
     pub fn finish(&self, within: Duration) {
         if let Some(spans) = self.spans.get() {

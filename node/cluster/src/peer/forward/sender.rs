@@ -100,8 +100,8 @@ impl Forwarder {
     /// thread. The frames of one batch of writes leave together, at its end.
     ///
     /// `done` is called once, when the node has acknowledged the frame or when either node's epoch has ended before.
-    /// It is not called if an error is returned. A QoS 0 frame without `done` may be dropped silently (and is
-    /// counted).
+    /// It is not called if an error is returned. A QoS 0 frame without `done` has a lower bound, and is counted as
+    /// dropped if it exceeds it.
     ///
     /// # Errors
     /// See [`SendError`].
@@ -117,7 +117,7 @@ impl Forwarder {
             }
             Ok(Taken::Dropped) => {
                 self.dropped_qos0.fetch_add(1, Ordering::Relaxed);
-                Ok(())
+                Err(SendError::Congested)
             }
             Err(error) => {
                 if error == SendError::Congested {

@@ -9,11 +9,11 @@ async fn the_queues_are_bounded() {
     let a = cluster.node(A);
     cluster.proxy(B).block();
     eventually(|| !a.forwarder.is_up(B)).await;
-    for number in 0..1000 {
-        a.send(B, 0, number, QoS::AtMostOnce, None).unwrap();
-    }
+    let is_refused = |number: &_| a.send(B, 0, *number, QoS::AtMostOnce, None) == Err(SendError::Congested);
+    let refused = (0..1000).filter(is_refused).count() as u64;
     let dropped = a.forwarder.stats().dropped_qos0;
     assert!(dropped > 0);
+    assert_eq!(dropped, refused);
     let dones = Dones::new();
     let mut accepted = 0;
     while a.send(B, 1, accepted, QoS::AtLeastOnce, dones.done(accepted)).is_ok() {
