@@ -183,7 +183,53 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, severity: warning}
             exp_annotations:
-              summary: "Full queues of persistent sessions of a lose 10 acknowledged messages a second. Find them with `rookery clients ls`; let their clients connect, end sessions that nobody needs, or raise limits.max_session_queued_messages."
+              summary: "Full queues of persistent sessions of a lose 10 acknowledged messages a second. Find them with `rookery clients ls`; let their clients connect, end sessions that nobody needs, or raise limits.max_backlog_bytes or limits.max_session_queued_messages."
+
+  - name: a short burst of denied publishes alerts, while clean starts do not
+    interval: 15s
+    input_series:
+      - series: rookery_messages_discarded_total{job="a", instance="n1", reason="denied"}
+        values: 0x20 3x60
+      - series: rookery_messages_discarded_total{job="a", instance="n1", reason="clean_start"}
+        values: 0+150x80
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RookeryMessagesDiscarded, exp_alerts: []}
+      - eval_time: 7m
+        alertname: RookeryMessagesDiscarded
+        exp_alerts:
+          - exp_labels: {job: a, reason: denied, severity: warning}
+            exp_annotations:
+              summary: "a has dropped messages in the last 5 minutes (denied). The log lines `messages dropped` name a client and a topic; `rookery clients show` has the details."
+      - {eval_time: 15m, alertname: RookeryMessagesDiscarded, exp_alerts: []}
+
+  - name: the store of one node is nearly full and stays damaged, and another one is repaired
+    interval: 15s
+    input_series:
+      - series: rookery_backlog_bytes{job="a", instance="n1"}
+        values: 85x40
+      - series: rookery_backlog_budget_bytes{job="a", instance="n1"}
+        values: 100x40
+      - series: rookery_backlog_bytes{job="a", instance="n2"}
+        values: 85x40
+      - series: rookery_backlog_budget_bytes{job="a", instance="n2"}
+        values: 200x40
+      - series: rookery_backlog_missing_messages{job="a", instance="n1"}
+        values: 3x40
+      - series: rookery_backlog_missing_messages{job="a", instance="n2"}
+        values: 3x4 0x36
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: RookeryBacklogBudget
+        exp_alerts:
+          - exp_labels: {job: a, instance: n1, severity: warning}
+            exp_annotations:
+              summary: "Backlogs use 85% of the disk budget of n1. At 100%, messages are dropped or publishes refused. Find the largest with `rookery clients ls`, and drain or end them; or raise limits.max_backlog_bytes."
+      - eval_time: 6m
+        alertname: RookeryBacklogDamaged
+        exp_alerts:
+          - exp_labels: {job: a, instance: n1, severity: critical}
+            exp_annotations:
+              summary: "3 stored messages are damaged or missing on n1, and no peer has repaired them. Make sure that the other nodes are up, and check its disk."
 
   - name: the authentication service does not answer one node and rarely fails another
     interval: 15s

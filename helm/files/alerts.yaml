@@ -94,13 +94,33 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} drops {{ $value | humanize }} messages a second for slow subscribers ({{ $labels.reason }}). Make them faster, divide their work by shared subscriptions, or raise limits.max_outbox_bytes and limits.max_queued_messages."
       - alert: RookerySessionMessagesDropped
-        # A node that starts counts again what it replays from its log.
         expr: max by (job) (rate(rookery_session_messages_dropped_total[5m])) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "Full queues of persistent sessions of {{ $labels.job }} lose {{ $value | humanize }} acknowledged messages a second. Find them with `rookery clients ls`; let their clients connect, end sessions that nobody needs, or raise limits.max_session_queued_messages."
+          summary: "Full queues of persistent sessions of {{ $labels.job }} lose {{ $value | humanize }} acknowledged messages a second. Find them with `rookery clients ls`; let their clients connect, end sessions that nobody needs, or raise limits.max_backlog_bytes or limits.max_session_queued_messages."
+      - alert: RookeryMessagesDiscarded
+        # RookeryMessagesDropped covers slow_subscriber. Clients ask for the remaining reasons, such as expiry.
+        expr: sum by (job, reason) (rate(rookery_messages_discarded_total{reason=~"queue_full|denied|too_large|no_member|overloaded"}[5m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has dropped messages in the last 5 minutes ({{ $labels.reason }}). The log lines `messages dropped` name a client and a topic; `rookery clients show` has the details."
+      - alert: RookeryBacklogBudget
+        expr: rookery_backlog_bytes / (rookery_backlog_budget_bytes > 0) >= 0.8
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Backlogs use {{ $value | humanizePercentage }} of the disk budget of {{ $labels.instance }}. At 100%, messages are dropped or publishes refused. Find the largest with `rookery clients ls`, and drain or end them; or raise limits.max_backlog_bytes."
+      - alert: RookeryBacklogDamaged
+        expr: rookery_backlog_missing_messages > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} stored messages are damaged or missing on {{ $labels.instance }}, and no peer has repaired them. Make sure that the other nodes are up, and check its disk."
       - alert: RookeryForwardsRefused
         expr: sum by (job, instance) (rate(rookery_forwards_refused_total[5m])) > 0
         for: 5m

@@ -36,7 +36,7 @@ export default {
   latency: 'Time until a publish is acknowledged',
   half: 'Half of them',
   most: '99 of 100',
-  slow: 'Clients that are too slow',
+  slow: 'Unacknowledged and dropped messages',
   waiting: 'Unacknowledged',
   dropped: 'Dropped per second',
   which: 'Which clients?',
@@ -44,7 +44,7 @@ export default {
   kept: 'In the cluster',
   sessions: 'Sessions',
   retained: 'Retained messages',
-  queued: 'Messages for clients that are away',
+  queued: 'Messages for offline clients',
 
   nodes: 'Nodes',
   node: 'Node',

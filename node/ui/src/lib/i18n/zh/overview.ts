@@ -1,5 +1,23 @@
 import type en from '../en/overview';
 
+/** The cause and the remedy, by the reason for which messages were dropped. */
+const drops: Record<string, [cause: string, help: string] | undefined> = {
+  queue_full: [
+    '队列或磁盘配额已满',
+    '其日志记录了客户端：请排空或结束该会话，或调高 limits.max_backlog_bytes 或 limits.max_session_queued_messages',
+  ],
+  denied: [
+    '被 ACL 拒绝',
+    '其日志记录了客户端和主题：请用 `rookery rules check` 检查；3.x 发布者不会收到错误',
+  ],
+  too_large: ['超过订阅者的最大报文长度', '其日志记录了客户端：请调高该客户端的 Maximum Packet Size'],
+  no_member: ['共享订阅没有可用的成员', '其日志记录了共享订阅：请让其成员使用持久会话'],
+  overloaded: [
+    '集群没有空间容纳 QoS 0 消息',
+    '请通过 rookery_publishes_refused_total 和 rookery_forwards_refused_total 查找瓶颈',
+  ],
+};
+
 const texts: typeof en = {
   title: '总览',
   status: (up, all, leader) =>
@@ -73,6 +91,18 @@ const texts: typeof en = {
       `因客户端处理过慢，${node} 每秒丢弃 ${value} 条消息`,
       '请在客户端列表中找出最慢的客户端；提高其速度，或用共享订阅分担',
     ],
+    messages_discarded: ({ node, subject, value, help }) => {
+      const [cause, remedy] = drops[subject ?? ''] ?? [subject, help];
+      return [`${node} 最近丢弃了 ${value} 条消息：${cause}`, remedy];
+    },
+    backlog_budget: ({ node, value }) => [
+      `积压消息已占用 ${node} 磁盘配额的 ${Math.round(value ?? 0)}%`,
+      '用 `rookery clients ls` 找出积压最多的会话，将其排空或结束；或调高 limits.max_backlog_bytes',
+    ],
+    backlog_damaged: ({ node, value }) => [
+      `${node} 上有 ${value} 条已存储的消息损坏或丢失`,
+      '节点会从其他节点修复这些消息：请确保其他节点在线，并检查该节点的磁盘',
+    ],
     logins_refused: ({ node, value }) => [
       `${node} 每秒拒绝 ${value} 次登录`,
       '其日志中的 audit 行记录了地址和用户：请修正这些客户端，或将其封禁',
@@ -115,7 +145,7 @@ const texts: typeof en = {
   latency: '发布到确认的时间',
   half: '半数以内',
   most: '99% 以内',
-  slow: '处理过慢的客户端',
+  slow: '未确认和已丢弃的消息',
   waiting: '等待确认',
   dropped: '每秒丢弃',
   which: '是哪些客户端？',
