@@ -6,7 +6,7 @@ use cluster::peer::Member;
 use cluster::store::DataDir;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use server::{StartError, Survivor};
+use server::{StartError, Survivor, memory_budget};
 
 use super::args::{Format, SourceArgs};
 use super::exit::{Exit, Failure};
@@ -50,7 +50,8 @@ pub fn run(sources: SourceArgs, dry_run: bool, yes: bool, format: Format) -> Res
         return finish(&dir, &recovery, format);
     }
     check_owner(&dir.meta())?;
-    let mut survivor = Survivor::open(dir.clone(), config.limits.max_queue_memory_bytes).map_err(failed)?;
+    let mut survivor =
+        Survivor::open(dir.clone(), memory_budget(&config.limits).queue_bytes).map_err(failed)?;
     let mut recovery = Recovery::of(&survivor, config.node_name());
     if dry_run {
         return out::show(format, &recovery, describe);

@@ -8,6 +8,7 @@
 mod check;
 mod collection;
 mod error;
+mod memory_budget;
 mod origin;
 #[cfg(test)]
 mod page;
@@ -27,6 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use error::{ConfigError, Location, Problem};
+pub use memory_budget::MemoryBudget;
 pub use origin::{Effective, EffectiveKey, Sources};
 pub use sections::log_level;
 pub use sections::{

@@ -93,6 +93,7 @@ fn the_schema_describes_the_example() {
             }
             Some("array") => default.is_array(),
             Some("string") => default.is_string(),
+            None if key["anyOf"].is_array() => key["anyOf"][0]["const"] == *default,
             _ => key["enum"].as_array().is_some_and(|all| all.contains(default)),
         };
         assert!(is_good, "{path}: {key}");

@@ -44,7 +44,7 @@ pub use error::StartError;
 pub use formation::why_not_restore;
 pub use frontend::{Frontend, Inquiries};
 pub use member::{Member, Parts};
-pub use memory::resident_bytes;
+pub use memory::{memory_budget, resident_bytes};
 pub use node::{Bootstrap, Ended, Lifecycle, MqttEndpoint, Node};
 pub use overload::Overload;
 pub use process::{ApiListener, Process, REMOVED};

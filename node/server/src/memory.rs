@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use config::{LimitsConfig, MemoryBudget};
+
 /// The part of the machine's or container's memory that may be used if nothing is configured. The system and
 /// the page cache, which holds the log, need the rest.
 const PART: f64 = 0.8;
@@ -27,6 +29,11 @@ pub fn memory_limit_bytes(configured: u64) -> Option<u64> {
     let least =
         group_limit_bytes(Path::new("/sys/fs/cgroup"), &groups).map_or(machine, |limit| limit.min(machine));
     Some((least as f64 * PART) as u64)
+}
+
+/// The effective values of the limits that follow the memory limit.
+pub fn memory_budget(config: &LimitsConfig) -> MemoryBudget {
+    MemoryBudget::new(config, memory_limit_bytes(config.max_memory_bytes))
 }
 
 /// The value of a line such as `MemTotal:  2048 kB`, bytes.

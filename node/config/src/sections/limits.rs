@@ -3,8 +3,8 @@
 use broker::DelayPolicy;
 use session::Limits;
 use session::overload::Rate;
-use state::limits::{DelayedLimits, DelayedQuota, NodeLimits, QueueLimits};
-use util::settings::{range, section};
+use state::limits::QueueLimits;
+use util::settings::{AutoOr, auto_or, range, section, zero_or};
 
 section! {
     /// `limits.*`
@@ -32,8 +32,9 @@ section! {
         #[applies(Reload)]
         max_publish_bytes_rate: u64 = 0;
         /// Resident memory that this node may use, bytes: from 80 % of it, publishers get smaller windows;
-        /// from 90 %, new connections wait; from 100 %, they are refused. Connected clients stay. 0: 80 %
-        /// of the memory of its control group or its machine.
+        /// from 85 %, new retained and delayed messages are refused; from 90 %, new connections wait; from 100 %,
+        /// they are refused, except those that resume a session. Connected clients stay. 0: 80 % of the memory of
+        /// its control group or its machine. The limits derived from it change at the next restart.
         #[applies(Reload)]
         max_memory_bytes: u64 = 0, range(0..=1_125_899_906_842_624);
         /// Longest keep-alive granted, seconds. 65535: whatever a client asks for, even none.
@@ -70,14 +71,18 @@ section! {
         /// each that matches: with very many, a single message keeps the nodes busy.
         #[applies(NewConnections)]
         max_shared_subscriptions_per_client: u32 = 1_000, range(1..=10_000_000);
-        /// Most retained messages of the cluster. Clients of this node cannot add more.
-        max_retained_messages: u32 = 1_000_000, range(1..=1_000_000_000);
-        /// Most bytes of the retained messages of the cluster. Every node holds them in memory.
-        max_retained_bytes: u64 = 1_073_741_824, range(65_536..=1_099_511_627_776);
-        /// Most delayed messages of the cluster. Clients of this node cannot add more.
-        max_delayed_messages: u32 = 1_000_000, range(0..=100_000_000);
-        /// Most bytes of the delayed messages of the cluster. Every node holds them in memory.
-        max_delayed_bytes: u64 = 268_435_456, range(0..=1_099_511_627_776);
+        /// Most retained messages of the cluster. Clients of this node cannot add more. "auto": one per 2,560
+        /// bytes of the memory limit, at most 1,000,000.
+        max_retained_messages: AutoOr<u32> = AutoOr::Auto, auto_or(range(1..=1_000_000_000));
+        /// Most bytes of the retained messages of the cluster. Every node holds them in memory. "auto": an eighth
+        /// of the memory limit, at most 1 GiB.
+        max_retained_bytes: AutoOr<u64> = AutoOr::Auto, auto_or(range(65_536..=1_099_511_627_776));
+        /// Most delayed messages of the cluster. Clients of this node cannot add more. "auto": one per 6,400
+        /// bytes of the memory limit, at most 1,000,000.
+        max_delayed_messages: AutoOr<u32> = AutoOr::Auto, auto_or(range(0..=100_000_000));
+        /// Most bytes of the delayed messages of the cluster. Every node holds them in memory. "auto": a sixteenth
+        /// of the memory limit, at most 256 MiB.
+        max_delayed_bytes: AutoOr<u64> = AutoOr::Auto, auto_or(range(0..=1_099_511_627_776));
         /// Most delayed messages of one user, or of one anonymous client id. 0: half of `max_delayed_messages`.
         max_delayed_messages_per_user: u32 = 0, range(0..=100_000_000);
         /// Most bytes of the delayed messages of one user, or of one anonymous client id. 0: half of
@@ -104,8 +109,9 @@ section! {
         /// Most bytes of messages in the queue of one persistent session; a single message may be larger.
         max_session_queued_bytes: u64 = 67_108_864, range(65_536..=1_099_511_627_776);
         /// Bytes of persistent sessions' messages that this node holds in memory; further ones are spilled
-        /// to files in its data directory until their client receives them.
-        max_queue_memory_bytes: u64 = 268_435_456, range(1_048_576..=1_099_511_627_776);
+        /// to files in its data directory until their client receives them. 0: a fifth of the memory limit, at
+        /// most 256 MiB.
+        max_queue_memory_bytes: u64 = 0, zero_or(1_048_576..=1_099_511_627_776);
         /// Most messages at QoS 1 and 2 in the queue of one client with a clean session.
         #[applies(NewConnections)]
         max_queued_messages: u32 = 10_000, range(1..=1_000_000);
@@ -150,26 +156,12 @@ impl From<&LimitsConfig> for Limits {
     }
 }
 
-impl From<&LimitsConfig> for DelayPolicy {
-    fn from(config: &LimitsConfig) -> Self {
-        let limits = DelayedLimits { messages: config.max_delayed_messages, bytes: config.max_delayed_bytes };
-        let messages = Some(config.max_delayed_messages_per_user).filter(|messages| *messages > 0);
-        let bytes = Some(config.max_delayed_bytes_per_user).filter(|bytes| *bytes > 0);
-        Self { limits, quota: DelayedQuota::new(limits, messages, bytes), max_delay_s: config.max_delay_s }
-    }
-}
-
-impl From<&LimitsConfig> for NodeLimits {
+impl From<&LimitsConfig> for QueueLimits {
     fn from(config: &LimitsConfig) -> Self {
         Self {
-            subscriptions_per_client: config.max_subscriptions_per_client,
-            retained_messages: config.max_retained_messages,
-            retained_bytes: config.max_retained_bytes,
-            queue: QueueLimits {
-                messages: config.max_session_queued_messages,
-                bytes: config.max_session_queued_bytes,
-                ..QueueLimits::default()
-            },
+            messages: config.max_session_queued_messages,
+            bytes: config.max_session_queued_bytes,
+            ..Self::default()
         }
     }
 }

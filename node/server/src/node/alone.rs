@@ -15,6 +15,7 @@ use util::env;
 use super::{Ended, Node};
 use crate::error::StartError;
 use crate::member::Member;
+use crate::memory::memory_budget;
 use crate::restore::BackupStream;
 use crate::{founding, restore};
 
@@ -83,7 +84,7 @@ impl<'a> Replacement<'a> {
         // The node gets a new id, since the backup may contain the present one.
         let identity = env::blocking(move || successor(&dir, env::random_u64().max(1))).await?;
         let founder = peer::Member { node: identity.node_id(), ..self.node.as_peer() };
-        let memory_bytes = self.node.config().limits.max_queue_memory_bytes;
+        let memory_bytes = memory_budget(&self.node.config().limits).queue_bytes;
         let restored =
             restore::begin_with(&self.node.dir.successor(), founder, memory_bytes, Some(backup)).await;
         let ancestor = restored.map_err(StartError::Backup)?;
@@ -167,7 +168,7 @@ pub(crate) async fn leave_for_configured_cluster(
     if !identity.is_alone() || (cluster.expect == 0 && cluster.token_file.is_none()) {
         return Ok(identity);
     }
-    let (dir, memory_bytes) = (dir.clone(), config.limits.max_queue_memory_bytes);
+    let (dir, memory_bytes) = (dir.clone(), memory_budget(&config.limits).queue_bytes);
     env::blocking(move || match held_by_stopped(&dir, &identity, memory_bytes) {
         Ok(None) => {
             info!("this node leaves its own cluster, which is empty, for the configured one");

@@ -35,6 +35,7 @@ use super::flows::FlowRunner;
 use super::formation::Formation;
 use super::frontend::Inquiries;
 use super::member::Member;
+use super::memory::memory_budget;
 use super::overload::Overload;
 use super::process::{Shared, Sockets};
 use super::reach::Reach;
@@ -68,7 +69,7 @@ pub fn describe(
         api_addr: shown(api.local_addr().map_err(StartError::Runtime)?),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         feature_level: FEATURE_LEVEL,
-        limits: (&config.limits).into(),
+        limits: memory_budget(&config.limits).node,
         sharing: (&config.shared).into(),
         server_reference: config.node.server_reference.clone(),
         connections_max: descriptors::room_for_clients(config.limits.max_connections),

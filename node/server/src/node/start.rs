@@ -22,6 +22,7 @@ use crate::error::StartError;
 use crate::formation::{join_secret, receive};
 use crate::listeners::offered;
 use crate::member::{Member, Parts};
+use crate::memory::memory_budget;
 use crate::overload::{self, Watched};
 use crate::{client_id_conflicts, disk, reach, shown, sys, traces};
 
@@ -68,7 +69,7 @@ impl Node {
                 config.worst_election_ms(),
             ),
             permissions: (&*config).into(),
-            delayed_limits: (&config.limits).into(),
+            delayed_limits: memory_budget(&config.limits).delayed,
             runtime: self.runtime.clone(),
         })
         .await?;
@@ -174,7 +175,7 @@ impl Node {
 
     async fn open_stores(&self) -> Result<(LogStore, Snapshots, Arc<QueueMemory>, PathBuf), StartError> {
         let (dir, identity) = (self.dir.clone(), self.identity.clone());
-        let memory_bytes = self.config().limits.max_queue_memory_bytes;
+        let memory_bytes = memory_budget(&self.config().limits).queue_bytes;
         env::blocking(move || {
             let log = open_log(&dir, &identity)?;
             let snapshots = Snapshots::in_folder(&dir.snapshots())?;

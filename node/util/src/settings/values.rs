@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use serde_json::{Value, json};
 
-use super::SettingError;
+use super::{AutoOr, SettingError, auto};
 
 /// The values of a key, for people and for editors.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub enum Values {
     /// Text in quotes; this says what it means.
     Text(&'static str),
     List(Box<Values>),
+    /// The word `auto`, or one of these.
+    AutoOr(Box<Values>),
 }
 
 impl Values {
@@ -32,6 +34,7 @@ impl Values {
             Self::Word(all) => json!({ "enum": all }),
             Self::Text(_) => json!({ "type": "string" }),
             Self::List(item) => json!({ "type": "array", "items": item.schema() }),
+            Self::AutoOr(other) => json!({ "anyOf": [{ "const": auto::WORD }, other.schema()] }),
         }
     }
 }
@@ -47,6 +50,7 @@ impl Display for Values {
             Self::Word(all) => f.write_str(&all.join(", ")),
             Self::Text(what) => f.write_str(what),
             Self::List(item) => write!(f, "list: {item}"),
+            Self::AutoOr(other) => write!(f, "{}, or {other}", auto::WORD),
         }
     }
 }
@@ -93,11 +97,21 @@ pub fn range<T: Copy + PartialOrd + Display + Into<u64> + 'static>(bounds: Range
     bounded(Values::Integer(min, max), format!("from {min} to {max}"), move |value| bounds.contains(value))
 }
 
-/// Accepts 0, which switches something off, and values within `bounds`.
-pub fn zero_or(bounds: RangeInclusive<u32>) -> Rule<u32> {
+/// Accepts 0, which has a special meaning, and values within `bounds`.
+pub fn zero_or<T: Copy + PartialOrd + Display + Into<u64> + 'static>(bounds: RangeInclusive<T>) -> Rule<T> {
     let all = Values::Integer(0, (*bounds.end()).into());
     let allowed = format!("0 or from {} to {}", bounds.start(), bounds.end());
-    bounded(all, allowed, move |value| *value == 0 || bounds.contains(value))
+    bounded(all, allowed, move |value: &T| (*value).into() == 0 || bounds.contains(value))
+}
+
+/// Accepts `auto`, and the values that `rule` accepts.
+pub fn auto_or<T: 'static>(rule: Rule<T>) -> Rule<AutoOr<T>> {
+    let values = rule.values.clone().map(|values| Values::AutoOr(Box::new(values)));
+    let test = move |value: &AutoOr<T>| match value {
+        AutoOr::Auto => Ok(()),
+        AutoOr::Value(value) => rule.check(value),
+    };
+    Rule { test: Box::new(test), values }
 }
 
 /// Accepts only the values listed.
