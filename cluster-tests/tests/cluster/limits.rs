@@ -316,22 +316,22 @@ fn shared_subscriptions_have_their_own_limit() {
 }
 
 #[test]
-fn messages_beyond_the_retained_limit_are_still_delivered() {
+fn messages_beyond_the_retained_limit_are_refused_or_at_qos_0_only_delivered() {
     let cluster = Cluster::start_with(1, "[limits]\nmax_retained_messages = 1\n");
     let topic = fresh("r");
     let (kept, other) = (format!("{topic}/kept"), format!("{topic}/other"));
     let mut subscriber = connect(cluster.mqtt(1), &Options::v5(&fresh("s")));
     subscriber.subscribe(&[(&format!("{topic}/#"), 2)]).expect("SUBACK");
     let mut v5 = connect(cluster.mqtt(1), &Options::v5(&fresh("p")));
-    let mut v311 = connect(cluster.mqtt(1), &Options::v311(&fresh("p")));
     assert_eq!(taken(&mut v5, &kept, "kept", 1, true), 0);
     for qos in 1..=2 {
         assert_eq!(taken(&mut v5, &other, "refused", qos, true), QUOTA_EXCEEDED);
-        v311.retain(&other, format!("not kept {qos}"), qos).expect("acknowledged");
+        let mut v311 = connect(cluster.mqtt(1), &Options::v311(&fresh("p")));
+        v311.retain(&other, "refused", qos).expect_err("closed without an acknowledgement");
     }
     v5.retain(&other, "not kept 0", 0).expect("sent");
-    let texts = subscriber.texts(4, SOON).expect("those that were not refused");
-    assert_eq!(texts, ["kept", "not kept 1", "not kept 2", "not kept 0"]);
+    let texts = subscriber.texts(2, SOON).expect("the messages that were not refused");
+    assert_eq!(texts, ["kept", "not kept 0"]);
     let mut late = connect(cluster.mqtt(1), &Options::v5(&fresh("s")));
     late.subscribe(&[(&format!("{topic}/#"), 2)]).expect("SUBACK");
     assert_eq!(late.texts(1, SOON).expect("one message"), ["kept"]);
@@ -339,6 +339,20 @@ fn messages_beyond_the_retained_limit_are_still_delivered() {
     assert_eq!(taken(&mut v5, &kept, "newer", 1, true), 0);
     assert_eq!(taken(&mut v5, &kept, "", 1, true), 0);
     assert_eq!(taken(&mut v5, &other, "now", 1, true), 0);
+}
+
+#[test]
+fn a_full_retained_store_is_not_hidden_by_early_acknowledgements() {
+    let mut cluster = Cluster::start_with(1, "[limits]\nmax_retained_messages = 1\n");
+    cluster.node(1).stop();
+    cluster.node(1).set_variable("ROOKERY__LISTENERS__TCP__DURABILITY", "memory");
+    cluster.restart(1);
+    let mut client = connect(cluster.mqtt(1), &Options::v5(&fresh("p")));
+    client.subscribe(&[("kept", 0)]).expect("SUBACK");
+    assert_eq!(taken(&mut client, "kept", "1", 1, true), 0);
+    // The delivery shows that the message has been applied.
+    client.recv(SOON).expect("delivered");
+    assert_eq!(taken(&mut client, "other", "2", 1, true), QUOTA_EXCEEDED);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use cluster_tests::attack::siege::{self, Siege};
 use cluster_tests::cluster::{Cluster, PATIENT, Setup};
 use cluster_tests::login::{QUOTA_EXCEEDED, UNAVAILABLE_3, USE_ANOTHER_SERVER, connack};
-use cluster_tests::mqtt::{Client, Error, Options, Version};
+use cluster_tests::mqtt::{Client, Options, Version};
 use cluster_tests::reconnect::{self, Plan};
 use cluster_tests::wait::eventually;
 use cluster_tests::{fresh, login};
@@ -95,46 +95,82 @@ fn clients_are_redirected_to_a_node_whose_limit_was_raised() {
 }
 
 #[test]
-#[ignore = "release: measures"]
-fn a_node_short_of_memory_refuses_clients_and_serves_those_it_has() {
-    let mut cluster = Cluster::start_with(1, "");
-    let resident = cluster.metric(1, "rookery_memory_bytes");
-    cluster.node(1).stop();
-    // Enough extra memory that the log and the allocator alone cannot cause a shortage after a burst of messages.
-    let limit = resident as u64 + (160 << 20);
-    cluster.node(1).set_variable("ROOKERY__LIMITS__MAX_MEMORY_BYTES", &limit.to_string());
-    cluster.restart(1);
-    let node = cluster.mqtt(1);
-    let (mut old, topic) = (connect_retrying(node), fresh("kept"));
-    let payload = "x".repeat(512 << 10);
-    let mut kept = 0;
-    let is_full = || {
-        cluster.metric(1, "rookery_overload_level") >= 3.0
-            && cluster.metric(1, "rookery_memory_bytes") >= limit as f64
+fn the_default_bounds_of_retained_and_delayed_messages_follow_the_memory_limit() {
+    let mut cluster = Cluster::start_with(1, "[limits]\nmax_memory_bytes = 67_108_864\n");
+    // The bounds are derived at the start. Raising the limit now keeps the node's actual memory out of the test.
+    reload_memory_limit(&mut cluster, 1 << 40);
+    let mut client = eventually("a connection", SOON, || Client::connect(cluster.mqtt(1), &v5()).ok());
+    let payload = "x".repeat(500 << 10);
+    let mut accepted = |prefix: &str| {
+        let topics = (0..40).map(|i| format!("{prefix}/{i}"));
+        let codes = topics.map(|topic| client.retain(&topic, &payload, 1).expect("PUBACK"));
+        codes.take_while(|code| *code != QUOTA_EXCEEDED).count()
     };
-    while !is_full() {
-        assert!(kept < 1_000, "{} bytes of {limit}", cluster.metric(1, "rookery_memory_bytes"));
-        // Without room the message is refused, and the memory stays full.
-        old.retain(&format!("{topic}/{kept}"), &payload, 1).expect("acknowledged");
-        kept += 1;
-    }
-    assert_eq!(connack(node, &v5()), (QUOTA_EXCEEDED, None));
-    assert_eq!(connack(node, &Options::v311(&fresh("old"))), (UNAVAILABLE_3, None));
-    // Connected clients are served as before.
-    old.subscribe(&[("own", 1)]).expect("SUBACK");
-    old.publish("own", "to me", 1).expect("PUBACK");
-    assert_eq!(old.recv(SOON).expect("arrives").text(), "to me");
-    old.ping().expect("PINGRESP");
-    assert!(cluster.node(1).log().contains("this node is overloaded"), "the overload is not logged");
-    // With free memory, new clients are accepted again.
-    for i in 0..kept {
-        old.retain(&format!("{topic}/{i}"), "", 1).expect("acknowledged");
-    }
-    eventually("a client connects", Duration::from_secs(120), || match Client::connect(node, &v5()) {
-        Ok(client) => Some(client),
-        Err(Error::Refused(QUOTA_EXCEEDED)) => None,
-        Err(other) => panic!("{other}"),
+    // 8 MiB, and one client's half of 4 MiB.
+    assert_eq!((accepted("kept"), accepted("$delayed/3600/later")), (16, 4));
+}
+
+/// Sets `limits.max_memory_bytes`, which the configuration file must have already, without a restart.
+fn reload_memory_limit(cluster: &mut Cluster, bytes: u64) {
+    let file = cluster.node(1).write_config();
+    let text = std::fs::read_to_string(&file).expect("the file");
+    let line = text.lines().find(|line| line.starts_with("max_memory_bytes")).expect("the key");
+    std::fs::write(&file, text.replace(line, &format!("max_memory_bytes = {bytes}"))).expect("written");
+    cluster.node(1).signal("HUP");
+    eventually("the new limit", SOON, || {
+        (cluster.metric(1, "rookery_memory_limit_bytes") == bytes as f64).then_some(())
     });
+}
+
+#[test]
+fn a_node_short_of_memory_refuses_growth_and_new_clients_but_resumes_sessions() {
+    let mut cluster = Cluster::start_with(1, "[limits]\nmax_memory_bytes = 1_000_000_000_000\n");
+    let node = cluster.mqtt(1);
+    let devices = [v5().persistent(), Options::v311(&fresh("device")).persistent()];
+    for options in &devices {
+        let mut device = login::connect(node, options).expect("connects");
+        device.subscribe(&[("fleet", 1)]).expect("SUBACK");
+        device.disconnect().expect("disconnects");
+    }
+    let mut publisher = connect_retrying(node);
+    let mut publisher_v3 = login::connect(node, &Options::v311(&fresh("old"))).expect("connects");
+    assert_eq!(publisher.retain("kept", "12345", 1).expect("PUBACK"), 0);
+
+    // Resident memory drifts, so every attempt sets the limit to what the node uses now.
+    let mut at_the_limit = |what: &str, attempt: &mut dyn FnMut() -> bool| {
+        eventually(what, Duration::from_secs(60), || {
+            let resident = cluster.metric(1, "rookery_memory_bytes");
+            reload_memory_limit(&mut cluster, (resident * 0.98) as u64);
+            (cluster.metric(1, "rookery_overload_level") >= 3.0 && attempt()).then_some(())
+        });
+    };
+    at_the_limit("a new client is refused", &mut || connack(node, &v5().persistent()).0 == QUOTA_EXCEEDED);
+    for (topic, payload, code) in [
+        ("new", "1", QUOTA_EXCEEDED),
+        ("$delayed/60/kept", "1", QUOTA_EXCEEDED),
+        ("kept", "123456", QUOTA_EXCEEDED),
+        ("kept", "54321", 0),
+        ("kept", "1", 0),
+        ("kept", "", 0),
+    ] {
+        assert_eq!(publisher.retain(topic, payload, 1).expect("PUBACK"), code, "{payload:?} on {topic}");
+    }
+    publisher_v3.retain("new", "1", 1).expect_err("closed without an acknowledgement");
+    assert_eq!(publisher.publish("fleet", "backlog", 1).expect("PUBACK"), 0);
+    for options in &devices {
+        at_the_limit("a session is resumed", &mut || {
+            let Ok(mut device) = Client::connect(node, options) else { return false };
+            assert_eq!(device.recv(SOON).expect("its backlog").text(), "backlog");
+            true
+        });
+    }
+    assert_eq!(connack(node, &Options::v311(&fresh("old"))), (UNAVAILABLE_3, None));
+    assert_eq!(cluster.metric(1, "rookery_publishes_refused_total{reason=\"limit\"}"), 4.0);
+    assert!(cluster.node(1).log().contains("this node is overloaded"), "the overload is not logged");
+
+    reload_memory_limit(&mut cluster, 1 << 40);
+    let mut client = eventually("a new client connects", SOON, || Client::connect(node, &v5()).ok());
+    assert_eq!(client.retain("new", "1", 1).expect("PUBACK"), 0);
 }
 
 #[test]

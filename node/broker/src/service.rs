@@ -56,6 +56,10 @@ impl Service for Front {
         self.broker.drain.is_draining()
     }
 
+    fn has_session(&self, client_id: &str) -> bool {
+        self.broker.state().sessions().has_session(client_id)
+    }
+
     fn authenticate(&self, conn: &Arc<Conn>, step: AuthStep<'_>) {
         self.authentication.step(conn, step);
     }

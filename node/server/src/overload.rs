@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use session::overload::{Controller, Inputs, Level};
+use session::overload::{Controller, Inputs, Level, MemoryPolicy};
 use session::{Context, Metric};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
@@ -89,6 +89,7 @@ impl Watched {
         let mut configured = None;
         let mut limit_bytes = 0;
         let mut controller = Controller::default();
+        let mut memory = MemoryPolicy::default();
         let mut level = Level::Normal;
         let mut said = None;
         // Nothing wakes this thread: it polls.
@@ -103,6 +104,7 @@ impl Watched {
                 self.overload.memory_limit_bytes.store(limit_bytes, Ordering::Relaxed);
             }
             let inputs = self.measure(&server, pulse, limit_bytes);
+            self.set_memory_short(memory.sample(&inputs, limit_bytes, &self.context.pressure));
             let next = controller.sample(&inputs);
             self.context.pressure.set_level(next);
             self.overload.level.store(next as u8, Ordering::Relaxed);
@@ -135,6 +137,18 @@ impl Watched {
             consensus_lag_ms: consensus.as_secs_f64() * 1_000.0,
             proposals: self.member.raft.proposer().congestion(),
             forwards: self.member.forwarder.congestion(),
+        }
+    }
+
+    fn set_memory_short(&self, is_short: bool) {
+        if self.member.broker.publisher.memory.set_short(is_short) == is_short {
+            return;
+        }
+        let (resident_bytes, limit_bytes) = self.overload.memory_bytes();
+        if is_short {
+            warn!(resident_bytes, limit_bytes, "memory is short: refusing new retained and delayed messages");
+        } else {
+            info!(resident_bytes, limit_bytes, "accepting new retained and delayed messages again");
         }
     }
 

@@ -119,6 +119,12 @@ pub trait Service: Send + Sync + 'static {
         false
     }
 
+    /// Whether the cluster has a persistent session with this client id. Asked only under overload.
+    fn has_session(&self, client_id: &str) -> bool {
+        let _ = client_id;
+        false
+    }
+
     /// A step of an enhanced authentication. The first one of a connection comes before `connect`. Answered
     /// once by [`Handshake::authenticated`](super::Handshake::authenticated). If the connection ends before `connect`, `ended` is not called.
     fn authenticate(&self, conn: &Arc<Conn>, step: AuthStep<'_>);

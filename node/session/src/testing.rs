@@ -105,6 +105,10 @@ impl Service for FakeService {
         *self.banned.lock() != Some(address)
     }
 
+    fn has_session(&self, client_id: &str) -> bool {
+        client_id == "returning"
+    }
+
     fn is_draining(&self) -> bool {
         self.draining.load(Ordering::Relaxed)
     }

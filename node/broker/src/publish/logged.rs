@@ -20,6 +20,9 @@ impl Publisher {
         if self.node.refuses_writes() {
             return refuse(conn, ticket, PublishRefusal::DiskShort);
         }
+        if self.memory.refuses(publication) {
+            return refuse(conn, ticket, PublishRefusal::Limit);
+        }
         if congested && !cannot_refuse {
             return refuse(conn, ticket, PublishRefusal::LogFull);
         }
@@ -35,11 +38,18 @@ impl Publisher {
             .flatten();
         // At QoS 2 from a persistent session, the command has no effect if the session is taken over before the
         // command is in the log. So it must not be acknowledged earlier.
-        // Nor may a delayed message, which only `apply` can refuse.
-        let needs_quorum = exactly_once.is_some() || topic::is_delayed(publication.topic);
+        // Nor may a delayed message, or a retained one beyond the limits: only `apply` can refuse them.
+        let needs_quorum = exactly_once.is_some()
+            || topic::is_delayed(publication.topic)
+            || (publication.retain
+                && conn.durability() != Durability::Quorum
+                && !self.node.state().retained().has_room(publication, self.node.me));
         let durability = if needs_quorum { Durability::Quorum } else { conn.durability() };
-        // Only a 5.0 client's publish at QoS 1 or 2 that is not acknowledged yet can be refused.
-        let or_refuse = ticket.is_some() && conn.version() == Version::V5 && durability == Durability::Quorum;
+        // Only a publish at QoS 1 or 2 that is not acknowledged yet can be refused. A 3.x client is disconnected
+        // for it, which is better than acknowledging a retained message that is not retained.
+        let or_refuse = ticket.is_some()
+            && (conn.version() == Version::V5 || publication.retain)
+            && durability == Durability::Quorum;
         let (message, command) = match incarnation {
             Some(incarnation) => {
                 let message = publication.to_message();

@@ -9,6 +9,7 @@ pub mod delayed;
 mod direct;
 mod explain;
 mod logged;
+mod memory;
 pub mod operator;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use smallvec::SmallVec;
 use state::{DropReason, NodeId, NodeIds, Online, SharedMatch};
 
 use self::delayed::{DelayedMessages, NotDelayed};
+use self::memory::MemoryGuard;
 use crate::access::Acl;
 use crate::deliver::Dispatcher;
 use crate::lease::LeaseGate;
@@ -85,6 +87,7 @@ pub struct Publisher {
     dispatcher: Arc<Dispatcher>,
     shared: Arc<SharedSubscriptions>,
     delayed: Arc<DelayedMessages>,
+    pub memory: MemoryGuard,
     /// The last applied entry that may have published a will.
     last_will_index: AtomicU64,
     /// Publishes that other nodes have confirmed. They are acknowledged once there is a lease.
@@ -109,6 +112,7 @@ impl Publisher {
             dispatcher: dispatcher.clone(),
             shared: shared.clone(),
             delayed: delayed.clone(),
+            memory: MemoryGuard::new(node),
             last_will_index: AtomicU64::default(),
             deferred_acks: Mutex::default(),
         })

@@ -47,7 +47,10 @@ impl Publisher {
             answer(Ok(Published::refused(ReasonCode::NotAuthorized)));
         } else if let Err(why) = self.delayed.check(&message.topic) {
             answer(Ok(Published::refused(why.code())));
-        } else if self.node.refuses_writes() || self.node.log.is_congested() {
+        } else if self.node.refuses_writes()
+            || self.node.log.is_congested()
+            || self.memory.refuses(&message.borrow())
+        {
             answer(Ok(Published::refused(ReasonCode::QuotaExceeded)));
         } else {
             let this = self.clone();

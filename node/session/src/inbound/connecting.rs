@@ -8,6 +8,8 @@ use super::{Inbound, Phase};
 use crate::overload::Level;
 use crate::{AuthenticationWait, Conn, ConnectRequest, Event, LogIn, Metric, Reason, WillRequest};
 
+const OVERLOADED: &str = "this node is overloaded";
+
 impl Inbound {
     pub(super) fn connect(
         &mut self,
@@ -44,18 +46,8 @@ impl Inbound {
         self.keep_alive_s = if capped { keep_alive_max_s } else { connect.keep_alive_s };
         self.expires_at_once = connect.session_expiry_s == 0;
         conn.handshake().record_connect(connect, capped.then_some(keep_alive_max_s));
-        if let Some(text) = refusal_text(conn) {
-            let elsewhere = conn.context().pressure.elsewhere().filter(|_| is_v5);
-            let code = match elsewhere {
-                Some(_) => ReasonCode::UseAnotherServer,
-                None => ReasonCode::QuotaExceeded,
-            };
-            conn.handshake().refuse(Reason {
-                code,
-                text: Some(text),
-                server_reference: elsewhere.as_deref(),
-            });
-            self.sync_phase(conn, now_ms);
+        if let Some(text) = refusal_text(conn, connect) {
+            self.refuse_or_redirect(conn, connect, text, now_ms);
             return Ok(());
         }
         match connect.auth_method {
@@ -72,6 +64,16 @@ impl Inbound {
         Ok(())
     }
 
+    fn refuse_or_redirect(&mut self, conn: &Arc<Conn>, connect: &Connect<'_>, text: &str, now_ms: u64) {
+        let elsewhere = conn.context().pressure.elsewhere().filter(|_| connect.version == Version::V5);
+        let code = match elsewhere {
+            Some(_) => ReasonCode::UseAnotherServer,
+            None => ReasonCode::QuotaExceeded,
+        };
+        conn.handshake().refuse(Reason { code, text: Some(text), server_reference: elsewhere.as_deref() });
+        self.sync_phase(conn, now_ms);
+    }
+
     /// Passes CONNECT on to the broker.
     pub(super) fn claim(
         &mut self,
@@ -80,6 +82,14 @@ impl Inbound {
         waited: Option<AuthenticationWait>,
         now_ms: u64,
     ) {
+        // The permit is taken after authentication, so that failed attempts cannot use up the permits.
+        let pressure = &conn.context().pressure;
+        if pressure.level() >= Level::Refuse
+            && resumes_session(conn, connect)
+            && !pressure.take_resume_permit()
+        {
+            return self.refuse_or_redirect(conn, connect, OVERLOADED, now_ms);
+        }
         let limits = conn.limits();
         let expiry_s = match (connect.version == Version::V5, connect.clean_start) {
             (true, _) => connect.session_expiry_s.min(limits.session_expiry_max_s),
@@ -117,12 +127,14 @@ impl Inbound {
 }
 
 /// Why no more clients are accepted, if so. Checked before authentication, which costs more than the refusal.
-fn refusal_text(conn: &Conn) -> Option<&'static str> {
+fn refusal_text(conn: &Conn, connect: &Connect<'_>) -> Option<&'static str> {
     let context = conn.context();
     if context.service.is_draining() {
         Some("this node is draining")
-    } else if context.pressure.level() >= Level::Refuse {
-        Some("this node is overloaded")
+    } else if context.pressure.level() >= Level::Refuse
+        && !(context.pressure.has_resume_permit() && resumes_session(conn, connect))
+    {
+        Some(OVERLOADED)
     } else if context.counters.get(Metric::Connections) < u64::from(context.limits().connections_max)
         && !conn.transport.is_full()
     {
@@ -130,6 +142,11 @@ fn refusal_text(conn: &Conn) -> Option<&'static str> {
     } else {
         Some("this node has reached its limit of clients")
     }
+}
+
+/// Whether the client resumes a persistent session, and so may have a backlog to drain.
+fn resumes_session(conn: &Conn, connect: &Connect<'_>) -> bool {
+    !connect.clean_start && conn.context().service.has_session(connect.client_id)
 }
 
 /// The trace event of a CONNECT, without its password and authentication data.

@@ -45,6 +45,26 @@ fn an_overloaded_node_refuses_or_redirects_new_clients() {
 }
 
 #[test]
+fn an_overloaded_node_resumes_sessions_while_it_has_permits() {
+    for version in VERSIONS {
+        for (client_id, clean_start, permits, is_admitted) in [
+            ("returning", false, 1, true),
+            ("returning", false, 0, false),
+            ("returning", true, 1, false),
+            ("new", false, 1, false),
+        ] {
+            let mut h = Harness::new(Limits::default());
+            h.context.pressure.set_level(Level::Refuse);
+            h.context.pressure.set_resume_permits(permits);
+            h.connect(&Connect { client_id, clean_start, ..Connect::new(version) });
+            let case = format!("{version:?}, {client_id}, clean start {clean_start}, {permits} permits");
+            assert_eq!(connack(&h).0 == ReasonCode::Success, is_admitted, "{case}");
+            assert_eq!(h.context.pressure.has_resume_permit(), permits > 0 && !is_admitted, "{case}");
+        }
+    }
+}
+
+#[test]
 fn a_draining_node_redirects_new_clients() {
     for version in VERSIONS {
         let mut h = Harness::new(Limits::default());

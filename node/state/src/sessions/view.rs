@@ -57,6 +57,11 @@ impl<'a> SessionsView<'a> {
         self.sessions.owner(client, &self.cluster.nodes)
     }
 
+    /// Whether the client id has a persistent session, connected or not.
+    pub fn has_session(self, client: &str) -> bool {
+        self.sessions.session(client).is_some()
+    }
+
     /// Whether a connection leaves neither a session nor a will when it ends.
     pub fn leaves_nothing(self, client: &str, incarnation: Incarnation) -> bool {
         match self.sessions.get(client) {

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use mqtt::topic::has_wildcard;
-use mqtt::{Message, QoS};
+use mqtt::{Message, Publication, QoS};
 
 use self::replay::Revision;
 use crate::cow::CowMap;
@@ -41,8 +41,12 @@ impl Retained {
     /// Whether the message can be retained within the limits. One that clears its topic always can, and so
     /// can one that replaces another without being larger.
     pub(crate) fn has_room(&self, message: &Message, limits: &NodeLimits) -> bool {
+        self.has_room_for(&message.borrow(), limits)
+    }
+
+    fn has_room_for(&self, message: &Publication<'_>, limits: &NodeLimits) -> bool {
         let size = message.size_bytes();
-        let (messages, freed) = match self.messages.get(&message.topic) {
+        let (messages, freed) = match self.messages.get(message.topic) {
             Some(old) => (self.messages.len(), old.message.size_bytes()),
             None => (self.messages.len() + 1, 0),
         };

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use mqtt::topic::{has_wildcard, matches};
-use mqtt::{Message, QoS, SubOptions};
+use mqtt::{Message, Publication, QoS, SubOptions};
 use serde::{Deserialize, Serialize};
 
 use super::{Retained, WalkEnd};
@@ -15,7 +15,7 @@ use crate::routing::Routing;
 use crate::routing::subscribers::Sub;
 use crate::sessions::Sessions;
 use crate::sessions::presence::Presence;
-use crate::{Cluster, PRESENCE};
+use crate::{Cluster, NodeId, PRESENCE};
 
 /// Counts the retained messages ever set: one that was set later has a higher revision.
 pub(crate) type Revision = u64;
@@ -291,6 +291,11 @@ impl<'a> RetainedView<'a> {
             take(sub.replayed(&message));
         }
         self.routing.retained.catch_up(replays, topic, client, self.cluster.clock_ms(), take);
+    }
+
+    /// Whether a publish through `node` could be retained now, within that node's limits.
+    pub fn has_room(self, publication: &Publication<'_>, node: NodeId) -> bool {
+        self.routing.retained.has_room_for(publication, &self.cluster.nodes.limits(node))
     }
 
     pub fn get(self, topic: &str) -> Option<&'a Arc<Message>> {
