@@ -144,7 +144,7 @@ ingress:
   tlsSecret: ""
 
 persistence:
-  # The size of each node's volume, for its identity, log, sessions and retained messages. An upgrade cannot change it.
+  # The size of each node's volume, for its log, state and backlogs, which may use half. An upgrade cannot change it.
   size: 10Gi
   # Empty: the default of the cluster. A disk that acknowledges before it has written loses messages.
   storageClass: ""
@@ -194,7 +194,7 @@ resources:
     memory: 512Mi
   limits:
     cpu: "4"
-    # A node refuses clients before it reaches this. Every node holds queues and retained messages in memory.
+    # A node refuses clients before it reaches this. Every node holds all sessions and retained messages in memory.
     memory: 2Gi
 
 podDisruptionBudget:

@@ -3,6 +3,7 @@
 //! property.
 
 pub mod attack;
+pub mod backlog;
 pub mod bench;
 pub mod clients;
 pub mod cluster;

@@ -14,8 +14,8 @@ use crate::{fresh, wait};
 /// Messages in flight per publisher; lower than every Receive Maximum that a broker grants here.
 const WINDOW: usize = 8;
 
-/// Acknowledgements between two pauses. The tests need steady load, not maximum load, so that the queue of an offline
-/// subscriber stays within its limit.
+/// Acknowledgements between two pauses. The tests need steady load, not maximum load, so that the backlog of an
+/// offline subscriber drains quickly.
 const PACE: usize = 8;
 
 /// A publisher gives up its connection after this long without an answer. Longer than a lease, so that it leaves a

@@ -14,3 +14,8 @@ pub mod inquiry {
 pub mod peer {
     tonic::include_proto!("rookery.peer.v1");
 }
+
+/// Copies of stored messages, for a member that lacks them.
+pub mod repair {
+    tonic::include_proto!("rookery.repair.v1");
+}

@@ -19,6 +19,7 @@ mod node;
 mod process;
 mod rng;
 mod scenario;
+mod store;
 mod world;
 
 use std::cell::RefCell;
@@ -32,7 +33,7 @@ use turmoil::Sim;
 use actors::{Cast, Phase, Phases};
 use faults::Faults;
 use history::{Event, History};
-use invariants::Invariants;
+use invariants::{Invariants, stored};
 use node::{FOUNDERS, MACHINES, Machine};
 use rng::Rng;
 use scenario::Scenario;
@@ -180,6 +181,12 @@ impl Run {
             faults.end(&mut self.sim);
         }
         self.phases.begin(Phase::Calm, &self.history);
+        // The stores are compared while the absentee's backlog is still in them.
+        match self.until(CALM_MAX_MS, |this| stored::owed(&this.world).is_empty())? {
+            Over::Done => self.phases.recall_absentee(),
+            Over::Time => return Ok(stored::owed(&self.world)),
+            Over::Wrong(wrong) => return Ok(wrong),
+        }
         match self.until(CALM_MAX_MS, |this| this.owed().is_empty())? {
             Over::Done => Ok(Vec::new()),
             Over::Time => Ok(self.owed()),

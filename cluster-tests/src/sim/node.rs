@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use broker::{Broker, DelayPolicy, Front, LeaseLossRules, Permissions};
+use backlog::{MemoryVolume, MessageStore};
+use broker::{BacklogBudget, Broker, DelayPolicy, Front, LeaseLossRules, Permissions};
 use cluster::peer::{self, Authority, ClusterId, Keyring, Secret};
 use cluster::raft::{self, Change, NodeConfig, Snapshots};
 use cluster::store::{Identity, LogStore, MemoryDisk, MemorySync};
@@ -26,6 +27,7 @@ use super::history::History;
 use super::kernel::Kernel;
 use super::process::{Exit, Process, Resumed};
 use super::scenario::Scenario;
+use super::store::StoreView;
 use super::world::World;
 
 const MQTT_PORT: u16 = 1883;
@@ -48,6 +50,10 @@ pub struct Machine {
     pub id: NodeId,
     pub clock: Arc<HostClock>,
     pub disk: MemoryDisk,
+    /// Holds the message store.
+    pub volume: MemoryVolume,
+    file_bytes: u64,
+    backlog_budget: BacklogBudget,
     sync: MemorySync,
     consensus: NodeConfig,
     runs_flow: bool,
@@ -75,6 +81,12 @@ impl Machine {
             id: Identity::in_memory(&disk).node_id(),
             clock: Arc::default(),
             disk,
+            volume: MemoryVolume::default(),
+            file_bytes: scenario.file_bytes,
+            backlog_budget: BacklogBudget {
+                memory_bytes: scenario.queue_memory_bytes,
+                ..BacklogBudget::default()
+            },
             sync: MemorySync::After(Duration::from_millis(sync_ms)),
             consensus: NodeConfig { snapshot_every, keep_log, ..NodeConfig::default() },
             runs_flow: scenario.flow,
@@ -91,6 +103,13 @@ impl Machine {
 
     pub fn member(&self) -> Option<Arc<Member>> {
         lock(&self.member).clone()
+    }
+
+    /// `None` outside of an epoch: until one begins, the node's state may be older than its files.
+    pub fn store(&self) -> Option<StoreView> {
+        self.member()
+            .filter(|member| member.broker.node.is_alive())
+            .map(|member| StoreView::of(&member.broker))
     }
 
     pub fn has_lease(&self) -> bool {
@@ -203,7 +222,8 @@ impl Machine {
             consensus: self.consensus.clone(),
             log: LogStore::in_memory(&self.disk, self.sync),
             snapshots: Snapshots::in_memory(&self.disk),
-            queue_memory: Arc::default(),
+            messages: Arc::new(MessageStore::in_memory(&self.volume, self.file_bytes)?),
+            backlog_budget: self.backlog_budget,
             connector: kernel.connector(),
             known: others.map(|m| (m.id, m.info().peer_addr)).collect(),
             lease_loss: LeaseLossRules::default(),

@@ -25,6 +25,11 @@ impl Rng {
         from + self.next() % (to - from)
     }
 
+    /// One item of `from`, which must not be empty.
+    pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
+        from[self.between(0, from.len() as u64) as usize]
+    }
+
     /// True with a probability of `percent` %.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.between(0, 100) < percent

@@ -1,7 +1,7 @@
 //! Draws a scenario from a seed: which clients take part, which faults happen and how often. Each seed omits many of
 //! them, so that the remaining ones occur often and in combinations that are rare otherwise.
 
-use super::faults::Kind;
+use super::faults::{Kind, StoreFault};
 use super::rng::Rng;
 
 /// The random stream for scenarios.
@@ -57,6 +57,14 @@ pub struct Scenario {
     pub delayed: bool,
     /// A flow whose queue is in the cluster.
     pub flow: bool,
+    /// A subscriber that stays offline until the faults have ended and the stores have been compared.
+    pub absentee: bool,
+    /// The faults of the message store that may happen, besides the others.
+    pub store_faults: Vec<StoreFault>,
+    /// The size of a message file.
+    pub file_bytes: u64,
+    /// A node's budget for queued messages in memory. With a tiny one, connected consumers overflow to the store too.
+    pub queue_memory_bytes: u64,
 }
 
 impl Scenario {
@@ -71,14 +79,15 @@ impl Scenario {
         }
         let pauses = [(100, 1_500), (300, 3_000), (500, 5_000), (2_000, 8_000)];
         let snapshots = [(500, 200), (60, 20), (2_000, 500)];
-        let (snapshot_every, keep_log) = pick(&mut rng, &snapshots);
+        let (snapshot_every, keep_log) = rng.pick(&snapshots);
+        let store_fault_percent = rng.pick(&[0, 40, 80]);
         let drawn = Self {
             faults,
             stops_leaders: false,
-            pause_ms: pick(&mut rng, &pauses),
+            pause_ms: rng.pick(&pauses),
             faults_ms: rng.between(12_000, 25_000),
-            latency_ms: pick(&mut rng, &[2, 8, 8, 30]),
-            sync_ms: pick(&mut rng, &[1, 3, 3, 12]),
+            latency_ms: rng.pick(&[2, 8, 8, 30]),
+            sync_ms: rng.pick(&[1, 3, 3, 12]),
             snapshot_every,
             keep_log,
             twins: rng.chance(50),
@@ -97,6 +106,10 @@ impl Scenario {
             delayed: rng.chance(30),
             flow: rng.chance(25),
             device_takeovers: rng.chance(50),
+            absentee: rng.chance(60),
+            store_faults: StoreFault::ALL.into_iter().filter(|_| rng.chance(store_fault_percent)).collect(),
+            file_bytes: rng.pick(&[1 << 10, 4 << 10]),
+            queue_memory_bytes: rng.pick(&[u64::MAX, u64::MAX, 16 << 10, 1 << 10]),
         };
         if !rng.chance(7) {
             return drawn;
@@ -105,14 +118,11 @@ impl Scenario {
         Self {
             faults,
             stops_leaders: true,
+            store_faults: Vec::new(),
             pause_ms: (2_500, 5_000),
             faults_ms: 25_000,
             clean: true,
             ..drawn
         }
     }
-}
-
-fn pick<T: Copy>(rng: &mut Rng, from: &[T]) -> T {
-    from[rng.between(0, from.len() as u64) as usize]
 }

@@ -16,11 +16,9 @@ use cluster_tests::{fresh, http};
 use serde_json::Value;
 
 const SOON: Duration = Duration::from_secs(30);
-/// Anonymous clients may do everything that no rule denies. There is little memory for queues, so that most messages
-/// are spilled to disk.
-const LIMITS: &str = "[auth]\nno_match = \"allow\"\n[limits]\nmax_queue_memory_bytes = 1_048_576\n";
-const MEMORY_BYTES: f64 = 1_048_576.0;
-/// Messages queued for an offline session; they exceed that memory.
+/// Anonymous clients may do everything that no rule denies.
+const ALLOW: &str = "[auth]\nno_match = \"allow\"\n";
+/// Messages for an offline session. They fit into the write buffer; `backlog.rs` backs up message files.
 const QUEUED: usize = 200;
 const QUEUED_BYTES: usize = 16 << 10;
 const JOBS: usize = 20;
@@ -93,7 +91,7 @@ fn settings(cluster: &Cluster, i: usize) -> Vec<String> {
 
 #[test]
 fn a_new_cluster_restores_all_data() {
-    let config = format!("{PATIENT}{LIMITS}");
+    let config = format!("{PATIENT}{ALLOW}");
     let mut new = Cluster::spawned(3, &config);
     let old = Cluster::start_with(3, &config);
     let api = old.api(1);
@@ -116,10 +114,6 @@ fn a_new_cluster_restores_all_data() {
     for number in 0..JOBS {
         assert_eq!(source.publish(&jobs, number.to_string(), 1).expect("acknowledged"), 0);
     }
-
-    eventually("most of the queue is spilled", SOON, || {
-        (old.metric(3, "rookery_queue_memory_bytes") <= MEMORY_BYTES).then_some(())
-    });
 
     // An unfinished QoS 2 handshake in each direction. Of two messages, the first has its PUBREC.
     let receiving = Options::v5(&fresh("receiver")).persistent();

@@ -31,6 +31,16 @@ fn watch(api: SocketAddr) -> impl Iterator<Item = Value> {
     lines.filter_map(|line| Some(serde_json::from_str(line.strip_prefix("data: ")?).expect("JSON")))
 }
 
+/// Waits until the dashboard shows an alarm with this code.
+#[track_caller]
+pub fn wait_for_alarm(api: SocketAddr, code: &str) {
+    let mut events = watch(api);
+    eventually(&format!("the alarm {code}"), SEEN, || {
+        let live = events.next().expect("an event");
+        live["alarms"].as_array()?.iter().any(|alarm| alarm["code"] == code).then_some(())
+    });
+}
+
 fn node<'a>(live: &'a Value, name: &str) -> &'a Value {
     let nodes = live["nodes"].as_array().expect("a list");
     nodes.iter().find(|node| node["name"] == name).unwrap_or_else(|| panic!("no {name}: {live}"))

@@ -127,9 +127,8 @@ fn what_waits_survives_a_restart_of_all_nodes() {
 }
 
 #[test]
-fn what_a_full_queue_in_the_cluster_does_not_take_is_counted() {
+fn a_full_cluster_flow_refuses_publishes() {
     let secrets = Secrets::new();
-    // Messages that a node has read already are never dropped for newer ones, and a flow reads thousands ahead.
     let full = "[mqtt]\nsession_queue_full = \"refuse\"\n[limits]\nmax_session_queued_messages = 10\n";
     let cluster = Cluster::start_with(3, &format!("{}\n{full}", secrets.config()));
     let (topic, mut ports) = (fresh("full"), PortBlock::reserve());
@@ -138,10 +137,35 @@ fn what_a_full_queue_in_the_cluster_does_not_take_is_counted() {
     let mut client = Client::connect(cluster.mqtt(2), &Options::v5("source")).expect("connects");
     let codes: Vec<u8> = (0..30).map(|_| client.publish(&topic, "x", 1).expect("an answer")).collect();
     assert_eq!(codes.iter().filter(|code| **code == QUOTA_EXCEEDED).count(), 20, "{codes:?}");
-    eventually("the loss is shown, once for all nodes", ARRIVES, || {
-        let shown: Value = serde_json::from_str(&flow(cluster.api(3), &["show", "full"])).expect("JSON");
-        (shown["status"]["dropped"] == 20).then_some(())
+}
+
+#[test]
+fn messages_that_a_full_cluster_flow_drops_are_counted() {
+    let secrets = Secrets::new();
+    let config = format!("{}\n[limits]\nmax_session_queued_messages = 10\n", secrets.config());
+    let cluster = Cluster::start_with(3, &config);
+    let (topic, mut ports) = (fresh("full"), PortBlock::reserve());
+    // Paused, because a running flow reads thousands of messages ahead, and those are never dropped.
+    import_paused(
+        &cluster,
+        &format!("SELECT payload FROM \"{topic}\""),
+        &format!("mqtt://{}", ports.address()),
+    );
+    publish(cluster.mqtt(2), &topic, 0..30);
+    let dropped = eventually("the loss is shown", ARRIVES, || {
+        let shown: Value = serde_json::from_str(&flow(cluster.api(3), &["show", "paused"])).expect("JSON");
+        // Even a paused flow may have read one message.
+        shown["status"]["dropped"].as_u64().filter(|dropped| *dropped >= 19)
     });
+    assert!(dropped <= 20, "{dropped} drops: each must count once, not once per node");
+}
+
+/// Adds the `cluster` flow `paused`.
+fn import_paused(cluster: &Cluster, sql: &str, to: &str) {
+    let file = cluster.path().join("flows.toml");
+    let text = format!("[paused]\nsql = '{sql}'\nto = '{to}'\nguarantee = 'cluster'\npaused = true\n");
+    fs::write(&file, text).expect("written");
+    flow(cluster.api(1), &["import", file.to_str().expect("text")]);
 }
 
 #[test]
@@ -149,11 +173,8 @@ fn a_flow_that_begins_paused_takes_messages() {
     let Some(database) = Postgres::start() else { return };
     let secrets = Secrets::new();
     let cluster = Cluster::start_with(1, &secrets.config());
-    let (topic, file) = (fresh("paused"), cluster.path().join("flows.toml"));
-    let (sql, to) = (format!("SELECT payload AS number FROM \"{topic}\""), database.url());
-    let text = format!("[paused]\nsql = '{sql}'\nto = '{to}'\nguarantee = 'cluster'\npaused = true\n");
-    std::fs::write(&file, text).expect("written");
-    flow(cluster.api(1), &["import", file.to_str().expect("text")]);
+    let topic = fresh("paused");
+    import_paused(&cluster, &format!("SELECT payload AS number FROM \"{topic}\""), &database.url());
     publish(cluster.mqtt(1), &topic, 0..20);
     flow(cluster.api(1), &["resume", "paused"]);
     expect(&database, "paused", 20);

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, PATIENT, Setup, binary};
+use cluster_tests::backlog::{Backlog, MIB, connect, short_log, stored_bytes};
+use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, Setup, binary};
 use cluster_tests::failover::Load;
 use cluster_tests::mqtt::{Client, Options, Version, Will};
 use cluster_tests::traffic::{Collector, Traffic};
@@ -111,11 +112,6 @@ fn members_agree_on_the_feature_level() {
     expect_feature_level(&Cluster::start(3), FEATURE_LEVEL.into());
 }
 
-/// Retries a refused CONNECT: on a busy machine, a node may be without its lease for a moment.
-fn connect(address: SocketAddr, options: &Options) -> Client {
-    wait::eventually("a client connects", AGREE_TIMEOUT, || Client::connect(address, options).ok())
-}
-
 /// A cluster under load whose nodes change their version, and everything that it has acknowledged meanwhile.
 struct Rollout {
     /// Checks QoS 2 for duplicates across reconnects, which `traffic` cannot.
@@ -126,21 +122,37 @@ struct Rollout {
     offline: Options,
     /// Topics of the retained messages and wills that are queued for `offline`. Each is also its message's payload.
     retained: Vec<String>,
+    /// Grows before, during and after the upgrade. With the short log, it also passes between versions in snapshots.
+    backlog: Backlog,
+    /// The offline consumers of `backlog`: a session and a member of a shared subscription.
+    consumers: [Options; 2],
     cluster: Cluster,
 }
 
 impl Rollout {
     fn start(release: &Path) -> Self {
-        let setup = Setup { toml: PATIENT.into(), binary: Some(release.into()), ..Setup::default() };
+        let setup = Setup { toml: short_log(""), binary: Some(release.into()), ..Setup::default() };
         let cluster = Cluster::set_up(3, setup).expect("plain processes work on every machine");
         let offline = Options::v5("offline").persistent();
         let mut client = connect(cluster.mqtt(1), &offline);
         assert_eq!(client.subscribe(&[("retained/#", 2)]).expect("SUBACK"), [2]);
         client.disconnect().expect("disconnects");
+        let mut backlog = Backlog::new(2);
+        let consumers = [backlog.session(cluster.mqtt(1)), backlog.shared_session(cluster.mqtt(2))];
+        backlog.publish(cluster.mqtt(1), 3 * MIB);
         let collector = Collector::subscribe(cluster.mqtt(1), "load");
         let traffic = Traffic::at_rate("load", &cluster.mqtt_all(), 3, 100);
         let failover_test = Load::start(&["--rate", "80", "--api", &cluster.api(1).to_string()]);
-        let mut rollout = Self { failover_test, traffic, collector, offline, retained: Vec::new(), cluster };
+        let mut rollout = Self {
+            failover_test,
+            traffic,
+            collector,
+            offline,
+            retained: Vec::new(),
+            backlog,
+            consumers,
+            cluster,
+        };
         rollout.exercise(1);
         rollout
     }
@@ -169,12 +181,15 @@ impl Rollout {
     fn restart(&mut self, i: usize) {
         // The node then has to catch up on entries that other versions wrote.
         self.traffic.wait_more(100);
+        self.backlog.publish(self.cluster.mqtt(i % 3 + 1), MIB);
         self.cluster.restart(i);
         self.exercise(i);
     }
 
-    /// Moves the collector's session to node `i`, and sends a retained message from every node to every node.
+    /// Moves the collector's session to node `i`, adds to the backlog there, and sends a retained message from every node
+    /// to every node.
     fn exercise(&mut self, i: usize) {
+        self.backlog.publish(self.cluster.mqtt(i), MIB / 4);
         self.collector.move_to(self.cluster.mqtt(i));
         self.traffic.wait_more(100);
         self.collector.collect(Duration::from_millis(200));
@@ -204,6 +219,15 @@ impl Rollout {
         assert_eq!(code, Some(0), "{report} {said}");
         assert!(report["acknowledged"].as_u64() > Some(100), "{report}");
 
+        for i in 1..=3 {
+            wait::eventually(&format!("n{i} has the backlog in message files"), DRAIN, || {
+                (stored_bytes(&mut self.cluster, i) > 0).then_some(())
+            });
+        }
+        for (i, consumer) in [1, 3].into_iter().zip(&self.consumers) {
+            self.backlog.drain(self.cluster.mqtt(i), consumer);
+        }
+
         self.retained.sort();
         let expect_each_once = |mut client: Client, what: &str| {
             let mut texts = client.texts(self.retained.len(), DRAIN).expect(what);
@@ -221,8 +245,10 @@ impl Rollout {
         }
         let total: usize = acked.values().map(Vec::len).sum();
         println!(
-            "none lost: {total} messages at QoS 1, {} of `failover test`, {} retained messages and wills",
+            "none lost: {total} messages at QoS 1, {} of `failover test`, {} in a backlog, \
+             {} retained messages and wills",
             report["acknowledged"],
+            self.backlog.published,
             self.retained.len()
         );
         self.cluster
@@ -253,6 +279,7 @@ fn a_rolling_upgrade_from_the_previous_release_loses_nothing() {
     rollout.switch(last, &current);
     expect_feature_level(&rollout.cluster, FEATURE_LEVEL.into());
     // Now with the commands of the new level, on the state that the old release left.
+    rollout.backlog.publish(rollout.cluster.mqtt(first), 5 * MIB);
     rollout.crash(second);
     let mut cluster = rollout.verify();
     println!("feature level {old_level} before, {FEATURE_LEVEL} after");

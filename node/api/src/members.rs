@@ -81,3 +81,22 @@ pub(super) async fn wait_committed<T, E: Into<ApiError>>(
     };
     tokio::time::timeout(COMMIT_TIMEOUT, change).await.map_err(|_| unfinished())?.map_err(Into::into)
 }
+
+/// # Errors
+/// Another node lacks stored messages, of which `leaving` may have the only copy.
+pub fn check_copies(member: &Member, leaving: NodeId) -> Result<(), ApiError> {
+    let lacks_here = member.broker.backlogs.stats().missing > 0;
+    let state = member.broker.state();
+    let mut others = state.cluster().live_nodes().filter(|(node, ..)| *node != leaving);
+    // This node's own report may not be committed yet.
+    let lacks = |node| state.cluster().pressure_of(node).missing || (node == member.id() && lacks_here);
+    let Some((.., info)) = others.find(|(node, ..)| lacks(*node)) else {
+        return Ok(());
+    };
+    let what = format!(
+        "{} lacks stored messages, and the node to be removed may have the only copy; keep that node running until \
+         rookery_backlog_missing_messages is 0. If its data is lost for good, use `rookery cluster forget --force`",
+        info.name
+    );
+    Err(ApiError::new(ErrorKind::Unsafe, what))
+}

@@ -1,1 +1,35 @@
-//! The message store.
+//! The message store: one node's copy of the messages that wait for offline and slow consumers. The replicated state
+//! decides what is stored and what may go. `DESIGN.md` has the decisions.
+//!
+//! ```text
+//! store     `MessageStore`: appends, flushes and reads;  buffer: records that are not in a file yet
+//! collect   deletes and compacts files
+//! verify    finds missing and damaged records
+//! export    records as bytes, for a peer or a backup
+//! format    message files;  index: where each record is
+//! disk      the interface to storage;  directory: files and fjall;  memory: its twin for simulations
+//! ```
+
+// Unit tests run in real time and order their own tasks.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
+
+mod buffer;
+mod collect;
+mod directory;
+mod disk;
+mod export;
+mod format;
+mod index;
+mod memory;
+mod store;
+#[cfg(test)]
+mod tests;
+mod verify;
+
+pub use collect::{Collected, Compaction, Pin};
+pub use directory::link_files;
+pub use disk::FileId;
+pub use export::Export;
+pub use format::read_record;
+pub use memory::MemoryVolume;
+pub use store::MessageStore;

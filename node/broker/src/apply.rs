@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use cluster::raft::{Replica, SnapshotView, Stored};
+use futures::future::BoxFuture;
 use state::limits::ONLINE_MAX;
 use state::{
     CLOCK_LEVEL, Command, DelayedChange, DropReason, Effect, Epoch, LogIndex, NodeId, Outcome, Pack,
@@ -23,7 +24,7 @@ pub struct Applier(pub Arc<Broker>);
 
 impl Replica for Applier {
     fn apply(&self, index: LogIndex, term: u64, pack: Pack) -> Result<Option<Vec<Outcome>>, PackError> {
-        let Broker { node, acl, observers, publisher, shared, dispatcher, connect, .. } = &*self.0;
+        let Broker { node, acl, observers, publisher, shared, dispatcher, connect, backlogs, .. } = &*self.0;
         let is_recovering = self.0.is_recovering();
         let mut effects = Vec::new();
         let mut matches: Vec<Matches> = Vec::new();
@@ -35,6 +36,7 @@ impl Replica for Applier {
             state.set_presence_tapped(is_ours() && observers.taps_presence());
             let before = state.seen();
             let outcomes = state.apply(index, term, &pack, &mut effects)?;
+            backlogs.append(&effects);
             let seen = state.seen();
             if seen.wills_published > before.wills_published {
                 publisher.note_wills(index);
@@ -65,6 +67,7 @@ impl Replica for Applier {
             (outcomes, has_learned_the_time)
         };
         if is_recovering {
+            backlogs.flush_replayed();
             node.lease.applied(index, false);
             return Ok(outcomes);
         }
@@ -123,7 +126,11 @@ impl Replica for Applier {
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotView> {
-        Box::new(self.0.state().freeze())
+        self.0.backlogs.snapshot()
+    }
+
+    fn fetch_messages(&self) -> BoxFuture<'static, ()> {
+        Box::pin(self.0.backlogs.clone().catch_up())
     }
 
     fn install(&self, index: LogIndex, from: &mut dyn io::Read) -> io::Result<()> {
@@ -183,6 +190,8 @@ impl Applier {
             // `check_outdated` handles it.
             Effect::Outdated { .. } => {}
             Effect::Dropped(dropped) => local.drops.replicated(&dropped, origin == local.me),
+            // `Backlogs::append` has handled it.
+            Effect::Store(_) => {}
             Effect::NodeUp { node, epoch, .. } => {
                 local.forwarder.peer_up(node, epoch);
                 // It tells the restarted node how much time it has missed.
@@ -246,9 +255,9 @@ impl Applier {
                     broker.dispatcher.deliver_logged(&message, &found, &online);
                 }
             }
-            Effect::DeliverShared { node, filter, queued_message, moves } => {
+            Effect::DeliverShared { node, filter, message, moves } => {
                 if node == local.me && local.is_alive() {
-                    broker.shared.deliver_assigned(filter, queued_message, moves);
+                    broker.shared.deliver_assigned(&filter, &message, moves);
                 }
             }
         }

@@ -50,12 +50,12 @@ use crate::subscribe::Subscriptions;
 use crate::subscribe::index::{IndexLock, SubscriberIndex};
 use crate::subscribe::presubscribe::Presubscriptions;
 
+pub use self::backlog::{BacklogBudget, BacklogStats, Backlogs};
 pub use access::Acl;
 pub use access::log_in::{DevicesPerUser, LogInRules, OnConflict};
 pub use access::notice::{NoticeError, NoticeTemplate, ReplacedNotice};
 pub use access::policy::{NoMatch, Permissions};
 pub use apply::{Applier, run_stored};
-pub use backlog::{BacklogStats, Backlogs};
 pub use connect::conflicts::ClientIdConflict;
 pub use deliver::consumer::{ConsumeError, Consumed, Consumer, Ended};
 pub use lease::{LeaseLossRules, Minority};
@@ -85,6 +85,7 @@ pub struct BrokerConfig {
     pub sharing: Sharing,
     /// What this node's clients may add to the delayed messages.
     pub delayed: DelayPolicy,
+    pub backlog: BacklogBudget,
 }
 
 /// The components of the broker. The public ones have methods for operators and flows.
@@ -113,13 +114,15 @@ pub struct Broker {
 
 impl Broker {
     pub fn new(services: NodeServices, config: BrokerConfig) -> Arc<Self> {
+        let (store, peers) = (services.messages.clone(), services.peers.clone());
         let node = LocalNode::new(services);
+        let backlogs = Backlogs::new(&node, store, peers, config.backlog);
         let (observers, log_ins) = (Arc::default(), Arc::default());
         let index = Arc::new(IndexLock::new(SubscriberIndex::default()));
         let acl = Acl::new(&node, &observers, config.permissions);
         let gate = LeaseGate::new(&node, config.lease_loss);
-        let queues = SessionQueues::new(&node, &acl, &gate, config.sharing.redeliver_refused);
-        let consumers = Consumers::new(&node, &gate);
+        let queues = SessionQueues::new(&node, &acl, &gate, &backlogs, config.sharing.redeliver_refused);
+        let consumers = Consumers::new(&node, &gate, &backlogs);
         let dispatcher = Dispatcher::new(&node, &acl, &index, &queues, &consumers);
         let shared = SharedSubscriptions::new(&node, &index, &dispatcher, config.sharing);
         let delayed = DelayedMessages::new(&node, &acl, &observers, config.delayed);
@@ -131,13 +134,13 @@ impl Broker {
             connect: ConnectHandler::new(&node, &gate, &acl, &log_ins, &presubscriptions, &queues, &events),
             disconnect: DisconnectHandler::new(&node, &log_ins, &subscriptions, &shared, &queues, &events),
             drain: Drainer::new(&node),
-            backlogs: Arc::new(Backlogs),
             recovering: AtomicBool::new(true),
             node,
             observers,
             log_ins,
             acl,
             gate,
+            backlogs,
             consumers,
             delayed,
             publisher,

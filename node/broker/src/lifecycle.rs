@@ -41,7 +41,6 @@ impl Broker {
         let leader = LeaderDuties { node: self.node.clone(), delayed: self.delayed.clone() };
         env::spawn(scoped(leader.run(members_if_leader, stop.clone())));
         env::spawn(scoped(self.clone().maintain(stop.clone())));
-        env::spawn(scoped(self.queues.clone().spill(stop.clone())));
     }
 
     /// Serves requests that wait for the lease, and flushes batched acknowledgements and commands.
@@ -64,7 +63,7 @@ impl Broker {
             self.check_lease();
             self.connect.flushes.expire();
             self.queues.flush_progress();
-            self.shared.draw_waiting(&mut last_drawn);
+            self.shared.draw_waiting(&self.backlogs, &mut last_drawn);
             self.node.log.flush_deferred();
             self.node.drops.report();
         }

@@ -6,7 +6,7 @@ use cluster::peer::Member;
 use cluster::store::DataDir;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use server::{StartError, Survivor, memory_budget};
+use server::{StartError, Survivor};
 
 use super::args::{Format, SourceArgs};
 use super::exit::{Exit, Failure};
@@ -50,8 +50,7 @@ pub fn run(sources: SourceArgs, dry_run: bool, yes: bool, format: Format) -> Res
         return finish(&dir, &recovery, format);
     }
     check_owner(&dir.meta())?;
-    let mut survivor =
-        Survivor::open(dir.clone(), memory_budget(&config.limits).queue_bytes).map_err(failed)?;
+    let mut survivor = Survivor::open(dir.clone()).map_err(failed)?;
     let mut recovery = Recovery::of(&survivor, config.node_name());
     if dry_run {
         return out::show(format, &recovery, describe);
@@ -61,7 +60,13 @@ pub fn run(sources: SourceArgs, dry_run: bool, yes: bool, format: Format) -> Res
     }
     out::confirm("Make a new cluster from this node's data? The old one must never run again.", yes)?;
     let address = config.advertised_peer().to_string();
-    let cluster = survivor.found_successor(config.node_name(), address).map_err(failed)?;
+    let (cluster, missing) = survivor.found_successor(config.node_name(), address).map_err(failed)?;
+    if missing > 0 {
+        out::say(&format!(
+            "warning: {missing} stored messages are missing or damaged on this node. Their consumers will stop at the \
+             first of them, until their sessions are removed."
+        ));
+    }
     recovery.kept = Some(dir.root().join(format!("cluster-{}", recovery.cluster)));
     recovery.new_cluster = Some(cluster.to_string());
     let note = serde_json::to_vec(&recovery).map_err(|e| Failure::new(Exit::Error, e.to_string()))?;

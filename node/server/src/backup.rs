@@ -1,4 +1,4 @@
-//! Backup files: a header and the replicated state at one point in time.
+//! Backup files: a header, the replicated state at one point in time, and the stored messages that it refers to.
 //!
 //! The format is that of a snapshot with another magic number (see `store/snapshot.rs`), so checksums cover
 //! every byte. The header is JSON; later versions may add fields.
@@ -6,11 +6,12 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 
+use backlog::{Export, MessageStore, read_record};
 use cluster::peer::ClusterId;
 use cluster::store::{SnapshotReader, SnapshotWriter, StateFile};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use state::{Contents, FEATURE_LEVEL, Frozen, QueueMemory, State};
+use state::{Contents, FEATURE_LEVEL, Frozen, State};
 use util::env;
 
 /// The header of a backup.
@@ -39,11 +40,19 @@ impl Header {
 /// Writes a backup of `state`.
 ///
 /// # Errors
-/// Writing to `to` fails, or reading queued messages that were spilled to disk.
-pub fn write(header: &Header, state: &Frozen, to: &mut dyn Write) -> io::Result<()> {
+/// Writing to `to` fails, or a stored message cannot be read.
+pub fn write(
+    header: &Header,
+    state: &Frozen,
+    messages: &Arc<MessageStore>,
+    to: &mut dyn Write,
+) -> io::Result<()> {
     let header = serde_json::to_vec(header)?;
     let mut writer = SnapshotWriter::new(StateFile::Backup, to, &header)?;
     state.write(&mut writer)?;
+    for batch in Export::complete(messages.clone(), state.needed()) {
+        writer.write_all(&batch?)?;
+    }
     writer.finish().map(drop)
 }
 
@@ -83,21 +92,30 @@ impl<R: Read> Backup<R> {
     /// # Errors
     /// As [`Self::open`].
     pub fn contents(mut self) -> io::Result<Contents> {
-        let contents = Contents::read(&mut self.state)?;
+        let mut contents = Contents::read(&mut self.state)?;
+        while let Some(record) = read_record(&mut self.state)? {
+            contents.queued_messages += 1;
+            contents.queued_bytes += record.message.size_bytes() as u64;
+        }
         self.state.verify()?;
         Ok(contents)
     }
 
-    /// Reads the state for a new cluster. Queued messages that exceed the memory of `queue_memory` are spilled to disk.
-    /// Blocks.
+    /// Reads the state for a new cluster. Its stored messages go to `messages`, durably. Blocks.
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub fn restore(mut self, queue_memory: Arc<QueueMemory>) -> io::Result<State> {
-        let mut state = State::read(&mut self.state, queue_memory)?;
+    pub fn restore(mut self, messages: &MessageStore) -> io::Result<State> {
+        let mut state = State::read(&mut self.state, Arc::default())?;
+        while let Some(record) = read_record(&mut self.state)? {
+            messages.append(Arc::new(record));
+            messages.flush_full()?;
+        }
         self.state.verify()?;
         // If this node's clock is behind the backup's, no time has passed.
-        state.prepare_for_new_cluster(env::wall_ms().saturating_sub(self.header.made_at_ms));
+        let wills = state.prepare_for_new_cluster(env::wall_ms().saturating_sub(self.header.made_at_ms));
+        wills.into_iter().for_each(|record| messages.append(record));
+        messages.flush()?;
         Ok(state)
     }
 }
@@ -108,6 +126,7 @@ mod tests {
 
     use super::*;
     use mqtt::{Message, QoS, SubOptions};
+    use state::limits::{NodeLimits, QueueLimits};
     use state::{Claim, Claimant, Command, NodeInfo, Pack, Subscription};
     use util::fixture::first_format;
 
@@ -141,8 +160,11 @@ mod tests {
             publisher: "publisher".into(),
         };
         let incarnation = 1 << 16 | 1;
+        // The defaults of the first release.
+        let queue = QueueLimits { messages: 100_000, bytes: 64 << 20, ..QueueLimits::default() };
+        let info = NodeInfo { limits: NodeLimits { queue, ..NodeLimits::default() }, ..NodeInfo::default() };
         let commands = vec![
-            Command::NodeUp { info: NodeInfo::default() },
+            Command::NodeUp { info },
             Command::Claim(claim),
             Command::Subscribe {
                 client,
@@ -159,7 +181,7 @@ mod tests {
 
     fn backup(header: &Header) -> Vec<u8> {
         let mut bytes = Vec::new();
-        write(header, &state().freeze(), &mut bytes).expect("writing to memory");
+        write(header, &state().freeze(), &Arc::default(), &mut bytes).expect("writing to memory");
         bytes
     }
 
@@ -170,8 +192,10 @@ mod tests {
             assert_eq!(read.header(), &header());
             let contents = read.contents().expect("whole");
             assert_eq!((contents.sessions, contents.queued_messages, contents.retained_messages), (1, 1, 1));
-            let state =
-                Backup::open(kept.as_slice()).expect("a backup").restore(Arc::default()).expect("whole");
+            let state = Backup::open(kept.as_slice())
+                .expect("a backup")
+                .restore(&MessageStore::default())
+                .expect("whole");
             let session = state.sessions().client("client").expect("the session");
             assert_eq!((session.owner, session.subscriptions, session.queued), (None, 1, 1));
             assert!(state.retained().get("a/b").is_some());
@@ -200,7 +224,7 @@ mod tests {
             let at = at.index(bytes.len());
             if cut { bytes.truncate(at) } else { bytes[at] ^= 1 << bit }
             prop_assert!(Backup::open(bytes.as_slice()).and_then(Backup::contents).is_err());
-            prop_assert!(Backup::open(bytes.as_slice()).and_then(|b| b.restore(Arc::default())).is_err());
+            prop_assert!(Backup::open(bytes.as_slice()).and_then(|b| b.restore(&MessageStore::default())).is_err());
         }
     }
 }

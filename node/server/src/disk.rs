@@ -2,7 +2,8 @@
 //! the space that is left serves the cluster's log. Log writes that do not fit wait. All this ends by itself when there
 //! is space again.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,6 +21,9 @@ use super::node::Node;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause between attempts to hand over leadership: the successor's disk may be full too.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
+
+/// The default budget leaves at least this much room for new messages.
+const BUDGET_HEADROOM: u64 = 256 << 20;
 
 /// The last known state of the disk.
 #[derive(Debug, Default)]
@@ -72,6 +76,23 @@ impl Disk {
             _ => {}
         }
     }
+}
+
+/// The disk budget for backlogs: `configured_bytes`, or else half of the volume. On a volume that others have filled it
+/// is four fifths of what the store has and could get, so that the budget is exhausted before the disk is. Blocks.
+pub(crate) fn backlog_budget(dir: &Path, configured_bytes: u64, stored_bytes: u64) -> io::Result<u64> {
+    if configured_bytes > 0 {
+        return Ok(configured_bytes);
+    }
+    let volume = statvfs(dir)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
+    Ok(default_budget(bytes(volume.f_blocks), bytes(volume.f_bavail), stored_bytes))
+}
+
+fn default_budget(volume_bytes: u64, free_bytes: u64, stored_bytes: u64) -> u64 {
+    // A start on a full disk must not make the node drop what it has.
+    let available = (stored_bytes + free_bytes) / 5 * 4;
+    (volume_bytes / 2).min(available.max(stored_bytes + BUDGET_HEADROOM))
 }
 
 /// Watches the disk of `dir` until `stop`, and hands over leadership while it is full.

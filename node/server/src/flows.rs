@@ -322,6 +322,7 @@ impl Backlog for ClusterQueue {
                     (1 << 63) | (at_ms << 20) | (self.passed & 0xf_ffff)
                 });
                 let id = Id { node: flow, epoch: consumed.origin.into(), index };
+                let at_ms = at_ms.saturating_sub(consumed.age_ms);
                 let arrival =
                     Arrival { at_ms, message: consumed.message, username: None, address: None, event: None };
                 Waiting { id, arrival: Arc::new(arrival) }

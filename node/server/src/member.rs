@@ -4,13 +4,16 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use broker::{Applier, Broker, BrokerConfig, DelayPolicy, LeaseLossRules, NodeServices, Permissions};
+use backlog::MessageStore;
+use broker::{
+    Applier, BacklogBudget, Broker, BrokerConfig, DelayPolicy, LeaseLossRules, NodeServices, Permissions,
+};
 use cluster::peer::forward::{ForwardConfig, Forwarder};
 use cluster::peer::lease::{Lease, LeaseService, LeaseTimes};
 use cluster::peer::{self, Channels, Connector, JoinToken, Keyring, NoRandomness, Verifier};
 use cluster::raft::{self, Machine, NodeConfig, Proposer, RaftLog, Snapshots};
 use cluster::store::{Identity, LogStore};
-use state::{Epoch, NodeId, NodeInfo, QueueMemory};
+use state::{Epoch, NodeId, NodeInfo};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Notify, watch};
 use tonic::service::Routes;
@@ -40,8 +43,8 @@ pub struct Parts {
     pub consensus: NodeConfig,
     pub log: LogStore,
     pub snapshots: Snapshots,
-    /// Holds queued messages.
-    pub queue_memory: Arc<QueueMemory>,
+    pub messages: Arc<MessageStore>,
+    pub backlog_budget: BacklogBudget,
     pub connector: Connector,
     /// The last known addresses of the other members.
     pub known: Vec<(NodeId, String)>,
@@ -111,7 +114,8 @@ impl Member {
             proposer: Arc::new(proposer.clone()),
             forwarder: forwarder.clone(),
             lease: lease.clone(),
-            queue_memory: parts.queue_memory,
+            peers: dial.clone(),
+            messages: parts.messages,
             disk_is_short: Box::new(move || parts.disk.is_short()),
             steady_ms: Box::new({
                 let clock = clock.clone();
@@ -128,8 +132,10 @@ impl Member {
             permissions: parts.permissions,
             sharing: parts.info.sharing.clone(),
             delayed: parts.delayed_limits,
+            backlog: parts.backlog_budget,
         };
         let broker = Broker::new(services, config);
+        broker.backlogs.spawn_tasks(&stopped);
         let log_writes = parts.log.stats().writes.clone();
         let log = RaftLog::new(parts.log).with_proposer(proposer.clone());
         let purged = log.purged().map_err(StartError::Runtime)?;
@@ -196,6 +202,7 @@ impl Member {
         raft::routes(&self.raft, &self.verifier)
             .add_service(self.for_members(forward))
             .add_service(self.for_members(lease))
+            .add_service(self.for_members(peer::repair_server(self.broker.backlogs.store().clone())))
     }
 
     /// A service of the peer listener that only members may reach.
@@ -300,6 +307,8 @@ impl Member {
         self.clock.store().await;
         // This fails only if there is no receiver left.
         let _ = self.stop.send(true);
+        let messages = self.broker.backlogs.store().clone();
+        env::blocking(move || messages.close()).await;
     }
 
     /// Stops the member as a crash would, without notifying anyone.

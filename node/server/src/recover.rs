@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use backlog::MessageStore;
 use cluster::peer::{ClusterId, Member};
 use cluster::raft::{Snapshots, Stopped};
-use cluster::store::{DataDir, Identity, LogOptions, LogStore, OpenError, QueueFiles};
-use state::{NodeId, QueueMemory};
+use cluster::store::{DataDir, Identity, LogOptions, LogStore, OpenError};
+use state::NodeId;
 
 use super::steady_clock::StoppedClock;
 use super::{StartError, founding};
@@ -23,7 +24,7 @@ impl Survivor {
     ///
     /// # Errors
     /// The node is running, was never in a cluster, or its data cannot be read.
-    pub fn open(dir: DataDir, memory_bytes: u64) -> Result<Self, StartError> {
+    pub fn open(dir: DataDir) -> Result<Self, StartError> {
         let none = || StartError::Change(format!("{} holds no cluster's data", dir.root().display()));
         if !dir.meta().exists() {
             return Err(none());
@@ -34,9 +35,7 @@ impl Survivor {
         let log = LogStore::open(&dir.log(), &dir.log_mark(), options).map_err(StartError::Open)?;
         let snapshots = Snapshots::in_folder(&dir.snapshots()).map_err(StartError::Open)?;
         let io = |path| move |source| StartError::Open(OpenError::Io { path, source });
-        let queues = QueueFiles::open(&dir.queues()).map_err(io(dir.queues()))?;
-        let queue_memory = Arc::new(QueueMemory::with_store(Arc::new(queues), memory_bytes));
-        let stopped = Stopped::read(log, &snapshots, queue_memory).map_err(io(dir.log()))?;
+        let stopped = Stopped::read(log, &snapshots).map_err(io(dir.log()))?;
         Ok(Self { dir, identity, cluster, stopped })
     }
 
@@ -60,11 +59,16 @@ impl Survivor {
     }
 
     /// Prepares a new cluster of one node beside the old data. The node gets a new identity, so that no node of the old
-    /// cluster can ever take part in the new one. Blocks.
+    /// cluster can ever take part in the new one. Returns that cluster, and how many stored messages the node lacks.
+    /// Blocks.
     ///
     /// # Errors
     /// A disk error; the system gives no random numbers.
-    pub fn found_successor(&mut self, name: String, peer_addr: String) -> Result<ClusterId, StartError> {
+    pub fn found_successor(
+        &mut self,
+        name: String,
+        peer_addr: String,
+    ) -> Result<(ClusterId, u64), StartError> {
         self.dir.clear_successor().map_err(StartError::Runtime)?;
         let successor = self.dir.successor();
         let identity = Arc::new(Identity::open(&successor).map_err(StartError::Open)?);
@@ -73,10 +77,19 @@ impl Survivor {
         let away_ms =
             self.stopped.state.cluster().wall_ms(self.node()).map_or(0, |last_ms| clock.since_ms(last_ms));
         let state = &mut self.stopped.state;
-        state.prepare_for_new_cluster(away_ms);
+        let wills = state.prepare_for_new_cluster(away_ms);
+        let frozen = state.freeze();
+        let carry_over = || {
+            backlog::link_files(&self.dir.messages(), &successor.messages())?;
+            let messages = MessageStore::open(&successor.messages())?;
+            self.stopped.records.iter().cloned().chain(wills).for_each(|record| messages.append(record));
+            messages.flush()?;
+            messages.missing(&frozen.needed())
+        };
+        let missing = carry_over().map_err(StartError::Runtime)?.records();
         let snapshots = Snapshots::in_folder(&successor.snapshots()).map_err(StartError::Open)?;
-        snapshots.write_founding(&founder, &state.freeze()).map_err(StartError::Runtime)?;
+        snapshots.write_founding(&founder, &frozen).map_err(StartError::Runtime)?;
         // The next start writes the first log entry, as after an interrupted `cluster init`.
-        Ok(founding::found(&identity, false, Some(self.cluster))?.cluster())
+        Ok((founding::found(&identity, false, Some(self.cluster))?.cluster(), missing))
     }
 }

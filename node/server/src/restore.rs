@@ -3,15 +3,14 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Seek as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::sync::Arc;
 use std::time::Duration;
 
+use backlog::MessageStore;
 use bytes::Bytes;
 use cluster::peer::{ClusterId, Member};
 use cluster::raft::Snapshots;
-use cluster::store::{DataDir, QueueFiles, SnapshotFolder};
+use cluster::store::{DataDir, SnapshotFolder};
 use futures::stream::{BoxStream, StreamExt as _};
-use state::QueueMemory;
 use tokio::io::AsyncWriteExt as _;
 use util::env;
 
@@ -32,7 +31,6 @@ pub type BackupStream = BoxStream<'static, io::Result<Bytes>>;
 pub async fn begin_with(
     dir: &DataDir,
     founder: Member,
-    memory_bytes: u64,
     backup: Option<BackupStream>,
 ) -> io::Result<Option<ClusterId>> {
     let received = match backup {
@@ -42,12 +40,14 @@ pub async fn begin_with(
     let dir = dir.clone();
     env::blocking(move || {
         SnapshotFolder::open(&dir.snapshots()).map_err(io::Error::other)?.clear()?;
+        if dir.messages().exists() {
+            std::fs::remove_dir_all(dir.messages())?;
+        }
         let Some(file) = received else { return Ok(None) };
-        let queue_memory =
-            Arc::new(QueueMemory::with_store(Arc::new(QueueFiles::open(&dir.queues())?), memory_bytes));
+        let messages = MessageStore::open(&dir.messages())?;
         let backup = Backup::open(BufReader::with_capacity(BUFFER_BYTES, file))?;
         let ancestor = backup.header().cluster.parse().ok();
-        let state = backup.restore(queue_memory)?;
+        let state = backup.restore(&messages)?;
         let snapshots = Snapshots::in_folder(&dir.snapshots()).map_err(io::Error::other)?;
         snapshots.write_founding(&founder, &state.freeze())?;
         Ok(ancestor)

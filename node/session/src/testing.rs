@@ -403,6 +403,7 @@ pub fn stored(seq: QueueSeq, payload: &[u8], qos: QoS) -> Stored {
         retain: false,
         subscription_ids: Vec::new(),
         dup: false,
+        received_ms: 0,
         received: false,
     }
 }

@@ -474,6 +474,7 @@ impl Run {
             qos,
             retain: false,
             subscription_ids: Vec::new(),
+            received_ms: 0,
             dup: argument & 2 != 0,
             received: argument & 4 != 0 && qos == QoS::ExactlyOnce,
         };

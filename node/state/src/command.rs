@@ -12,8 +12,8 @@ use smallvec::SmallVec;
 use crate::limits::NodeLimits;
 use crate::routing::shared::Sharing;
 use crate::{
-    Change, ClockReport, DelayedChange, DelayedId, DelayedLimit, Drain, Epoch, Incarnation, LogIndex, Login,
-    NodeId, QueueSeq, QueuedMessage, Replay, Unchanged, Will, WillFate,
+    Advance, Change, ClockReport, DelayedChange, DelayedId, DelayedLimit, Drain, Dropped, Epoch, Incarnation,
+    LogIndex, Login, NodeId, Pressure, QueueSeq, Record, Replay, Unchanged, Will, WillFate,
 };
 
 /// The commands that one node put into one log entry. An origin's packs are applied once each, in the order
@@ -125,7 +125,7 @@ pub enum Command {
         /// Set for QoS 2 of a persistent session: its incarnation and packet id.
         exactly_once: Option<(Incarnation, u16)>,
         /// If the retained message would exceed the limits, refuses it, so that the publisher can be told,
-        /// instead of delivering it without keeping it.
+        /// instead of delivering it without keeping it. Likewise if a queue is full and refuses messages.
         or_refuse: bool,
     },
     /// PUBREL of a persistent session's QoS 2 publish.
@@ -255,6 +255,10 @@ pub enum Command {
     },
     /// As `WallClock`, from a node that knows the cluster's time. Since the same level.
     ClockReport(ClockReport),
+    /// Moves stored messages into queues, or drops them. Since [`STORE_LEVEL`](crate::STORE_LEVEL).
+    Advance(Vec<Advance>),
+    /// What the origin is short of, until it says otherwise or its epoch ends. Since the same level.
+    Pressure(Pressure),
 }
 
 /// A connection's claim of a client id.
@@ -430,7 +434,7 @@ pub enum Effect {
     /// `online` that are connected to it.
     Deliver { message: Arc<Message>, online: Vec<AtQos0> },
     /// A clean member of a shared group on `node` was picked for a logged message.
-    DeliverShared { node: NodeId, filter: Box<str>, queued_message: Arc<QueuedMessage>, moves: u8 },
+    DeliverShared { node: NodeId, filter: Box<str>, message: Arc<Message>, moves: u8 },
     /// The owner (`node`, `epoch`) begins to send a subscription of `client` its retained messages at QoS 0,
     /// which are not queued; `None`: it stops sending them.
     Replay {
@@ -471,7 +475,16 @@ pub enum Effect {
     /// All nodes were down; the clock has advanced by that time.
     ClockAdvanced { by_ms: u64 },
     /// Queued messages were discarded.
-    Dropped(crate::Dropped),
+    Dropped(Dropped),
+    /// A message for the store. It must be readable before anyone sees the new state, and durable before a snapshot of
+    /// that state is.
+    Store(Arc<Record>),
+}
+
+impl Effect {
+    pub fn into_record(self) -> Option<Arc<Record>> {
+        if let Self::Store(record) = self { Some(record) } else { None }
+    }
 }
 
 /// An online persistent session that a message reaches at QoS 0, which is not queued.
@@ -487,6 +500,8 @@ pub struct AtQos0 {
 pub struct Stored {
     pub seq: QueueSeq,
     pub message: Arc<Message>,
+    /// The replicated clock when it was published.
+    pub received_ms: u64,
     /// Effective QoS, 1 or 2.
     pub qos: QoS,
     pub retain: bool,

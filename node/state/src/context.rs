@@ -1,7 +1,7 @@
 //! The context of the command being applied.
 
 use crate::cluster::nodes::EpochId;
-use crate::limits::NodeLimits;
+use crate::limits::{NodeLimits, WhenFull};
 use crate::routing::shared::{SeededRandom, Sharing};
 use crate::{Effect, LogIndex, NodeId};
 
@@ -21,6 +21,8 @@ pub(crate) struct Context {
     pub epoch_id: EpochId,
     /// The origin's limits.
     pub limits: NodeLimits,
+    /// See [`Cluster::when_full`](crate::Cluster::when_full).
+    pub when_full: WhenFull,
     /// The origin's strategies for shared subscriptions.
     pub sharing: Sharing,
     /// Seeded by `index` and `position`.

@@ -58,28 +58,21 @@ impl State {
             delayed_messages: self.delayed.all().len(),
             delayed_bytes: self.delayed.bytes(),
             routes: self.routing.routes.len(),
-            shared_waiting: self.routing.shared.waiting(),
+            shared_waiting: self.routing.shared.waiting(&self.queues.feeds),
         }
     }
 
     /// Everything that clients and operators have stored and that outlives a restart. Empty: the state can be discarded.
     pub fn holdings(&self) -> Vec<Holding> {
         // No `..`: a new field does not compile until it is counted here, or explained.
-        let Self {
-            cluster,
-            routing,
-            sessions,
-            delayed,
-            // The payloads of what `sessions` and `shared` have queued.
-            queues: _,
-            seen: _,
-        } = self;
+        let Self { cluster, routing, sessions, delayed, queues, seen: _ } = self;
         // Routes, chunks and drains end with a node's epoch, and the index is derived.
         let Routing { retained, shared, routes: _, index: _ } = routing;
-        let Cluster { settings, nodes: _, chunks: _, drains: _, clock: _, feature_level: _ } = cluster;
+        let Cluster { settings, nodes: _, chunks: _, drains: _, pressures: _, clock: _, feature_level: _ } =
+            cluster;
         let of_clients = [
             Holding::new(sessions.persistent(), "persistent session"),
-            Holding::new(shared.waiting(), "queued shared-subscription message"),
+            Holding::new(shared.waiting(&queues.feeds), "queued shared-subscription message"),
             Holding::new(retained.len(), "retained message"),
             Holding::new(delayed.all().len(), "delayed message"),
         ];

@@ -7,6 +7,7 @@
 //! ├ routing   topic index, routes, publish, retained messages, shared subscriptions
 //! ├ sessions  claims, persistent sessions, their subscriptions, wills, presence
 //! ├ queues    the queues of sessions and of shared subscriptions, and their payloads
+//! ├ backlog   feeds and cursors: the part of the queues that is in the message store
 //! └ delayed   delayed messages and their quotas
 //! sweep       what is due for the leader to sweep
 //! listing     listings for operators, almost without a lock;  holdings: totals
@@ -16,6 +17,7 @@
 // Unit tests run in real time and order their own tasks.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
+mod backlog;
 mod cluster;
 mod codec;
 mod command;
@@ -36,12 +38,16 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 
+pub use backlog::{
+    Address, Advance, Backlog, Body, Evictor, FeedId, FeedRange, Filled, FrozenBacklogs, Needed, Offset,
+    Pressure, QueueListing, Record, RecordSource, Size, Survey, Target,
+};
 pub use cluster::Cluster;
 pub use cluster::clock::ClockReport;
 pub use cluster::drain::Drain;
 pub use cluster::features::{
     API_KEYS_LEVEL, CLOCK_LEVEL, DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL,
-    FLOWS_LEVEL, LOGINS_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, VERIFIERS_LEVEL,
+    FLOWS_LEVEL, LOGINS_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, STORE_LEVEL, VERIFIERS_LEVEL,
 };
 pub use cluster::nodes::NodeStatus;
 pub use cluster::settings::flows::Flow;
@@ -55,7 +61,7 @@ pub use dropped::{ConsumerId, DropReason, Dropped};
 pub use holdings::{Counts, Holding};
 pub use listing::{Listed, Span, Walked, rank, walk_clients, walk_routes};
 pub use machine::{Seen, State};
-pub use queues::{Pending, QueueMemory, QueuedMessage, SpillStore, SpilledMessage, StoredPage};
+pub use queues::{Loaded, Pending, QueueMemory, StoredPage};
 pub use routing::retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};
 pub use routing::shared;
 pub use routing::view::{

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use util::settings::word_setting;
 
+use crate::Size;
 pub use crate::delayed::usage::{DelayedLimits, DelayedQuota};
 
 /// What a node's clients may store in the cluster. `NodeUp` carries it, so that every node judges a command
@@ -31,15 +32,25 @@ pub struct QueueLimits {
 }
 
 /// What happens to messages that exceed a persistent session's queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WhenFull {
     /// The oldest unsent message is dropped.
+    #[default]
     DropOldest,
-    /// The new message is not queued. Its publisher is told if nobody else gets it.
+    /// The publish is refused.
     Refuse,
 }
 
 impl QueueLimits {
+    pub const UNLIMITED: Self = Self { messages: u32::MAX, bytes: u64::MAX, when_full: WhenFull::DropOldest };
+
+    /// [`Size::MAX`] if nothing is limited.
+    #[inline]
+    pub fn size(&self) -> Size {
+        let messages = if self.messages == u32::MAX { u64::MAX } else { self.messages.into() };
+        Size { messages, bytes: self.bytes }
+    }
+
     pub(crate) fn are_exceeded_by(&self, messages: usize, bytes: usize) -> bool {
         messages > self.messages as usize || bytes as u64 > self.bytes
     }
@@ -47,7 +58,7 @@ impl QueueLimits {
 
 impl Default for QueueLimits {
     fn default() -> Self {
-        Self { messages: 100_000, bytes: 64 << 20, when_full: WhenFull::DropOldest }
+        Self::UNLIMITED
     }
 }
 
@@ -72,7 +83,34 @@ pub const PACKET_IDS: u64 = 65_535;
 /// Deliveries of one session that may have a packet id at the same time.
 pub const RESERVED_MAX: usize = PACKET_IDS as usize - 1;
 
-/// Bytes of spilled messages that are loaded at a time for one session; a single message may be larger.
+/// What a connected session holds in memory before new messages go to the store: unsent messages, and the bytes of all.
+/// Enough to absorb a burst without a second write.
+pub const SESSION_IN_MEMORY: Size = Size { messages: 16_384, bytes: 16 << 20 };
+
+/// The same for the queue of a shared subscription.
+pub const GROUP_IN_MEMORY: Size = Size { messages: 4_096, bytes: 4 << 20 };
+
+/// The same for messages that cannot go to a feed, because they are for one session only: those that a shared
+/// subscription assigns to it, and the first one of a subscription to presence.
+pub const ASSIGNED_IN_MEMORY: Size = Size { messages: 100_000, bytes: 64 << 20 };
+
+/// What a session or a shared subscription holds in memory while a node reports memory [`Pressure`](crate::Pressure).
+pub const UNDER_PRESSURE: Size = Size { messages: 32, bytes: 16 << 10 };
+
+/// What one `Advance` moves from the store to a session. Its entries are references to the records.
+pub const SESSION_PAGE: Size = Size { messages: 2048, bytes: 8 << 20 };
+
+/// The same for a shared subscription, whose messages go through the log with it.
+pub const GROUP_PAGE: Size = Size { messages: 2048, bytes: 512 << 10 };
+
+/// A connected consumer takes new messages in memory again once fewer than this are left in the store.
+pub const REJOIN_BELOW: u64 = 1024;
+
+/// Most offline sessions of one filter whose limits a publish checks before it is refused. The limits of further ones
+/// may be exceeded; the disk budget still holds.
+pub const OFFLINE_CHECKED_MAX: usize = 1024;
+
+/// Bytes of stored messages that are read at a time for one session; a single message may be larger.
 pub const LOAD_BYTES: usize = 1 << 20;
 
 /// How many incomplete deliveries beyond its Receive Maximum a session may have and still get messages of

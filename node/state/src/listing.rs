@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::backlog::feeds::Feeds;
 use crate::cow::{CowMap, FrozenShard, shard_of};
 use crate::limits::LISTING_VISITS_MAX;
 use crate::queues::Queue;
 use crate::sessions::Claimed;
 use crate::sessions::session::NEVER;
-use crate::{ClientInfo, Epoch, Incarnation, NodeId, Pending, QueueSeq, State, Subscription};
+use crate::{ClientInfo, Epoch, Incarnation, NodeId, State, Subscription};
 
 /// The sort key of ids and filters in all listings.
 pub fn rank(key: &str) -> (usize, &str) {
@@ -120,6 +121,9 @@ fn walk<V: Clone, C>(
     Walked::End
 }
 
+/// The epochs that are up, by their ids, and the feeds.
+type ListingContext = (Vec<Option<(NodeId, Epoch)>>, Feeds);
+
 /// A client id in a listing.
 #[derive(Clone, Copy, Debug)]
 pub struct Listed<'a> {
@@ -127,17 +131,22 @@ pub struct Listed<'a> {
     /// Where it is connected, if it is.
     pub owner: Option<(NodeId, Epoch)>,
     claimed: &'a Claimed,
+    feeds: &'a Feeds,
 }
 
 impl<'a> Listed<'a> {
-    pub(crate) fn new(client: &'a Arc<str>, claimed: &'a Claimed, owner: Option<(NodeId, Epoch)>) -> Self {
-        Self { client, owner, claimed }
+    pub(crate) fn new(
+        client: &'a Arc<str>,
+        claimed: &'a Claimed,
+        owner: Option<(NodeId, Epoch)>,
+        feeds: &'a Feeds,
+    ) -> Self {
+        Self { client, owner, claimed, feeds }
     }
 
-    /// `ups`: the epochs that are up, by their ids.
-    fn of(ups: &[Option<(NodeId, Epoch)>], client: &'a Arc<str>, claimed: &'a Claimed) -> Self {
+    fn of((ups, feeds): &'a ListingContext, client: &'a Arc<str>, claimed: &'a Claimed) -> Self {
         let owner = claimed.owner().and_then(|epoch_id| ups.get(epoch_id as usize).copied().flatten());
-        Self::new(client, claimed, owner)
+        Self::new(client, claimed, owner, feeds)
     }
 
     pub fn is_persistent(&self) -> bool {
@@ -151,6 +160,7 @@ impl<'a> Listed<'a> {
     pub fn info(&self) -> ClientInfo {
         let session = self.claimed.session();
         let queue = session.map(|s| &s.queue);
+        let total = queue.map(|queue| queue.total(self.feeds)).unwrap_or_default();
         ClientInfo {
             client: Arc::clone(self.client),
             incarnation: self.incarnation(),
@@ -159,8 +169,8 @@ impl<'a> Listed<'a> {
             expiry_s: session.map_or(0, |s| s.expiry_s),
             expires_at_ms: session.map(|s| s.expires_at_ms).filter(|at| *at != NEVER),
             subscriptions: session.map_or(0, |s| s.subs.len()),
-            queued: queue.map_or(0, Queue::len),
-            queued_bytes: queue.map_or(0, Queue::bytes),
+            queued: total.messages as usize,
+            queued_bytes: total.bytes as usize,
             dropped: queue.map_or(0, Queue::dropped),
         }
     }
@@ -170,11 +180,6 @@ impl<'a> Listed<'a> {
         let behind = (Bound::Excluded(after), Bound::Unbounded);
         let subs = self.claimed.session().map(|session| session.subs.range::<str, _>(behind));
         subs.into_iter().flatten().map(|(filter, sub)| sub.with_filter(filter))
-    }
-
-    /// The incomplete deliveries of a persistent session, from a position on.
-    pub fn queue(&self, from: QueueSeq) -> impl Iterator<Item = Pending> + use<'a> {
-        self.claimed.session().map(|session| session.queue.pending(from)).into_iter().flatten()
     }
 }
 
@@ -187,13 +192,13 @@ pub fn walk_clients<S: Deref<Target = State>>(
 ) -> Walked {
     let freeze = |shard| {
         let state = state();
-        (state.sessions.claims().freeze(shard), state.cluster.nodes.ups())
+        (state.sessions.claims().freeze(shard), (state.cluster.nodes.ups(), state.queues.feeds.clone()))
     };
     walk(
         span,
         freeze,
-        |ups, client, claimed| wanted(&Listed::of(ups, client, claimed)),
-        |ups, client, claimed| visit(&Listed::of(ups, client, claimed)),
+        |context, client, claimed| wanted(&Listed::of(context, client, claimed)),
+        |context, client, claimed| visit(&Listed::of(context, client, claimed)),
     )
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::backlog::handler::BacklogHandler;
 use crate::cluster::nodes::Accepted;
 use crate::context::Context;
 use crate::delayed::DelayedHandler;
@@ -49,7 +50,7 @@ pub struct Seen {
 }
 
 impl State {
-    /// `queue_memory`: where this node keeps queued messages.
+    /// `queue_memory` counts the queued messages that this node holds in memory.
     pub fn new(queue_memory: Arc<QueueMemory>) -> Self {
         Self { queues: Queues::new(queue_memory), ..Self::default() }
     }
@@ -69,7 +70,8 @@ impl State {
     /// Who gets the messages on a topic.
     #[inline]
     pub fn routing(&self) -> RoutingView<'_> {
-        RoutingView { cluster: &self.cluster, routing: &self.routing, sessions: &self.sessions }
+        let Self { cluster, routing, sessions, queues, .. } = self;
+        RoutingView { cluster, routing, sessions, feeds: &queues.feeds }
     }
 
     /// Retained messages, and their replay to new subscriptions.
@@ -87,7 +89,7 @@ impl State {
     /// Client ids and persistent sessions, with their subscriptions and queues.
     #[inline]
     pub fn sessions(&self) -> SessionsView<'_> {
-        SessionsView { cluster: &self.cluster, sessions: &self.sessions }
+        SessionsView { cluster: &self.cluster, sessions: &self.sessions, feeds: &self.queues.feeds }
     }
 
     pub fn delayed(&self) -> &DelayedMessages {
@@ -127,6 +129,7 @@ impl State {
             origin: pack.origin,
             epoch_id,
             limits: self.cluster.nodes.limits(pack.origin),
+            when_full: self.cluster.when_full(),
             sharing: self.cluster.nodes.sharing(pack.origin),
             effects: std::mem::take(effects),
             position: 0,
@@ -144,7 +147,7 @@ impl State {
         *effects = cx.effects;
         let outcomes = outcomes?;
         if let Some(by_ms) = self.cluster.clock.settle(&self.cluster.nodes) {
-            self.queues.set_clock(self.cluster.clock_ms());
+            self.queues.set_clock(&self.cluster);
             effects.push(Effect::ClockAdvanced { by_ms });
         }
         if cfg!(debug_assertions) {
@@ -178,7 +181,9 @@ impl State {
         // Nothing comes between the chunks of a command. So these belong to it, even if it was reassembled
         // before this call.
         self.cluster.chunks.remove(&cx.epoch_id);
-        Ok(self.command(command, cx))
+        let outcome = self.command(command, cx);
+        self.routing.shared.release_ended(&mut self.queues.feeds, &mut cx.effects);
+        Ok(outcome)
     }
 
     /// Reassembles a command whose last chunk is in this pack, so that [`Self::apply`] need not. This takes
@@ -207,7 +212,15 @@ impl State {
             Command::NodeDown { term, .. } if *term != cx.term => return Outcome::Stale,
             Command::NodeDown { node, epoch, .. } => cluster.node_down(*node, Some(*epoch), &mut cx.effects),
             Command::Farewell => cluster.node_down(cx.origin, None, &mut cx.effects),
-            Command::Raise { level } => cluster.raise(*level),
+            Command::Raise { level } => {
+                cluster.raise(*level);
+                self.queues.set_clock(cluster);
+            }
+            Command::Pressure(pressure) => {
+                if cluster.has_store() {
+                    cluster.set_pressure(cx.epoch_id, *pressure);
+                }
+            }
             Command::Drain { node, drain } => return cluster.drain(*node, *drain, &mut cx.effects),
             Command::Room { connections_max } => cluster.nodes.set_room(cx.epoch_id, *connections_max),
             Command::Removed { node } => cluster.clock.wall_clocks.removed(*node),
@@ -228,7 +241,7 @@ impl State {
             Command::Settings(change) => match cluster.settings.change(change, cluster.clock.now_ms) {
                 Ok(changed) => {
                     cx.effects.extend(changed.then(|| Effect::Settings(change.clone())));
-                    follow_groups(cluster, routing, &mut self.sessions, &self.queues, cx);
+                    follow_groups(cluster, routing, &mut self.sessions, &mut self.queues, cx);
                 }
                 Err(why) => return Outcome::Unchanged(why),
             },
@@ -276,6 +289,12 @@ impl State {
                 return self.subscription_handler(cx).replay_next(client, *incarnation);
             }
 
+            Command::Advance(advances) => {
+                let Self { cluster, routing, sessions, queues, .. } = self;
+                let mut handler = BacklogHandler { cluster, routing, sessions, queues, cx };
+                advances.iter().for_each(|advance| handler.advance(advance));
+            }
+
             Command::RouteAdd { filter } => routing.add_route(&mut cluster.nodes, cx.epoch_id, filter),
             Command::RouteRemove { filter } => routing.remove_route(&mut cluster.nodes, cx.epoch_id, filter),
             Command::Publish { message, exactly_once, or_refuse } => {
@@ -309,7 +328,7 @@ impl State {
     fn on_tick(&mut self, cx: &mut Context) {
         let Self { cluster, routing, sessions, queues, .. } = self;
         let clock_ms = cluster.clock_ms();
-        queues.set_clock(clock_ms);
+        queues.set_clock(cluster);
         routing.retained.expire(clock_ms, RETAINED_EXPIRED_PER_TICK);
         cluster.settings.expire(clock_ms);
         follow_groups(cluster, routing, sessions, queues, cx);
@@ -331,6 +350,6 @@ impl State {
     }
 
     fn dispatcher<'a>(&'a mut self, cx: &'a mut Context) -> Dispatcher<'a> {
-        Dispatcher::new(&self.cluster, &mut self.routing, &mut self.sessions, &self.queues, cx)
+        Dispatcher::new(&self.cluster, &mut self.routing, &mut self.sessions, &mut self.queues, cx)
     }
 }

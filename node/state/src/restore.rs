@@ -5,15 +5,15 @@ use std::sync::Arc;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::wall_clocks::WallClocks;
 use crate::context::Context;
-use crate::limits::{NodeLimits, QueueLimits, WhenFull};
-use crate::{NodeId, State};
+use crate::limits::{NodeLimits, QueueLimits};
+use crate::{Effect, NodeId, Record, State};
 
 /// No limits: wills that are queued during a restore must not push out other messages.
 const UNBOUNDED: NodeLimits = NodeLimits {
     subscriptions_per_client: u32::MAX,
     retained_messages: u32::MAX,
     retained_bytes: u64::MAX,
-    queue: QueueLimits { messages: u32::MAX, bytes: u64::MAX, when_full: WhenFull::DropOldest },
+    queue: QueueLimits::UNLIMITED,
 };
 
 /// This long after a backup, a client that was connected has completed the QoS 2 publishes that were under
@@ -27,10 +27,14 @@ impl State {
     ///
     /// The clock advances by `away_ms`, so that messages and bans expire on time. Sessions expire that much
     /// later: their clients could not come back meanwhile.
-    pub fn prepare_for_new_cluster(&mut self, away_ms: u64) {
-        // Its effects are ignored: there is no node to carry them out.
+    ///
+    /// Returns the wills that must be added to the message store.
+    pub fn prepare_for_new_cluster(&mut self, away_ms: u64) -> Vec<Arc<Record>> {
+        let mut records = Vec::new();
+        // Other effects are ignored: there is no node to carry them out.
         let mut cx = Context { limits: UNBOUNDED, ..Context::default() };
         self.cluster.clock.tick(away_ms);
+        self.queues.set_clock(&self.cluster);
         let nodes: Vec<NodeId> = self.cluster.nodes.statuses().map(|status| status.node).collect();
         for node in nodes {
             self.cluster.node_down(node, None, &mut cx.effects);
@@ -52,9 +56,11 @@ impl State {
                 }
             });
             self.claim_handler(&mut cx).sweep(&client);
-            cx.effects.clear();
+            records.extend(cx.effects.drain(..).filter_map(Effect::into_record));
         }
+        self.routing.shared.release_ended(&mut self.queues.feeds, &mut cx.effects);
         self.cluster.nodes = Nodes::default();
         self.cluster.clock.wall_clocks = WallClocks::default();
+        records
     }
 }

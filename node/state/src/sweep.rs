@@ -26,6 +26,8 @@ impl Due {
 pub struct SweepCursor {
     claims: usize,
     routes: usize,
+    /// Shards in which no offline session is left from before [`STORE_LEVEL`](crate::STORE_LEVEL).
+    migrated: usize,
 }
 
 impl State {
@@ -49,7 +51,33 @@ impl State {
             let found = |s| self.routing.routes.ended(s, &self.cluster.nodes).map(|f| Box::from(f.as_ref()));
             due.more |= !search(&mut cursor.routes, max, sizes, found, &mut due.routes);
         }
+        if self.cluster.has_store() {
+            self.due_for_migration(cursor, max, &mut due);
+        }
         due
+    }
+
+    /// Adds offline sessions whose messages are still queued in memory. A sweep moves them to the feeds; otherwise the
+    /// first publish would have to do that for all its subscribers at once.
+    fn due_for_migration(&self, cursor: &mut SweepCursor, max: usize, due: &mut Due) {
+        let (claims, mut visited) = (self.sessions.claims(), 0);
+        while cursor.migrated < CowMap::<()>::shards() && visited <= DUE_VISITS_MAX {
+            let left = claims.shard(cursor.migrated).filter(|(_, claimed)| {
+                claimed
+                    .session()
+                    .is_some_and(|session| session.owner.is_none() && !session.queue.is_following())
+            });
+            let mut left: Vec<&Arc<str>> = left.map(|(client, _)| client).collect();
+            let room = max.saturating_sub(due.clients.len());
+            left.sort_unstable();
+            due.clients.extend(left.iter().take(room).map(|client| Arc::clone(client)));
+            if left.len() > room {
+                break;
+            }
+            visited += claims.shard_len(cursor.migrated);
+            cursor.migrated += 1;
+        }
+        due.more |= cursor.migrated < CowMap::<()>::shards();
     }
 }
 

@@ -38,6 +38,8 @@ pub struct Subscriber {
     pub publishes: bool,
     /// It disconnects and reconnects on its own.
     pub restless: bool,
+    /// It disconnects once it has subscribed, and returns when it is recalled.
+    pub absent: bool,
 }
 
 /// The filter for most messages.
@@ -56,13 +58,24 @@ const fn subscriber(
     filter: &'static str,
     qos: u8,
 ) -> Subscriber {
-    Subscriber { host, client_id, filter, qos, source: Source::Client, publishes: false, restless: true }
+    Subscriber {
+        host,
+        client_id,
+        filter,
+        qos,
+        source: Source::Client,
+        publishes: false,
+        restless: true,
+        absent: false,
+    }
 }
 
 /// Subscribed all the time, at QoS 1.
 pub const ONE: Subscriber = subscriber("sub-one", "one", FILTER, 1);
 /// Subscribed all the time, at QoS 2.
 pub const TWO: Subscriber = subscriber("sub-two", "two", FILTER, 2);
+/// Its backlog holds every message below `t/` until the end of the run. It shares the host of [`ONE`].
+pub const ABSENTEE: Subscriber = Subscriber { absent: true, ..subscriber(ONE.host, "absentee", FILTER, 1) };
 /// Two clients with the same id.
 pub const TWINS: [Subscriber; 2] = [
     Subscriber { publishes: true, ..subscriber("twin-a", "twin", FILTER, 1) },

@@ -19,7 +19,7 @@ mod watcher;
 mod will_client;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{FutureExt, LocalBoxFuture, try_join_all};
@@ -48,11 +48,14 @@ pub enum Phase {
 
 /// The current phase, shared by all clients.
 #[derive(Clone, Default)]
-pub struct Phases(Arc<AtomicU8>);
+pub struct Phases {
+    now: Arc<AtomicU8>,
+    is_absentee_recalled: Arc<AtomicBool>,
+}
 
 impl Phases {
     pub fn now(&self) -> Phase {
-        match self.0.load(Ordering::Relaxed) {
+        match self.now.load(Ordering::Relaxed) {
             0 => Phase::Forming,
             1 => Phase::Faults,
             _ => Phase::Calm,
@@ -60,8 +63,17 @@ impl Phases {
     }
 
     pub fn begin(&self, phase: Phase, history: &History) {
-        self.0.store(phase as u8, Ordering::Relaxed);
+        self.now.store(phase as u8, Ordering::Relaxed);
         history.world(Event::Phase(phase));
+    }
+
+    /// Lets [`cast::ABSENTEE`] reconnect.
+    pub fn recall_absentee(&self) {
+        self.is_absentee_recalled.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_absentee_recalled(&self) -> bool {
+        self.is_absentee_recalled.load(Ordering::Relaxed)
     }
 }
 
@@ -155,7 +167,12 @@ impl Cast {
             }
         };
         let source = if scenario.presubscribed { Source::Connect } else { Source::Client };
-        let mut subscribers = vec![ONE, Subscriber { source, ..TWO }];
+        cast.sessions.push(ONE);
+        cast.sessions.extend(scenario.absentee.then_some(cast::ABSENTEE));
+        let actors =
+            cast.sessions.iter().map(|session| subscriber::run(*session, stage()).boxed_local()).collect();
+        cast.share_host(sim, ONE.host, actors);
+        let mut subscribers = vec![Subscriber { source, ..TWO }];
         subscribers.extend(scenario.twins.then_some(TWINS).into_iter().flatten());
         subscribers.extend(scenario.wills.then_some(WITNESS));
         for subscriber in subscribers {

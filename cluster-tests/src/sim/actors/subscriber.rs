@@ -20,6 +20,9 @@ pub async fn run(me: Subscriber, mut stage: Stage) -> turmoil::Result {
     let options = me.source.log_in(Options::v5(me.client_id).persistent(), me.filter, me.qos);
     let mut session = Session { me, subscribed: false, receiver: Receiver::default(), number: 0 };
     loop {
+        while session.stays_away(&stage) {
+            stage.pause(50, 100).await;
+        }
         let node = stage.any_node();
         let Some(mut client) = Client::connect(me.client_id, node, &options, None, &stage).await else {
             stage.pause(50, 500).await;
@@ -45,6 +48,10 @@ struct Session {
 }
 
 impl Session {
+    fn stays_away(&self, stage: &Stage) -> bool {
+        self.me.absent && self.subscribed && !stage.phases.is_absentee_recalled()
+    }
+
     /// Subscribes, receives and publishes until the client leaves or loses the connection.
     async fn attend(&mut self, client: &mut Client, stage: &mut Stage) -> io::Result<Parting> {
         if !self.subscribed && self.me.source != Source::Client {
@@ -63,6 +70,9 @@ impl Session {
         let mut publish_at = Instant::now() + PUBLISH_EVERY;
         let mut open: Vec<(u16, MessageId, u64)> = Vec::new();
         loop {
+            if self.stays_away(stage) {
+                return Ok(parting);
+            }
             if self.subscribed && stage.phases.now() == Phase::Faults {
                 if self.me.restless && Instant::now() >= leave_at {
                     return Ok(parting);

@@ -1,15 +1,19 @@
 //! Faults of the nodes while clients work, drawn from the seed.
 
 mod actions;
+mod store;
 
 use cluster::raft::Change;
 use turmoil::Sim;
 
+use self::store::StoreFaults;
 use super::history::{Event, History};
 use super::node::{FOUNDERS, MACHINES};
 use super::rng::Rng;
 use super::scenario::Scenario;
 use super::world::World;
+
+pub use self::store::StoreFault;
 
 /// Durations of a fault, milliseconds: shorter and longer than leases and elections take.
 const SHORT_MS: (u64, u64) = (30, 1500);
@@ -106,6 +110,7 @@ pub struct Faults {
     clients: Vec<String>,
     next_ms: u64,
     next_stall_ms: u64,
+    store: StoreFaults,
     later: Vec<(u64, Action)>,
     active: usize,
     ended: bool,
@@ -122,6 +127,7 @@ impl Faults {
     ) -> Self {
         let mut rng = rng;
         let next_ms = now_ms + rng.between(scenario.pause_ms.0, scenario.pause_ms.1);
+        let store = StoreFaults::new(Rng::new(rng.between(0, u64::MAX), 0), scenario.store_faults.clone());
         let scenario = scenario.clone();
         Self {
             rng,
@@ -131,6 +137,7 @@ impl Faults {
             clients,
             next_ms,
             next_stall_ms: now_ms,
+            store,
             later: Vec::new(),
             active: 0,
             ended: false,
@@ -155,6 +162,12 @@ impl Faults {
             self.next_stall_ms = until_ms + self.rng.between(STALL_GAP_MS.0, STALL_GAP_MS.1);
             self.stall(node, until_ms);
         }
+        if !self.ended
+            && let Some(node) = self.store.step(&self.world, now_ms)
+        {
+            let until_ms = now_ms + self.rng.between(SHORT_MS.0, SHORT_MS.1);
+            self.crash(sim, node, until_ms);
+        }
         self.tell();
     }
 
@@ -162,6 +175,7 @@ impl Faults {
     pub fn end(&mut self, sim: &mut Sim<'_>) {
         self.ended = true;
         self.world.cancel_requests();
+        self.store.end();
         self.do_due(sim, |_| true);
         self.tell();
     }

@@ -1,26 +1,35 @@
 //! **Limits are kept.**
 //!
 //! The length of a node's log, the queue of a persistent session and the backlog of a clean connection stay within
-//! their limits, whatever is down.
+//! their limits, whatever is down. The part of a queue that is in the message store is trimmed in the background, so it
+//! may exceed the limit during a fault and for a few seconds after it.
 //! Seen to fail when the log is never purged (`max_in_snapshot_log_to_keep` in raft/node.rs): seeds 1 and 5; when
 //! `push` (state/queues/queue.rs) drops nothing: seed 18.
 
 use std::collections::BTreeMap;
 
 use session::Limits;
+use state::ConsumerId;
 
 use super::Invariant;
 use crate::sim::actors::cast::WATCHERS;
+use crate::sim::history::{Entry, Event};
 use crate::sim::node::{Machine, QUEUE_MESSAGES};
+use crate::sim::now_ms;
 use crate::sim::world::World;
 
 /// Entries that may be added while a snapshot is written and the log is purged.
 const PURGE_LAG: u64 = 1_000;
+/// Time without faults in which a stored backlog must be trimmed, milliseconds.
+const TRIM_MS: u64 = 5_000;
 
 #[derive(Default)]
 pub struct Bounds {
     /// The lengths of queues beyond their limit, by node and client.
     full: BTreeMap<(usize, String), usize>,
+    /// Stored backlogs beyond their limit, by node and client: their last length, and since when they have not shrunk.
+    untrimmed: BTreeMap<(usize, String), (usize, u64)>,
+    has_faults: bool,
 }
 
 fn log(machine: &Machine) -> Option<String> {
@@ -34,6 +43,16 @@ fn log(machine: &Machine) -> Option<String> {
 }
 
 impl Bounds {
+    fn check_trimmed(&mut self, queue: (usize, String), queued: usize) -> Option<String> {
+        let (last, since_ms) = self.untrimmed.entry(queue.clone()).or_insert((queued, now_ms()));
+        if queued < std::mem::replace(last, queued) || self.has_faults {
+            *since_ms = now_ms();
+        }
+        let (node, client) = queue;
+        (now_ms() > *since_ms + TRIM_MS)
+            .then(|| format!("bounds: n{node} stores {queued} for {client}, untrimmed since {since_ms} ms"))
+    }
+
     fn queues(&mut self, machine: &Machine) -> Option<String> {
         let member = machine.member()?;
         let state = member.broker.state();
@@ -46,7 +65,12 @@ impl Bounds {
                 let queue = (machine.number, info.client.to_string());
                 if info.queued <= most {
                     self.full.remove(&queue);
+                    self.untrimmed.remove(&queue);
                     return None;
+                }
+                if state.backlog(&ConsumerId::Session(info.client.clone())).is_some() {
+                    self.full.remove(&queue);
+                    return self.check_trimmed(queue, info.queued);
                 }
                 // When an owner is gone, the messages that it had not sent wait again. The queue may then be too long until
                 // the next message drops some, but it must not grow.
@@ -76,6 +100,13 @@ fn connections(machine: &Machine) -> Option<String> {
 }
 
 impl Invariant for Bounds {
+    fn see(&mut self, entry: &Entry) -> Option<String> {
+        if let Event::Faults { active } = entry.event {
+            self.has_faults = active > 0;
+        }
+        None
+    }
+
     fn look(&mut self, world: &World) -> Option<String> {
         world.members().find_map(|machine| {
             log(machine).or_else(|| self.queues(machine)).or_else(|| connections(machine))

@@ -22,6 +22,7 @@ mod routes_equal;
 mod sessions_kept;
 mod shared;
 mod state_equal;
+pub mod stored;
 mod subacked;
 mod will_order;
 mod wills;
@@ -81,6 +82,7 @@ impl Invariants {
             Box::new(flow_ids::FlowIds::default()),
             Box::new(routes_equal::RoutesEqual::default()),
             Box::new(state_equal::StateEqual::new(cast.sessions())),
+            Box::new(stored::Stored),
             Box::new(bounds::Bounds::default()),
         ];
         Self { all, seen: 0 }

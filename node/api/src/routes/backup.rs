@@ -45,8 +45,8 @@ pub async fn make(
     let turn = node.backup_turn().ok_or_else(|| {
         ApiError::new(ErrorKind::Conflict, "this node is making another backup; ask another node")
     })?;
-    let frozen = tokio::time::timeout(COMMIT_TIMEOUT, member.broker.node.frozen()).await;
-    let state = frozen.ok().and_then(Result::ok).ok_or_else(|| {
+    let frozen = tokio::time::timeout(COMMIT_TIMEOUT, member.broker.backlogs.freeze()).await;
+    let (state, pin) = frozen.ok().and_then(Result::ok).ok_or_else(|| {
         let what =
             "the cluster did not commit the start of the backup in time; check whether it has a quorum";
         ApiError::new(ErrorKind::Unavailable, what)
@@ -62,7 +62,7 @@ pub async fn make(
     env::spawn(env::blocking(move || {
         let _turn = turn;
         let mut to = BufWriter::with_capacity(PIECE_BYTES, &mut outgoing);
-        let written = backup::write(&header, &state, &mut to).and_then(|()| to.flush());
+        let written = backup::write(&header, &state, pin.store(), &mut to).and_then(|()| to.flush());
         // Dropping the writer would flush it, even after a failure.
         drop(to.into_parts());
         audit::operator(

@@ -1,26 +1,239 @@
-//! The backlogs that this node stores on disk.
+//! This node's work on the message store. `node/backlog/DESIGN.md` has the design.
+//!
+//! ```text
+//! fill     moves stored messages into the queues of consumers that have room
+//! janitor  garbage collection, the disk budget, limits and expiry
+//! repair   fetches missing records from peers
+//! ```
 
-/// A snapshot of the message store's size and health.
+mod fill;
+mod janitor;
+mod repair;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backlog::{MessageStore, Pin};
+use cluster::peer::Dial;
+use cluster::raft::{Abandoned, SnapshotView, scoped};
+use parking_lot::Mutex;
+use state::{Command, ConsumerId, Effect, Frozen, Pressure};
+use tokio::sync::{Notify, Semaphore, watch};
+use util::env;
+
+use self::janitor::Janitor;
+use crate::node::LocalNode;
+use crate::node::log::Log;
+
+/// How often pressure is checked, and the janitor looks for work.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// Pause after a failed write.
+const FLUSH_RETRY: Duration = Duration::from_secs(1);
+/// Reads of the store at a time. Each takes a blocking thread and a page of memory.
+const READERS: usize = 8;
+
+/// What a node may use for backlogs.
+#[derive(Clone, Copy, Debug)]
+pub struct BacklogBudget {
+    /// The size of the message store.
+    pub disk_bytes: u64,
+    /// Queued messages in memory.
+    pub memory_bytes: u64,
+}
+
+impl Default for BacklogBudget {
+    fn default() -> Self {
+        Self { disk_bytes: u64::MAX, memory_bytes: u64::MAX }
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BacklogStats {
-    /// Disk space in use.
+    /// The size of this node's message store.
     pub bytes: u64,
-    /// See `limits.max_backlog_bytes`.
     pub budget_bytes: u64,
-    /// Messages that are damaged or missing here, and not repaired yet.
+    /// Stored messages that this node should have and cannot read.
     pub missing: u64,
-    /// Messages that were repaired from a peer since the process started.
+    /// Stored messages that it has fetched from peers since its start.
     pub repaired: u64,
+    /// Messages in the store that a consumer waits for, each counted once per filter. It lags by a second or more.
     pub stored_messages: u64,
-    /// Deliveries that wait for offline persistent sessions.
+    /// Deliveries that wait for offline sessions. It lags likewise.
     pub offline_messages: u64,
 }
 
-/// The message store of this node.
-pub struct Backlogs;
+pub struct Backlogs {
+    node: Arc<LocalNode>,
+    store: Arc<MessageStore>,
+    peers: Arc<dyn Dial>,
+    budget: BacklogBudget,
+    stats: Mutex<BacklogStats>,
+    flush_due: Notify,
+    budget_reached: Notify,
+    /// Consumers for which a task reads the store.
+    filling: Mutex<BTreeSet<ConsumerId>>,
+    readers: Semaphore,
+}
 
 impl Backlogs {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        store: Arc<MessageStore>,
+        peers: Arc<dyn Dial>,
+        budget: BacklogBudget,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            store,
+            peers,
+            budget,
+            stats: Mutex::default(),
+            flush_due: Notify::new(),
+            budget_reached: Notify::new(),
+            filling: Mutex::default(),
+            readers: Semaphore::new(READERS),
+        })
+    }
+
+    pub fn store(&self) -> &Arc<MessageStore> {
+        &self.store
+    }
+
     pub fn stats(&self) -> BacklogStats {
-        BacklogStats::default()
+        BacklogStats { bytes: self.store.bytes(), budget_bytes: self.budget.disk_bytes, ..*self.stats.lock() }
+    }
+
+    /// The state at one moment, for a backup, and a pin on the stored messages that it refers to. It holds everything
+    /// that any node acknowledged before the call.
+    ///
+    /// # Errors
+    /// [`Abandoned`]: this epoch of the node ended meanwhile.
+    pub async fn freeze(&self) -> Result<(Frozen, Pin), Abandoned> {
+        self.node.log.propose_and_wait(Log::no_op()).await?;
+        let pin = self.store.pin();
+        Ok((self.node.state().freeze(), pin))
+    }
+
+    /// Stores the records among `effects`. Call this under the state's write lock: they must be readable as soon as the
+    /// state refers to them.
+    #[inline]
+    pub(crate) fn append(&self, effects: &[Effect]) {
+        let before = self.store.bytes();
+        for effect in effects {
+            if let Effect::Store(record) = effect {
+                self.store.append(record.clone());
+            }
+        }
+        if self.store.is_flush_due() {
+            self.flush_due.notify_one();
+        }
+        if before < self.budget.disk_bytes && self.store.bytes() >= self.budget.disk_bytes {
+            self.budget_reached.notify_one();
+        }
+    }
+
+    /// Replay is faster than the disk, and no publisher can be slowed down. It may block: the node serves nobody yet.
+    pub(crate) fn flush_replayed(&self) {
+        if self.store.is_flush_due() {
+            // The writer task tries again, and reports the error.
+            let _ = self.store.flush_full();
+        }
+    }
+
+    pub(crate) fn snapshot(&self) -> Box<dyn SnapshotView> {
+        Box::new(Checkpoint { state: self.node.state().freeze(), store: self.store.clone() })
+    }
+
+    /// Spawns the background tasks. Call this before the log is replayed, which fills the write buffer.
+    pub fn spawn_tasks(self: &Arc<Self>, stop: &watch::Receiver<bool>) {
+        let until_stopped = |task: futures::future::BoxFuture<'static, ()>| {
+            let mut stop = stop.clone();
+            env::spawn(scoped(async move {
+                tokio::select! {
+                    biased;
+                    _ = stop.wait_for(|stop| *stop) => {}
+                    () = task => {}
+                }
+            }));
+        };
+        until_stopped(Box::pin(self.clone().write()));
+        until_stopped(Box::pin(self.clone().report_pressure()));
+        until_stopped(Box::pin(Janitor::new(self.clone()).run()));
+    }
+
+    async fn write(self: Arc<Self>) {
+        loop {
+            self.flush_due.notified().await;
+            while self.store.is_flush_due() {
+                let store = self.store.clone();
+                if let Err(error) = env::blocking(move || store.flush_full()).await {
+                    tracing::warn!(%error, "cannot write a message file, trying again; the log has its messages");
+                    tokio::time::sleep(FLUSH_RETRY).await;
+                }
+            }
+        }
+    }
+
+    /// Keeps the cluster informed of what this node is short of.
+    async fn report_pressure(self: Arc<Self>) {
+        let mut ticks = env::ticks(INTERVAL);
+        loop {
+            tokio::select! {
+                biased;
+                () = self.budget_reached.notified() => {}
+                _ = ticks.tick() => {}
+            }
+            let reported = {
+                let state = self.node.state();
+                if !self.node.is_alive() || !state.cluster().has_store() {
+                    continue;
+                }
+                state.cluster().pressure_of(self.node.me)
+            };
+            // With hysteresis, so that a node at its bound does not report all the time.
+            let is_short = |used: u64, budget: u64, was_short: bool| {
+                used >= if was_short { budget - budget / 20 } else { budget }
+            };
+            let memory_bytes = self.node.queue_memory.footprint_bytes();
+            let pressure = Pressure {
+                disk: is_short(self.store.bytes(), self.budget.disk_bytes, reported.disk),
+                memory: is_short(memory_bytes, self.budget.memory_bytes, reported.memory),
+                missing: self.stats().missing > 0,
+            };
+            if pressure != reported {
+                // A new epoch reports again.
+                let _ = self.node.log.propose_and_wait(Command::Pressure(pressure)).await;
+            }
+        }
+    }
+
+    /// Runs a read of the store on a blocking thread.
+    pub(crate) async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
+        // Unit tests have a store in memory, and order their tasks on one thread.
+        if cfg!(test) {
+            return read(self);
+        }
+        // The semaphore is never closed.
+        let _permit = self.readers.acquire().await;
+        let this = self.clone();
+        env::blocking(move || read(&this)).await
+    }
+}
+
+/// A snapshot lets the log be purged, so the stored messages that it refers to have to be durable first.
+struct Checkpoint {
+    state: Frozen,
+    store: Arc<MessageStore>,
+}
+
+impl SnapshotView for Checkpoint {
+    fn write(&self, to: &mut dyn io::Write) -> io::Result<()> {
+        self.store.flush()?;
+        self.state.write(to)
     }
 }

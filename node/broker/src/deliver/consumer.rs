@@ -10,11 +10,13 @@ use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, SubOptions};
 use parking_lot::Mutex;
 use state::{
-    Added, Claim, Claimant, Command, DeliveryStep, Incarnation, Outcome, QueueSeq, Subscription, WillFate,
+    Added, Claim, Claimant, Command, ConsumerId, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq,
+    Subscription, WillFate,
 };
 use tokio::sync::Notify;
 use util::env;
 
+use crate::backlog::Backlogs;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 
@@ -54,6 +56,8 @@ pub struct Consumed {
     pub origin: u32,
     pub message: Arc<Message>,
     pub retain: bool,
+    /// How long it has waited in the queue. The cluster's clock moves in steps, so a wait of under a second counts as 0.
+    pub age_ms: u64,
 }
 
 /// What the log tells a consumer.
@@ -77,13 +81,19 @@ impl Link {
 pub struct Consumers {
     node: Arc<LocalNode>,
     gate: Arc<LeaseGate>,
+    backlogs: Arc<Backlogs>,
     /// By client id.
     links: Mutex<HashMap<Arc<str>, Arc<Link>>>,
 }
 
 impl Consumers {
-    pub(crate) fn new(node: &Arc<LocalNode>, gate: &Arc<LeaseGate>) -> Arc<Self> {
-        Arc::new(Self { node: node.clone(), gate: gate.clone(), links: Mutex::default() })
+    pub(crate) fn new(node: &Arc<LocalNode>, gate: &Arc<LeaseGate>, backlogs: &Arc<Backlogs>) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            gate: gate.clone(),
+            backlogs: backlogs.clone(),
+            links: Mutex::default(),
+        })
     }
 
     /// Takes over the session `client` with subscriptions to exactly these filters, and reads its queue. When it
@@ -279,31 +289,35 @@ impl Consumer {
     }
 
     async fn take(&mut self, max: usize) -> Vec<Consumed> {
-        let (origin, mut taken) = (self.origin, Vec::new());
-        while taken.len() < max {
-            let from = self.next;
-            let room = max - taken.len();
-            let page = self.consumers.node.state().sessions().stored(
-                &self.client,
-                self.link.incarnation,
-                from,
-                room,
-            );
+        let Consumers { node, backlogs, .. } = &*self.consumers;
+        let (origin, incarnation) = (self.origin, self.link.incarnation);
+        let (mut taken, mut loaded) = (Vec::new(), Loaded::new());
+        while taken.len() < max && !self.link.is_over.load(Ordering::Acquire) {
+            let (from, room) = (self.next, max - taken.len());
+            let page = node.state().sessions().stored_with(&self.client, incarnation, from, room, &loaded);
+            if page.has_backlog {
+                backlogs.fill(ConsumerId::Session(self.client.clone()));
+            }
             self.next = page.next;
+            let now_ms = node.clock.now_ms();
             taken.extend(page.items.into_iter().map(|item| Consumed {
                 seq: Some(item.seq),
                 origin,
                 message: item.message,
                 retain: item.retain,
+                age_ms: Some(now_ms.saturating_sub(item.received_ms)).filter(|ms| *ms >= 1_000).unwrap_or(0),
             }));
             if !page.expired.is_empty() {
+                node.drops.expired_in_queue(&self.client, page.expired.len());
                 self.consumers.node.log.propose_detached(self.progress(&page.expired));
             }
-            if !page.spilled.is_empty() {
-                let spilled = page.spilled;
-                env::blocking(move || spilled.iter().try_for_each(state::QueuedMessage::load))
-                    .await
-                    .unwrap_or_else(|error| super::spill::unreadable(&error));
+            if page.needs_load {
+                // Nothing is awaited with messages in hand: the caller may cancel this.
+                if !taken.is_empty() {
+                    break;
+                }
+                let addresses = node.state().sessions().to_load(&self.client, incarnation, page.next, room);
+                loaded = backlogs.load(addresses).await;
             } else if page.next == from {
                 break;
             }
@@ -311,7 +325,13 @@ impl Consumer {
         let mut qos_0 = self.link.qos_0.lock();
         let count = qos_0.len().min(max - taken.len());
         let unqueued = qos_0.drain(..count);
-        taken.extend(unqueued.map(|message| Consumed { seq: None, origin, retain: message.retain, message }));
+        taken.extend(unqueued.map(|message| Consumed {
+            seq: None,
+            origin,
+            retain: message.retain,
+            message,
+            age_ms: 0,
+        }));
         taken
     }
 

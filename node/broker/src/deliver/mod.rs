@@ -7,7 +7,6 @@ pub mod fanout;
 mod progress;
 pub mod queue;
 pub mod retained;
-pub mod spill;
 
 use std::sync::Arc;
 

@@ -3,14 +3,15 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use mqtt::ReasonCode;
+use mqtt::{QoS, ReasonCode};
 use parking_lot::Mutex;
 use session::{Cause, Conn};
-use state::{Command, DeliveryStep, Incarnation, Outcome, QueueSeq, Stored};
+use state::{Command, ConsumerId, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq, Stored, StoredPage};
 
 use super::progress::{Progress, SessionProgress};
 use crate::access::Acl;
 use crate::access::subscription_acl::SubscriptionAcl;
+use crate::backlog::Backlogs;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 
@@ -19,14 +20,15 @@ const PAGE: usize = 64;
 
 /// Moves the queues of persistent sessions to their connections, and their acknowledgements to the log.
 pub(crate) struct SessionQueues {
-    pub(super) node: Arc<LocalNode>,
+    node: Arc<LocalNode>,
     acl: Arc<Acl>,
     gate: Arc<LeaseGate>,
+    backlogs: Arc<Backlogs>,
     /// Whether a refused message of a shared subscription goes to another member.
     redeliver_refused: bool,
     progress: Progress,
-    /// Connections whose spilled messages are being loaded.
-    pub(super) loading: Mutex<HashSet<u64>>,
+    /// Connections whose messages are being read from the store.
+    loading: Mutex<HashSet<u64>>,
 }
 
 impl SessionQueues {
@@ -34,12 +36,14 @@ impl SessionQueues {
         node: &Arc<LocalNode>,
         acl: &Arc<Acl>,
         gate: &Arc<LeaseGate>,
+        backlogs: &Arc<Backlogs>,
         redeliver_refused: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
             acl: acl.clone(),
             gate: gate.clone(),
+            backlogs: backlogs.clone(),
             redeliver_refused,
             progress: Progress::default(),
             loading: Mutex::default(),
@@ -49,24 +53,28 @@ impl SessionQueues {
     /// Hands the connection its session's queue, as far as the client's window has room. Called whenever
     /// something was queued or there is room again; concurrent calls do no harm.
     pub(crate) fn deliver_queued(self: &Arc<Self>, conn: &Arc<Conn>) {
+        self.deliver_with(conn, &Loaded::new());
+    }
+
+    fn deliver_with(self: &Arc<Self>, conn: &Arc<Conn>, loaded: &Loaded) {
         let Some((client, incarnation)) = conn.claim() else { return };
         if !self.node.may_acknowledge() {
             // Another node may own the session by now. `deliver_all_queued` continues when the lease is back.
             self.gate.note_lease_loss();
             return;
         }
-        let mut from = conn.stored().next_seq();
+        let first = conn.stored().next_seq();
+        let mut from = first;
         loop {
-            let page = self.node.state().sessions().stored(client, incarnation, from, PAGE);
-            let expired: Vec<_> = page.expired.iter().map(|seq| (*seq, DeliveryStep::Done)).collect();
-            if !expired.is_empty() {
-                self.note_progress(client, incarnation, &expired);
+            let page = self.node.state().sessions().stored_with(client, incarnation, from, PAGE, loaded);
+            if page.has_backlog && from == first {
+                self.backlogs.fill(ConsumerId::Session(client.clone()));
             }
-            if !self.deliver_page(conn, &page.items) {
+            if !self.deliver_page(conn, &page) {
                 return;
             }
-            if !page.spilled.is_empty() {
-                return self.load_queued(conn, page.spilled);
+            if page.needs_load {
+                return self.load(conn, page.next);
             }
             if page.next == from {
                 return;
@@ -75,8 +83,44 @@ impl SessionQueues {
         }
     }
 
+    /// Reads the messages from position `from` on that the client has room for, and delivers them. Nothing is cached, so
+    /// a slow client holds no payloads. Does nothing while a read is under way for the connection.
+    fn load(self: &Arc<Self>, conn: &Arc<Conn>, from: QueueSeq) {
+        let Some((client, incarnation)) = conn.claim().filter(|_| !conn.is_closing()) else { return };
+        if !self.loading.lock().insert(conn.id()) {
+            return;
+        }
+        // One more: a connection asks for more only after it has had to refuse a delivery.
+        let room = conn.deliveries().room(QoS::AtLeastOnce) as usize + 1;
+        let addresses = self.node.state().sessions().to_load(client, incarnation, from, room);
+        let (this, conn) = (self.clone(), conn.clone());
+        self.node.runtime.spawn(async move {
+            let loaded = this.backlogs.load(addresses).await;
+            this.loading.lock().remove(&conn.id());
+            session::batch_writes(|| this.deliver_with(&conn, &loaded));
+        });
+    }
+
+    /// Sends a page, and drops its expired messages when it is their turn. Returns whether there was room for all.
+    fn deliver_page(self: &Arc<Self>, conn: &Arc<Conn>, page: &StoredPage) -> bool {
+        let Some((client, incarnation)) = conn.claim() else { return false };
+        let mut items = page.items.as_slice();
+        for seq in &page.expired {
+            let (before, after) = items.split_at(items.partition_point(|item| item.seq < *seq));
+            if !self.deliver_items(conn, before) {
+                return false;
+            }
+            if conn.stored().skip(*seq) {
+                self.node.drops.expired_in_queue(client, 1);
+                self.note_progress(client, incarnation, &[(*seq, DeliveryStep::Done)]);
+            }
+            items = after;
+        }
+        self.deliver_items(conn, items)
+    }
+
     /// Sends the deliveries that the client's ACL allows, and drops the others. Returns whether there was room for all.
-    fn deliver_page(self: &Arc<Self>, conn: &Arc<Conn>, items: &[Stored]) -> bool {
+    fn deliver_items(self: &Arc<Self>, conn: &Arc<Conn>, items: &[Stored]) -> bool {
         let Some((client, incarnation)) = conn.claim() else { return false };
         let (acl, now_ms) = (SubscriptionAcl::new(&self.acl, conn), self.node.clock.now_ms());
         if items.is_empty() || acl.is_unrestricted() {

@@ -9,11 +9,13 @@ pub mod log;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use backlog::MessageStore;
+use cluster::peer::Dial;
 use cluster::peer::forward::Forwarder;
 use cluster::peer::lease::Lease;
-use cluster::raft::{Abandoned, Propose};
+use cluster::raft::Propose;
 use state::shared::{key_of, key_of_node};
-use state::{Change, Command, Epoch, Frozen, LOGINS_LEVEL, NodeId, QueueMemory, State};
+use state::{Change, Command, Epoch, LOGINS_LEVEL, NodeId, QueueMemory, State};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use util::sharded::{ReadGuard, ShardedRwLock, WriteGuard};
@@ -32,8 +34,9 @@ pub struct NodeServices {
     pub proposer: Arc<dyn Propose>,
     pub forwarder: Arc<Forwarder>,
     pub lease: Arc<Lease>,
-    /// Holds the messages of persistent sessions.
-    pub queue_memory: Arc<QueueMemory>,
+    /// The connections to the other nodes.
+    pub peers: Arc<dyn Dial>,
+    pub messages: Arc<MessageStore>,
     /// Whether the disk is so full that only necessary writes should happen.
     pub disk_is_short: Box<dyn Fn() -> bool + Send + Sync>,
     /// A wall clock that does not change when the machine's clock is set, milliseconds.
@@ -56,6 +59,7 @@ pub struct LocalNode {
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) runtime: Handle,
+    messages: Arc<MessageStore>,
     state: ShardedRwLock<State>,
     /// Counts changes of the nodes and of the settings.
     changes: watch::Sender<u64>,
@@ -76,10 +80,12 @@ pub struct LocalNode {
 
 impl LocalNode {
     pub(crate) fn new(services: NodeServices) -> Arc<Self> {
+        let queue_memory = Arc::<QueueMemory>::default();
         Arc::new(Self {
             log: Log::new(services.proposer, services.lease.clone()),
-            state: ShardedRwLock::new(State::new(services.queue_memory.clone())),
-            queue_memory: services.queue_memory,
+            state: ShardedRwLock::new(State::new(queue_memory.clone())),
+            queue_memory,
+            messages: services.messages,
             drops: Drops::default(),
             me: services.me,
             clients: Clients::default(),
@@ -107,15 +113,6 @@ impl LocalNode {
     /// Only `apply` changes the state.
     pub(crate) fn state_mut(&self) -> WriteGuard<'_, State> {
         self.state.write()
-    }
-
-    /// The state at one moment, for a backup. It holds everything that any node acknowledged before the call.
-    ///
-    /// # Errors
-    /// [`Abandoned`]: this epoch of the node ended meanwhile.
-    pub async fn frozen(&self) -> Result<Frozen, Abandoned> {
-        self.log.propose_and_wait(Log::no_op()).await?;
-        Ok(self.state().freeze())
     }
 
     /// Changes a setting. When it returns, the change is in force on every live node.
@@ -175,6 +172,11 @@ impl LocalNode {
     /// Whether this node may acknowledge what the cluster must not contradict.
     pub fn may_acknowledge(&self) -> bool {
         self.is_alive() && self.is_clock_known() && self.lease.is_valid()
+    }
+
+    /// Whether the log or the message store falls behind, so that publishes should be refused or slowed down.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.log.is_congested() || self.messages.is_congested()
     }
 
     /// Whether clients are refused what would have to be written to disk.

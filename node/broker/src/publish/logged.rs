@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cluster::raft::{Abandoned, Applied};
 use mqtt::{Message, Publication, QoS, ReasonCode, Version, topic};
 use session::{AckTicket, Cause, Conn, Durability, PublishOrder, PublishRefusal, Reason};
+use state::limits::WhenFull;
 use state::{Command, Incarnation, Outcome, RETAIN_LEVEL};
 
 use super::{Order, Publisher, Request, refuse};
@@ -13,7 +14,7 @@ use crate::lease::NO_QUORUM;
 impl Publisher {
     pub(crate) fn send_logged(self: &Arc<Self>, request: &Request<'_>, order: &mut Order) {
         let Request { conn, publication, ticket, packet_id } = *request;
-        let congested = self.node.log.is_congested();
+        let congested = self.node.is_congested();
         // A 3.x client can be refused only by closing its connection. So its message is taken, and the client
         // is not read until that is applied.
         let cannot_refuse = ticket.is_some() && conn.version() != Version::V5;
@@ -25,6 +26,10 @@ impl Publisher {
         }
         if congested && !cannot_refuse {
             return refuse(conn, ticket, PublishRefusal::LogFull);
+        }
+        // It would be acknowledged before `apply` could refuse it.
+        if conn.durability() != Durability::Quorum && self.node.state().refuses(publication, self.node.me) {
+            return refuse(conn, ticket, PublishRefusal::Limit);
         }
         let bytes = publication.size_bytes();
         let incarnation = self.required_incarnation(request, order);
@@ -45,11 +50,11 @@ impl Publisher {
                 && conn.durability() != Durability::Quorum
                 && !self.node.state().retained().has_room(publication, self.node.me));
         let durability = if needs_quorum { Durability::Quorum } else { conn.durability() };
-        // Only a publish at QoS 1 or 2 that is not acknowledged yet can be refused. A 3.x client is disconnected
-        // for it, which is better than acknowledging a retained message that is not retained.
+        // Only a publish that is not acknowledged yet can be refused. A 3.x client is disconnected for it, which is better
+        // than acknowledging a message that is not kept.
         let or_refuse = ticket.is_some()
-            && (conn.version() == Version::V5 || publication.retain)
-            && durability == Durability::Quorum;
+            && durability == Durability::Quorum
+            && (conn.version() == Version::V5 || publication.retain || self.refuses_when_full());
         let (message, command) = match incarnation {
             Some(incarnation) => {
                 let message = publication.to_message();
@@ -84,6 +89,11 @@ impl Publisher {
                 self.acknowledge(conn, ticket, ReasonCode::Success);
             }
         }
+    }
+
+    fn refuses_when_full(&self) -> bool {
+        let state = self.node.state();
+        state.cluster().has_store() && state.cluster().when_full() == WhenFull::Refuse
     }
 
     /// A logged publish has been applied here.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use cluster::peer::forward::{Frame, PeerGone};
 use mqtt::{Message, QoS};
 use parking_lot::Mutex;
-use state::{Effect, LogIndex, NodeId, QueuedMessage};
+use state::{Effect, LogIndex, NodeId};
 
 use super::SharedSubscriptions;
 use crate::node::log::Log;
@@ -32,7 +32,7 @@ struct Handover {
 }
 
 /// A message for a member of a shared subscription: its filter, and how many members have refused it.
-type Unconfirmed = (Box<str>, Arc<QueuedMessage>, u8);
+type Unconfirmed = (Box<str>, Arc<Message>, u8);
 
 impl Handovers {
     fn begin(&self, index: LogIndex, topics: BTreeSet<Box<str>>, nodes: usize) {
@@ -81,12 +81,12 @@ impl SharedSubscriptions {
         let (mut topics, mut unconfirmed) = (BTreeSet::new(), BTreeMap::<NodeId, Vec<Unconfirmed>>::new());
         for effect in effects {
             // At QoS 2 no other member may get what one may already have [MQTT-4.8.2-5].
-            if let Effect::DeliverShared { node, filter, queued_message, moves } = effect
+            if let Effect::DeliverShared { node, filter, message, moves } = effect
                 && *node != origin
-                && let Some(head) = queued_message.head().filter(|head| head.qos == QoS::AtLeastOnce)
+                && message.qos == QoS::AtLeastOnce
             {
-                topics.insert(head.topic.clone());
-                unconfirmed.entry(*node).or_default().push((filter.clone(), queued_message.clone(), *moves));
+                topics.insert(message.topic.clone());
+                unconfirmed.entry(*node).or_default().push((filter.clone(), message.clone(), *moves));
             }
         }
         if unconfirmed.is_empty() {
@@ -113,8 +113,8 @@ impl SharedSubscriptions {
         if !self.node.state().cluster().is_live(self.node.me, self.node.epoch()) {
             return self.handovers.end(index, false);
         }
-        for (filter, queued_message, moves) in unconfirmed {
-            self.deliver_assigned(filter, queued_message, moves);
+        for (filter, message, moves) in unconfirmed {
+            self.deliver_assigned(&filter, &message, moves);
         }
         // Delivery may need the log again, and the no-op is applied after that.
         let this = self.clone();

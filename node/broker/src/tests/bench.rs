@@ -162,7 +162,8 @@ impl Bench {
             proposer: hand.clone(),
             forwarder: forwarder.clone(),
             lease: lease.clone(),
-            queue_memory: Arc::default(),
+            peers: Arc::new(Nowhere),
+            messages: Arc::default(),
             disk_is_short: Box::new(|| false),
             // `commit_in` sets it.
             steady_ms: Box::new(|| 0),

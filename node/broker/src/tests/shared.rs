@@ -201,7 +201,7 @@ async fn clean_members_get_waiting_messages_however_many_groups_wait() {
     let mut clean = bench.subscriber(A, "clean", 0, &waiting[299].0, Q1).await;
     let mut last = None;
     for _ in 0..2 {
-        bench.broker(A).shared.draw_waiting(&mut last);
+        bench.broker(A).shared.draw_waiting(&bench.broker(A).backlogs, &mut last);
         bench.settle().await;
     }
     assert_eq!(clean.take(), ["PUBLISH t x q1 id 1"]);

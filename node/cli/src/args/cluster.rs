@@ -83,7 +83,7 @@ pub enum ClusterCommand {
         api: ApiArgs,
         /// Name or id.
         node: String,
-        /// Even if it is up.
+        /// Even if it is up, or another node lacks stored messages.
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation.

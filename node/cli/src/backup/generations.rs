@@ -148,7 +148,8 @@ mod tests {
             let (cluster, version) = (cluster.to_owned(), String::new());
             let header = Header { cluster, made_at_ms: second * 1_000, version, feature_level };
             let mut file = File::create(self.0.path().join(name)).expect("a file");
-            server::backup::write(&header, &State::default().freeze(), &mut file).expect("written");
+            server::backup::write(&header, &State::default().freeze(), &Default::default(), &mut file)
+                .expect("written");
             header
         }
 

@@ -19,6 +19,7 @@ pub mod lease;
 mod member;
 pub(crate) mod protocol;
 mod recent_ips;
+mod repair;
 pub(crate) mod rotation;
 mod seek;
 #[cfg(test)]
@@ -43,6 +44,7 @@ pub use join_secret::{JoinSecret, JoinSecretError};
 pub use keyring::{Grant, Keyring, Save, Step, StepError, TrustState};
 pub use member::Member;
 pub use recent_ips::RecentIps;
+pub use repair::{fetch_records, repair_server};
 pub use rotation::{KeysService, keys_server};
 pub use seek::{Found, Receive, SeekError, SeekService, Sought, formation_server, seek};
 pub use server::{incoming, listen, pausable, serve};

@@ -198,6 +198,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
             Ok(finished)
         });
         let finished = finished.await?;
+        if received {
+            self.replica.fetch_messages().await;
+        }
         self.growth.installed(finished.bytes, received);
         *self.current.lock() = Some(finished);
         self.membership = meta.last_membership.clone();

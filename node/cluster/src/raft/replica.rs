@@ -2,6 +2,7 @@
 
 use std::io;
 
+use futures::future::BoxFuture;
 use state::{At, Command, Epoch, Frozen, LogIndex, NodeId, Outcome, Pack, PackError};
 
 /// The replicated state behind the log. Called from one thread, in log order.
@@ -36,6 +37,12 @@ pub trait Replica: Send + Sync + 'static {
     /// # Errors
     /// The bytes are damaged or of a newer format; the state is then unchanged.
     fn install(&self, index: LogIndex, from: &mut dyn io::Read) -> io::Result<()>;
+
+    /// Fetches the stored messages that a snapshot from another node refers to. Until this completes, the node does not
+    /// count as having the snapshot.
+    fn fetch_messages(&self) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
 }
 
 /// A frozen view of the replicated state.

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use openraft::EntryPayload;
-use state::{LogIndex, Pack, QueueMemory, State};
+use state::{Effect, LogIndex, Pack, Record, State};
 
 use super::RaftLog;
 use super::codec::{self, Membership};
@@ -18,6 +18,9 @@ const READ_BYTES: usize = 8 << 20;
 /// A stopped node's copy of the replicated state.
 pub struct Stopped {
     pub state: State,
+    /// What the log after the snapshot adds to the message store. It must not go to the node's own store: some of it
+    /// may never be committed.
+    pub records: Vec<Arc<Record>>,
     /// The term of the last log entry. Of two nodes, the one with the higher term is more up to date; if the terms are
     /// equal, the one with the higher index is (Raft §5.4.1).
     pub term: u64,
@@ -33,13 +36,13 @@ impl Stopped {
     ///
     /// # Errors
     /// I/O errors; `InvalidData`: damage, or a newer version wrote it.
-    pub fn read(log: LogStore, snapshots: &Snapshots, memory: Arc<QueueMemory>) -> io::Result<Self> {
+    pub fn read(log: LogStore, snapshots: &Snapshots) -> io::Result<Self> {
         let log = RaftLog::new(log);
         let (mut last, mut membership) = (None, Membership::default());
-        let mut state = State::new(memory.clone());
+        let mut state = State::default();
         if let Some(snapshot) = snapshots.newest(log.purged()?)? {
             with_reader(&snapshot.data, |from| {
-                state = State::read(from, memory)?;
+                state = State::read(from, Arc::default())?;
                 Ok(())
             })?;
             last = snapshot.meta.last_log_id;
@@ -48,7 +51,7 @@ impl Stopped {
         let store = log.store();
         let end = store.range().end;
         let mut next = last.map_or(0, |id| id.index + 1).max(store.range().start);
-        let mut effects = Vec::new();
+        let (mut effects, mut records) = (Vec::new(), Vec::new());
         while next < end {
             for entry in store.read(next..end, READ_BYTES)? {
                 let entry = codec::decode_entry(entry)?;
@@ -65,8 +68,8 @@ impl Stopped {
                         let applied =
                             pack.and_then(|pack| state.apply(index, term, &pack, &mut effects).map(drop));
                         applied.map_err(unknown)?;
-                        // The effects concern connected clients, and there are none.
-                        effects.clear();
+                        // The other effects concern connected clients, and there are none.
+                        records.extend(effects.drain(..).filter_map(Effect::into_record));
                     }
                 }
             }
@@ -78,7 +81,7 @@ impl Stopped {
         let voters = membership.voter_ids().map(member).collect();
         let learners = membership.learner_ids().map(member).collect();
         let (term, index) = last.map_or((0, 0), |id| (id.leader_id.term, id.index));
-        Ok(Self { state, term, index, voters, learners })
+        Ok(Self { state, records, term, index, voters, learners })
     }
 }
 
@@ -127,15 +130,15 @@ mod tests {
             let names = |members: &[Member]| members.iter().map(|m| m.name.clone()).collect::<Vec<_>>();
             assert_eq!((names(&seen.voters), names(&seen.learners)), (vec!["n1".into()], vec!["n2".into()]));
         };
-        check(Stopped::read(log.clone(), &snapshots, Arc::default()).expect("readable"));
+        check(Stopped::read(log.clone(), &snapshots).expect("readable"));
 
         let earlier = LogStore::in_memory(&MemoryDisk::default(), MemorySync::AtOnce);
         earlier.append(0, log.read(0..3, usize::MAX).expect("there"), ignore_flushed()).expect("no hole");
-        let state = Stopped::read(earlier, &snapshots, Arc::default()).expect("readable").state;
+        let state = Stopped::read(earlier, &snapshots).expect("readable").state;
         let last_membership = StoredMembership::new(Some(at(1, 0)), membership);
         let meta = SnapshotMeta { last_log_id: Some(at(1, 2)), last_membership };
         snapshots.write(meta, &state.freeze()).expect("written");
         log.purge(2, codec::encode_log_id(Some(&at(1, 2))), ignore_flushed()).expect("open");
-        check(Stopped::read(log, &snapshots, Arc::default()).expect("readable"));
+        check(Stopped::read(log, &snapshots).expect("readable"));
     }
 }

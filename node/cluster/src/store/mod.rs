@@ -10,7 +10,7 @@
 //! <data>/raft.mark           how far the log was written
 //! <data>/log.incomplete      exists while the node must not vote because its log is incomplete; says why
 //! <data>/snapshot/           snapshots of the replicated state
-//! <data>/queues/             spilled messages of session queues; emptied at each start
+//! <data>/messages/           the message store: backlogs of offline and slow consumers
 //! <data>/flows/              messages that wait for the targets of flows on this node
 //! <data>/traces/             the output of operators' traces; not needed to recover the node
 //! <data>/restore             the backup for a new cluster, while it is uploaded
@@ -30,7 +30,6 @@ pub mod record;
 pub mod segment;
 mod segments;
 mod snapshot;
-mod spill;
 mod successor;
 mod view;
 
@@ -45,7 +44,6 @@ pub use identity::{ClusterKeys, Identity, KnownPeer};
 pub use log::{Flushed, LogOptions, LogStats, LogStore, Missing, ignore_flushed};
 pub use memory::{MemoryDisk, MemorySync};
 pub use snapshot::{SnapshotFolder, SnapshotReader, SnapshotWriter, StateFile};
-pub use spill::QueueFiles;
 
 /// The paths in a node's data directory.
 #[derive(Clone, Debug)]
@@ -77,7 +75,12 @@ impl DataDir {
         self.0.join("snapshot")
     }
 
-    pub fn queues(&self) -> PathBuf {
+    pub fn messages(&self) -> PathBuf {
+        self.0.join("messages")
+    }
+
+    /// The spill files of earlier releases. Snapshots and the log have all that was in them.
+    pub fn obsolete_spill(&self) -> PathBuf {
         self.0.join("queues")
     }
 

@@ -16,7 +16,7 @@ use super::files::{create_private_dir, remove_if_present, replace_private, sync_
 use super::identity::lock;
 
 /// What belongs to a node's membership. The successor has all of these.
-const PARTS: [&str; 4] = ["raft", "snapshot", "cluster.keys", "meta"];
+const PARTS: [&str; 5] = ["raft", "snapshot", "messages", "cluster.keys", "meta"];
 /// Notes on the old log, which do not apply to the new one.
 const NOTES: [&str; 2] = ["raft.mark", "log.incomplete"];
 /// The note of a replacement that keeps nothing of the old content. The note of a recovery is JSON.
@@ -52,6 +52,7 @@ impl DataDir {
         // If a part were missing, the old one would stay in place.
         create_private_dir(&self.successor().log())?;
         create_private_dir(&self.successor().snapshots())?;
+        create_private_dir(&self.successor().messages())?;
         sync_dir(self.successor().root())?;
         replace_private(&self.note(), note)
     }
@@ -178,8 +179,8 @@ mod tests {
             dir.begin_exchange(&aside, done);
             assert_eq!(dir.sealed_recovery().expect("readable").as_deref(), Some(&b"why"[..]));
             dir.install_successor(&aside).expect("installed");
-            assert_eq!(read(dir.root()), ["new"; 4], "after {done} renames");
-            assert_eq!(read(&aside), ["old"; 4], "after {done} renames");
+            assert_eq!(read(dir.root()), ["new"; 5], "after {done} renames");
+            assert_eq!(read(&aside), ["old"; 5], "after {done} renames");
             assert_eq!(dir.sealed_recovery().expect("readable"), None);
             assert!(!dir.successor().root().exists() && !dir.incomplete().exists());
         }

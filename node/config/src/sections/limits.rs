@@ -104,13 +104,18 @@ section! {
         /// sessions of MQTT 3.1 and 3.1.1, which cannot name one. 4294967295: never.
         #[applies(NewConnections)]
         session_expiry_max_s: u32 = 2_592_000;
-        /// Most messages at QoS 1 and 2 in the queue of one persistent session, including those in flight.
-        max_session_queued_messages: u32 = 100_000, range(1..=100_000_000);
-        /// Most bytes of messages in the queue of one persistent session; a single message may be larger.
-        max_session_queued_bytes: u64 = 67_108_864, range(65_536..=1_099_511_627_776);
-        /// Bytes of persistent sessions' messages that this node holds in memory; further ones are spilled
-        /// to files in its data directory until their client receives them. 0: a fifth of the memory limit, at
-        /// most 256 MiB.
+        /// The disk budget of this node for the backlogs of all persistent sessions, shared subscriptions and cluster
+        /// flows, bytes. An alarm is raised at 80 %; `mqtt.session_queue_full` says what happens at 100 %. 0: half of
+        /// the volume, or less if other data has filled it.
+        max_backlog_bytes: u64 = 0, zero_or(1_048_576..=1_125_899_906_842_624);
+        /// Most messages at QoS 1 and 2 in the queue of one persistent session, including those in flight. 0: no limit
+        /// but the disk budget.
+        max_session_queued_messages: u32 = 0, range(0..=100_000_000);
+        /// Most bytes of messages in the queue of one persistent session; a single message may be larger. 0: no limit
+        /// but the disk budget.
+        max_session_queued_bytes: u64 = 0, zero_or(65_536..=1_099_511_627_776);
+        /// Memory for the queued messages of connected consumers, bytes. Beyond it, new messages go to the disk even for
+        /// consumers that are only slightly behind. 0: a fifth of the memory limit, at most 256 MiB.
         max_queue_memory_bytes: u64 = 0, zero_or(1_048_576..=1_099_511_627_776);
         /// Most messages at QoS 1 and 2 in the queue of one client with a clean session.
         #[applies(NewConnections)]
@@ -159,8 +164,8 @@ impl From<&LimitsConfig> for Limits {
 impl From<&LimitsConfig> for QueueLimits {
     fn from(config: &LimitsConfig) -> Self {
         Self {
-            messages: config.max_session_queued_messages,
-            bytes: config.max_session_queued_bytes,
+            messages: Some(config.max_session_queued_messages).filter(|n| *n > 0).unwrap_or(u32::MAX),
+            bytes: Some(config.max_session_queued_bytes).filter(|n| *n > 0).unwrap_or(u64::MAX),
             ..Self::default()
         }
     }

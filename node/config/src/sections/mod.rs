@@ -75,9 +75,9 @@ section! {
         /// are not UTF-8.
         #[applies(NewConnections)]
         check_payload_format: bool = false;
-        /// What happens to a message for a persistent session whose queue is full. drop_oldest: the oldest
-        /// unsent message is dropped for it. refuse: it is not queued, and if no other subscriber gets it,
-        /// a publisher with MQTT 5.0 gets 0x97 Quota exceeded.
+        /// What happens when the disk budget is exhausted, or a persistent session's queue is at its limits.
+        /// drop_oldest: the largest backlog, or that queue, loses its oldest messages. refuse: the publish is refused, with
+        /// 0x97 Quota exceeded or by closing an MQTT 3 connection, and nothing acknowledged is dropped.
         session_queue_full: WhenFull = WhenFull::DropOldest;
         /// How often subscribers of $SYS get what has changed about the nodes, seconds. 0: there is no $SYS.
         sys_interval_s: u32 = 10, range(0..=86_400);

@@ -17,8 +17,9 @@ pub const FILTER_MAX_BYTES: usize = 1_024;
 /// Longest time for which a filter may be set, seconds: a day.
 pub const FOR_MAX_S: u64 = 86_400;
 /// Always in force, unless the filter names these targets. openraft warns of every heartbeat that a dead peer
-/// misses, which this node reports once. What opentelemetry-otlp warns of, its SDK reports too.
-const ALWAYS: &str = "openraft=error,opentelemetry-otlp=error,audit=info";
+/// misses, which this node reports once. What opentelemetry-otlp warns of, its SDK reports too. fjall logs every
+/// write.
+const ALWAYS: &str = "openraft=error,fjall=warn,lsm_tree=warn,opentelemetry-otlp=error,audit=info";
 
 /// Applies a filter to the process.
 type Apply = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;

@@ -6,16 +6,15 @@ use std::sync::Arc;
 
 use cluster::peer::{self, JoinToken};
 use cluster::raft::{Snapshots, Stopped};
-use cluster::store::{ClusterKeys, DataDir, Identity, KnownPeer, LogOptions, LogStore, QueueFiles};
+use cluster::store::{ClusterKeys, DataDir, Identity, KnownPeer, LogOptions, LogStore};
 use config::Config;
-use state::{Holding, QueueMemory, State};
+use state::{Holding, State};
 use tracing::{error, info, warn};
 use util::env;
 
 use super::{Ended, Node};
 use crate::error::StartError;
 use crate::member::Member;
-use crate::memory::memory_budget;
 use crate::restore::BackupStream;
 use crate::{founding, restore};
 
@@ -84,9 +83,7 @@ impl<'a> Replacement<'a> {
         // The node gets a new id, since the backup may contain the present one.
         let identity = env::blocking(move || successor(&dir, env::random_u64().max(1))).await?;
         let founder = peer::Member { node: identity.node_id(), ..self.node.as_peer() };
-        let memory_bytes = memory_budget(&self.node.config().limits).queue_bytes;
-        let restored =
-            restore::begin_with(&self.node.dir.successor(), founder, memory_bytes, Some(backup)).await;
+        let restored = restore::begin_with(&self.node.dir.successor(), founder, Some(backup)).await;
         let ancestor = restored.map_err(StartError::Backup)?;
         env::blocking(move || founding::found(&identity, false, ancestor).map(drop)).await?;
         self.restart_with_successor().await
@@ -168,8 +165,8 @@ pub(crate) async fn leave_for_configured_cluster(
     if !identity.is_alone() || (cluster.expect == 0 && cluster.token_file.is_none()) {
         return Ok(identity);
     }
-    let (dir, memory_bytes) = (dir.clone(), memory_budget(&config.limits).queue_bytes);
-    env::blocking(move || match held_by_stopped(&dir, &identity, memory_bytes) {
+    let dir = dir.clone();
+    env::blocking(move || match held_by_stopped(&dir, &identity) {
         Ok(None) => {
             info!("this node leaves its own cluster, which is empty, for the configured one");
             seal_empty_successor(&dir, identity.node_id())?;
@@ -187,20 +184,14 @@ pub(crate) async fn leave_for_configured_cluster(
     .await
 }
 
-fn held_by_stopped(
-    dir: &DataDir,
-    identity: &Identity,
-    memory_bytes: u64,
-) -> Result<Option<String>, StartError> {
+fn held_by_stopped(dir: &DataDir, identity: &Identity) -> Result<Option<String>, StartError> {
     let options = LogOptions::new(identity.node_id());
     let log = LogStore::open(&dir.log(), &dir.log_mark(), options).map_err(StartError::Open)?;
     if let Some(missing) = log.missing() {
         return Err(StartError::Change(missing.to_string()));
     }
     let snapshots = Snapshots::in_folder(&dir.snapshots()).map_err(StartError::Open)?;
-    let queues = QueueFiles::open(&dir.queues()).map_err(StartError::Runtime)?;
-    let queue_memory = Arc::new(QueueMemory::with_store(Arc::new(queues), memory_bytes));
-    let stopped = Stopped::read(log, &snapshots, queue_memory).map_err(StartError::Runtime)?;
+    let stopped = Stopped::read(log, &snapshots).map_err(StartError::Runtime)?;
     // The node itself is one of them, unless its log is empty.
     let members = stopped.voters.len() + stopped.learners.len();
     Ok(held(&stopped.state, members.saturating_sub(1)))

@@ -12,7 +12,6 @@ use super::Node;
 use super::alone::Replacement;
 use crate::error::StartError;
 use crate::member::Member;
-use crate::memory::memory_budget;
 use crate::restore::BackupStream;
 use crate::{formation, founding, restore, shown};
 
@@ -202,7 +201,6 @@ impl<'a> Bootstrap<'a> {
 
     async fn begin_with(&self, backup: Option<BackupStream>) -> Result<Option<ClusterId>, StartError> {
         let wrong = if backup.is_some() { StartError::Backup } else { StartError::Runtime };
-        let memory_bytes = memory_budget(&self.node.config().limits).queue_bytes;
-        restore::begin_with(&self.node.dir, self.node.as_peer(), memory_bytes, backup).await.map_err(wrong)
+        restore::begin_with(&self.node.dir, self.node.as_peer(), backup).await.map_err(wrong)
     }
 }

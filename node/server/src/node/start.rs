@@ -1,18 +1,19 @@
 //! Starts a member: opens its data, starts Raft, and opens the listeners for clients.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backlog::MessageStore;
+use broker::BacklogBudget;
 use broker::telemetry::Spans;
 use broker::trace::traces_server;
 use broker::{Front, LeaseLossRules};
 use cluster::peer::{self, Connector, Keyring};
 use cluster::raft::{self, NodeConfig, Snapshots};
-use cluster::store::{DataDir, Identity, KnownPeer, LogOptions, LogStore, OpenError, QueueFiles};
+use cluster::store::{DataDir, Identity, KnownPeer, LogOptions, LogStore, OpenError};
 use net::Bound;
 use session::Context;
-use state::{NodeId, QueueMemory};
+use state::NodeId;
 use tracing::{error, warn};
 use util::env;
 
@@ -34,7 +35,7 @@ impl Node {
         known: Vec<(NodeId, String)>,
     ) -> Result<Arc<Member>, StartError> {
         let secret = join_secret(&self.config()).await?;
-        let (log, snapshots, queue_memory, incoming) = self.open_stores().await?;
+        let (log, snapshots, messages, backlog_budget) = self.open_stores().await?;
         let written = log.clone();
         let config = self.config();
         let cluster_config = &config.cluster;
@@ -48,7 +49,7 @@ impl Node {
             founders: self.founders(&snapshots).await?,
             snapshot_log_bytes: cluster_config.snapshot_log_bytes,
             kept_log_bytes: cluster_config.kept_log_bytes,
-            incoming_dir: Some(incoming),
+            incoming_dir: Some(self.dir.snapshots()),
             seeds: cluster_config.seeds.iter().map(ToString::to_string).collect(),
             ..NodeConfig::default()
         };
@@ -59,7 +60,8 @@ impl Node {
             consensus,
             log,
             snapshots,
-            queue_memory,
+            messages: Arc::new(messages),
+            backlog_budget,
             connector: Connector::new(&keyring),
             known,
             disk: self.monitors.disk.clone(),
@@ -173,16 +175,20 @@ impl Node {
         }
     }
 
-    async fn open_stores(&self) -> Result<(LogStore, Snapshots, Arc<QueueMemory>, PathBuf), StartError> {
+    async fn open_stores(&self) -> Result<(LogStore, Snapshots, MessageStore, BacklogBudget), StartError> {
         let (dir, identity) = (self.dir.clone(), self.identity.clone());
         let memory_bytes = memory_budget(&self.config().limits).queue_bytes;
+        let configured_bytes = self.config().limits.max_backlog_bytes;
         env::blocking(move || {
             let log = open_log(&dir, &identity)?;
             let snapshots = Snapshots::in_folder(&dir.snapshots())?;
-            let queues = QueueFiles::open(&dir.queues())
-                .map_err(|source| OpenError::Io { path: dir.queues(), source })?;
-            let queue_memory = Arc::new(QueueMemory::with_store(Arc::new(queues), memory_bytes));
-            Ok((log, snapshots, queue_memory, dir.snapshots()))
+            let io = |source| OpenError::Io { path: dir.messages(), source };
+            // Usually there are none.
+            let _ = std::fs::remove_dir_all(dir.obsolete_spill());
+            let messages = MessageStore::open(&dir.messages()).map_err(io)?;
+            let disk_bytes =
+                disk::backlog_budget(dir.root(), configured_bytes, messages.bytes()).map_err(io)?;
+            Ok((log, snapshots, messages, BacklogBudget { disk_bytes, memory_bytes }))
         })
         .await
         .map_err(StartError::Open)

@@ -74,17 +74,24 @@ impl StoredDeliveries<'_> {
         taken
     }
 
-    /// Takes a stored delivery without sending it, because the client's ACL denies it. All earlier ones must have been
-    /// taken. Returns false if it was taken before; otherwise the caller has to record that it is over.
-    pub fn skip_denied(self, item: &Stored) -> bool {
+    /// Takes a position without sending anything. All earlier ones must have been taken. Returns false if it was taken
+    /// before; otherwise the caller has to record that the delivery is over.
+    pub fn skip(self, seq: QueueSeq) -> bool {
         let mut out = self.conn.out.lock();
-        if out.is_closing() || item.seq < out.sending().window.next() {
+        if out.is_closing() || seq < out.sending().window.next() {
             return false;
         }
-        out.sending().window.skip(item.seq);
-        drop(out);
-        self.conn.deliveries().count_denied(&item.message.borrow());
+        out.sending().window.skip(seq);
         true
+    }
+
+    /// As [`Self::skip`], for a delivery that the client's ACL denies.
+    pub fn skip_denied(self, item: &Stored) -> bool {
+        let is_skipped = self.skip(item.seq);
+        if is_skipped {
+            self.conn.deliveries().count_denied(&item.message.borrow());
+        }
+        is_skipped
     }
 
     /// The first queue position that this connection has not taken. The cluster records it when the session is

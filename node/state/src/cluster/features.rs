@@ -18,8 +18,8 @@ use crate::{Effect, NodeId, NodeInfo};
 /// client id can be claimed for nobody, and a step of a change of groups has a bounded number of subscriptions.
 /// 10: a retained message names the connection that published it. 11: a late claim displaces no newer connection,
 /// a node can be asked to flush its commands, the clock catches up after an outage, delayed messages have quotas, and
-/// group members match in normalized form.
-pub const FEATURE_LEVEL: u32 = 11;
+/// group members match in normalized form. 12: backlogs are in the message store.
+pub const FEATURE_LEVEL: u32 = 12;
 /// Since this level there may be API keys.
 pub const API_KEYS_LEVEL: u32 = 2;
 /// Since this level a node may change its client limit after its start.
@@ -59,8 +59,15 @@ pub const CLOCK_LEVEL: u32 = 11;
 pub const DELAYED_QUOTA_LEVEL: u32 = 11;
 /// Since this level the name of a group member also stands for its normalized form.
 pub(crate) const MEMBER_NAMES_LEVEL: u32 = 11;
+/// Since this level the backlogs of offline and slow consumers are in the message store.
+pub const STORE_LEVEL: u32 = 12;
 
 impl Cluster {
+    #[inline]
+    pub fn has_store(&self) -> bool {
+        self.feature_level >= STORE_LEVEL
+    }
+
     /// The cluster's level; 0: none has been agreed on yet.
     pub fn feature_level(&self) -> u32 {
         self.feature_level

@@ -17,7 +17,8 @@ use self::drain::Drain;
 use self::features::CLOCK_LEVEL;
 use self::nodes::{Accepted, EpochId, NodeStatus, Nodes};
 use self::settings::Settings;
-use crate::{Command, Effect, Epoch, NodeId, NodeInfo, Pack, PackError};
+use crate::limits::{QueueLimits, WhenFull};
+use crate::{Command, Effect, Epoch, NodeId, NodeInfo, Pack, PackError, Pressure};
 
 /// The control plane of the state. It depends on no other part.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +32,8 @@ pub struct Cluster {
     pub(crate) chunks: BTreeMap<EpochId, Vec<Bytes>>,
     /// The epochs that are up and draining.
     pub(crate) drains: BTreeMap<EpochId, Drain>,
+    /// The epochs that are up and short of something.
+    pub(crate) pressures: BTreeMap<EpochId, Pressure>,
 }
 
 impl Cluster {
@@ -51,6 +54,42 @@ impl Cluster {
     /// Every node that ever was up, by id.
     pub fn nodes(&self) -> Vec<NodeStatus> {
         self.nodes.statuses().collect()
+    }
+
+    /// What any live node is short of.
+    #[inline]
+    pub fn pressure(&self) -> Pressure {
+        if self.pressures.is_empty() {
+            return Pressure::default();
+        }
+        let all = || self.pressures.values();
+        Pressure {
+            disk: all().any(|of| of.disk),
+            memory: all().any(|of| of.memory),
+            missing: all().any(|of| of.missing),
+        }
+    }
+
+    /// What the node has reported in its current epoch.
+    pub fn pressure_of(&self, node: NodeId) -> Pressure {
+        self.nodes.epoch_id_of(node).and_then(|id| self.pressures.get(&id)).copied().unwrap_or_default()
+    }
+
+    /// `Command::Pressure`.
+    pub(crate) fn set_pressure(&mut self, epoch_id: EpochId, pressure: Pressure) {
+        self.pressures.insert(epoch_id, pressure);
+        self.pressures.retain(|_, pressure| *pressure != Pressure::default());
+    }
+
+    /// The limits by which the node's commands are applied.
+    pub fn queue_limits(&self, node: NodeId) -> QueueLimits {
+        QueueLimits { when_full: self.when_full(), ..self.nodes.limits(node).queue }
+    }
+
+    /// All nodes refuse if any live one is configured to: otherwise one would drop what another has promised to keep.
+    pub fn when_full(&self) -> WhenFull {
+        let refuses = self.nodes.live().any(|(.., info)| info.limits.queue.when_full == WhenFull::Refuse);
+        if refuses { WhenFull::Refuse } else { WhenFull::DropOldest }
     }
 
     /// Client ids the node owns.
@@ -105,6 +144,7 @@ impl Cluster {
         if let Some(epoch) = self.nodes.down(node, epoch, self.session_clock_ms()) {
             self.chunks.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
             self.drains.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
+            self.pressures.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
             effects.push(Effect::NodeDown { node, epoch });
         }
     }

@@ -1,10 +1,14 @@
 //! Message queues of persistent sessions and of shared subscriptions.
 //!
-//! Only this module knows how entries and payloads are held. A consumer has a [`Queue`] of opaque [`Entry`]s, and
-//! [`Queues`] stores each payload once, however many queues refer to it.
+//! Only this module knows how entries and payloads are held. A consumer has a [`Queue`] of opaque [`Entry`]s. What does
+//! not fit in memory is in the feeds of [`crate::backlog`].
 
+mod context;
 mod cow_queue;
+mod entry;
 mod memory;
+mod overflow;
+mod page;
 mod queue;
 mod snapshot;
 
@@ -12,40 +16,48 @@ use std::sync::Arc;
 
 use mqtt::Message;
 
-pub use memory::{QueueMemory, QueuedMessage, SpillStore, SpilledMessage};
-pub(crate) use queue::{Entry, Queue};
-pub use queue::{Pending, StoredPage};
-pub(crate) use snapshot::{BacklogItem, MessageItem, QueueDecoder, QueueEncoder, QueueItem};
+use self::memory::Received;
+use crate::backlog::feeds::Feeds;
+use crate::{Body, Cluster};
 
-/// The store of all queued messages of this node.
+pub(crate) use context::QueueContext;
+pub(crate) use entry::Entry;
+pub use memory::QueueMemory;
+pub(crate) use memory::QueuedMessage;
+pub use page::{Loaded, Pending, StoredPage};
+pub(crate) use queue::Queue;
+pub(crate) use snapshot::{
+    BacklogItem, MessageItem, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, TimedMessageItem,
+};
+
+/// What all queues share.
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
+    pub feeds: Feeds,
     memory: Arc<QueueMemory>,
+    /// The time of a message that arrives now.
+    now: Received,
 }
 
 impl Queues {
     pub(crate) fn new(memory: Arc<QueueMemory>) -> Self {
-        Self { memory }
+        Self { memory, ..Self::default() }
     }
 
-    /// Stores a message for the entries that will refer to it.
-    pub(crate) fn store(&self, message: &Arc<Message>) -> Arc<QueuedMessage> {
-        QueuedMessage::new(Arc::clone(message), &self.memory)
+    /// Holds a message in memory for the entries that will refer to it.
+    pub(crate) fn hold(&self, message: &Arc<Message>) -> Arc<QueuedMessage> {
+        QueuedMessage::new(Body::Inline(Arc::clone(message)), self.now, false, &self.memory)
     }
 
-    /// As [`Self::store`], for a shared subscription: the [head](QueuedMessage::head) stays in memory.
-    pub(crate) fn store_shared(&self, message: &Arc<Message>) -> Arc<QueuedMessage> {
-        QueuedMessage::make(Arc::clone(message), &self.memory, true)
+    /// As [`Self::hold`], for a shared subscription.
+    pub(crate) fn hold_shared(&self, message: &Arc<Message>) -> Arc<QueuedMessage> {
+        QueuedMessage::new(Body::Inline(Arc::clone(message)), self.now, true, &self.memory)
     }
 
-    /// Updates the replicated clock, from which new messages take their arrival time.
-    pub(crate) fn set_clock(&self, clock_ms: u64) {
-        self.memory.set_clock(clock_ms);
-    }
-
-    #[cfg(test)]
-    pub(crate) fn dropped(&self) -> u64 {
-        self.memory.dropped()
+    /// Call this when the replicated clock or the feature level has changed.
+    pub(crate) fn set_clock(&mut self, cluster: &Cluster) {
+        let clock_ms = cluster.clock_ms();
+        self.now = if cluster.has_store() { Received::At(clock_ms) } else { Received::NoLaterThan(clock_ms) };
     }
 }
 

@@ -1,125 +1,18 @@
-//! The queue of a persistent session: incomplete deliveries at QoS 1 and 2.
+//! The queue of a persistent session or a shared subscription: incomplete deliveries at QoS 1 and 2.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use mqtt::QoS;
-use smallvec::SmallVec;
 
 use super::cow_queue::CowQueue;
-use super::memory::QueuedMessage;
-use crate::limits::{
-    LOAD_BYTES, PACKET_IDS, QueueLimits, REPLAY_BELOW, REPLAY_BELOW_BYTES, RESERVED_MAX, WhenFull,
-};
-use crate::{DeliveryStep, QueueSeq, Stored};
+use super::overflow::Overflow;
+use super::{Entry, QueueContext};
+use crate::backlog::feeds::Feeds;
+use crate::limits::{PACKET_IDS, QueueLimits, REPLAY_BELOW, REPLAY_BELOW_BYTES, RESERVED_MAX, WhenFull};
+use crate::{Body, DeliveryStep, QueueSeq, Size};
 
-/// One delivery.
-#[derive(Clone, Debug)]
-pub(crate) struct Entry {
-    pub(super) queued_message: Arc<QueuedMessage>,
-    /// Rarely used fields, kept apart to make entries small.
-    extra: Option<Arc<Extra>>,
-    /// Effective QoS, 1 or 2.
-    pub(super) qos: QoS,
-    pub(super) retain: bool,
-    /// QoS 2: PUBREC is recorded.
-    pub(super) received: bool,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Extra {
-    /// Subscription identifiers.
-    pub ids: SmallVec<[u32; 4]>,
-    /// The shared subscription (whole filter) that it came through.
-    pub group: Option<Arc<str>>,
-    /// How many members of it refused the message.
-    pub moves: u8,
-}
-
-impl Entry {
-    /// A delivery for ordinary subscriptions with these identifiers.
-    #[inline]
-    pub(crate) fn new(
-        queued_message: Arc<QueuedMessage>,
-        qos: QoS,
-        retain: bool,
-        ids: SmallVec<[u32; 4]>,
-    ) -> Self {
-        Self::with(queued_message, qos, retain, Extra { ids, ..Extra::default() })
-    }
-
-    /// A delivery through the shared subscription `group`, which `moves` members have refused. `id` 0: no identifier.
-    pub(crate) fn shared(
-        queued_message: &Arc<QueuedMessage>,
-        qos: QoS,
-        retain: bool,
-        id: u32,
-        group: &Arc<str>,
-        moves: u8,
-    ) -> Self {
-        let ids = std::iter::once(id).filter(|id| *id != 0).collect();
-        Self::with(
-            Arc::clone(queued_message),
-            qos,
-            retain,
-            Extra { ids, group: Some(Arc::clone(group)), moves },
-        )
-    }
-
-    pub(super) fn with(queued_message: Arc<QueuedMessage>, qos: QoS, retain: bool, extra: Extra) -> Self {
-        let extra = (extra != Extra::default()).then(|| Arc::new(extra));
-        Self { queued_message, extra, qos, retain, received: false }
-    }
-
-    pub(crate) fn message(&self) -> &Arc<QueuedMessage> {
-        &self.queued_message
-    }
-
-    pub(super) fn ids(&self) -> Vec<u32> {
-        self.extra.as_ref().map_or_else(Vec::new, |extra| extra.ids.to_vec())
-    }
-
-    pub(crate) fn is_expired(&self, clock_ms: u64) -> bool {
-        self.queued_message.is_expired(clock_ms)
-    }
-
-    pub(crate) fn group(&self) -> Option<&Arc<str>> {
-        self.extra.as_ref()?.group.as_ref()
-    }
-
-    pub(crate) fn moves(&self) -> u8 {
-        self.extra.as_ref().map_or(0, |extra| extra.moves)
-    }
-}
-
-/// A page of a queue for its owner.
-#[derive(Clone, Debug, Default)]
-pub struct StoredPage {
-    /// In sequence; finished positions and `expired` ones are left out.
-    pub items: Vec<Stored>,
-    /// Positions whose message expired before this owner sent it. The owner must not send them
-    /// and reports them as `Done`, which frees the positions.
-    pub expired: Vec<QueueSeq>,
-    /// Spilled messages that must be loaded before the queue can be read at `next`.
-    pub spilled: Vec<Arc<QueuedMessage>>,
-    /// Where to continue reading.
-    pub next: QueueSeq,
-}
-
-/// An incomplete delivery at QoS 1 or 2 to a persistent session.
-#[derive(Clone, Debug)]
-pub struct Pending {
-    /// For a message without a position, the one that it will get if nothing overtakes it.
-    pub position: QueueSeq,
-    /// It has its position, and may have been sent.
-    pub reserved: bool,
-    /// An earlier connection may have sent it.
-    pub dup: bool,
-    pub qos: QoS,
-    pub queued_message: Arc<QueuedMessage>,
-}
-
-/// A *window* of deliveries that have a position for sending, followed by messages that *wait* for one.
+/// A *window* of deliveries that have a position for sending, followed by messages that *wait* for one, and by an
+/// [`Overflow`] while the consumer is offline or behind.
 ///
 /// A message gets its position, and with it its packet id, only when it is reserved: a waiting message can be
 /// dropped or expire without leaving a gap. A reserved one may have been sent, and stays until it is
@@ -132,8 +25,10 @@ pub(crate) struct Queue {
     /// Where to look for the next position to reserve.
     pub(super) next: QueueSeq,
     pub(super) waiting: CowQueue<Entry>,
+    pub(super) overflow: Option<Box<Overflow>>,
     /// An earlier owner may have sent positions below this one.
     pub(super) dup_upto: QueueSeq,
+    /// Of all entries.
     pub(super) bytes: usize,
     /// The part of `bytes` that is in the window.
     pub(super) window_bytes: usize,
@@ -151,24 +46,45 @@ impl Queue {
         self.next
     }
 
-    /// Incomplete deliveries.
+    /// Incomplete deliveries in memory.
+    #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.window.len() + self.waiting.len()
+        let behind = self.overflow.as_ref().map_or(0, |overflow| overflow.behind.len());
+        self.window.len() + self.waiting.len() + behind
     }
 
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+    pub(crate) fn in_memory(&self) -> Size {
+        Size { messages: self.len() as u64, bytes: self.bytes as u64 }
+    }
+
+    /// Messages that can get a position now.
+    pub(crate) fn waiting_len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Whether nothing is left, in memory or in the store.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.len() == 0 && !self.has_backlog()
     }
 
     /// Whether one more retained message of a new subscription may be appended. Half of the limits is left to
     /// other messages. If there is no room, there are deliveries whose acknowledgement will make some.
     pub(crate) fn has_room_for_retained(&self, limits: &QueueLimits) -> bool {
-        let is_low = self.waiting.len() < REPLAY_BELOW && self.bytes < REPLAY_BELOW_BYTES;
+        let is_low = self.len() - self.window.len() < REPLAY_BELOW && self.bytes < REPLAY_BELOW_BYTES;
         self.len() == 0 || (is_low && !limits.are_exceeded_by(2 * (self.len() + 1), 2 * self.bytes))
     }
 
     /// Appends a message regardless of the limits.
-    pub(crate) fn append(&mut self, entry: Entry) {
+    #[inline]
+    pub(crate) fn append(&mut self, entry: Entry, qcx: &QueueContext) {
+        let Some(overflow) = &mut self.overflow else { return self.append_waiting(entry) };
+        self.bytes += entry.queued_message.size_bytes();
+        overflow.behind_bytes += entry.queued_message.size_bytes();
+        overflow.behind.push_back((qcx.next_offset, entry));
+    }
+
+    /// As [`Self::append`], but ahead of the backlog.
+    pub(crate) fn append_waiting(&mut self, entry: Entry) {
         self.bytes += entry.queued_message.size_bytes();
         self.waiting.push_back(entry);
     }
@@ -179,53 +95,81 @@ impl Queue {
     }
 
     /// Appends a message. If the queue is full, either the message is refused (returns false), or the oldest
-    /// waiting ones are dropped, as `limits` say. The new message itself is never dropped, so that one larger
-    /// than the limit gets its turn; nor is anything in the window.
-    pub(crate) fn push(&mut self, entry: Entry, limits: &QueueLimits, clock_ms: u64) -> bool {
-        if !self.accepts(entry.queued_message.size_bytes(), limits, clock_ms) {
-            self.note_dropped(&entry);
+    /// waiting ones are dropped, as the limits say.
+    pub(crate) fn push(&mut self, entry: Entry, qcx: &mut QueueContext) -> bool {
+        if !self.accepts(entry.queued_message.size_bytes(), qcx) {
+            self.reject(&entry, qcx);
             return false;
         }
-        self.append(entry);
-        while self.waiting.len() > 1 && limits.are_exceeded_by(self.len(), self.bytes) {
-            let Some(oldest) = self.waiting.pop_front() else { break };
-            self.bytes -= oldest.queued_message.size_bytes();
-            if !oldest.is_expired(clock_ms) {
-                self.note_dropped(&oldest);
-            }
+        self.append(entry, qcx);
+        // With a backlog, each `Advance` enforces the limits.
+        if qcx.limits.when_full == WhenFull::DropOldest && !self.has_backlog() {
+            self.evict(Size::default(), qcx);
         }
-        self.check_invariants();
         true
     }
 
-    fn note_dropped(&mut self, entry: &Entry) {
-        self.dropped += 1;
-        entry.queued_message.note_dropped();
+    /// As [`Self::push`], for a message that a shared subscription has assigned to this session. It goes ahead of the
+    /// session's own backlog, from where it can still be handed to another member.
+    pub(crate) fn push_assigned(&mut self, entry: Entry, qcx: &mut QueueContext) -> bool {
+        if !self.has_backlog() {
+            return self.push(entry, qcx);
+        }
+        self.append_waiting(entry);
+        true
+    }
+
+    /// Drops the oldest waiting messages while the queue and `stored` together exceed the limits. The newest message
+    /// stays, so that one larger than the limit gets its turn; so does the window.
+    #[inline]
+    pub(super) fn evict(&mut self, stored: Size, qcx: &mut QueueContext) {
+        while (self.in_memory() + stored).exceeds(qcx.limits.size())
+            && (self.len() - self.window.len()) as u64 + stored.messages > 1
+            && let Some(oldest) = self.take_first()
+        {
+            self.reject(&oldest, qcx);
+        }
+        self.check_invariants();
+    }
+
+    /// Counts a message that there is no room for.
+    pub(crate) fn reject(&mut self, entry: &Entry, qcx: &mut QueueContext) {
+        self.dropped += u64::from(qcx.note_dropped(entry));
     }
 
     /// Whether a message of this size would be accepted. Removes expired ones to make room.
-    pub(crate) fn accepts(&mut self, size_bytes: usize, limits: &QueueLimits, clock_ms: u64) -> bool {
-        if limits.when_full == WhenFull::DropOldest {
+    pub(crate) fn accepts(&mut self, size_bytes: usize, qcx: &mut QueueContext) -> bool {
+        if qcx.limits.when_full == WhenFull::DropOldest {
             return true;
         }
-        self.drop_expired(clock_ms);
-        self.has_room(size_bytes, limits)
+        self.drop_expired(qcx);
+        // With the store, a publish is refused as a whole before it reaches any queue.
+        qcx.has_store || self.has_room(size_bytes, &qcx.limits)
     }
 
-    /// Removes expired messages from the front of those that wait.
-    fn drop_expired(&mut self, clock_ms: u64) {
-        while let Some(oldest) = self.waiting.pop_front_if(|oldest| oldest.is_expired(clock_ms)) {
+    /// Whether one more message would exceed the limits, once the expired ones at the front are gone.
+    pub(crate) fn is_full(&self, size_bytes: usize, feeds: &Feeds, qcx: &QueueContext) -> bool {
+        let expired = self.waiting.iter().take_while(|entry| entry.is_expired(qcx.clock_ms));
+        let left =
+            expired.fold(self.total(feeds), |left, entry| left - Size::of(entry.message().size_bytes()));
+        left.messages > 0 && (left + Size::of(size_bytes)).exceeds(qcx.limits.size())
+    }
+
+    /// Removes expired messages from the front of the waiting ones.
+    pub(crate) fn drop_expired(&mut self, qcx: &mut QueueContext) {
+        while let Some(oldest) = self.waiting.pop_front_if(|oldest| oldest.is_expired(qcx.clock_ms)) {
             self.bytes -= oldest.queued_message.size_bytes();
+            qcx.note_dropped(&oldest);
         }
     }
 
     /// Gives positions to waiting messages while fewer than `most` deliveries have one, and removes expired
     /// ones. `most` is less than the number of packet ids. Returns whether there is something new to send.
     ///
-    /// What has a position is never dropped, so all of it has to be within the `limits`; a single message may
+    /// What has a position is never dropped, so all of it has to be within the limits; a single message may
     /// be larger.
-    pub(crate) fn reserve(&mut self, most: usize, limits: &QueueLimits, clock_ms: u64) -> bool {
-        let before = self.next;
+    pub(crate) fn reserve(&mut self, most: usize, qcx: &mut QueueContext) -> bool {
+        let (before, limits, clock_ms) = (self.next, qcx.window_limits, qcx.clock_ms);
         while self.window.len() < most {
             let fits = |entry: &Entry| {
                 let bytes = self.window_bytes + entry.queued_message.size_bytes();
@@ -235,6 +179,7 @@ impl Queue {
             let Some(entry) = next else { break };
             if entry.is_expired(clock_ms) {
                 self.bytes -= entry.queued_message.size_bytes();
+                qcx.note_dropped(&entry);
                 continue;
             }
             while self.is_packet_id_in_use(self.next) {
@@ -303,57 +248,20 @@ impl Queue {
         }
     }
 
-    /// Up to `max` deliveries from position `from` on.
-    pub(crate) fn page(&self, from: QueueSeq, max: usize, clock_ms: u64) -> StoredPage {
-        let mut page = StoredPage { next: from.max(self.next), ..StoredPage::default() };
-        for (seq, entry) in self.window.range(from..) {
-            if page.items.len() + page.expired.len() >= max {
-                page.next = *seq;
-                break;
-            }
-            let dup = *seq < self.dup_upto;
-            if !dup && !entry.received && entry.is_expired(clock_ms) {
-                page.expired.push(*seq);
-                continue;
-            }
-            let Some(message) = entry.queued_message.here() else {
-                page.next = *seq;
-                page.spilled = self.spilled_from(*seq, max);
-                break;
-            };
-            page.items.push(Stored {
-                seq: *seq,
-                message,
-                qos: entry.qos,
-                retain: entry.retain,
-                subscription_ids: entry.ids(),
-                dup,
-                received: entry.received,
-            });
-        }
-        page
-    }
-
-    /// The next spilled messages from position `from` on, to be loaded.
-    fn spilled_from(&self, from: QueueSeq, max: usize) -> Vec<Arc<QueuedMessage>> {
-        let (mut spilled, mut bytes) = (Vec::new(), 0);
-        for (_, entry) in self.window.range(from..).take(max) {
-            if !spilled.is_empty() && bytes + entry.queued_message.size_bytes() > LOAD_BYTES {
-                break;
-            }
-            if !entry.queued_message.is_in_memory() {
-                bytes += entry.queued_message.size_bytes();
-                spilled.push(Arc::clone(&entry.queued_message));
-            }
-        }
-        spilled
-    }
-
     /// The deliveries of an ended session that another member of a shared subscription may get. QoS 2
     /// messages that may have been sent are not among them [MQTT-4.8.2-5].
     pub(crate) fn into_reassignable(self) -> impl Iterator<Item = Entry> {
         let sent = self.window.into_values().filter(|e| e.qos == QoS::AtLeastOnce);
         sent.chain(self.waiting).filter(|e| e.group().is_some())
+    }
+
+    /// How many deliveries are lost if the session ends now, and the topic of one. The client has those with a PUBREC.
+    pub(crate) fn undelivered(&self, feeds: &Feeds) -> (u64, Option<Box<str>>) {
+        let is_lost = |e: &&Entry| !e.received && (e.group().is_none() || e.qos == QoS::ExactlyOnce);
+        let unsent = self.waiting.iter().chain(self.behind()).filter(|e| e.group().is_none());
+        let mut lost = self.window.values().filter(is_lost).chain(unsent).peekable();
+        let topic = lost.peek().and_then(|entry| entry.topic());
+        (lost.count() as u64 + (self.total(feeds) - self.in_memory()).messages, topic)
     }
 
     /// Whether anything in it came through a shared subscription.
@@ -364,15 +272,19 @@ impl Queue {
     /// Removes and returns messages of shared subscriptions that were never sent, oldest first: other members
     /// may get them at once.
     pub(crate) fn take_waiting_shared(&mut self) -> Vec<Entry> {
-        if self.waiting.iter().all(|entry| entry.group().is_none()) {
+        self.take_waiting(|entry| entry.group().is_some())
+    }
+
+    /// Removes and returns the waiting entries that are `wanted`, oldest first.
+    pub(super) fn take_waiting(&mut self, wanted: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+        if !self.waiting.iter().any(&wanted) {
             return Vec::new();
         }
-        let waiting = std::mem::take(&mut self.waiting).into_iter();
-        let (shared, own): (Vec<_>, Vec<_>) = waiting.partition(|entry| entry.group().is_some());
-        self.waiting = own.into_iter().collect();
-        self.bytes -= shared.iter().map(|entry| entry.queued_message.size_bytes()).sum::<usize>();
+        let (taken, kept): (Vec<_>, Vec<_>) = std::mem::take(&mut self.waiting).into_iter().partition(wanted);
+        self.waiting = kept.into_iter().collect();
+        self.bytes -= taken.iter().map(|entry| entry.queued_message.size_bytes()).sum::<usize>();
         self.check_invariants();
-        shared
+        taken
     }
 
     /// Whether a message of this size could be appended without dropping or refusing one.
@@ -393,23 +305,17 @@ impl Queue {
         self.waiting.push_front(entry);
     }
 
-    /// Incomplete deliveries from a position on, for listings.
-    pub(crate) fn pending(&self, from: QueueSeq) -> impl Iterator<Item = Pending> {
-        let reserved = self.window.range(from..).map(|(seq, entry)| (*seq, entry));
-        let skipped = usize::try_from(from.saturating_sub(self.next)).unwrap_or(usize::MAX);
-        let waiting = (self.next..).zip(self.waiting.iter()).skip(skipped);
-        reserved.chain(waiting).map(|(position, entry)| Pending {
-            position,
-            reserved: position < self.next,
-            dup: position < self.dup_upto,
-            qos: entry.qos,
-            queued_message: Arc::clone(&entry.queued_message),
-        })
+    pub(super) fn behind(&self) -> impl Iterator<Item = &Entry> {
+        self.overflow.iter().flat_map(|overflow| overflow.behind.iter()).map(|(_, entry)| entry)
     }
 
-    /// The window, then the waiting messages.
+    /// All entries in memory, in order.
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.window.values().chain(self.waiting.iter())
+        self.window.values().chain(self.waiting.iter()).chain(self.behind())
+    }
+
+    pub(crate) fn bodies(&self) -> impl Iterator<Item = &Body> {
+        self.entries().map(|entry| &entry.queued_message.body)
     }
 
     #[inline]
@@ -419,6 +325,6 @@ impl Queue {
         debug_assert!(self.window.len() <= RESERVED_MAX, "a packet id is always free");
         debug_assert!(self.window_bytes <= self.bytes);
         debug_assert!(!self.window.is_empty() || self.window_bytes == 0);
-        debug_assert!(self.waiting.len() > 0 || self.bytes == self.window_bytes);
+        debug_assert!(self.len() > self.window.len() || self.bytes == self.window_bytes);
     }
 }

@@ -8,18 +8,53 @@ use hashbrown::{HashMap, HashSet, hash_map};
 use mqtt::{Message, QoS};
 use serde::{Deserialize, Serialize};
 
-use super::Queues;
-use super::memory::QueuedMessage;
-use super::queue::{Entry, Extra, Queue};
-use crate::QueueSeq;
+use super::entry::Extra;
+use super::memory::{QueuedMessage, Received};
+use super::overflow::Overflow;
+use super::{Entry, Queue, Queues};
+use crate::backlog::cursors::Cursors;
 use crate::snapshot::damaged;
+use crate::{Body, Offset, QueueSeq};
 
-/// A queued message.
+/// A queued message, below [`STORE_LEVEL`](crate::STORE_LEVEL).
 #[derive(Serialize, Deserialize)]
 pub(crate) struct MessageItem {
     /// It came through a shared subscription.
     is_shared: bool,
     pub message: Arc<Message>,
+}
+
+/// A queued message.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TimedMessageItem {
+    is_shared: bool,
+    /// `None`: it was queued at an earlier feature level.
+    received_ms: Option<u64>,
+    pub body: Body,
+}
+
+impl From<MessageItem> for TimedMessageItem {
+    fn from(MessageItem { is_shared, message }: MessageItem) -> Self {
+        Self { is_shared, received_ms: None, body: Body::Inline(message) }
+    }
+}
+
+impl TryFrom<TimedMessageItem> for MessageItem {
+    type Error = io::Error;
+
+    fn try_from(item: TimedMessageItem) -> io::Result<Self> {
+        match item.body {
+            Body::Inline(message) => Ok(Self { is_shared: item.is_shared, message }),
+            Body::Stored { .. } => Err(io::Error::other("a stored message below the store's feature level")),
+        }
+    }
+}
+
+/// A queue's backlog.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct OverflowItem {
+    cursors: Cursors,
+    behind: Vec<(Offset, EntryItem)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -61,13 +96,21 @@ impl QueueEncoder {
     pub(crate) fn messages(
         &mut self,
         queue: &Queue,
-        mut write: impl FnMut(&MessageItem) -> io::Result<()>,
+        mut write: impl FnMut(TimedMessageItem) -> io::Result<()>,
     ) -> io::Result<()> {
         for message in queue.entries().map(Entry::message) {
             let next = self.numbers.len() as u32;
             if let hash_map::Entry::Vacant(vacant) = self.numbers.entry(Arc::as_ptr(message)) {
                 vacant.insert(next);
-                write(&MessageItem { is_shared: message.is_shared(), message: message.read()? })?;
+                let received_ms = match message.received {
+                    Received::At(ms) => Some(ms),
+                    Received::NoLaterThan(_) => None,
+                };
+                write(TimedMessageItem {
+                    is_shared: message.is_shared,
+                    received_ms,
+                    body: message.body.clone(),
+                })?;
             }
         }
         Ok(())
@@ -84,6 +127,12 @@ impl QueueEncoder {
             dropped: queue.dropped,
             waiting: queue.waiting.iter().map(|entry| self.entry(entry)).collect(),
         }
+    }
+
+    pub(crate) fn overflow(&self, queue: &Queue) -> Option<OverflowItem> {
+        let Overflow { cursors, behind, .. } = queue.overflow.as_deref()?;
+        let behind = behind.iter().map(|(offset, entry)| (*offset, self.entry(entry))).collect();
+        Some(OverflowItem { cursors: cursors.clone(), behind })
     }
 
     fn entry(&self, entry: &Entry) -> EntryItem {
@@ -107,14 +156,32 @@ pub(crate) struct QueueDecoder {
 }
 
 impl QueueDecoder {
-    /// Stores the next message. May block, to spill what exceeds the memory limit.
-    pub(crate) fn message(&mut self, item: MessageItem, queues: &Queues) {
-        let memory = &queues.memory;
-        self.messages.push(QueuedMessage::make(item.message, memory, item.is_shared));
-        if memory.is_overfull() {
-            // If the disk fails, the messages stay in memory.
-            let _ = memory.spill(memory.take_surplus());
+    /// Holds the next message.
+    pub(crate) fn message(&mut self, item: TimedMessageItem, queues: &Queues, clock_ms: u64) {
+        let received = item.received_ms.map_or(Received::NoLaterThan(clock_ms), Received::At);
+        self.messages.push(QueuedMessage::new(item.body, received, item.is_shared, &queues.memory));
+    }
+
+    /// Adds its backlog to a decoded queue.
+    pub(crate) fn overflow(
+        &mut self,
+        queue: &mut Queue,
+        item: Option<OverflowItem>,
+        queues: &mut Queues,
+    ) -> io::Result<()> {
+        let Some(OverflowItem { mut cursors, behind }) = item else { return Ok(()) };
+        if !cursors.restore(&mut queues.feeds) {
+            return Err(damaged("the snapshot has a cursor outside its feed"));
         }
+        let mut overflow = Overflow { cursors, ..Overflow::default() };
+        for (offset, entry) in behind {
+            let entry = self.entry(entry)?;
+            overflow.behind_bytes += entry.message().size_bytes();
+            overflow.behind.push_back((offset, entry));
+        }
+        queue.bytes += overflow.behind_bytes;
+        queue.overflow = Some(Box::new(overflow));
+        Ok(())
     }
 
     pub(crate) fn queue(&mut self, item: QueueItem) -> io::Result<Queue> {
@@ -132,7 +199,7 @@ impl QueueDecoder {
     pub(crate) fn backlog(&mut self, item: BacklogItem) -> io::Result<Queue> {
         let mut queue = Queue { dropped: item.dropped, ..Queue::default() };
         for entry in item.waiting {
-            queue.append(self.entry(entry)?);
+            queue.append_waiting(self.entry(entry)?);
         }
         Ok(queue)
     }

@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 use super::routes::EpochIds;
 use super::shared::group::{Group, Groups};
 use super::subscribers::{Hit, Sub, Subscribers, hits};
+use crate::backlog::feeds::Feeds;
 use crate::cluster::nodes::EpochId;
 
 /// All that subscribes to one filter, by kind. Most filters have subscribers of one kind, which needs no
@@ -31,6 +32,8 @@ struct Parts {
     sessions: Subscribers,
     groups: Groups,
     epochs: EpochIds,
+    /// The filter itself, while a session follows its feed.
+    feed: Option<Arc<str>>,
 }
 
 impl Default for Entry {
@@ -42,14 +45,19 @@ impl Default for Entry {
 impl From<Parts> for Entry {
     fn from(parts: Parts) -> Self {
         match parts {
-            Parts { sessions, groups: Groups::None, epochs } if epochs.is_empty() => Self::Sessions(sessions),
-            Parts { sessions: Subscribers::None, groups, epochs } if epochs.is_empty() => {
+            Parts { feed: Some(_), .. } => Self::Mixed(Box::new(parts)),
+            Parts { sessions, groups: Groups::None, epochs, .. } if epochs.is_empty() => {
+                Self::Sessions(sessions)
+            }
+            Parts { sessions: Subscribers::None, groups, epochs, .. } if epochs.is_empty() => {
                 Self::Groups(groups)
             }
-            Parts { sessions: Subscribers::None, groups: Groups::None, epochs } => match epochs.as_slice() {
-                [only] => Self::Node(*only),
-                all => Self::Nodes(all.into()),
-            },
+            Parts { sessions: Subscribers::None, groups: Groups::None, epochs, .. } => {
+                match epochs.as_slice() {
+                    [only] => Self::Node(*only),
+                    all => Self::Nodes(all.into()),
+                }
+            }
             parts => Self::Mixed(Box::new(parts)),
         }
     }
@@ -119,6 +127,22 @@ impl TopicIndex {
 
     pub(crate) fn unsubscribe(&mut self, filter: &str, client: &str) {
         self.change(filter, |parts| parts.sessions.remove(client));
+    }
+
+    /// Whether publishes skip this subscriber; see [`Subscribers::active`].
+    pub(crate) fn park(&mut self, filter: &str, client: &str, is_parked: bool) {
+        match self.0.get_mut(filter) {
+            Some(Entry::Sessions(sessions)) => sessions.set_parked(client, is_parked),
+            Some(Entry::Mixed(parts)) => parts.sessions.set_parked(client, is_parked),
+            _ => {}
+        }
+    }
+
+    /// Notes which feeds have been opened or closed since the last call.
+    pub(crate) fn follow(&mut self, feeds: &mut Feeds) {
+        for (filter, is_open) in feeds.take_toggled() {
+            self.change(&filter, |parts| parts.feed = is_open.then(|| Arc::clone(&filter)));
+        }
     }
 
     /// Adds a node with clean subscribers of a filter with wildcards.
@@ -195,9 +219,18 @@ impl<'a> Matches<'a> {
             || self.groups().any(Group::is_durable)
     }
 
-    /// The persistent sessions that get `publisher`'s message, ordered by client id; without shared subscriptions.
+    /// The active sessions that get `publisher`'s message, ordered by client id; without shared subscriptions.
     pub(crate) fn hits(&self, publisher: &str) -> Vec<Hit<'a>> {
-        hits(self.sessions().map(Subscribers::iter), publisher)
+        hits(self.sessions().map(Subscribers::active), publisher)
+    }
+
+    /// The filters of the feeds that take `publisher`'s message, if it is published at QoS 1 or 2.
+    #[inline]
+    pub(crate) fn feeds(&self, publisher: &str) -> impl Iterator<Item = &'a Arc<str>> {
+        self.entries.iter().filter_map(move |entry| match entry {
+            Entry::Mixed(parts) => parts.feed.as_ref().filter(|_| parts.sessions.is_durable_for(publisher)),
+            _ => None,
+        })
     }
 
     /// One page of hits: at most `max`, ordered by client id, starting after `client`.

@@ -1,5 +1,6 @@
 //! Routing: who gets the messages on a topic, the retained messages, and shared subscriptions.
 
+mod admission;
 pub(crate) mod index;
 pub(crate) mod publish;
 pub(crate) mod retained;
@@ -19,6 +20,7 @@ use self::shared::Shared;
 use self::subscribers::Sub;
 use crate::NodeId;
 use crate::cluster::nodes::{EpochId, Nodes};
+use crate::sessions::session::Session;
 
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
@@ -62,11 +64,16 @@ impl Routing {
         }
     }
 
-    /// Adds a subscription to the index it belongs to.
-    pub(crate) fn link(&mut self, filter: &str, client: &Arc<str>, sub: Sub, owner: Option<EpochId>) {
+    /// Adds a subscription of `session` to the index it belongs to.
+    pub(crate) fn link(&mut self, filter: &str, client: &Arc<str>, sub: Sub, session: &Session) {
         match parse_share(filter) {
-            Some(_) => self.shared.join(&mut self.index, filter, client, sub, owner),
-            None => self.index.subscribe(filter, client, sub),
+            Some(_) => self.shared.join(&mut self.index, filter, client, sub, session.owner),
+            None => {
+                self.index.subscribe(filter, client, sub);
+                if session.is_parked {
+                    self.index.park(filter, client, true);
+                }
+            }
         }
     }
 

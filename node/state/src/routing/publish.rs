@@ -7,10 +7,12 @@ use mqtt::{Message, QoS};
 
 use super::Routing;
 use super::shared::dispatch::Dispatcher;
+use crate::backlog::handler::BacklogHandler;
 use crate::context::Context;
-use crate::queues::{Entry, Queues};
+use crate::limits::{SESSION_IN_MEMORY, WhenFull};
+use crate::queues::{Entry, QueueContext, Queues};
 use crate::sessions::Sessions;
-use crate::{Cluster, Effect, Incarnation, Outcome};
+use crate::{Cluster, ConsumerId, Effect, Incarnation, Outcome, RoutingView};
 
 /// What happened to a message.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,7 +43,7 @@ pub(crate) struct PublishHandler<'a> {
     pub cluster: &'a Cluster,
     pub routing: &'a mut Routing,
     pub sessions: &'a mut Sessions,
-    pub queues: &'a Queues,
+    pub queues: &'a mut Queues,
     pub cx: &'a mut Context,
 }
 
@@ -59,8 +61,15 @@ impl PublishHandler<'_> {
         if or_refuse && message.retain && !self.routing.retained.has_room(message, &self.cx.limits) {
             return Outcome::Refused;
         }
+        if or_refuse && self.cx.when_full == WhenFull::Refuse {
+            let Self { cluster, routing, sessions, queues, cx } = self;
+            let view = RoutingView { cluster, routing, sessions, feeds: &queues.feeds };
+            if view.refuses(&message.borrow(), &QueueContext::new(cluster, queues, cx)) {
+                return Outcome::Refused;
+            }
+        }
         let reach = self.publish(message);
-        // A retained message is accepted in any case, for later subscribers.
+        // Only below `STORE_LEVEL`. A retained message is accepted in any case, for later subscribers.
         if or_refuse && !message.retain && reach.is_refused() {
             return Outcome::Refused;
         }
@@ -89,13 +98,14 @@ impl PublishHandler<'_> {
         }
         let (mut reach, groups) = self.deliver_to_subscribers(message);
         if !groups.is_empty() {
-            let queued_message = self.queues.store_shared(message);
+            let queued_message = self.queues.hold_shared(message);
             let mut dispatcher =
                 Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx);
             for group in groups {
                 reach.add(dispatcher.deliver_to_group(&group, &queued_message, message));
             }
         }
+        self.queues.feeds.commit(message, self.cluster.clock_ms(), &mut self.cx.effects);
         if reach.is_refused() {
             let found = self.routing.index.search(&message.topic);
             reach.elsewhere =
@@ -119,12 +129,12 @@ impl PublishHandler<'_> {
     /// Queues the message for persistent sessions that get it at QoS 1 or 2, and lists those online that get
     /// it at QoS 0. Returns the shared subscriptions that match as well.
     fn deliver_to_subscribers(&mut self, message: &Arc<Message>) -> (Reach, Vec<Arc<str>>) {
-        let reserved_limits = self.cluster.reserved_limits(self.cx.limits.queue);
+        let mut qcx = QueueContext::new(self.cluster, self.queues, self.cx);
         let Self { cluster, routing, sessions, queues, cx } = self;
-        let (nodes, clock_ms, limits) = (&cluster.nodes, cluster.clock_ms(), &cx.limits.queue);
-        let queued_message = OnceCell::new();
+        let (nodes, size_bytes) = (&cluster.nodes, message.size_bytes());
+        let (queued_message, mut overflowed) = (OnceCell::new(), Vec::new());
         let (mut reach, mut online, mut wakes) = (Reach::default(), Vec::new(), Vec::new());
-        let found = routing.index.search(&message.topic);
+        let mut found = routing.index.search(&message.topic);
         for hit in found.hits(&message.publisher) {
             let qos = hit.qos.min(message.qos);
             if qos == QoS::AtMostOnce {
@@ -139,19 +149,39 @@ impl PublishHandler<'_> {
                 continue;
             };
             let retain = message.retain && hit.retain_as_published;
-            session.queue_retained_of(message, &routing.retained, hit.client, queues, limits, clock_ms);
-            let queued_message = queued_message.get_or_init(|| queues.store(message));
-            let entry = Entry::new(Arc::clone(queued_message), qos, retain, hit.ids);
-            if !session.queue.push(entry, limits, clock_ms) {
-                reach.refused += 1;
-                continue;
-            }
-            reach.queued += 1;
-            if let Some((node, epoch)) = session.owner.and_then(|o| nodes.up(o))
-                && session.queue.reserve(session.reserved_max(), &reserved_limits, clock_ms)
+            let owner = session.owner.and_then(|owner| nodes.up(owner));
+            session.queue_retained_of(message, &routing.retained, hit.client, queues, &mut qcx);
+            if session.queue.is_following() {
+                // It gets the message from a feed.
+            } else if qcx.has_store
+                && (owner.is_none() || !session.queue.fits_in_memory(size_bytes, SESSION_IN_MEMORY, &qcx))
             {
-                let incarnation = session.incarnation();
-                wakes.push(Effect::Wake { client: Arc::clone(hit.client), node, epoch, incarnation });
+                overflowed.push(Arc::clone(hit.client));
+            } else {
+                let queued_message = queued_message.get_or_init(|| queues.hold(message));
+                let entry = Entry::new(Arc::clone(queued_message), qos, retain, hit.ids);
+                let is_queued = session.queue.push(entry, &mut qcx);
+                *(if is_queued { &mut reach.queued } else { &mut reach.refused }) += 1;
+                if let Some((node, epoch)) = owner.filter(|_| is_queued)
+                    && session.queue.reserve(session.reserved_max(), &mut qcx)
+                {
+                    let incarnation = session.incarnation();
+                    wakes.push(Effect::Wake { client: Arc::clone(hit.client), node, epoch, incarnation });
+                }
+            }
+            qcx.report(|| ConsumerId::Session(Arc::clone(hit.client)), &mut cx.effects);
+        }
+        if !overflowed.is_empty() {
+            drop(found);
+            for client in overflowed {
+                BacklogHandler { cluster, routing, sessions, queues, cx }.follow(&client);
+                sessions.wake(&client, cluster, queues, cx);
+            }
+            found = routing.index.search(&message.topic);
+        }
+        if message.qos > QoS::AtMostOnce {
+            for filter in found.feeds(&message.publisher) {
+                reach.queued = reach.queued.saturating_add(queues.feeds.append(filter, size_bytes));
             }
         }
         reach.elsewhere = !online.is_empty();

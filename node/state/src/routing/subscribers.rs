@@ -64,21 +64,38 @@ pub(crate) enum Subscribers {
 #[derive(Debug, Default)]
 pub(crate) struct Many {
     subs: BTreeMap<Arc<str>, Sub>,
+    /// Offline sessions that follow the filter's feed, which a publish need not visit. Visiting one has no effect, so
+    /// nodes may differ in which of them are here.
+    parked: BTreeMap<Arc<str>, Sub>,
     /// How many of them have a QoS above 0.
     durable: usize,
 }
 
 impl Many {
     fn insert(&mut self, client: Arc<str>, sub: Sub) {
-        let old = self.subs.insert(client, sub);
+        let old = match self.parked.get_mut(&client) {
+            Some(old) => Some(std::mem::replace(old, sub)),
+            None => self.subs.insert(client, sub),
+        };
         self.durable -= usize::from(old.is_some_and(|s| s.is_durable()));
         self.durable += usize::from(sub.is_durable());
     }
 }
 
 impl Subscribers {
-    /// In the order of client ids.
+    /// All of them, in the order of client ids.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Sub)> {
+        let parked = if let Self::Many(many) = self { Some(many.parked.iter()) } else { None };
+        let (mut active, mut parked) = (self.active().peekable(), parked.into_iter().flatten().peekable());
+        std::iter::from_fn(move || match (active.peek(), parked.peek()) {
+            (Some(a), Some(p)) if p.0 < a.0 => parked.next(),
+            (Some(_), _) => active.next(),
+            (None, _) => parked.next(),
+        })
+    }
+
+    /// Those that a publish has to visit, in the order of client ids.
+    pub(crate) fn active(&self) -> impl Iterator<Item = (&Arc<str>, &Sub)> {
         let (one, many) = match self {
             Self::None => (None, None),
             Self::One(client, sub) => (Some((client, sub)), None),
@@ -87,7 +104,7 @@ impl Subscribers {
         one.into_iter().chain(many.into_iter().flatten())
     }
 
-    /// Those whose client ids follow `client`.
+    /// The active ones whose client ids follow `client`.
     pub(crate) fn after<'a>(
         &'a self,
         client: &str,
@@ -103,6 +120,17 @@ impl Subscribers {
     }
 
     pub(crate) fn len(&self) -> usize {
+        self.active_len() + if let Self::Many(many) = self { many.parked.len() } else { 0 }
+    }
+
+    pub(crate) fn set_parked(&mut self, client: &str, is_parked: bool) {
+        let Self::Many(many) = self else { return };
+        let Many { subs, parked, .. } = &mut **many;
+        let (from, to) = if is_parked { (subs, parked) } else { (parked, subs) };
+        to.extend(from.remove_entry(client));
+    }
+
+    pub(crate) fn active_len(&self) -> usize {
         match self {
             Self::None => 0,
             Self::One(..) => 1,
@@ -127,11 +155,11 @@ impl Subscribers {
         match self {
             Self::One(only, _) if **only == *client => *self = Self::None,
             Self::Many(many) => {
-                if let Some(sub) = many.subs.remove(client) {
+                if let Some(sub) = many.subs.remove(client).or_else(|| many.parked.remove(client)) {
                     many.durable -= usize::from(sub.is_durable());
                 }
-                if many.subs.len() == 1
-                    && let Some((only, sub)) = many.subs.pop_first()
+                if many.subs.len() + many.parked.len() == 1
+                    && let Some((only, sub)) = many.subs.pop_first().or_else(|| many.parked.pop_first())
                 {
                     *self = Self::One(only, sub);
                 }
@@ -146,7 +174,7 @@ impl Subscribers {
             Self::None => false,
             Self::One(client, sub) => sub.is_durable() && !sub.excludes(client, publisher),
             Self::Many(many) => {
-                let own = many.subs.get(publisher);
+                let own = many.subs.get(publisher).or_else(|| many.parked.get(publisher));
                 let excluded = own.is_some_and(|s| s.is_durable() && s.options.no_local);
                 many.durable > usize::from(excluded)
             }

@@ -7,7 +7,8 @@ use smallvec::SmallVec;
 
 use super::Routing;
 use super::index::Matches;
-use super::subscribers::{Hit, Subscribers};
+use super::subscribers::{Hit, Subscribers, hits};
+use crate::backlog::feeds::Feeds;
 use crate::limits::{ONLINE_MAX, ONLINE_PAGE};
 use crate::sessions::Sessions;
 use crate::{AtQos0, Cluster, NodeId};
@@ -78,6 +79,7 @@ pub struct RoutingView<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) routing: &'a Routing,
     pub(crate) sessions: &'a Sessions,
+    pub(crate) feeds: &'a Feeds,
 }
 
 impl<'a> RoutingView<'a> {
@@ -137,7 +139,7 @@ impl<'a> RoutingView<'a> {
         qos: QoS,
         wanted: impl FnMut(NodeId) -> bool,
     ) -> Online {
-        if found.sessions().map(Subscribers::len).sum::<usize>() > ONLINE_MAX {
+        if found.sessions().map(Subscribers::active_len).sum::<usize>() > ONLINE_MAX {
             return Online { sessions: Vec::new(), many: true };
         }
         Online { sessions: self.at_qos0(found.hits(publisher), qos, wanted), many: false }
@@ -180,13 +182,15 @@ impl<'a> RoutingView<'a> {
     pub fn recipients(self, topic: &str, publisher: &str, qos: QoS, max: usize) -> Recipients {
         let matching = self.routing.index.search(topic);
         let mut found = Recipients::default();
-        for hit in matching.hits(publisher).into_iter().take(max) {
+        // One more of each filter, since No Local may exclude the publisher.
+        let first = matching.sessions().map(|sessions| sessions.iter().take(max.saturating_add(1)));
+        for hit in hits(first, publisher).into_iter().take(max) {
             let Some(session) = self.sessions.session(hit.client) else { continue };
             found.sessions.push(ReachedSession {
                 client: Arc::clone(hit.client),
                 qos: hit.qos.min(qos),
                 connected: session.owner.is_some_and(|owner| self.cluster.nodes.is_up(owner)),
-                queued: session.queue.len(),
+                queued: session.queue.total(self.feeds).messages as usize,
                 dropped: session.queue.dropped(),
             });
         }

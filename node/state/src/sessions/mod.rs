@@ -19,7 +19,8 @@ use crate::cluster::nodes::{EpochId, Nodes};
 use crate::context::Context;
 use crate::cow::CowMap;
 use crate::limits::REPLACED_MAX;
-use crate::{Cluster, Effect, Epoch, Incarnation, LogIn, NodeId, Outcome};
+use crate::queues::{QueueContext, Queues};
+use crate::{Cluster, ConsumerId, Effect, Epoch, Incarnation, LogIn, NodeId, Outcome};
 
 /// A claimed client id. A clean session is nothing but its claim; there may be millions.
 #[derive(Clone, Debug)]
@@ -268,12 +269,15 @@ impl Sessions {
         }
     }
 
-    /// Reserves positions for messages that can be sent now, and wakes the owner if there are new ones.
-    pub(crate) fn wake(&mut self, client: &str, cluster: &Cluster, cx: &mut Context) {
+    /// Reserves positions for messages that can be sent now, and wakes the owner if there are new ones, or if it has to
+    /// read the backlog.
+    pub(crate) fn wake(&mut self, client: &str, cluster: &Cluster, queues: &Queues, cx: &mut Context) {
         let Some(session) = self.session_mut(client) else { return };
         let Some((node, epoch)) = session.owner.and_then(|owner| cluster.nodes.up(owner)) else { return };
-        let limits = cluster.reserved_limits(cx.limits.queue);
-        if session.queue.reserve(session.reserved_max(), &limits, cluster.clock_ms()) {
+        let mut qcx = QueueContext::new(cluster, queues, cx);
+        let is_new = session.queue.reserve(session.reserved_max(), &mut qcx);
+        qcx.report(|| ConsumerId::Session(client.into()), &mut cx.effects);
+        if is_new || session.queue.has_backlog() {
             let incarnation = session.incarnation();
             if let Some(client) = self.key(client) {
                 cx.effects.push(Effect::Wake { client: Arc::clone(client), node, epoch, incarnation });

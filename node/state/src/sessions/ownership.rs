@@ -9,15 +9,16 @@ use super::session::{LastClaim, NEVER, Session};
 use super::subscribe::SubscriptionHandler;
 use super::will::WillFate;
 use super::{Claimed, CleanClaim, Sessions};
+use crate::backlog::handler::BacklogHandler;
 use crate::cluster::features::CLAIM_FOR_NOBODY_LEVEL;
 use crate::context::Context;
-use crate::queues::Queues;
+use crate::queues::{QueueContext, Queues};
 use crate::routing::Routing;
 use crate::routing::publish::PublishHandler;
 use crate::routing::shared::dispatch::Dispatcher;
 use crate::{
-    Claim, Claimant, Cluster, Conflict, Effect, Gone, Incarnation, LogIn, LogOff, Outcome, QueueSeq, Release,
-    Seen,
+    Claim, Claimant, Cluster, Conflict, ConsumerId, DropReason, Dropped, Effect, Gone, Incarnation, LogIn,
+    LogOff, Outcome, QueueSeq, Release, Seen,
 };
 
 /// Applies claims and releases, and ends sessions.
@@ -25,7 +26,7 @@ pub(crate) struct ClaimHandler<'a> {
     pub cluster: &'a mut Cluster,
     pub routing: &'a mut Routing,
     pub sessions: &'a mut Sessions,
-    pub queues: &'a Queues,
+    pub queues: &'a mut Queues,
     pub seen: &'a mut Seen,
     pub cx: &'a mut Context,
 }
@@ -58,7 +59,10 @@ impl ClaimHandler<'_> {
         let others: Vec<Arc<str>> = self.sessions.of_same_device(log_in).map(Arc::from).collect();
         // A connection whose node has died conflicts with no other.
         self.settle(&claim.client);
-        others.iter().for_each(|other| self.settle(other));
+        for other in &others {
+            self.settle(other);
+            self.backlog().follow_if_offline(other);
+        }
         if policy.refuse {
             if self.sessions.owner(&claim.client, &self.cluster.nodes).is_some() {
                 return Outcome::Occupied(Conflict::ClientId);
@@ -120,22 +124,27 @@ impl ClaimHandler<'_> {
 
         let incarnation = self.sessions.next_incarnation(self.cx);
         if claim.claimant == Claimant::Nobody && self.cluster.feature_level >= CLAIM_FOR_NOBODY_LEVEL {
+            self.backlog().follow_if_offline(client);
             return Outcome::Claimed { incarnation, session_present: false };
         }
         let will = claim.will.clone().map(Arc::new);
         self.cluster.nodes.claim_added(self.cx.epoch_id);
-        let (clock_ms, queue_limits) = (self.cluster.clock_ms(), self.cx.limits.queue);
-        let reserved_limits = self.cluster.reserved_limits(self.cx.limits.queue);
         let owner = self.cx.epoch_id;
         let resumed = self.update_owner(client, |session| {
             // A client that has never connected does not expect a session [MQTT-3.2.2-4].
             let session_present = session.last_claim != LastClaim::Never;
             session.own(owner, incarnation, claim, will.clone());
-            session.queue.reserve(session.reserved_max(), &reserved_limits, clock_ms);
             session.replay_answered();
-            (session.can_queue_retained(&queue_limits), session_present)
+            session_present
         });
-        if let Some((has_room, session_present)) = resumed {
+        if let Some(session_present) = resumed {
+            self.backlog().resume(client);
+            let mut qcx = QueueContext::new(self.cluster, self.queues, self.cx);
+            let has_room = self.sessions.session_mut(client).is_some_and(|session| {
+                session.queue.reserve(session.reserved_max(), &mut qcx);
+                session.can_queue_retained(&qcx.limits)
+            });
+            qcx.report(|| ConsumerId::Session(Arc::clone(&claim.client)), &mut self.cx.effects);
             self.dispatcher().hand_out_to(client);
             if has_room {
                 self.subscriptions().refill(client);
@@ -160,13 +169,13 @@ impl ClaimHandler<'_> {
         let Some(claimed) = self.sessions.get(client) else { return };
         let owner = claimed.owner();
         let Some(session) = claimed.session() else {
-            self.end(client);
+            self.end(client, DropReason::SessionExpired);
             return;
         };
         // A session with expiry 0 ends with its connection, whichever side closes it.
         let ends_with_connection = owner.is_some() && session.expiry_s == 0;
         if clean_start || ends_with_connection {
-            self.end(client);
+            self.end(client, if clean_start { DropReason::CleanStart } else { DropReason::SessionExpired });
             return;
         }
         // The session is resumed: a will with a delay is cancelled [MQTT-3.1.3-9]; one without is due, since
@@ -222,6 +231,7 @@ impl ClaimHandler<'_> {
         self.cluster.nodes.claim_removed(owner);
         self.dispatcher().give_back(client);
         self.expire(client);
+        self.backlog().follow_if_offline(client);
         Outcome::Ok
     }
 
@@ -243,6 +253,7 @@ impl ClaimHandler<'_> {
     pub(crate) fn sweep(&mut self, client: &str) {
         let user = self.presence().user_of(client);
         self.settle(client);
+        self.backlog().follow_if_offline(client);
         self.tell_users(user);
     }
 
@@ -265,7 +276,7 @@ impl ClaimHandler<'_> {
             .unwrap_or(self.cluster.session_clock_ms());
         self.tell_gone(client, Gone::NodeDown, down_at_ms.saturating_add(self.cluster.clock.outage_ms));
         if is_clean {
-            self.end(client);
+            self.end(client, DropReason::SessionExpired);
             return;
         }
         self.update_owner(client, |session| session.disown(down_at_ms));
@@ -279,7 +290,7 @@ impl ClaimHandler<'_> {
         let Some(session) = self.sessions.session(client).filter(|s| s.owner.is_none()) else { return };
         if session.expires_at_ms <= self.cluster.session_clock_ms() {
             self.seen.sessions_expired += u64::from(session.expiry_s > 0);
-            self.end(client);
+            self.end(client, DropReason::SessionExpired);
         } else if session.will_at_ms <= self.cluster.session_clock_ms() {
             self.publish_due_will(client);
         }
@@ -287,7 +298,7 @@ impl ClaimHandler<'_> {
 
     /// Ends the claim, and the session with all that belongs to it; its will, if it still has
     /// one, fires now [MQTT-3.1.2-8].
-    fn end(&mut self, client: &str) {
+    fn end(&mut self, client: &str, reason: DropReason) {
         let Some((client, claimed)) = self.sessions.remove(client) else { return };
         if let Some(owner) = claimed.owner() {
             self.cluster.nodes.claim_removed(owner);
@@ -297,6 +308,15 @@ impl ClaimHandler<'_> {
             Claimed::Persistent(session) => {
                 for filter in session.subs.keys() {
                     self.routing.unlink(filter, &client);
+                }
+                let (count, topic) = session.queue.undelivered(&self.queues.feeds);
+                if count > 0 {
+                    let consumer = ConsumerId::Session(Arc::clone(&client));
+                    self.cx.effects.push(Effect::Dropped(Dropped { consumer, reason, count, topic }));
+                }
+                if let Some(cursors) = session.queue.cursors() {
+                    cursors.release(&mut self.queues.feeds);
+                    self.routing.index.follow(&mut self.queues.feeds);
                 }
                 let will = session.will.clone();
                 if session.queue.has_reassignable() {
@@ -346,6 +366,11 @@ impl ClaimHandler<'_> {
     fn subscriptions(&mut self) -> SubscriptionHandler<'_> {
         let Self { cluster, routing, sessions, queues, cx, .. } = self;
         SubscriptionHandler { cluster, routing, sessions, queues, cx }
+    }
+
+    fn backlog(&mut self) -> BacklogHandler<'_> {
+        let Self { cluster, routing, sessions, queues, cx, .. } = self;
+        BacklogHandler { cluster, routing, sessions, queues, cx }
     }
 
     fn dispatcher(&mut self) -> Dispatcher<'_> {

@@ -153,7 +153,8 @@ impl SubscriptionHandler<'_> {
         }
         let wanted = self.cluster.group_subscriptions(user, client, device, |_, _| {});
         let count = wanted.len();
-        let sessions = SessionsView { cluster: self.cluster, sessions: self.sessions };
+        let sessions =
+            SessionsView { cluster: self.cluster, sessions: self.sessions, feeds: &self.queues.feeds };
         let (add, remove) = sessions.subscriptions_due(client, wanted, |maker| maker == Maker::Group);
         if !remove.is_empty() {
             self.remove_subscriptions(&key, &remove);
@@ -171,7 +172,7 @@ pub(crate) fn follow_groups(
     cluster: &mut Cluster,
     routing: &mut Routing,
     sessions: &mut Sessions,
-    queues: &Queues,
+    queues: &mut Queues,
     cx: &mut Context,
 ) {
     let is_bounded = cluster.feature_level >= BOUNDED_FOLLOWING_LEVEL;

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::will::Will;
 use crate::cluster::nodes::EpochId;
-use crate::limits::{QueueLimits, RESERVE_AHEAD, RESERVED_MAX, SHARED_AHEAD};
-use crate::queues::{Entry, Queue, Queues};
+use crate::limits::{ASSIGNED_IN_MEMORY, QueueLimits, RESERVE_AHEAD, RESERVED_MAX, SHARED_AHEAD};
+use crate::queues::{Entry, Queue, QueueContext, Queues};
 use crate::routing::retained::Retained;
 use crate::routing::subscribers::Sub;
 use crate::{Claim, Claimant, Incarnation, Replay, Replayed, Replays};
@@ -39,6 +39,8 @@ pub(crate) struct Session {
     pub replaying: Option<Box<Replaying>>,
     /// Packet ids of the client's own QoS 2 publishes whose PUBREL has not arrived.
     pub received: BTreeSet<u16>,
+    /// The topic index lists its subscriptions as parked. Only while it [can be](Self::can_park).
+    pub is_parked: bool,
 }
 
 /// The most recent claim of a session.
@@ -79,7 +81,13 @@ impl Session {
             queue: Queue::default(),
             replaying: None,
             received: BTreeSet::new(),
+            is_parked: false,
         }
+    }
+
+    /// Whether a publish has nothing to do for this session but to append to the feeds.
+    pub(crate) fn can_park(&self) -> bool {
+        self.owner.is_none() && self.queue.is_following() && self.replaying.is_none()
     }
 
     #[inline]
@@ -166,16 +174,15 @@ impl Session {
         retained: &Retained,
         client: &str,
         queues: &Queues,
-        limits: &QueueLimits,
-        clock_ms: u64,
+        qcx: &QueueContext,
         visits: &mut usize,
     ) {
         let Self { replaying: Some(replaying), queue, .. } = self else { return };
         let replays = &mut replaying.replays;
-        retained.resume(replays, client, clock_ms, visits, &mut |replayed| {
-            let has_room = queue.has_room_for_retained(limits);
+        retained.resume(replays, client, qcx.clock_ms, visits, &mut |replayed| {
+            let has_room = queue.has_room_for_retained(&qcx.limits);
             if has_room {
-                queue.append(entry(replayed, queues));
+                queue.append(entry(replayed, queues), qcx);
             }
             has_room
         });
@@ -185,14 +192,13 @@ impl Session {
     }
 
     /// Queues the first message of a subscription to a topic of presence.
-    pub(crate) fn queue_present(
-        &mut self,
-        present: Replayed<'_>,
-        queues: &Queues,
-        limits: &QueueLimits,
-        clock_ms: u64,
-    ) {
-        self.queue.push(entry(present, queues), limits, clock_ms);
+    pub(crate) fn queue_present(&mut self, present: Replayed<'_>, queues: &Queues, qcx: &mut QueueContext) {
+        let entry = entry(present, queues);
+        // A client can subscribe again and again without acknowledging.
+        if qcx.has_store && self.queue.in_memory().exceeds(ASSIGNED_IN_MEMORY) {
+            return self.queue.reject(&entry, qcx);
+        }
+        self.queue.push(entry, qcx);
     }
 
     /// Queues a topic's retained message early if a replay still has to send it, before a newer message of
@@ -203,16 +209,14 @@ impl Session {
         retained: &Retained,
         client: &str,
         queues: &Queues,
-        limits: &QueueLimits,
-        clock_ms: u64,
+        qcx: &mut QueueContext,
     ) {
         let Self { replaying: Some(replaying), queue, .. } = self else { return };
         if newer.retain {
             return;
         }
-        retained.catch_up(&mut replaying.replays, &newer.topic, client, clock_ms, &mut |replayed| {
-            queue.accepts(replayed.message.size_bytes(), limits, clock_ms)
-                && queue.push(entry(replayed, queues), limits, clock_ms)
+        retained.catch_up(&mut replaying.replays, &newer.topic, client, qcx.clock_ms, &mut |replayed| {
+            queue.accepts(replayed.message.size_bytes(), qcx) && queue.push(entry(replayed, queues), qcx)
         });
     }
 
@@ -236,7 +240,7 @@ impl Session {
 
 fn entry(replayed: Replayed<'_>, queues: &Queues) -> Entry {
     let ids = std::iter::once(replayed.subscription_id).filter(|id| *id != 0).collect();
-    Entry::new(queues.store(replayed.message), replayed.qos, true, ids)
+    Entry::new(queues.hold(replayed.message), replayed.qos, true, ids)
 }
 
 /// `at_ms` plus an expiry interval in seconds.

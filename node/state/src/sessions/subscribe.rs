@@ -3,25 +3,33 @@
 use std::sync::Arc;
 
 use mqtt::Message;
+use mqtt::topic::parse_share;
 
 use super::Sessions;
 use super::presence::Presence;
 use super::session::Session;
+use crate::backlog::cursors::Cursors;
+use crate::backlog::handler::BacklogHandler;
 use crate::context::Context;
 use crate::limits::REPLAY_VISITS_MAX;
-use crate::queues::Queues;
+use crate::queues::{QueueContext, Queues};
 use crate::routing::Routing;
 use crate::routing::retained::replay::Scope;
 use crate::routing::shared::dispatch::Dispatcher;
 use crate::routing::subscribers::Sub;
-use crate::{Added, Cluster, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq, Replay, Subscription};
+use crate::{
+    Added, Cluster, ConsumerId, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq, Replay, Subscription,
+};
+
+/// Cursors that a session may have however low its limit of subscriptions is.
+const CURSORS_ALWAYS_ALLOWED: usize = 1024;
 
 /// Applies the commands that change what a persistent session's queue receives.
 pub(crate) struct SubscriptionHandler<'a> {
     pub cluster: &'a Cluster,
     pub routing: &'a mut Routing,
     pub sessions: &'a mut Sessions,
-    pub queues: &'a Queues,
+    pub queues: &'a mut Queues,
     pub cx: &'a mut Context,
 }
 
@@ -42,6 +50,7 @@ impl SubscriptionHandler<'_> {
     /// Adds subscriptions to a persistent session, regardless of its owner.
     pub(crate) fn add_subscriptions(&mut self, key: &Arc<str>, subscriptions: &[Subscription]) -> Vec<Added> {
         let client = &**key;
+        self.backlog().follow_if_offline(client);
         let Some(session) = self.sessions.session_mut(client) else { return Vec::new() };
         let most = self.cx.limits.subscriptions_per_client as usize;
         // A subscription to the same filter replaces the earlier one [MQTT-3.8.4-3], even at the limit.
@@ -49,28 +58,41 @@ impl SubscriptionHandler<'_> {
         let added: Vec<Added> = subscriptions
             .iter()
             .map(|s| {
-                if let Some(old) = session.subs.get_mut(&s.filter) {
+                // Each change of a subscription with a backlog leaves a cursor behind.
+                let cursors = session.queue.cursors().map_or(0, Cursors::len);
+                let is_unchanged = session.subs.get(&s.filter) == Some(&sub_of(s));
+                if cursors >= most.saturating_mul(2).max(CURSORS_ALWAYS_ALLOWED) && !is_unchanged {
+                    return Added::Refused;
+                }
+                let added = if let Some(old) = session.subs.get_mut(&s.filter) {
                     *old = sub_of(s);
                     Added::Replaced
                 } else if session.subs.len() >= most {
-                    Added::Refused
+                    return Added::Refused;
                 } else {
                     session.subs.insert(s.filter.clone(), sub_of(s));
                     Added::New
+                };
+                if parse_share(&s.filter).is_none() {
+                    let durable = Some(sub_of(s)).filter(Sub::is_durable);
+                    session.queue.resubscribe(&s.filter, durable, &mut self.queues.feeds);
                 }
+                added
             })
             .collect();
         let after = session.subs.len();
         self.sessions.note_subscriptions(before, after);
         let mut visits = REPLAY_VISITS_MAX;
         for (subscription, added) in subscriptions.iter().zip(&added).filter(|(_, a)| **a != Added::Refused) {
-            let owner = self.sessions.session(client).and_then(|session| session.owner);
-            self.routing.link(&subscription.filter, key, sub_of(subscription), owner);
+            if let Some(session) = self.sessions.session(client) {
+                self.routing.link(&subscription.filter, key, sub_of(subscription), session);
+            }
             self.begin_replay(key, subscription, *added == Added::New);
             self.queue_retained(key, &mut visits);
         }
+        self.backlog().update_index(client);
         self.dispatcher().hand_out_to(client);
-        self.sessions.wake(client, self.cluster, self.cx);
+        self.sessions.wake(client, self.cluster, self.queues, self.cx);
         self.ask_for_replay(client);
         added
     }
@@ -109,7 +131,9 @@ impl SubscriptionHandler<'_> {
         let Self { cluster, sessions, queues, cx, .. } = self;
         let Some(session) = sessions.session_mut(client) else { return };
         let unqueued = if sub.is_durable() {
-            session.queue_present(sub.replayed(present), queues, &cx.limits.queue, cluster.clock_ms());
+            let mut qcx = QueueContext::new(cluster, queues, cx);
+            session.queue_present(sub.replayed(present), queues, &mut qcx);
+            qcx.report(|| ConsumerId::Session(Arc::clone(client)), &mut cx.effects);
             None
         } else {
             Some(Replay::of_presence(sub))
@@ -143,7 +167,8 @@ impl SubscriptionHandler<'_> {
         if sessions.session(client).is_some_and(|session| session.can_queue_retained(limits))
             && let Some(session) = sessions.session_mut(client)
         {
-            session.queue_retained(&routing.retained, client, queues, limits, cluster.clock_ms(), visits);
+            let qcx = QueueContext::new(cluster, queues, cx);
+            session.queue_retained(&routing.retained, client, queues, &qcx, visits);
         }
     }
 
@@ -181,7 +206,7 @@ impl SubscriptionHandler<'_> {
     pub(crate) fn refill(&mut self, client: &str) {
         let mut visits = REPLAY_VISITS_MAX;
         self.queue_retained(client, &mut visits);
-        self.sessions.wake(client, self.cluster, self.cx);
+        self.sessions.wake(client, self.cluster, self.queues, self.cx);
         self.ask_for_replay(client);
     }
 
@@ -202,13 +227,17 @@ impl SubscriptionHandler<'_> {
         let Some(session) = self.sessions.session_mut(client) else { return vec![false; filters.len()] };
         let before = session.subs.len();
         let existed: Vec<bool> = filters.iter().map(|f| session.subs.remove(f).is_some()).collect();
-        filters.iter().for_each(|filter| session.set_replay(filter, None));
+        for filter in filters {
+            session.set_replay(filter, None);
+            session.queue.resubscribe(filter, None, &mut self.queues.feeds);
+        }
         let after = session.subs.len();
         self.sessions.note_subscriptions(before, after);
         for (filter, _) in filters.iter().zip(&existed).filter(|(_, existed)| **existed) {
             self.routing.unlink(filter, client);
             self.replay_at_owner(client, filter, None);
         }
+        self.backlog().update_index(client);
         existed
     }
 
@@ -232,9 +261,14 @@ impl SubscriptionHandler<'_> {
         if replays {
             self.refill(client);
         } else {
-            self.sessions.wake(client, self.cluster, self.cx);
+            self.sessions.wake(client, self.cluster, self.queues, self.cx);
         }
         Outcome::Ok
+    }
+
+    fn backlog(&mut self) -> BacklogHandler<'_> {
+        let Self { cluster, routing, sessions, queues, cx } = self;
+        BacklogHandler { cluster, routing, sessions, queues, cx }
     }
 
     fn dispatcher(&mut self) -> Dispatcher<'_> {

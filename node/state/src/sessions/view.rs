@@ -9,8 +9,11 @@ use mqtt::topic::{is_servers, matches, parse_share};
 use super::logins::{ClientOfUser, Login};
 use super::presubscribe::Maker;
 use super::{Claimed, Sessions};
+use crate::backlog::feeds::Feeds;
 use crate::routing::subscribers::Sub;
-use crate::{Cluster, Epoch, Incarnation, Listed, LogIn, NodeId, QueueSeq, StoredPage, Subscription};
+use crate::{
+    Address, Cluster, Epoch, Incarnation, Listed, Loaded, LogIn, NodeId, QueueSeq, StoredPage, Subscription,
+};
 
 /// A client id with details for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +41,7 @@ pub struct ClientInfo {
 pub struct SessionsView<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) sessions: &'a Sessions,
+    pub(crate) feeds: &'a Feeds,
 }
 
 impl<'a> SessionsView<'a> {
@@ -94,8 +98,26 @@ impl<'a> SessionsView<'a> {
     /// Up to `max` deliveries of a persistent session from position `from` on, only those reserved for
     /// sending. Empty if the incarnation is not the current one.
     pub fn stored(self, client: &str, incarnation: Incarnation, from: QueueSeq, max: usize) -> StoredPage {
+        self.stored_with(client, incarnation, from, max, &Loaded::new())
+    }
+
+    /// The messages to read from the store for up to `max` deliveries from position `from` on.
+    pub fn to_load(self, client: &str, incarnation: Incarnation, from: QueueSeq, max: usize) -> Vec<Address> {
+        let session = self.sessions.current(client, incarnation);
+        session.map(|session| session.queue.to_load(from, max)).unwrap_or_default()
+    }
+
+    /// As [`Self::stored`], with the messages that [`Self::to_load`] has named.
+    pub fn stored_with(
+        self,
+        client: &str,
+        incarnation: Incarnation,
+        from: QueueSeq,
+        max: usize,
+        loaded: &Loaded,
+    ) -> StoredPage {
         match self.sessions.current(client, incarnation) {
-            Some(session) => session.queue.page(from, max, self.cluster.clock_ms()),
+            Some(session) => session.queue.page(from, max, loaded, self.cluster.clock_ms()),
             None => StoredPage { next: from, ..StoredPage::default() },
         }
     }
@@ -129,7 +151,7 @@ impl<'a> SessionsView<'a> {
 
     fn info(self, client: &Arc<str>, claimed: &Claimed) -> ClientInfo {
         let owner = claimed.owner().and_then(|epoch_id| self.cluster.nodes.up(epoch_id));
-        Listed::new(client, claimed, owner).info()
+        Listed::new(client, claimed, owner, self.feeds).info()
     }
 
     /// Whether a persistent session has a subscription to exactly this filter.

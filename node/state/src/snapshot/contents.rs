@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::read::{check_head, record, take, unknown};
 use super::{ClaimItem, DelayedItem, RetainedItem, kind};
-use crate::queues::MessageItem;
-use crate::{Ban, Flow};
+use crate::queues::{MessageItem, OverflowItem, TimedMessageItem};
+use crate::{Ban, Body, Flow};
 
 /// Numbers of what a new cluster gets from a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -49,6 +49,8 @@ impl Contents {
             match kind {
                 kind::END => return Ok(contents),
                 kind::MESSAGE
+                | kind::TIMED_MESSAGE
+                | kind::CLAIM_WITH_OVERFLOW
                 | kind::RETAINED
                 | kind::CLAIM
                 | kind::USER
@@ -60,7 +62,7 @@ impl Contents {
                         contents.count(kind, &mut rest)?;
                     }
                 }
-                kind::META..=kind::BEHIND_GROUPS | kind::OUTAGE => {}
+                kind::META..=kind::BEHIND_GROUPS | kind::OUTAGE..=kind::BACKLOG_WITH_OVERFLOW => {}
                 other => return Err(unknown(other)),
             }
         }
@@ -72,6 +74,17 @@ impl Contents {
                 let item: MessageItem = take(bytes)?;
                 self.queued_messages += 1;
                 self.queued_bytes += item.message.size_bytes() as u64;
+            }
+            kind::TIMED_MESSAGE => {
+                // Stored messages follow the state in a backup, and are counted there.
+                if let Body::Inline(message) = take::<TimedMessageItem>(bytes)?.body {
+                    self.queued_messages += 1;
+                    self.queued_bytes += message.size_bytes() as u64;
+                }
+            }
+            kind::CLAIM_WITH_OVERFLOW => {
+                let (item, _): (ClaimItem, Option<OverflowItem>) = take(bytes)?;
+                self.sessions += u64::from(item.session.is_some());
             }
             kind::RETAINED => {
                 let item: RetainedItem = take(bytes)?;

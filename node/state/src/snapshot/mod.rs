@@ -57,6 +57,13 @@ mod kind {
     pub const BEHIND_GROUPS: u8 = 22;
     pub const DELAYED: u8 = 30;
     pub const OUTAGE: u8 = 31;
+    // Since `STORE_LEVEL`. The last three replace `MESSAGE`, `CLAIM` and `BACKLOG`.
+    pub const FEEDS: u8 = 32;
+    pub const FEED: u8 = 33;
+    pub const PRESSURE: u8 = 34;
+    pub const TIMED_MESSAGE: u8 = 35;
+    pub const CLAIM_WITH_OVERFLOW: u8 = 36;
+    pub const BACKLOG_WITH_OVERFLOW: u8 = 37;
     pub const END: u8 = 255;
 }
 

@@ -11,15 +11,14 @@ use super::{
     kind,
 };
 use crate::cluster::nodes::EpochId;
-use crate::queues::{BacklogItem, QueueDecoder};
+use crate::queues::{BacklogItem, MessageItem, OverflowItem, QueueDecoder};
 use crate::routing::shared::{GroupCursor, MemberCounts};
 use crate::sessions::session::Session;
 use crate::sessions::{Claimed, CleanClaim};
 use crate::{ApiKey, Ban, Cluster, Drain, Flow, Incarnation, Login, QueueMemory, State, UserGroup, Will};
 
 impl State {
-    /// Reads what [`Frozen::write`] wrote, and nothing beyond. Messages above the memory limit of
-    /// `queue_memory` are spilled meanwhile, so this may block.
+    /// Reads what [`Frozen::write`] wrote, and nothing beyond.
     ///
     /// # Errors
     /// Those of `from`; `InvalidData` if the bytes are damaged, not a snapshot, or of a newer format.
@@ -27,6 +26,8 @@ impl State {
         check_head(from)?;
         let mut loader = Loader { state: Self::new(queue_memory), ..Loader::default() };
         while !loader.record(from)? {}
+        let State { routing, queues, .. } = &mut loader.state;
+        routing.index.follow(&mut queues.feeds);
         Ok(loader.state)
     }
 }
@@ -104,9 +105,9 @@ impl Loader {
             kind::META => {
                 let meta: Meta = take(bytes)?;
                 cluster.clock.now_ms = meta.clock_ms;
-                queues.set_clock(meta.clock_ms);
                 sessions.last_incarnation = meta.last_incarnation;
                 cluster.feature_level = meta.feature_level;
+                queues.set_clock(cluster);
                 routing.retained.restore(meta.retained_revision);
             }
             kind::NODES => {
@@ -124,12 +125,28 @@ impl Loader {
                     routing.add_route(&mut cluster.nodes, epoch_id, &filter);
                 }
             }
-            kind::MESSAGE => self.queues.message(take(bytes)?, queues),
+            kind::FEEDS => queues.feeds.counters = take(bytes)?,
+            kind::FEED => {
+                let (filter, feed) = take(bytes)?;
+                if !queues.feeds.restore(filter, feed) {
+                    return Err(damaged("the snapshot has a feed twice"));
+                }
+            }
+            kind::PRESSURE => {
+                let (epoch_id, pressure) = take(bytes)?;
+                check_epoch_id(cluster, epoch_id)?;
+                cluster.set_pressure(epoch_id, pressure);
+            }
+            kind::MESSAGE => {
+                self.queues.message(take::<MessageItem>(bytes)?.into(), queues, cluster.clock_ms())
+            }
+            kind::TIMED_MESSAGE => self.queues.message(take(bytes)?, queues, cluster.clock_ms()),
             kind::RETAINED => {
                 let item: RetainedItem = take(bytes)?;
                 routing.retained.insert(&item.message, item.revision);
             }
-            kind::CLAIM => self.claim(take(bytes)?)?,
+            kind::CLAIM => self.claim(take(bytes)?, None)?,
+            kind::CLAIM_WITH_OVERFLOW => self.claim(take(bytes)?, take(bytes)?)?,
             kind::LOGIN => {
                 let (client, login): (Arc<str>, Box<[u8]>) = take(bytes)?;
                 let login: Login = take(&mut &*login)?;
@@ -150,9 +167,12 @@ impl Loader {
                     routing.shared.count_members(&mut routing.index, &filter, epoch_id, members);
                 }
             }
-            kind::BACKLOG => {
+            kind::BACKLOG | kind::BACKLOG_WITH_OVERFLOW => {
                 let (filter, item): (Arc<str>, BacklogItem) = take(bytes)?;
-                let queue = self.queues.backlog(item)?;
+                let mut queue = self.queues.backlog(item)?;
+                if kind == kind::BACKLOG_WITH_OVERFLOW {
+                    self.queues.overflow(&mut queue, take(bytes)?, queues)?;
+                }
                 routing.shared.set_backlog(&routing.index, filter, queue);
             }
             kind::PART => {
@@ -206,7 +226,7 @@ impl Loader {
         Ok(())
     }
 
-    fn claim(&mut self, item: ClaimItem) -> io::Result<()> {
+    fn claim(&mut self, item: ClaimItem, overflow: Option<OverflowItem>) -> io::Result<()> {
         let ClaimItem { client, incarnation, owner, will, session } = item;
         if self.state.sessions.get(&client).is_some() {
             return Err(damaged("the snapshot has a client id twice"));
@@ -217,10 +237,13 @@ impl Loader {
         }
         let claimed = match (session, owner) {
             (Some(item), _) => {
-                for (filter, sub) in &item.subs {
-                    self.state.routing.link(filter, &client, *sub, owner);
+                let mut session = self.session(incarnation, owner, will, item)?;
+                self.queues.overflow(&mut session.queue, overflow, &mut self.state.queues)?;
+                session.is_parked = session.can_park();
+                for (filter, sub) in &session.subs {
+                    self.state.routing.link(filter, &client, *sub, &session);
                 }
-                Claimed::Persistent(Arc::new(self.session(incarnation, owner, will, item)?))
+                Claimed::Persistent(Arc::new(session))
             }
             (None, Some(owner)) => Claimed::Clean(CleanClaim::new(incarnation, owner, will)),
             (None, None) => return Err(damaged("the snapshot has a claim without an owner")),
@@ -248,6 +271,7 @@ impl Loader {
             queue: self.queues.queue(item.queue)?,
             replaying: item.replaying,
             received: item.received.into_iter().collect(),
+            is_parked: false,
         })
     }
 }

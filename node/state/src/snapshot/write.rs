@@ -9,8 +9,9 @@ use super::{
     ClaimItem, DelayedItem, End, MAGIC, Meta, PartItem, RECORD_BYTES, RECORD_BYTES_MAX, RetainedItem,
     SessionItem, VERSION, kind,
 };
+use crate::backlog::feeds::Feeds;
 use crate::cow::CowMap;
-use crate::queues::{Queue, QueueEncoder};
+use crate::queues::{MessageItem, Queue, QueueEncoder};
 use crate::routing::Routing;
 use crate::routing::retained::Kept;
 use crate::routing::retained::replay::Revision;
@@ -18,7 +19,7 @@ use crate::routing::routes::EpochIds;
 use crate::routing::shared::{GroupCursor, MemberCounts};
 use crate::sessions::Claimed;
 use crate::sessions::session::Session;
-use crate::{Cluster, Delayed, Incarnation, State};
+use crate::{Cluster, Delayed, FrozenBacklogs, Incarnation, Needed, State};
 
 /// Bans that are read at a time.
 const BANS_PER_PAGE: usize = 1024;
@@ -33,6 +34,7 @@ pub struct Frozen {
     turns: CowMap<GroupCursor>,
     shared_members: CowMap<MemberCounts>,
     backlogs: CowMap<Arc<Queue>>,
+    feeds: Feeds,
     claims: CowMap<Claimed>,
     logins: CowMap<Box<[u8]>>,
     last_incarnation: Incarnation,
@@ -51,6 +53,7 @@ impl State {
             turns: shared.turns().clone(),
             shared_members: shared.counts().clone(),
             backlogs: shared.backlogs().clone(),
+            feeds: self.queues.feeds.clone(),
             claims: self.sessions.claims().clone(),
             logins: self.sessions.logins().all().clone(),
             last_incarnation: self.sessions.last_incarnation,
@@ -103,6 +106,12 @@ impl Frozen {
         self.cluster.feature_level
     }
 
+    /// The records of the message store that it refers to. They are not part of what [`Self::write`] writes.
+    pub fn needed(&self) -> Needed {
+        let (claims, groups, feeds) = (self.claims.clone(), self.backlogs.clone(), self.feeds.clone());
+        FrozenBacklogs { claims, groups, feeds }.survey().needed
+    }
+
     /// # Errors
     /// Those of `to`.
     pub fn write(&self, to: &mut dyn Write) -> io::Result<()> {
@@ -125,17 +134,33 @@ impl Frozen {
         for (filter, counts) in self.shared_members.sorted() {
             records.item(kind::SHARED_MEMBERS, &(filter, counts))?;
         }
+        // Nodes of earlier releases have to read the snapshot until the level is raised.
+        let has_store = self.cluster.has_store();
+        if has_store {
+            records.item(kind::FEEDS, &self.feeds.counters)?;
+            self.feeds.all().sorted().try_for_each(|feed| records.item(kind::FEED, &feed))?;
+            self.cluster.pressures.iter().try_for_each(|pressure| records.item(kind::PRESSURE, &pressure))?;
+        }
         let mut queues = QueueEncoder::default();
         let of_sessions = self.claims.sorted().filter_map(|(_, claimed)| Some(&claimed.session()?.queue));
         for queue in of_sessions.chain(self.backlogs.sorted().map(|(_, queue)| &**queue)) {
-            queues.messages(queue, |item| records.item(kind::MESSAGE, item))?;
+            queues.messages(queue, |item| match has_store {
+                true => records.item(kind::TIMED_MESSAGE, &item),
+                false => records.item(kind::MESSAGE, &MessageItem::try_from(item)?),
+            })?;
         }
         for (_, Kept { message, revision }) in self.retained.sorted() {
             let item = RetainedItem { message: Arc::clone(message), revision: *revision };
             records.item(kind::RETAINED, &item)?;
         }
         for (client, claimed) in self.claims.sorted() {
-            records.item(kind::CLAIM, &claim_item(client, claimed, &queues))?;
+            let item = claim_item(client, claimed, &queues);
+            if has_store {
+                let overflow = claimed.session().and_then(|session| queues.overflow(&session.queue));
+                records.item(kind::CLAIM_WITH_OVERFLOW, &(item, overflow))?;
+            } else {
+                records.item(kind::CLAIM, &item)?;
+            }
         }
         for (client, login) in self.logins.sorted() {
             records.item(kind::LOGIN, &(client, login))?;
@@ -150,7 +175,12 @@ impl Frozen {
             records.item(kind::TURN, &(filter, *turn))?;
         }
         for (filter, queue) in self.backlogs.sorted() {
-            records.item(kind::BACKLOG, &(filter, queues.backlog(queue)))?;
+            let item = (filter, queues.backlog(queue));
+            if has_store {
+                records.item(kind::BACKLOG_WITH_OVERFLOW, &(item, queues.overflow(queue)))?;
+            } else {
+                records.item(kind::BACKLOG, &item)?;
+            }
         }
         for (epoch_id, parts) in &self.cluster.chunks {
             for part in parts {

@@ -1,7 +1,6 @@
 //! Limits apply alike on every node.
 
 use super::*;
-use crate::limits::QueueLimits;
 
 fn limited(limits: NodeLimits) -> Rig {
     let mut rig = Rig::default();
@@ -164,7 +163,7 @@ fn a_message_larger_than_the_queue_is_queued() {
     let (incarnation, _) = rig.claim(1, persistent("c"));
     rig.subscribe(1, "c", incarnation, &[sub("#", 1)]);
     rig.release(1, "c", incarnation, WillFate::Discard);
-    let large = vec![0; QueueLimits::default().bytes as usize + 1];
+    let large = vec![0; first_limits().queue.bytes as usize + 1];
     rig.publish(1, message("small", "x", 1));
     rig.publish(1, Message { payload: large.into(), ..message("large", "", 1) });
     let info = rig.state.sessions().client("c").expect("a session");

@@ -227,7 +227,7 @@ fn the_oldest_unsent_message_is_dropped_and_counted_at_the_limit() {
     publish(&mut rig, 2..13);
     let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (10, 3));
-    assert_eq!(rig.state.queues.dropped(), 3);
+    assert_eq!(rig.dropped_for(DropReason::QueueFull), 3);
     rig.claim(1, persistent("c"));
     assert_eq!(rig.payloads("c")[..4], ["0", "1", "5", "6"], "messages that were sent are kept");
 }
@@ -287,7 +287,7 @@ fn a_full_queue_that_refuses_keeps_the_oldest_and_tells_the_publisher() {
     assert_eq!(or_refuse(&mut rig, message("a", "10", 1)), Outcome::Refused);
     let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (10, 1));
-    assert_eq!(rig.state.queues.dropped(), 1);
+    assert_eq!(rig.dropped_for(DropReason::QueueFull), 1);
     // Without `or_refuse` the publisher is not told, and the message is dropped all the same.
     assert_eq!(rig.publish(1, message("a", "11", 1)), 0);
     let (inc, _) = rig.claim(1, persistent("c"));

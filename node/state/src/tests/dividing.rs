@@ -61,7 +61,7 @@ fn held(rig: &Rig, client: &str) -> Vec<String> {
 }
 
 fn payload(pending: &Pending) -> String {
-    text(&pending.queued_message.here().expect("in memory"))
+    text(&pending.body.read(&Records::default()).expect("in memory"))
 }
 
 fn waiting(rig: &Rig) -> Vec<String> {
@@ -72,9 +72,7 @@ fn waiting(rig: &Rig) -> Vec<String> {
 /// Messages that the last pack handed to nodes.
 fn handed(rig: &Rig) -> Vec<(NodeId, String, u8)> {
     let shared = |e: &Effect| match e {
-        Effect::DeliverShared { node, queued_message, moves, .. } => {
-            Some((*node, text(&queued_message.here().expect("in memory")), *moves))
-        }
+        Effect::DeliverShared { node, message, moves, .. } => Some((*node, text(message), *moves)),
         _ => None,
     };
     rig.effects.iter().filter_map(shared).collect()
@@ -489,11 +487,10 @@ impl Run {
     /// Records the messages that the last command handed to nodes.
     fn take_handed(&mut self) {
         for effect in &self.rig.effects {
-            if let Effect::DeliverShared { node, queued_message, .. } = effect {
-                let message = queued_message.here().expect("in memory");
-                if message.qos > QoS::AtMostOnce {
-                    self.clean.entry(*node).or_default().push(Message::clone(&message));
-                }
+            if let Effect::DeliverShared { node, message, .. } = effect
+                && message.qos > QoS::AtMostOnce
+            {
+                self.clean.entry(*node).or_default().push(Message::clone(message));
             }
         }
     }

@@ -40,7 +40,7 @@ fn commands() -> Vec<Command> {
         ws_addr: "host:8083".into(),
         version: "0.1.0".into(),
         feature_level: 1,
-        limits: NodeLimits::default(),
+        limits: first_limits(),
         sharing: Sharing::default(),
         server_reference: "mqtt.example:1883".into(),
         connections_max: 100_000,
@@ -415,4 +415,37 @@ fn delayed_messages_are_read_as_they_were_first_written() {
     let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
     assert!(bytes(&read) == bytes(&rig.state));
     assert_eq!(read.counts().delayed_messages, 2);
+}
+
+/// They came with feature level 12.
+#[test]
+fn backlogs_are_read_as_they_were_first_written() {
+    let (c, group) = (store::session("c"), ConsumerId::Group("$share/g/a".into()));
+    let mut rig = Rig::with_store(first_limits().queue);
+    let pressure = Command::Pressure(Pressure { disk: false, memory: true, missing: false });
+    rig.run(2, pressure.clone());
+    rig.publish(1, retained("r", "retained", 1));
+    rig.offline("member", &[sub("$share/g/a", 1)]);
+    rig.offline("c", &[Subscription { id: 7, ..sub("a", 2) }]);
+    rig.publish_all("a", 0..35);
+    let advances =
+        [&c, &group].map(|consumer| rig.next_page(consumer, store::messages(1)).expect("a backlog"));
+    let commands = [("Pressure", pressure), ("Advance", Command::Advance(advances.into()))];
+    rig.run(1, commands[1].1.clone());
+    rig.run(
+        1,
+        Command::SubscribeClient { client: "c".into(), subscriptions: vec![sub("r", 1)], expiry_s: None },
+    );
+    let encoded = |(name, command): &(&str, Command)| {
+        ((*name).to_owned(), postcard::to_stdvec(command).expect("encodable"))
+    };
+    let now: Vec<_> = commands.iter().map(encoded).chain([("state".to_owned(), bytes(&rig.state))]).collect();
+    let kept = first_format("backlogs.hex", &now);
+    for ((name, command), (_, kept)) in commands.into_iter().zip(&kept) {
+        assert_eq!(postcard::from_bytes(kept), Ok(command), "{name}");
+    }
+    let (_, state) = kept.last().expect("the state");
+    let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
+    assert!(bytes(&read) == bytes(&rig.state) && read.cluster().pressure().memory);
+    assert_eq!([c, group].map(|c| read.backlog(&c).map(|b| b.pending().messages)), [Some(34), Some(2)]);
 }

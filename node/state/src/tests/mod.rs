@@ -1,5 +1,7 @@
 //! The state machine from outside: packs in; outcomes, effects and queries out.
 
+mod backlog_model;
+mod backlogs;
 mod bounds;
 mod clock;
 mod delayed;
@@ -8,6 +10,7 @@ mod dividing;
 mod draining;
 mod elsewhere;
 mod epochs;
+mod evicting;
 mod features;
 mod fencing;
 mod fixtures;
@@ -24,8 +27,8 @@ mod replay;
 mod replaying;
 mod restoring;
 mod shares;
-mod spilling;
 mod stall;
+mod store;
 mod subscribing;
 mod takeover;
 mod user_groups;
@@ -37,13 +40,20 @@ use std::sync::Arc;
 
 use mqtt::{Message, QoS, SubOptions};
 
-use super::limits::NodeLimits;
+use self::store::Records;
+use super::limits::{NodeLimits, QueueLimits, WhenFull};
 use super::*;
 
 /// The term of all log entries.
 pub const TERM: u64 = 1;
 
 pub(super) const QOS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
+
+/// The default limits of the first release, which the fixtures contain.
+pub(super) fn first_limits() -> NodeLimits {
+    let queue = QueueLimits { messages: 100_000, bytes: 64 << 20, when_full: WhenFull::DropOldest };
+    NodeLimits { queue, ..NodeLimits::default() }
+}
 
 /// A state and the sequence numbers of the nodes that feed it.
 #[derive(Default)]
@@ -53,6 +63,12 @@ pub(super) struct Rig {
     /// Per node: epoch and next sequence.
     origins: BTreeMap<NodeId, (Epoch, u64)>,
     pub effects: Vec<Effect>,
+    /// The message store.
+    pub records: Records,
+    /// A replica that must agree with `state` on every outcome and effect.
+    pub twin: Option<State>,
+    /// All that `Effect::Dropped` has reported.
+    pub dropped: Vec<Dropped>,
 }
 
 impl Rig {
@@ -67,7 +83,7 @@ impl Rig {
 
     /// Starts a node, in an epoch of its own.
     pub fn up(&mut self, node: NodeId) {
-        self.up_with(node, NodeLimits::default());
+        self.up_with(node, first_limits());
     }
 
     /// As [`Self::up`], with these limits.
@@ -97,7 +113,21 @@ impl Rig {
         self.effects.clear();
         // As from the log: every replica decodes its own copy.
         let pack = Pack::decode(&pack.encode()).expect("what was encoded");
-        self.state.apply(self.index, TERM, &pack, &mut self.effects).expect("commands that are known")
+        let outcomes =
+            self.state.apply(self.index, TERM, &pack, &mut self.effects).expect("commands that are known");
+        if let Some(twin) = &mut self.twin {
+            let mut effects = Vec::new();
+            assert_eq!(twin.apply(self.index, TERM, &pack, &mut effects).as_ref(), Ok(&outcomes));
+            assert_eq!(effects, self.effects, "replicas diverge at {pack:?}");
+        }
+        for effect in &self.effects {
+            match effect {
+                Effect::Store(record) => self.records.insert(record),
+                Effect::Dropped(dropped) => self.dropped.push(dropped.clone()),
+                _ => {}
+            }
+        }
+        outcomes
     }
 
     pub fn pack(&mut self, node: NodeId, commands: Vec<Command>) -> Pack {
@@ -173,7 +203,7 @@ impl Rig {
 
     pub fn stored(&self, client: &str) -> Vec<Stored> {
         let incarnation = self.state.sessions().client(client).expect("a session").incarnation;
-        self.state.sessions().stored(client, incarnation, 0, usize::MAX).items
+        self.page(client, incarnation, usize::MAX).items
     }
 
     /// Payloads of what the client may be sent.

@@ -232,7 +232,7 @@ fn a_persistent_session_that_is_away_gets_all_of_it_later() {
     rig.run(2, Command::Sweep { clients: vec!["web".into()], routes: vec![] });
     rig.claim(3, persistent("listener"));
     let said = |json: &String| value(json, "event").or_else(|| value(json, "online"));
-    let events: Vec<String> = rig.payloads("listener").iter().filter_map(said).collect();
+    let events: Vec<String> = rig.drain("listener").iter().filter_map(said).collect();
     assert_eq!(events, ["connected", "true", "disconnected", "false"]);
 }
 

@@ -2,7 +2,6 @@
 
 use proptest::prelude::*;
 
-use super::spilling::Cupboard;
 use super::*;
 use crate::limits::{DelayedLimits, QueueLimits};
 use crate::shared;
@@ -255,9 +254,8 @@ proptest! {
         let queue = QueueLimits { messages: 3, ..QueueLimits::default() };
         rig.up_with(3, NodeLimits { queue, ..NodeLimits::default() });
         rig.state.cluster.feature_level = level;
-        // The twin keeps no message in memory between two commands.
-        let queue_memory = Arc::new(QueueMemory::with_store(Arc::new(Cupboard), 0));
-        let read = |bytes: &[u8]| State::read(&mut &*bytes, Arc::clone(&queue_memory)).expect("a snapshot");
+        rig.state.queues.set_clock(&rig.state.cluster);
+        let read = |bytes: &[u8]| State::read(&mut &*bytes, Arc::default()).expect("a snapshot");
         let mut twin = read(&bytes(&rig.state));
         let mut last: Option<Pack> = None;
         for ((node, step), restore) in steps {
@@ -284,7 +282,6 @@ proptest! {
             };
             let outcomes = rig.apply(&pack);
             let mut effects = Vec::new();
-            queue_memory.spill(queue_memory.take_surplus()).expect("stored");
             let copy = Pack::decode(&pack.encode()).expect("what was encoded");
             let frozen = twin.freeze();
             let before = bytes(&twin);

@@ -179,24 +179,11 @@ fn a_queue_is_listed_from_any_position() {
         rig.publish(1, message(&format!("a/{i}"), "x", 1));
     }
     rig.tick(7_000);
-    let rig = RwLock::new(rig);
-    let queued = |from: QueueSeq| {
-        let mut all = Vec::new();
-        walk_clients(
-            || state(&rig),
-            &Span::Only("c".to_owned()),
-            |_| true,
-            |client| {
-                all.extend(client.queue(from));
-                true
-            },
-        );
-        all
-    };
+    let queued = |from: QueueSeq| rig.listing("c", from, usize::MAX);
     let all = queued(0);
     assert!(all.iter().map(|pending| pending.position).eq(0..reserved as u64 + 3));
     assert_eq!(all.iter().filter(|pending| pending.reserved).count(), reserved);
-    assert!(all.iter().all(|pending| !pending.dup && pending.queued_message.held_for_s(12_000) == 7));
+    assert!(all.iter().all(|pending| !pending.dup && pending.received_ms == 5_000));
     for from in [1, reserved as u64 - 1, reserved as u64, reserved as u64 + 2, reserved as u64 + 9] {
         let rest: Vec<u64> = queued(from).iter().map(|pending| pending.position).collect();
         assert!(rest.into_iter().eq(from..reserved as u64 + 3), "from {from}");

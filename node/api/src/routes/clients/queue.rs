@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use server::{Member, Node};
 use session::{Unsettled, packet_id_of};
-use state::{Pending, Span, walk_clients};
+use state::{Body, Pending, RecordSource};
 use util::env;
 
 use super::no_such_client;
@@ -61,59 +61,58 @@ async fn queue_page(
 /// runtime's threads.
 pub fn queue_here(member: &Member, client: &str, from: u64, limit: usize) -> Option<QueuePage> {
     let (broker, now_ms) = (&member.broker, member.broker.clock().now_ms());
-    let mut page = None;
-    walk_clients(
-        || broker.state(),
-        &Span::Only(client.to_owned()),
-        |_| true,
-        |client| {
-            let conn = broker.clients().owner(client.client, client.incarnation());
-            let (mut found, mut room) = (QueuePage::default(), PageBudget::new(limit));
-            // `read_bytes`: the size of a message that is read from disk for its topic.
-            let mut add = |message: QueuedInfo, read_bytes: usize| {
-                let has_room = room.take(read_bytes + message.topic.as_ref().map_or(0, String::len));
-                if has_room {
-                    found.messages.push(message);
-                } else {
-                    found.next = Some(message.position.to_string());
-                }
-                has_room
-            };
-            if client.is_persistent() {
-                let next = conn.map(|conn| conn.stored().next_seq());
-                for pending in client.queue(from) {
-                    let queued_message = &pending.queued_message;
-                    let read_bytes =
-                        if queued_message.is_in_memory() { 0 } else { queued_message.size_bytes() };
-                    if !add(pending_info(&pending, next, client.owner.is_none(), now_ms), read_bytes) {
-                        break;
-                    }
-                }
-            } else if let Some(conn) = conn {
-                for unsettled in conn.deliveries().unsettled(from, limit + 1) {
-                    if !add(unsettled_info(&unsettled), 0) {
-                        break;
-                    }
-                }
+    let (info, listing) = {
+        let state = broker.state();
+        (state.sessions().client(client)?, state.queue_listing(client))
+    };
+    let conn = broker.clients().owner(client, info.incarnation);
+    let (mut page, mut room) = (QueuePage::default(), PageBudget::new(limit));
+    // `read_bytes`: the size of a message that is read from disk for its topic.
+    let mut add = |message: QueuedInfo, read_bytes: usize| {
+        let has_room = room.take(read_bytes + message.topic.as_ref().map_or(0, String::len));
+        if has_room {
+            page.messages.push(message);
+        } else {
+            page.next = Some(message.position.to_string());
+        }
+        has_room
+    };
+    if let Some(listing) = listing {
+        let (store, next) = (&**broker.backlogs.store(), conn.map(|conn| conn.stored().next_seq()));
+        for pending in listing.page(from, limit + 1, store) {
+            let read_bytes =
+                if matches!(pending.body, Body::Inline(_)) { 0 } else { pending.body.size_bytes() };
+            if !add(pending_info(&pending, store, next, info.owner.is_none(), now_ms), read_bytes) {
+                break;
             }
-            page = Some(found);
-            true
-        },
-    );
-    page
+        }
+    } else if let Some(conn) = conn {
+        for unsettled in conn.deliveries().unsettled(from, limit + 1) {
+            if !add(unsettled_info(&unsettled), 0) {
+                break;
+            }
+        }
+    }
+    Some(page)
 }
 
 /// An entry of a persistent session. `next`: the position to be sent next, if known; `is_away`: the client is not
 /// connected.
-fn pending_info(pending: &Pending, next: Option<u64>, is_away: bool, now_ms: u64) -> QueuedInfo {
-    let message = pending.queued_message.read().ok();
+fn pending_info(
+    pending: &Pending,
+    store: &dyn RecordSource,
+    next: Option<u64>,
+    is_away: bool,
+    now_ms: u64,
+) -> QueuedInfo {
+    let message = pending.body.read(store).ok();
     QueuedInfo {
         position: pending.position,
         packet_id: pending.reserved.then(|| packet_id_of(pending.position)),
         topic: message.as_ref().map(|message| message.topic.to_string()),
         qos: pending.qos as u8,
         bytes: message.as_ref().map(|message| message.payload.len() as u64),
-        age_s: Some(pending.queued_message.held_for_s(now_ms)),
+        age_s: Some(now_ms.saturating_sub(pending.received_ms) / 1_000),
         sent: match next {
             Some(next) => Some(pending.dup || pending.position < next),
             None => is_away.then_some(pending.dup),

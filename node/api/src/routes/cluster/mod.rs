@@ -20,7 +20,7 @@ use util::settings::HostPort;
 use self::status::{NO_LEASE, cluster_health, cluster_status};
 use crate::caller::Caller;
 use crate::error::ApiError;
-use crate::members::{COMMIT_TIMEOUT, find, member_of};
+use crate::members::{COMMIT_TIMEOUT, check_copies, find, member_of};
 use crate::request::{Body, Optional, Reply, check_bounds, run_to_completion};
 use crate::{
     ClusterStatus, ErrorKind, ForgetRequest, JoinRequest, JoinToken, NewLeader, TokenRequest, TransferRequest,
@@ -134,7 +134,11 @@ async fn join_by(node: &Arc<Node>, seeds: Vec<String>, token: &str) -> Result<Cl
 
 pub async fn leave(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Reply<()> {
     run_to_completion(async move {
-        let left = async { Ok::<_, ApiError>(member_of(&node)?.raft.leave().await?) };
+        let left = async {
+            let member = member_of(&node)?;
+            check_copies(&member, node.id())?;
+            Ok::<_, ApiError>(member.raft.leave().await?)
+        };
         audit::noted(&caller.name, "cluster_leave", &node.info().name, left.await)?;
         node.end_membership(Ended::Left).await;
         Ok(())
@@ -153,6 +157,7 @@ pub async fn forget(
             let id = find(&member, &wanted)?;
             if !force {
                 wait_until_down(&member, id, &wanted).await?;
+                check_copies(&member, id)?;
             }
             Ok::<_, ApiError>(member.raft.change(Change::Remove(id)).await?)
         };

@@ -287,7 +287,7 @@ pub(super) const FAMILIES: &[Entry] = &[
     ),
     Entry::gauge(
         "rookery_queue_memory_bytes",
-        "Bytes of persistent sessions' messages held in memory",
+        "Bytes of queued messages held in memory",
         |c, to| to.set(c.member.broker.node.queue_memory.held_bytes()),
     ),
     Entry::gauge("rookery_forward_queue_bytes", "Bytes waiting to be sent to other nodes", |c, to| {

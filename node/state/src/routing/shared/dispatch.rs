@@ -15,14 +15,14 @@ use super::strategy::Strategy;
 use super::{Shared, choose};
 use crate::cluster::features::HANDING_OUT_LEVEL;
 use crate::context::Context;
-use crate::limits::{HANDED_OUT_MAX, MOVES_MAX, STUCK_MAX};
-use crate::queues::{Entry, Queues};
+use crate::limits::{ASSIGNED_IN_MEMORY, HANDED_OUT_MAX, MOVES_MAX, STUCK_MAX};
+use crate::queues::{Entry, QueueContext, QueuedMessage, Queues};
 use crate::routing::Routing;
 use crate::routing::index::TopicIndex;
 use crate::routing::publish::Reach;
 use crate::routing::retained::Retained;
 use crate::sessions::Sessions;
-use crate::{Cluster, Effect, NodeId, QueuedMessage};
+use crate::{Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId};
 
 /// Who gets a message.
 enum Pick {
@@ -53,7 +53,7 @@ pub(crate) struct Dispatcher<'a> {
     retained: &'a Retained,
     shared: &'a mut Shared,
     sessions: &'a mut Sessions,
-    queues: &'a Queues,
+    queues: &'a mut Queues,
     cx: &'a mut Context,
 }
 
@@ -63,7 +63,7 @@ impl<'a> Dispatcher<'a> {
         cluster: &'a Cluster,
         routing: &'a mut Routing,
         sessions: &'a mut Sessions,
-        queues: &'a Queues,
+        queues: &'a mut Queues,
         cx: &'a mut Context,
     ) -> Self {
         let Routing { index, retained, shared, .. } = routing;
@@ -90,17 +90,47 @@ impl<'a> Dispatcher<'a> {
 
     /// `Command::Redeliver`.
     pub(crate) fn redeliver(&mut self, filter: &str, message: &Arc<Message>, moves: u8) {
-        let Some(group) = self.index.group(filter) else { return };
+        let Some(group) = self.index.group(filter).filter(|_| moves <= MOVES_MAX) else {
+            return self.no_member(&filter.into(), message);
+        };
         let (full, durable) = (Arc::clone(&group.full), group.is_durable());
-        if moves > MOVES_MAX {
-            return;
-        }
-        let queued_message = self.queues.store_shared(message);
+        let queued_message = self.queues.hold_shared(message);
         if let Some(pick) = self.pick(&full, &queued_message, message, Among::PERSISTENT) {
             self.give_and_wake(&full, &queued_message, message, moves, pick);
         } else if durable && message.qos > QoS::AtMostOnce {
             self.wait(&full, &queued_message, message, moves);
+            self.queues.feeds.commit(message, self.cluster.clock_ms(), &mut self.cx.effects);
+        } else {
+            self.no_member(&full, message);
         }
+    }
+
+    /// Reports a message that no member is left to take.
+    fn no_member(&mut self, full: &Arc<str>, message: &Message) {
+        let (consumer, topic) = (ConsumerId::Group(Arc::clone(full)), Some(message.topic.clone()));
+        self.cx.effects.push(Effect::Dropped(Dropped {
+            consumer,
+            reason: DropReason::NoMember,
+            count: 1,
+            topic,
+        }));
+    }
+
+    fn queue_context(&self) -> QueueContext {
+        QueueContext::new(self.cluster, self.queues, self.cx)
+    }
+
+    /// Takes the first waiting message that has not expired.
+    fn take_waiting(&mut self, full: &str) -> Option<Entry> {
+        let mut qcx = self.queue_context();
+        let entry = self.shared.take_waiting(full, &mut qcx);
+        qcx.report(|| ConsumerId::Group(full.into()), &mut self.cx.effects);
+        entry
+    }
+
+    /// Stored messages have entered the group's queue.
+    pub(crate) fn refilled(&mut self, full: &Arc<str>) {
+        self.hand_out(full, HANDED_OUT_MAX);
     }
 
     /// Queues the message until a member has room.
@@ -112,7 +142,10 @@ impl<'a> Dispatcher<'a> {
         moves: u8,
     ) -> Reach {
         let entry = waiting(full, queued_message, head, moves);
-        match self.shared.wait(self.index, full, entry, &self.cx.limits.queue, self.cluster.clock_ms()) {
+        let mut qcx = self.queue_context();
+        let is_queued = self.shared.wait(self.index, full, entry, &mut self.queues.feeds, &mut qcx);
+        qcx.report(|| ConsumerId::Group(Arc::clone(full)), &mut self.cx.effects);
+        match is_queued {
             true => Reach { queued: 1, ..Reach::default() },
             false => Reach { refused: 1, ..Reach::default() },
         }
@@ -121,15 +154,10 @@ impl<'a> Dispatcher<'a> {
     /// `Command::Draw`: the origin has room for `max` messages.
     pub(crate) fn draw_waiting(&mut self, filter: &str, max: u32) {
         for _ in 0..HANDED_OUT_MAX.min(max as usize) {
-            let Some(entry) = self.shared.take_waiting(filter, self.cluster.clock_ms()) else { return };
-            let moves = entry.moves();
-            let (node, filter) = (self.cx.origin, filter.into());
-            self.cx.effects.push(Effect::DeliverShared {
-                node,
-                filter,
-                queued_message: Arc::clone(entry.message()),
-                moves,
-            });
+            let Some(entry) = self.take_waiting(filter) else { return };
+            let Some(message) = entry.message().inline().cloned() else { continue };
+            let (node, filter, moves) = (self.cx.origin, filter.into(), entry.moves());
+            self.cx.effects.push(Effect::DeliverShared { node, filter, message, moves });
         }
     }
 
@@ -169,8 +197,8 @@ impl<'a> Dispatcher<'a> {
         let mut receivers: Vec<Arc<str>> = Vec::new();
         let mut given = 0;
         for _ in 0..most {
-            let Some(entry) = self.shared.take_waiting(full, self.cluster.clock_ms()) else { break };
-            let Some(head) = entry.message().head() else { continue };
+            let Some(entry) = self.take_waiting(full) else { break };
+            let Some(head) = entry.message().inline().cloned() else { continue };
             let Some(pick) = self.pick(full, entry.message(), &head, Among::PERSISTENT) else {
                 self.shared.wait_first(self.index, full, entry);
                 break;
@@ -184,7 +212,7 @@ impl<'a> Dispatcher<'a> {
             given += 1;
         }
         for client in receivers {
-            self.sessions.wake(&client, self.cluster, self.cx);
+            self.sessions.wake(&client, self.cluster, self.queues, self.cx);
         }
         given
     }
@@ -208,10 +236,11 @@ impl<'a> Dispatcher<'a> {
         let (mut groups, mut known) = (Vec::new(), BTreeSet::new());
         for entry in entries.into_iter().rev() {
             let Some(full) = entry.group().cloned() else { continue };
+            let Some(head) = entry.message().inline().cloned() else { continue };
             if self.index.group(&full).is_none() {
+                self.no_member(&full, &head);
                 continue;
             }
-            let Some(head) = entry.message().head() else { continue };
             let entry = waiting(&full, entry.message(), &head, entry.moves());
             self.shared.wait_first(self.index, &full, entry);
             if known.insert(Arc::clone(&full)) {
@@ -228,17 +257,20 @@ impl<'a> Dispatcher<'a> {
     pub(crate) fn reassign_refused(&mut self, entry: Entry, refused_by: &str) {
         let Some(full) = entry.group().cloned() else { return };
         let moves = entry.moves().saturating_add(1);
-        if moves > MOVES_MAX {
-            return;
-        }
         let among = Among { nodes: true, except: Some(refused_by) };
         let queued_message = entry.message();
-        let Some(head) = queued_message.head() else { return };
+        let Some(head) = queued_message.inline().cloned() else { return };
+        if moves > MOVES_MAX {
+            return self.no_member(&full, &head);
+        }
         let pick = self
             .pick(&full, queued_message, &head, among)
             .or_else(|| self.offline_member(&full, &head, refused_by));
-        if let Some(pick) = pick {
-            self.give_and_wake(&full, queued_message, &head, moves, pick);
+        match pick {
+            Some(pick) => {
+                self.give_and_wake(&full, queued_message, &head, moves, pick);
+            }
+            None => self.no_member(&full, &head),
         }
     }
 
@@ -264,7 +296,7 @@ impl<'a> Dispatcher<'a> {
         };
         let reach = self.give(full, queued_message, head, moves, pick);
         if let Some(client) = receiver {
-            self.sessions.wake(&client, self.cluster, self.cx);
+            self.sessions.wake(&client, self.cluster, self.queues, self.cx);
         }
         reach
     }
@@ -280,19 +312,23 @@ impl<'a> Dispatcher<'a> {
     ) -> Reach {
         match pick {
             Pick::Node(node) => {
-                let (filter, queued_message) = (full.as_ref().into(), Arc::clone(queued_message));
-                self.cx.effects.push(Effect::DeliverShared { node, filter, queued_message, moves });
+                let deliver = |message: &Arc<Message>| Effect::DeliverShared {
+                    node,
+                    filter: full.as_ref().into(),
+                    message: Arc::clone(message),
+                    moves,
+                };
+                self.cx.effects.extend(queued_message.inline().map(deliver));
                 Reach { elsewhere: true, ..Reach::default() }
             }
             Pick::Queue { client, qos, retain, id } => {
                 let entry = Entry::shared(queued_message, qos, retain, id, full, moves);
-                let (limits, clock_ms) = (&self.cx.limits.queue, self.cluster.clock_ms());
+                let mut qcx = self.queue_context();
                 let Some(session) = self.sessions.session_mut(&client) else { return Reach::default() };
-                session.queue_retained_of(head, self.retained, &client, self.queues, limits, clock_ms);
-                if !session.queue.push(entry, limits, clock_ms) {
-                    return Reach { refused: 1, ..Reach::default() };
-                }
-                Reach { queued: 1, ..Reach::default() }
+                session.queue_retained_of(head, self.retained, &client, self.queues, &mut qcx);
+                let is_queued = session.queue.push_assigned(entry, &mut qcx);
+                qcx.report(|| ConsumerId::Session(client), &mut self.cx.effects);
+                Reach { queued: is_queued.into(), refused: (!is_queued).into(), elsewhere: false }
             }
         }
     }
@@ -351,8 +387,12 @@ impl<'a> Dispatcher<'a> {
         }
         self.sessions.session(&member.client).is_some_and(|session| {
             debug_assert_eq!(session.owner, member.owner, "a group follows the owners of its members");
+            let (queue, size_bytes) = (&session.queue, queued_message.size_bytes());
             (strategy.is_affine() || session.has_credit())
-                && session.queue.has_room(queued_message.size_bytes(), &self.cx.limits.queue)
+                && queue.has_room(size_bytes, &self.cx.limits.queue)
+                && (!self.cluster.has_store()
+                    || queue.len() == 0
+                    || !queue.in_memory().exceeds(ASSIGNED_IN_MEMORY))
         })
     }
 

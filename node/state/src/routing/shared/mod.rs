@@ -24,7 +24,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use mqtt::QoS;
+use mqtt::{QoS, SubOptions};
 use smallvec::SmallVec;
 
 use self::group::Group;
@@ -32,17 +32,29 @@ use self::offers::Offers;
 use super::Routing;
 use super::index::TopicIndex;
 use super::subscribers::Sub;
+use crate::backlog::feeds::Feeds;
 use crate::cluster::nodes::EpochId;
 use crate::cow::CowMap;
-use crate::limits::QueueLimits;
-use crate::queues::{Entry, Queue};
-use crate::{Cluster, NodeId};
+use crate::limits::GROUP_IN_MEMORY;
+use crate::queues::{Entry, Queue, QueueContext, Queues};
+use crate::{Advance, Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId};
 
 pub use choose::{Slot, choose};
 pub use cursor::{GroupCursor, Memory, SeededRandom};
 pub use hash::{key_of, key_of_node};
 pub use rules::{GroupRule, Sharing, SharingError};
 pub use strategy::Strategy;
+
+/// The cursor of a shared subscription leaves QoS and RETAIN as they were published: the member's options apply later.
+const AS_PUBLISHED: Sub = Sub {
+    options: SubOptions {
+        qos: QoS::ExactlyOnce,
+        no_local: false,
+        retain_as_published: true,
+        retain_handling: 0,
+    },
+    id: 0,
+};
 
 /// The numbers of clean members that nodes have reported.
 pub(crate) type MemberCounts = Vec<(EpochId, u32)>;
@@ -57,8 +69,10 @@ pub(crate) struct Shared {
     counts: CowMap<MemberCounts>,
     /// The messages that wait for a member. No queue is empty.
     backlogs: CowMap<Arc<Queue>>,
-    /// The number of messages in `backlogs`. Derived.
+    /// The number of messages that `backlogs` have in memory. Derived.
     waiting: usize,
+    /// The queues of shared subscriptions that the current command has ended.
+    ended: Vec<(Arc<str>, Arc<Queue>)>,
     /// The `backlogs` that persistent members with QoS 1 or 2 can take messages from. Derived.
     offers: Offers,
 }
@@ -106,7 +120,7 @@ impl Shared {
     }
 
     pub(crate) fn check_invariants(&self) {
-        debug_assert!(self.waiting >= self.backlogs.len(), "no backlog is empty");
+        debug_assert!(self.ended.is_empty(), "ended backlogs are released with their command");
         debug_assert!(self.waiting == 0 || self.backlogs.len() > 0, "waiting messages are in a backlog");
     }
 
@@ -131,7 +145,27 @@ impl Shared {
     fn forget_if_over(&mut self, index: &TopicIndex, full: &str) {
         if index.group(full).is_none() {
             self.turns.remove(full);
-            self.waiting -= self.backlogs.remove(full).map_or(0, |queue| queue.len());
+            if let Some(queue) = self.backlogs.remove(full) {
+                self.waiting -= queue.len();
+                self.ended.push((full.into(), queue));
+            }
+        }
+    }
+
+    /// Reports what waited in the shared subscriptions that have ended, and releases their cursors.
+    #[inline]
+    pub(crate) fn release_ended(&mut self, feeds: &mut Feeds, effects: &mut Vec<Effect>) {
+        while let Some((full, queue)) = self.ended.pop() {
+            let (consumer, count) = (ConsumerId::Group(full), queue.total(feeds).messages);
+            if count > 0 {
+                effects.push(Effect::Dropped(Dropped {
+                    consumer,
+                    reason: DropReason::NoMember,
+                    count,
+                    topic: None,
+                }));
+            }
+            queue.cursors().into_iter().for_each(|cursors| cursors.release(feeds));
         }
     }
 
@@ -166,7 +200,7 @@ impl Shared {
 
     /// Restores what [`Shared::backlogs`] held.
     pub(crate) fn set_backlog(&mut self, index: &TopicIndex, full: Arc<str>, queue: Queue) {
-        if queue.len() > 0 {
+        if !queue.is_drained() {
             self.waiting += queue.len();
             self.open_backlog(index, &full, queue);
         }
@@ -186,8 +220,8 @@ impl Shared {
     }
 
     /// The number of messages that wait for a member.
-    pub(crate) fn waiting(&self) -> usize {
-        self.waiting
+    pub(crate) fn waiting(&self, feeds: &Feeds) -> usize {
+        self.waiting + feeds.shared_waiting() as usize
     }
 
     fn fill_backlog<R>(
@@ -199,24 +233,57 @@ impl Shared {
         if self.backlogs.get(full).is_none() {
             self.open_backlog(index, full, Queue::default());
         }
+        self.change_backlog(full, fill)
+    }
+
+    fn change_backlog<R>(&mut self, full: &str, change: impl FnOnce(&mut Queue) -> R) -> Option<R> {
         let queue = Arc::make_mut(self.backlogs.get_mut(full)?);
         let before = queue.len();
-        let result = fill(queue);
-        // What is put in may push others out.
+        let result = change(queue);
         self.waiting = self.waiting + queue.len() - before;
+        if queue.is_drained() {
+            self.backlogs.remove(full);
+        }
         Some(result)
     }
 
-    /// Queues a message until a member can take it. False if there is no room.
+    pub(crate) fn advance(
+        &mut self,
+        full: &str,
+        advance: &Advance,
+        queues: &mut Queues,
+        qcx: &mut QueueContext,
+    ) {
+        self.change_backlog(full, |queue| {
+            if queue.advance(advance, queues, qcx) {
+                queue.rejoin(&mut queues.feeds);
+            }
+        });
+    }
+
+    /// Queues a message until a member can take it. False if there is no room. [`Feeds::commit`] must follow.
     pub(crate) fn wait(
         &mut self,
         index: &TopicIndex,
         full: &Arc<str>,
         entry: Entry,
-        limits: &QueueLimits,
-        clock_ms: u64,
+        feeds: &mut Feeds,
+        qcx: &mut QueueContext,
     ) -> bool {
-        self.fill_backlog(index, full, |queue| queue.push(entry, limits, clock_ms)) == Some(true)
+        let size_bytes = entry.message().size_bytes();
+        let wait = |queue: &mut Queue| {
+            let overflows = queue.is_following() || !queue.fits_in_memory(size_bytes, GROUP_IN_MEMORY, qcx);
+            // A record cannot say how often its message was refused.
+            if !(qcx.has_store && overflows && entry.moves() == 0) {
+                return queue.push(entry, qcx);
+            }
+            if !queue.is_following() {
+                queue.follow(std::iter::once((&**full, AS_PUBLISHED)), feeds);
+            }
+            feeds.append(full, size_bytes);
+            true
+        };
+        self.fill_backlog(index, full, wait) == Some(true)
     }
 
     /// Queues a message again, before all others.
@@ -225,18 +292,11 @@ impl Shared {
     }
 
     /// Takes the first message that has not expired.
-    pub(crate) fn take_waiting(&mut self, full: &str, clock_ms: u64) -> Option<Entry> {
-        let queue = Arc::make_mut(self.backlogs.get_mut(full)?);
-        let before = queue.len();
-        let mut entry = queue.take_first();
-        while entry.as_ref().is_some_and(|e| e.is_expired(clock_ms)) {
-            entry = queue.take_first();
-        }
-        self.waiting -= before - queue.len();
-        if queue.len() == 0 {
-            self.backlogs.remove(full);
-        }
-        entry
+    pub(crate) fn take_waiting(&mut self, full: &str, qcx: &mut QueueContext) -> Option<Entry> {
+        self.change_backlog(full, |queue| {
+            queue.drop_expired(qcx);
+            queue.take_first()
+        })?
     }
 }
 
@@ -263,7 +323,7 @@ impl SharedView<'_> {
         self.routing.index.group(filter).is_some_and(Group::is_durable)
     }
 
-    /// Shared subscriptions with messages that wait for a member, and how many; up to `max` that follow
+    /// Shared subscriptions with messages that wait for a member, and how many are ready in memory; up to `max` that follow
     /// `after`.
     pub fn backlogs(self, after: Option<&str>, max: usize) -> Vec<(Arc<str>, usize)> {
         let backlogs = self.routing.shared.backlogs();
@@ -271,7 +331,7 @@ impl SharedView<'_> {
             return Vec::new();
         }
         let page = backlogs.page(after, max).into_iter();
-        page.map(|(full, queue)| (Arc::clone(full), queue.len())).collect()
+        page.map(|(full, queue)| (Arc::clone(full), queue.waiting_len())).collect()
     }
 
     /// Calls `f(client, subscription id or 0, retain as published)` for each persistent member of a shared

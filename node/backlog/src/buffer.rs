@@ -1,0 +1,98 @@
+//! Records that are not in a file yet. The Raft log has them until the next snapshot, which flushes them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use state::{Address, FeedId, Record};
+
+/// About what a frame takes besides its message, for each feed.
+const FRAME_OVERHEAD: u64 = 32;
+
+#[derive(Default)]
+pub(crate) struct Buffer {
+    records: VecDeque<Arc<Record>>,
+    by_address: BTreeMap<Address, Arc<Record>>,
+    bytes: u64,
+}
+
+/// About what a record takes in a file.
+pub(crate) fn weight(record: &Record) -> u64 {
+    record.message.size_bytes() as u64 + FRAME_OVERHEAD * record.targets.len() as u64
+}
+
+impl Buffer {
+    pub(crate) fn len(&self) -> usize {
+        self.records.len()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = Address> {
+        self.by_address.keys().copied()
+    }
+
+    pub(crate) fn push(&mut self, record: Arc<Record>) {
+        self.bytes += weight(&record);
+        self.by_address.extend(record.targets.iter().map(|target| (target.address(), Arc::clone(&record))));
+        self.records.push_back(record);
+    }
+
+    /// The oldest records, up to the one that reaches `bytes`.
+    pub(crate) fn oldest(&self, bytes: u64) -> Vec<Arc<Record>> {
+        take_bytes(self.records.iter(), bytes)
+    }
+
+    pub(crate) fn remove_oldest(&mut self, count: usize) {
+        for _ in 0..count {
+            let Some(record) = self.records.pop_front() else { return };
+            self.forget(&record);
+        }
+    }
+
+    pub(crate) fn retain(&mut self, keep: impl Fn(&Record) -> bool) {
+        for record in std::mem::take(&mut self.records) {
+            if keep(&record) { self.records.push_back(record) } else { self.forget(&record) }
+        }
+    }
+
+    fn forget(&mut self, record: &Arc<Record>) {
+        self.bytes -= weight(record);
+        for target in &record.targets {
+            // A later record with the same address stays readable.
+            if self.by_address.get(&target.address()).is_some_and(|newest| Arc::ptr_eq(newest, record)) {
+                self.by_address.remove(&target.address());
+            }
+        }
+    }
+
+    /// Consecutive records from the start of `positions`, up to the one that reaches `bytes`.
+    pub(crate) fn read(&self, feed: FeedId, positions: Range<u64>, bytes: u64) -> Vec<Arc<Record>> {
+        let found = self.by_address.range(Address { feed, position: positions.start }..);
+        let consecutive = positions
+            .zip(found)
+            .take_while(|(position, (at, _))| **at == Address { feed, position: *position });
+        take_bytes(consecutive.map(|(_, (_, record))| record), bytes)
+    }
+
+    /// The feed's first position from `address` on.
+    pub(crate) fn next_position(&self, address: Address) -> Option<u64> {
+        let (next, _) = self.by_address.range(address..).next()?;
+        (next.feed == address.feed).then_some(next.position)
+    }
+}
+
+/// At least one.
+fn take_bytes<'a>(records: impl Iterator<Item = &'a Arc<Record>>, bytes: u64) -> Vec<Arc<Record>> {
+    let (mut taken, mut sum) = (Vec::new(), 0);
+    for record in records {
+        taken.push(Arc::clone(record));
+        sum += weight(record);
+        if sum >= bytes {
+            break;
+        }
+    }
+    taken
+}

@@ -1,0 +1,38 @@
+//! What the store needs of a disk. All calls block.
+
+use std::io;
+
+/// Of two copies of a record, the one in the file with the higher id counts.
+pub type FileId = u64;
+
+/// A key and its value.
+pub(crate) type Pair = (Vec<u8>, Vec<u8>);
+
+/// Immutable message files, and an ordered map that indexes them.
+pub(crate) trait Disk: Send + Sync {
+    /// Each file with its length.
+    fn list(&self) -> io::Result<Vec<(FileId, u64)>>;
+
+    /// Fewer than `len` bytes if the file ends earlier.
+    fn read(&self, file: FileId, at: u64, len: usize) -> io::Result<Vec<u8>>;
+
+    /// Creates a file, atomically and durably.
+    fn write(&self, file: FileId, bytes: &[u8]) -> io::Result<()>;
+
+    fn remove(&self, file: FileId) -> io::Result<()>;
+
+    /// Names a file for operators.
+    fn describe(&self, file: FileId) -> String;
+
+    /// Up to `limit` pairs of the index with keys in `from..to`.
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<Pair>>;
+
+    /// Changes the index atomically. The keys ascend; `None` removes one.
+    fn update(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()>;
+
+    /// Empties the index, however damaged it is.
+    fn reset_index(&self) -> io::Result<()>;
+
+    /// Releases the disk. Later changes fail.
+    fn close(&self) {}
+}

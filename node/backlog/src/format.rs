@@ -1,0 +1,79 @@
+//! Message files. The same frames carry records to a peer and in a backup.
+//!
+//! ```text
+//! file:   magic 7 │ format u8 │ frame…
+//! frame:  length u32 │ crc32c u32 of the length and the record │ record (postcard)
+//! ```
+
+use std::io::{self, Read};
+
+use state::Record;
+
+pub(crate) const FILE_HEADER: [u8; 8] = *b"RKRYMSG\x01";
+const FRAME_HEADER_LEN: usize = 8;
+
+fn checksum(len: [u8; 4], body: &[u8]) -> [u8; 4] {
+    crc32c::crc32c_append(crc32c::crc32c(&len), body).to_le_bytes()
+}
+
+pub(crate) fn damaged(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
+/// Appends a record's frame.
+pub(crate) fn encode(record: &Record, to: &mut Vec<u8>) -> io::Result<()> {
+    let start = to.len();
+    to.extend_from_slice(&[0; FRAME_HEADER_LEN]);
+    *to = postcard::to_extend(record, std::mem::take(to)).map_err(io::Error::other)?;
+    let (header, body) = to[start..].split_at_mut(FRAME_HEADER_LEN);
+    let len = u32::try_from(body.len()).map_err(io::Error::other)?.to_le_bytes();
+    header[..4].copy_from_slice(&len);
+    header[4..].copy_from_slice(&checksum(len, body));
+    Ok(())
+}
+
+/// The length of the frame at the start of `bytes`, as its header claims it.
+fn frame_len(bytes: &[u8]) -> Option<usize> {
+    Some(FRAME_HEADER_LEN + u32::from_le_bytes(*bytes.first_chunk()?) as usize)
+}
+
+/// Decodes exactly one frame.
+pub(crate) fn decode(frame: &[u8]) -> io::Result<Record> {
+    if frame_len(frame) != Some(frame.len()) {
+        return Err(damaged("a stored message is truncated"));
+    }
+    let (header, body) = frame.split_at(FRAME_HEADER_LEN);
+    if header[4..] != checksum([header[0], header[1], header[2], header[3]], body) {
+        return Err(damaged("a stored message has a wrong checksum"));
+    }
+    postcard::from_bytes(body).map_err(|error| damaged(&format!("a stored message is malformed: {error}")))
+}
+
+/// The frames of a file: where each begins, and its bytes. The last one may be truncated.
+///
+/// Damage to a length hides all later frames. They are not searched for: a payload could imitate one.
+pub(crate) fn frames(file: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+    let mut at = FILE_HEADER.len();
+    std::iter::from_fn(move || {
+        let rest = file.get(at..).filter(|rest| !rest.is_empty())?;
+        let frame = &rest[..frame_len(rest).map_or(rest.len(), |len| len.min(rest.len()))];
+        at += frame.len();
+        Some((at - frame.len(), frame))
+    })
+}
+
+/// Reads the next frame of an [`Export`](crate::Export). `None` at its end.
+///
+/// # Errors
+/// Those of `from`; `InvalidData` if the frame is damaged.
+pub fn read_record(from: &mut dyn Read) -> io::Result<Option<Record>> {
+    let mut frame = Vec::new();
+    from.take(FRAME_HEADER_LEN as u64).read_to_end(&mut frame)?;
+    if frame.is_empty() {
+        return Ok(None);
+    }
+    // Grows with the data that arrives, not with what a damaged length claims.
+    let rest = frame_len(&frame).map_or(0, |len| len - frame.len());
+    from.take(rest as u64).read_to_end(&mut frame)?;
+    decode(&frame).map(Some)
+}

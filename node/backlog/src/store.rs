@@ -1,0 +1,364 @@
+//! Appends, flushes and reads records.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use state::{Address, FeedId, Record, RecordSource};
+use tracing::{error, warn};
+
+use crate::buffer::Buffer;
+use crate::directory::Directory;
+use crate::disk::{Disk, FileId};
+use crate::format::{self, FILE_HEADER, damaged};
+use crate::index::{BUCKET_LEN, FileEntries, FileInfo, Index, Slot};
+use crate::memory::MemoryVolume;
+
+/// The size of a file, and of the write buffer.
+const FILE_BYTES: u64 = 4 << 20;
+/// With this many files' worth in the buffer, the disk does not keep up.
+const CONGESTED_FILES: u64 = 4;
+
+/// One node's stored messages. Methods block, unless they say otherwise.
+pub struct MessageStore {
+    pub(crate) disk: Box<dyn Disk>,
+    pub(crate) file_bytes: u64,
+    pub(crate) buffer: Mutex<Buffer>,
+    pub(crate) files: Mutex<BTreeMap<FileId, FileInfo>>,
+    /// The sum of `files`, and the size of `buffer`.
+    in_files: AtomicU64,
+    buffered: AtomicU64,
+    /// The next file id. It is held while a file is written, so that ids give the order of writes, and a flush waits
+    /// for the one under way. Readers and `append` never take it.
+    pub(crate) writer: Mutex<FileId>,
+    pub(crate) pins: AtomicUsize,
+    pub(crate) is_suspect: AtomicBool,
+    pub(crate) is_index_damaged: AtomicBool,
+}
+
+impl std::fmt::Debug for MessageStore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MessageStore").field("bytes", &self.bytes()).finish_non_exhaustive()
+    }
+}
+
+/// An empty store in memory.
+impl Default for MessageStore {
+    fn default() -> Self {
+        Self::new(Box::new(MemoryVolume::default()), FILE_BYTES)
+    }
+}
+
+impl MessageStore {
+    /// Opens or creates the store in `dir`, and rebuilds what its index lacks.
+    ///
+    /// # Errors
+    /// I/O errors. Damage is no error: see [`Self::missing`].
+    pub fn open(dir: &Path) -> io::Result<Self> {
+        Self::new(Box::new(Directory::open(dir)?), FILE_BYTES).load()
+    }
+
+    /// As [`Self::open`], with files of about `file_bytes`.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn in_memory(volume: &MemoryVolume, file_bytes: u64) -> io::Result<Self> {
+        Self::new(Box::new(volume.clone()), file_bytes).load()
+    }
+
+    pub(crate) fn new(disk: Box<dyn Disk>, file_bytes: u64) -> Self {
+        Self {
+            disk,
+            file_bytes,
+            buffer: Mutex::default(),
+            files: Mutex::default(),
+            in_files: AtomicU64::new(0),
+            buffered: AtomicU64::new(0),
+            writer: Mutex::new(0),
+            pins: AtomicUsize::new(0),
+            // Anything may have happened to the files while the node was down.
+            is_suspect: AtomicBool::new(true),
+            is_index_damaged: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn load(self) -> io::Result<Self> {
+        let mut next_file = self.writer.lock();
+        if let Err(error) = self.load_files(&mut next_file) {
+            self.rebuild_index(&mut next_file, &error)?;
+        }
+        drop(next_file);
+        Ok(self)
+    }
+
+    fn load_files(&self, next_file: &mut FileId) -> io::Result<()> {
+        let (mut indexed, present) = (self.index().files()?, self.disk.list()?);
+        let last = present.iter().map(|(file, _)| file + 1).max().unwrap_or(0);
+        *next_file = last.max(self.index().next_file()?).max(*next_file);
+        // A file that has vanished would otherwise make the rebuilt index look incomplete for good.
+        let mut vanished = self.files.lock().clone();
+        present.iter().for_each(|(file, _)| _ = vanished.remove(file));
+        vanished.into_keys().for_each(|file| self.unregister(file));
+        for (file, bytes) in present {
+            match indexed.remove(&file) {
+                Some(info) => {
+                    self.register(file, info);
+                    if info.bytes != bytes {
+                        self.note_damage(file, &damaged("its length has changed"));
+                    }
+                }
+                None => self.index_file(file, bytes, *next_file)?,
+            }
+        }
+        self.index().remove_files(&indexed.into_keys().collect::<Vec<_>>())
+    }
+
+    fn index_file(&self, file: FileId, len: u64, next_file: FileId) -> io::Result<()> {
+        // A file that cannot be read is repaired like one with a wrong checksum.
+        let bytes = self.disk.read(file, 0, len as usize).unwrap_or_default();
+        let mut entries = FileEntries::default();
+        (entries.info.bytes, entries.info.is_damaged) = (len, !bytes.starts_with(&FILE_HEADER));
+        for (at, frame) in format::frames(&bytes) {
+            match format::decode(frame) {
+                Ok(record) => entries.add(&record, at, frame.len()),
+                Err(_) => entries.info.is_damaged = true,
+            }
+        }
+        if entries.info.is_damaged {
+            error!(file = self.disk.describe(file), "a message file is damaged");
+        }
+        self.register(file, entries.info);
+        self.index().insert(file, &entries, next_file)
+    }
+
+    pub(crate) fn rebuild_index(&self, next_file: &mut FileId, why: &io::Error) -> io::Result<()> {
+        warn!(error = %why, "rebuilding the index of the message store from its files");
+        self.is_index_damaged.store(true, Ordering::Relaxed);
+        self.disk.reset_index()?;
+        self.load_files(next_file)?;
+        self.is_index_damaged.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(crate) fn index(&self) -> Index<'_> {
+        Index(&*self.disk)
+    }
+
+    fn register(&self, file: FileId, info: FileInfo) {
+        let old = self.files.lock().insert(file, info);
+        self.in_files.fetch_add(info.bytes, Ordering::Relaxed);
+        self.in_files.fetch_sub(old.map_or(0, |old| old.bytes), Ordering::Relaxed);
+    }
+
+    fn unregister(&self, file: FileId) {
+        let old = self.files.lock().remove(&file);
+        self.in_files.fetch_sub(old.map_or(0, |old| old.bytes), Ordering::Relaxed);
+    }
+
+    pub(crate) fn delete(&self, file: FileId) -> io::Result<()> {
+        self.disk.remove(file)?;
+        self.unregister(file);
+        Ok(())
+    }
+
+    /// The size of all records, buffered ones and garbage included. Does not block.
+    pub fn bytes(&self) -> u64 {
+        self.in_files.load(Ordering::Relaxed) + self.buffered.load(Ordering::Relaxed)
+    }
+
+    /// Whether [`Self::flush_full`] has work. Does not block.
+    pub fn is_flush_due(&self) -> bool {
+        self.buffered.load(Ordering::Relaxed) >= self.file_bytes
+    }
+
+    /// Whether the disk falls behind, so that publishers should be slowed down. Does not block.
+    pub fn is_congested(&self) -> bool {
+        self.buffered.load(Ordering::Relaxed) >= CONGESTED_FILES * FILE_BYTES
+    }
+
+    pub(crate) fn change_buffer(&self, change: impl FnOnce(&mut Buffer)) {
+        let mut buffer = self.buffer.lock();
+        change(&mut buffer);
+        self.buffered.store(buffer.bytes(), Ordering::Relaxed);
+    }
+
+    /// Adds a record, which can be read at once. It replaces any earlier one with its address, so the log can be
+    /// replayed. Does not block.
+    pub fn append(&self, record: Arc<Record>) {
+        self.change_buffer(|buffer| buffer.push(record));
+    }
+
+    /// Makes everything durable that was appended before the call.
+    ///
+    /// # Errors
+    /// I/O errors. What was not written stays in the buffer.
+    pub fn flush(&self) -> io::Result<()> {
+        let mut next_file = self.writer.lock();
+        let mut left = self.buffer.lock().len();
+        while left > 0 {
+            left = left.saturating_sub(self.flush_file(&mut next_file)?);
+        }
+        Ok(())
+    }
+
+    /// Writes a file if the buffer has enough for one.
+    ///
+    /// # Errors
+    /// As [`Self::flush`].
+    pub fn flush_full(&self) -> io::Result<()> {
+        let mut next_file = self.writer.lock();
+        if self.is_flush_due() { self.flush_file(&mut next_file).map(drop) } else { Ok(()) }
+    }
+
+    fn flush_file(&self, next_file: &mut FileId) -> io::Result<usize> {
+        let records = self.buffer.lock().oldest(self.file_bytes);
+        *next_file += 1;
+        self.write_file(*next_file - 1, &records, next_file)?;
+        self.change_buffer(|buffer| buffer.remove_oldest(records.len()));
+        Ok(records.len())
+    }
+
+    /// `next_file` is the content of [`Self::writer`].
+    pub(crate) fn write_file(
+        &self,
+        file: FileId,
+        records: &[Arc<Record>],
+        next_file: &mut FileId,
+    ) -> io::Result<()> {
+        let (mut bytes, mut entries) = (FILE_HEADER.to_vec(), FileEntries::default());
+        for record in records {
+            let at = bytes.len();
+            format::encode(record, &mut bytes)?;
+            entries.add(record, at, bytes.len() - at);
+        }
+        entries.info.bytes = bytes.len() as u64;
+        self.disk.write(file, &bytes)?;
+        self.register(file, entries.info);
+        let indexed =
+            self.index().insert(file, &entries, *next_file).or_else(|error| match is_damage(&error) {
+                true => self.rebuild_index(next_file, &error),
+                false => Err(error),
+            });
+        // The caller tries again with another file.
+        indexed.inspect_err(|_| drop(self.delete(file)))
+    }
+
+    /// Releases the directory. Later writes fail.
+    pub fn close(&self) {
+        let _writer = self.writer.lock();
+        self.disk.close();
+    }
+
+    pub(crate) fn note_damage(&self, file: FileId, why: &io::Error) {
+        // A file that is not listed was compacted meanwhile.
+        let mark = |info: &mut FileInfo| !std::mem::replace(&mut info.is_damaged, true);
+        if is_damage(why) && self.files.lock().get_mut(&file).is_some_and(mark) {
+            error!(file = self.disk.describe(file), error = %why, "a message file is damaged");
+            self.suspect();
+        }
+    }
+
+    /// Passes on the result of reading the index.
+    pub(crate) fn check_index<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        result.inspect_err(|error| {
+            if is_damage(error) {
+                self.is_index_damaged.store(true, Ordering::Relaxed);
+                self.suspect();
+            }
+        })
+    }
+
+    /// Reads frames that follow each other in a file, up to the first that is damaged.
+    pub(crate) fn read_slots(&self, file: FileId, slots: &[(Address, Slot)]) -> io::Result<Vec<Arc<Record>>> {
+        let (Some((_, first)), Some((_, last))) = (slots.first(), slots.last()) else {
+            return Ok(Vec::new());
+        };
+        let len = (last.at - first.at) as usize + last.len as usize;
+        let bytes =
+            self.disk.read(file, first.at.into(), len).inspect_err(|error| self.note_damage(file, error))?;
+        let mut records = Vec::with_capacity(slots.len());
+        for (address, slot) in slots {
+            let start = (slot.at - first.at) as usize;
+            let record = format::decode(bytes.get(start..start + slot.len as usize).unwrap_or_default());
+            let is_expected = |record: &Record| record.targets.iter().any(|t| t.address() == *address);
+            match record
+                .and_then(|r| if is_expected(&r) { Ok(r) } else { Err(damaged("a record is misplaced")) })
+            {
+                Ok(record) => records.push(Arc::new(record)),
+                Err(error) => {
+                    self.note_damage(file, &error);
+                    return if records.is_empty() { Err(error) } else { Ok(records) };
+                }
+            }
+        }
+        Ok(records)
+    }
+
+    /// The newest copy of the record at `address`, and of its successors below `end` that follow it in the same file.
+    fn read_from_file(&self, address: Address, end: u64, max_bytes: u64) -> io::Result<Vec<Arc<Record>>> {
+        let runs = self.check_index(self.index().bucket(address))?;
+        let mut newest: [Option<(FileId, Slot)>; BUCKET_LEN as usize] = [None; _];
+        for run in runs.iter().filter(|run| self.files.lock().contains_key(&run.file)) {
+            for slot in &run.slots {
+                newest[usize::from(slot.position) % newest.len()] = Some((run.file, *slot));
+            }
+        }
+        let from = &newest[(address.position % BUCKET_LEN) as usize..];
+        let Some((file, first)) = from[0] else { return Err(not_found()) };
+        let mut slots = vec![(address, first)];
+        for (position, copy) in (address.position..end).zip(from).skip(1) {
+            let (_, last) = slots[slots.len() - 1];
+            let is_next = |(of, slot): &(FileId, Slot)| {
+                *of == file && slot.at > last.at && u64::from(slot.at - first.at + slot.len) <= max_bytes
+            };
+            let Some((_, slot)) = copy.filter(is_next) else { break };
+            slots.push((Address { position, ..address }, slot));
+        }
+        self.read_slots(file, &slots)
+    }
+
+    /// As [`RecordSource::read`], for a caller that expects some records to be missing.
+    pub(crate) fn try_read(
+        &self,
+        feed: FeedId,
+        positions: Range<u64>,
+        max_bytes: u64,
+    ) -> io::Result<Vec<Arc<Record>>> {
+        // The buffer first: a flush indexes its file before it removes the records.
+        let address = Address { feed, position: positions.start };
+        let (buffered, next_buffered) = {
+            let buffer = self.buffer.lock();
+            (buffer.read(feed, positions.clone(), max_bytes), buffer.next_position(address))
+        };
+        if !buffered.is_empty() {
+            return Ok(buffered);
+        }
+        // A buffered record replaces its copy in a file.
+        let end = positions.end.min(next_buffered.unwrap_or(u64::MAX));
+        let read = || self.read_from_file(address, end, max_bytes);
+        // A compaction may have moved the record between the lookup and the read.
+        read().or_else(|_| read())
+    }
+}
+
+impl RecordSource for MessageStore {
+    fn read(&self, feed: FeedId, positions: Range<u64>, max_bytes: usize) -> io::Result<Vec<Arc<Record>>> {
+        let records = self.try_read(feed, positions, max_bytes as u64);
+        records.inspect_err(|_| self.suspect())
+    }
+}
+
+fn not_found() -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, "a stored message is missing on this node")
+}
+
+/// Whether the data is at fault, and not a shortage that passes.
+fn is_damage(error: &io::Error) -> bool {
+    const EIO: i32 = 5;
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    matches!(error.kind(), InvalidData | NotFound | UnexpectedEof) || error.raw_os_error() == Some(EIO)
+}

@@ -1,0 +1,158 @@
+//! A real directory: damage to the files of the index, and power loss.
+
+use std::fs;
+use std::path::PathBuf;
+
+use tempfile::{TempDir, tempdir};
+
+use super::*;
+
+/// The files below `dir`, relative to it.
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let mut all = Vec::new();
+    for entry in fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry")) {
+        let name = PathBuf::from(entry.file_name());
+        match entry.path().is_dir() {
+            true => all.extend(files(&entry.path()).into_iter().map(|file| name.join(file))),
+            false => all.push(name),
+        }
+    }
+    all.sort();
+    all
+}
+
+fn copy(from: &Path, to: &Path, is_copied: impl Fn(&Path) -> bool) {
+    for file in files(from).iter().filter(|file| is_copied(file)) {
+        fs::create_dir_all(to.join(file).parent().expect("a parent")).expect("a directory");
+        fs::copy(from.join(file), to.join(file)).expect("a copy");
+    }
+}
+
+fn copy_of(dir: &Path) -> TempDir {
+    let to = tempdir().expect("a directory");
+    copy(dir, to.path(), |_| true);
+    to
+}
+
+fn with_records(offsets: Range<u64>) -> TempDir {
+    let dir = tempdir().expect("a directory");
+    write(&in_directory(dir.path()), offsets);
+    dir
+}
+
+/// The store has these records, and can be written and collected.
+fn assert_works(dir: &Path, offsets: Range<u64>) {
+    let store = in_directory(dir);
+    assert_complete(&store, &needed(offsets.clone()));
+    write(&store, offsets.end..offsets.end + 1);
+    let all = needed(offsets.start..offsets.end + 1);
+    store.collect(&all, Compaction::Cheap, false).expect("a collection");
+    assert_complete(&store, &all);
+}
+
+#[test]
+fn a_damaged_index_is_rebuilt_without_a_panic() {
+    let intact = with_records(0..60);
+    let mut failed = Vec::new();
+    for file in files(intact.path()).iter().filter(|file| file.starts_with("index")) {
+        let bytes = fs::read(intact.path().join(file)).expect("a file");
+        let flipped = |at: usize| {
+            let mut bytes = bytes.clone();
+            bytes[at] ^= 1 << (at % 8);
+            (format!("flipped at {at}"), Some(bytes))
+        };
+        let truncated = |len: usize| (format!("truncated to {len}"), Some(bytes[..len].to_vec()));
+        let places = |count: usize| (0..bytes.len()).step_by(bytes.len().div_ceil(count).max(1));
+        let damages = places(4).map(flipped).chain(places(2).map(truncated));
+        for (what, damaged) in damages.chain([("deleted".to_owned(), None)]) {
+            let dir = copy_of(intact.path());
+            let path = dir.path().join(file);
+            damaged.map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes)).expect("damage");
+            if std::panic::catch_unwind(|| assert_works(dir.path(), 0..60)).is_err() {
+                failed.push(format!("{} {what}", file.display()));
+            }
+        }
+    }
+    assert_eq!(failed, [""; 0]);
+}
+
+#[test]
+fn an_index_is_discarded_unopened_if_and_only_if_a_manifest_is_damaged() {
+    let intact = with_records(0..60);
+    let is_kept = |dir: &Path| Directory::open(dir).is_ok() && dir.join("index").exists();
+    assert!(is_kept(intact.path()));
+    let keyspaces = files(intact.path()).into_iter().filter(|file| file.ends_with("current"));
+    let keyspaces: Vec<_> = keyspaces.collect();
+    assert!(!keyspaces.is_empty());
+    for current in keyspaces {
+        let version = fs::read(intact.path().join(&current)).expect("a file")[0];
+        let manifest = current.with_file_name(format!("v{version}"));
+        let bytes = fs::read(intact.path().join(&manifest)).expect("a file");
+        for at in (0..bytes.len()).step_by(37) {
+            let (dir, mut bytes) = (copy_of(intact.path()), bytes.clone());
+            bytes[at] ^= 1;
+            fs::write(dir.path().join(&manifest), bytes).expect("damage");
+            assert!(!is_kept(dir.path()), "{} at {at}", manifest.display());
+        }
+    }
+}
+
+#[test]
+fn power_loss_with_an_earlier_or_torn_index_loses_nothing() {
+    let dir = with_records(0..100);
+    let earlier = copy_of(dir.path());
+    let store = in_directory(dir.path());
+    write(&store, 100..200);
+    store.collect(&needed(70..200), Compaction::Thorough, false).expect("a collection");
+    drop(store);
+    let index = files(dir.path()).into_iter().filter(|file| file.starts_with("index"));
+    let index: Vec<_> = index.collect();
+    // The first changes of the index have reached the disk, or the last ones; deleted message files are back, or not.
+    for written in (0..=index.len()).flat_map(|at| [&index[..at], &index[at..]]) {
+        let after = tempdir().expect("a directory");
+        copy(earlier.path(), after.path(), |file| file.starts_with("index") || written.len() % 2 == 0);
+        copy(dir.path(), after.path(), |file| {
+            !file.starts_with("index") || written.iter().any(|w| w == file)
+        });
+        fs::write(after.path().join("00000000000000ff.tmp"), "half a file").expect("a file");
+        assert_works(after.path(), 70..200);
+        assert!(!after.path().join("00000000000000ff.tmp").exists());
+    }
+}
+
+#[test]
+fn an_index_that_a_process_died_of_is_not_opened_again() {
+    let dir = with_records(0..60);
+    fs::write(dir.path().join("index.opening"), "").expect("a marker");
+    drop(Directory::open(dir.path()).expect("a directory"));
+    assert!(!dir.path().join("index").exists());
+    assert_works(dir.path(), 0..60);
+}
+
+#[test]
+fn an_empty_store_has_no_index_and_a_closed_one_releases_its_directory() {
+    let dir = tempdir().expect("a directory");
+    let store = in_directory(dir.path());
+    store.collect(&needed(0..0), Compaction::Cheap, false).expect("a collection");
+    assert_complete(&store, &needed(0..0));
+    assert_eq!(files(dir.path()).len(), 0);
+    write(&store, 0..10);
+    store.close();
+    append(&store, 10..11);
+    assert!(store.flush().is_err());
+    assert_works(dir.path(), 0..10);
+}
+
+#[test]
+fn linked_files_make_an_independent_store() {
+    let (from, to) = (with_records(0..100), tempdir().expect("a directory"));
+    let linked = to.path().join("messages");
+    link_files(&from.path().join("absent"), &linked).expect("nothing to link");
+    // The second time, as after an attempt that was interrupted.
+    for _ in 0..2 {
+        link_files(from.path(), &linked).expect("links");
+    }
+    assert_works(&linked, 0..100);
+    in_directory(&linked).collect(&needed(0..0), Compaction::Cheap, false).expect("a collection");
+    assert_works(from.path(), 0..100);
+}

@@ -1,0 +1,122 @@
+//! Damage is found, never read as a message, and repaired from a peer.
+
+use super::*;
+use crate::disk::Disk as _;
+
+fn scrub(store: &MessageStore) {
+    std::iter::successors(store.scrub(None), |file| store.scrub(Some(*file))).for_each(drop);
+}
+
+fn repair(store: &MessageStore, peer: &Arc<MessageStore>, needed: &Needed) {
+    for batch in Export::available(peer.clone(), store.missing(needed).expect("an index")) {
+        store.import(&batch.expect("a batch")).expect("an import");
+    }
+}
+
+fn with_records(offsets: Range<u64>) -> (MemoryVolume, Arc<MessageStore>) {
+    let volume = MemoryVolume::default();
+    let store = in_memory(&volume);
+    write(&store, offsets);
+    (volume, store)
+}
+
+#[test]
+fn every_bit_flip_and_truncation_of_a_file_is_found_and_repaired() {
+    let ((volume, peer), needed) = (with_records(0..4), needed(0..4));
+    let intact = volume.read(0, 0, usize::MAX).expect("a file");
+    let flipped = (0..intact.len() * 8).map(|bit| {
+        let mut bytes = intact.clone();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        bytes
+    });
+    for damaged in flipped.chain((0..intact.len()).map(|len| intact[..len].to_vec())) {
+        for when in ["running", "stopped", "stopped, without an index"] {
+            let (volume, mut store) = with_records(0..4);
+            volume.damage(0, |bytes| bytes.clone_from(&damaged));
+            volume.lose_index(|| when.ends_with("index"));
+            if when != "running" {
+                store = in_memory(&volume);
+            }
+            scrub(&store);
+            let is_whole = store.missing(&needed).expect("an index").records() == 0;
+            assert_eq!(is_whole, is_readable(&store, &needed), "{when}: {damaged:?}");
+            repair(&store, &peer, &needed);
+            store.collect(&needed, Compaction::Cheap, false).expect("a collection");
+            assert_complete(&store, &needed);
+            // No damaged file is left.
+            let store = in_memory(&volume);
+            store.take_suspicion();
+            scrub(&store);
+            assert!(!store.take_suspicion(), "{when}: {damaged:?}");
+            assert_complete(&store, &needed);
+        }
+    }
+}
+
+#[test]
+fn a_deleted_file_is_repaired_even_if_the_index_is_lost_too() {
+    for loses_index in [false, true] {
+        let ((volume, store), (_, peer), needed) =
+            (with_records(0..200), with_records(0..200), needed(0..200));
+        volume.lose_file(1);
+        volume.lose_index(|| loses_index);
+        store.take_suspicion();
+        assert!(!is_readable(&store, &needed) && store.take_suspicion());
+        repair(&store, &peer, &needed);
+        store.collect(&needed, Compaction::Cheap, false).expect("a collection");
+        assert_complete(&store, &needed);
+        assert_eq!(store.bytes(), volume.list().expect("files").iter().map(|(_, len)| len).sum::<u64>());
+    }
+}
+
+#[test]
+fn a_record_is_missing_if_the_last_of_its_copies_in_a_file_is_damaged() {
+    let volume = MemoryVolume::default();
+    let store = in_memory(&volume);
+    append(&store, 1..2);
+    write(&store, 1..2);
+    volume.damage(0, |bytes| bytes.truncate(bytes.len() - 1));
+    assert!(!is_readable(&store, &needed(1..2)));
+    assert_eq!(store.missing(&needed(1..2)).expect("an index"), needed(1..2));
+}
+
+#[test]
+fn peers_with_different_gaps_complete_each_other() {
+    let (store, needed) = (MessageStore::default(), needed(0..900));
+    for lost in [0..9, 9..40] {
+        let (volume, peer) = with_records(0..880);
+        append(&peer, 880..900);
+        lost.for_each(|file| volume.lose_file(file));
+        assert!(Export::complete(peer.clone(), needed.clone()).any(|batch| batch.is_err()));
+        assert!(store.missing(&needed).expect("an index").records() > 0);
+        repair(&store, &peer, &needed);
+    }
+    assert_complete(&store, &needed);
+}
+
+#[test]
+fn an_export_has_each_record_once_and_a_damaged_batch_is_rejected() {
+    let ((_, peer), store) = (with_records(0..300), MessageStore::default());
+    let mut imported = 0;
+    for batch in Export::complete(peer, needed(0..300)) {
+        let batch = batch.expect("a batch");
+        let bytes = store.bytes();
+        assert!(store.import(&batch[..batch.len() - 1]).is_err() && store.bytes() == bytes);
+        imported += store.import(&batch).expect("an import");
+    }
+    assert_eq!(imported, 300);
+    assert_complete(&store, &needed(0..300));
+}
+
+#[test]
+fn an_export_is_complete_if_the_feeds_of_a_record_have_different_copies() {
+    for only in [1, 2] {
+        let ((_, peer), store) = (with_records(0..30), MessageStore::default());
+        // As after an import from a node on which the other feed had moved on.
+        peer.append(record_at(6, &[(only, [6, 2][only as usize - 1])], "6"));
+        for batch in Export::complete(peer, needed(0..30)) {
+            store.import(&batch.expect("a batch")).expect("an import");
+        }
+        assert_complete(&store, &needed(0..30));
+    }
+}

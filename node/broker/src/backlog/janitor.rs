@@ -1,0 +1,271 @@
+//! Background work on the message store: statistics, repair, garbage collection, the disk budget, limits and expiry.
+//!
+//! A round walks all sessions, so it runs only after a change, and takes a bounded share of the time.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backlog::{Compaction, FileId};
+use state::limits::{QueueLimits, WhenFull};
+use state::{Advance, Backlog, Command, ConsumerId, Evictor, FrozenBacklogs, Size};
+use tracing::warn;
+use util::env::{self, Instant};
+
+use super::repair::report_unrepaired;
+use super::{Backlogs, INTERVAL};
+
+/// The pause after a round is this many times the duration of its local work, within these bounds.
+const PAUSE_FACTOR: u32 = 20;
+/// The same if the next round would only update the statistics.
+const STATISTICS_PAUSE_FACTOR: u32 = 200;
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How often backlogs are searched for expired messages while these take room that is short.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The scrub reads one file in this time, and all of them once in `SCRUB_CYCLE`.
+const SCRUB_STEP: Duration = Duration::from_secs(1);
+const SCRUB_CYCLE: Duration = Duration::from_secs(6 * 3600);
+/// How often missing messages are logged.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// Consumers in one command.
+const TRIMMED_MAX: usize = 256;
+/// The node that is chosen for this name enforces limits and expiry.
+const DUTY: &str = "backlogs";
+
+/// Differs between two moments if a round may have new work.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Fingerprint {
+    appended: u64,
+    /// Changes when messages may have become garbage.
+    released: (u64, u64),
+}
+
+pub(super) struct Janitor {
+    backlogs: Arc<Backlogs>,
+    surveyed: Option<Fingerprint>,
+    collected: Option<Fingerprint>,
+    needs_repair: bool,
+    /// How long this round has surveyed and collected. Waits for peers and for the log do not count: after a network
+    /// fault, they would postpone repair and trimming by the longest pause.
+    busy: Duration,
+    next_round: Instant,
+    next_statistics: Instant,
+    next_expiry: Instant,
+    next_scrub: Instant,
+    next_report: Instant,
+    scrubbed: Option<FileId>,
+}
+
+impl Janitor {
+    pub(super) fn new(backlogs: Arc<Backlogs>) -> Self {
+        let now = env::now();
+        Self {
+            backlogs,
+            surveyed: None,
+            collected: None,
+            needs_repair: false,
+            busy: Duration::ZERO,
+            next_round: now,
+            next_statistics: now,
+            next_expiry: now,
+            next_scrub: now,
+            next_report: now,
+            scrubbed: None,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut ticks = env::ticks(INTERVAL);
+        loop {
+            ticks.tick().await;
+            // Before its epoch begins, the node's state may lag behind its files.
+            if !self.backlogs.node.is_alive() {
+                continue;
+            }
+            self.scrub().await;
+            let is_new_damage =
+                self.backlogs.store.take_suspicion() && !std::mem::replace(&mut self.needs_repair, true);
+            let is_urgent = is_new_damage || self.backlogs.store.bytes() > self.backlogs.budget.disk_bytes;
+            if (env::now() < self.next_round && !is_urgent) || !self.has_work() {
+                continue;
+            }
+            if let Err(error) = self.round().await {
+                warn!(%error, "cannot maintain the message store, trying again");
+                self.surveyed = None;
+                tokio::time::sleep(PAUSE_MIN).await;
+            }
+            let busy = std::mem::take(&mut self.busy);
+            let after = |factor: u32| env::now() + (busy * factor).clamp(PAUSE_MIN, PAUSE_MAX);
+            (self.next_round, self.next_statistics) = (after(PAUSE_FACTOR), after(STATISTICS_PAUSE_FACTOR));
+        }
+    }
+
+    async fn scrub(&mut self) {
+        if env::now() < self.next_scrub || self.backlogs.store.bytes() == 0 {
+            return;
+        }
+        let (store, after) = (self.backlogs.store.clone(), self.scrubbed);
+        self.scrubbed = env::blocking(move || store.scrub(after)).await;
+        self.next_scrub = env::now() + if self.scrubbed.is_some() { SCRUB_STEP } else { SCRUB_CYCLE };
+    }
+
+    fn fingerprint(&self) -> Fingerprint {
+        let node = &self.backlogs.node;
+        let state = node.state();
+        let (appended, cursors) = state.backlog_changes();
+        // Without the store, messages for offline sessions are in memory.
+        let appended = if state.cluster().has_store() { appended } else { node.queue_memory.messages() };
+        Fingerprint { appended, released: (cursors, node.queue_memory.references()) }
+    }
+
+    fn limits(&self) -> QueueLimits {
+        self.backlogs.node.state().cluster().queue_limits(self.backlogs.node.me)
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        self.backlogs.store.bytes() >= self.backlogs.budget.disk_bytes / 5 * 4
+    }
+
+    fn is_expiry_due(&self) -> bool {
+        let has_limits = || self.limits().size() != Size::MAX && self.backlogs.node.is_chosen_for(DUTY);
+        self.backlogs.store.bytes() > 0
+            && env::now() >= self.next_expiry
+            && (self.is_nearly_full() || has_limits())
+    }
+
+    fn has_work(&self) -> bool {
+        let Backlogs { node, store, stats, .. } = &*self.backlogs;
+        if self.needs_repair {
+            return true;
+        }
+        if store.bytes() == 0 && node.queue_memory.messages() == 0 {
+            let mut stats = stats.lock();
+            (stats.stored_messages, stats.offline_messages) = (0, 0);
+            return false;
+        }
+        let now = self.fingerprint();
+        // New messages alone leave nothing to collect, and nothing to drop while there is room.
+        let is_only_statistics = self.surveyed.is_some_and(|last| last.released == now.released)
+            && !self.is_nearly_full()
+            && self.limits().size() == Size::MAX;
+        let is_due = !is_only_statistics || env::now() >= self.next_statistics;
+        (self.surveyed != Some(now) && is_due) || self.is_expiry_due()
+    }
+
+    async fn timed<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let began = env::now();
+        let done = work.await;
+        self.busy += env::now().saturating_duration_since(began);
+        done
+    }
+
+    async fn round(&mut self) -> io::Result<()> {
+        let backlogs = self.backlogs.clone();
+        let fingerprint = self.fingerprint();
+        let frozen = Arc::new(backlogs.node.state().freeze_backlogs());
+        let survey = self.timed(with_frozen(&frozen, FrozenBacklogs::survey)).await;
+        {
+            let mut stats = backlogs.stats.lock();
+            (stats.stored_messages, stats.offline_messages) =
+                (survey.needed.records(), survey.offline_messages);
+        }
+        self.surveyed = Some(fingerprint);
+        let needed = Arc::new(survey.needed);
+        if self.needs_repair {
+            let missing = backlogs.repair(&needed).await?;
+            (self.needs_repair, self.collected) = (missing > 0, None);
+            if missing > 0 && env::now() >= self.next_report {
+                report_unrepaired(missing);
+                self.next_report = env::now() + REPORT_INTERVAL;
+            }
+        }
+        let budget = backlogs.budget.disk_bytes;
+        let may_have_garbage = self.collected.is_none_or(|last| last.released != fingerprint.released);
+        let mut excess = 0;
+        if backlogs.store.bytes() > 0 && (may_have_garbage || backlogs.store.bytes() > budget) {
+            let compaction = if self.is_nearly_full() { Compaction::Thorough } else { Compaction::Cheap };
+            let (store, keep_damaged) = (backlogs.store.clone(), self.needs_repair);
+            let collect = env::blocking(move || store.collect(&needed, compaction, keep_damaged));
+            let collected = self.timed(collect).await?;
+            self.collected = (!collected.has_more).then_some(fingerprint);
+            self.surveyed = self.collected;
+            // Thorough compaction leaves up to 5 % of garbage, which is no reason to drop messages.
+            if backlogs.store.bytes() > budget && collected.live_bytes > budget - budget / 20 {
+                excess = collected.live_bytes - (budget - budget / 10);
+            }
+        }
+        self.trim(&frozen, excess).await;
+        Ok(())
+    }
+
+    /// Drops what has expired, what exceeds a consumer's limits, and `excess` bytes of the largest backlogs.
+    async fn trim(&mut self, frozen: &Arc<FrozenBacklogs>, excess: u64) {
+        let limits = self.limits();
+        if self.is_expiry_due() {
+            let all = with_frozen(frozen, |frozen| frozen.larger_than(Size::default())).await;
+            let expire = |evictor: &mut Evictor<'_>, backlog: &mut Backlog, _| evictor.skip_expired(backlog);
+            let has_expired =
+                self.advance_each(all.into_iter().map(|consumer| (consumer, Size::MAX)), expire).await;
+            self.next_expiry = env::now() + if has_expired { Duration::ZERO } else { EXPIRY_INTERVAL };
+            if has_expired {
+                // That may have made enough room.
+                return;
+            }
+        }
+        if limits.when_full == WhenFull::Refuse {
+            return;
+        }
+        if limits.size() != Size::MAX && self.backlogs.node.is_chosen_for(DUTY) {
+            let over = with_frozen(frozen, move |frozen| frozen.larger_than(limits.size())).await;
+            let enforce =
+                move |evictor: &mut Evictor<'_>, backlog: &mut Backlog, _| evictor.enforce(backlog, &limits);
+            self.advance_each(over.into_iter().map(|consumer| (consumer, Size::MAX)), enforce).await;
+        }
+        if excess > 0 {
+            // What each may keep is absolute, so nodes that do this at the same time drop no more than one does.
+            let cuts = with_frozen(frozen, move |frozen| frozen.cuts_to_free(excess)).await;
+            let cut =
+                |evictor: &mut Evictor<'_>, backlog: &mut Backlog, keep| evictor.evict_to(backlog, keep);
+            self.advance_each(cuts.into_iter(), cut).await;
+        }
+    }
+
+    /// Runs `plan` on the current backlog of each consumer, and proposes the result where it returns true. Returns
+    /// whether it proposed anything.
+    async fn advance_each(
+        &self,
+        consumers: impl Iterator<Item = (ConsumerId, Size)>,
+        plan: impl Fn(&mut Evictor<'_>, &mut Backlog, Size) -> io::Result<bool> + Copy + Send + 'static,
+    ) -> bool {
+        let (consumers, mut has_proposed) = (consumers.collect::<Vec<_>>(), false);
+        for batch in consumers.chunks(TRIMMED_MAX).map(<[_]>::to_vec) {
+            let read = move |backlogs: &Backlogs| -> Vec<Advance> {
+                let mut evictor = Evictor::new(&*backlogs.store);
+                let advance = |(consumer, size): (ConsumerId, Size)| {
+                    let mut backlog = backlogs.node.state().backlog(&consumer)?;
+                    // A backlog with a missing record waits for its repair.
+                    plan(&mut evictor, &mut backlog, size).ok()?.then(|| backlog.into_advance())
+                };
+                batch.into_iter().filter_map(advance).collect()
+            };
+            let advances = self.backlogs.read(read).await;
+            if advances.is_empty() {
+                continue;
+            }
+            has_proposed = true;
+            if self.backlogs.node.log.propose_and_wait(Command::Advance(advances)).await.is_err() {
+                break;
+            }
+        }
+        has_proposed
+    }
+}
+
+async fn with_frozen<T: Send + 'static>(
+    frozen: &Arc<FrozenBacklogs>,
+    walk: impl FnOnce(&FrozenBacklogs) -> T + Send + 'static,
+) -> T {
+    let frozen = frozen.clone();
+    env::blocking(move || walk(&frozen)).await
+}

@@ -1,0 +1,149 @@
+//! The feeds: a filter has one while any cursor refers to it.
+
+use std::sync::Arc;
+
+use mqtt::Message;
+use mqtt::topic::parse_share;
+use serde::{Deserialize, Serialize};
+
+use super::{FeedId, Offset, Record, Size, Target};
+use crate::Effect;
+use crate::cow::CowMap;
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Feed {
+    pub id: FeedId,
+    /// The place of the next record.
+    pub tail: Size,
+    /// Derived.
+    #[serde(skip)]
+    cursors: u32,
+    /// Cursors that follow the tail. Messages are appended only while there is one. Derived.
+    #[serde(skip)]
+    open: u32,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Counters {
+    next_feed: FeedId,
+    pub next_offset: Offset,
+    /// The last version given to a set of cursors.
+    pub version: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Feeds {
+    pub counters: Counters,
+    by_filter: CowMap<Feed>,
+    /// Stored messages that wait for shared subscriptions. Derived.
+    shared_waiting: u64,
+    /// The feeds that the message being published was appended to.
+    targets: Vec<Target>,
+    /// Filters whose feed got its first open cursor (true) or lost its last, for the topic index.
+    toggled: Vec<(Arc<str>, bool)>,
+}
+
+impl Feeds {
+    pub(crate) fn all(&self) -> &CowMap<Feed> {
+        &self.by_filter
+    }
+
+    /// The feed of a cursor.
+    pub(super) fn of(&self, filter: &str) -> Feed {
+        let feed = self.by_filter.get(filter);
+        debug_assert!(feed.is_some(), "a cursor keeps its feed");
+        feed.copied().unwrap_or_default()
+    }
+
+    pub(crate) fn shared_waiting(&self) -> u64 {
+        self.shared_waiting
+    }
+
+    pub(super) fn next_version(&mut self) -> u64 {
+        self.counters.version += 1;
+        self.counters.version
+    }
+
+    /// Adds a feed from a snapshot. Its cursors follow. False if the filter has one already.
+    pub(crate) fn restore(&mut self, filter: Arc<str>, feed: Feed) -> bool {
+        self.by_filter.insert(filter, feed).is_none()
+    }
+
+    /// Registers a cursor, and creates the feed for the first. Returns the feed's own copy of the filter, and its tail.
+    pub(super) fn add_cursor(&mut self, filter: &str, is_open: bool) -> (Arc<str>, Size) {
+        let (filter, mut feed) = match self.by_filter.get_key_value(filter) {
+            Some((filter, feed)) => (Arc::clone(filter), *feed),
+            None => {
+                self.counters.next_feed += 1;
+                (filter.into(), Feed { id: self.counters.next_feed, ..Feed::default() })
+            }
+        };
+        feed.cursors += 1;
+        feed.open += u32::from(is_open);
+        if is_open && feed.open == 1 {
+            self.toggle(&filter, true);
+        }
+        self.by_filter.insert(Arc::clone(&filter), feed);
+        (filter, feed.tail)
+    }
+
+    /// A cursor stops following. Returns the tail.
+    pub(super) fn close_cursor(&mut self, filter: &Arc<str>) -> Size {
+        let Some(feed) = self.by_filter.get_mut(filter) else { return Size::default() };
+        feed.open -= 1;
+        let Feed { tail, open, .. } = *feed;
+        if open == 0 {
+            self.toggle(filter, false);
+        }
+        tail
+    }
+
+    /// Unregisters a closed cursor.
+    pub(super) fn remove_cursor(&mut self, filter: &str) {
+        let Some(feed) = self.by_filter.get_mut(filter) else { return };
+        feed.cursors -= 1;
+        if feed.cursors == 0 {
+            self.by_filter.remove(filter);
+        }
+    }
+
+    /// A cursor has `after` messages ahead of it instead of `before`.
+    pub(super) fn note_pending(&mut self, filter: &str, before: u64, after: u64) {
+        if parse_share(filter).is_some() {
+            self.shared_waiting = self.shared_waiting.saturating_add(after).saturating_sub(before);
+        }
+    }
+
+    fn toggle(&mut self, filter: &Arc<str>, is_open: bool) {
+        // A shared subscription appends to its feed by itself, and only if no member has room.
+        if parse_share(filter).is_none() {
+            self.toggled.push((Arc::clone(filter), is_open));
+        }
+    }
+
+    pub(crate) fn take_toggled(&mut self) -> Vec<(Arc<str>, bool)> {
+        std::mem::take(&mut self.toggled)
+    }
+
+    /// Appends the message being published to a feed; [`Self::commit`] must follow. Returns how many cursors get it.
+    pub(crate) fn append(&mut self, filter: &str, size_bytes: usize) -> u32 {
+        let Some(feed) = self.by_filter.get_mut(filter) else { return 0 };
+        self.targets.push(Target { feed: feed.id, at: feed.tail });
+        feed.tail += Size::of(size_bytes);
+        let open = feed.open;
+        self.note_pending(filter, 0, open.into());
+        open
+    }
+
+    /// Has the node store the message once, if it was appended to any feed.
+    #[inline]
+    pub(crate) fn commit(&mut self, message: &Arc<Message>, clock_ms: u64, effects: &mut Vec<Effect>) {
+        if self.targets.is_empty() {
+            return;
+        }
+        let (offset, targets) = (self.counters.next_offset, self.targets.drain(..).collect());
+        self.counters.next_offset += 1;
+        let record = Record { offset, received_ms: clock_ms, targets, message: Arc::clone(message) };
+        effects.push(Effect::Store(Arc::new(record)));
+    }
+}

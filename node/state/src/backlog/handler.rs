@@ -1,0 +1,94 @@
+//! Switches sessions between their queue in memory and the feeds, and applies an [`Advance`].
+
+use std::sync::Arc;
+
+use mqtt::topic::parse_share;
+
+use super::Advance;
+use crate::context::Context;
+use crate::queues::{QueueContext, Queues};
+use crate::routing::Routing;
+use crate::routing::shared::dispatch::Dispatcher;
+use crate::sessions::Sessions;
+use crate::sessions::subscribe::SubscriptionHandler;
+use crate::{Cluster, ConsumerId};
+
+pub(crate) struct BacklogHandler<'a> {
+    pub cluster: &'a Cluster,
+    pub routing: &'a mut Routing,
+    pub sessions: &'a mut Sessions,
+    pub queues: &'a mut Queues,
+    pub cx: &'a mut Context,
+}
+
+impl BacklogHandler<'_> {
+    /// New messages for the session go to the feeds from now on.
+    pub(crate) fn follow(&mut self, client: &str) {
+        if let Some(session) = self.sessions.session_mut(client)
+            && !session.queue.is_following()
+        {
+            let subs = session.subs.iter().map(|(filter, sub)| (&**filter, *sub));
+            let durable = subs.filter(|(filter, sub)| sub.is_durable() && parse_share(filter).is_none());
+            session.queue.follow(durable, &mut self.queues.feeds);
+        }
+        self.update_index(client);
+    }
+
+    pub(crate) fn follow_if_offline(&mut self, client: &str) {
+        if self.cluster.has_store() && self.sessions.session(client).is_some_and(|s| s.owner.is_none()) {
+            self.follow(client);
+        }
+    }
+
+    /// The session has an owner again.
+    pub(crate) fn resume(&mut self, client: &str) {
+        if self.sessions.session(client).is_none_or(|session| !session.queue.has_backlog()) {
+            return;
+        }
+        let mut qcx = QueueContext::new(self.cluster, self.queues, self.cx);
+        let Some(session) = self.sessions.session_mut(client) else { return };
+        session.queue.enforce_limits(&self.queues.feeds, &mut qcx);
+        session.queue.rejoin(&mut self.queues.feeds);
+        qcx.report(|| ConsumerId::Session(client.into()), &mut self.cx.effects);
+        self.update_index(client);
+    }
+
+    /// Brings the topic index up to date with the feeds, and with whether publishes have to visit the session.
+    pub(crate) fn update_index(&mut self, client: &str) {
+        self.routing.index.follow(&mut self.queues.feeds);
+        if self.sessions.session(client).is_none_or(|session| session.is_parked == session.can_park()) {
+            return;
+        }
+        let Some(session) = self.sessions.session_mut(client) else { return };
+        session.is_parked = !session.is_parked;
+        for filter in session.subs.keys().filter(|filter| parse_share(filter).is_none()) {
+            self.routing.index.park(filter, client, session.is_parked);
+        }
+    }
+
+    /// One item of `Command::Advance`.
+    pub(crate) fn advance(&mut self, advance: &Advance) {
+        let mut qcx = QueueContext::new(self.cluster, self.queues, self.cx);
+        match &advance.consumer {
+            ConsumerId::Session(client) => self.advance_session(client, advance, &mut qcx),
+            ConsumerId::Group(full) => {
+                self.routing.shared.advance(full, advance, self.queues, &mut qcx);
+                Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx)
+                    .refilled(full);
+            }
+        }
+        qcx.report(|| advance.consumer.clone(), &mut self.cx.effects);
+    }
+
+    fn advance_session(&mut self, client: &Arc<str>, advance: &Advance, qcx: &mut QueueContext) {
+        let Some(session) = self.sessions.session_mut(client) else { return };
+        if session.queue.advance(advance, self.queues, qcx) && session.owner.is_some() {
+            session.queue.rejoin(&mut self.queues.feeds);
+        }
+        self.update_index(client);
+        let Self { cluster, routing, sessions, queues, cx } = self;
+        if sessions.session(client).is_some_and(|session| session.owner.is_some()) {
+            SubscriptionHandler { cluster, routing, sessions, queues, cx }.refill(client);
+        }
+    }
+}

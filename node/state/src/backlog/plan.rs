@@ -1,0 +1,308 @@
+//! Reads a consumer's backlog from the store, without the lock of the state.
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+use std::io;
+use std::sync::Arc;
+
+use mqtt::topic::{matches, parse_share};
+use mqtt::{Message, QoS};
+
+use super::cursors::Span;
+use super::feeds::Feeds;
+use super::{Advance, Body, Evictor, FeedId, Filled, Offset, Record, RecordSource, Size, Target};
+use crate::limits::{GROUP_PAGE, LOAD_BYTES, SESSION_PAGE, UNDER_PRESSURE};
+use crate::queues::{Pending, Queue, is_expired};
+use crate::routing::subscribers::Sub;
+use crate::{ConsumerId, QueueSeq, State};
+
+/// A consumer's cursors at one moment, and the [`Advance`] that is being computed for them.
+#[derive(Clone, Debug)]
+pub struct Backlog {
+    pub(super) spans: Vec<Span>,
+    /// Where each span began.
+    starts: Vec<Size>,
+    /// Subscriptions at QoS 0 that add their identifier or Retain As Published to a message of another one.
+    unqueued: Vec<(Box<str>, Sub)>,
+    /// The queue in memory.
+    pub(super) in_memory: Size,
+    /// The part of it that limits do not evict before the stored messages.
+    pub(super) protected: Size,
+    pub(super) clock_ms: u64,
+    pub(super) advance: Advance,
+}
+
+/// The next records of one span.
+#[derive(Default)]
+struct ReadAhead(VecDeque<(Filled, Size, bool)>);
+
+impl State {
+    /// `None`: the consumer has nothing in the store.
+    pub fn backlog(&self, consumer: &ConsumerId) -> Option<Backlog> {
+        let (feeds, clock_ms) = (&self.queues.feeds, self.cluster.clock_ms());
+        match consumer {
+            ConsumerId::Group(full) => {
+                Backlog::new(consumer, self.routing.shared.backlog(full)?, feeds, clock_ms)
+            }
+            ConsumerId::Session(client) => {
+                let session = self.sessions.session(client)?;
+                let mut backlog = Backlog::new(consumer, &session.queue, feeds, clock_ms)?;
+                let adds = |sub: &Sub| !sub.is_durable() && (sub.id != 0 || sub.options.retain_as_published);
+                let subs =
+                    session.subs.iter().filter(|(filter, sub)| adds(sub) && parse_share(filter).is_none());
+                backlog.unqueued = subs.map(|(filter, sub)| (filter.clone(), *sub)).collect();
+                Some(backlog)
+            }
+        }
+    }
+
+    /// How much of its backlog the consumer should get now. `None`: it has none, or a page is still waiting.
+    pub fn fill_size(&self, consumer: &ConsumerId, is_memory_short: bool) -> Option<Size> {
+        let is_memory_short = is_memory_short || self.cluster.pressure().memory;
+        let (queue, page, in_flight) = match consumer {
+            ConsumerId::Group(full) => (self.routing.shared.backlog(full)?, GROUP_PAGE, 0),
+            ConsumerId::Session(client) => {
+                let session = self.sessions.session(client)?;
+                (&session.queue, SESSION_PAGE, session.receive_maximum.into())
+            }
+        };
+        let ahead = queue.has_backlog().then(|| queue.ahead_of_backlog())?;
+        let (page, in_flight) = if is_memory_short {
+            (Size { bytes: page.bytes, ..UNDER_PRESSURE }, 0)
+        } else {
+            (page, in_flight)
+        };
+        // By bytes too: what is in a window cannot be evicted for the disk budget.
+        let has_room = ahead.messages < page.messages + in_flight && ahead.bytes < 2 * page.bytes;
+        has_room.then_some(page)
+    }
+
+    /// The queue of a persistent session, for operators.
+    pub fn queue_listing(&self, client: &str) -> Option<QueueListing> {
+        let queue = self.sessions.session(client)?.queue.clone();
+        Some(QueueListing { queue, backlog: self.backlog(&ConsumerId::Session(client.into())) })
+    }
+}
+
+impl Backlog {
+    fn new(consumer: &ConsumerId, queue: &Queue, feeds: &Feeds, clock_ms: u64) -> Option<Self> {
+        let cursors = queue.cursors()?;
+        let spans: Vec<Span> = cursors.spans(feeds).collect();
+        let (consumer, version) = (consumer.clone(), cursors.version());
+        Some(Self {
+            starts: spans.iter().map(|span| span.next).collect(),
+            spans,
+            unqueued: Vec::new(),
+            in_memory: queue.in_memory(),
+            protected: queue.protected(),
+            clock_ms,
+            advance: Advance { consumer, version, moves: vec![], entries: vec![], expired: 0, evicted: 0 },
+        })
+    }
+
+    /// What is still in the store.
+    pub fn pending(&self) -> Size {
+        self.spans.iter().fold(Size::default(), |sum, span| sum + span.pending())
+    }
+
+    /// Reads the oldest messages: at least one, and no more than about `max`. Blocks.
+    ///
+    /// # Errors
+    /// The oldest one cannot be read. An error further on only ends the page.
+    pub fn fill(&mut self, max: Size, source: &dyn RecordSource) -> io::Result<()> {
+        let unread: Vec<usize> =
+            (0..self.spans.len()).filter(|i| self.spans[*i].pending().messages > 0).collect();
+        let chunk = (max.messages / unread.len().max(1) as u64).max(1);
+        let mut ahead: Vec<ReadAhead> = self.spans.iter().map(|_| ReadAhead::default()).collect();
+        let mut heads = BinaryHeap::new();
+        for index in unread {
+            heads.push(Reverse((self.head(index, &mut ahead[index], chunk, source)?, index)));
+        }
+        let (mut read, mut is_blocked) = (Size::default(), false);
+        while let Some(&Reverse((offset, _))) = heads.peek()
+            && !is_blocked
+            && read.messages < max.messages
+            && read.bytes < max.bytes
+        {
+            // One delivery, however many subscriptions match [MQTT-3.3.4-2].
+            let (mut merged, mut size): (Option<Filled>, _) = (None, Size::default());
+            while let Some(&Reverse((next, index))) = heads.peek()
+                && next == offset
+            {
+                heads.pop();
+                let Some((filled, its_size, is_wanted)) = ahead[index].0.pop_front() else { continue };
+                size = its_size;
+                self.spans[index].next += size;
+                match &mut merged {
+                    _ if !is_wanted => {}
+                    Some(merged) => merge(merged, &filled),
+                    None => merged = Some(filled),
+                }
+                if self.spans[index].pending().messages > 0 {
+                    match self.head(index, &mut ahead[index], chunk, source) {
+                        Ok(next) => heads.push(Reverse((next, index))),
+                        // Nothing may overtake the record that cannot be read.
+                        Err(_) => is_blocked = true,
+                    }
+                }
+            }
+            read += size;
+            match merged {
+                Some(filled) if is_expired(filled.body.expires_at_ms(), self.clock_ms) => {
+                    self.advance.expired += 1;
+                }
+                filled => self.advance.entries.extend(filled),
+            }
+        }
+        Ok(())
+    }
+
+    /// The offset of a span's next record.
+    fn head(
+        &self,
+        index: usize,
+        ahead: &mut ReadAhead,
+        chunk: u64,
+        source: &dyn RecordSource,
+    ) -> io::Result<Offset> {
+        let Span { feed, sub, next, end } = self.spans[index];
+        if ahead.0.is_empty() {
+            let positions = next.messages..end.messages.min(next.messages.saturating_add(chunk));
+            for record in source.read(feed, positions, LOAD_BYTES)? {
+                let size = Size::of(record.message.size_bytes());
+                let filled = self.delivery(&record, target_in(&record, feed)?, sub);
+                ahead.0.push_back((filled, size, !self.excludes(sub, &record)));
+            }
+        }
+        ahead.0.front().map(|(filled, ..)| filled.offset).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    /// Whether No Local keeps the record from this subscription.
+    pub(super) fn excludes(&self, sub: Sub, record: &Record) -> bool {
+        matches!(&self.advance.consumer,
+            ConsumerId::Session(client) if sub.excludes(client, &record.message.publisher))
+    }
+
+    fn delivery(&self, record: &Record, target: Target, sub: Sub) -> Filled {
+        let Record { offset, received_ms, ref message, .. } = *record;
+        let by = |sub: Sub, body| Filled {
+            offset,
+            received_ms,
+            qos: message.qos.min(sub.options.qos),
+            retain: message.retain && sub.options.retain_as_published,
+            ids: std::iter::once(sub.id).filter(|id| *id != 0).collect(),
+            body,
+        };
+        let ConsumerId::Session(client) = &self.advance.consumer else {
+            // `apply` needs the message to choose a member, and a group consumes it only once.
+            return by(sub, Body::Inline(Arc::clone(message)));
+        };
+        let (size_bytes, expires_at_ms) = (message.size_bytes() as u32, message.expires_at_ms);
+        let body = Body::Stored { address: target.address(), size_bytes, expires_at_ms };
+        let mut filled = by(sub, body.clone());
+        for (filter, sub) in &self.unqueued {
+            if matches(filter, &message.topic) && !sub.excludes(client, &message.publisher) {
+                let mut other = by(*sub, body.clone());
+                other.ids.retain(|id| !filled.ids.contains(id));
+                merge(&mut filled, &other);
+            }
+        }
+        filled
+    }
+
+    /// The command for all that was read or dropped.
+    pub fn into_advance(mut self) -> Advance {
+        let spans = (0..).zip(self.spans.iter().zip(&self.starts));
+        let moved = spans.filter(|(_, (span, start))| span.next != **start);
+        self.advance.moves = moved.map(|(index, (span, _))| (index, span.next)).collect();
+        self.advance
+    }
+}
+
+fn merge(into: &mut Filled, other: &Filled) {
+    into.qos = into.qos.max(other.qos);
+    into.retain |= other.retain;
+    into.ids.extend(&other.ids);
+    into.ids.sort_unstable();
+    into.ids.dedup();
+}
+
+pub(super) fn target_in(record: &Record, feed: FeedId) -> io::Result<Target> {
+    let target = record.targets.iter().find(|target| target.feed == feed);
+    target.copied().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a record of another feed"))
+}
+
+impl Body {
+    pub(crate) fn expires_at_ms(&self) -> u64 {
+        match self {
+            Self::Inline(message) => message.expires_at_ms,
+            Self::Stored { expires_at_ms, .. } => *expires_at_ms,
+        }
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        match self {
+            Self::Inline(message) => message.size_bytes(),
+            Self::Stored { size_bytes, .. } => *size_bytes as usize,
+        }
+    }
+
+    /// The message. May block.
+    ///
+    /// # Errors
+    /// See [`RecordSource::read`].
+    pub fn read(&self, source: &dyn RecordSource) -> io::Result<Arc<Message>> {
+        match self {
+            Self::Inline(message) => Ok(Arc::clone(message)),
+            Self::Stored { address, .. } => {
+                let records = source.read(address.feed, address.position..address.position + 1, 0)?;
+                let record = records.first().ok_or(io::ErrorKind::NotFound)?;
+                Ok(Arc::clone(&record.message))
+            }
+        }
+    }
+}
+
+/// The whole queue of a session at one moment.
+#[derive(Debug)]
+pub struct QueueListing {
+    queue: Queue,
+    backlog: Option<Backlog>,
+}
+
+impl QueueListing {
+    /// Up to `max` incomplete deliveries from a position on. It ends at a message that cannot be read, which the store
+    /// reports by itself. Blocks.
+    pub fn page(self, from: QueueSeq, max: usize, source: &dyn RecordSource) -> Vec<Pending> {
+        let mut page: Vec<Pending> = self.queue.pending(from).take(max).collect();
+        let Some(mut backlog) = self.backlog else { return page };
+        let (first, stored) = (self.queue.first_stored_position(), backlog.pending().messages);
+        let skipped = from.saturating_sub(first);
+        if page.len() < max && skipped < stored {
+            if Evictor::new(source)
+                .evict_to(&mut backlog, Size { messages: stored - skipped, ..Size::MAX })
+                .is_err()
+            {
+                return page;
+            }
+            while page.len() < max && backlog.pending().messages > 0 {
+                if backlog.fill(Size { messages: (max - page.len()) as u64, ..Size::MAX }, source).is_err() {
+                    return page;
+                }
+                // Numbered from the end, so that the next page repeats nothing after expired or merged records.
+                let entries = std::mem::take(&mut backlog.advance.entries);
+                let positions = first + stored - backlog.pending().messages - entries.len() as u64..;
+                page.extend(positions.zip(entries).map(|(position, filled)| listed(position, filled)));
+            }
+        }
+        let behind = self.queue.pending_behind(first + stored).filter(|pending| pending.position >= from);
+        page.extend(behind.take(max - page.len()));
+        page
+    }
+}
+
+fn listed(position: QueueSeq, filled: Filled) -> Pending {
+    let Filled { qos, received_ms, body, .. } = filled;
+    debug_assert!(qos > QoS::AtMostOnce);
+    Pending { position, reserved: false, dup: false, qos, received_ms, body }
+}

@@ -1,0 +1,201 @@
+//! All backlogs at one moment. Walking them takes time in proportion to the number of sessions, so it happens on a
+//! frozen copy.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::feeds::Feeds;
+use super::{Address, Body, FeedId, Offset, Size};
+use crate::cow::CowMap;
+use crate::queues::Queue;
+use crate::sessions::Claimed;
+use crate::{ConsumerId, State};
+
+/// About what a record takes on disk besides its message.
+const RECORD_OVERHEAD: u64 = 32;
+
+/// Consecutive positions of a feed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedRange {
+    pub feed: FeedId,
+    pub positions: Range<u64>,
+}
+
+/// The records that a state refers to. No later state refers to any other one below `next_offset`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Needed {
+    ranges: Vec<FeedRange>,
+    /// The state knows nothing of records from this offset on.
+    pub next_offset: Offset,
+}
+
+impl Needed {
+    pub fn new(mut ranges: Vec<FeedRange>, next_offset: Offset) -> Self {
+        ranges.retain(|range| !range.positions.is_empty());
+        ranges.sort_unstable_by_key(|range| (range.feed, range.positions.start));
+        ranges.dedup_by(|next, kept| {
+            let touches = next.feed == kept.feed && next.positions.start <= kept.positions.end;
+            if touches {
+                kept.positions.end = kept.positions.end.max(next.positions.end);
+            }
+            touches
+        });
+        ranges.shrink_to_fit();
+        Self { ranges, next_offset }
+    }
+
+    /// Sorted and disjoint.
+    pub fn ranges(&self) -> &[FeedRange] {
+        &self.ranges
+    }
+
+    pub fn contains(&self, Address { feed, position }: Address) -> bool {
+        let at = self.ranges.partition_point(|range| (range.feed, range.positions.end) <= (feed, position));
+        self.ranges.get(at).is_some_and(|range| range.feed == feed && range.positions.contains(&position))
+    }
+
+    /// A record counts once for each feed that needs it.
+    pub fn records(&self) -> u64 {
+        self.ranges.iter().map(|range| range.positions.end - range.positions.start).sum()
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    pub needed: Needed,
+    /// Deliveries that wait for sessions without a connection.
+    pub offline_messages: u64,
+}
+
+#[derive(Clone, Debug)]
+pub struct FrozenBacklogs {
+    pub(crate) claims: CowMap<Claimed>,
+    pub(crate) groups: CowMap<Arc<Queue>>,
+    pub(crate) feeds: Feeds,
+}
+
+impl State {
+    /// Clones some hundred `Arc`s, however large the state is.
+    pub fn freeze_backlogs(&self) -> FrozenBacklogs {
+        FrozenBacklogs {
+            claims: self.sessions.claims().clone(),
+            groups: self.routing.shared.backlogs().clone(),
+            feeds: self.queues.feeds.clone(),
+        }
+    }
+
+    /// Two numbers that grow: when a message is stored, and when a cursor is opened, moved or closed.
+    pub fn backlog_changes(&self) -> (u64, u64) {
+        let counters = self.queues.feeds.counters;
+        (counters.next_offset, counters.version)
+    }
+}
+
+impl FrozenBacklogs {
+    /// Each queue with its consumer's name, and whether that is a group. The order is the same on every node.
+    fn queues(&self) -> impl Iterator<Item = (&Arc<str>, bool, &Queue)> {
+        let sessions = self.claims.sorted().filter_map(|(id, c)| Some((id, false, &c.session()?.queue)));
+        sessions.chain(self.groups.sorted().map(|(full, queue)| (full, true, &**queue)))
+    }
+
+    pub fn survey(&self) -> Survey {
+        let (mut ranges, mut offline_messages) = (Vec::<FeedRange>::new(), 0);
+        let mut add = |feed, positions: Range<u64>| match ranges.last_mut() {
+            // Most ranges continue the previous one, or overlap it.
+            Some(last)
+                if last.feed == feed
+                    && positions.start <= last.positions.end
+                    && last.positions.start <= positions.end =>
+            {
+                last.positions =
+                    last.positions.start.min(positions.start)..last.positions.end.max(positions.end);
+            }
+            _ if positions.is_empty() => {}
+            _ => ranges.push(FeedRange { feed, positions }),
+        };
+        let claims = (0..CowMap::<()>::shards()).flat_map(|shard| self.claims.shard(shard));
+        let sessions =
+            claims.filter_map(|(_, claimed)| claimed.session()).map(|s| (&s.queue, s.owner.is_none()));
+        for (queue, is_offline) in sessions.chain(self.groups.sorted().map(|(_, queue)| (&**queue, false))) {
+            for body in queue.bodies() {
+                if let Body::Stored { address, .. } = body {
+                    add(address.feed, address.position..address.position + 1);
+                }
+            }
+            let mut messages = queue.len() as u64;
+            for span in queue.cursors().into_iter().flat_map(|cursors| cursors.spans(&self.feeds)) {
+                add(span.feed, span.next.messages..span.end.messages);
+                messages += span.pending().messages;
+            }
+            offline_messages += if is_offline { messages } else { 0 };
+        }
+        Survey { needed: Needed::new(ranges, self.feeds.counters.next_offset), offline_messages }
+    }
+
+    /// The consumers with stored messages whose whole queue exceeds `limit`.
+    pub fn larger_than(&self, limit: Size) -> Vec<ConsumerId> {
+        let is_larger = |queue: &Queue| {
+            let pending = queue.cursors().map(|cursors| cursors.pending(&self.feeds)).unwrap_or_default();
+            pending.messages > 0 && (queue.in_memory() + pending).exceeds(limit)
+        };
+        let larger = self.queues().filter(|(.., queue)| is_larger(queue));
+        larger.map(|(name, is_group, _)| consumer(name, is_group)).collect()
+    }
+
+    /// Cuts the largest backlogs down to a common size, so that about `excess_bytes` of the store become free. Returns
+    /// what each of them may keep.
+    ///
+    /// Records that have entered a queue already are not cut. They count as excess that is taken care of, or a few stalled
+    /// clients could cost all others their backlogs.
+    pub fn cuts_to_free(&self, excess_bytes: u64) -> Vec<(ConsumerId, Size)> {
+        let weight = |size: Size| size.bytes + size.messages * RECORD_OVERHEAD;
+        // The feed and weight of each cursor, and the weight of its whole backlog.
+        let (mut cursors, mut backlogs) = (Vec::new(), Vec::new());
+        let mut entered = BTreeMap::new();
+        for (name, is_group, queue) in self.queues() {
+            for body in queue.bodies() {
+                if let Body::Stored { address, .. } = body {
+                    entered.insert(*address, weight(Size::of(body.size_bytes())));
+                }
+            }
+            let Some(all) = queue.cursors() else { continue };
+            let pending = all.pending(&self.feeds);
+            let spans = all.spans(&self.feeds).filter(|span| span.pending().messages > 0);
+            cursors.extend(spans.map(|span| (span.feed, weight(span.pending()), weight(pending))));
+            backlogs.extend((pending.messages > 1).then_some((name, is_group, pending)));
+        }
+        let excess_bytes = excess_bytes.saturating_sub(entered.values().sum());
+        if excess_bytes == 0 {
+            return Vec::new();
+        }
+        cursors.sort_unstable();
+        let scaled = |part: u64, level: u64, whole: u64| {
+            (u128::from(part) * u128::from(level.min(whole)) / u128::from(whole.max(1))) as u64
+        };
+        // A feed is as long as the cursor that is furthest behind.
+        let stored_at = |level: u64| -> u64 {
+            let longest = |feed: &[(FeedId, u64, u64)]| feed.iter().map(|c| scaled(c.1, level, c.2)).max();
+            cursors.chunk_by(|a, b| a.0 == b.0).filter_map(longest).sum()
+        };
+        let target = stored_at(u64::MAX).saturating_sub(excess_bytes);
+        let (mut level, mut too_high) = (0, cursors.iter().map(|cursor| cursor.2).max().unwrap_or(0));
+        while level + 1 < too_high {
+            let middle = level.midpoint(too_high);
+            if stored_at(middle) <= target { level = middle } else { too_high = middle }
+        }
+        let over = backlogs.into_iter().filter(|(.., pending)| weight(*pending) > level);
+        over.map(|(name, is_group, pending)| {
+            let bytes = scaled(pending.bytes, level, weight(pending));
+            (consumer(name, is_group), Size { bytes, ..Size::MAX })
+        })
+        .collect()
+    }
+}
+
+fn consumer(name: &Arc<str>, is_group: bool) -> ConsumerId {
+    let name = Arc::clone(name);
+    if is_group { ConsumerId::Group(name) } else { ConsumerId::Session(name) }
+}

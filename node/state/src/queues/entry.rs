@@ -1,0 +1,92 @@
+//! One delivery in a queue.
+
+use std::sync::Arc;
+
+use mqtt::QoS;
+use smallvec::SmallVec;
+
+use super::memory::QueuedMessage;
+
+/// One delivery.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(super) queued_message: Arc<QueuedMessage>,
+    /// Rarely used fields, kept apart to make entries small.
+    extra: Option<Arc<Extra>>,
+    /// Effective QoS, 1 or 2.
+    pub(super) qos: QoS,
+    pub(super) retain: bool,
+    /// QoS 2: PUBREC is recorded.
+    pub(super) received: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Extra {
+    /// Subscription identifiers.
+    pub ids: SmallVec<[u32; 4]>,
+    /// The shared subscription (whole filter) that it came through.
+    pub group: Option<Arc<str>>,
+    /// How many members of it refused the message.
+    pub moves: u8,
+}
+
+impl Entry {
+    /// A delivery for ordinary subscriptions with these identifiers.
+    #[inline]
+    pub(crate) fn new(
+        queued_message: Arc<QueuedMessage>,
+        qos: QoS,
+        retain: bool,
+        ids: SmallVec<[u32; 4]>,
+    ) -> Self {
+        Self::with(queued_message, qos, retain, Extra { ids, ..Extra::default() })
+    }
+
+    /// A delivery through the shared subscription `group`, which `moves` members have refused. `id` 0: no identifier.
+    pub(crate) fn shared(
+        queued_message: &Arc<QueuedMessage>,
+        qos: QoS,
+        retain: bool,
+        id: u32,
+        group: &Arc<str>,
+        moves: u8,
+    ) -> Self {
+        let ids = std::iter::once(id).filter(|id| *id != 0).collect();
+        Self::with(
+            Arc::clone(queued_message),
+            qos,
+            retain,
+            Extra { ids, group: Some(Arc::clone(group)), moves },
+        )
+    }
+
+    pub(super) fn with(queued_message: Arc<QueuedMessage>, qos: QoS, retain: bool, extra: Extra) -> Self {
+        let extra = (extra != Extra::default()).then(|| Arc::new(extra));
+        Self { queued_message, extra, qos, retain, received: false }
+    }
+
+    pub(crate) fn message(&self) -> &Arc<QueuedMessage> {
+        &self.queued_message
+    }
+
+    /// For reports of drops.
+    pub(crate) fn topic(&self) -> Option<Box<str>> {
+        self.queued_message.inline().map(|message| message.topic.clone())
+    }
+
+    pub(super) fn ids(&self) -> Vec<u32> {
+        self.extra.as_ref().map_or_else(Vec::new, |extra| extra.ids.to_vec())
+    }
+
+    pub(crate) fn is_expired(&self, clock_ms: u64) -> bool {
+        self.queued_message.is_expired(clock_ms)
+    }
+
+    pub(crate) fn group(&self) -> Option<&Arc<str>> {
+        self.extra.as_ref()?.group.as_ref()
+    }
+
+    pub(crate) fn moves(&self) -> u8 {
+        self.extra.as_ref().map_or(0, |extra| extra.moves)
+    }
+}

@@ -1,0 +1,145 @@
+//! The part of a queue that follows its waiting messages: the backlog in the store, and entries that wait behind it.
+
+use std::sync::Arc;
+
+use super::cow_queue::CowQueue;
+use super::memory::{QueuedMessage, Received};
+use super::{Entry, Queue, QueueContext, Queues};
+use crate::backlog::cursors::Cursors;
+use crate::backlog::feeds::Feeds;
+use crate::limits::{REJOIN_BELOW, WhenFull};
+use crate::routing::subscribers::Sub;
+use crate::{Advance, ConsumerId, Filled, Offset, Size};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Overflow {
+    pub cursors: Cursors,
+    /// Entries in memory that were queued while older messages were in the store. Each precedes the records from its
+    /// offset on.
+    pub behind: CowQueue<(Offset, Entry)>,
+    pub behind_bytes: usize,
+}
+
+impl Queue {
+    pub(crate) fn cursors(&self) -> Option<&Cursors> {
+        self.overflow.as_ref().map(|overflow| &overflow.cursors)
+    }
+
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.overflow.is_some()
+    }
+
+    /// Whether new messages go to the feeds instead of this queue.
+    #[inline]
+    pub(crate) fn is_following(&self) -> bool {
+        self.cursors().is_some_and(Cursors::is_following)
+    }
+
+    /// Incomplete deliveries, in memory and in the store.
+    pub(crate) fn total(&self, feeds: &Feeds) -> Size {
+        self.in_memory() + self.cursors().map(|cursors| cursors.pending(feeds)).unwrap_or_default()
+    }
+
+    /// The window and the waiting messages: what can be delivered without reading the backlog.
+    pub(crate) fn ahead_of_backlog(&self) -> Size {
+        let behind_bytes = self.overflow.as_ref().map_or(0, |overflow| overflow.behind_bytes);
+        let messages = (self.window.len() + self.waiting.len()) as u64;
+        Size { messages, bytes: (self.bytes - behind_bytes) as u64 }
+    }
+
+    /// What is in memory and is not evicted before the stored messages.
+    pub(crate) fn protected(&self) -> Size {
+        let behind_bytes = self.overflow.as_ref().map_or(0, |overflow| overflow.behind_bytes);
+        let messages = (self.len() - self.waiting.len()) as u64;
+        Size { messages, bytes: (self.window_bytes + behind_bytes) as u64 }
+    }
+
+    /// Whether one more message may stay in memory, if the unsent ones may be as many as `usually`.
+    #[inline]
+    pub(crate) fn fits_in_memory(&self, size_bytes: usize, usually: Size, qcx: &QueueContext) -> bool {
+        let unsent = Size { messages: (self.len() - self.window.len()) as u64, bytes: self.bytes as u64 };
+        !(unsent + Size::of(size_bytes)).exceeds(qcx.memory_max(usually))
+            || (self.len() == 0 && !qcx.is_memory_short)
+    }
+
+    /// Sends new messages of these subscriptions to the feeds.
+    pub(crate) fn follow<'a>(&mut self, subs: impl Iterator<Item = (&'a str, Sub)>, feeds: &mut Feeds) {
+        self.overflow.get_or_insert_default().cursors.follow(subs, feeds);
+    }
+
+    /// See [`Cursors::resubscribe`].
+    pub(crate) fn resubscribe(&mut self, filter: &str, sub: Option<Sub>, feeds: &mut Feeds) {
+        if let Some(overflow) = &mut self.overflow {
+            overflow.cursors.resubscribe(filter, sub, feeds);
+        }
+    }
+
+    /// Takes new messages in memory again if little is left in the store. Waiting for the cursors to reach the tail
+    /// would not do: under a steady load, the tail has moved by the time an `Advance` is applied.
+    pub(crate) fn rejoin(&mut self, feeds: &mut Feeds) {
+        let Some(Overflow { cursors, .. }) = self.overflow.as_deref_mut() else { return };
+        if cursors.is_following() && cursors.pending(feeds).messages < REJOIN_BELOW {
+            cursors.stop_following(feeds);
+        }
+        if cursors.is_done() {
+            self.release_behind(Offset::MAX);
+            self.overflow = None;
+        }
+    }
+
+    /// Moves the entries that precede the record at `offset` to the waiting ones.
+    fn release_behind(&mut self, offset: Offset) {
+        let Some(overflow) = &mut self.overflow else { return };
+        while let Some((_, entry)) = overflow.behind.pop_front_if(|(before, _)| *before <= offset) {
+            overflow.behind_bytes -= entry.message().size_bytes();
+            self.waiting.push_back(entry);
+        }
+    }
+
+    /// Applies an `Advance`. False if it is stale; the cursors must then stay as they are, or the next one, which may
+    /// have been computed already, would be stale too.
+    pub(crate) fn advance(&mut self, advance: &Advance, queues: &mut Queues, qcx: &mut QueueContext) -> bool {
+        let Advance { consumer, version, moves, entries, expired, evicted } = advance;
+        if !self.cursors().is_some_and(|cursors| cursors.accepts(*version, moves, &queues.feeds)) {
+            return false;
+        }
+        if *evicted > 0 {
+            // They are older than what the proposer has evicted. What a shared subscription has assigned is not.
+            let is_assigned =
+                |entry: &Entry| matches!(consumer, ConsumerId::Session(_)) && entry.group().is_some();
+            self.take_waiting(|entry| !is_assigned(entry)).iter().for_each(|entry| self.reject(entry, qcx));
+        }
+        if let Some(overflow) = &mut self.overflow {
+            overflow.cursors.advance(moves, &mut queues.feeds);
+        }
+        self.dropped = self.dropped.saturating_add(*evicted);
+        qcx.evicted = qcx.evicted.saturating_add(*evicted);
+        qcx.expired = qcx.expired.saturating_add(*expired);
+        for filled in entries {
+            self.release_behind(filled.offset);
+            let entry = entry_of(filled, consumer, queues);
+            self.bytes += entry.message().size_bytes();
+            self.waiting.push_back(entry);
+        }
+        self.enforce_limits(&queues.feeds, qcx);
+        true
+    }
+
+    /// Drops waiting messages while the whole queue exceeds the limits. The newest message always stays.
+    pub(crate) fn enforce_limits(&mut self, feeds: &Feeds, qcx: &mut QueueContext) {
+        if qcx.limits.when_full == WhenFull::DropOldest {
+            self.evict(self.total(feeds) - self.in_memory(), qcx);
+        }
+    }
+}
+
+fn entry_of(filled: &Filled, consumer: &ConsumerId, queues: &Queues) -> Entry {
+    let Filled { received_ms, qos, retain, ref ids, ref body, .. } = *filled;
+    let is_shared = matches!(consumer, ConsumerId::Group(_));
+    let message: Arc<_> =
+        QueuedMessage::new(body.clone(), Received::At(received_ms), is_shared, &queues.memory);
+    match consumer {
+        ConsumerId::Session(_) => Entry::new(message, qos, retain, ids.as_slice().into()),
+        ConsumerId::Group(full) => Entry::shared(&message, qos, retain, 0, full, 0),
+    }
+}

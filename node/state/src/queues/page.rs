@@ -1,0 +1,124 @@
+//! Reads a queue: for its owner, and for listings.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mqtt::{Message, QoS};
+
+use super::{Entry, Queue};
+use crate::limits::LOAD_BYTES;
+use crate::{Address, Body, QueueSeq, Stored};
+
+/// Messages that the owner has read from the store.
+pub type Loaded = BTreeMap<Address, Arc<Message>>;
+
+/// A page of a queue for its owner.
+#[derive(Clone, Debug, Default)]
+pub struct StoredPage {
+    /// In sequence; finished positions and `expired` ones are left out.
+    pub items: Vec<Stored>,
+    /// Positions whose message expired before this owner sent it. The owner must not send them
+    /// and reports them as `Done`, which frees the positions.
+    pub expired: Vec<QueueSeq>,
+    /// The message at `next` has to be read from the store first.
+    pub needs_load: bool,
+    /// More follows in the store.
+    pub has_backlog: bool,
+    /// Where to continue reading.
+    pub next: QueueSeq,
+}
+
+/// An incomplete delivery at QoS 1 or 2 to a persistent session.
+#[derive(Clone, Debug)]
+pub struct Pending {
+    /// For a message without a position, the one that it will get if nothing overtakes it.
+    pub position: QueueSeq,
+    /// It has its position, and may have been sent.
+    pub reserved: bool,
+    /// An earlier connection may have sent it.
+    pub dup: bool,
+    pub qos: QoS,
+    /// The replicated clock when it was published.
+    pub received_ms: u64,
+    pub body: Body,
+}
+
+impl Queue {
+    /// Up to `max` deliveries from position `from` on.
+    pub(crate) fn page(&self, from: QueueSeq, max: usize, loaded: &Loaded, clock_ms: u64) -> StoredPage {
+        let has_backlog = self.has_backlog();
+        let mut page = StoredPage { next: from.max(self.next), has_backlog, ..StoredPage::default() };
+        for (seq, entry) in self.window.range(from..) {
+            if page.items.len() + page.expired.len() >= max {
+                page.next = *seq;
+                break;
+            }
+            let dup = *seq < self.dup_upto;
+            if !dup && !entry.received && entry.is_expired(clock_ms) {
+                page.expired.push(*seq);
+                continue;
+            }
+            let message = match &entry.queued_message.body {
+                Body::Inline(message) => Some(message),
+                Body::Stored { address, .. } => loaded.get(address),
+            };
+            let Some(message) = message else {
+                (page.next, page.needs_load) = (*seq, true);
+                break;
+            };
+            page.items.push(Stored {
+                seq: *seq,
+                message: Arc::clone(message),
+                received_ms: entry.queued_message.received_ms(),
+                qos: entry.qos,
+                retain: entry.retain,
+                subscription_ids: entry.ids(),
+                dup,
+                received: entry.received,
+            });
+        }
+        page
+    }
+
+    /// The stored messages among up to `max` deliveries from position `from` on, as far as they fit in one read.
+    pub(crate) fn to_load(&self, from: QueueSeq, max: usize) -> Vec<Address> {
+        let (mut addresses, mut bytes) = (Vec::new(), 0);
+        for (_, entry) in self.window.range(from..).take(max) {
+            let Body::Stored { address, size_bytes, .. } = entry.queued_message.body else { continue };
+            bytes += size_bytes as usize;
+            if bytes > LOAD_BYTES && !addresses.is_empty() {
+                break;
+            }
+            addresses.push(address);
+        }
+        addresses
+    }
+
+    /// The window and the waiting messages from a position on.
+    pub(crate) fn pending(&self, from: QueueSeq) -> impl Iterator<Item = Pending> {
+        let reserved = self.window.range(from..).map(|(seq, entry)| (*seq, entry));
+        let skipped = usize::try_from(from.saturating_sub(self.next)).unwrap_or(usize::MAX);
+        let waiting = (self.next..).zip(self.waiting.iter()).skip(skipped);
+        reserved.chain(waiting).map(|(position, entry)| self.listed(position, entry))
+    }
+
+    pub(crate) fn first_stored_position(&self) -> QueueSeq {
+        self.next + self.waiting.len() as u64
+    }
+
+    /// The entries behind the backlog, numbered from `first`.
+    pub(crate) fn pending_behind(&self, first: QueueSeq) -> impl Iterator<Item = Pending> {
+        (first..).zip(self.behind()).map(|(position, entry)| self.listed(position, entry))
+    }
+
+    fn listed(&self, position: QueueSeq, entry: &Entry) -> Pending {
+        Pending {
+            position,
+            reserved: position < self.next,
+            dup: position < self.dup_upto,
+            qos: entry.qos,
+            received_ms: entry.queued_message.received_ms(),
+            body: entry.queued_message.body.clone(),
+        }
+    }
+}
