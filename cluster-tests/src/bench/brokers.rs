@@ -14,6 +14,8 @@ use crate::tools::repository;
 /// A running broker of one or more nodes. Dropping it kills them.
 pub struct Broker {
     pub name: String,
+    /// Any build or variant of Rookery, as opposed to a third-party broker.
+    pub is_rookery: bool,
     pub pids: Vec<u32>,
     pub nodes: Vec<Transport>,
     pub _processes: Box<dyn Any>,
@@ -24,7 +26,13 @@ impl Broker {
     pub fn rookery(name: &str, count: usize, transport: usize, setup: Setup) -> Self {
         let cluster = Cluster::set_up(count, setup).expect("plain processes work on every machine");
         let nodes = (1..=count).map(|i| cluster.transports(i)[transport]).collect();
-        Broker { name: name.into(), pids: cluster.pids(), nodes, _processes: Box::new(cluster) }
+        Broker {
+            name: name.into(),
+            is_rookery: true,
+            pids: cluster.pids(),
+            nodes,
+            _processes: Box::new(cluster),
+        }
     }
 }
 
@@ -180,6 +188,6 @@ impl Peer {
         });
         let (pids, nodes) =
             servers.iter().map(|server| (server.pid(), Transport::from(server.address))).unzip();
-        Broker { name: self.name.clone(), pids, nodes, _processes: Box::new(servers) }
+        Broker { name: self.name.clone(), is_rookery: false, pids, nodes, _processes: Box::new(servers) }
     }
 }

@@ -7,7 +7,7 @@ use std::{fs, io};
 use clap::ValueEnum;
 
 use super::brokers::{Broker, Peer};
-use super::results::{METRICS, Metric, ROOKERY, Results, Sample, Start};
+use super::results::{METRICS, Metric, ROOKERY, Results, Sample, Start, baseline_of};
 use super::{Failures, Output, at_least, duration};
 use crate::attack::Process;
 use crate::cluster::Setup;
@@ -28,6 +28,14 @@ const UNSUBSCRIBED_ROW: &str = "without a subscription";
 const IDLE_BUDGET_BYTES: f64 = 600.0;
 /// Sequential requests of each kind in a round.
 const REQUESTS: usize = 200;
+const IN_MEMORY: Option<&str> = Some("listeners.tcp.durability=memory");
+/// The columns of [`Part::Durable`]: name, nodes, transport and a setting.
+const DURABLE: [(&str, usize, usize, Option<&str>); 4] = [
+    ("one node", 1, 0, None),
+    ("one node, memory", 1, 0, IN_MEMORY),
+    ("three nodes", 3, 0, None),
+    ("three nodes, memory", 3, 0, IN_MEMORY),
+];
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
@@ -61,6 +69,9 @@ pub struct Args {
     /// Another build of Rookery. Other brokers then run only if --beside names them.
     #[arg(long, value_name = "BINARY", conflicts_with = "write")]
     baseline: Option<PathBuf>,
+    /// Only this column of `durable`, such as "three nodes".
+    #[arg(long, value_name = "COLUMN", value_parser = DURABLE.map(|(name, ..)| name), conflicts_with = "write")]
+    only: Option<String>,
     /// A setting of Rookery. The page shows the defaults.
     #[arg(long, value_name = "KEY=VALUE", conflicts_with = "write")]
     set: Vec<String>,
@@ -172,14 +183,11 @@ fn exceeded(results: &Results) -> Vec<String> {
 
 fn contenders<'a>(part: Part, nodes: usize, peers: &[&'a Peer], args: &'a Args) -> Vec<Start<'a>> {
     // The columns of Rookery: name, nodes, transport and a setting.
-    let memory = Some("listeners.tcp.durability=memory");
     let variants = match part {
-        Part::Durable => vec![
-            ("one node", 1, 0, None),
-            ("one node, memory", 1, 0, memory),
-            ("three nodes", 3, 0, None),
-            ("three nodes, memory", 3, 0, memory),
-        ],
+        Part::Durable => DURABLE
+            .into_iter()
+            .filter(|(name, ..)| args.only.as_ref().is_none_or(|only| only == name))
+            .collect(),
         Part::Transports => (0..)
             .zip(["TCP", "WebSocket", "TLS", "WebSocket over TLS"])
             .map(|(i, name)| (name, 1, i, None))
@@ -189,7 +197,7 @@ fn contenders<'a>(part: Part, nodes: usize, peers: &[&'a Peer], args: &'a Args) 
     let mut starts: Vec<Start<'a>> =
         peers.iter().map(|&peer| Box::new(|| peer.start()) as Start<'a>).collect();
     for (name, nodes, transport, setting) in variants {
-        let baseline = args.baseline.iter().map(|binary| (format!("{name}, baseline"), Some(binary.clone())));
+        let baseline = args.baseline.iter().map(|binary| (baseline_of(name), Some(binary.clone())));
         for (name, binary) in baseline.chain([(name.to_owned(), None)]) {
             starts.push(Box::new(move || {
                 let settings = args.set.iter().cloned().chain(setting.map(String::from)).collect();

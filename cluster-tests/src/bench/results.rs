@@ -8,6 +8,11 @@ use crate::report::{Table, median, quantile, short};
 /// The broker that the others are compared with.
 pub const ROOKERY: &str = "Rookery";
 
+/// The name of a column of Rookery when it runs the other build.
+pub fn baseline_of(name: &str) -> String {
+    format!("{name}, baseline")
+}
+
 /// A table of the comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub enum Metric {
@@ -69,7 +74,9 @@ impl Results {
                             results.0.extend(samples.into_iter().map(|sample| (broker.name.clone(), sample)));
                             brokers[turn] = (!restart).then_some(broker);
                         }
-                        Err(error) if broker.name == ROOKERY => return Err(error),
+                        Err(error) if broker.is_rookery => {
+                            return Err(io::Error::other(format!("{}: {error}", broker.name)));
+                        }
                         // It is started again: it may hang for good, and would then have no figure in any later row.
                         Err(error) => {
                             eprintln!("{}: {error}", broker.name);
@@ -104,10 +111,29 @@ impl Results {
 
     /// Rookery's figure divided by the best other one: the median of this ratio over the rounds.
     pub fn ratio(&self, metric: Metric, row: &str) -> Option<f64> {
-        let ours = self.values(metric, row, ROOKERY);
-        let others = self.brokers().into_iter().filter(|name| *name != ROOKERY);
+        self.ratio_to(metric, row, ROOKERY, &self.others())
+    }
+
+    fn others(&self) -> Vec<&str> {
+        self.brokers().into_iter().filter(|name| *name != ROOKERY).collect()
+    }
+
+    /// The heading of each ratio column, its broker, and the brokers that it is compared with. A variant of Rookery is
+    /// compared only with the same variant of the other build.
+    fn ratio_columns(&self) -> Vec<(String, &str, Vec<&str>)> {
+        let others = self.others();
+        let variants = others.iter().filter_map(|name| {
+            let baseline = others.iter().find(|other| **other == baseline_of(name))?;
+            Some((format!("{name} ÷ baseline"), *name, vec![*baseline]))
+        });
+        variants.chain([("÷ best".into(), ROOKERY, others.clone())]).collect()
+    }
+
+    fn ratio_to(&self, metric: Metric, row: &str, broker: &str, others: &[&str]) -> Option<f64> {
+        let ours = self.values(metric, row, broker);
         // A short measurement may yield zero, to which there is no ratio.
         let others: Vec<_> = others
+            .iter()
             .map(|name| self.values(metric, row, name))
             .filter(|all| quantile(all, 0.0) > 0.0)
             .collect();
@@ -124,8 +150,12 @@ impl Results {
     /// Medians, with the lowest and the highest figure in brackets.
     pub fn table(&self, metric: Metric) -> Table {
         let (brokers, rows) = (self.brokers(), self.rows(metric));
-        let has_ratio = rows.iter().any(|row| self.ratio(metric, row).is_some());
-        let mut table = Table::new("", brokers.iter().copied().chain(has_ratio.then_some("÷ best")));
+        let mut columns = self.ratio_columns();
+        columns.retain(|(_, name, others)| {
+            rows.iter().any(|row| self.ratio_to(metric, row, name, others).is_some())
+        });
+        let headings = columns.iter().map(|(heading, ..)| heading.as_str());
+        let mut table = Table::new("", brokers.iter().copied().chain(headings));
         for row in rows {
             let cells = brokers.iter().map(|broker| {
                 let values = self.values(metric, row, broker);
@@ -135,8 +165,10 @@ impl Results {
                     [median, lowest, highest] => format!("{median} ({lowest}–{highest})"),
                 }
             });
-            let ratio = self.ratio(metric, row).map_or("–".into(), |ratio| format!("{ratio:.2}"));
-            table.row(row, cells.chain(has_ratio.then_some(ratio)));
+            let ratios = columns.iter().map(|(_, name, others)| {
+                self.ratio_to(metric, row, name, others).map_or("–".into(), |ratio| format!("{ratio:.2}"))
+            });
+            table.row(row, cells.chain(ratios));
         }
         table
     }
@@ -167,7 +199,13 @@ mod tests {
     fn a_broker_that_hangs_loses_only_that_row() {
         let start = |name: &'static str| -> Start<'_> {
             let hung = || Box::new(Cell::new(false));
-            Box::new(move || Broker { name: name.into(), pids: vec![], nodes: vec![], _processes: hung() })
+            Box::new(move || Broker {
+                name: name.into(),
+                is_rookery: name == ROOKERY,
+                pids: vec![],
+                nodes: vec![],
+                _processes: hung(),
+            })
         };
         let mut failures = 0;
         let results =
@@ -184,6 +222,28 @@ mod tests {
         let results = results.expect("Rookery does not fail");
         let rounds = |broker| ["a", "b"].map(|row| results.values(Metric::Cpu, row, broker).len());
         assert_eq!((rounds(ROOKERY), rounds("fragile"), failures), ([3, 3], [3, 0], 1));
+    }
+
+    #[test]
+    fn a_failure_of_any_variant_of_rookery_is_an_error() {
+        let start: Start<'_> = Box::new(|| Broker {
+            name: "three nodes".into(),
+            is_rookery: true,
+            pids: vec![],
+            nodes: vec![],
+            _processes: Box::new(()),
+        });
+        let results = Results::collect(&[start], &[()], 1, true, |(), _, _| Err(io::Error::other("lost")));
+        assert_eq!(results.err().map(|error| error.to_string()).as_deref(), Some("three nodes: lost"));
+    }
+
+    #[test]
+    fn each_variant_is_compared_with_its_own_baseline() {
+        let speeds = [("a, baseline", 2.0), ("a", 1.0), ("b, baseline", 4.0), ("b", 8.0)];
+        let samples = speeds.map(|(name, speed)| (name.to_owned(), (Metric::Speed, "row".to_owned(), speed)));
+        let table = crate::report::unpadded(&Results(samples.into()).table(Metric::Speed).to_string());
+        assert!(table.contains("| b | a ÷ baseline | b ÷ baseline |\n"), "{table}");
+        assert!(table.contains("| row | 2 | 1 | 4 | 8 | 0.50 | 2.00 |\n"), "{table}");
     }
 
     /// The ratios if more is better, and if less is.
