@@ -1,5 +1,6 @@
 //! The scenarios of the `bench` program. Each prints Markdown tables and returns the limits that were exceeded.
 
+mod backlog;
 mod brokers;
 mod compare;
 #[cfg(feature = "in-memory")]
@@ -61,6 +62,8 @@ enum Scenario {
     },
     /// What a million persistent sessions cost a node; ten minutes.
     Growth(growth::Args),
+    /// What ten million messages for one offline session cost, and a publish to a million offline sessions.
+    Backlog(backlog::Args),
     /// A million connected clients, in the process of their node.
     #[cfg(feature = "in-memory")]
     Connected(connected::Args),
@@ -169,6 +172,7 @@ fn run(scenario: Scenario) -> Failures {
                 (losses > 0).then(|| format!("{losses} connections or messages were lost")),
             ));
         }
+        Scenario::Backlog(args) => return backlog::run(&args),
         Scenario::Flows(args) => return flows::run(&args),
         Scenario::Presubscription(args) => return presubscription::run(&args),
         Scenario::Growth(args) => growth::run(&args)?,

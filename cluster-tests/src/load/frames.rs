@@ -32,7 +32,7 @@ pub struct Template {
 }
 
 /// The first bytes of each payload.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
     /// Microseconds since the start of the run.
     pub sent_us: u64,

@@ -5,6 +5,7 @@
 //!   [`Idle`] only sets up its connections.
 //! - [`Fleet`] connects and reconnects clients.
 //! - [`Sessions`] creates persistent sessions whose clients are offline.
+//! - [`Sequence`] fills and drains the backlog of one session.
 
 mod engine;
 mod fleet;
@@ -12,6 +13,7 @@ pub(crate) mod frames;
 mod idle;
 mod link;
 mod priority;
+mod sequence;
 mod sessions;
 mod steady;
 
@@ -36,6 +38,7 @@ pub use fleet::{Counters, Fleet, FleetConfig, Reconnect};
 pub use idle::Idle;
 pub use link::Link;
 pub(crate) use priority::{low_priority, own_thread};
+pub use sequence::Sequence;
 pub use sessions::Sessions;
 pub use steady::Steady;
 

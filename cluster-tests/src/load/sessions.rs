@@ -65,6 +65,14 @@ impl Sessions {
     /// # Errors
     /// When a client is refused, loses its connection too early or gets no answer.
     pub fn make(&self, numbers: Range<usize>) -> io::Result<()> {
+        self.make_subscribed(numbers, |number| self.topic(number))
+    }
+
+    /// Like [`make`](Self::make), with another filter for each number.
+    ///
+    /// # Errors
+    /// As [`make`](Self::make).
+    pub fn make_subscribed(&self, numbers: Range<usize>, filter: impl Fn(usize) -> String) -> io::Result<()> {
         let mut poll = Poll::new()?;
         let mut events = Events::with_capacity(1024);
         let mut visits: Vec<Option<Visit>> = Vec::new();
@@ -82,7 +90,7 @@ impl Sessions {
                 let slot = event.token().0;
                 let Some(visit) = &mut visits[slot] else { continue };
                 if event.is_writable() && visit.stage == Stage::Connecting {
-                    visit.stream.write_all(&self.hello(visit.number))?;
+                    visit.stream.write_all(&self.hello(visit.number, &filter(visit.number)))?;
                     visit.stage = Stage::Asked;
                     poll.registry().reregister(&mut visit.stream, Token(slot), Interest::READABLE)?;
                 }
@@ -106,9 +114,9 @@ impl Sessions {
         Ok(Some(Visit { stream, number, stage: Stage::Connecting, received: Vec::new() }))
     }
 
-    fn hello(&self, number: usize) -> Vec<u8> {
+    fn hello(&self, number: usize, filter: &str) -> Vec<u8> {
         let mut out = connect(&self.options(number));
-        out.extend(subscribe(Version::V5, 1, &[(&self.topic(number), 1)], &Props::default()));
+        out.extend(subscribe(Version::V5, 1, &[(filter, 1)], &Props::default()));
         out
     }
 }
