@@ -17,6 +17,16 @@ const LITTLE_MEMORY: &str = "[limits]\nmax_queue_memory_bytes = 1_048_576\n";
 /// Far less than the backlogs of these tests.
 const SNAPSHOT_MAX_BYTES: f64 = 65_536.0;
 
+/// For a connected consumer. How much it holds in memory depends on when the node reports memory pressure.
+#[track_caller]
+fn publish_until_stored(cluster: &mut Cluster, backlog: &mut Backlog, bytes: usize) {
+    eventually("the backlog overflows to the store", TIMEOUT, || {
+        backlog.publish(cluster.mqtt(1), MIB);
+        (stored_bytes(cluster, 1) >= bytes).then_some(())
+    });
+    wait_stored(cluster, 1, bytes);
+}
+
 #[track_caller]
 pub fn succeeds(said: &CommandOutput) {
     assert_eq!(said.code, Some(0), "{said:?}");
@@ -64,8 +74,7 @@ fn a_lagging_client_receives_its_backlog_in_order() {
     let (at, mut backlog) = (cluster.mqtt(1), Backlog::new(1));
     let session = backlog.session(at).prop(prop::RECEIVE_MAXIMUM, Prop::U16(16));
     let mut client = resume(at, &session);
-    backlog.publish(at, 5 * MIB);
-    wait_stored(&mut cluster, 1, 2 * MIB);
+    publish_until_stored(&mut cluster, &mut backlog, 2 * MIB);
     // New messages must not overtake stored ones while the client catches up.
     let mut received = 0;
     while received < backlog.published {
@@ -175,8 +184,7 @@ fn a_cluster_flow_stores_its_backlog_while_the_target_is_down() {
     let (sql, to) = (format!("SELECT payload AS text FROM \"{}\"", backlog.topic), hook.url("rows"));
     let options = ["--guarantee", "cluster", "--with", "batch=100", "--with", "lanes=1"];
     flow(cluster.api(1), &[&["add", "rows", &sql, "--to", &to], &options[..]].concat());
-    backlog.publish(cluster.mqtt(1), 6 * MIB);
-    wait_stored(&mut cluster, 1, MIB);
+    publish_until_stored(&mut cluster, &mut backlog, MIB);
 
     cluster.kill9(1);
     cluster.restart(1);
