@@ -32,7 +32,7 @@ impl SharedSubscriptions {
     }
 
     /// Requests messages that wait in shared subscriptions, for members here that have room, and refills their
-    /// queues from the store. `last` is where the last call stopped, so that all of them have their turn, however many there are.
+    /// queues from the store. `last` is where the previous call stopped, so that no subscription is starved.
     pub(crate) fn draw_waiting(self: &Arc<Self>, backlogs: &Arc<Backlogs>, last: &mut Option<Arc<str>>) {
         if !self.node.may_acknowledge() {
             return;

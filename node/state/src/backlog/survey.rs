@@ -148,8 +148,8 @@ impl FrozenBacklogs {
     /// Cuts the largest backlogs down to a common size, so that about `excess_bytes` of the store become free. Returns
     /// what each of them may keep.
     ///
-    /// Records that have entered a queue already are not cut. They count as excess that is taken care of, or a few stalled
-    /// clients could cost all others their backlogs.
+    /// Records that a queue already references are subtracted from the excess. Otherwise a few stalled clients could get
+    /// every other backlog evicted.
     pub fn cuts_to_free(&self, excess_bytes: u64) -> Vec<(ConsumerId, Size)> {
         let weight = |size: Size| size.bytes + size.messages * RECORD_OVERHEAD;
         // The feed and weight of each cursor, and the weight of its whole backlog.

@@ -75,15 +75,15 @@ impl<'a> Dispatcher<'a> {
         &mut self,
         full: &Arc<str>,
         queued_message: &Arc<QueuedMessage>,
-        head: &Message,
+        message: &Message,
     ) -> Reach {
         let Some(group) = self.index.group(full) else { return Reach::default() };
-        let durable = group.is_durable() && head.qos > QoS::AtMostOnce;
+        let durable = group.is_durable() && message.qos > QoS::AtMostOnce;
         // A new message must not overtake waiting ones.
         let in_line = durable && self.shared.backlog(full).is_some();
-        match if in_line { None } else { self.pick(full, queued_message, head, Among::ALL) } {
-            Some(pick) => self.give_and_wake(full, queued_message, head, 0, pick),
-            None if durable => self.wait(full, queued_message, head, 0),
+        match if in_line { None } else { self.pick(full, queued_message, message, Among::ALL) } {
+            Some(pick) => self.give_and_wake(full, queued_message, message, 0, pick),
+            None if durable => self.wait(full, queued_message, message, 0),
             None => Reach::default(),
         }
     }
@@ -138,10 +138,10 @@ impl<'a> Dispatcher<'a> {
         &mut self,
         full: &Arc<str>,
         queued_message: &Arc<QueuedMessage>,
-        head: &Message,
+        message: &Message,
         moves: u8,
     ) -> Reach {
-        let entry = waiting(full, queued_message, head, moves);
+        let entry = waiting(full, queued_message, message, moves);
         let mut qcx = self.queue_context();
         let is_queued = self.shared.wait(self.index, full, entry, &mut self.queues.feeds, &mut qcx);
         qcx.report(|| ConsumerId::Group(Arc::clone(full)), &mut self.cx.effects);
@@ -198,8 +198,8 @@ impl<'a> Dispatcher<'a> {
         let mut given = 0;
         for _ in 0..most {
             let Some(entry) = self.take_waiting(full) else { break };
-            let Some(head) = entry.message().inline().cloned() else { continue };
-            let Some(pick) = self.pick(full, entry.message(), &head, Among::PERSISTENT) else {
+            let Some(message) = entry.message().inline().cloned() else { continue };
+            let Some(pick) = self.pick(full, entry.message(), &message, Among::PERSISTENT) else {
                 self.shared.wait_first(self.index, full, entry);
                 break;
             };
@@ -208,7 +208,7 @@ impl<'a> Dispatcher<'a> {
             {
                 receivers.push(Arc::clone(client));
             }
-            self.give(full, entry.message(), &head, entry.moves(), pick);
+            self.give(full, entry.message(), &message, entry.moves(), pick);
             given += 1;
         }
         for client in receivers {
@@ -236,12 +236,12 @@ impl<'a> Dispatcher<'a> {
         let (mut groups, mut known) = (Vec::new(), BTreeSet::new());
         for entry in entries.into_iter().rev() {
             let Some(full) = entry.group().cloned() else { continue };
-            let Some(head) = entry.message().inline().cloned() else { continue };
+            let Some(message) = entry.message().inline().cloned() else { continue };
             if self.index.group(&full).is_none() {
-                self.no_member(&full, &head);
+                self.no_member(&full, &message);
                 continue;
             }
-            let entry = waiting(&full, entry.message(), &head, entry.moves());
+            let entry = waiting(&full, entry.message(), &message, entry.moves());
             self.shared.wait_first(self.index, &full, entry);
             if known.insert(Arc::clone(&full)) {
                 groups.push(full);
@@ -259,18 +259,18 @@ impl<'a> Dispatcher<'a> {
         let moves = entry.moves().saturating_add(1);
         let among = Among { nodes: true, except: Some(refused_by) };
         let queued_message = entry.message();
-        let Some(head) = queued_message.inline().cloned() else { return };
+        let Some(message) = queued_message.inline().cloned() else { return };
         if moves > MOVES_MAX {
-            return self.no_member(&full, &head);
+            return self.no_member(&full, &message);
         }
         let pick = self
-            .pick(&full, queued_message, &head, among)
-            .or_else(|| self.offline_member(&full, &head, refused_by));
+            .pick(&full, queued_message, &message, among)
+            .or_else(|| self.offline_member(&full, &message, refused_by));
         match pick {
             Some(pick) => {
-                self.give_and_wake(&full, queued_message, &head, moves, pick);
+                self.give_and_wake(&full, queued_message, &message, moves, pick);
             }
-            None => self.no_member(&full, &head),
+            None => self.no_member(&full, &message),
         }
     }
 
@@ -286,7 +286,7 @@ impl<'a> Dispatcher<'a> {
         &mut self,
         full: &Arc<str>,
         queued_message: &Arc<QueuedMessage>,
-        head: &Message,
+        message: &Message,
         moves: u8,
         pick: Pick,
     ) -> Reach {
@@ -294,7 +294,7 @@ impl<'a> Dispatcher<'a> {
             Pick::Queue { client, .. } => Some(Arc::clone(client)),
             Pick::Node(_) => None,
         };
-        let reach = self.give(full, queued_message, head, moves, pick);
+        let reach = self.give(full, queued_message, message, moves, pick);
         if let Some(client) = receiver {
             self.sessions.wake(&client, self.cluster, self.queues, self.cx);
         }
@@ -306,7 +306,7 @@ impl<'a> Dispatcher<'a> {
         &mut self,
         full: &Arc<str>,
         queued_message: &Arc<QueuedMessage>,
-        head: &Message,
+        message: &Message,
         moves: u8,
         pick: Pick,
     ) -> Reach {
@@ -325,7 +325,7 @@ impl<'a> Dispatcher<'a> {
                 let entry = Entry::shared(queued_message, qos, retain, id, full, moves);
                 let mut qcx = self.queue_context();
                 let Some(session) = self.sessions.session_mut(&client) else { return Reach::default() };
-                session.queue_retained_of(head, self.retained, &client, self.queues, &mut qcx);
+                session.queue_retained_of(message, self.retained, &client, self.queues, &mut qcx);
                 let is_queued = session.queue.push_assigned(entry, &mut qcx);
                 qcx.report(|| ConsumerId::Session(client), &mut self.cx.effects);
                 Reach { queued: is_queued.into(), refused: (!is_queued).into(), elsewhere: false }
@@ -338,23 +338,23 @@ impl<'a> Dispatcher<'a> {
         &mut self,
         full: &Arc<str>,
         queued_message: &QueuedMessage,
-        head: &Message,
+        message: &Message,
         among: Among<'_>,
     ) -> Option<Pick> {
         let group = self.index.group(full)?;
         let strategy = self.cx.sharing.strategy_of(full);
-        let key = strategy.key(full, &head.borrow());
+        let key = strategy.key(full, &message.borrow());
         let (before, mut draw) = (self.shared.turn(full), self.cx.random);
         let mut turn = before;
         let mut choice = |near: bool| {
             choose(strategy, group.slots(), key, &mut (&mut turn, &mut draw), |at| {
                 (!near || self.is_near(group, at))
-                    && self.is_able(group, at, queued_message, head, strategy, among)
+                    && self.is_able(group, at, queued_message, message, strategy, among)
             })
         };
         let near = if strategy == Strategy::Local { choice(true) } else { None };
         let at = near.or_else(|| choice(false));
-        let pick = at.and_then(|at| self.pick_at(group, at, head));
+        let pick = at.and_then(|at| self.pick_at(group, at, message));
         if turn != before {
             self.shared.set_turn(full, turn);
         }
@@ -368,7 +368,7 @@ impl<'a> Dispatcher<'a> {
         group: &Group,
         at: usize,
         queued_message: &QueuedMessage,
-        head: &Message,
+        message: &Message,
         strategy: Strategy,
         among: Among<'_>,
     ) -> bool {
@@ -382,7 +382,7 @@ impl<'a> Dispatcher<'a> {
         {
             return false;
         }
-        if member.sub.options.qos.min(head.qos) == QoS::AtMostOnce {
+        if member.sub.options.qos.min(message.qos) == QoS::AtMostOnce {
             return among.nodes;
         }
         self.sessions.session(&member.client).is_some_and(|session| {
@@ -429,6 +429,6 @@ fn queue(member: &Member, message: &Message) -> Pick {
 }
 
 /// A queue entry of a message that no member has yet.
-fn waiting(full: &Arc<str>, queued_message: &Arc<QueuedMessage>, head: &Message, moves: u8) -> Entry {
-    Entry::shared(queued_message, head.qos, head.retain, 0, full, moves)
+fn waiting(full: &Arc<str>, queued_message: &Arc<QueuedMessage>, message: &Message, moves: u8) -> Entry {
+    Entry::shared(queued_message, message.qos, message.retain, 0, full, moves)
 }
