@@ -246,7 +246,8 @@ pub(super) const FAMILIES: &[Entry] = &[
     ),
     Entry::gauge(
         "rookery_queued_messages",
-        "Messages queued for persistent sessions in the whole cluster; one in several queues counts once",
+        "Messages queued for persistent sessions in the whole cluster; each counts once in memory, and once \
+         per matching filter on disk",
         |c, to| to.set(c.member.broker.node.queue_memory.messages() + c.backlog.stored_messages),
     ),
     Entry::counter(
