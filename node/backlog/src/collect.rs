@@ -14,7 +14,7 @@ use crate::format::{self, damaged};
 use crate::index::{FileInfo, Slot};
 
 /// Most records that one collection moves: their slots are held in memory.
-const MOVED_MAX: u64 = 262_144;
+const MOVED_MAX: u64 = 131_072;
 /// Files below an eighth of the usual size are merged once there are this many.
 const SMALL_FILES_MAX: usize = 16;
 /// Entries of deleted files that are removed from the index at a time.

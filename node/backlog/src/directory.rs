@@ -18,7 +18,7 @@ use crate::disk::{Disk, FileId, Pair};
 const EXTENSION: &str = "messages";
 const UNFINISHED: &str = "tmp";
 const INDEX_CACHE_BYTES: u64 = 4 << 20;
-/// The index grows by some 100 kB at a time, and its first level is rewritten every four times. With the default of 64 MiB,
+/// The index grows by some 50 kB at a time, and its first level is rewritten every four times. With the default of 64 MiB,
 /// that would write more than the messages do.
 const INDEX_TABLE_BYTES: u64 = 1 << 20;
 /// Descriptors that the index keeps open. The others are for clients.

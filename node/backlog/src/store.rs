@@ -11,15 +11,16 @@ use parking_lot::Mutex;
 use state::{Address, FeedId, Record, RecordSource};
 use tracing::{error, warn};
 
-use crate::buffer::Buffer;
+use crate::buffer::{Buffer, weight};
 use crate::directory::Directory;
 use crate::disk::{Disk, FileId};
 use crate::format::{self, FILE_HEADER, damaged};
 use crate::index::{BUCKET_LEN, FileEntries, FileInfo, Index, Slot};
 use crate::memory::MemoryVolume;
 
-/// The size of a file, and of the write buffer.
-const FILE_BYTES: u64 = 4 << 20;
+/// The size of a file, and of the write buffer. It bounds the store's memory: small records take three times as much
+/// there, and a flush, a compaction and the scrub each hold a whole file.
+const FILE_BYTES: u64 = 2 << 20;
 /// With this many files' worth in the buffer, the disk does not keep up.
 const CONGESTED_FILES: u64 = 4;
 
@@ -229,7 +230,10 @@ impl MessageStore {
         records: &[Arc<Record>],
         next_file: &mut FileId,
     ) -> io::Result<()> {
-        let (mut bytes, mut entries) = (FILE_HEADER.to_vec(), FileEntries::default());
+        // Growing by doubling would leave twice the file's size to the allocator.
+        let estimate = records.iter().map(|record| weight(record) as usize).sum::<usize>();
+        let (mut bytes, mut entries) = (Vec::with_capacity(estimate + estimate / 8), FileEntries::default());
+        bytes.extend_from_slice(&FILE_HEADER);
         for record in records {
             let at = bytes.len();
             format::encode(record, &mut bytes)?;
