@@ -13,6 +13,7 @@ mod repair;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use backlog::{MessageStore, Pin};
@@ -72,6 +73,8 @@ pub struct Backlogs {
     stats: Mutex<BacklogStats>,
     flush_due: Notify,
     budget_reached: Notify,
+    /// Whether queues exceeded their memory after the last entry.
+    is_memory_short: AtomicBool,
     /// Consumers for which a task reads the store.
     filling: Mutex<BTreeSet<ConsumerId>>,
     readers: Semaphore,
@@ -92,6 +95,7 @@ impl Backlogs {
             stats: Mutex::default(),
             flush_due: Notify::new(),
             budget_reached: Notify::new(),
+            is_memory_short: AtomicBool::new(false),
             filling: Mutex::default(),
             readers: Semaphore::new(READERS),
         })
@@ -129,7 +133,11 @@ impl Backlogs {
         if self.store.is_flush_due() {
             self.flush_due.notify_one();
         }
-        if before < self.budget.disk_bytes && self.store.bytes() >= self.budget.disk_bytes {
+        let is_memory_short = self.node.queue_memory.footprint_bytes() >= self.budget.memory_bytes;
+        let was_memory_short = self.is_memory_short.swap(is_memory_short, Ordering::Relaxed);
+        if (before < self.budget.disk_bytes && self.store.bytes() >= self.budget.disk_bytes)
+            || (is_memory_short && !was_memory_short)
+        {
             self.budget_reached.notify_one();
         }
     }

@@ -116,7 +116,9 @@ pub(super) fn values(
     let offline = counts.claims.saturating_sub(counts.connected) as u64;
     let queued = member.broker.node.queue_memory.messages() + member.broker.backlogs.stats().stored_messages;
     let stored = counts.retained_messages as u64 + queued;
-    let stored_bytes = counts.retained_bytes as u64 + member.broker.node.queue_memory.held_bytes();
+    let stored_bytes = counts.retained_bytes as u64
+        + member.broker.node.queue_memory.held_bytes()
+        + member.broker.backlogs.stats().bytes;
     let memory_bytes = resident_bytes().unwrap_or(0);
     let mut values = vec![
         ("version".to_owned(), concat!("rookery version ", env!("CARGO_PKG_VERSION")).to_owned()),
