@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
 use cluster_tests::fresh;
-use cluster_tests::mqtt::{AckKind, Client, Error, Options, Prop, prop};
+use cluster_tests::mqtt::{Client, Error, Options, Prop, prop};
 use cluster_tests::wait::eventually;
 
 const SOON: Duration = Duration::from_secs(20);
@@ -361,27 +361,51 @@ fn refused_messages_are_dropped_or_redelivered() {
     }
 }
 
+/// A member with a window of one, which acknowledges nothing by itself.
+fn worker(cluster: &Cluster, node: usize, persistent: bool, filter: &str) -> Client {
+    let options = Options::v5(&fresh("worker")).prop(prop::RECEIVE_MAXIMUM, Prop::U16(1));
+    let options = if persistent { options.persistent() } else { options };
+    let mut worker = member(cluster, node, &options, filter, 1);
+    worker.auto_ack = false;
+    worker
+}
+
+/// Three workers share 150 jobs, which arrive while all are busy. The first worker never finishes its job.
+#[test]
+fn jobs_do_not_wait_behind_a_slow_worker() {
+    let cluster = Cluster::start(3);
+    for nodes in [[1, 1, 1], [1, 2, 3]] {
+        for persistent in [[false; 3], [true; 3], [false, true, true], [true, false, false]] {
+            let topic = fresh("jobs");
+            let filter = format!("$share/group/{topic}");
+            let mut workers = [0, 1, 2].map(|n| worker(&cluster, nodes[n], persistent[n], &filter));
+            publish(&mut publisher(&cluster, 2), &topic, 0..150, 1);
+            let [slow, fast @ ..] = &mut workers;
+            let mut done = slow.texts(1, SOON).expect("its only job");
+            fast.iter_mut().for_each(|worker| worker.auto_ack = true);
+            done.extend(received(fast, 149).concat());
+            done.sort_by_key(|n| n.parse::<usize>().expect("a number"));
+            assert_eq!(done, numbers(0..150), "nodes {nodes:?}, persistent {persistent:?}");
+        }
+    }
+}
+
 #[test]
 fn members_with_a_full_queue_are_skipped() {
-    let cluster = Cluster::start_with(3, "[limits]\nmax_queued_messages = 5\n");
+    let cluster =
+        Cluster::start_with(3, "[limits]\nmax_queued_messages = 5\n[shared]\nstrategy = \"sticky\"\n");
     let topic = fresh("shared");
     let filter = format!("$share/group/{topic}");
-    let slow = Options::v5(&fresh("slow")).prop(prop::RECEIVE_MAXIMUM, Prop::U16(1));
-    let mut slow = member(&cluster, 2, &slow, &filter, 1);
-    slow.auto_ack = false;
-    let mut quick = member(&cluster, 3, &Options::v5(&fresh("quick")), &filter, 1);
-    publish(&mut publisher(&cluster, 1), &topic, 0..40, 1);
+    let mut slow = worker(&cluster, 2, false, &filter);
+    let mut publisher = publisher(&cluster, 1);
+    publish(&mut publisher, &topic, 0..1, 1);
+    let mut quick = member(&cluster, 2, &Options::v5(&fresh("quick")), &filter, 1);
+    publish(&mut publisher, &topic, 1..40, 1);
     // One message is in its window, five are queued behind it.
-    let got = quick.texts(34, SOON).expect("the remaining messages");
+    assert_eq!(quick.texts(34, SOON).expect("the remaining messages"), numbers(6..40));
     assert!(quick.quiet().expect("connected"));
     slow.auto_ack = true;
-    let open = slow.recv(SOON).expect("delivered");
-    slow.send_ack(AckKind::PubAck, open.id).expect("sent");
-    let mut all = slow.texts(5, SOON).expect("its queue");
-    all.push(open.text());
-    all.extend(got);
-    all.sort_by_key(|n| n.parse::<usize>().expect("a number"));
-    assert_eq!(all, numbers(0..40));
+    assert_eq!(slow.texts(6, SOON).expect("its window and its queue"), numbers(0..6));
 }
 
 #[test]

@@ -129,7 +129,7 @@ impl Broker {
         let publisher = Publisher::new(&node, &gate, &acl, &observers, &dispatcher, &shared, &delayed);
         let subscriptions = Subscriptions::new(&node, &gate, &acl, &observers, &index, &queues);
         let presubscriptions = Presubscriptions::new(&node, &acl, &observers, &log_ins, &subscriptions);
-        let events = ConnectionEvents::new(&node, &observers, &log_ins, &dispatcher);
+        let events = ConnectionEvents::new(&node, &observers, &log_ins, &dispatcher, &shared);
         Arc::new(Self {
             connect: ConnectHandler::new(&node, &gate, &acl, &log_ins, &presubscriptions, &queues, &events),
             disconnect: DisconnectHandler::new(&node, &log_ins, &subscriptions, &shared, &queues, &events),

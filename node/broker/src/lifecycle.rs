@@ -63,6 +63,7 @@ impl Broker {
             self.check_lease();
             self.connect.flushes.expire();
             self.queues.flush_progress();
+            self.shared.advertise_pending();
             self.shared.draw_waiting(&self.backlogs, &mut last_drawn);
             self.node.log.flush_deferred();
             self.node.drops.report();

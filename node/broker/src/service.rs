@@ -128,6 +128,9 @@ impl Service for Front {
             self.broker.queues.deliver_queued(conn);
         }
         retained::resume(&self.broker.node, conn);
+        if !conn.is_persistent() {
+            self.broker.shared.resume(conn);
+        }
     }
 
     fn ended(&self, conn: &Arc<Conn>, why: Ended) {
@@ -183,13 +186,13 @@ fn received<'a>(publication: &Publication<'a>, packet_id: u16) -> Event<'a> {
 }
 
 /// The broker as the forward streams see it. What arrives is delivered here or dropped. It is never forwarded
-/// again, unless no member of a shared subscription here can take it.
+/// again, unless it is for a shared subscription whose members here cannot take it or are busy.
 pub struct FromPeers(pub Arc<Broker>);
 
 impl Sink for FromPeers {
     fn deliver(
         &self,
-        _from: NodeId,
+        from: NodeId,
         _lane: u16,
         publication: &Publication<'_>,
         share: Option<ToGroup<'_>>,
@@ -197,7 +200,9 @@ impl Sink for FromPeers {
         // `flush` writes it, once for the whole batch.
         session::hold_writes(|| match share {
             Some(share) => {
-                if !share.is_fence() {
+                if share.is_fence() {
+                    self.0.shared.receive_signal(from, publication);
+                } else {
                     self.0.shared.deliver(share, publication);
                 }
                 None

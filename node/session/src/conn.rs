@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU32, AtomicU64, O
 use std::sync::{Arc, OnceLock};
 
 use auth::{Certificate, Principal};
-use mqtt::Version;
+use mqtt::{QoS, Version};
 use once_cell::race::OnceBox;
 use parking_lot::Mutex;
 use state::Incarnation;
@@ -267,7 +267,29 @@ impl Conn {
         let _ = self.claim.set((grant.client_id, grant.incarnation));
     }
 
-    /// Whether stored deliveries or retained messages have waited for room. Clears the flag.
+    /// Messages wait for the client outside this connection. [`Service::wants_more`](super::Service::wants_more) follows
+    /// when a delivery at QoS 1 or 2 can be sent at once.
+    pub fn notify_when_room(self: &Arc<Self>) {
+        {
+            let mut out = self.out.lock();
+            out.cold().wants_more = true;
+            out.falls_behind(self.context().service.monotonic_ms());
+        }
+        // An acknowledgement may have arrived before the flag was set.
+        if self.deliveries().room(QoS::AtLeastOnce) > 0 {
+            self.wake();
+        }
+    }
+
+    /// The messages of [`Self::notify_when_room`] no longer wait, possibly because another client got them.
+    pub fn may_have_caught_up(&self) {
+        let mut out = self.out.lock();
+        if out.is_empty() {
+            out.may_have_caught_up();
+        }
+    }
+
+    /// Whether deliveries or retained messages have waited for room. Clears the flag.
     pub(super) fn take_wants_more(&self) -> bool {
         self.out.lock().cold.as_mut().is_some_and(|cold| std::mem::take(&mut cold.wants_more))
     }

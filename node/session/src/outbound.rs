@@ -35,7 +35,7 @@ pub(super) struct Cold {
     /// Since when something has waited because the client does not keep up, on
     /// [`Service::monotonic_ms`](super::Service::monotonic_ms).
     pub behind_since_ms: Option<NonZeroU64>,
-    /// Deliveries of a persistent session, or retained messages, found the outbox or the window full.
+    /// Deliveries of a persistent session or a shared subscription, or retained messages, found the outbox or the window full.
     pub wants_more: bool,
     /// Why this side has closed the connection.
     pub closed_for: Option<ReasonCode>,

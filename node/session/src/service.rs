@@ -174,7 +174,7 @@ pub trait Service: Send + Sync + 'static {
     fn refused(&self, conn: &Arc<Conn>, delivery: super::Unacknowledged);
 
     /// There is room (again) for stored deliveries from [`StoredDeliveries::next_seq`](super::StoredDeliveries::next_seq) on, or for
-    /// [`RetainedDeliveries::send`](super::RetainedDeliveries::send).
+    /// [`RetainedDeliveries::send`](super::RetainedDeliveries::send), or after [`Conn::notify_when_room`].
     fn wants_more(&self, conn: &Arc<Conn>);
 
     /// The connection is over. Called exactly once for every connection that called `connect`, after all its

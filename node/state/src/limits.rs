@@ -113,9 +113,8 @@ pub const OFFLINE_CHECKED_MAX: usize = 1024;
 /// Bytes of stored messages that are read at a time for one session; a single message may be larger.
 pub const LOAD_BYTES: usize = 1 << 20;
 
-/// How many incomplete deliveries beyond its Receive Maximum a session may have and still get messages of
-/// shared subscriptions. It covers what the owner sends while acknowledgements pass through the log. With
-/// more, messages would wait in one member's queue while another is free.
+/// Below [`STREAMS_LEVEL`](crate::STREAMS_LEVEL): how many incomplete deliveries beyond its Receive Maximum a session
+/// may have and still get messages of shared subscriptions.
 pub const SHARED_AHEAD: usize = 64;
 
 /// Most waiting messages of shared subscriptions that one command hands out: of one subscription, or of all

@@ -66,6 +66,7 @@ impl DisconnectHandler {
         for (filter, message) in unacknowledged {
             self.shared.reassign(&filter, &message);
         }
+        self.shared.member_left(conn);
         if why == Ended::Closed(Cause::TakenOver) {
             return;
         }

@@ -16,6 +16,7 @@ use crate::deliver::Dispatcher;
 use crate::node::LocalNode;
 use crate::observe::Observers;
 use crate::observe::tap::event;
+use crate::shared::SharedSubscriptions;
 
 /// Reports that clients connect and disconnect: to the client log, to flows, and on `$SYS`.
 pub(crate) struct ConnectionEvents {
@@ -23,6 +24,7 @@ pub(crate) struct ConnectionEvents {
     observers: Arc<Observers>,
     log_ins: Arc<LogInPolicy>,
     dispatcher: Arc<Dispatcher>,
+    shared: Arc<SharedSubscriptions>,
 }
 
 impl ConnectionEvents {
@@ -31,12 +33,14 @@ impl ConnectionEvents {
         observers: &Arc<Observers>,
         log_ins: &Arc<LogInPolicy>,
         dispatcher: &Arc<Dispatcher>,
+        shared: &Arc<SharedSubscriptions>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
             observers: observers.clone(),
             log_ins: log_ins.clone(),
             dispatcher: dispatcher.clone(),
+            shared: shared.clone(),
         })
     }
 
@@ -95,7 +99,7 @@ impl ConnectionEvents {
             let found = state.routing().match_publish(&topic, "", QoS::AtMostOnce, self.node.me);
             (topic, found)
         };
-        if found.nodes.is_empty() {
+        if found.nodes.is_empty() && found.shared.is_empty() {
             return;
         }
         let mut fields = json!({
@@ -126,6 +130,9 @@ impl ConnectionEvents {
                     self.node.drops.local("", DropReason::Overloaded, 1, Some(&topic));
                 }
             }
+        }
+        for group in &found.shared {
+            self.shared.publish_event(group, &publication);
         }
     }
 }

@@ -59,6 +59,12 @@ impl Progress {
         all.remove(client).map(|w| of(client.clone(), w))
     }
 
+    /// Whether a session has enough steps to refill a full window of this size without waiting for more. Up to a
+    /// window of 31, every step counts; with a large one, the client has enough work meanwhile.
+    pub fn refills(&self, client: &str, window: u16) -> bool {
+        self.0.lock().get(client).is_some_and(|pending| pending.steps.len() >= usize::from(window / 16))
+    }
+
     /// Takes the steps of all sessions, sorted by client id.
     pub fn take_all(&self) -> Vec<SessionProgress> {
         let mut all: Vec<_> = std::mem::take(&mut *self.0.lock()).into_iter().collect();

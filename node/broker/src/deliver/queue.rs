@@ -171,7 +171,12 @@ impl SessionQueues {
         steps: &[(QueueSeq, DeliveryStep)],
     ) {
         if let Some(command) = self.progress.add(client, incarnation, steps) {
-            self.propose_progress(command);
+            return self.propose_progress(command);
+        }
+        // A member of a shared subscription with a full window gets its next message only after these are applied.
+        let full_window = self.node.state().sessions().full_shared_window(client);
+        if full_window.is_some_and(|window| self.progress.refills(client, window)) {
+            self.flush_session(client, incarnation);
         }
     }
 

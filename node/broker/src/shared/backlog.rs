@@ -7,7 +7,6 @@ use std::sync::Arc;
 use cluster::peer::forward::ToGroup;
 use mqtt::{Message, QoS};
 use parking_lot::Mutex;
-use state::limits::HANDED_OUT_MAX;
 use state::{Command, ConsumerId};
 
 use super::SharedSubscriptions;
@@ -28,7 +27,14 @@ pub(super) struct Backlog {
 impl SharedSubscriptions {
     /// Delivers a message that `apply` assigned to a member of a shared subscription on this node.
     pub(crate) fn deliver_assigned(self: &Arc<Self>, filter: &str, message: &Message, moves: u8) {
-        self.deliver(ToGroup { moves, ..ToGroup::new(filter) }, &message.borrow());
+        let (share, publication) = (ToGroup { moves, ..ToGroup::new(filter) }, message.borrow());
+        // The room that a message was drawn for may be gone. Returning it would move it to the end of the queue.
+        let is_drawn = self.backlog.drawing.lock().contains(filter);
+        if is_drawn {
+            self.deliver_or_queue(share, &publication, None)
+        } else {
+            self.deliver(share, &publication)
+        };
     }
 
     /// Requests messages that wait in shared subscriptions, for members here that have room, and refills their
@@ -42,23 +48,31 @@ impl SharedSubscriptions {
         *last = waiting.last().filter(|_| is_full).map(|(filter, _)| filter.clone());
         for (filter, ready) in waiting {
             backlogs.fill(ConsumerId::Group(filter.clone()));
-            let max = self.room_of(&filter).min(HANDED_OUT_MAX as u32);
-            if ready == 0 || max == 0 || !self.backlog.drawing.lock().insert(filter.clone()) {
-                continue;
+            if ready > 0 {
+                self.pull(&filter, None);
             }
-            let this = self.clone();
-            let command = Command::Draw { filter: (&*filter).into(), max };
-            self.node.log.propose(
-                command,
-                Box::new(move |_| {
-                    this.backlog.drawing.lock().remove(&filter);
-                }),
-            );
         }
     }
 
+    /// Requests up to `max` waiting messages, unless a request is in progress. Its completion requests the next ones.
+    pub(super) fn draw(self: &Arc<Self>, filter: &Arc<str>, max: u32) {
+        if !self.node.may_acknowledge() || !self.backlog.drawing.lock().insert(filter.clone()) {
+            return;
+        }
+        let (this, filter) = (self.clone(), filter.clone());
+        self.node.log.propose(
+            Command::Draw { filter: (&*filter).into(), max },
+            Box::new(move |result| {
+                this.backlog.drawing.lock().remove(&filter);
+                if result.is_ok() {
+                    this.pull(&filter, None);
+                }
+            }),
+        );
+    }
+
     /// How many messages the members here have room for.
-    fn room_of(&self, filter: &str) -> u32 {
+    pub(super) fn room_of(&self, filter: &str) -> u32 {
         let online = self.online_at_qos_0(filter, QoS::ExactlyOnce);
         let at_qos_0 =
             online.iter().filter(|member| member.conn.deliveries().room(QoS::AtMostOnce) > 0).count();

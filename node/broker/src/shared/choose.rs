@@ -11,6 +11,15 @@ use state::shared::{Slot, Strategy, choose, key_of, key_of_node};
 use super::SharedSubscriptions;
 use crate::subscribe::subscribers::Subscriber;
 
+/// The member on this node that is offered a message.
+pub(super) struct Choice {
+    pub member: Subscriber,
+    /// The number of the group, if the member is clean.
+    pub group: Option<u32>,
+    /// Any member would do, but none can be sent the message at once.
+    pub all_busy: bool,
+}
+
 impl SharedSubscriptions {
     /// Chooses the node whose members get a message from a client of this node. Each node has as many chances
     /// as members. At QoS 1 and 2 it is one that can be reached, if there is one.
@@ -42,15 +51,15 @@ impl SharedSubscriptions {
         at.or_else(|| choose(strategy, &slots, key, &mut memory, |_| true)).map(|at| nodes[at].0)
     }
 
-    /// Chooses the member here for the message. Also returns the number of the group if the member is clean.
-    /// If any member will do, one that can be sent the message at once is preferred.
+    /// Chooses the member here for the message. If any member will do, one that can be sent the message at once is
+    /// preferred.
     pub(super) fn choose_member(
         &self,
         filter: &str,
         online: &[Subscriber],
         unable: &[u64],
         publication: &Publication<'_>,
-    ) -> Option<(Subscriber, Option<u32>)> {
+    ) -> Option<Choice> {
         let strategy = self.sharing.strategy_of(filter);
         let key = strategy.key(filter, publication);
         let index = self.index.read();
@@ -78,7 +87,8 @@ impl SharedSubscriptions {
             choose(strategy, slots, key, &mut memory, |at| is_able(at) && has_room(at))
         };
         let at = free.or_else(|| choose(strategy, slots, key, &mut memory, is_able))?;
-        Some((member(at).clone(), (at < clean.len()).then_some(group)))
+        let all_busy = free.is_none() && !strategy.is_affine();
+        Some(Choice { member: member(at).clone(), group: (at < clean.len()).then_some(group), all_busy })
     }
 
     /// The persistent members that are online here and get a message of `qos` at QoS 0.

@@ -2,21 +2,27 @@
 //! log, and who gets it if no member can take it or the member is lost.
 
 mod backlog;
+mod balance;
 mod choose;
 mod cursors;
 mod handover;
+mod parked;
+mod pending;
+mod signal;
 
 use std::sync::Arc;
 
-use cluster::peer::forward::{Done, Frame, PeerGone, ToGroup};
+use cluster::peer::forward::{Done, Frame, PeerGone, SendError, ToGroup};
 use mqtt::{Message, Publication, QoS};
 use session::{Conn, Metric, Unacknowledged};
 use smallvec::SmallVec;
 use state::limits::MOVES_MAX;
 use state::shared::Sharing;
-use state::{Command, DropReason, NodeId};
+use state::{Command, DropReason, NodeId, SharedMatch};
 
 use self::backlog::Backlog;
+use self::balance::Balance;
+use self::choose::Choice;
 use self::cursors::GroupCursors;
 use self::handover::Handovers;
 use crate::deliver::Dispatcher;
@@ -31,6 +37,15 @@ enum Offer {
     Declined(Option<(Arc<Conn>, Metric)>),
 }
 
+/// What becomes of a message at QoS 1 or 2 that no member here can be sent at once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WhenBusy {
+    /// It is queued for one of them.
+    Queue,
+    /// It stays with the caller, unless the strategy ties it to a member.
+    Defer,
+}
+
 /// Divides the messages of shared subscriptions among nodes and members.
 pub(crate) struct SharedSubscriptions {
     node: Arc<LocalNode>,
@@ -42,6 +57,7 @@ pub(crate) struct SharedSubscriptions {
     member_cursors: GroupCursors,
     handovers: Handovers,
     backlog: Backlog,
+    balance: Balance,
 }
 
 impl SharedSubscriptions {
@@ -60,38 +76,81 @@ impl SharedSubscriptions {
             member_cursors: GroupCursors::default(),
             handovers: Handovers::default(),
             backlog: Backlog::default(),
+            balance: Balance::default(),
         })
     }
 
     /// Delivers to one member of a shared subscription on this node, or passes the message on. Returns
     /// whether anybody will get it.
     pub(crate) fn deliver(self: &Arc<Self>, share: ToGroup<'_>, publication: &Publication<'_>) -> bool {
-        match self.deliver_to_member(share, publication, None) {
-            Offer::Accepted => true,
-            Offer::Declined(why) => self.pass_on(share, publication, why),
+        // A new message must not overtake pending ones.
+        let in_line = publication.qos > QoS::AtMostOnce && self.balance.pending.has_messages(share.filter);
+        let offer =
+            if in_line { None } else { self.deliver_to_member(share, publication, None, WhenBusy::Defer) };
+        match offer.or_else(|| self.defer(share, publication)) {
+            Some(Offer::Accepted) => true,
+            Some(Offer::Declined(why)) => self.pass_on(share, publication, why),
+            None => self.deliver_or_queue(share, publication, None),
+        }
+    }
+
+    /// As [`Self::deliver`], but a busy member may get the message. `except` is a connection that has refused it.
+    fn deliver_or_queue(
+        self: &Arc<Self>,
+        share: ToGroup<'_>,
+        publication: &Publication<'_>,
+        except: Option<u64>,
+    ) -> bool {
+        match self.deliver_to_member(share, publication, except, WhenBusy::Queue) {
+            Some(Offer::Declined(why)) => self.pass_on(share, publication, why),
+            _ => true,
+        }
+    }
+
+    /// Gives a message of this node itself, at QoS 0, to one member of the group on any node.
+    pub(crate) fn publish_event(self: &Arc<Self>, group: &SharedMatch, publication: &Publication<'_>) {
+        let Some(node) = self.choose_node(&group.filter, &group.nodes, publication) else { return };
+        let share = ToGroup::new(&group.filter);
+        let frame = Frame { publication: *publication, barrier: 0, share: Some(share) };
+        match (node != self.node.me).then(|| self.node.forwarder.send(node, 0, frame, None)) {
+            Some(Ok(())) => {}
+            None | Some(Err(SendError::PeerGone)) => _ = self.deliver(share, publication),
+            Some(Err(SendError::Congested | SendError::TooLarge)) => {
+                self.node.drops.local(share.filter, DropReason::Overloaded, 1, Some(publication.topic));
+            }
         }
     }
 
     /// Delivers to one member of a shared subscription on this node: the chosen one, or another if that one
     /// cannot take it. Members are the clean sessions here and, if the message arrives at QoS 0, the
-    /// persistent ones that are online. `except` is a connection that has refused the message.
+    /// persistent ones that are online. `except` is a connection that has refused the message. `None`: it is deferred.
     fn deliver_to_member(
         &self,
         share: ToGroup<'_>,
         publication: &Publication<'_>,
         except: Option<u64>,
-    ) -> Offer {
+        when_busy: WhenBusy,
+    ) -> Option<Offer> {
         let online = self.online_at_qos_0(share.filter, publication.qos);
         let fanout = Fanout::new(&self.dispatcher, publication);
         let mut unable: SmallVec<[u64; 4]> = except.into_iter().collect();
-        let mut why = None;
-        while let Some((member, group)) = self.choose_member(share.filter, &online, &unable, publication) {
+        let (mut why, mut may_defer) = (None, when_busy == WhenBusy::Defer);
+        while let Some(choice) = self.choose_member(share.filter, &online, &unable, publication) {
+            let Choice { member, group, all_busy } = choice;
+            // A message that a member with room has declined would block the head of the group's queue.
+            may_defer &= all_busy;
+            if may_defer
+                && member.options.qos.min(publication.qos) > QoS::AtMostOnce
+                && !member.conn.is_closing()
+            {
+                return None;
+            }
             let share = group.map(|group| session::GroupDelivery { group, moves: share.moves });
             match fanout.offer(&member, share) {
-                Ok(_) => return Offer::Accepted,
+                Ok(_) => return Some(Offer::Accepted),
                 Err(Metric::DroppedExpired) => {
                     member.conn.report_dropped(publication, publication.qos, Metric::DroppedExpired);
-                    return Offer::Accepted;
+                    return Some(Offer::Accepted);
                 }
                 Err(metric) => {
                     unable.push(member.conn.id());
@@ -99,7 +158,7 @@ impl SharedSubscriptions {
                 }
             }
         }
-        Offer::Declined(why)
+        Some(Offer::Declined(why))
     }
 
     /// Passes on a message that no member here can take. If the group has persistent members, the message
@@ -112,6 +171,9 @@ impl SharedSubscriptions {
         why: Option<(Arc<Conn>, Metric)>,
     ) -> bool {
         let ToGroup { filter, moves, hops } = share;
+        if why.is_some() && publication.qos > QoS::AtMostOnce {
+            self.balance.back_off(filter);
+        }
         let (durable, nodes) = {
             let state = self.node.state();
             (state.shared().is_durable(filter), state.shared().nodes(filter, publication.qos))
@@ -183,8 +245,6 @@ impl SharedSubscriptions {
             return self.node.drops.local(&filter, DropReason::NoMember, 1, Some(&refused.message.topic));
         }
         let (share, publication) = (ToGroup { moves, ..ToGroup::new(&filter) }, refused.message.borrow());
-        if let Offer::Declined(why) = self.deliver_to_member(share, &publication, Some(conn.id())) {
-            self.pass_on(share, &publication, why);
-        }
+        self.deliver_or_queue(share, &publication, Some(conn.id()));
     }
 }

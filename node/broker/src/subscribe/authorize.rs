@@ -9,6 +9,7 @@ use session::{Conn, SubscribeItem};
 use super::Subscriptions;
 use super::filters::Filters;
 use super::index::is_shared;
+use super::sys::shares_only_values;
 
 impl Subscriptions {
     /// The reason code of each subscription.
@@ -18,6 +19,7 @@ impl Subscriptions {
         let mut codes: Vec<ReasonCode> = items
             .iter()
             .map(|item| match topic::valid_filter(item.filter, levels_max) {
+                Ok(()) if shares_only_values(item.filter) => ReasonCode::SharedSubscriptionsNotSupported,
                 Ok(()) if item.filter.len() <= usize::from(limits.topic_max_bytes) => {
                     let ask = Ask::Subscribe { filter: item.filter, qos: item.options.qos };
                     conn.trace(|| self.acl.decision_event(conn, ask));

@@ -57,6 +57,19 @@ struct SysSubscription {
     is_new: bool,
 }
 
+/// Whether this is a shared subscription to `$SYS` that matches no client event, and so could never deliver. The values
+/// are sent to each subscriber as changes to what it has, which cannot be divided among the members of a group.
+pub(super) fn shares_only_values(filter: &str) -> bool {
+    let Some((_, inner)) = topic::parse_share(filter).filter(|(_, inner)| topic::is_servers(inner)) else {
+        return false;
+    };
+    // The node and the client that the filter names, if any.
+    let level = |at| inner.split('/').nth(at).filter(|level| !topic::has_wildcard(level)).unwrap_or("any");
+    let (node, client) = (level(2), level(4));
+    let matches_event = |event| matches(inner, &format!("$SYS/brokers/{node}/clients/{client}/{event}"));
+    !["connected", "disconnected"].into_iter().any(matches_event)
+}
+
 impl SysInterest {
     fn of(filter: &str) -> Self {
         match filter.split('/').nth(1) {

@@ -466,7 +466,7 @@ impl Bench {
 }
 
 /// Waits for a condition that only arriving frames can bring about.
-pub async fn eventually(what: impl Fn() -> bool) {
+pub async fn eventually(mut what: impl FnMut() -> bool) {
     let arrived = async {
         while !what() {
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -3,6 +3,7 @@
 
 mod bench;
 mod broadcasts;
+mod busy_members;
 mod consuming;
 mod cut_off;
 mod declared_down_but_alive;
@@ -23,6 +24,7 @@ mod resumption;
 mod route_states;
 mod settings;
 mod shared;
+mod shared_events;
 mod sharing;
 mod snapshot_on_a_serving_node;
 mod speed;

@@ -14,7 +14,7 @@ use crate::limits::{ASSIGNED_IN_MEMORY, QueueLimits, RESERVE_AHEAD, RESERVED_MAX
 use crate::queues::{Entry, Queue, QueueContext, Queues};
 use crate::routing::retained::Retained;
 use crate::routing::subscribers::Sub;
-use crate::{Claim, Claimant, Incarnation, Replay, Replayed, Replays};
+use crate::{Claim, Claimant, Incarnation, Replay, Replayed, Replays, STREAMS_LEVEL};
 
 /// A moment that never comes.
 pub(crate) const NEVER: u64 = u64::MAX;
@@ -220,9 +220,11 @@ impl Session {
         });
     }
 
-    /// Whether the client has room for a message of a shared subscription that any member may get.
-    pub(crate) fn has_credit(&self) -> bool {
-        self.queue.len() < usize::from(self.receive_maximum) + SHARED_AHEAD
+    /// Whether the client has room for a message of a shared subscription that any member may get. One beyond its
+    /// window would wait for this client while another member is free.
+    pub(crate) fn has_credit(&self, feature_level: u32) -> bool {
+        let ahead = if feature_level >= STREAMS_LEVEL { 0 } else { SHARED_AHEAD };
+        self.queue.len() < usize::from(self.receive_maximum) + ahead
     }
 
     /// The filters of its shared subscriptions.

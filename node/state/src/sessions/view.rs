@@ -164,6 +164,14 @@ impl<'a> SessionsView<'a> {
         self.sessions.session(client).map_or(0, |session| session.shared_filters().take(max).count())
     }
 
+    /// The Receive Maximum of a persistent member of a shared subscription, if it has no room for another message.
+    pub fn full_shared_window(self, client: &str) -> Option<u16> {
+        let session = self.sessions.session(client)?;
+        let is_full =
+            !session.has_credit(self.cluster.feature_level) && session.shared_filters().next().is_some();
+        is_full.then_some(session.receive_maximum)
+    }
+
     /// The subscriptions of a persistent session, ordered by filter.
     pub fn subscriptions(self, client: &str) -> Vec<Subscription> {
         let subs = self.sessions.session(client).into_iter().flat_map(|s| &s.subs);

@@ -8,6 +8,7 @@ use proptest::test_runner::{Config, TestCaseError};
 
 use super::super::limits::{MOVES_MAX, SHARED_AHEAD};
 use super::*;
+use crate::STREAMS_LEVEL;
 use crate::shared::{Sharing, Strategy};
 
 const GROUP: &str = "$share/g/a";
@@ -135,15 +136,21 @@ fn a_dead_node_may_have_sent_its_reserved_messages() {
 
 #[test]
 fn members_get_messages_while_they_have_room_and_more_as_they_acknowledge() {
+    fill_and_acknowledge(STREAMS_LEVEL, 3);
+    fill_and_acknowledge(STREAMS_LEVEL - 1, 3 + SHARED_AHEAD);
+}
+
+/// `room`: how many messages a member with a window of 3 is assigned at this feature level.
+fn fill_and_acknowledge(level: u32, room: usize) {
     let mut rig = with(1, Sharing::default());
-    let p = member(&mut rig, 1, "p", 1);
-    let room = 1 + SHARED_AHEAD;
+    rig.state.cluster.feature_level = level;
+    let p = member(&mut rig, 1, "p", 3);
     publish(&mut rig, 0..room + 10, 1);
     assert_eq!((held(&rig, "p").len(), waiting(&rig).len()), (room, 10));
     rig.progress(1, "p", p, &[(0, Done), (1, Done), (2, Done)]);
     assert_eq!((held(&rig, "p"), waiting(&rig).len()), (numbers(3..room + 3), 7));
     // Another member gets what the first has no room for.
-    member(&mut rig, 1, "q", 10);
+    member(&mut rig, 1, "q", 11);
     assert_eq!((held(&rig, "q"), waiting(&rig).len()), (numbers(room + 3..room + 10), 0));
     publish(&mut rig, 100..104, 1);
     assert_eq!(
@@ -151,6 +158,41 @@ fn members_get_messages_while_they_have_room_and_more_as_they_acknowledge() {
         (room, 11),
         "a member without room is skipped"
     );
+}
+
+#[test]
+fn a_burst_does_not_wait_behind_a_slow_member() {
+    for strategy in Strategy::ALL {
+        let mut rig = with(2, by(strategy));
+        member(&mut rig, 1, "slow", 1);
+        let fast = member(&mut rig, 2, "fast", 1);
+        publish(&mut rig, 0..20, 1);
+        if strategy.is_affine() {
+            let shares = [held(&rig, "slow").len(), held(&rig, "fast").len()];
+            assert!(shares == [20, 0] || shares == [0, 20], "{strategy}: {shares:?}");
+            continue;
+        }
+        for seq in 0..19 {
+            assert_eq!(rig.state.sessions().full_shared_window("fast"), Some(1), "{strategy}");
+            rig.progress(2, "fast", fast, &[(seq, Done)]);
+        }
+        assert_eq!((held(&rig, "slow").len(), held(&rig, "fast"), waiting(&rig)), (1, vec![], vec![]));
+        assert_eq!(rig.state.sessions().full_shared_window("fast"), None);
+    }
+}
+
+#[test]
+fn a_returned_message_goes_to_clean_members_if_the_last_persistent_one_has_left() {
+    for (level, expected) in [(STREAMS_LEVEL, vec![(2, "x".to_owned(), 0)]), (STREAMS_LEVEL - 1, vec![])] {
+        let mut rig = with(2, Sharing::default());
+        rig.state.cluster.feature_level = level;
+        announce(&mut rig, 2, 1);
+        rig.run(
+            2,
+            Command::Redeliver { filter: GROUP.into(), message: Arc::new(message("a", "x", 1)), moves: 0 },
+        );
+        assert_eq!(handed(&rig), expected);
+    }
 }
 
 #[test]
@@ -636,7 +678,7 @@ impl Run {
                 let wants = session.subs.get(GROUP).is_some_and(|sub| sub.options.qos > QoS::AtMostOnce);
                 let online = session.owner.is_some_and(|owner| self.rig.state.cluster.nodes.is_up(owner));
                 prop_assert!(
-                    !(wants && online && session.has_credit()),
+                    !(wants && online && session.has_credit(self.rig.state.cluster.feature_level)),
                     "{} has room after {:?}",
                     client,
                     act

@@ -61,7 +61,7 @@ impl<'a> ToGroup<'a> {
 impl Frame<'static> {
     /// Delivers nothing, because its group has no member. Its acknowledgement shows that all earlier frames on its lane
     /// were delivered or dropped, also those without a callback. With a barrier, it also shows that the receiver has
-    /// delivered everything that the log had for it up to there.
+    /// delivered everything that the log had for it up to there. The broker may put a signal into its topic and payload.
     pub const FENCE: Self = Frame {
         publication: Publication {
             topic: "",

@@ -13,7 +13,7 @@ use mqtt::{Message, QoS};
 use super::group::{Group, Member, Party};
 use super::strategy::Strategy;
 use super::{Shared, choose};
-use crate::cluster::features::HANDING_OUT_LEVEL;
+use crate::cluster::features::{HANDING_OUT_LEVEL, STREAMS_LEVEL};
 use crate::context::Context;
 use crate::limits::{ASSIGNED_IN_MEMORY, HANDED_OUT_MAX, MOVES_MAX, STUCK_MAX};
 use crate::queues::{Entry, QueueContext, QueuedMessage, Queues};
@@ -95,7 +95,9 @@ impl<'a> Dispatcher<'a> {
         };
         let (full, durable) = (Arc::clone(&group.full), group.is_durable());
         let queued_message = self.queues.hold_shared(message);
-        if let Some(pick) = self.pick(&full, &queued_message, message, Among::PERSISTENT) {
+        // If the last persistent member has left since the proposal, the clean members' nodes keep the message.
+        let among = Among { nodes: !durable && self.cluster.feature_level >= STREAMS_LEVEL, except: None };
+        if let Some(pick) = self.pick(&full, &queued_message, message, among) {
             self.give_and_wake(&full, &queued_message, message, moves, pick);
         } else if durable && message.qos > QoS::AtMostOnce {
             self.wait(&full, &queued_message, message, moves);
@@ -388,7 +390,7 @@ impl<'a> Dispatcher<'a> {
         self.sessions.session(&member.client).is_some_and(|session| {
             debug_assert_eq!(session.owner, member.owner, "a group follows the owners of its members");
             let (queue, size_bytes) = (&session.queue, queued_message.size_bytes());
-            (strategy.is_affine() || session.has_credit())
+            (strategy.is_affine() || session.has_credit(self.cluster.feature_level))
                 && queue.has_room(size_bytes, &self.cx.limits.queue)
                 && (!self.cluster.has_store()
                     || queue.len() == 0

@@ -334,6 +334,11 @@ impl SharedView<'_> {
         page.map(|(full, queue)| (Arc::clone(full), queue.waiting_len())).collect()
     }
 
+    /// How many messages of the shared subscription wait in memory for a member.
+    pub fn ready(self, filter: &str) -> usize {
+        self.routing.shared.backlog(filter).map_or(0, Queue::waiting_len)
+    }
+
     /// Calls `f(client, subscription id or 0, retain as published)` for each persistent member of a shared
     /// group (named by its whole filter) on `node` that gets a message of `qos` at effective QoS 0. These
     /// members share the node's turns with its clean members.
