@@ -1,10 +1,13 @@
 //! Records that are not in a file yet. The Raft log has them until the next snapshot, which flushes them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
 use state::{Address, FeedId, Record};
+
+use crate::disk::Order;
+use crate::topics::{TopicKey, topic_keys};
 
 /// About what a frame takes besides its message, for each feed.
 const FRAME_OVERHEAD: u64 = 32;
@@ -13,6 +16,7 @@ const FRAME_OVERHEAD: u64 = 32;
 pub(crate) struct Buffer {
     records: VecDeque<Arc<Record>>,
     by_address: BTreeMap<Address, Arc<Record>>,
+    by_topic: BTreeSet<TopicKey>,
     bytes: u64,
 }
 
@@ -37,6 +41,7 @@ impl Buffer {
     pub(crate) fn push(&mut self, record: Arc<Record>) {
         self.bytes += weight(&record);
         self.by_address.extend(record.targets.iter().map(|target| (target.address(), Arc::clone(&record))));
+        self.by_topic.extend(topic_keys(&record));
         self.records.push_back(record);
     }
 
@@ -64,6 +69,9 @@ impl Buffer {
             // A later record with the same address stays readable.
             if self.by_address.get(&target.address()).is_some_and(|newest| Arc::ptr_eq(newest, record)) {
                 self.by_address.remove(&target.address());
+                if let Some(key) = topic_keys(record).find(|(feed, ..)| *feed == target.feed) {
+                    self.by_topic.remove(&key);
+                }
             }
         }
     }
@@ -75,6 +83,19 @@ impl Buffer {
             .zip(found)
             .take_while(|(position, (at, _))| **at == Address { feed, position: *position });
         take_bytes(consecutive.map(|(_, (_, record))| record), bytes)
+    }
+
+    /// Up to `max` of the `positions` whose topic has this hash.
+    pub(crate) fn with_topic(
+        &self,
+        feed: FeedId,
+        hash: u64,
+        positions: Range<u64>,
+        order: Order,
+        max: usize,
+    ) -> Vec<u64> {
+        let keys = self.by_topic.range((feed, hash, positions.start)..(feed, hash, positions.end));
+        order.take(keys.map(|(.., position)| *position), max)
     }
 
     /// The feed's first position from `address` on.

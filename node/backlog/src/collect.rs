@@ -137,6 +137,9 @@ impl MessageStore {
         collector.delete(&dead)?;
         if !dead.is_empty() || !victims.is_empty() {
             collector.compact(&victims)?;
+            let is_deleted = |file| file < collector.ids.start && !collector.files.contains_key(&file);
+            // A failure only postpones it.
+            drop(self.index().remove_old_topics(needed, is_deleted));
         }
         Ok(collected)
     }

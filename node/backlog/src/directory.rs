@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::disk::{Disk, FileId, Pair};
+use crate::disk::{Disk, FileId, Order, Pair};
 
 const EXTENSION: &str = "messages";
 const UNFINISHED: &str = "tmp";
@@ -153,10 +153,10 @@ impl Disk for Directory {
         self.path(file).display().to_string()
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<Pair>> {
+    fn scan(&self, from: &[u8], to: &[u8], order: Order, limit: usize) -> io::Result<Vec<Pair>> {
         let Some((_database, keyspace)) = self.index(false)? else { return Ok(Vec::new()) };
-        let pairs = keyspace.range(from..to).take(limit).map(|guard| guard.into_inner().map_err(to_io));
-        pairs.map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec()))).collect()
+        let pairs = keyspace.range(from..to).map(|guard| guard.into_inner().map_err(to_io));
+        order.take(pairs.map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec()))), limit)
     }
 
     fn update(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()> {

@@ -8,6 +8,26 @@ pub type FileId = u64;
 /// A key and its value.
 pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    Ascending,
+    Descending,
+}
+
+impl Order {
+    /// The first `max` of ascending items in this order.
+    pub(crate) fn take<T, C: FromIterator<T>>(
+        self,
+        items: impl DoubleEndedIterator<Item = T>,
+        max: usize,
+    ) -> C {
+        match self {
+            Self::Ascending => items.take(max).collect(),
+            Self::Descending => items.rev().take(max).collect(),
+        }
+    }
+}
+
 /// Immutable message files, and an ordered map that indexes them.
 pub(crate) trait Disk: Send + Sync {
     /// Each file with its length.
@@ -25,7 +45,7 @@ pub(crate) trait Disk: Send + Sync {
     fn describe(&self, file: FileId) -> String;
 
     /// Up to `limit` pairs of the index with keys in `from..to`.
-    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<Pair>>;
+    fn scan(&self, from: &[u8], to: &[u8], order: Order, limit: usize) -> io::Result<Vec<Pair>>;
 
     /// Changes the index atomically. The keys ascend; `None` removes one.
     fn update(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()>;

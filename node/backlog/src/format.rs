@@ -3,6 +3,7 @@
 //! ```text
 //! file:   magic 7 │ format u8 │ frame…
 //! frame:  length u32 │ crc32c u32 of the length and the record │ record (postcard)
+//! record: the fields of `Record` │ its `Annotation`, if it has one
 //! ```
 
 use std::io::{self, Read};
@@ -25,6 +26,9 @@ pub(crate) fn encode(record: &Record, to: &mut Vec<u8>) -> io::Result<()> {
     let start = to.len();
     to.extend_from_slice(&[0; FRAME_HEADER_LEN]);
     *to = postcard::to_extend(record, std::mem::take(to)).map_err(io::Error::other)?;
+    if let Some(annotation) = &record.annotation {
+        *to = postcard::to_extend(annotation, std::mem::take(to)).map_err(io::Error::other)?;
+    }
     let (header, body) = to[start..].split_at_mut(FRAME_HEADER_LEN);
     let len = u32::try_from(body.len()).map_err(io::Error::other)?.to_le_bytes();
     header[..4].copy_from_slice(&len);
@@ -46,7 +50,12 @@ pub(crate) fn decode(frame: &[u8]) -> io::Result<Record> {
     if header[4..] != checksum([header[0], header[1], header[2], header[3]], body) {
         return Err(damaged("a stored message has a wrong checksum"));
     }
-    postcard::from_bytes(body).map_err(|error| damaged(&format!("a stored message is malformed: {error}")))
+    let malformed = |error| damaged(&format!("a stored message is malformed: {error}"));
+    let (mut record, rest) = postcard::take_from_bytes::<Record>(body).map_err(malformed)?;
+    if !rest.is_empty() {
+        record.annotation = Some(postcard::from_bytes(rest).map_err(malformed)?);
+    }
+    Ok(record)
 }
 
 /// The frames of a file: where each begins, and its bytes. The last one may be truncated.

@@ -4,6 +4,7 @@
 //! 0                          → the next file id
 //! 1 │ file                   → `FileInfo`
 //! 2 │ feed │ bucket │ file   → the `Slot`s of that file in the bucket
+//! 3 │ …                      → see `topics`
 //! ```
 //!
 //! A bucket is 128 consecutive positions of a feed. All copies of a record are found by one scan, so files may overlap
@@ -16,15 +17,17 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use state::{Address, FeedId, Offset, Record};
 
-use crate::disk::{Disk, FileId, Pair};
+use crate::disk::{Disk, FileId, Order, Pair};
 use crate::format::damaged;
+use crate::topics::{index_key, topic_keys};
 
 const NEXT_FILE: u8 = 0;
 const FILE: u8 = 1;
 const RUN: u8 = 2;
+pub(crate) const TOPIC: u8 = 3;
 pub(crate) const BUCKET_LEN: u64 = 128;
 /// Keys that are read or removed at a time.
-const PAGE: usize = 4096;
+pub(crate) const PAGE: usize = 4096;
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FileInfo {
@@ -71,6 +74,7 @@ impl Run {
 pub(crate) struct FileEntries {
     pub info: FileInfo,
     runs: BTreeMap<(FeedId, u64), Vec<Slot>>,
+    topics: BTreeMap<Vec<u8>, Slot>,
 }
 
 impl FileEntries {
@@ -82,6 +86,8 @@ impl FileEntries {
             self.runs.entry((feed, position / BUCKET_LEN)).or_default().push(slot);
             self.info.slots += 1;
         }
+        self.topics
+            .extend(topic_keys(record).map(|key| (index_key(key), Slot { position: 0, at, len, sharers })));
     }
 }
 
@@ -91,11 +97,14 @@ pub(crate) struct Index<'a>(pub &'a dyn Disk);
 impl Index<'_> {
     /// Ids are not reused, since entries of a deleted file may remain.
     pub(crate) fn next_file(self) -> io::Result<FileId> {
-        self.0.scan(&[NEXT_FILE], &[FILE], 1)?.first().map_or(Ok(0), |(_, value)| decode(value))
+        self.0
+            .scan(&[NEXT_FILE], &[FILE], Order::Ascending, 1)?
+            .first()
+            .map_or(Ok(0), |(_, value)| decode(value))
     }
 
     pub(crate) fn files(self) -> io::Result<BTreeMap<FileId, FileInfo>> {
-        let pairs = self.0.scan(&[FILE], &[RUN], usize::MAX)?;
+        let pairs = self.0.scan(&[FILE], &[RUN], Order::Ascending, usize::MAX)?;
         pairs.iter().map(|(key, value)| Ok((parts::<1>(key)?[0], decode(value)?))).collect()
     }
 
@@ -104,6 +113,9 @@ impl Index<'_> {
             vec![(vec![NEXT_FILE], encode(&next_file)?), (key(FILE, &[file]), encode(&entries.info)?)];
         for ((feed, bucket), slots) in &entries.runs {
             changes.push((key(RUN, &[*feed, *bucket, file]), encode(slots)?));
+        }
+        for (key, slot) in &entries.topics {
+            changes.push((key.clone(), encode(&(file, slot))?));
         }
         self.0.update(changes)
     }
@@ -124,7 +136,7 @@ impl Index<'_> {
     pub(crate) fn bucket(self, Address { feed, position }: Address) -> io::Result<Vec<Run>> {
         let bucket = position / BUCKET_LEN;
         self.0
-            .scan(&key(RUN, &[feed, bucket]), &key(RUN, &[feed, bucket + 1]), usize::MAX)?
+            .scan(&key(RUN, &[feed, bucket]), &key(RUN, &[feed, bucket + 1]), Order::Ascending, usize::MAX)?
             .iter()
             .map(run)
             .collect()
@@ -132,8 +144,12 @@ impl Index<'_> {
 
     /// The first position of the feed's next bucket after that of `address` that has any entry.
     pub(crate) fn next_bucket(self, Address { feed, position }: Address) -> io::Result<Option<u64>> {
-        let pairs =
-            self.0.scan(&key(RUN, &[feed, position / BUCKET_LEN + 1]), &key(RUN, &[feed, u64::MAX]), 1)?;
+        let pairs = self.0.scan(
+            &key(RUN, &[feed, position / BUCKET_LEN + 1]),
+            &key(RUN, &[feed, u64::MAX]),
+            Order::Ascending,
+            1,
+        )?;
         pairs.first().map(|pair| Ok(run(pair)?.bucket * BUCKET_LEN)).transpose()
     }
 
@@ -141,7 +157,7 @@ impl Index<'_> {
     pub(crate) fn for_each_bucket(self, mut visit: impl FnMut(&[Run]) -> io::Result<()>) -> io::Result<()> {
         let (mut from, mut bucket) = (vec![RUN], Vec::<Run>::new());
         loop {
-            let pairs = self.0.scan(&from, &[RUN + 1], PAGE)?;
+            let pairs = self.0.scan(&from, &[RUN + 1], Order::Ascending, PAGE)?;
             for pair in &pairs {
                 let run = run(pair)?;
                 if bucket.last().is_some_and(|last| (last.feed, last.bucket) != (run.feed, run.bucket)) {
@@ -158,11 +174,11 @@ impl Index<'_> {
     }
 }
 
-fn key(kind: u8, parts: &[u64]) -> Vec<u8> {
+pub(crate) fn key(kind: u8, parts: &[u64]) -> Vec<u8> {
     std::iter::once(kind).chain(parts.iter().flat_map(|part| part.to_be_bytes())).collect()
 }
 
-fn parts<const N: usize>(key: &[u8]) -> io::Result<[u64; N]> {
+pub(crate) fn parts<const N: usize>(key: &[u8]) -> io::Result<[u64; N]> {
     let (chunks, _) = key.get(1..).unwrap_or_default().as_chunks::<8>();
     let chunks: &[[u8; 8]; N] = chunks.try_into().map_err(|_| damaged("a key of the index is malformed"))?;
     Ok(chunks.map(u64::from_be_bytes))
@@ -177,6 +193,6 @@ fn encode(value: &impl Serialize) -> io::Result<Option<Vec<u8>>> {
     postcard::to_stdvec(value).map(Some).map_err(io::Error::other)
 }
 
-fn decode<T: DeserializeOwned>(value: &[u8]) -> io::Result<T> {
+pub(crate) fn decode<T: DeserializeOwned>(value: &[u8]) -> io::Result<T> {
     postcard::from_bytes(value).map_err(|_| damaged("a value of the index is malformed"))
 }

@@ -7,6 +7,7 @@
 //! verify    finds missing and damaged records
 //! export    records as bytes, for a peer or a backup
 //! format    message files;  index: where each record is
+//! topics    the index of streams by topic
 //! disk      the interface to storage;  directory: files and fjall;  memory: its twin for simulations
 //! ```
 
@@ -24,12 +25,14 @@ mod memory;
 mod store;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod verify;
 
 pub use collect::{Collected, Compaction, Pin};
 pub use directory::link_files;
-pub use disk::FileId;
+pub use disk::{FileId, Order};
 pub use export::Export;
 pub use format::read_record;
 pub use memory::MemoryVolume;
 pub use store::MessageStore;
+pub use topics::{TopicHit, TopicHits};

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::disk::{Disk, FileId, Pair};
+use crate::disk::{Disk, FileId, Order, Pair};
+use crate::index::TOPIC;
 
 /// Clones share it; it outlives the crashes of its node.
 #[derive(Clone, Debug, Default)]
@@ -34,9 +35,10 @@ impl MemoryVolume {
         self.0.lock().files.remove(&file);
     }
 
-    /// Silently removes the entries of the index for which `is_lost` returns true.
+    /// Silently removes the entries of the index for which `is_lost` returns true. The topic index stays: only
+    /// deletion is guarded against a loss that fjall's checksums would not report.
     pub fn lose_index(&self, mut is_lost: impl FnMut() -> bool) {
-        self.0.lock().index.retain(|_, _| !is_lost());
+        self.0.lock().index.retain(|key, _| key[0] == TOPIC || !is_lost());
     }
 
     /// While it is full, no file can be written.
@@ -75,10 +77,10 @@ impl Disk for MemoryVolume {
         format!("(memory)/{file}")
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<Pair>> {
+    fn scan(&self, from: &[u8], to: &[u8], order: Order, limit: usize) -> io::Result<Vec<Pair>> {
         let image = self.0.lock();
         let pairs = image.index.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
-        Ok(pairs.take(limit).map(|(key, value)| (key.clone(), value.clone())).collect())
+        Ok(order.take(pairs.map(|(key, value)| (key.clone(), value.clone())), limit))
     }
 
     fn update(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()> {

@@ -38,6 +38,9 @@ pub struct MessageStore {
     pub(crate) writer: Mutex<FileId>,
     pub(crate) pins: AtomicUsize,
     pub(crate) is_suspect: AtomicBool,
+    /// Counts the hints of damage, and what that count was before the last check that found nothing missing.
+    pub(crate) suspicions: AtomicU64,
+    pub(crate) cleared: AtomicU64,
     pub(crate) is_index_damaged: AtomicBool,
 }
 
@@ -83,6 +86,8 @@ impl MessageStore {
             pins: AtomicUsize::new(0),
             // Anything may have happened to the files while the node was down.
             is_suspect: AtomicBool::new(true),
+            suspicions: AtomicU64::new(1),
+            cleared: AtomicU64::new(0),
             is_index_damaged: AtomicBool::new(false),
         }
     }
@@ -139,6 +144,7 @@ impl MessageStore {
     pub(crate) fn rebuild_index(&self, next_file: &mut FileId, why: &io::Error) -> io::Result<()> {
         warn!(error = %why, "rebuilding the index of the message store from its files");
         self.is_index_damaged.store(true, Ordering::Relaxed);
+        self.suspect();
         self.disk.reset_index()?;
         self.load_files(next_file)?;
         self.is_index_damaged.store(false, Ordering::Relaxed);
@@ -326,7 +332,10 @@ impl MessageStore {
     }
 
     /// As [`RecordSource::read`], for a caller that expects some records to be missing.
-    pub(crate) fn try_read(
+    ///
+    /// # Errors
+    /// The first one is missing or damaged, or the disk fails.
+    pub fn try_read(
         &self,
         feed: FeedId,
         positions: Range<u64>,

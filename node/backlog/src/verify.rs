@@ -14,7 +14,14 @@ use crate::format::{self, FILE_HEADER, damaged};
 impl MessageStore {
     /// Has the next [`Self::take_suspicion`] return true. Does not block.
     pub fn suspect(&self) {
+        self.suspicions.fetch_add(1, Ordering::SeqCst);
         self.is_suspect.store(true, Ordering::Relaxed);
+    }
+
+    /// `Some` while the store is known to have every record. The value changes with each hint of damage.
+    pub(crate) fn verified(&self) -> Option<u64> {
+        let suspicions = self.suspicions.load(Ordering::SeqCst);
+        (self.cleared.load(Ordering::SeqCst) == suspicions).then_some(suspicions)
     }
 
     /// Whether anything has hinted at damage since the last call. Does not block.
@@ -28,6 +35,7 @@ impl MessageStore {
     /// # Errors
     /// I/O errors.
     pub fn missing(&self, needed: &Needed) -> io::Result<Needed> {
+        let suspicions = self.suspicions.load(Ordering::SeqCst);
         let present = match self.present(needed) {
             Ok(present) if !self.is_index_damaged.load(Ordering::Relaxed) => present,
             Err(error) if !self.is_index_damaged.load(Ordering::Relaxed) => return Err(error),
@@ -49,7 +57,9 @@ impl MessageStore {
             }
             missing.push(FeedRange { feed: *feed, positions: from..positions.end });
         }
-        Ok(Needed::new(missing, needed.next_offset))
+        let missing = Needed::new(missing, needed.next_offset);
+        self.cleared.store(if missing.records() == 0 { suspicions } else { 0 }, Ordering::SeqCst);
+        Ok(missing)
     }
 
     fn present(&self, needed: &Needed) -> io::Result<Needed> {

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use state::limits::ONLINE_MAX;
 use state::{
     CLOCK_LEVEL, Command, DelayedChange, DropReason, Effect, Epoch, LogIndex, NodeId, Outcome, Pack,
-    PackError, State,
+    PackError, State, StreamCommand, WorkCommand,
 };
 use util::env;
 
@@ -142,6 +142,8 @@ impl Replica for Applier {
         }
         acl.follow(&state);
         publisher.note_wills(index);
+        // It may refer to records that this node lacks.
+        self.0.backlogs.store().suspect();
         let old = std::mem::replace(&mut *node.state_mut(), state);
         if is_recovering {
             node.lease.applied(index, false);
@@ -174,7 +176,11 @@ impl Applier {
         let (broker, local) = (&*self.0, &*self.0.node);
         if matches!(
             effect,
-            Effect::NodeUp { .. } | Effect::NodeDown { .. } | Effect::Drain { .. } | Effect::Settings(_)
+            Effect::NodeUp { .. }
+                | Effect::NodeDown { .. }
+                | Effect::Drain { .. }
+                | Effect::Settings(_)
+                | Effect::Declared
         ) {
             local.notify_changed();
         }
@@ -190,8 +196,23 @@ impl Applier {
             // `check_outdated` handles it.
             Effect::Outdated { .. } => {}
             Effect::Dropped(dropped) => local.drops.replicated(&dropped, origin == local.me),
-            // `Backlogs::append` has handled it.
-            Effect::Store(_) => {}
+            // `Backlogs::append` has stored it.
+            Effect::Store(record) => broker.streams.appended(&record),
+            Effect::Declared => broker.work_queues.declared(),
+            Effect::Undeclared { feed } => {
+                broker.streams.removed(feed);
+                broker.work_queues.declared();
+            }
+            Effect::Source { client, node, epoch, incarnation, filter } => {
+                if let Some(conn) = owner(&client, node, epoch, incarnation) {
+                    broker.subscriptions.sources.follow(&conn, &filter);
+                }
+            }
+            Effect::Jobs(assignment) => {
+                if local.is_current(assignment.node, assignment.epoch) {
+                    broker.work_queues.assigned(assignment);
+                }
+            }
             Effect::NodeUp { node, epoch, .. } => {
                 local.forwarder.peer_up(node, epoch);
                 // It tells the restarted node how much time it has missed.
@@ -279,6 +300,7 @@ fn others_wait_for(command: &Command) -> bool {
     match command {
         Command::RouteAdd { .. }
         | Command::Subscribe { .. }
+        | Command::SubscribeFrom { .. }
         | Command::SubscribeClient { .. }
         | Command::UnsubscribeClient { .. }
         | Command::NodeUp { .. }
@@ -286,6 +308,8 @@ fn others_wait_for(command: &Command) -> bool {
         | Command::NodeDown { .. }
         | Command::Settings(_)
         | Command::Drain { .. } => true,
+        Command::Stream(command) => !matches!(command, StreamCommand::Read(_)),
+        Command::WorkQueue(command) => !matches!(command, WorkCommand::Settle { .. }),
         Command::Delayed(change) => matches!(change, DelayedChange::Cancel { .. }),
         Command::Publish { message, .. } | Command::Retain { message, .. } => message.retain,
         // It may be part of any of them.

@@ -21,9 +21,12 @@ mod observe;
 mod publish;
 mod service;
 mod shared;
+mod sink_error;
+mod streams;
 mod subscribe;
 #[cfg(test)]
 mod tests;
+mod work_queues;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -49,6 +52,7 @@ use crate::shared::SharedSubscriptions;
 use crate::subscribe::Subscriptions;
 use crate::subscribe::index::{IndexLock, SubscriberIndex};
 use crate::subscribe::presubscribe::Presubscriptions;
+use crate::subscribe::sources::Sources;
 
 pub use self::backlog::{BacklogBudget, BacklogStats, Backlogs};
 pub use access::Acl;
@@ -71,8 +75,11 @@ pub use observe::{audit, telemetry, trace};
 pub use publish::delayed::{DelayPolicy, NotDelayed};
 pub use publish::operator::Published;
 pub use service::{FromPeers, Front};
+pub use sink_error::SinkError;
 pub use state::CONSUMER_PREFIX;
+pub use streams::{ReaderInfo, StreamMessage, StreamSlice, Streams};
 pub use subscribe::sys::{SysInterest, SysValues};
+pub use work_queues::{DeadLetter, WorkQueues, WorkerInfo};
 
 /// What a node's configuration says about its broker.
 #[derive(Default)]
@@ -103,6 +110,8 @@ pub struct Broker {
     pub disconnect: Arc<DisconnectHandler>,
     pub drain: Arc<Drainer>,
     pub backlogs: Arc<Backlogs>,
+    pub streams: Arc<Streams>,
+    pub work_queues: Arc<WorkQueues>,
     index: Arc<IndexLock>,
     queues: Arc<SessionQueues>,
     dispatcher: Arc<Dispatcher>,
@@ -127,7 +136,10 @@ impl Broker {
         let shared = SharedSubscriptions::new(&node, &index, &dispatcher, config.sharing);
         let delayed = DelayedMessages::new(&node, &acl, &observers, config.delayed);
         let publisher = Publisher::new(&node, &gate, &acl, &observers, &dispatcher, &shared, &delayed);
-        let subscriptions = Subscriptions::new(&node, &gate, &acl, &observers, &index, &queues);
+        let streams = Streams::new(&node, &acl, &backlogs);
+        let work_queues = WorkQueues::new(&node, &acl, &backlogs);
+        let sources = Sources::new(&node, &streams, &work_queues);
+        let subscriptions = Subscriptions::new(&node, &gate, &acl, &observers, &index, &queues, sources);
         let presubscriptions = Presubscriptions::new(&node, &acl, &observers, &log_ins, &subscriptions);
         let events = ConnectionEvents::new(&node, &observers, &log_ins, &dispatcher, &shared);
         Arc::new(Self {
@@ -141,6 +153,8 @@ impl Broker {
             acl,
             gate,
             backlogs,
+            streams,
+            work_queues,
             consumers,
             delayed,
             publisher,

@@ -20,6 +20,18 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(50);
 /// The same without clients: a node that does nothing should cost nothing.
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Spawns a task that is cancelled at `stop`.
+pub(crate) fn spawn_until(stop: &watch::Receiver<bool>, task: impl Future<Output = ()> + Send + 'static) {
+    let mut stop = stop.clone();
+    env::spawn(scoped(async move {
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = task => {}
+        }
+    }));
+}
+
 impl Broker {
     /// Call this when Raft has replayed what this node had stored. Until then `apply` only rebuilds the state: the effects
     /// of those entries concerned an earlier process.
@@ -41,6 +53,8 @@ impl Broker {
         let leader = LeaderDuties { node: self.node.clone(), delayed: self.delayed.clone() };
         env::spawn(scoped(leader.run(members_if_leader, stop.clone())));
         env::spawn(scoped(self.clone().maintain(stop.clone())));
+        spawn_until(stop, self.streams.clone().run());
+        spawn_until(stop, self.work_queues.clone().run());
     }
 
     /// Serves requests that wait for the lease, and flushes batched acknowledgements and commands.

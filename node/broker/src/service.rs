@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use auth::Access;
 use cluster::peer::forward::{Delivering, Sink, ToGroup};
-use mqtt::{Connect, Publication, QoS};
+use mqtt::{Connect, Publication, QoS, ReasonCode};
 use serde_json::json;
 use session::{
-    AckTicket, AuthStep, Conn, ConnectRequest, Ended, Event, LogIn, Metric, Service, SubscribeItem,
-    Unacknowledged,
+    AckTicket, AuthStep, Conn, ConnectRequest, Ended, Event, JobTicket, LogIn, Metric, Service,
+    SubscribeItem, Unacknowledged,
 };
 use state::{DeliveryStep, DropReason, NodeId, QueueSeq};
 use util::env;
@@ -123,11 +123,16 @@ impl Service for Front {
         self.broker.shared.refused(conn, &delivery);
     }
 
+    fn job_acknowledged(&self, conn: &Arc<Conn>, ticket: JobTicket, code: ReasonCode) {
+        self.broker.work_queues.acknowledged(conn, ticket, code);
+    }
+
     fn wants_more(&self, conn: &Arc<Conn>) {
         if conn.is_persistent() {
             self.broker.queues.deliver_queued(conn);
         }
         retained::resume(&self.broker.node, conn);
+        self.broker.streams.resume(conn);
         if !conn.is_persistent() {
             self.broker.shared.resume(conn);
         }

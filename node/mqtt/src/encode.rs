@@ -281,6 +281,29 @@ pub fn suback(out: &mut Vec<u8>, version: Version, packet_id: u16, codes: &[Reas
     });
 }
 
+/// Appends a SUBACK of 5.0 with a Reason String, which is left out if the packet would exceed `max_packet` bytes with it
+/// [MQTT-3.9.2-1].
+pub fn suback_with_reason(
+    out: &mut Vec<u8>,
+    packet_id: u16,
+    codes: &[ReasonCode],
+    reason: &str,
+    max_packet: u32,
+) {
+    let start = out.len();
+    if write::fits(Property::ReasonString(reason)) {
+        write::packet(out, kind::SUBACK, 0, |out| {
+            write::u16(out, packet_id);
+            write::prefixed(out, |out| write::property(out, Property::ReasonString(reason)));
+            out.extend(codes.iter().map(|c| c.as_u8()));
+        });
+    }
+    if !(1..=max_packet as usize).contains(&(out.len() - start)) {
+        out.truncate(start);
+        suback(out, Version::V5, packet_id, codes);
+    }
+}
+
 /// Appends an UNSUBACK with one code per filter, in their order [MQTT-3.11.3-1]; 3.x has no codes.
 pub fn unsuback(out: &mut Vec<u8>, version: Version, packet_id: u16, codes: &[ReasonCode]) {
     write::packet(out, kind::UNSUBACK, 0, |out| {

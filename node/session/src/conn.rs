@@ -16,7 +16,7 @@ use super::outbound::Outbound;
 use super::status::{Framing, WriteState};
 use super::{
     Acks, Backlog, Backpressure, Context, Deliveries, Durability, Event, Grant, Handshake, Limits, Metric,
-    PublishOrder, RetainedDeliveries, StoredDeliveries, Transport, WebSocketOutput, Writer,
+    PacedDeliveries, PublishOrder, RetainedDeliveries, StoredDeliveries, Transport, WebSocketOutput, Writer,
 };
 
 /// An outbox adds its packets to the counters at least every so many.
@@ -30,6 +30,8 @@ mod flag {
     pub const CLEAN_START: u8 = 1 << 4;
     pub const PERSISTENT: u8 = 1 << 5;
     pub const RESUMED: u8 = 1 << 6;
+    /// Request Problem Information is 0.
+    pub const NO_REASONS: u8 = 1 << 7;
 }
 
 /// A connection, shared by its front end (which owns it), the broker's indexes and the threads that deliver
@@ -111,6 +113,10 @@ impl Conn {
 
     pub fn retained(self: &Arc<Self>) -> RetainedDeliveries<'_> {
         RetainedDeliveries { conn: self }
+    }
+
+    pub fn paced(self: &Arc<Self>) -> PacedDeliveries<'_> {
+        PacedDeliveries { conn: self }
     }
 
     pub fn websocket(self: &Arc<Self>) -> WebSocketOutput<'_> {
@@ -256,6 +262,15 @@ impl Conn {
         let bridge = if bridge { flag::BRIDGE } else { 0 };
         let clean_start = if clean_start { flag::CLEAN_START } else { 0 };
         self.flags.store(version as u8 | bridge | clean_start, Ordering::Relaxed);
+    }
+
+    pub(super) fn decline_reasons(&self) {
+        self.flags.fetch_or(flag::NO_REASONS, Ordering::Relaxed);
+    }
+
+    /// Whether acknowledgements may have a Reason String [MQTT-3.1.2-29].
+    pub(super) fn takes_reasons(&self) -> bool {
+        self.version() == Version::V5 && self.flags.load(Ordering::Relaxed) & flag::NO_REASONS == 0
     }
 
     /// Marks the connection as accepted. The claim is set last: a thread that sees it also sees the rest.

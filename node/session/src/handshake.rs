@@ -57,6 +57,9 @@ impl Handshake<'_> {
     pub(super) fn record_connect(self, connect: &Connect<'_>, server_keep_alive_s: Option<u16>) {
         let limits = self.conn.limits();
         self.conn.set_protocol(connect.version, connect.bridge, connect.clean_start);
+        if !connect.request_problem_information {
+            self.conn.decline_reasons();
+        }
         self.conn.keep_alive_s.store(server_keep_alive_s.unwrap_or(connect.keep_alive_s), Ordering::Relaxed);
         let mut out = self.conn.out.lock();
         out.receive_maximum = connect.receive_maximum.min(limits.inflight_max).max(1);

@@ -624,10 +624,12 @@ fn client_ack(
 }
 
 fn subscribe_to(conn: &Arc<Conn>, subscribe: &Subscribe<'_>, batch: &mut Batch) {
+    let stream_offset =
+        subscribe.user_properties.iter().find(|(name, _)| *name == "stream-offset").map(|(_, value)| value);
     let items: SmallVec<[SubscribeItem<'_>; 4]> = subscribe
         .filters
         .iter()
-        .map(|item| SubscribeItem { filter: item.filter, options: options_of(conn, &item) })
+        .map(|item| SubscribeItem { filter: item.filter, options: options_of(conn, &item), stream_offset })
         .collect();
     if conn.context().is_traced() {
         for item in &items {

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use mqtt::{Connect, Publication, QoS, SubOptions, Version};
+use mqtt::{Connect, Publication, QoS, ReasonCode, SubOptions, Version};
 use state::{DeliveryStep, Incarnation, QueueSeq};
 
-use super::{AuthStep, Conn, Event, LogIn, Metric};
+use super::{AuthStep, Conn, Event, JobTicket, LogIn, Metric};
 
 /// A CONNECT that passed the protocol checks, borrowed from the read buffer.
 #[derive(Clone, Debug)]
@@ -66,6 +66,8 @@ pub struct Grant {
 pub struct SubscribeItem<'a> {
     pub filter: &'a str,
     pub options: SubOptions,
+    /// The packet's user property `stream-offset`.
+    pub stream_offset: Option<&'a str>,
 }
 
 /// Identifies an inbound QoS 1 or 2 PUBLISH whose PUBACK or PUBREC is owed. Acknowledgements are sent in the
@@ -173,8 +175,12 @@ pub trait Service: Send + Sync + 'static {
     /// Only for clean sessions; [`Service::progress`] reports it for persistent ones.
     fn refused(&self, conn: &Arc<Conn>, delivery: super::Unacknowledged);
 
-    /// There is room (again) for stored deliveries from [`StoredDeliveries::next_seq`](super::StoredDeliveries::next_seq) on, or for
-    /// [`RetainedDeliveries::send`](super::RetainedDeliveries::send), or after [`Conn::notify_when_room`].
+    /// The client has answered a job of [`PacedDeliveries::send_job`](super::PacedDeliveries::send_job).
+    fn job_acknowledged(&self, _conn: &Arc<Conn>, _ticket: JobTicket, _code: ReasonCode) {}
+
+    /// There is room (again) for stored deliveries from [`StoredDeliveries::next_seq`](super::StoredDeliveries::next_seq) on, for
+    /// [`RetainedDeliveries::send`](super::RetainedDeliveries::send), or for [`PacedDeliveries`](super::PacedDeliveries), or after
+    /// [`Conn::notify_when_room`].
     fn wants_more(&self, conn: &Arc<Conn>);
 
     /// The connection is over. Called exactly once for every connection that called `connect`, after all its

@@ -12,8 +12,9 @@ use smallvec::SmallVec;
 use crate::limits::NodeLimits;
 use crate::routing::shared::Sharing;
 use crate::{
-    Advance, Change, ClockReport, DelayedChange, DelayedId, DelayedLimit, Drain, Dropped, Epoch, Incarnation,
-    LogIndex, Login, NodeId, Pressure, QueueSeq, Record, Replay, Unchanged, Will, WillFate,
+    Advance, Assignment, Change, ClockReport, DateReport, DelayedChange, DelayedId, DelayedLimit, Drain,
+    Dropped, Epoch, FeedId, Incarnation, LogIndex, Login, NodeId, Pressure, QueueSeq, Record, Replay, Start,
+    StreamCommand, Unchanged, Will, WillFate, WorkCommand,
 };
 
 /// The commands that one node put into one log entry. An origin's packs are applied once each, in the order
@@ -259,6 +260,17 @@ pub enum Command {
     Advance(Vec<Advance>),
     /// What the origin is short of, until it says otherwise or its epoch ends. Since the same level.
     Pressure(Pressure),
+    /// Dates the origin's next publishes. Since [`STREAMS_LEVEL`](crate::STREAMS_LEVEL), as are the following.
+    Date(DateReport),
+    /// As `Subscribe`, with the start of subscriptions to streams that name none themselves.
+    SubscribeFrom {
+        client: Arc<str>,
+        incarnation: Incarnation,
+        subscriptions: Vec<Subscription>,
+        start: Start,
+    },
+    Stream(StreamCommand),
+    WorkQueue(WorkCommand),
 }
 
 /// A connection's claim of a client id.
@@ -399,6 +411,8 @@ pub enum Outcome {
     Delayed {
         id: Option<DelayedId>,
     },
+    /// Of `Stream` and `WorkQueue`: how many messages were removed or moved.
+    Counted(u64),
     /// The client id has a newer owner; the sender must close its connection.
     Stale,
 }
@@ -479,6 +493,14 @@ pub enum Effect {
     /// A message for the store. It must be readable before anyone sees the new state, and durable before a snapshot of
     /// that state is.
     Store(Arc<Record>),
+    /// A stream or a work queue was created or changed.
+    Declared,
+    /// The stream or work queue with this feed was removed.
+    Undeclared { feed: FeedId },
+    /// `client` has gained, changed or lost a subscription to a stream or a work queue, which its owner serves.
+    Source { client: Arc<str>, node: NodeId, epoch: Epoch, incarnation: Incarnation, filter: Box<str> },
+    /// Jobs for the workers on a node.
+    Jobs(Assignment),
 }
 
 impl Effect {

@@ -1,6 +1,9 @@
 //! Why messages are discarded.
 
+use std::borrow::Cow;
 use std::sync::Arc;
+
+use crate::{QUEUE_PREFIX, STREAM_PREFIX};
 
 /// Why a message that the broker has accepted does not reach a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,11 +28,13 @@ pub enum DropReason {
     Disconnected,
     /// The log or the stream to another node had no room for a publish at QoS 0.
     Overloaded,
+    /// An operator purged or removed a work queue, or its dead letters.
+    Purged,
 }
 
 impl DropReason {
     /// In the order of the discriminants.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::QueueFull,
         Self::MessageExpired,
         Self::SessionExpired,
@@ -40,6 +45,7 @@ impl DropReason {
         Self::NoMember,
         Self::Disconnected,
         Self::Overloaded,
+        Self::Purged,
     ];
 
     /// The identifier in metrics, logs and the API.
@@ -55,6 +61,7 @@ impl DropReason {
             Self::NoMember => "no_member",
             Self::Disconnected => "disconnected",
             Self::Overloaded => "overloaded",
+            Self::Purged => "purged",
         }
     }
 
@@ -70,12 +77,20 @@ impl DropReason {
             Self::NoMember => "no member of the shared subscription was available",
             Self::Disconnected => "the subscriber disconnected",
             Self::Overloaded => "the cluster had no room for a QoS 0 publish",
+            Self::Purged => "an operator purged the work queue",
         }
     }
 
-    /// Whether a client asked for the drop, so that it needs no operator.
+    /// Whether a client or an operator asked for the drop, so that it raises no alarm.
     pub const fn is_expected(self) -> bool {
-        matches!(self, Self::MessageExpired | Self::SessionExpired | Self::CleanStart | Self::Disconnected)
+        matches!(
+            self,
+            Self::MessageExpired
+                | Self::SessionExpired
+                | Self::CleanStart
+                | Self::Disconnected
+                | Self::Purged
+        )
     }
 }
 
@@ -97,4 +112,18 @@ pub enum ConsumerId {
     Session(Arc<str>),
     /// A shared subscription, by its whole filter.
     Group(Arc<str>),
+    /// A stream, by name. The disk budget treats what it retains as its backlog.
+    Stream(Arc<str>),
+    WorkQueue(Arc<str>),
+}
+
+impl ConsumerId {
+    /// The client id, or the filter that subscribes to it.
+    pub fn label(&self) -> Cow<'_, str> {
+        match self {
+            Self::Session(name) | Self::Group(name) => Cow::Borrowed(name),
+            Self::Stream(name) => format!("{STREAM_PREFIX}{name}").into(),
+            Self::WorkQueue(name) => format!("{QUEUE_PREFIX}{name}").into(),
+        }
+    }
 }

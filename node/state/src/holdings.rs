@@ -67,7 +67,7 @@ impl State {
         // No `..`: a new field does not compile until it is counted here, or explained.
         let Self { cluster, routing, sessions, delayed, queues, seen: _ } = self;
         // Routes, chunks and drains end with a node's epoch, and the index is derived.
-        let Routing { retained, shared, routes: _, index: _ } = routing;
+        let Routing { retained, shared, streams, work_queues, routes: _, index: _ } = routing;
         let Cluster { settings, nodes: _, chunks: _, drains: _, pressures: _, clock: _, feature_level: _ } =
             cluster;
         let of_clients = [
@@ -75,6 +75,8 @@ impl State {
             Holding::new(shared.waiting(&queues.feeds), "queued shared-subscription message"),
             Holding::new(retained.len(), "retained message"),
             Holding::new(delayed.all().len(), "delayed message"),
+            Holding::new(streams.len(), "stream"),
+            Holding::new(work_queues.len(), "work queue"),
         ];
         of_clients.into_iter().chain(settings.holdings()).filter(|holding| holding.count > 0).collect()
     }

@@ -8,6 +8,7 @@
 //! ├ sessions  claims, persistent sessions, their subscriptions, wills, presence
 //! ├ queues    the queues of sessions and of shared subscriptions, and their payloads
 //! ├ backlog   feeds and cursors: the part of the queues that is in the message store
+//! ├ streams   named feeds with retention;  work_queues: named feeds of jobs, and their dead letters
 //! └ delayed   delayed messages and their quotas
 //! sweep       what is due for the leader to sweep
 //! listing     listings for operators, almost without a lock;  holdings: totals
@@ -34,13 +35,15 @@ mod restore;
 mod routing;
 mod sessions;
 mod snapshot;
+mod streams;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod work_queues;
 
 pub use backlog::{
-    Address, Advance, Backlog, Body, Evictor, FeedId, FeedRange, Filled, FrozenBacklogs, Needed, Offset,
-    Pressure, QueueListing, Record, RecordSource, Size, Survey, Target,
+    Address, Advance, Annotation, BY_TOPIC, Backlog, Body, DateReport, Evictor, FeedId, FeedRange, Filled,
+    FrozenBacklogs, Needed, Offset, Pressure, QueueListing, Record, RecordSource, Size, Survey, Target,
 };
 pub use cluster::Cluster;
 pub use cluster::clock::ClockReport;
@@ -74,7 +77,15 @@ pub use sessions::presubscribe::{Maker, retain_handling};
 pub use sessions::view::{ClientInfo, SessionsView};
 pub use sessions::will::{Will, WillFate};
 pub use snapshot::{Contents, Frozen};
+pub use streams::places::{Place, Places, Seek, StreamPage};
+pub use streams::syntax::{
+    QUEUE_PREFIX, STREAM_PREFIX, Start, StreamFilter, SyntaxError, check_name, is_source,
+};
+pub use streams::{Stream, StreamCommand, StreamConfig, Streams};
 pub use sweep::{Due, SweepCursor};
+pub use work_queues::dead::{DeadLetters, Failure, FailureReason};
+pub use work_queues::queue::{JobTotals, WorkQueue};
+pub use work_queues::{Assignment, JobId, JobResult, Lease, WorkCommand, WorkQueueConfig, WorkQueues};
 
 /// A node's identity: 64 random bits written to its disk at its first start.
 pub type NodeId = u64;

@@ -206,4 +206,30 @@ pub const ONLINE_PAGE: usize = 1024;
 /// Most claims or routes that one search for due work visits: `apply` waits for it.
 pub const DUE_VISITS_MAX: usize = 20_000;
 
+/// Streams and work queues of the cluster.
+pub const STREAMS_MAX: usize = 1_000;
+pub const WORK_QUEUES_MAX: usize = 1_000;
+/// The name of a stream or work queue, its topic filters, and the length of each.
+pub const SINK_NAME_BYTES_MAX: usize = 64;
+pub const SINK_FILTERS_MAX: usize = 16;
+pub const SINK_FILTER_BYTES_MAX: usize = 1_024;
+
+/// What one command moves from a stream to a persistent session. Its entries are references to the records.
+pub const STREAM_PAGE: Size = Size { messages: 1024, bytes: 4 << 20 };
+
+/// Jobs of one queue that are leased or wait for a retry. The state has an entry for each; further jobs wait their turn.
+pub const JOBS_UNDER_WAY_MAX: usize = 16_384;
+/// Bounds of a work queue's configuration.
+pub const JOB_ATTEMPTS_MAX: u64 = 1_000;
+pub const JOB_DELAY_MAX_MS: u64 = 86_400_000;
+pub const JOB_PREFETCH_MAX: u64 = 1_000;
+/// Doubling does not raise a backoff beyond this.
+pub const JOB_BACKOFF_MAX_MS: u64 = 300_000;
+/// The replicated clock lags by up to one tick. This keeps a deadline or a backoff from ending early.
+pub const JOB_DEADLINE_SLACK_MS: u64 = 250;
+/// Most leases that one tick ends or begins.
+pub const JOBS_PER_TICK: usize = 8_192;
+/// Dead letters of one queue that were removed one by one, while an older one is left.
+pub const DEAD_HOLES_MAX: usize = 4_096;
+
 word_setting!(WhenFull { DropOldest = "drop_oldest", Refuse = "refuse" });

@@ -6,7 +6,7 @@ use crate::backlog::handler::BacklogHandler;
 use crate::cluster::nodes::Accepted;
 use crate::context::Context;
 use crate::delayed::DelayedHandler;
-use crate::limits::RETAINED_EXPIRED_PER_TICK;
+use crate::limits::{JOBS_PER_TICK, RETAINED_EXPIRED_PER_TICK};
 use crate::queues::Queues;
 use crate::routing::Routing;
 use crate::routing::publish::PublishHandler;
@@ -16,9 +16,11 @@ use crate::sessions::Sessions;
 use crate::sessions::ownership::ClaimHandler;
 use crate::sessions::presubscribe::follow_groups;
 use crate::sessions::subscribe::SubscriptionHandler;
+use crate::streams::handler::StreamHandler;
+use crate::work_queues::handler::WorkHandler;
 use crate::{
     Cluster, Command, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError, QueueMemory, RetainedView,
-    RoutingView, SessionsView, Settings,
+    RoutingView, SessionsView, Settings, Start, Streams, WorkQueues,
 };
 
 /// Everything the cluster agrees on.
@@ -90,6 +92,20 @@ impl State {
     #[inline]
     pub fn sessions(&self) -> SessionsView<'_> {
         SessionsView { cluster: &self.cluster, sessions: &self.sessions, feeds: &self.queues.feeds }
+    }
+
+    /// Whether there is any stream or work queue.
+    #[inline]
+    pub fn has_sinks(&self) -> bool {
+        self.routing.has_sinks()
+    }
+
+    pub fn streams(&self) -> &Streams {
+        &self.routing.streams
+    }
+
+    pub fn work_queues(&self) -> &WorkQueues {
+        &self.routing.work_queues
     }
 
     pub fn delayed(&self) -> &DelayedMessages {
@@ -269,7 +285,15 @@ impl State {
             }
 
             Command::Subscribe { client, incarnation, subscriptions } => {
-                return self.subscription_handler(cx).subscribe(client, *incarnation, subscriptions);
+                return self.subscription_handler(cx).subscribe(
+                    client,
+                    *incarnation,
+                    subscriptions,
+                    Start::default(),
+                );
+            }
+            Command::SubscribeFrom { client, incarnation, subscriptions, start } => {
+                return self.subscription_handler(cx).subscribe(client, *incarnation, subscriptions, *start);
             }
             Command::Unsubscribe { client, incarnation, filters } => {
                 return self.subscription_handler(cx).unsubscribe(client, *incarnation, filters);
@@ -315,6 +339,15 @@ impl State {
             }
             Command::Draw { filter, max } => self.dispatcher(cx).draw_waiting(filter, *max),
 
+            Command::Date(report) => self.queues.feeds.date.report = *report,
+            Command::Stream(command) => {
+                let Self { cluster, routing, sessions, queues, .. } = self;
+                return StreamHandler { cluster, routing, sessions, queues, cx }.apply(command);
+            }
+            Command::WorkQueue(command) => {
+                return WorkHandler { cluster, routing, feeds: &mut self.queues.feeds, cx }.apply(command);
+            }
+
             Command::Delayed(change) => {
                 let Self { cluster, routing, sessions, queues, delayed, seen } = self;
                 let publisher = PublishHandler { cluster, routing, sessions, queues, cx };
@@ -330,6 +363,7 @@ impl State {
         let clock_ms = cluster.clock_ms();
         queues.set_clock(cluster);
         routing.retained.expire(clock_ms, RETAINED_EXPIRED_PER_TICK);
+        routing.work_queues.tick(cluster, JOBS_PER_TICK, &mut cx.effects);
         cluster.settings.expire(clock_ms);
         follow_groups(cluster, routing, sessions, queues, cx);
     }

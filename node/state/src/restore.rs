@@ -39,6 +39,7 @@ impl State {
         for node in nodes {
             self.cluster.node_down(node, None, &mut cx.effects);
         }
+        self.routing.work_queues.tick(&self.cluster, usize::MAX, &mut cx.effects);
         let routes: Vec<Arc<str>> =
             self.routing.routes.table().sorted().map(|(filter, _)| filter.clone()).collect();
         for filter in routes {

@@ -62,6 +62,8 @@ pub enum Ask<'a> {
     Delay { topic: &'a str, qos: QoS, retain: bool },
     /// `filter` is a valid filter, `$share/group/…` included; the group is ignored.
     Subscribe { filter: &'a str, qos: QoS },
+    /// Whether any topic of the filter may be subscribed to. For a reader whose messages are then checked one by one.
+    SubscribePart { filter: &'a str, qos: QoS },
 }
 
 /// Rules in their order.
@@ -88,6 +90,9 @@ impl Rules {
             Ask::Subscribe { filter, qos } => {
                 let filter = parse_share(filter).map_or(filter, |(_, filter)| filter);
                 self.first(subject, Actions::SUBSCRIBE, qos, None, filter)
+            }
+            Ask::SubscribePart { filter, qos } => {
+                self.0.iter().find(|rule| rule.matches_part(subject, qos, filter))
             }
             Ask::Delay { topic, qos, retain } => {
                 // Leading zeros must not get around a rule for one delay.
@@ -260,6 +265,24 @@ mod tests {
             ("b", None),
         ] {
             assert_eq!(rules.decide(&ALICE, subscribe(filter)), decided, "{filter}");
+        }
+    }
+
+    #[test]
+    fn a_part_is_allowed_unless_all_of_it_is_denied_first() {
+        let rules = rules(&["deny subscribe a/secret/#", "allow publish b/1", "allow subscribe a/+/%u"]);
+        for (filter, decided) in [
+            ("#", Some(Effect::Allow)),
+            ("a/1/#", Some(Effect::Allow)),
+            ("a/secret/+", Some(Effect::Deny)),
+            ("a/+/bob", None),
+            ("b/#", None),
+        ] {
+            assert_eq!(
+                rules.decide(&ALICE, Ask::SubscribePart { filter, qos: QoS::AtMostOnce }),
+                decided,
+                "{filter}"
+            );
         }
     }
 

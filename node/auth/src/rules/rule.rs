@@ -131,6 +131,26 @@ impl Rule {
         self.topics.iter().any(|pattern| mqtt::topic::is_delayed(pattern.as_str()))
     }
 
+    /// Whether one of its topics begins with this text.
+    pub fn names_prefix(&self, prefix: &str) -> bool {
+        self.topics.iter().any(|pattern| pattern.as_str().starts_with(prefix))
+    }
+
+    fn applies_to(&self, action: Actions, qos: QoS) -> bool {
+        self.actions.has(action) && (self.qos == 0 || self.qos & (1 << qos as u8) != 0)
+    }
+
+    /// The converse of [`Self::matches`]: whether it allows a part of the filter, or denies all of it.
+    pub(super) fn matches_part(&self, names: &Names<'_>, qos: QoS, filter: &str) -> bool {
+        let matches = |pattern: &TopicPattern| match self.effect {
+            Effect::Allow => pattern.overlaps(filter, names.subject),
+            Effect::Deny => pattern.covers(filter, names.subject),
+        };
+        self.applies_to(Actions::SUBSCRIBE, qos)
+            && self.topics.iter().any(matches)
+            && self.who.matches(names, self.effect)
+    }
+
     /// `topic`: the topic name of a message, or the filter of a subscription. `retain`: whether the message
     /// has RETAIN; `None` for a subscription.
     pub(super) fn matches(
@@ -141,7 +161,7 @@ impl Rule {
         retain: Option<bool>,
         topic: &str,
     ) -> bool {
-        if !self.actions.has(action) || (self.qos != 0 && self.qos & (1 << qos as u8) == 0) {
+        if !self.applies_to(action, qos) {
             return false;
         }
         if retain.zip(self.retained).is_some_and(|(retain, wanted)| retain != wanted) {

@@ -4,6 +4,7 @@ mod collecting;
 mod directory;
 mod reading;
 mod repairing;
+mod topics;
 
 use std::ops::Range;
 use std::path::Path;
@@ -33,7 +34,7 @@ fn record_at(offset: u64, places: &[(FeedId, u64)], payload: &str) -> Arc<Record
         publisher: "p".into(),
     };
     let (targets, message) = (places.iter().map(target).collect(), Arc::new(message));
-    Arc::new(Record { offset, received_ms: 1_000 + offset, targets, message })
+    Arc::new(Record { offset, received_ms: 1_000 + offset, targets, message, annotation: None })
 }
 
 /// Feed 1 has every record, and feed 2 every third.

@@ -5,6 +5,7 @@ pub mod log_in;
 pub mod notice;
 pub mod policy;
 mod revoke;
+mod sources;
 pub mod subscription_acl;
 
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use arc_swap::ArcSwap;
 use auth::{Ask, Effect, Membership, Rule, Subject};
 use mqtt::QoS;
 use session::{Conn, Event, Metric};
-use state::State;
+use state::{State, is_source};
 
 use self::policy::{Permissions, Policy};
 use crate::node::LocalNode;
@@ -63,7 +64,12 @@ impl Acl {
 
     /// As [`Self::permits`], before the connection owns the client id.
     pub fn permits_as(&self, conn: &Conn, client_id: &str, ask: Ask<'_>) -> bool {
-        self.evaluate(conn, client_id, ask, |allowed, _| allowed)
+        match ask {
+            Ask::Subscribe { filter, qos } if is_source(filter) => {
+                self.permits_source(conn, client_id, filter, qos)
+            }
+            _ => self.evaluate(conn, client_id, ask, |allowed, _| allowed),
+        }
     }
 
     /// What the rules deny of a publish on this topic: its delay, or the topic on which it will be published.
@@ -148,8 +154,9 @@ impl Acl {
     pub(crate) fn decision_event<'a>(&self, conn: &Conn, ask: Ask<'a>) -> Event<'a> {
         let (topic, qos) = match ask {
             Ask::Publish { topic, qos, .. } | Ask::Delay { topic, qos, .. } => (topic, qos),
-            Ask::Subscribe { filter, qos } => (filter, qos),
+            Ask::Subscribe { filter, qos } | Ask::SubscribePart { filter, qos } => (filter, qos),
         };
+        let is_of_source = matches!(ask, Ask::Subscribe { .. }) && is_source(topic);
         let (allowed, why) = self.evaluate(conn, conn.client(), ask, |allowed, rule| {
             let why = match (rule, allowed) {
                 (Some(rule), _) => format!("by the rule {:?}", rule.to_string()),
@@ -158,6 +165,10 @@ impl Acl {
             };
             (allowed, why)
         });
+        let (allowed, why) = match is_of_source {
+            true => (self.permits(conn, ask), "by the rules for the topics of its messages".to_owned()),
+            false => (allowed, why),
+        };
         let what = if allowed { "allowed" } else { "denied" };
         Event { topic: Some(topic), qos: Some(qos), ..Event::here(what).saying(why) }
     }
@@ -168,7 +179,9 @@ impl Acl {
             Ask::Publish { topic, .. } | Ask::Delay { topic, .. } => {
                 ("publish", topic, Metric::PublishDenied)
             }
-            Ask::Subscribe { filter, .. } => ("subscribe", filter, Metric::SubscribeDenied),
+            Ask::Subscribe { filter, .. } | Ask::SubscribePart { filter, .. } => {
+                ("subscribe", filter, Metric::SubscribeDenied)
+            }
         };
         conn.context().counters.increment(metric);
         self.observers.audit_refusal(conn, event, topic, &"no rule allows it");

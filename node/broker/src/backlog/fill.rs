@@ -9,6 +9,7 @@ use state::limits::{LOAD_BYTES, WhenFull};
 use state::{Address, Advance, Command, ConsumerId, Evictor, Loaded, RecordSource as _, Size};
 
 use super::Backlogs;
+use super::properties::message_at;
 
 /// Pause after a failed read, in which the record may be repaired.
 const READ_RETRY: Duration = Duration::from_millis(250);
@@ -70,6 +71,7 @@ impl Backlogs {
                 .owner(client)
                 .is_some_and(|(owner, epoch, _)| node.is_current(owner, epoch)),
             ConsumerId::Group(filter) => node.is_chosen_for(filter),
+            ConsumerId::Stream(_) | ConsumerId::WorkQueue(_) => false,
         };
         is_ours.then_some(page)
     }
@@ -110,7 +112,9 @@ impl Backlogs {
                 let positions = position..position + rest.len() as u64;
                 let Ok(records) = self.store.read(feed, positions, LOAD_BYTES) else { return loaded };
                 loaded.extend(
-                    rest.iter().zip(&records).map(|(address, record)| (*address, record.message.clone())),
+                    rest.iter()
+                        .zip(&records)
+                        .map(|(address, record)| (*address, message_at(record, *address))),
                 );
                 rest = &rest[records.len()..];
             }

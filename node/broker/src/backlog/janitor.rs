@@ -168,7 +168,7 @@ impl Janitor {
         {
             let mut stats = backlogs.stats.lock();
             (stats.stored_messages, stats.offline_messages) =
-                (survey.needed.records(), survey.offline_messages);
+                (survey.needed.records().saturating_sub(survey.sink_messages), survey.offline_messages);
         }
         self.surveyed = Some(fingerprint);
         let needed = Arc::new(survey.needed);

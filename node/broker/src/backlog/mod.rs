@@ -3,11 +3,14 @@
 //! ```text
 //! fill     moves stored messages into the queues of consumers that have room
 //! janitor  garbage collection, the disk budget, limits and expiry
+//! oldest   the ages of streams and work queues;  properties: what their messages are sent with
 //! repair   fetches missing records from peers
 //! ```
 
 mod fill;
 mod janitor;
+pub(crate) mod oldest;
+pub(crate) mod properties;
 mod repair;
 
 use std::collections::BTreeSet;
@@ -18,13 +21,14 @@ use std::time::Duration;
 
 use backlog::{MessageStore, Pin};
 use cluster::peer::Dial;
-use cluster::raft::{Abandoned, SnapshotView, scoped};
+use cluster::raft::{Abandoned, SnapshotView};
 use parking_lot::Mutex;
 use state::{Command, ConsumerId, Effect, Frozen, Pressure};
 use tokio::sync::{Notify, Semaphore, watch};
 use util::env;
 
 use self::janitor::Janitor;
+use crate::lifecycle::spawn_until;
 use crate::node::LocalNode;
 use crate::node::log::Log;
 
@@ -156,19 +160,9 @@ impl Backlogs {
 
     /// Spawns the background tasks. Call this before the log is replayed, which fills the write buffer.
     pub fn spawn_tasks(self: &Arc<Self>, stop: &watch::Receiver<bool>) {
-        let until_stopped = |task: futures::future::BoxFuture<'static, ()>| {
-            let mut stop = stop.clone();
-            env::spawn(scoped(async move {
-                tokio::select! {
-                    biased;
-                    _ = stop.wait_for(|stop| *stop) => {}
-                    () = task => {}
-                }
-            }));
-        };
-        until_stopped(Box::pin(self.clone().write()));
-        until_stopped(Box::pin(self.clone().report_pressure()));
-        until_stopped(Box::pin(Janitor::new(self.clone()).run()));
+        spawn_until(stop, self.clone().write());
+        spawn_until(stop, self.clone().report_pressure());
+        spawn_until(stop, Janitor::new(self.clone()).run());
     }
 
     async fn write(self: Arc<Self>) {

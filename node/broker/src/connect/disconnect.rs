@@ -63,6 +63,7 @@ impl DisconnectHandler {
         }
         let unacknowledged = self.shared.take_unacknowledged(conn);
         self.subscriptions.remove_all(conn);
+        self.subscriptions.sources.detach_all(conn);
         for (filter, message) in unacknowledged {
             self.shared.reassign(&filter, &message);
         }

@@ -289,7 +289,7 @@ impl ConnectHandler {
             // Its end may have been handled before it was registered.
             return self.node.clients.leave(conn);
         }
-        self.presubscriptions.resume_sys(conn);
+        self.presubscriptions.resume(conn);
         self.events.connected(conn);
         if self.acl.is_revoked(conn) {
             return conn.close(Cause::Server, ReasonCode::AdministrativeAction);

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 use state::limits::CLOCK_STEP_MAX_MS;
-use state::{CLOCK_LEVEL, ClockReport, Command, State};
+use state::{CLOCK_LEVEL, ClockReport, Command, DateReport, State};
 use util::env::{self, Instant};
 
 use super::LocalNode;
@@ -123,6 +123,26 @@ impl LocalNode {
         let state = self.state();
         let since_tick_ms = self.clock.now_ms().saturating_sub(state.cluster().clock_ms());
         state.cluster().session_clock_ms() + since_tick_ms.min(CLOCK_STEP_MAX_MS)
+    }
+
+    /// Gives the commands that follow their timestamp. Only from [`STREAMS_LEVEL`](state::STREAMS_LEVEL) on.
+    pub(crate) fn report_date(&self) {
+        let wall_ms = env::wall_ms();
+        // Stored after the proposal, so that no other thread's publish gets ahead of it.
+        if self.dated_ms.load(Ordering::Acquire) != wall_ms {
+            self.log.propose_deferred(Command::Date(DateReport { wall_ms, clock_ms: self.clock.now_ms() }));
+            self.dated_ms.store(wall_ms, Ordering::Release);
+        }
+    }
+
+    /// Call this before a publish is proposed. Returns whether there are streams or work queues.
+    #[inline]
+    pub(crate) fn date_publish(&self) -> bool {
+        let has_sinks = self.state().has_sinks();
+        if has_sinks {
+            self.report_date();
+        }
+        has_sinks
     }
 
     /// Reports this node's clocks. A restarted node learns from them how much time it has missed, and the cluster how

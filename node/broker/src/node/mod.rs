@@ -71,6 +71,8 @@ pub struct LocalNode {
     begun: Notify,
     /// Whether the cluster's clock includes the time that the cluster was down before this epoch, if it was.
     clock_known: AtomicBool,
+    /// The wall clock of the last `Command::Date`.
+    dated_ms: AtomicU64,
     /// A planned stop has begun: no client is accepted, and no further epoch follows.
     stopping: AtomicBool,
     disk_is_short: Box<dyn Fn() -> bool + Send + Sync>,
@@ -98,6 +100,7 @@ impl LocalNode {
             alive: AtomicBool::new(false),
             begun: Notify::new(),
             clock_known: AtomicBool::new(false),
+            dated_ms: AtomicU64::new(0),
             stopping: AtomicBool::new(false),
             disk_is_short: services.disk_is_short,
             steady_ms: services.steady_ms,

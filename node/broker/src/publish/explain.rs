@@ -62,6 +62,7 @@ impl Publisher {
             ("the sessions of", listed(found.sessions.iter().map(|session| format!("{:?}", session.client)))),
             ("clean subscribers on", listed(nodes.into_iter())),
             ("the shared subscriptions", listed(found.shared.iter().map(|full| format!("{full:?}")))),
+            ("stored in", listed(found.sinks.iter().map(|sink| format!("{:?}", sink.label())))),
         ];
         let groups: Vec<String> = groups
             .iter()

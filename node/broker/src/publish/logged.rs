@@ -50,11 +50,12 @@ impl Publisher {
                 && conn.durability() != Durability::Quorum
                 && !self.node.state().retained().has_room(publication, self.node.me));
         let durability = if needs_quorum { Durability::Quorum } else { conn.durability() };
+        let has_sinks = self.node.date_publish();
         // Only a publish that is not acknowledged yet can be refused. A 3.x client is disconnected for it, which is better
         // than acknowledging a message that is not kept.
         let or_refuse = ticket.is_some()
             && durability == Durability::Quorum
-            && (conn.version() == Version::V5 || publication.retain || self.refuses_when_full());
+            && (conn.version() == Version::V5 || publication.retain || has_sinks || self.refuses_when_full());
         let (message, command) = match incarnation {
             Some(incarnation) => {
                 let message = publication.to_message();

@@ -53,6 +53,7 @@ impl Publisher {
         {
             answer(Ok(Published::refused(ReasonCode::QuotaExceeded)));
         } else {
+            self.node.date_publish();
             let this = self.clone();
             let (message, command) =
                 self.delayed.command(&message.borrow(), None, None).unwrap_or_else(|| {

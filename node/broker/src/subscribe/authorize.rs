@@ -4,37 +4,52 @@ use std::collections::BTreeSet;
 
 use auth::Ask;
 use mqtt::{QoS, ReasonCode, topic};
-use session::{Conn, SubscribeItem};
+use session::{Conn, Event, SubscribeItem};
 
 use super::Subscriptions;
 use super::filters::Filters;
 use super::index::is_shared;
-use super::sys::shares_only_values;
+use super::sources::Refusal;
 
 impl Subscriptions {
-    /// The reason code of each subscription.
-    pub(crate) fn authorize(&self, conn: &Conn, items: &[SubscribeItem<'_>]) -> Vec<ReasonCode> {
-        let limits = conn.limits();
-        let levels_max = usize::from(limits.topic_levels_max);
-        let mut codes: Vec<ReasonCode> = items
-            .iter()
-            .map(|item| match topic::valid_filter(item.filter, levels_max) {
-                Ok(()) if shares_only_values(item.filter) => ReasonCode::SharedSubscriptionsNotSupported,
-                Ok(()) if item.filter.len() <= usize::from(limits.topic_max_bytes) => {
-                    let ask = Ask::Subscribe { filter: item.filter, qos: item.options.qos };
-                    conn.trace(|| self.acl.decision_event(conn, ask));
-                    if self.acl.permits(conn, ask) {
-                        granted(item.options.qos)
-                    } else {
-                        self.acl.note_denied(conn, ask);
-                        ReasonCode::NotAuthorized
-                    }
-                }
-                _ => ReasonCode::TopicFilterInvalid,
+    /// The reason code of each subscription, and why the first one was refused if its code does not tell.
+    pub(crate) fn authorize(
+        &self,
+        conn: &Conn,
+        items: &[SubscribeItem<'_>],
+    ) -> (Vec<ReasonCode>, Option<String>) {
+        let mut reason = None;
+        let code = |item| {
+            self.authorize_one(conn, item).unwrap_or_else(|Refusal { code, text }| {
+                conn.trace(|| Event {
+                    topic: Some(item.filter),
+                    ..Event::here("refused").saying(text.clone())
+                });
+                self.observers.audit_refusal(conn, "subscribe", item.filter, &text);
+                reason.get_or_insert(text);
+                code
             })
-            .collect();
+        };
+        let mut codes: Vec<ReasonCode> = items.iter().map(code).collect();
         self.enforce_limits(conn, items, &mut codes);
-        codes
+        (codes, reason)
+    }
+
+    fn authorize_one(&self, conn: &Conn, item: &SubscribeItem<'_>) -> Result<ReasonCode, Refusal> {
+        let limits = conn.limits();
+        if topic::valid_filter(item.filter, limits.topic_levels_max.into()).is_err()
+            || item.filter.len() > usize::from(limits.topic_max_bytes)
+        {
+            return Ok(ReasonCode::TopicFilterInvalid);
+        }
+        self.sources.check(item)?;
+        let ask = Ask::Subscribe { filter: item.filter, qos: item.options.qos };
+        conn.trace(|| self.acl.decision_event(conn, ask));
+        if !self.acl.permits(conn, ask) {
+            self.acl.note_denied(conn, ask);
+            return Ok(ReasonCode::NotAuthorized);
+        }
+        Ok(granted(item.options.qos))
     }
 
     /// Refuses subscriptions beyond the client's limits. The count of a clean session is exact, because
@@ -110,7 +125,11 @@ mod tests {
     #[test]
     fn new_filters_beyond_the_limit_are_refused() {
         let filters = ["a", "$share/g/a", "$share/h/a", "$share/g/a", "$share/i/a", "$share/h/a", "b"];
-        let items = filters.map(|filter| SubscribeItem { filter, options: SubOptions::default() });
+        let items = filters.map(|filter| SubscribeItem {
+            filter,
+            options: SubOptions::default(),
+            stream_offset: None,
+        });
         let refused = |most, have| {
             let mut codes = items.map(|_| ReasonCode::Success);
             refuse_more(most, have, is_shared, |filter| filter == "$share/g/a", &items, &mut codes);

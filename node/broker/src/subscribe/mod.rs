@@ -11,17 +11,21 @@ mod filters;
 pub mod index;
 mod initial_presence;
 pub mod presubscribe;
+pub mod sources;
 pub mod subscribers;
 pub mod sys;
 mod unsubscribe;
 
 use std::sync::Arc;
 
-use mqtt::{ReasonCode, SubOptions, Version, topic};
+use mqtt::{QoS, ReasonCode, SubOptions, Version, topic};
 use session::{Cause, Conn, FILTERS_AT_ONCE, SubscribeItem};
-use state::{Added, Command, LogIndex, Outcome, Subscription, retain_handling};
+use state::{
+    Added, Command, LogIndex, Outcome, QUEUE_PREFIX, STREAM_PREFIX, Start, Subscription, retain_handling,
+};
 
 use self::index::IndexLock;
+use self::sources::{Sources, shared_form};
 use self::sys::SysSubscribers;
 use crate::access::Acl;
 use crate::deliver::queue::SessionQueues;
@@ -40,6 +44,23 @@ pub struct Subscriptions {
     queues: Arc<SessionQueues>,
     /// The subscribers of `$SYS` on this node.
     pub sys: SysSubscribers,
+    pub(crate) sources: Sources,
+}
+
+/// The answer to a SUBSCRIBE.
+struct SubAck {
+    packet_id: u16,
+    codes: Vec<ReasonCode>,
+    reason: Option<String>,
+}
+
+impl SubAck {
+    fn send(&self, conn: &Arc<Conn>) {
+        match &self.reason {
+            Some(reason) => conn.acks().suback_with_reason(self.packet_id, &self.codes, reason),
+            None => conn.acks().suback(self.packet_id, &self.codes),
+        }
+    }
 }
 
 impl Subscriptions {
@@ -50,6 +71,7 @@ impl Subscriptions {
         observers: &Arc<Observers>,
         index: &Arc<IndexLock>,
         queues: &Arc<SessionQueues>,
+        sources: Sources,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -59,6 +81,7 @@ impl Subscriptions {
             index: index.clone(),
             queues: queues.clone(),
             sys: SysSubscribers::default(),
+            sources,
         })
     }
 
@@ -87,13 +110,20 @@ impl Subscriptions {
             LeaseCheck::Wait => {}
         }
         let owned: Vec<(Box<str>, SubOptions)> = items.iter().map(|i| (i.filter.into(), i.options)).collect();
-        let bytes = owned.iter().map(|(filter, _)| filter.len() + size_of::<SubscribeItem<'_>>()).sum();
+        let bytes =
+            owned.iter().map(|(filter, _)| filter.len() + size_of::<SubscribeItem<'_>>()).sum::<usize>();
+        let stream_offset = items.first().and_then(|item| item.stream_offset).map(Box::<str>::from);
+        let bytes = bytes + stream_offset.as_deref().map_or(0, str::len);
         let (this, waiting) = (self.clone(), conn.clone());
         self.gate.defer(bytes, move |leased| {
             if leased {
                 let items: Vec<_> = owned
                     .iter()
-                    .map(|(filter, options)| SubscribeItem { filter, options: *options })
+                    .map(|(filter, options)| SubscribeItem {
+                        filter,
+                        options: *options,
+                        stream_offset: stream_offset.as_deref(),
+                    })
                     .collect();
                 this.subscribe_now(&waiting, packet_id, subscription_id, &items);
             } else {
@@ -109,35 +139,67 @@ impl Subscriptions {
         subscription_id: u32,
         items: &[SubscribeItem<'_>],
     ) {
-        let codes = self.authorize(conn, items);
+        if items.iter().any(|item| item.filter.starts_with(QUEUE_PREFIX)) {
+            let shared = |item: &SubscribeItem<'_>| {
+                self.sources.is_shared(item.filter).then(|| shared_form(item.filter))
+            };
+            let shared: Vec<Option<String>> = items.iter().map(shared).collect();
+            let items: Vec<_> =
+                items.iter().zip(&shared).map(|(item, shared)| of_queue(*item, shared.as_deref())).collect();
+            return self.subscribe_resolved(conn, packet_id, subscription_id, &items);
+        }
+        self.subscribe_resolved(conn, packet_id, subscription_id, items);
+    }
+
+    fn subscribe_resolved(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        packet_id: u16,
+        subscription_id: u32,
+        items: &[SubscribeItem<'_>],
+    ) {
+        let (codes, reason) = self.authorize(conn, items);
         // Refused filters take no further part.
         let items: Vec<SubscribeItem<'_>> =
             items.iter().zip(&codes).filter(|(_, code)| !code.is_error()).map(|(item, _)| *item).collect();
+        let answer = SubAck { packet_id, codes, reason };
+        let of_stream = items.iter().find(|item| item.filter.starts_with(STREAM_PREFIX));
+        let start = of_stream.and_then(|item| item.stream_offset?.parse().ok());
+        if !conn.is_persistent() {
+            for item in &items {
+                self.sources.attach(
+                    conn,
+                    item.filter,
+                    item.options,
+                    subscription_id,
+                    start.unwrap_or_default(),
+                );
+            }
+        }
         if items.len() > FILTERS_AT_ONCE || conn.is_persistent() {
             let subscriptions: Vec<Subscription> = items
                 .iter()
                 .map(|i| Subscription { filter: i.filter.into(), options: i.options, id: subscription_id })
                 .collect();
-            return self.subscribe_in_batches(conn, packet_id, subscriptions, codes, Vec::new());
+            return self.subscribe_in_batches(conn, subscriptions, start, answer, Vec::new());
         }
         if !self.node.may_acknowledge() && self.gate.serves_local_sessions() {
             // The other nodes learn of it when they can.
             self.subscribe_clean(conn, subscription_id, &items, Box::new(|| {}));
-            return conn.acks().suback(packet_id, &codes);
+            return answer.send(conn);
         }
         let waiting = conn.clone();
-        let answer = Box::new(move || waiting.acks().suback(packet_id, &codes));
-        self.subscribe_clean(conn, subscription_id, &items, answer);
+        self.subscribe_clean(conn, subscription_id, &items, Box::new(move || answer.send(&waiting)));
     }
 
-    /// Adds the subscriptions of one SUBSCRIBE in order. Answers it with `codes`, except for subscriptions
+    /// Adds the subscriptions of one SUBSCRIBE in order. Sends `answer`, except for subscriptions
     /// that turn out to be too many. `added` has the results of the earlier batches.
-    pub(crate) fn subscribe_in_batches(
+    fn subscribe_in_batches(
         self: &Arc<Self>,
         conn: &Arc<Conn>,
-        packet_id: u16,
         mut rest: Vec<Subscription>,
-        mut codes: Vec<ReasonCode>,
+        start: Option<Start>,
+        mut answer: SubAck,
         mut added: Vec<Added>,
     ) {
         if conn.is_closing() {
@@ -149,30 +211,32 @@ impl Subscriptions {
             let done = move |index, of_batch| {
                 added.extend(of_batch);
                 if !rest.is_empty() {
-                    return this.subscribe_in_batches(&owned_conn, packet_id, rest, codes, added);
+                    return this.subscribe_in_batches(&owned_conn, rest, start, answer, added);
                 }
-                let asked = codes.iter_mut().filter(|code| !code.is_error());
+                let asked = answer.codes.iter_mut().filter(|code| !code.is_error());
                 for (code, _) in asked.zip(added).filter(|(_, added)| *added == Added::Refused) {
                     *code = ReasonCode::QuotaExceeded;
                 }
                 this.node.log.when_applied_everywhere(index, move |epoch_is_current| {
                     if epoch_is_current {
-                        owned_conn.acks().suback(packet_id, &codes);
+                        answer.send(&owned_conn);
                     }
                 });
             };
-            return self.subscribe_persistent(conn, batch, Box::new(done));
+            return self.subscribe_persistent(conn, batch, start, Box::new(done));
         }
         let done = move || {
             if rest.is_empty() {
-                return owned_conn.acks().suback(packet_id, &codes);
+                return answer.send(&owned_conn);
             }
             let again = this.clone();
-            this.node.spawn(move || again.subscribe_in_batches(&owned_conn, packet_id, rest, codes, added));
+            this.node.spawn(move || again.subscribe_in_batches(&owned_conn, rest, start, answer, added));
         };
         let id = batch.first().map_or(0, |s| s.id);
-        let items: Vec<_> =
-            batch.iter().map(|s| SubscribeItem { filter: &s.filter, options: s.options }).collect();
+        let items: Vec<_> = batch
+            .iter()
+            .map(|s| SubscribeItem { filter: &s.filter, options: s.options, stream_offset: None })
+            .collect();
         self.subscribe_clean(conn, id, &items, Box::new(done));
     }
 
@@ -182,6 +246,7 @@ impl Subscriptions {
         self: &Arc<Self>,
         conn: &Arc<Conn>,
         subscriptions: Vec<Subscription>,
+        start: Option<Start>,
         done: Box<dyn FnOnce(LogIndex, Vec<Added>) + Send>,
     ) {
         debug_assert!(conn.is_persistent(), "clean sessions subscribe in the index");
@@ -192,8 +257,16 @@ impl Subscriptions {
         let of_servers: Vec<_> = of_servers.collect();
         let tapped = self.observers.tap_for(event::SUBSCRIBED).is_some();
         let tapped = if tapped { subscriptions.clone() } else { Vec::new() };
+        if subscriptions.iter().any(|s| s.filter.starts_with(STREAM_PREFIX)) {
+            // `ago:` counts from now.
+            self.node.date_publish();
+        }
+        let command = match start {
+            Some(start) => Command::SubscribeFrom { client, incarnation, subscriptions, start },
+            None => Command::Subscribe { client, incarnation, subscriptions },
+        };
         self.node.log.propose(
-            Command::Subscribe { client, incarnation, subscriptions },
+            command,
             Box::new(move |result| {
                 let Ok(applied) = result else { return };
                 let Outcome::Subscribed { added } = applied.outcome else {
@@ -215,6 +288,17 @@ impl Subscriptions {
             }),
         );
     }
+}
+
+/// Gives a `$queue/…` subscription its `shared` filter, or a worker's options. Other subscriptions stay as they are.
+fn of_queue<'a>(item: SubscribeItem<'a>, shared: Option<&'a str>) -> SubscribeItem<'a> {
+    if !item.filter.starts_with(QUEUE_PREFIX) {
+        return item;
+    }
+    // Retries make a job at-least-once.
+    let qos = if shared.is_some() { item.options.qos } else { item.options.qos.min(QoS::AtLeastOnce) };
+    let options = SubOptions { qos, no_local: false, ..item.options };
+    SubscribeItem { filter: shared.unwrap_or(item.filter), options, ..item }
 }
 
 /// Takes the first batch out of `all`.

@@ -11,7 +11,7 @@ use auth::{SubscriptionTemplate, TemplateValues};
 use mqtt::{ReasonCode, SubOptions};
 use parking_lot::Mutex;
 use session::{Conn, SubscribeItem};
-use state::{Command, Maker, Outcome, PRESUBSCRIPTION_LEVEL, Subscription};
+use state::{Command, Maker, Outcome, PRESUBSCRIPTION_LEVEL, Start, Subscription};
 
 use super::{Subscriptions, take_batch};
 use crate::access::Acl;
@@ -86,8 +86,9 @@ impl Presubscriptions {
         !made.is_empty()
     }
 
-    /// Resumes the `$SYS` subscriptions of a persistent session on its new connection.
-    pub(crate) fn resume_sys(&self, conn: &Arc<Conn>) {
+    /// Resumes a persistent session's subscriptions to `$SYS`, streams and work queues on its new connection.
+    pub(crate) fn resume(&self, conn: &Arc<Conn>) {
+        self.subscriptions.sources.resume(conn);
         let subscriptions = self.node.state().sessions().server_subscriptions(conn.client());
         for Subscription { filter, options, id } in subscriptions {
             if SubscriptionAcl::new(&self.acl, conn).permits_filter(&filter) {
@@ -246,7 +247,7 @@ impl Presubscriptions {
 
     /// The subscriptions that the rules and the limits of the client allow.
     fn permitted_of(&self, conn: &Conn, wanted: Vec<Subscription>) -> Vec<Subscription> {
-        let codes = self.subscriptions.authorize(conn, &items(&wanted));
+        let (codes, reason) = self.subscriptions.authorize(conn, &items(&wanted));
         let judged = wanted.into_iter().zip(codes);
         let admitted = judged.filter(|(subscription, code)| {
             match code {
@@ -256,7 +257,8 @@ impl Presubscriptions {
                     self.note_skipped(conn, &subscription.filter, "too many subscriptions");
                 }
                 code if code.is_error() => {
-                    self.note_skipped(conn, &subscription.filter, "too long, or too many levels");
+                    let why = reason.as_deref().unwrap_or("too long, or too many levels");
+                    self.note_skipped(conn, &subscription.filter, why);
                 }
                 _ => {}
             }
@@ -337,6 +339,7 @@ impl Subscriptions {
                     this.node.spawn(move || again.change(&owned_conn, add, remove, done));
                 }),
             };
+            batch.iter().for_each(|s| self.sources.attach(conn, &s.filter, s.options, 0, Start::default()));
             return self.subscribe_clean(conn, 0, &items(&batch), rest);
         }
         if !remove.is_empty() {
@@ -356,10 +359,13 @@ impl Subscriptions {
                 }
             });
         };
-        self.subscribe_persistent(conn, batch, Box::new(next));
+        self.subscribe_persistent(conn, batch, None, Box::new(next));
     }
 }
 
 fn items(subscriptions: &[Subscription]) -> Vec<SubscribeItem<'_>> {
-    subscriptions.iter().map(|s| SubscribeItem { filter: &s.filter, options: s.options }).collect()
+    subscriptions
+        .iter()
+        .map(|s| SubscribeItem { filter: &s.filter, options: s.options, stream_offset: None })
+        .collect()
 }

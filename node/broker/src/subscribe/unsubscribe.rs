@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use mqtt::{ReasonCode, Version};
 use session::{Cause, Conn, FILTERS_AT_ONCE};
-use state::{Command, Outcome};
+use state::{Command, Outcome, QUEUE_PREFIX};
 use util::sharded::WriteGuard;
 
 use super::index::{RouteChange, SubscriberIndex, is_shared};
+use super::sources::shared_form;
 use super::{Subscriptions, take_batch};
 use crate::lease::LeaseCheck;
 use crate::observe::tap::event;
 
 impl Subscriptions {
     pub(crate) fn unsubscribe(self: &Arc<Self>, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]) {
-        let filters: Vec<Box<str>> = filters.iter().map(|f| (*f).into()).collect();
+        let filters: Vec<Box<str>> = filters.iter().map(|filter| self.as_subscribed(conn, filter)).collect();
         // Only this node has to know that a clean session unsubscribed; but batches wait for the log.
         let is_local = !conn.is_persistent() && filters.len() <= FILTERS_AT_ONCE;
         match self.gate.check() {
@@ -30,6 +31,18 @@ impl Subscriptions {
                 refuse_unsubscribe(&waiting, packet_id, filters.len());
             }
         });
+    }
+
+    /// What the client means by a filter. The work queue may have been declared or removed since it subscribed.
+    fn as_subscribed(&self, conn: &Conn, filter: &str) -> Box<str> {
+        let has = |filter: &str| match conn.is_persistent() {
+            true => self.node.state().sessions().is_subscribed(conn.client(), filter),
+            false => self.index.read().filters(conn.id()).is_some_and(|all| all.contains(filter)),
+        };
+        let is_shared = filter.starts_with(QUEUE_PREFIX)
+            && !has(filter)
+            && (self.sources.is_shared(filter) || has(&shared_form(filter)));
+        if is_shared { shared_form(filter).into() } else { filter.into() }
     }
 
     /// `codes` are those of the earlier batches.
@@ -77,6 +90,7 @@ impl Subscriptions {
         for filter in filters {
             let (existed, change) = index.unsubscribe(&filter, conn.id());
             conn.retained().set_replay(&filter, None);
+            self.sources.detach(conn, &filter);
             if existed {
                 self.observers.tap_unsubscribed(conn, &filter);
             }

@@ -51,8 +51,8 @@ async fn a_shared_filter_that_matches_no_event_is_refused() {
     let mut bench = Bench::start(1).await;
     let client = bench.client(A, "client", 0).await;
     let code = |filter: &str| {
-        let item = session::SubscribeItem { filter, options: SubOptions::default() };
-        bench.broker(A).subscriptions.authorize(&client.conn, &[item])[0]
+        let item = session::SubscribeItem { filter, options: SubOptions::default(), stream_offset: None };
+        bench.broker(A).subscriptions.authorize(&client.conn, &[item]).0[0]
     };
     for below in ["", "/broker/#", "/+", "/brokers/+/clients/connected", "/brokers/+/clients/+/subscribed"] {
         assert_eq!(

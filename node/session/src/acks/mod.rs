@@ -165,6 +165,18 @@ impl Acks<'_> {
         self.answer_within(codes.len(), |buf| encode::suback(buf, version, packet_id, codes));
     }
 
+    /// As [`Self::suback`], with the reason for a refusal if the client can be told.
+    pub fn suback_with_reason(self, packet_id: u16, codes: &[ReasonCode], reason: &str) {
+        if !self.conn.takes_reasons() {
+            return self.suback(packet_id, codes);
+        }
+        self.conn.trace(|| answered("SUBACK", packet_id, codes));
+        let maximum = self.conn.out.lock().maximum_packet();
+        self.answer_within(codes.len(), |buf| {
+            encode::suback_with_reason(buf, packet_id, codes, reason, maximum)
+        });
+    }
+
     /// Answers UNSUBSCRIBE: one code per filter, in its order.
     pub fn unsuback(self, packet_id: u16, codes: &[ReasonCode]) {
         let version = self.conn.version();

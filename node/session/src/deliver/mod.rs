@@ -1,7 +1,9 @@
-//! Messages to a client: live ones here, those of a persistent session in `stored.rs`, retained ones in `retained.rs`.
+//! Messages to a client: live ones here, those of a persistent session in `stored.rs`, retained ones in `retained.rs`,
+//! those of streams and work queues in `paced.rs`.
 
 mod aliases;
 mod copies;
+mod paced;
 mod retained;
 mod sender;
 mod sending;
@@ -14,6 +16,7 @@ use mqtt::{Message, Publication, QoS, ReasonCode};
 use state::{DeliveryStep, QueueSeq};
 
 pub use self::copies::Copies;
+pub use self::paced::{JobNotSent, JobTicket, PacedDeliveries};
 pub use self::retained::{RetainedDeliveries, Take};
 pub(super) use self::sender::Sender;
 use self::sending::Acked;
@@ -172,7 +175,7 @@ impl Deliveries<'_> {
             let acked = sending.acknowledge(ack, packet_id, code, steps)?;
             match acked {
                 Acked::Received => Sender::new(conn, out).append_pubrel(packet_id, ReasonCode::Success),
-                Acked::Finished { .. } => {
+                Acked::Finished { .. } | Acked::Job(_) => {
                     Sender::new(conn, out).send_queued();
                     return Ok((acked, out.wants_more()));
                 }
@@ -182,6 +185,7 @@ impl Deliveries<'_> {
         })?;
         match acked {
             Acked::Finished { refused: Some(refused) } => conn.context().service.refused(conn, *refused),
+            Acked::Job(ticket) => conn.context().service.job_acknowledged(conn, *ticket, code),
             Acked::UnknownPacketId => {
                 conn.context().counters.increment(Metric::UnknownPacketIds);
                 if ack == ClientAck::Rec && !code.is_error() {

@@ -8,7 +8,7 @@ use state::{DeliveryStep, QueueSeq};
 
 use super::aliases::Aliases;
 use super::window::{Awaits, Unacknowledged, Window};
-use super::{Copies, Delivery, GroupDelivery};
+use super::{Copies, Delivery, GroupDelivery, JobTicket};
 use crate::outbound::Outbound;
 use crate::{Limits, Metric, Service};
 
@@ -78,6 +78,7 @@ pub(super) enum Acked {
     UnknownPacketId,
     /// PUBREL follows once the cluster has recorded the PUBREC.
     Recording,
+    Job(Box<JobTicket>),
     /// PUBREL is due.
     Received,
     /// The delivery has left the window. A refused message is returned if it was kept for a shared subscription.
@@ -161,7 +162,9 @@ impl Sending {
         code: ReasonCode,
         steps: &mut Vec<(QueueSeq, DeliveryStep)>,
     ) -> Result<Acked, ReasonCode> {
-        let Some((seq, awaits)) = self.window.find(packet_id) else { return Ok(Acked::UnknownPacketId) };
+        let Some((seq, awaits)) = self.window.find(packet_id) else {
+            return self.acknowledge_job(ack, packet_id);
+        };
         let (next, step, acked) = match (ack, awaits) {
             // An error acknowledgement ends the delivery [MQTT-4.4.0-2].
             (ClientAck::Ack, Awaits::Ack) | (ClientAck::Rec, Awaits::Rec) if code.is_error() => (
@@ -187,6 +190,17 @@ impl Sending {
             steps.push((seq, step));
         }
         Ok(acked)
+    }
+
+    #[cold]
+    fn acknowledge_job(&mut self, ack: ClientAck, packet_id: u16) -> Result<Acked, ReasonCode> {
+        if ack != ClientAck::Ack && self.window.has_job(packet_id) {
+            return Err(ReasonCode::ProtocolError);
+        }
+        Ok(self
+            .window
+            .take_job(packet_id)
+            .map_or(Acked::UnknownPacketId, |ticket| Acked::Job(Box::new(ticket))))
     }
 
     pub(super) fn unsent(&self) -> Option<(usize, Arc<Message>)> {

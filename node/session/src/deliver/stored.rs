@@ -41,7 +41,10 @@ impl StoredDeliveries<'_> {
                     continue;
                 }
                 // PUBREL takes no part in flow control [MQTT-4.9.0-3].
-                if !room || !(item.received || window.has_room(maximum)) {
+                if !room
+                    || !(item.received || window.has_room(maximum))
+                    || window.has_job(packet_id_of(item.seq))
+                {
                     out.cold().wants_more = true;
                     out.falls_behind(conn.context().service.monotonic_ms());
                     return index;

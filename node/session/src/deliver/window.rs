@@ -1,13 +1,13 @@
 //! Deliveries in flight: which packet ids are in use, and what each delivery awaits.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use mqtt::{Message, QoS};
 use state::QueueSeq;
 use state::limits::PACKET_IDS;
 
-use super::GroupDelivery;
+use super::{GroupDelivery, JobTicket};
 
 /// With fewer entries than this, finished ones are not worth removing.
 const COMPACT_FROM: usize = 64;
@@ -64,7 +64,9 @@ struct Flight {
 #[derive(Debug, Default)]
 pub(crate) struct Window {
     flights: VecDeque<Flight>,
-    /// Entries that are not finished.
+    /// Jobs of work queues, by packet id. They have no position.
+    jobs: BTreeMap<u16, JobTicket>,
+    /// Entries that are not finished, and jobs.
     open: u32,
     /// The first position that has not been handed over.
     next: QueueSeq,
@@ -72,7 +74,7 @@ pub(crate) struct Window {
 
 impl Window {
     pub fn starting_at(next: QueueSeq) -> Self {
-        Self { flights: VecDeque::new(), open: 0, next }
+        Self { next, ..Self::default() }
     }
 
     pub fn next(&self) -> QueueSeq {
@@ -93,10 +95,45 @@ impl Window {
         self.open < u32::from(maximum).min(PACKET_IDS as u32 - 1)
     }
 
+    /// How many more may be sent to such a client.
+    pub fn room(&self, maximum: u16) -> u32 {
+        u32::from(maximum).min(PACKET_IDS as u32 - 1).saturating_sub(self.open)
+    }
+
+    #[inline]
+    pub fn has_job(&self, packet_id: u16) -> bool {
+        !self.jobs.is_empty() && self.jobs.contains_key(&packet_id)
+    }
+
+    /// A packet id for a job; there must be room. It is far ahead of the positions, because those of a persistent session
+    /// cannot skip it. It depends on the job, so that a late PUBACK for a job of an earlier connection finishes no other.
+    pub fn free_job_id(&self, ticket: JobTicket) -> u16 {
+        let spread = ticket.lease.job.wrapping_add(ticket.feed.wrapping_mul(7919)) % (PACKET_IDS / 4);
+        let mut seq = self.next + PACKET_IDS / 2 + spread;
+        while self.is_in_use(packet_id_of(seq)) {
+            seq += 1;
+        }
+        packet_id_of(seq)
+    }
+
+    pub fn push_job(&mut self, packet_id: u16, ticket: JobTicket) {
+        self.jobs.insert(packet_id, ticket);
+        self.open += 1;
+    }
+
+    pub fn take_job(&mut self, packet_id: u16) -> Option<JobTicket> {
+        self.jobs.remove(&packet_id).inspect(|_| self.open -= 1)
+    }
+
+    #[inline]
+    fn is_in_use(&self, packet_id: u16) -> bool {
+        self.find(packet_id).is_some() || self.has_job(packet_id)
+    }
+
     /// The first position from [`Window::next`] on whose packet id is not in use.
     pub fn next_free(&self) -> QueueSeq {
         let mut seq = self.next;
-        while self.find(packet_id_of(seq)).is_some() {
+        while self.is_in_use(packet_id_of(seq)) {
             seq += 1;
         }
         seq

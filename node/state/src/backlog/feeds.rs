@@ -6,9 +6,10 @@ use mqtt::Message;
 use mqtt::topic::parse_share;
 use serde::{Deserialize, Serialize};
 
-use super::{FeedId, Offset, Record, Size, Target};
-use crate::Effect;
+use super::date::Date;
+use super::{Annotation, FeedId, Offset, Record, Size, Target};
 use crate::cow::CowMap;
+use crate::{Effect, Failure};
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Feed {
@@ -34,11 +35,14 @@ pub(crate) struct Counters {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Feeds {
     pub counters: Counters,
+    pub date: Date,
     by_filter: CowMap<Feed>,
     /// Stored messages that wait for shared subscriptions. Derived.
     shared_waiting: u64,
     /// The feeds that the message being published was appended to.
     targets: Vec<Target>,
+    /// Its annotation, if it needs one. `commit` sets the timestamp.
+    annotation: Option<Annotation>,
     /// Filters whose feed got its first open cursor (true) or lost its last, for the topic index.
     toggled: Vec<(Arc<str>, bool)>,
 }
@@ -64,6 +68,16 @@ impl Feeds {
         self.counters.version
     }
 
+    /// Tells the janitor that records may have become garbage.
+    pub(crate) fn note_release(&mut self) {
+        self.next_version();
+    }
+
+    pub(crate) fn next_id(&mut self) -> FeedId {
+        self.counters.next_feed += 1;
+        self.counters.next_feed
+    }
+
     /// Adds a feed from a snapshot. Its cursors follow. False if the filter has one already.
     pub(crate) fn restore(&mut self, filter: Arc<str>, feed: Feed) -> bool {
         self.by_filter.insert(filter, feed).is_none()
@@ -73,10 +87,7 @@ impl Feeds {
     pub(super) fn add_cursor(&mut self, filter: &str, is_open: bool) -> (Arc<str>, Size) {
         let (filter, mut feed) = match self.by_filter.get_key_value(filter) {
             Some((filter, feed)) => (Arc::clone(filter), *feed),
-            None => {
-                self.counters.next_feed += 1;
-                (filter.into(), Feed { id: self.counters.next_feed, ..Feed::default() })
-            }
+            None => (filter.into(), Feed { id: self.next_id(), ..Feed::default() }),
         };
         feed.cursors += 1;
         feed.open += u32::from(is_open);
@@ -135,6 +146,18 @@ impl Feeds {
         open
     }
 
+    /// As [`Self::append`], to the feed of a stream or a work queue, which keeps its `tail` itself.
+    pub(crate) fn append_dated(&mut self, feed: FeedId, tail: &mut Size, size_bytes: usize) {
+        self.targets.push(Target { feed, at: *tail });
+        *tail += Size::of(size_bytes);
+        self.annotation = Some(Annotation { timestamp_ms: 0, failure: None });
+    }
+
+    /// Marks the message as a dead letter.
+    pub(crate) fn annotate(&mut self, failure: Failure) {
+        self.annotation = Some(Annotation { timestamp_ms: 0, failure: Some(failure) });
+    }
+
     /// Has the node store the message once, if it was appended to any feed.
     #[inline]
     pub(crate) fn commit(&mut self, message: &Arc<Message>, clock_ms: u64, effects: &mut Vec<Effect>) {
@@ -143,7 +166,11 @@ impl Feeds {
         }
         let (offset, targets) = (self.counters.next_offset, self.targets.drain(..).collect());
         self.counters.next_offset += 1;
-        let record = Record { offset, received_ms: clock_ms, targets, message: Arc::clone(message) };
+        let dated =
+            |annotation| Annotation { timestamp_ms: self.date.next_timestamp_ms(clock_ms), ..annotation };
+        let annotation = self.annotation.take().map(dated).map(Box::new);
+        let record =
+            Record { offset, received_ms: clock_ms, targets, message: Arc::clone(message), annotation };
         effects.push(Effect::Store(Arc::new(record)));
     }
 }

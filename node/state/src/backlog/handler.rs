@@ -76,6 +76,16 @@ impl BacklogHandler<'_> {
                 Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx)
                     .refilled(full);
             }
+            ConsumerId::Stream(name) => {
+                let to = advance.moves.first().map(|(_, to)| *to).unwrap_or_default();
+                qcx.note_evicted(self.routing.streams.trim(
+                    name,
+                    advance.version,
+                    to,
+                    &mut self.queues.feeds,
+                ));
+            }
+            ConsumerId::WorkQueue(_) => {}
         }
         qcx.report(|| advance.consumer.clone(), &mut self.cx.effects);
     }

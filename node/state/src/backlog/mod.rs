@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! feeds    the feeds, and the record of the publish being applied
+//! date     the timestamps of records
 //! cursors  one consumer's cursors
 //! handler  opens and closes the cursors of sessions, and applies an `Advance`
 //! plan     computes an `Advance` from the store;  evict: the same for limits and the disk budget
@@ -13,6 +14,7 @@
 //! ```
 
 pub(crate) mod cursors;
+pub(crate) mod date;
 mod evict;
 pub(crate) mod feeds;
 pub(crate) mod handler;
@@ -26,14 +28,17 @@ use std::sync::Arc;
 use mqtt::{Message, QoS};
 use serde::{Deserialize, Serialize};
 
-use crate::ConsumerId;
+use crate::{ConsumerId, Failure};
 
+pub use date::DateReport;
 pub use evict::Evictor;
 pub use plan::{Backlog, QueueListing};
 pub use survey::{FeedRange, FrozenBacklogs, Needed, Survey};
 
 /// Never reused, even if the same filter gets a feed again.
 pub type FeedId = u64;
+/// Set in the id of a stream's feed, which the store also indexes by topic.
+pub const BY_TOPIC: FeedId = 1 << 55;
 /// Counts the records of all feeds, and so orders those of different feeds.
 pub type Offset = u64;
 
@@ -109,6 +114,29 @@ pub struct Record {
     pub received_ms: u64,
     pub targets: Vec<Target>,
     pub message: Arc<Message>,
+    /// Only records of streams and work queues have one. The store encodes it after the other fields.
+    #[serde(skip)]
+    pub annotation: Option<Box<Annotation>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Annotation {
+    /// Milliseconds since the Unix epoch.
+    pub timestamp_ms: u64,
+    /// Set for a dead letter.
+    pub failure: Option<Failure>,
+}
+
+impl Record {
+    /// Its place in a feed.
+    pub fn target(&self, feed: FeedId) -> Option<Target> {
+        self.targets.iter().find(|target| target.feed == feed).copied()
+    }
+
+    /// 0 without an annotation.
+    pub fn timestamp_ms(&self) -> u64 {
+        self.annotation.as_ref().map_or(0, |annotation| annotation.timestamp_ms)
+    }
 }
 
 /// Reads the message store. Calls may block.
@@ -125,7 +153,7 @@ pub trait RecordSource {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advance {
     pub consumer: ConsumerId,
-    /// Of the cursors that it was computed from. It is void if they have changed since.
+    /// Of the cursors that it was computed from. It is void if they have changed since. For a stream, its feed.
     pub version: u64,
     /// The index of each cursor that moves, and its new place.
     pub moves: Vec<(u32, Size)>,

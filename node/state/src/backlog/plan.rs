@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use mqtt::topic::{matches, parse_share};
-use mqtt::{Message, QoS};
+use mqtt::{Message, QoS, SubOptions};
 
 use super::cursors::Span;
 use super::feeds::Feeds;
@@ -14,7 +14,7 @@ use super::{Advance, Body, Evictor, FeedId, Filled, Offset, Record, RecordSource
 use crate::limits::{GROUP_PAGE, LOAD_BYTES, SESSION_PAGE, UNDER_PRESSURE};
 use crate::queues::{Pending, Queue, is_expired};
 use crate::routing::subscribers::Sub;
-use crate::{ConsumerId, QueueSeq, State};
+use crate::{ConsumerId, QueueSeq, State, Stream};
 
 /// A consumer's cursors at one moment, and the [`Advance`] that is being computed for them.
 #[derive(Clone, Debug)]
@@ -53,6 +53,13 @@ impl State {
                 backlog.unqueued = subs.map(|(filter, sub)| (filter.clone(), *sub)).collect();
                 Some(backlog)
             }
+            ConsumerId::Stream(name) => {
+                let Stream { feed, head, tail, .. } = *self.streams().get(name)?;
+                let span =
+                    Span { feed, sub: Sub { options: SubOptions::default(), id: 0 }, next: head, end: tail };
+                Some(Backlog::of_spans(consumer, vec![span], feed, clock_ms))
+            }
+            ConsumerId::WorkQueue(_) => None,
         }
     }
 
@@ -65,6 +72,7 @@ impl State {
                 let session = self.sessions.session(client)?;
                 (&session.queue, SESSION_PAGE, session.receive_maximum.into())
             }
+            ConsumerId::Stream(_) | ConsumerId::WorkQueue(_) => return None,
         };
         let ahead = queue.has_backlog().then(|| queue.ahead_of_backlog())?;
         let (page, in_flight) = if is_memory_short {
@@ -87,17 +95,21 @@ impl State {
 impl Backlog {
     fn new(consumer: &ConsumerId, queue: &Queue, feeds: &Feeds, clock_ms: u64) -> Option<Self> {
         let cursors = queue.cursors()?;
-        let spans: Vec<Span> = cursors.spans(feeds).collect();
-        let (consumer, version) = (consumer.clone(), cursors.version());
-        Some(Self {
+        let backlog = Self::of_spans(consumer, cursors.spans(feeds).collect(), cursors.version(), clock_ms);
+        Some(Self { in_memory: queue.in_memory(), protected: queue.protected(), ..backlog })
+    }
+
+    fn of_spans(consumer: &ConsumerId, spans: Vec<Span>, version: u64, clock_ms: u64) -> Self {
+        let consumer = consumer.clone();
+        Self {
             starts: spans.iter().map(|span| span.next).collect(),
             spans,
             unqueued: Vec::new(),
-            in_memory: queue.in_memory(),
-            protected: queue.protected(),
+            in_memory: Size::default(),
+            protected: Size::default(),
             clock_ms,
             advance: Advance { consumer, version, moves: vec![], entries: vec![], expired: 0, evicted: 0 },
-        })
+        }
     }
 
     /// What is still in the store.
@@ -228,8 +240,7 @@ fn merge(into: &mut Filled, other: &Filled) {
 }
 
 pub(super) fn target_in(record: &Record, feed: FeedId) -> io::Result<Target> {
-    let target = record.targets.iter().find(|target| target.feed == feed);
-    target.copied().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a record of another feed"))
+    record.target(feed).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a record of another feed"))
 }
 
 impl Body {

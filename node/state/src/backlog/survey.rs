@@ -12,7 +12,7 @@ use super::{Address, Body, FeedId, Offset, Size};
 use crate::cow::CowMap;
 use crate::queues::Queue;
 use crate::sessions::Claimed;
-use crate::{ConsumerId, State};
+use crate::{ConsumerId, State, Streams, WorkQueues};
 
 /// About what a record takes on disk besides its message.
 const RECORD_OVERHEAD: u64 = 32;
@@ -68,6 +68,8 @@ pub struct Survey {
     pub needed: Needed,
     /// Deliveries that wait for sessions without a connection.
     pub offline_messages: u64,
+    /// The part of `needed` that streams retain, and that work queues hold.
+    pub sink_messages: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -75,6 +77,8 @@ pub struct FrozenBacklogs {
     pub(crate) claims: CowMap<Claimed>,
     pub(crate) groups: CowMap<Arc<Queue>>,
     pub(crate) feeds: Feeds,
+    pub(crate) streams: Streams,
+    pub(crate) work_queues: WorkQueues,
 }
 
 impl State {
@@ -84,6 +88,8 @@ impl State {
             claims: self.sessions.claims().clone(),
             groups: self.routing.shared.backlogs().clone(),
             feeds: self.queues.feeds.clone(),
+            streams: self.routing.streams.clone(),
+            work_queues: self.routing.work_queues.clone(),
         }
     }
 
@@ -132,7 +138,15 @@ impl FrozenBacklogs {
             }
             offline_messages += if is_offline { messages } else { 0 };
         }
-        Survey { needed: Needed::new(ranges, self.feeds.counters.next_offset), offline_messages }
+        let of_consumers = ranges.len();
+        ranges.extend(self.streams.iter().map(|(_, s)| FeedRange { feed: s.feed, positions: s.offsets() }));
+        ranges.extend(self.work_queues.iter().flat_map(|(_, queue)| queue.needed()));
+        let sink_messages = ranges[of_consumers..].iter().map(|r| r.positions.end - r.positions.start).sum();
+        Survey {
+            needed: Needed::new(ranges, self.feeds.counters.next_offset),
+            offline_messages,
+            sink_messages,
+        }
     }
 
     /// The consumers with stored messages whose whole queue exceeds `limit`.
@@ -146,7 +160,7 @@ impl FrozenBacklogs {
     }
 
     /// Cuts the largest backlogs down to a common size, so that about `excess_bytes` of the store become free. Returns
-    /// what each of them may keep.
+    /// what each of them may keep. Streams count as backlogs; work queues are never cut.
     ///
     /// Records that a queue already references are subtracted from the excess. Otherwise a few stalled clients could get
     /// every other backlog evicted.
@@ -165,7 +179,11 @@ impl FrozenBacklogs {
             let pending = all.pending(&self.feeds);
             let spans = all.spans(&self.feeds).filter(|span| span.pending().messages > 0);
             cursors.extend(spans.map(|span| (span.feed, weight(span.pending()), weight(pending))));
-            backlogs.extend((pending.messages > 1).then_some((name, is_group, pending)));
+            backlogs.extend((pending.messages > 1).then(|| (consumer(name, is_group), pending)));
+        }
+        for (name, stream) in self.streams.iter().filter(|(_, stream)| stream.size().messages > 1) {
+            cursors.push((stream.feed, weight(stream.size()), weight(stream.size())));
+            backlogs.push((ConsumerId::Stream(Arc::clone(name)), stream.size()));
         }
         let excess_bytes = excess_bytes.saturating_sub(entered.values().sum());
         if excess_bytes == 0 {
@@ -187,9 +205,9 @@ impl FrozenBacklogs {
             if stored_at(middle) <= target { level = middle } else { too_high = middle }
         }
         let over = backlogs.into_iter().filter(|(.., pending)| weight(*pending) > level);
-        over.map(|(name, is_group, pending)| {
+        over.map(|(consumer, pending)| {
             let bytes = scaled(pending.bytes, level, weight(pending));
-            (consumer(name, is_group), Size { bytes, ..Size::MAX })
+            (consumer, Size { bytes, ..Size::MAX })
         })
         .collect()
     }

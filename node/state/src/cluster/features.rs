@@ -18,8 +18,8 @@ use crate::{Effect, NodeId, NodeInfo};
 /// client id can be claimed for nobody, and a step of a change of groups has a bounded number of subscriptions.
 /// 10: a retained message names the connection that published it. 11: a late claim displaces no newer connection,
 /// a node can be asked to flush its commands, the clock catches up after an outage, delayed messages have quotas, and
-/// group members match in normalized form. 12: backlogs are in the message store. 13: a member of a shared subscription
-/// is assigned no more than its window.
+/// group members match in normalized form. 12: backlogs are in the message store. 13: streams and work queues, and a
+/// member of a shared subscription is assigned no more than its window.
 pub const FEATURE_LEVEL: u32 = 13;
 /// Since this level there may be API keys.
 pub const API_KEYS_LEVEL: u32 = 2;
@@ -62,7 +62,8 @@ pub const DELAYED_QUOTA_LEVEL: u32 = 11;
 pub(crate) const MEMBER_NAMES_LEVEL: u32 = 11;
 /// Since this level the backlogs of offline and slow consumers are in the message store.
 pub const STORE_LEVEL: u32 = 12;
-/// Since this level a member of a shared subscription is assigned no more than its window. This decides who gets what.
+/// Since this level there may be streams and work queues, and a member of a shared subscription is assigned no more than
+/// its window.
 pub const STREAMS_LEVEL: u32 = 13;
 
 impl Cluster {

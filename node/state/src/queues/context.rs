@@ -53,6 +53,10 @@ impl QueueContext {
         is_evicted
     }
 
+    pub(crate) fn note_evicted(&mut self, count: u64) {
+        self.evicted += count;
+    }
+
     /// Reports what was dropped since the last call, all of it from the queue of `consumer`.
     #[inline]
     pub(crate) fn report(&mut self, consumer: impl FnOnce() -> ConsumerId, effects: &mut Vec<Effect>) {

@@ -117,7 +117,10 @@ impl Queue {
         qcx.expired = qcx.expired.saturating_add(*expired);
         for filled in entries {
             self.release_behind(filled.offset);
-            let entry = entry_of(filled, consumer, queues);
+            let entry = match consumer {
+                ConsumerId::Group(full) => queues.shared_entry_of(filled, full),
+                _ => queues.entry_of(filled),
+            };
             self.bytes += entry.message().size_bytes();
             self.waiting.push_back(entry);
         }
@@ -133,13 +136,17 @@ impl Queue {
     }
 }
 
-fn entry_of(filled: &Filled, consumer: &ConsumerId, queues: &Queues) -> Entry {
-    let Filled { received_ms, qos, retain, ref ids, ref body, .. } = *filled;
-    let is_shared = matches!(consumer, ConsumerId::Group(_));
-    let message: Arc<_> =
-        QueuedMessage::new(body.clone(), Received::At(received_ms), is_shared, &queues.memory);
-    match consumer {
-        ConsumerId::Session(_) => Entry::new(message, qos, retain, ids.as_slice().into()),
-        ConsumerId::Group(full) => Entry::shared(&message, qos, retain, 0, full, 0),
+impl Queues {
+    /// A session's entry for a stored message.
+    pub(crate) fn entry_of(&self, filled: &Filled) -> Entry {
+        Entry::new(self.message_of(filled, false), filled.qos, filled.retain, filled.ids.as_slice().into())
+    }
+
+    fn shared_entry_of(&self, filled: &Filled, full: &Arc<str>) -> Entry {
+        Entry::shared(&self.message_of(filled, true), filled.qos, filled.retain, 0, full, 0)
+    }
+
+    fn message_of(&self, filled: &Filled, is_shared: bool) -> Arc<QueuedMessage> {
+        QueuedMessage::new(filled.body.clone(), Received::At(filled.received_ms), is_shared, &self.memory)
     }
 }

@@ -20,9 +20,15 @@ impl State {
 }
 
 impl RoutingView<'_> {
-    /// Whether any consumer's queue is at its limits, or the message would have to be stored while a node's disk budget
+    /// Whether a work queue or any consumer's queue is at its limits, or the message would have to be stored while a node's disk budget
     /// is exhausted.
     pub(super) fn refuses(self, message: &Publication<'_>, qcx: &QueueContext) -> bool {
+        if self.routing.has_sinks() && message.qos > QoS::AtMostOnce {
+            let found = self.routing.index.search(message.topic);
+            if self.routing.is_any_sink_full(&found, message.size_bytes(), self.cluster) {
+                return true;
+            }
+        }
         if !qcx.has_store || qcx.limits.when_full != WhenFull::Refuse || message.qos == QoS::AtMostOnce {
             return false;
         }

@@ -1,7 +1,7 @@
 //! The topic index: one search finds who gets the messages on a topic.
 //!
-//! It has the subscriptions of persistent sessions, the shared subscriptions, and the nodes with clean
-//! subscribers of filters with wildcards. [`crate::routing::routes`] has the nodes of every filter, in a map that a
+//! It has the subscriptions of persistent sessions, the shared subscriptions, streams and work queues, and the nodes with
+//! clean subscribers of filters with wildcards. [`crate::routing::routes`] has the nodes of every filter, in a map that a
 //! snapshot can freeze. Those with wildcards are here too, to be matched.
 
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 
 use super::routes::EpochIds;
 use super::shared::group::{Group, Groups};
+use super::sinks::Sink;
 use super::subscribers::{Hit, Sub, Subscribers, hits};
 use crate::backlog::feeds::Feeds;
 use crate::cluster::nodes::EpochId;
@@ -34,6 +35,7 @@ struct Parts {
     epochs: EpochIds,
     /// The filter itself, while a session follows its feed.
     feed: Option<Arc<str>>,
+    sinks: Vec<Sink>,
 }
 
 impl Default for Entry {
@@ -45,7 +47,7 @@ impl Default for Entry {
 impl From<Parts> for Entry {
     fn from(parts: Parts) -> Self {
         match parts {
-            Parts { feed: Some(_), .. } => Self::Mixed(Box::new(parts)),
+            parts if parts.feed.is_some() || !parts.sinks.is_empty() => Self::Mixed(Box::new(parts)),
             Parts { sessions, groups: Groups::None, epochs, .. } if epochs.is_empty() => {
                 Self::Sessions(sessions)
             }
@@ -96,6 +98,10 @@ impl Entry {
         }
     }
 
+    fn sinks(&self) -> &[Sink] {
+        if let Self::Mixed(parts) = self { &parts.sinks } else { &[] }
+    }
+
     fn epochs(&self) -> &[EpochId] {
         match self {
             Self::Node(epoch_id) => std::slice::from_ref(epoch_id),
@@ -142,6 +148,18 @@ impl TopicIndex {
     pub(crate) fn follow(&mut self, feeds: &mut Feeds) {
         for (filter, is_open) in feeds.take_toggled() {
             self.change(&filter, |parts| parts.feed = is_open.then(|| Arc::clone(&filter)));
+        }
+    }
+
+    pub(crate) fn add_sink(&mut self, filters: &[Box<str>], sink: &Sink) {
+        for filter in filters {
+            self.change(filter, |parts| parts.sinks.push(sink.clone()));
+        }
+    }
+
+    pub(crate) fn remove_sink(&mut self, filters: &[Box<str>], sink: &Sink) {
+        for filter in filters {
+            self.change(filter, |parts| parts.sinks.retain(|other| other != sink));
         }
     }
 
@@ -231,6 +249,20 @@ impl<'a> Matches<'a> {
             Entry::Mixed(parts) => parts.feed.as_ref().filter(|_| parts.sessions.is_durable_for(publisher)),
             _ => None,
         })
+    }
+
+    /// The streams and work queues that match, each once and sorted.
+    pub(crate) fn sinks(&self) -> SmallVec<[Sink; 2]> {
+        let of_entries = self.entries.iter().flat_map(|entry| entry.sinks());
+        let mut sinks: SmallVec<[Sink; 2]> = of_entries.cloned().collect();
+        sinks.sort_unstable();
+        sinks.dedup();
+        sinks
+    }
+
+    #[inline]
+    pub(crate) fn has_sinks(&self) -> bool {
+        self.entries.iter().any(|entry| !entry.sinks().is_empty())
     }
 
     /// One page of hits: at most `max`, ordered by client id, starting after `client`.

@@ -6,6 +6,7 @@ pub(crate) mod publish;
 pub(crate) mod retained;
 pub(crate) mod routes;
 pub mod shared;
+pub(crate) mod sinks;
 pub(crate) mod subscribers;
 pub(crate) mod view;
 
@@ -18,17 +19,19 @@ use self::retained::Retained;
 use self::routes::Routes;
 use self::shared::Shared;
 use self::subscribers::Sub;
-use crate::NodeId;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::sessions::session::Session;
+use crate::{NodeId, Streams, WorkQueues};
 
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
-    /// Derived from `routes` and from the subscriptions of persistent sessions.
+    /// Derived from `routes`, the subscriptions of persistent sessions, `streams` and `work_queues`.
     pub index: TopicIndex,
     pub routes: Routes,
     pub retained: Retained,
     pub shared: Shared,
+    pub streams: Streams,
+    pub work_queues: WorkQueues,
 }
 
 impl Routing {

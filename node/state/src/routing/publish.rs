@@ -17,7 +17,7 @@ use crate::{Cluster, ConsumerId, Effect, Incarnation, Outcome, RoutingView};
 /// What happened to a message.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Reach {
-    /// Sessions that queued it.
+    /// Sessions, streams and work queues that took it.
     pub queued: u32,
     /// Sessions whose queue is full.
     pub refused: u32,
@@ -61,7 +61,7 @@ impl PublishHandler<'_> {
         if or_refuse && message.retain && !self.routing.retained.has_room(message, &self.cx.limits) {
             return Outcome::Refused;
         }
-        if or_refuse && self.cx.when_full == WhenFull::Refuse {
+        if or_refuse && (self.cx.when_full == WhenFull::Refuse || self.routing.has_sinks()) {
             let Self { cluster, routing, sessions, queues, cx } = self;
             let view = RoutingView { cluster, routing, sessions, feeds: &queues.feeds };
             if view.refuses(&message.borrow(), &QueueContext::new(cluster, queues, cx)) {
@@ -104,6 +104,9 @@ impl PublishHandler<'_> {
             for group in groups {
                 reach.add(dispatcher.deliver_to_group(&group, &queued_message, message));
             }
+        }
+        if self.routing.has_sinks() {
+            reach.queued += self.append_to_sinks(message);
         }
         self.queues.feeds.commit(message, self.cluster.clock_ms(), &mut self.cx.effects);
         if reach.is_refused() {

@@ -11,7 +11,7 @@ use super::subscribers::{Hit, Subscribers, hits};
 use crate::backlog::feeds::Feeds;
 use crate::limits::{ONLINE_MAX, ONLINE_PAGE};
 use crate::sessions::Sessions;
-use crate::{AtQos0, Cluster, NodeId};
+use crate::{AtQos0, Cluster, ConsumerId, NodeId};
 
 /// Few enough that a publish moves them cheaply.
 pub type NodeIds = SmallVec<[NodeId; 4]>;
@@ -19,8 +19,8 @@ pub type NodeIds = SmallVec<[NodeId; 4]>;
 /// Who has to take part in a publish.
 #[derive(Clone, Debug, Default)]
 pub struct PublishMatch {
-    /// A persistent session or the persistent member of a shared group wants it at QoS 1 or 2:
-    /// it must go through the log, and the rest is left empty.
+    /// A persistent session or the persistent member of a shared group wants it at QoS 1 or 2, or a stream or a work
+    /// queue takes it: it must go through the log, and the rest is left empty.
     pub must_log: bool,
     /// Live nodes with a clean subscriber or an online persistent one at QoS 0, the asking
     /// node included, each once.
@@ -71,6 +71,8 @@ pub struct Recipients {
     pub nodes: SmallVec<[NodeId; 8]>,
     /// Whole filters of shared subscriptions.
     pub shared: Vec<Arc<str>>,
+    /// Streams and work queues.
+    pub sinks: Vec<ConsumerId>,
 }
 
 /// Read access to routes and subscribers.
@@ -102,7 +104,7 @@ impl<'a> RoutingView<'a> {
     fn matching(self, topic: &str, publisher: &str, qos: QoS, me: NodeId, routes: bool) -> PublishMatch {
         let found = self.routing.index.search(topic);
         let mut out = PublishMatch { steps: found.steps, ..PublishMatch::default() };
-        if qos > QoS::AtMostOnce && found.is_durable_for(publisher) {
+        if (qos > QoS::AtMostOnce && found.is_durable_for(publisher)) || found.has_sinks() {
             out.must_log = true;
             return out;
         }
@@ -195,6 +197,7 @@ impl<'a> RoutingView<'a> {
             });
         }
         found.shared.extend(matching.groups().map(|group| Arc::clone(&group.full)));
+        found.sinks.extend(matching.sinks().into_iter().map(ConsumerId::from));
         found.nodes.extend(self.routing.routed(&self.cluster.nodes, topic, &matching));
         found.nodes.sort_unstable();
         found.nodes.dedup();

@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::cow::CowMap;
 use crate::limits::REPLACED_MAX;
 use crate::queues::{QueueContext, Queues};
-use crate::{Cluster, ConsumerId, Effect, Epoch, Incarnation, LogIn, NodeId, Outcome};
+use crate::{Cluster, ConsumerId, Effect, Epoch, Incarnation, LogIn, NodeId, Outcome, Places};
 
 /// A claimed client id. A clean session is nothing but its claim; there may be millions.
 #[derive(Clone, Debug)]
@@ -108,6 +108,7 @@ pub(crate) struct Sessions {
     /// When something is due for sessions without an owner.
     deadlines: BTreeSet<(u64, Arc<str>)>,
     logins: Logins,
+    pub places: Places,
     /// No claim so far has a higher incarnation. Ids of delayed messages and presence events use this sequence too.
     pub last_incarnation: Incarnation,
     /// See [`State::set_presence_tapped`](crate::State::set_presence_tapped). Not replicated.
@@ -207,6 +208,7 @@ impl Sessions {
         let claimed = self.claims.remove(client)?;
         self.logins.remove(client);
         if let Claimed::Persistent(session) = &claimed {
+            self.places.remove_all(client);
             self.persistent -= 1;
             self.subscriptions -= session.subs.len();
             if let Some(at) = session.deadline_ms() {

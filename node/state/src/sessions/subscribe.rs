@@ -18,7 +18,8 @@ use crate::routing::retained::replay::Scope;
 use crate::routing::shared::dispatch::Dispatcher;
 use crate::routing::subscribers::Sub;
 use crate::{
-    Added, Cluster, ConsumerId, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq, Replay, Subscription,
+    Added, Cluster, ConsumerId, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq, Replay, Start,
+    StreamFilter, Subscription, is_source,
 };
 
 /// Cursors that a session may have however low its limit of subscriptions is.
@@ -39,16 +40,26 @@ impl SubscriptionHandler<'_> {
         client: &str,
         incarnation: Incarnation,
         subscriptions: &[Subscription],
+        start: Start,
     ) -> Outcome {
         let Some(key) = self.sessions.key(client).map(Arc::clone) else { return Outcome::Stale };
         if self.sessions.current(client, incarnation).is_none() {
             return Outcome::Stale;
         }
-        Outcome::Subscribed { added: self.add_subscriptions(&key, subscriptions) }
+        Outcome::Subscribed { added: self.add_subscriptions_from(&key, subscriptions, start) }
     }
 
     /// Adds subscriptions to a persistent session, regardless of its owner.
     pub(crate) fn add_subscriptions(&mut self, key: &Arc<str>, subscriptions: &[Subscription]) -> Vec<Added> {
+        self.add_subscriptions_from(key, subscriptions, Start::default())
+    }
+
+    fn add_subscriptions_from(
+        &mut self,
+        key: &Arc<str>,
+        subscriptions: &[Subscription],
+        start: Start,
+    ) -> Vec<Added> {
         let client = &**key;
         self.backlog().follow_if_offline(client);
         let Some(session) = self.sessions.session_mut(client) else { return Vec::new() };
@@ -87,6 +98,10 @@ impl SubscriptionHandler<'_> {
             if let Some(session) = self.sessions.session(client) {
                 self.routing.link(&subscription.filter, key, sub_of(subscription), session);
             }
+            if is_source(&subscription.filter) {
+                self.place_reader(key, &subscription.filter, start);
+                self.source_changed(client, &subscription.filter);
+            }
             self.begin_replay(key, subscription, *added == Added::New);
             self.queue_retained(key, &mut visits);
         }
@@ -95,6 +110,25 @@ impl SubscriptionHandler<'_> {
         self.sessions.wake(client, self.cluster, self.queues, self.cx);
         self.ask_for_replay(client);
         added
+    }
+
+    /// Fixes where a new subscription to a stream begins. One that is repeated keeps its place, because most clients
+    /// subscribe again after every reconnect.
+    fn place_reader(&mut self, client: &Arc<str>, filter: &str, start: Start) {
+        let Some(Ok(parsed)) = StreamFilter::parse(filter) else { return };
+        if let Some(stream) = self.routing.streams.get(parsed.name)
+            && self.sessions.places.get(client, filter).is_none_or(|place| place.feed != stream.feed)
+        {
+            let date_ms = self.queues.feeds.date.now_ms(self.cluster.clock_ms());
+            self.sessions.places.set(client, filter, stream.place(parsed.start.unwrap_or(start), date_ms));
+        }
+    }
+
+    fn source_changed(&mut self, client: &str, filter: &str) {
+        if let Some((node, epoch, incarnation)) = self.sessions.owner(client, &self.cluster.nodes) {
+            let (client, filter) = (client.into(), filter.into());
+            self.cx.effects.push(Effect::Source { client, node, epoch, incarnation, filter });
+        }
     }
 
     /// Starts sending a subscription its retained messages [MQTT-3.3.1-9 to MQTT-3.3.1-11]: those at QoS 1
@@ -235,6 +269,10 @@ impl SubscriptionHandler<'_> {
         self.sessions.note_subscriptions(before, after);
         for (filter, _) in filters.iter().zip(&existed).filter(|(_, existed)| **existed) {
             self.routing.unlink(filter, client);
+            if is_source(filter) {
+                self.sessions.places.remove(client, filter);
+                self.source_changed(client, filter);
+            }
             self.replay_at_owner(client, filter, None);
         }
         self.backlog().update_index(client);

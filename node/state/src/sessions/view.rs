@@ -12,7 +12,8 @@ use super::{Claimed, Sessions};
 use crate::backlog::feeds::Feeds;
 use crate::routing::subscribers::Sub;
 use crate::{
-    Address, Cluster, Epoch, Incarnation, Listed, Loaded, LogIn, NodeId, QueueSeq, StoredPage, Subscription,
+    Address, Cluster, Epoch, Incarnation, Listed, Loaded, LogIn, NodeId, QUEUE_PREFIX, QueueSeq, StoredPage,
+    Subscription, is_source,
 };
 
 /// A client id with details for operators.
@@ -184,6 +185,18 @@ impl<'a> SessionsView<'a> {
         let bounds = (Bound::Included("$SYS"), Bound::Excluded("$SYS0"));
         let subs = self.sessions.session(client).into_iter().flat_map(|s| s.subs.range::<str, _>(bounds));
         subs.filter(|(filter, _)| is_servers(filter)).map(|(filter, sub)| sub.with_filter(filter)).collect()
+    }
+
+    /// The subscriptions of a persistent session to streams and work queues.
+    pub fn source_subscriptions(self, client: &str) -> Vec<Subscription> {
+        let bounds = (Bound::Included(QUEUE_PREFIX), Bound::Excluded("$stream0"));
+        let subs = self.sessions.session(client).into_iter().flat_map(|s| s.subs.range::<str, _>(bounds));
+        subs.filter(|(filter, _)| is_source(filter)).map(|(filter, sub)| sub.with_filter(filter)).collect()
+    }
+
+    /// The subscription of a persistent session to exactly this filter.
+    pub fn subscription(self, client: &str, filter: &str) -> Option<Subscription> {
+        Some(self.sessions.session(client)?.subs.get(filter)?.with_filter(filter))
     }
 
     /// Who made the subscription of a persistent session to exactly this filter.

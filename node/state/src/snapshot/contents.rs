@@ -62,7 +62,7 @@ impl Contents {
                         contents.count(kind, &mut rest)?;
                     }
                 }
-                kind::META..=kind::BEHIND_GROUPS | kind::OUTAGE..=kind::BACKLOG_WITH_OVERFLOW => {}
+                kind::META..=kind::BEHIND_GROUPS | kind::OUTAGE..=kind::WORK_QUEUE => {}
                 other => return Err(unknown(other)),
             }
         }

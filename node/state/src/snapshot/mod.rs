@@ -64,6 +64,11 @@ mod kind {
     pub const TIMED_MESSAGE: u8 = 35;
     pub const CLAIM_WITH_OVERFLOW: u8 = 36;
     pub const BACKLOG_WITH_OVERFLOW: u8 = 37;
+    // Since `STREAMS_LEVEL`.
+    pub const TIMESTAMPS: u8 = 38;
+    pub const STREAM: u8 = 39;
+    pub const PLACE: u8 = 40;
+    pub const WORK_QUEUE: u8 = 41;
     pub const END: u8 = 255;
 }
 

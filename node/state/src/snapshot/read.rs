@@ -13,9 +13,13 @@ use super::{
 use crate::cluster::nodes::EpochId;
 use crate::queues::{BacklogItem, MessageItem, OverflowItem, QueueDecoder};
 use crate::routing::shared::{GroupCursor, MemberCounts};
+use crate::routing::sinks::Sink;
 use crate::sessions::session::Session;
 use crate::sessions::{Claimed, CleanClaim};
-use crate::{ApiKey, Ban, Cluster, Drain, Flow, Incarnation, Login, QueueMemory, State, UserGroup, Will};
+use crate::{
+    ApiKey, Ban, Cluster, Drain, Flow, Incarnation, Login, QueueMemory, State, Stream, UserGroup, Will,
+    WorkQueue,
+};
 
 impl State {
     /// Reads what [`Frozen::write`] wrote, and nothing beyond.
@@ -214,6 +218,22 @@ impl Loader {
             kind::DELAYED => {
                 let item: DelayedItem = take(bytes)?;
                 delayed.insert(item.id, &item.delayed);
+            }
+            kind::TIMESTAMPS => queues.feeds.date = take(bytes)?,
+            kind::STREAM => {
+                let (name, stream): (Arc<str>, Stream) = take(bytes)?;
+                routing.index.add_sink(&stream.config.filters, &Sink::Stream(Arc::clone(&name)));
+                routing.streams.all_mut().insert(name, stream);
+            }
+            kind::PLACE => {
+                let (client, filter, place): (Arc<str>, Box<str>, _) = take(bytes)?;
+                sessions.places.set(&client, &filter, place);
+            }
+            kind::WORK_QUEUE => {
+                let (name, mut queue): (Arc<str>, WorkQueue) = take(bytes)?;
+                queue.restore();
+                routing.index.add_sink(&queue.config.filters, &Sink::Queue(Arc::clone(&name)));
+                routing.work_queues.insert(name, queue);
             }
             kind::END => {
                 let end: End = take(bytes)?;

@@ -9,6 +9,7 @@ use super::{
     ClaimItem, DelayedItem, End, MAGIC, Meta, PartItem, RECORD_BYTES, RECORD_BYTES_MAX, RetainedItem,
     SessionItem, VERSION, kind,
 };
+use crate::backlog::date::Date;
 use crate::backlog::feeds::Feeds;
 use crate::cow::CowMap;
 use crate::queues::{MessageItem, Queue, QueueEncoder};
@@ -19,7 +20,7 @@ use crate::routing::routes::EpochIds;
 use crate::routing::shared::{GroupCursor, MemberCounts};
 use crate::sessions::Claimed;
 use crate::sessions::session::Session;
-use crate::{Cluster, Delayed, FrozenBacklogs, Incarnation, Needed, State};
+use crate::{Cluster, Delayed, FrozenBacklogs, Incarnation, Needed, Places, State, Streams, WorkQueues};
 
 /// Bans that are read at a time.
 const BANS_PER_PAGE: usize = 1024;
@@ -39,12 +40,15 @@ pub struct Frozen {
     logins: CowMap<Box<[u8]>>,
     last_incarnation: Incarnation,
     delayed: CowMap<Arc<Delayed>>,
+    streams: Streams,
+    places: Places,
+    work_queues: WorkQueues,
 }
 
 impl State {
     /// Clones some thousand `Arc`s, however large the state is.
     pub fn freeze(&self) -> Frozen {
-        let Routing { routes, retained, shared, index: _ } = &self.routing;
+        let Routing { routes, retained, shared, streams, work_queues, index: _ } = &self.routing;
         Frozen {
             cluster: self.cluster.clone(),
             routes: routes.table().clone(),
@@ -58,6 +62,9 @@ impl State {
             logins: self.sessions.logins().all().clone(),
             last_incarnation: self.sessions.last_incarnation,
             delayed: self.delayed.all().clone(),
+            streams: streams.clone(),
+            places: self.sessions.places.clone(),
+            work_queues: work_queues.clone(),
         }
     }
 }
@@ -109,7 +116,8 @@ impl Frozen {
     /// The records of the message store that it refers to. They are not part of what [`Self::write`] writes.
     pub fn needed(&self) -> Needed {
         let (claims, groups, feeds) = (self.claims.clone(), self.backlogs.clone(), self.feeds.clone());
-        FrozenBacklogs { claims, groups, feeds }.survey().needed
+        let (streams, work_queues) = (self.streams.clone(), self.work_queues.clone());
+        FrozenBacklogs { claims, groups, feeds, streams, work_queues }.survey().needed
     }
 
     /// # Errors
@@ -195,6 +203,12 @@ impl Frozen {
             let id = id.parse().map_err(io::Error::other)?;
             records.item(kind::DELAYED, &DelayedItem { id, delayed: Arc::clone(delayed) })?;
         }
+        if self.feeds.date != Date::default() {
+            records.item(kind::TIMESTAMPS, &self.feeds.date)?;
+        }
+        self.streams.iter().try_for_each(|stream| records.item(kind::STREAM, &stream))?;
+        self.places.iter().try_for_each(|place| records.item(kind::PLACE, &place))?;
+        self.work_queues.iter().try_for_each(|queue| records.item(kind::WORK_QUEUE, &queue))?;
         let items = records.items;
         records.item(kind::END, &End { items })?;
         records.flush()

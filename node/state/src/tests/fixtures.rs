@@ -449,3 +449,54 @@ fn backlogs_are_read_as_they_were_first_written() {
     assert!(bytes(&read) == bytes(&rig.state) && read.cluster().pressure().memory);
     assert_eq!([c, group].map(|c| read.backlog(&c).map(|b| b.pending().messages)), [Some(34), Some(2)]);
 }
+
+/// They came with feature level 13.
+#[test]
+fn streams_and_work_queues_are_read_as_they_were_first_written() {
+    use super::work_queues::{bury, config, lease, settle};
+
+    let (mut rig, mut now) = (Rig::with_streams(first_limits().queue), Vec::new());
+    let mut run = |rig: &mut Rig, name: &str, command: Command| {
+        let encoded = postcard::to_stdvec(&command).expect("encodable");
+        assert_eq!(postcard::from_bytes(&encoded).as_ref(), Ok(&command), "{name}");
+        now.push((name.to_owned(), encoded));
+        assert!(!matches!(rig.run(1, command), Outcome::Unchanged(_) | Outcome::Stale), "{name}");
+    };
+    run(&mut rig, "Date", Command::Date(DateReport { wall_ms: 1_800_000_000_000, clock_ms: 1_000 }));
+    run(&mut rig, "declare-stream", streams::declare("chat", &["#"], false));
+    run(&mut rig, "declare-queue", work_queues::declare(WorkQueueConfig { max_attempts: 1, ..config() }));
+    rig.publish_all("jobs/a", 0..5);
+    let (incarnation, subscriptions) = (streams::subscribe_reader(&mut rig), vec![sub("$stream/chat", 1)]);
+    let subscribe =
+        Command::SubscribeFrom { client: "c".into(), incarnation, subscriptions, start: Start::Last(3) };
+    run(&mut rig, "SubscribeFrom", subscribe);
+    let results = [
+        JobResult::Failed(FailureReason::Rejected(0x83)),
+        JobResult::Done { size_bytes: 16 },
+        JobResult::Returned { delay_ms: 1_000 },
+    ];
+    let results = (0..).map(|job| lease(job, 1)).zip(results).collect();
+    for (name, command) in [
+        ("read", streams::read(&rig, 0..2)),
+        ("trim", streams::trim(&rig, 1)),
+        ("credit", settle(&rig, vec![], 4)),
+        ("settle", settle(&rig, results, 4)),
+    ] {
+        run(&mut rig, name, command);
+    }
+    let bury = bury(&rig);
+    run(&mut rig, "bury", bury);
+    now.push(("state".to_owned(), bytes(&rig.state)));
+    let (_, state) = first_format("streams.hex", &now).pop().expect("the state");
+    let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
+    assert!(bytes(&read) == bytes(&rig.state));
+    assert_eq!(
+        (read.streams().get("chat").map(Stream::offsets), read.places().iter().count()),
+        (Some(1..5), 2)
+    );
+    let jobs = read.work_queues().get("jobs").expect("the queue");
+    assert_eq!(
+        (jobs.size().messages, jobs.in_flight(), jobs.retrying(), jobs.dead.size().messages),
+        (3, 1, 1, 1)
+    );
+}

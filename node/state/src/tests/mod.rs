@@ -29,11 +29,13 @@ mod restoring;
 mod shares;
 mod stall;
 mod store;
+mod streams;
 mod subscribing;
 mod takeover;
 mod user_groups;
 mod walking;
 mod wall;
+mod work_queues;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -142,7 +142,8 @@ fn drops(name: &str, recent: impl Fn(DropReason) -> u64) -> Vec<Alarm> {
             DropReason::MessageExpired
             | DropReason::SessionExpired
             | DropReason::CleanStart
-            | DropReason::Disconnected => return None,
+            | DropReason::Disconnected
+            | DropReason::Purged => return None,
         };
         let count = Some(recent(reason)).filter(|count| *count > 0)?;
         let plural = if count == 1 { "" } else { "s" };

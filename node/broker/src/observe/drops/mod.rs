@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use mqtt::QoS;
 use session::{Conn, Event, Metric};
-use state::{ConsumerId, DropReason, Dropped};
+use state::{DropReason, Dropped};
 use util::env;
 use util::sharded::Sharded;
 
@@ -31,7 +31,7 @@ pub enum DropStage {
 
 /// Messages of one client that were discarded for one reason.
 struct Discarded<'a> {
-    /// A client id, or the filter of a shared subscription. Empty if unknown.
+    /// A client id, or the filter of a shared subscription, stream or work queue. Empty if unknown.
     client: &'a str,
     conn: Option<&'a Conn>,
     stage: DropStage,
@@ -121,7 +121,7 @@ impl Drops {
     /// logs them, so that sums over the nodes are right. All nodes keep the history, so that it survives a failure.
     pub(crate) fn replicated(&self, dropped: &Dropped, is_proposer: bool) {
         let &Dropped { ref consumer, reason, count, ref topic } = dropped;
-        let (ConsumerId::Session(client) | ConsumerId::Group(client)) = consumer;
+        let client = &*consumer.label();
         if reason == DropReason::QueueFull {
             self.queue_overflows.fetch_add(count, Ordering::Relaxed);
         }

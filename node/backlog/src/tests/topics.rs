@@ -1,0 +1,113 @@
+//! The topic index finds exactly the records that a scan would, or declines.
+
+use state::{Annotation, BY_TOPIC, Failure, FailureReason};
+use util::fixture::first_format;
+
+use super::*;
+use crate::disk::Disk as _;
+use crate::index::TOPIC;
+
+const STREAM: FeedId = BY_TOPIC | 1;
+/// Crosses the end of a segment.
+const POSITIONS: Range<u64> = (1 << 19) - 150..(1 << 19) + 150;
+
+fn of_stream(position: u64) -> Arc<Record> {
+    let record = Record::clone(&record_at(position, &[(STREAM, position)], "x"));
+    let message =
+        Message { topic: format!("room/{}", position % 7).into(), ..Message::clone(&record.message) };
+    let annotation = Some(Box::new(Annotation { timestamp_ms: 1_800_000_000_000 + position, failure: None }));
+    Arc::new(Record { message: Arc::new(message), annotation, ..record })
+}
+
+fn retained(positions: Range<u64>) -> Needed {
+    Needed::new(vec![FeedRange { feed: STREAM, positions }], ALL_SEEN)
+}
+
+/// The last records stay in the write buffer.
+fn filled(store: Arc<MessageStore>) -> Arc<MessageStore> {
+    POSITIONS.for_each(|position| store.append(of_stream(position)));
+    store.flush_full().expect("a flush");
+    assert_eq!(store.missing(&retained(POSITIONS)).expect("an index").records(), 0);
+    store
+}
+
+/// The positions of `room/3`, found `max` at a time.
+fn search(store: &MessageStore, mut positions: Range<u64>, order: Order, max: usize) -> Option<Vec<u64>> {
+    let mut all = Vec::new();
+    while !positions.is_empty() {
+        let found = store.find_topic(STREAM, "room/3", positions, order, max).expect("an index")?;
+        for hit in found.hits {
+            assert_eq!(store.read_hit(hit).expect("a record"), of_stream(hit.address.position));
+            all.push(hit.address.position);
+        }
+        positions = found.rest;
+    }
+    Some(all)
+}
+
+fn expected(positions: Range<u64>) -> Vec<u64> {
+    positions.filter(|position| position % 7 == 3).collect()
+}
+
+#[test]
+fn a_topic_is_found_in_both_directions_across_files_segments_and_the_buffer() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for store in [in_memory(&MemoryVolume::default()), in_directory(dir.path())].map(filled) {
+        for (positions, max) in
+            [(POSITIONS, 1), (POSITIONS, 1_000), (POSITIONS.start + 9..POSITIONS.end - 9, 4)]
+        {
+            let mut wanted = expected(positions.clone());
+            assert_eq!(search(&store, positions.clone(), Order::Ascending, max), Some(wanted.clone()));
+            wanted.reverse();
+            assert_eq!(search(&store, positions, Order::Descending, max), Some(wanted));
+        }
+    }
+}
+
+#[test]
+fn the_index_is_not_used_while_records_may_be_missing() {
+    let volume = MemoryVolume::default();
+    drop(filled(in_memory(&volume)));
+    let store = in_memory(&volume);
+    assert_eq!(search(&store, POSITIONS, Order::Ascending, 9), None, "before the first check");
+    let missing = store.missing(&retained(POSITIONS)).expect("an index");
+    assert_eq!(search(&store, POSITIONS, Order::Ascending, 9), None, "the write buffer was lost");
+    missing
+        .ranges()
+        .iter()
+        .flat_map(|range| range.positions.clone())
+        .for_each(|at| store.append(of_stream(at)));
+    store.missing(&retained(POSITIONS)).expect("an index");
+    assert_eq!(search(&store, POSITIONS, Order::Ascending, 9), Some(expected(POSITIONS)));
+    store.suspect();
+    assert_eq!(search(&store, POSITIONS, Order::Ascending, 9), None);
+}
+
+#[test]
+fn a_collection_keeps_the_entries_of_retained_records_and_removes_the_others() {
+    let volume = MemoryVolume::default();
+    let store = filled(in_memory(&volume));
+    store.flush().expect("a flush");
+    let entries =
+        || volume.scan(&[TOPIC], &[TOPIC + 1], Order::Ascending, usize::MAX).expect("an index").len();
+    let rest = POSITIONS.end - 100..POSITIONS.end;
+    store.collect(&retained(rest.clone()), Compaction::Thorough, false).expect("a collection");
+    assert_eq!(search(&store, rest.clone(), Order::Ascending, 9), Some(expected(rest)));
+    assert_eq!(entries(), 150, "the older segment is removed");
+    store.collect(&retained(0..0), Compaction::Thorough, false).expect("a collection");
+    assert_eq!(entries(), 0);
+}
+
+/// They came with feature level 13.
+#[test]
+fn annotations_are_read_as_they_were_first_written() {
+    let failure =
+        Some(Failure { job: 7, enqueued_ms: 9, attempts: 5, reason: FailureReason::Rejected(0x83) });
+    let annotation = Some(Box::new(Annotation { timestamp_ms: 1_800_000_000_000, failure }));
+    let record = Record { annotation, ..Record::clone(&of_stream(1)) };
+    let mut now = Vec::new();
+    crate::format::encode(&record, &mut now).expect("encodable");
+    for (_, kept) in first_format("annotation.hex", &[("frame".to_owned(), now)]) {
+        assert_eq!(crate::format::decode(&kept).expect("a frame"), record);
+    }
+}

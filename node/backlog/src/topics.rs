@@ -1,0 +1,146 @@
+//! The topic index of streams: finds one topic's records without reading those of others.
+//!
+//! ```text
+//! 3 │ feed │ segment │ hash of the topic │ position   → the file and the frame of the last copy that was written
+//! ```
+//!
+//! New keys overlap only those of their own segment, which bounds what an LSM compaction rewrites, and retention removes
+//! whole segments. A lookup takes one scan per segment.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use state::{Address, BY_TOPIC, FeedId, Needed, Record};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::MessageStore;
+use crate::disk::{FileId, Order};
+use crate::index::{Index, PAGE, Slot, TOPIC, decode, key, parts};
+
+/// Positions of a feed.
+const SEGMENT_LEN: u64 = 1 << 19;
+
+/// A feed, the hash of a topic, and a position.
+pub(crate) type TopicKey = (FeedId, u64, u64);
+
+/// One for each stream that has the record.
+pub(crate) fn topic_keys(record: &Record) -> impl Iterator<Item = TopicKey> {
+    let of_streams = record.targets.iter().filter(|target| target.feed & BY_TOPIC != 0);
+    of_streams.map(|target| (target.feed, xxh3_64(record.message.topic.as_bytes()), target.at.messages))
+}
+
+pub(crate) fn index_key((feed, hash, position): TopicKey) -> Vec<u8> {
+    key(TOPIC, &[feed, position / SEGMENT_LEN, hash, position])
+}
+
+/// A record with the topic, or with another one of the same hash.
+#[derive(Clone, Copy, Debug)]
+pub struct TopicHit {
+    pub address: Address,
+    /// Saves a lookup by address, unless that copy has been deleted.
+    copy: Option<(FileId, Slot)>,
+}
+
+/// One step of a search.
+#[derive(Clone, Debug)]
+pub struct TopicHits {
+    /// In the order of the search.
+    pub hits: Vec<TopicHit>,
+    /// The positions that are left to search.
+    pub rest: Range<u64>,
+}
+
+impl MessageStore {
+    /// Finds up to `max` records of a stream with this topic, at one end of `positions`. `None`: the store may lack
+    /// records. The index would skip these silently, so the caller has to read the feed itself.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub fn find_topic(
+        &self,
+        feed: FeedId,
+        topic: &str,
+        positions: Range<u64>,
+        order: Order,
+        max: usize,
+    ) -> io::Result<Option<TopicHits>> {
+        let Some(verified) = self.verified() else { return Ok(None) };
+        if positions.is_empty() {
+            return Ok(Some(TopicHits { hits: Vec::new(), rest: positions }));
+        }
+        let segment =
+            if order == Order::Ascending { positions.start } else { positions.end - 1 } / SEGMENT_LEN;
+        let mut searched =
+            positions.start.max(segment * SEGMENT_LEN)..positions.end.min((segment + 1) * SEGMENT_LEN);
+        let hash = xxh3_64(topic.as_bytes());
+        // The buffer first: a flush indexes its file before it removes the records.
+        let buffered = self.buffer.lock().with_topic(feed, hash, searched.clone(), order, max);
+        let bound = |position| key(TOPIC, &[feed, segment, hash, position]);
+        let pairs =
+            self.check_index(self.disk.scan(&bound(searched.start), &bound(searched.end), order, max))?;
+        let mut found = BTreeMap::new();
+        for (key, value) in &pairs {
+            found.insert(self.check_index(parts::<4>(key))?[3], Some(self.check_index(decode(value))?));
+        }
+        found.extend(buffered.into_iter().map(|position| (position, None)));
+        let all =
+            found.into_iter().map(|(position, copy)| TopicHit { address: Address { feed, position }, copy });
+        let hits: Vec<TopicHit> = order.take(all, max);
+        if let Some(last) = hits.last().filter(|_| hits.len() == max) {
+            searched = last.address.position..last.address.position + 1;
+        }
+        let rest = match order {
+            Order::Ascending => searched.end..positions.end,
+            Order::Descending => positions.start..searched.start,
+        };
+        Ok((self.verified() == Some(verified)).then_some(TopicHits { hits, rest }))
+    }
+
+    /// # Errors
+    /// As [`Self::try_read`].
+    pub fn read_hit(&self, TopicHit { address, copy }: TopicHit) -> io::Result<Arc<Record>> {
+        let copy = copy.filter(|(file, _)| self.files.lock().contains_key(file));
+        let records = match copy.map(|(file, slot)| self.read_slots(file, &[(address, slot)])) {
+            Some(Ok(records)) => records,
+            _ => self.try_read(address.feed, address.position..address.position + 1, 0)?,
+        };
+        records.into_iter().next().ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+}
+
+impl Index<'_> {
+    /// Removes the entries of segments that retention has passed. An entry stays while its file exists: `needed` may be
+    /// older than that.
+    pub(crate) fn remove_old_topics(
+        self,
+        needed: &Needed,
+        is_deleted: impl Fn(FileId) -> bool,
+    ) -> io::Result<()> {
+        let mut from = vec![TOPIC];
+        loop {
+            let Some((first, _)) = self.0.scan(&from, &[TOPIC + 1], Order::Ascending, 1)?.pop() else {
+                return Ok(());
+            };
+            let [feed, ..] = parts::<4>(&first)?;
+            let ranges = needed.ranges();
+            let oldest =
+                ranges.get(ranges.partition_point(|range| range.feed < feed)).filter(|r| r.feed == feed);
+            let end =
+                key(TOPIC, &[feed, oldest.map_or(u64::MAX, |range| range.positions.start / SEGMENT_LEN)]);
+            let pairs = if first < end {
+                self.0.scan(&first, &end, Order::Ascending, 16 * PAGE)?
+            } else {
+                Vec::new()
+            };
+            from =
+                pairs.last().map_or_else(|| key(TOPIC, &[feed + 1]), |(last, _)| [last, &[0][..]].concat());
+            let is_stale =
+                |value: &[u8]| decode::<(FileId, Slot)>(value).is_ok_and(|(file, _)| is_deleted(file));
+            self.remove(
+                pairs.into_iter().filter(|(_, value)| is_stale(value)).map(|(key, _)| key).collect(),
+            )?;
+        }
+    }
+}

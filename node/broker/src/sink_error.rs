@@ -1,0 +1,46 @@
+//! Why an operator's request to a stream or a work queue fails.
+
+use std::io;
+
+use cluster::raft::Abandoned;
+use state::{Command, Outcome, STREAMS_LEVEL, SyntaxError, Unchanged};
+
+use crate::node::LocalNode;
+use crate::node::log::ChangeFailed;
+
+#[derive(Debug, thiserror::Error)]
+pub enum SinkError {
+    #[error(transparent)]
+    Invalid(#[from] SyntaxError),
+    #[error("streams and work queues need feature level {STREAMS_LEVEL}: upgrade all nodes first")]
+    Unsupported,
+    /// `NotFound`, `Exists`, `Full`, or `Conflict` for a work queue that is not empty.
+    #[error(transparent)]
+    Unchanged(#[from] Unchanged),
+    #[error("offset {offset} is beyond the end of the stream, whose next offset is {next}")]
+    BeyondEnd { offset: u64, next: u64 },
+    #[error("no topic of the stream matches {0:?}: give whole topics, such as those of its filter {1:?}")]
+    Disjoint(String, String),
+    #[error("this node cannot read the message store: {0}")]
+    Unreadable(#[from] io::Error),
+    /// A change may still be applied.
+    #[error(transparent)]
+    Abandoned(#[from] Abandoned),
+}
+
+impl LocalNode {
+    /// Proposes a command for a stream or a work queue, and waits until every live node has applied it. Returns how many
+    /// messages it has removed or moved.
+    pub(crate) async fn change_sink(&self, command: Command) -> Result<u64, SinkError> {
+        if self.state().cluster().feature_level() < STREAMS_LEVEL {
+            return Err(SinkError::Unsupported);
+        }
+        self.report_date();
+        match self.log.outcome_of(command).await {
+            Ok(Outcome::Counted(count)) => Ok(count),
+            Ok(_) => Ok(0),
+            Err(ChangeFailed::Unchanged(why)) => Err(why.into()),
+            Err(ChangeFailed::Abandoned(abandoned)) => Err(abandoned.into()),
+        }
+    }
+}

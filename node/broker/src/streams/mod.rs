@@ -1,0 +1,295 @@
+//! Streams on this node: their readers, their retention, and the requests of operators.
+//!
+//! ```text
+//! readers    the subscriptions, and the fan-out of new records to them
+//! replay     the task of one subscription
+//! scan       searches the store
+//! retention  trims streams
+//! ```
+
+mod readers;
+mod replay;
+mod retention;
+mod scan;
+
+use std::io;
+use std::sync::Arc;
+
+use mqtt::topic::{self, filters_overlap};
+use mqtt::{Message, SubOptions};
+use parking_lot::Mutex;
+use session::Conn;
+use state::{
+    Command, FeedId, Record, Size, Start, Stream, StreamCommand, StreamConfig, StreamFilter, SyntaxError,
+    Unchanged, check_name,
+};
+use tokio::sync::{Notify, Semaphore};
+use util::env;
+
+use self::readers::{Mailbox, Reader, Readers};
+use self::replay::Replay;
+use self::scan::{Scanner, Search};
+use crate::SinkError;
+use crate::access::Acl;
+use crate::backlog::Backlogs;
+use crate::backlog::oldest::OldestRecords;
+use crate::node::LocalNode;
+
+/// Reads of streams at a time. The store's other readers are left to backlogs and work queues.
+const SCANS: usize = 4;
+/// Pages that are kept for clients without room.
+const HELD_PAGES: usize = 64;
+/// What [`Streams::read`] returns at most, unless a single message is larger.
+const SLICE_BYTES: u64 = 4 << 20;
+/// Pages that it scans before it returns what it has.
+const SLICE_SCANS: usize = 64;
+
+/// A subscription to a stream on this node.
+#[derive(Clone, Debug)]
+pub struct ReaderInfo {
+    pub client: Arc<str>,
+    /// The filter as subscribed.
+    pub filter: Box<str>,
+    pub is_persistent: bool,
+    /// The next offset to read. `None`: it has caught up.
+    pub behind_at: Option<u64>,
+}
+
+#[derive(Clone, Debug)]
+pub struct StreamMessage {
+    pub offset: u64,
+    /// Milliseconds since the Unix epoch.
+    pub timestamp_ms: u64,
+    pub message: Arc<Message>,
+}
+
+/// Consecutive matching messages of a stream.
+#[derive(Clone, Debug)]
+pub struct StreamSlice {
+    pub messages: Vec<StreamMessage>,
+    /// Where the next slice begins.
+    pub next_offset: u64,
+    /// Whether that is the end of the stream. A slice may be short or empty before.
+    pub is_end: bool,
+}
+
+pub struct Streams {
+    node: Arc<LocalNode>,
+    acl: Arc<Acl>,
+    backlogs: Arc<Backlogs>,
+    readers: Readers,
+    oldest: OldestRecords,
+    scans: Semaphore,
+    held_pages: Arc<Semaphore>,
+}
+
+impl Streams {
+    pub(crate) fn new(node: &Arc<LocalNode>, acl: &Arc<Acl>, backlogs: &Arc<Backlogs>) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            acl: acl.clone(),
+            backlogs: backlogs.clone(),
+            readers: Readers::default(),
+            oldest: OldestRecords::default(),
+            scans: Semaphore::new(SCANS),
+            held_pages: Arc::new(Semaphore::new(HELD_PAGES)),
+        })
+    }
+
+    /// The background work. Never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(self.readers.fan_out(), self.enforce_retention());
+    }
+
+    /// Creates a stream. With `replace`, an existing one gets this configuration and keeps its messages. When it returns,
+    /// every node records publishes.
+    ///
+    /// # Errors
+    /// See [`SinkError`].
+    pub async fn declare(&self, name: &str, config: StreamConfig, replace: bool) -> Result<(), SinkError> {
+        check_name(name)?;
+        config.check()?;
+        let declare = StreamCommand::Declare { name: name.into(), config: Arc::new(config), replace };
+        self.node.change_sink(Command::Stream(declare)).await.map(drop)
+    }
+
+    /// Removes a stream and disconnects its readers. Returns how many messages it had.
+    ///
+    /// # Errors
+    /// See [`SinkError`].
+    pub async fn remove(&self, name: &str) -> Result<u64, SinkError> {
+        self.node.change_sink(Command::Stream(StreamCommand::Remove { name: name.into() })).await
+    }
+
+    /// Removes all messages, and returns how many. Offsets continue.
+    ///
+    /// # Errors
+    /// See [`SinkError`].
+    pub async fn purge(&self, name: &str) -> Result<u64, SinkError> {
+        self.node.log.catch_up().await;
+        let trim = StreamCommand::Trim { name: name.into(), feed: self.get(name)?.feed, to: Size::MAX };
+        self.node.change_sink(Command::Stream(trim)).await
+    }
+
+    /// Reads up to `max` messages. No ACL applies, and expired messages are left out.
+    ///
+    /// # Errors
+    /// See [`SinkError`].
+    pub async fn read(
+        &self,
+        name: &str,
+        start: Start,
+        filter: Option<&str>,
+        max: u64,
+    ) -> Result<StreamSlice, SinkError> {
+        if let Some(filter) = filter {
+            topic::valid_filter(filter, usize::MAX)
+                .map_err(|why| SyntaxError::Filter(filter.to_owned(), why))?;
+        }
+        self.node.log.catch_up().await;
+        let (stream, filter) = (self.get(name)?, filter.filter(|filter| *filter != "#"));
+        check_reading(&stream, start, filter)?;
+        let scanner = Scanner {
+            store: self.backlogs.store().clone(),
+            feed: stream.feed,
+            filter: filter.map(Arc::from),
+        };
+        let head = || self.get(name).map(|stream| stream.head.messages);
+        let place = stream.place(start, env::wall_ms());
+        let mut next = place.offset;
+        let mut searching = place.seek.map(|seek| Search { seek, end: next, found: next });
+        while let Some(search) = searching {
+            let (scanner, head) = (scanner.clone(), head()?);
+            let search = self.scan(name, head, move || scanner.search(search, head, None)).await?;
+            (next, searching) = (search.found, (search.end > head).then_some(search));
+        }
+        let (end, now_ms) = (stream.tail.messages, self.node.clock.now_ms());
+        let (mut messages, mut room) = (Vec::new(), Size { messages: max, bytes: SLICE_BYTES });
+        for _ in 0..SLICE_SCANS {
+            next = next.max(head()?);
+            if next >= end || room.messages == 0 || room.bytes == 0 {
+                break;
+            }
+            let is_alive = move |record: &Record| !(1..=now_ms).contains(&record.message.expires_at_ms);
+            let scanner = scanner.clone();
+            let page = self.scan(name, next, move || scanner.page(next..end, room, Some(&is_alive))).await?;
+            for (offset, record) in page.records {
+                room = room - Size::of(record.message.size_bytes());
+                messages.push(StreamMessage {
+                    offset,
+                    timestamp_ms: record.timestamp_ms(),
+                    message: record.message.clone(),
+                });
+            }
+            next = page.next;
+        }
+        Ok(StreamSlice { messages, next_offset: next, is_end: next >= end })
+    }
+
+    /// The age of the stream's oldest message. It lags by up to a second.
+    pub fn oldest_age_ms(&self, stream: &Stream) -> Option<u64> {
+        let oldest = self.oldest.get(stream.feed).filter(|_| !stream.offsets().is_empty())?;
+        Some(self.node.clock.now_ms().saturating_sub(oldest.received_ms))
+    }
+
+    /// The stream's readers on this node. [`State::places`](state::State::places) has those that are offline.
+    pub fn local_readers(&self, stream: &Stream) -> Vec<ReaderInfo> {
+        let info = |reader: Arc<Reader>| ReaderInfo {
+            client: reader.conn.client().into(),
+            filter: reader.whole.clone(),
+            is_persistent: reader.conn.is_persistent(),
+            behind_at: reader.mailbox.lock().behind_at,
+        };
+        self.readers.of_stream(stream.feed).into_iter().map(info).collect()
+    }
+
+    fn get(&self, name: &str) -> Result<Stream, Unchanged> {
+        self.node.state().streams().get(name).cloned().ok_or(Unchanged::NotFound)
+    }
+
+    /// Runs a read of the offsets from `from` on.
+    async fn scan<T: Send + 'static>(
+        &self,
+        name: &str,
+        from: u64,
+        read: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        // The semaphore is never closed.
+        let _permit = self.scans.acquire().await;
+        self.backlogs.read(move |_| read()).await.inspect_err(|_| {
+            // Otherwise retention has deleted the record meanwhile, which is no damage.
+            if self.get(name).is_ok_and(|stream| stream.head.messages <= from) {
+                self.backlogs.store().suspect();
+            }
+        })
+    }
+
+    /// Begins to serve a subscription; an existing one keeps its place. `start` applies to a clean session whose filter
+    /// names none.
+    pub(crate) fn attach(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        whole: &str,
+        (options, id): (SubOptions, u32),
+        start: Start,
+        is_resumed: bool,
+    ) {
+        let Some(Ok(parsed)) = StreamFilter::parse(whole) else { return };
+        let reader = Arc::new(Reader {
+            conn: conn.clone(),
+            whole: whole.into(),
+            stream: parsed.name.into(),
+            filter: parsed.filter.map(Arc::from),
+            mailbox: Mutex::new(Mailbox { options, id, ..Mailbox::default() }),
+            wake: Notify::new(),
+        });
+        if !self.readers.insert(&reader) {
+            return;
+        }
+        if conn.is_closing() {
+            // Its end may have been handled already.
+            return self.detach(conn, None);
+        }
+        let stream = self.get(parsed.name).ok().filter(|_| !conn.is_persistent());
+        let place = stream.map(|stream| stream.place(parsed.start.unwrap_or(start), env::wall_ms()));
+        self.node.runtime.spawn(Replay::run(self.clone(), reader, place, is_resumed));
+    }
+
+    /// Ends one subscription of the connection, or all.
+    pub(crate) fn detach(&self, conn: &Conn, whole: Option<&str>) {
+        if !self.readers.is_empty() {
+            self.readers.remove(conn, whole);
+        }
+    }
+
+    /// The connection has room again.
+    #[inline]
+    pub(crate) fn resume(&self, conn: &Conn) {
+        if !self.readers.is_empty() {
+            self.readers.wake(conn);
+        }
+    }
+
+    /// `apply` has stored a record.
+    #[inline]
+    pub(crate) fn appended(&self, record: &Arc<Record>) {
+        self.readers.appended(record);
+    }
+
+    pub(crate) fn removed(&self, feed: FeedId) {
+        self.readers.of_stream(feed).iter().for_each(|reader| reader.wake.notify_one());
+    }
+}
+
+/// Refuses a reader that could never get a message, or would silently skip some.
+pub(crate) fn check_reading(stream: &Stream, start: Start, filter: Option<&str>) -> Result<(), SinkError> {
+    let (own, next) = (&stream.config.filters, stream.tail.messages);
+    match (start, filter) {
+        (Start::Offset(offset), _) if offset > next => Err(SinkError::BeyondEnd { offset, next }),
+        (_, Some(filter)) if !own.iter().any(|own| filters_overlap(own, filter)) => Err(SinkError::Disjoint(
+            filter.to_owned(),
+            own.first().map(ToString::to_string).unwrap_or_default(),
+        )),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,177 @@
+//! Work queues on this node: their workers, and the requests of operators.
+//!
+//! ```text
+//! dispatch  the task that hands jobs to workers
+//! pool      the workers of one queue
+//! dead      dead letters
+//! ```
+
+mod dead;
+mod dispatch;
+mod pool;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mqtt::ReasonCode;
+use parking_lot::Mutex;
+use session::{Conn, JobTicket};
+use state::{Address, Assignment, Command, Unchanged, WorkCommand, WorkQueue, WorkQueueConfig, check_name};
+use tokio::sync::{mpsc, oneshot};
+use util::env;
+use util::rate_limit::RateLimit;
+
+pub use self::dead::DeadLetter;
+use self::dispatch::{Dispatch, Event};
+use crate::SinkError;
+use crate::access::Acl;
+use crate::backlog::Backlogs;
+use crate::backlog::oldest::OldestRecords;
+use crate::node::LocalNode;
+
+/// How often exhausted jobs become dead letters.
+const UPKEEP_INTERVAL: Duration = Duration::from_millis(250);
+const WARNING_INTERVAL_MS: u64 = 10_000;
+
+/// A worker on this node.
+#[derive(Clone, Debug)]
+pub struct WorkerInfo {
+    pub client: Arc<str>,
+    /// Unacknowledged jobs.
+    pub in_flight: usize,
+    /// The part of them that has exceeded the ack timeout.
+    pub overdue: usize,
+}
+
+pub struct WorkQueues {
+    node: Arc<LocalNode>,
+    backlogs: Arc<Backlogs>,
+    /// Its length is bounded by the connections, their subscriptions and the jobs in flight.
+    events: mpsc::UnboundedSender<Event>,
+    /// Until [`Self::run`] takes it.
+    dispatch: Mutex<Option<(Dispatch, mpsc::UnboundedReceiver<Event>)>>,
+    /// Until then, the end of a connection is no event.
+    has_had_workers: AtomicBool,
+    oldest: OldestRecords,
+    warnings: RateLimit,
+}
+
+impl WorkQueues {
+    pub(crate) fn new(node: &Arc<LocalNode>, acl: &Arc<Acl>, backlogs: &Arc<Backlogs>) -> Arc<Self> {
+        let (events, receiver) = mpsc::unbounded_channel();
+        Arc::new(Self {
+            node: node.clone(),
+            backlogs: backlogs.clone(),
+            events,
+            dispatch: Mutex::new(Some((Dispatch::new(node, acl, backlogs), receiver))),
+            has_had_workers: AtomicBool::new(false),
+            oldest: OldestRecords::default(),
+            warnings: RateLimit::new(WARNING_INTERVAL_MS),
+        })
+    }
+
+    /// The background work. Call it once; it never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let Some((dispatch, events)) = self.dispatch.lock().take() else { return };
+        tokio::join!(dispatch.run(events), self.upkeep());
+    }
+
+    async fn upkeep(&self) {
+        let mut ticks = env::ticks(UPKEEP_INTERVAL);
+        loop {
+            ticks.tick().await;
+            let (mut oldest, mut exhausted) = (Vec::new(), Vec::new());
+            for (name, queue) in self.node.state().work_queues().iter() {
+                oldest.extend(queue.oldest().map(|position| Address { feed: queue.feed, position }));
+                exhausted.extend(queue.exhausted().next().map(|_| name.clone()));
+            }
+            self.oldest.refresh(&self.backlogs, oldest).await;
+            for name in exhausted {
+                if self.node.may_acknowledge() && self.node.is_chosen_for(&name) {
+                    self.bury(&name).await;
+                }
+            }
+        }
+    }
+
+    /// Creates a work queue. With `replace`, an existing one gets this configuration and keeps its jobs. When it returns,
+    /// every node enqueues publishes.
+    ///
+    /// # Errors
+    /// See [`SinkError`].
+    pub async fn declare(&self, name: &str, config: WorkQueueConfig, replace: bool) -> Result<(), SinkError> {
+        check_name(name)?;
+        config.check()?;
+        let declare = WorkCommand::Declare { name: name.into(), config: Arc::new(config), replace };
+        self.node.change_sink(Command::WorkQueue(declare)).await.map(drop)
+    }
+
+    /// Removes a work queue and disconnects its workers. Returns how many jobs and dead letters it had.
+    ///
+    /// # Errors
+    /// [`Unchanged::Conflict`]: it has some, and `force` is not set.
+    pub async fn remove(&self, name: &str, force: bool) -> Result<u64, SinkError> {
+        self.node.change_sink(Command::WorkQueue(WorkCommand::Remove { name: name.into(), force })).await
+    }
+
+    /// Discards all jobs, and returns how many. Dead letters stay.
+    ///
+    /// # Errors
+    /// See [`SinkError`].
+    pub async fn purge(&self, name: &str) -> Result<u64, SinkError> {
+        self.node.change_sink(Command::WorkQueue(WorkCommand::Purge { name: name.into() })).await
+    }
+
+    /// The age of the oldest unfinished job. It lags by a fraction of a second.
+    pub fn oldest_age_ms(&self, queue: &WorkQueue) -> Option<u64> {
+        let oldest = self.oldest.get(queue.feed).filter(|_| queue.oldest().is_some())?;
+        Some(self.node.clock.now_ms().saturating_sub(oldest.received_ms))
+    }
+
+    /// The workers on this node of the queue with this feed.
+    pub async fn local_workers(&self, feed: state::FeedId) -> Vec<WorkerInfo> {
+        let (to, workers) = oneshot::channel();
+        self.send(Event::List { feed, to });
+        workers.await.unwrap_or_default()
+    }
+
+    fn get(&self, name: &str) -> Result<Arc<WorkQueue>, Unchanged> {
+        self.node.state().work_queues().freeze(name).ok_or(Unchanged::NotFound)
+    }
+
+    fn send(&self, event: Event) {
+        // The task ends only when the node stops.
+        let _ = self.events.send(event);
+    }
+
+    pub(crate) fn attach(&self, conn: &Arc<Conn>, filter: &str, id: u32) {
+        self.has_had_workers.store(true, Ordering::SeqCst);
+        self.send(Event::Subscribed { conn: conn.clone(), filter: filter.into(), id });
+    }
+
+    /// Ends one subscription of the connection, or the connection.
+    pub(crate) fn detach(&self, conn: &Conn, filter: Option<&str>) {
+        if self.has_had_workers.load(Ordering::SeqCst) {
+            let conn = conn.id();
+            self.send(
+                filter.map_or(Event::Ended { conn }, |filter| Event::Unsubscribed {
+                    conn,
+                    filter: filter.into(),
+                }),
+            );
+        }
+    }
+
+    pub(crate) fn acknowledged(&self, conn: &Conn, ticket: JobTicket, code: ReasonCode) {
+        self.send(Event::Acknowledged { conn: conn.id(), ticket, code });
+    }
+
+    pub(crate) fn assigned(&self, assignment: Assignment) {
+        self.send(Event::Assigned(assignment));
+    }
+
+    pub(crate) fn declared(&self) {
+        self.send(Event::Declared);
+    }
+}

@@ -1,0 +1,120 @@
+//! Deliveries from a stream or a work queue. Their source keeps them, so they are never queued here: the broker sends
+//! what the client has room for, and the rest later.
+
+use std::sync::Arc;
+
+use mqtt::{Message, QoS};
+use state::{FeedId, Lease};
+
+use super::sender::{Outgoing, Sender};
+use super::{Copies, Delivery, record};
+use crate::outbound::Outbound;
+use crate::{Conn, Metric};
+
+/// Identifies a job until its worker acknowledges it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JobTicket {
+    /// Of the work queue.
+    pub feed: FeedId,
+    pub lease: Lease,
+    pub size_bytes: u32,
+}
+
+/// Why a job was not sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobNotSent {
+    NoRoom,
+    /// It exceeds the client's Maximum Packet Size.
+    TooLarge,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct PacedDeliveries<'a> {
+    pub(crate) conn: &'a Arc<Conn>,
+}
+
+impl PacedDeliveries<'_> {
+    /// How many messages the client can be sent at once, as far as its window tells. 0 until it has its SUBACKs: some
+    /// clients ignore earlier messages.
+    pub fn room(self, qos: QoS) -> u32 {
+        self.room_in(&self.conn.out.lock(), qos)
+    }
+
+    /// As [`Self::room`]. If there is none, [`Service::wants_more`](crate::Service::wants_more) follows.
+    pub fn room_or_wait(self, qos: QoS) -> u32 {
+        let mut out = self.conn.out.lock();
+        let room = self.room_in(&out, qos);
+        if room == 0 {
+            out.cold().wants_more = true;
+        }
+        room
+    }
+
+    fn room_in(self, out: &Outbound, qos: QoS) -> u32 {
+        if !self.conn.is_accepted()
+            || out.is_closing()
+            || out.backlog_bytes() >= self.conn.limits().outbox_max_bytes as usize
+            || out.try_receiving().is_some_and(|receiving| receiving.subscriptions > 0)
+        {
+            return 0;
+        }
+        match out.try_sending() {
+            _ if qos == QoS::AtMostOnce => u32::MAX,
+            None => out.receive_maximum.into(),
+            Some(sending) if sending.has_queued() => 0,
+            Some(sending) => sending.window.room(out.receive_maximum),
+        }
+    }
+
+    /// Sends messages in order while there is room, and returns how many it has taken. One that has expired or is too
+    /// large is taken, and counted as dropped. For a persistent session, only at QoS 0.
+    pub fn send<'m>(self, deliveries: impl Iterator<Item = Delivery<'m>>, now_ms: u64) -> usize {
+        let conn = self.conn;
+        conn.with_out(|out| {
+            let mut taken = 0;
+            for delivery in deliveries {
+                debug_assert!(!conn.is_persistent() || delivery.qos == QoS::AtMostOnce);
+                if self.room_in(out, delivery.qos) == 0 {
+                    break;
+                }
+                let sent = match super::is_expired(delivery.publication.expires_at_ms, now_ms) {
+                    true => Err(Metric::DroppedExpired),
+                    false => Sender::new(conn, out).send(&delivery, &Copies::default(), now_ms),
+                };
+                record(conn, &delivery, sent);
+                taken += 1;
+            }
+            taken
+        })
+    }
+
+    /// Sends a job at QoS 1. Its PUBACK goes to [`Service::job_acknowledged`](crate::Service::job_acknowledged). It is no
+    /// part of a persistent session, so a later connection does not get it again.
+    ///
+    /// # Errors
+    /// See [`JobNotSent`].
+    pub fn send_job(
+        self,
+        message: &Message,
+        subscription_ids: &[u32],
+        ticket: JobTicket,
+        now_ms: u64,
+    ) -> Result<(), JobNotSent> {
+        let (conn, qos) = (self.conn, QoS::AtLeastOnce);
+        conn.with_out(|out| {
+            if self.room_in(out, qos) == 0 {
+                return Err(JobNotSent::NoRoom);
+            }
+            let packet_id = out.sending().window.free_job_id(ticket);
+            let publication = &message.borrow();
+            let outgoing =
+                Outgoing { publication, subscription_ids, qos, retain: false, dup: false, packet_id };
+            if !Sender::new(conn, out).append_publish(&outgoing, &Copies::default(), now_ms) {
+                return Err(JobNotSent::TooLarge);
+            }
+            out.sending().window.push_job(packet_id, ticket);
+            conn.context().counters.add_publishes_sent(qos, 1);
+            Ok(())
+        })
+    }
+}

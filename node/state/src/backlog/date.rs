@@ -1,0 +1,57 @@
+//! Timestamps for the records of streams and work queues.
+//!
+//! The replicated clock ticks four times a second and is no date. So a node puts its wall clock into the log ahead of its
+//! publishes.
+
+use serde::{Deserialize, Serialize};
+
+/// Timestamps do not go back by less than this. A larger step corrects a wrong clock, which must not fix all later
+/// timestamps in the future.
+const CORRECTION_MS: u64 = 60_000;
+
+/// A node's wall clock and its estimate of the replicated clock, read together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DateReport {
+    pub wall_ms: u64,
+    pub clock_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Date {
+    pub report: DateReport,
+    last_timestamp_ms: u64,
+}
+
+impl Date {
+    /// Milliseconds since the Unix epoch.
+    pub(crate) fn now_ms(&self, clock_ms: u64) -> u64 {
+        self.report.wall_ms.saturating_add(clock_ms.saturating_sub(self.report.clock_ms))
+    }
+
+    pub(super) fn next_timestamp_ms(&mut self, clock_ms: u64) -> u64 {
+        let now_ms = self.now_ms(clock_ms);
+        if now_ms > self.last_timestamp_ms || self.last_timestamp_ms - now_ms > CORRECTION_MS {
+            self.last_timestamp_ms = now_ms;
+        }
+        self.last_timestamp_ms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timestamps_ignore_skew_and_follow_a_correction() {
+        let mut date = Date::default();
+        let mut stamp = |wall_ms, reported_at, clock_ms| {
+            date.report = DateReport { wall_ms, clock_ms: reported_at };
+            date.next_timestamp_ms(clock_ms)
+        };
+        assert_eq!(stamp(1_000_000, 120, 0), 1_000_000);
+        assert_eq!(stamp(1_000_000, 120, 250), 1_000_130, "a will, without a report of its own");
+        assert_eq!(stamp(999_000, 260, 250), 1_000_130, "a node whose clock is behind");
+        assert_eq!(stamp(9_000_000, 270, 250), 9_000_000);
+        assert_eq!(stamp(1_000_160, 280, 250), 1_000_160);
+    }
+}

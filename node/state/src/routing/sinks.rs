@@ -1,0 +1,76 @@
+//! Hands published messages to streams and work queues.
+
+use std::sync::Arc;
+
+use mqtt::{Message, QoS};
+
+use super::publish::PublishHandler;
+use super::{Routing, index::Matches};
+use crate::limits::WhenFull;
+use crate::{Cluster, ConsumerId, DropReason, Dropped, Effect};
+
+/// Takes every message that matches one of its filters, at any QoS and without a subscriber.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Sink {
+    Stream(Arc<str>),
+    Queue(Arc<str>),
+}
+
+impl Routing {
+    #[inline]
+    pub(crate) fn has_sinks(&self) -> bool {
+        !self.streams.is_empty() || !self.work_queues.is_empty()
+    }
+
+    /// Whether one of the sinks has no room for a message.
+    pub(super) fn is_any_sink_full(&self, found: &Matches<'_>, size_bytes: usize, cluster: &Cluster) -> bool {
+        found.sinks().iter().any(|sink| self.is_full(sink, size_bytes, cluster))
+    }
+
+    fn is_full(&self, sink: &Sink, size_bytes: usize, cluster: &Cluster) -> bool {
+        let is_disk_full = cluster.pressure().disk;
+        match sink {
+            Sink::Stream(_) => is_disk_full && cluster.when_full() == WhenFull::Refuse,
+            Sink::Queue(name) => {
+                is_disk_full || self.work_queues.get(name).is_some_and(|queue| queue.is_full(size_bytes))
+            }
+        }
+    }
+}
+
+impl PublishHandler<'_> {
+    /// Appends the message to its sinks, and returns how many have taken it.
+    ///
+    /// What could be refused has been. Of the rest, a full sink takes wills and other messages that have been
+    /// acknowledged, and drops those at QoS 0.
+    pub(super) fn append_to_sinks(&mut self, message: &Message) -> u32 {
+        let Self { cluster, routing, queues, cx, .. } = self;
+        let (size_bytes, mut taken) = (message.size_bytes(), 0);
+        for sink in routing.index.search(&message.topic).sinks() {
+            if message.qos == QoS::AtMostOnce && routing.is_full(&sink, size_bytes, cluster) {
+                let (reason, topic) = (DropReason::QueueFull, Some(message.topic.clone()));
+                cx.effects.push(Effect::Dropped(Dropped { consumer: sink.into(), reason, count: 1, topic }));
+                continue;
+            }
+            taken += 1;
+            match &sink {
+                Sink::Stream(name) => routing.streams.append(name, size_bytes, &mut queues.feeds),
+                Sink::Queue(name) => {
+                    let Some(queue) = routing.work_queues.get_mut(name) else { continue };
+                    queue.append(size_bytes, &mut queues.feeds);
+                    queue.assign(name, cluster, &mut cx.effects);
+                }
+            }
+        }
+        taken
+    }
+}
+
+impl From<Sink> for ConsumerId {
+    fn from(sink: Sink) -> Self {
+        match sink {
+            Sink::Stream(name) => Self::Stream(name),
+            Sink::Queue(name) => Self::WorkQueue(name),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Applies the commands of streams.
+
+use std::sync::Arc;
+
+use super::places::StreamPage;
+use super::syntax::StreamFilter;
+use super::{Stream, StreamCommand, StreamConfig};
+use crate::backlog::BY_TOPIC;
+use crate::context::Context;
+use crate::limits::STREAMS_MAX;
+use crate::queues::{QueueContext, Queues};
+use crate::routing::Routing;
+use crate::routing::sinks::Sink;
+use crate::sessions::Sessions;
+use crate::{Body, Cluster, Effect, Filled, Outcome, Size, Unchanged};
+
+pub(crate) struct StreamHandler<'a> {
+    pub cluster: &'a Cluster,
+    pub routing: &'a mut Routing,
+    pub sessions: &'a mut Sessions,
+    pub queues: &'a mut Queues,
+    pub cx: &'a mut Context,
+}
+
+impl StreamHandler<'_> {
+    pub(crate) fn apply(&mut self, command: &StreamCommand) -> Outcome {
+        match command {
+            StreamCommand::Declare { name, config, replace } => self.declare(name, config, *replace),
+            StreamCommand::Remove { name } => self.remove(name),
+            StreamCommand::Trim { name, feed, to } => {
+                Outcome::Counted(self.routing.streams.trim(name, *feed, *to, &mut self.queues.feeds))
+            }
+            StreamCommand::Read(page) => self.read(page),
+        }
+    }
+
+    fn declare(&mut self, name: &Arc<str>, config: &Arc<StreamConfig>, replace: bool) -> Outcome {
+        let Routing { streams, index, .. } = self.routing;
+        let (sink, config) = (Sink::Stream(Arc::clone(name)), Arc::clone(config));
+        let stream = match streams.get(name) {
+            Some(_) if !replace => return Outcome::Unchanged(Unchanged::Exists),
+            Some(old) => {
+                index.remove_sink(&old.config.filters, &sink);
+                Stream { config, ..*old }
+            }
+            None if streams.len() >= STREAMS_MAX => return Outcome::Unchanged(Unchanged::Full),
+            None => {
+                let feed = self.queues.feeds.next_id() | BY_TOPIC;
+                Stream { config, feed, head: Size::default(), tail: Size::default() }
+            }
+        };
+        index.add_sink(&stream.config.filters, &sink);
+        streams.all_mut().insert(Arc::clone(name), stream);
+        self.cx.effects.push(Effect::Declared);
+        Outcome::Ok
+    }
+
+    fn remove(&mut self, name: &Arc<str>) -> Outcome {
+        let Some(stream) = self.routing.streams.all_mut().remove(name) else {
+            return Outcome::Unchanged(Unchanged::NotFound);
+        };
+        self.routing.index.remove_sink(&stream.config.filters, &Sink::Stream(Arc::clone(name)));
+        self.queues.feeds.note_release();
+        self.cx.effects.push(Effect::Undeclared { feed: stream.feed });
+        Outcome::Counted(stream.size().messages)
+    }
+
+    fn read(&mut self, page: &StreamPage) -> Outcome {
+        let StreamPage { client, incarnation, filter, from, to, entries } = page;
+        let name = StreamFilter::parse(filter).and_then(Result::ok).map(|parsed| parsed.name);
+        let stream = name.and_then(|name| self.routing.streams.get(name)).filter(|s| s.feed == to.feed);
+        let Some(offsets) = stream.map(Stream::offsets) else { return Outcome::Stale };
+        // A record that retention has passed since it was read may be deleted already.
+        let is_retained = |filled: &Filled| matches!(filled.body, Body::Stored { address, .. } if offsets.contains(&address.position));
+        if self.sessions.places.get(client, filter) != *from || !entries.iter().all(is_retained) {
+            return Outcome::Stale;
+        }
+        let qcx = QueueContext::new(self.cluster, self.queues, self.cx);
+        let session = self.sessions.current_mut(client, *incarnation);
+        let Some(session) = session.filter(|session| session.subs.contains_key(filter)) else {
+            return Outcome::Stale;
+        };
+        for filled in entries {
+            session.queue.append(self.queues.entry_of(filled), &qcx);
+        }
+        self.sessions.places.set(client, filter, *to);
+        self.sessions.wake(client, self.cluster, self.queues, self.cx);
+        Outcome::Ok
+    }
+}

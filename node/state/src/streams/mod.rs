@@ -1,0 +1,142 @@
+//! Streams: feeds with a name and a retention limit, which readers replay at their own pace.
+//!
+//! ```text
+//! syntax   names, `$stream/NAME[@START][/FILTER]`
+//! places   where readers are; the state has the places of persistent sessions
+//! handler  applies a `StreamCommand`
+//! ```
+
+pub(crate) mod handler;
+pub(crate) mod places;
+pub(crate) mod syntax;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use self::places::StreamPage;
+use self::syntax::{SyntaxError, check_filters};
+use crate::backlog::feeds::Feeds;
+use crate::{FeedId, Size};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamConfig {
+    pub filters: Vec<Box<str>>,
+    /// `None`: no limit.
+    pub max_age_ms: Option<u64>,
+    /// Of topics, payloads, properties and publishers. `None`: only the disk budget limits it.
+    pub max_bytes: Option<u64>,
+}
+
+impl StreamConfig {
+    pub const DEFAULT_MAX_AGE_MS: u64 = 7 * 86_400_000;
+
+    /// With the default retention.
+    pub fn new(filters: Vec<Box<str>>) -> Self {
+        Self { filters, max_age_ms: Some(Self::DEFAULT_MAX_AGE_MS), max_bytes: None }
+    }
+
+    /// # Errors
+    /// The first mistake.
+    pub fn check(&self) -> Result<(), SyntaxError> {
+        check_filters(&self.filters)?;
+        match (self.max_age_ms, self.max_bytes) {
+            (Some(0), _) => Err(SyntaxError::Zero("the maximum age")),
+            (_, Some(0)) => Err(SyntaxError::Zero("the maximum size")),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A message's offset is its position in the feed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stream {
+    pub config: Arc<StreamConfig>,
+    /// Differs from that of any earlier stream with the same name.
+    pub feed: FeedId,
+    /// The totals of what retention has removed.
+    pub head: Size,
+    /// The totals of all that was ever recorded.
+    pub tail: Size,
+}
+
+impl Stream {
+    pub fn offsets(&self) -> Range<u64> {
+        self.head.messages..self.tail.messages
+    }
+
+    pub fn size(&self) -> Size {
+        self.tail - self.head
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StreamCommand {
+    /// Creates a stream. With `replace`, an existing one gets this configuration and keeps its messages.
+    Declare {
+        name: Arc<str>,
+        config: Arc<StreamConfig>,
+        replace: bool,
+    },
+    Remove {
+        name: Arc<str>,
+    },
+    /// Removes the messages before `to`, or all if that is beyond the tail.
+    Trim {
+        name: Arc<str>,
+        feed: FeedId,
+        to: Size,
+    },
+    Read(Box<StreamPage>),
+}
+
+/// All streams, by name.
+#[derive(Clone, Debug, Default)]
+pub struct Streams(Arc<BTreeMap<Arc<str>, Stream>>);
+
+impl Streams {
+    pub fn get(&self, name: &str) -> Option<&Stream> {
+        self.0.get(name)
+    }
+
+    /// Sorted by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Stream)> {
+        self.0.iter()
+    }
+
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn all_mut(&mut self) -> &mut BTreeMap<Arc<str>, Stream> {
+        Arc::make_mut(&mut self.0)
+    }
+
+    /// Appends the message being published.
+    pub(crate) fn append(&mut self, name: &str, size_bytes: usize, feeds: &mut Feeds) {
+        if let Some(stream) = self.all_mut().get_mut(name) {
+            feeds.append_dated(stream.feed, &mut stream.tail, size_bytes);
+        }
+    }
+
+    /// Returns how many messages it has removed. A stale command removes none.
+    pub(crate) fn trim(&mut self, name: &str, feed: FeedId, to: Size, feeds: &mut Feeds) -> u64 {
+        let Some(stream) = self.all_mut().get_mut(name).filter(|stream| stream.feed == feed) else {
+            return 0;
+        };
+        let to = if to.messages >= stream.tail.messages { stream.tail } else { to };
+        let removed = (to - stream.head).messages;
+        if removed > 0 {
+            stream.head = to;
+            feeds.note_release();
+        }
+        removed
+    }
+}

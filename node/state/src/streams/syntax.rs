@@ -1,0 +1,217 @@
+//! The names of streams and work queues, their topic filters, and the filters that subscribe to them.
+
+use std::str::FromStr;
+
+use mqtt::topic::{self, TopicError};
+use serde::{Deserialize, Serialize};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::limits::{SINK_FILTER_BYTES_MAX, SINK_FILTERS_MAX, SINK_NAME_BYTES_MAX};
+
+pub const STREAM_PREFIX: &str = "$stream/";
+pub const QUEUE_PREFIX: &str = "$queue/";
+/// Input is cut to this many characters in an error, which may go into a SUBACK.
+const QUOTED_MAX: usize = 80;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SyntaxError {
+    #[error(
+        "invalid name {0:?}: use 1 to {SINK_NAME_BYTES_MAX} ASCII letters, digits, '_', '-' and '.', and begin with a \
+         letter or digit"
+    )]
+    Name(String),
+    #[error("give 1 to {SINK_FILTERS_MAX} topic filters, not {0}")]
+    FilterCount(usize),
+    #[error("invalid topic filter {0:?}: {1}")]
+    Filter(String, TopicError),
+    #[error("the topic filter {0:?} is longer than {SINK_FILTER_BYTES_MAX} bytes")]
+    LongFilter(String),
+    #[error("the topic filter {0:?} has a reserved prefix: give the topics that clients publish to")]
+    ReservedFilter(String),
+    #[error(
+        "invalid start position {0:?}: use earliest, latest, offset:N, last:N, ago:10m, an RFC 3339 time such as \
+         2030-01-31T12:00:00Z, or Unix time in seconds, milliseconds or microseconds"
+    )]
+    Start(String),
+    #[error("{0} must be greater than 0")]
+    Zero(&'static str),
+    #[error("{0} must be at most {1}")]
+    TooLarge(&'static str, u64),
+}
+
+fn quoted(text: &str) -> String {
+    text.chars().take(QUOTED_MAX).collect()
+}
+
+/// Checks the name of a stream or work queue.
+///
+/// # Errors
+/// [`SyntaxError::Name`].
+pub fn check_name(name: &str) -> Result<(), SyntaxError> {
+    let is_valid = name.len() <= SINK_NAME_BYTES_MAX
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.".contains(&b));
+    if is_valid { Ok(()) } else { Err(SyntaxError::Name(quoted(name))) }
+}
+
+/// Checks the filters whose messages a stream or work queue takes.
+pub(crate) fn check_filters(filters: &[Box<str>]) -> Result<(), SyntaxError> {
+    if !(1..=SINK_FILTERS_MAX).contains(&filters.len()) {
+        return Err(SyntaxError::FilterCount(filters.len()));
+    }
+    for filter in filters {
+        topic::valid_filter(filter, usize::MAX).map_err(|why| SyntaxError::Filter(quoted(filter), why))?;
+        if filter.len() > SINK_FILTER_BYTES_MAX {
+            return Err(SyntaxError::LongFilter(quoted(filter)));
+        }
+        let first = topic::levels(filter).next().unwrap_or_default();
+        if topic::is_reserved(filter) || ["$share", "$delayed", "$exclusive", "$events"].contains(&first) {
+            return Err(SyntaxError::ReservedFilter(quoted(filter)));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a subscription gets its messages from a stream or a work queue, and not from the topic index.
+pub fn is_source(filter: &str) -> bool {
+    filter.starts_with(STREAM_PREFIX) || filter.starts_with(QUEUE_PREFIX)
+}
+
+/// Where a reader begins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Start {
+    Earliest,
+    #[default]
+    Latest,
+    Offset(u64),
+    /// The newest messages that match the reader's filter.
+    Last(u64),
+    /// Milliseconds before now.
+    Ago(u64),
+    /// Milliseconds since the Unix epoch.
+    Time(u64),
+}
+
+impl FromStr for Start {
+    type Err = SyntaxError;
+
+    fn from_str(text: &str) -> Result<Self, SyntaxError> {
+        let start = match text.split_once(':') {
+            None if text == "earliest" => Some(Self::Earliest),
+            None if text == "latest" => Some(Self::Latest),
+            None => unix_ms(text).map(Self::Time),
+            Some(("offset", offset)) => number(offset).map(Self::Offset),
+            Some(("last", count)) => number(count).map(Self::Last),
+            Some(("ago", duration)) => duration_ms(duration).map(Self::Ago),
+            Some(_) => OffsetDateTime::parse(text, &Rfc3339)
+                .ok()
+                .map(|time| Self::Time(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0))),
+        };
+        start.ok_or_else(|| SyntaxError::Start(quoted(text)))
+    }
+}
+
+fn number(text: &str) -> Option<u64> {
+    text.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse().ok())?
+}
+
+/// The length tells the unit. Other lengths are refused: a bare offset would silently replay everything.
+fn unix_ms(text: &str) -> Option<u64> {
+    match (number(text)?, text.len()) {
+        (0, _) => Some(0),
+        (seconds, 10) => Some(seconds * 1000),
+        (ms, 13) => Some(ms),
+        (us, 16) => Some(us / 1000),
+        _ => None,
+    }
+}
+
+fn duration_ms(text: &str) -> Option<u64> {
+    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
+    let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+    number(digits)?.checked_mul(units.into_iter().find(|(name, _)| *name == unit)?.1)
+}
+
+/// `$stream/NAME[@START][/FILTER]`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamFilter<'a> {
+    pub name: &'a str,
+    pub start: Option<Start>,
+    /// `None`: all messages of the stream.
+    pub filter: Option<&'a str>,
+}
+
+impl<'a> StreamFilter<'a> {
+    /// Parses a valid topic filter. `None`: it does not begin with `$stream/`.
+    pub fn parse(whole: &'a str) -> Option<Result<Self, SyntaxError>> {
+        let rest = whole.strip_prefix(STREAM_PREFIX)?;
+        let (head, filter) = rest.split_once('/').map_or((rest, None), |(head, filter)| (head, Some(filter)));
+        let (name, start) = head.split_once('@').map_or((head, None), |(name, start)| (name, Some(start)));
+        let parse = || {
+            check_name(name)?;
+            if filter == Some("") {
+                return Err(SyntaxError::Filter(String::new(), TopicError::Empty));
+            }
+            let start = start.map(str::parse).transpose()?;
+            Ok(Self { name, start, filter: filter.filter(|filter| *filter != "#") })
+        };
+        Some(parse())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_positions() {
+        for (text, start) in [
+            ("earliest", Start::Earliest),
+            ("latest", Start::Latest),
+            ("offset:17", Start::Offset(17)),
+            ("last:50", Start::Last(50)),
+            ("ago:10m", Start::Ago(600_000)),
+            ("ago:250ms", Start::Ago(250)),
+            ("2027-01-15T08:00:00.5Z", Start::Time(1_800_000_000_500)),
+            ("2027-01-15T03:00:00-05:00", Start::Time(1_800_000_000_000)),
+            ("1800000000", Start::Time(1_800_000_000_000)),
+            ("1800000000001", Start::Time(1_800_000_000_001)),
+            ("1800000000001999", Start::Time(1_800_000_000_001)),
+            ("0", Start::Time(0)),
+        ] {
+            assert_eq!(text.parse(), Ok(start), "{text}");
+        }
+        let huge = "ago:18446744073709551615d";
+        for wrong in
+            ["", "17", "first", "offset:", "offset:+1", "last:-1", "ago:10", "ago:m", huge, "2027-01-15"]
+        {
+            assert_eq!(wrong.parse::<Start>(), Err(SyntaxError::Start(wrong.to_owned())));
+        }
+    }
+
+    #[test]
+    fn stream_filters() {
+        let parsed = |name, start, filter| Some(Ok(StreamFilter { name, start, filter }));
+        assert_eq!(StreamFilter::parse("$stream/chat"), parsed("chat", None, None));
+        assert_eq!(StreamFilter::parse("$stream/chat/#"), parsed("chat", None, None));
+        assert_eq!(
+            StreamFilter::parse("$stream/chat@last:50/chat/a@b/+"),
+            parsed("chat", Some(Start::Last(50)), Some("chat/a@b/+"))
+        );
+        assert_eq!(StreamFilter::parse("$streams/chat"), None);
+        for wrong in ["$stream/", "$stream/#", "$stream/+/a", "$stream/chat/", "$stream/chat@", "$stream/a b"]
+        {
+            assert!(matches!(StreamFilter::parse(wrong), Some(Err(_))), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn filters_that_nobody_publishes_to_are_refused() {
+        assert_eq!(check_filters(&["#".into(), "$aws/things/+".into()]), Ok(()));
+        for wrong in ["", "a/#/b", "$SYS/#", "$share/g/a", "$stream/a", "$queue/a", "$delayed/1/a"] {
+            assert!(check_filters(&[wrong.into()]).is_err(), "{wrong}");
+        }
+        assert_eq!(check_filters(&[]), Err(SyntaxError::FilterCount(0)));
+    }
+}

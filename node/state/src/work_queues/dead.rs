@@ -1,0 +1,112 @@
+//! Dead letters: jobs that have used up their attempts. They have a feed of their own, so they take no memory.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use super::JobId;
+use crate::backlog::feeds::Feeds;
+use crate::limits::DEAD_HOLES_MAX;
+use crate::{FeedId, Size, Unchanged};
+
+/// Why an attempt at a job has failed. New ones go to the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FailureReason {
+    /// The worker answered with this reason code.
+    Rejected(u8),
+    /// The worker did not acknowledge it in time.
+    Timeout,
+    /// The worker's connection or its node ended.
+    Disconnected,
+    /// It exceeds the worker's Maximum Packet Size.
+    TooLarge,
+    /// Its Message Expiry Interval passed. There is no further attempt.
+    Expired,
+}
+
+impl FailureReason {
+    /// The identifier in the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Rejected(_) => "rejected",
+            Self::Timeout => "ack_timeout",
+            Self::Disconnected => "disconnected",
+            Self::TooLarge => "too_large",
+            Self::Expired => "expired",
+        }
+    }
+}
+
+/// What a dead letter says besides its message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    pub job: JobId,
+    /// The job's timestamp.
+    pub enqueued_ms: u64,
+    pub attempts: u32,
+    /// Of the last attempt.
+    pub reason: FailureReason,
+}
+
+/// A dead letter's id is its position in the feed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DeadLetters {
+    pub feed: FeedId,
+    head: u64,
+    tail: Size,
+    bytes: u64,
+    /// Letters after `head` that were redriven or purged one by one.
+    holes: BTreeSet<u64>,
+}
+
+impl DeadLetters {
+    pub(super) fn new(feed: FeedId) -> Self {
+        Self { feed, head: 0, tail: Size::default(), bytes: 0, holes: BTreeSet::new() }
+    }
+
+    pub fn size(&self) -> Size {
+        Size { messages: self.tail.messages - self.head - self.holes.len() as u64, bytes: self.bytes }
+    }
+
+    pub fn contains(&self, id: u64) -> bool {
+        (self.head..self.tail.messages).contains(&id) && !self.holes.contains(&id)
+    }
+
+    /// The ids, in ascending order.
+    pub fn ranges(&self) -> impl Iterator<Item = Range<u64>> {
+        let starts = std::iter::once(self.head).chain(self.holes.iter().map(|hole| hole + 1));
+        let ends = self.holes.iter().copied().chain([self.tail.messages]);
+        starts.zip(ends).map(|(start, end)| start..end).filter(|range| !range.is_empty())
+    }
+
+    /// Appends the message being stored.
+    pub(super) fn append(&mut self, size_bytes: usize, failure: Failure, feeds: &mut Feeds) {
+        feeds.append_dated(self.feed, &mut self.tail, size_bytes);
+        feeds.annotate(failure);
+        self.bytes += size_bytes as u64;
+    }
+
+    pub(super) fn remove(&mut self, id: u64, size_bytes: usize) -> Result<(), Unchanged> {
+        if !self.contains(id) {
+            return Err(Unchanged::NotFound);
+        }
+        if id > self.head && self.holes.len() >= DEAD_HOLES_MAX {
+            return Err(Unchanged::Full);
+        }
+        self.holes.insert(id);
+        while self.holes.remove(&self.head) {
+            self.head += 1;
+        }
+        self.bytes = self.bytes.saturating_sub(size_bytes as u64);
+        Ok(())
+    }
+
+    /// Discards all, and returns how many.
+    pub(super) fn purge(&mut self) -> u64 {
+        let count = self.size().messages;
+        (self.head, self.bytes) = (self.tail.messages, 0);
+        self.holes.clear();
+        count
+    }
+}
