@@ -134,6 +134,8 @@ impl Disk for Directory {
         self.check_open()?;
         let (path, unfinished) = (self.path(file), self.path(file).with_extension(UNFINISHED));
         let write = || {
+            // An operator may have deleted it; a repair then fills it again.
+            create_dir(&self.dir)?;
             let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unfinished)?;
             file.write_all(bytes)?;
             file.sync_all()?;
@@ -180,6 +182,7 @@ impl Disk for Directory {
             return Err(closed());
         }
         *index = Index::Unopened;
+        create_dir(&self.dir)?;
         File::create(self.opening_marker())?;
         ignore_not_found(fs::remove_dir_all(self.index_path()))?;
         fs::remove_file(self.opening_marker())
