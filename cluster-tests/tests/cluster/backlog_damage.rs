@@ -7,7 +7,9 @@ use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use cluster_tests::backlog::{Backlog, MIB, TIMEOUT, files_below, message_files, short_log, wait_stored};
+use cluster_tests::backlog::{
+    Backlog, MIB, TIMEOUT, files_below, message_files, resume, short_log, wait_stored,
+};
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, PATIENT, cli};
 use cluster_tests::mqtt::Options;
 use cluster_tests::wait::eventually;
@@ -249,4 +251,30 @@ fn removing_the_leader_during_a_partition_keeps_the_backlog() {
     for (i, session) in others.into_iter().zip(&sessions) {
         backlog.drain(cluster.mqtt(i), session);
     }
+}
+
+#[test]
+fn a_store_that_is_deleted_under_a_running_node_is_repaired() {
+    let mut cluster = Cluster::start_with(3, &short_log(""));
+    let (mut backlog, [session]) = fill(&mut cluster);
+    let victim = cluster.follower(&[]);
+    let store = cluster.node(victim).data_dir().join("messages");
+    // The index may create a file meanwhile.
+    eventually("the store is deleted", TIMEOUT, || fs::remove_dir_all(&store).ok());
+    backlog.drain(cluster.mqtt(victim), &session);
+    wait_repaired(&cluster, victim);
+}
+
+#[test]
+fn the_disk_budget_cuts_a_backlog_that_cannot_be_repaired() {
+    let config = format!("[limits]\nmax_backlog_bytes = {}\n", 8 * MIB);
+    let mut cluster = Cluster::start_with(1, &short_log(&config));
+    let (mut backlog, [session]) = fill(&mut cluster);
+    cluster.kill9(1);
+    truncate(&oldest_file(&mut cluster, 1));
+    cluster.restart(1);
+    eventually("the loss is reported", TIMEOUT, || (cluster.metric(1, MISSING) > 0.0).then_some(()));
+    backlog.publish(cluster.mqtt(1), 8 * MIB);
+    eventually("the backlog is cut", TIMEOUT, || (cluster.metric(1, MISSING) == 0.0).then_some(()));
+    assert!(backlog.receive(&mut resume(cluster.mqtt(1), &session)) >= backlog.count(MIB));
 }

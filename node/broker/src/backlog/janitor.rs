@@ -225,8 +225,15 @@ impl Janitor {
         if excess > 0 {
             // What each may keep is absolute, so nodes that do this at the same time drop no more than one does.
             let cuts = with_frozen(frozen, move |frozen| frozen.cuts_to_free(excess)).await;
-            let cut =
-                |evictor: &mut Evictor<'_>, backlog: &mut Backlog, keep| evictor.evict_to(backlog, keep);
+            // Otherwise one record that no peer has would let its backlog fill the disk.
+            let is_damaged = self.needs_repair;
+            let cut = move |evictor: &mut Evictor<'_>, backlog: &mut Backlog, keep| {
+                let whole = backlog.clone();
+                evictor.evict_to(backlog, keep).or_else(|error| {
+                    *backlog = whole;
+                    if is_damaged { Ok(evictor.evict_past_damage(backlog, keep)) } else { Err(error) }
+                })
+            };
             self.advance_each(cuts.into_iter(), cut).await;
         }
     }

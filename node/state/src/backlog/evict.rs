@@ -6,6 +6,7 @@ use std::io;
 
 use super::cursors::Span;
 use super::plan::target_in;
+use super::survey::scaled;
 use super::{Address, Backlog, FeedId, Offset, RecordSource, Size};
 use crate::limits::QueueLimits;
 use crate::queues::is_expired;
@@ -139,6 +140,30 @@ impl<'a> Evictor<'a> {
             }
         }
         Ok(last.is_some())
+    }
+
+    /// As [`Self::evict_to`], for a backlog with records that no node has. Each cursor loses the same share, up to a
+    /// record that can be read, so it may drop less than it should but never more.
+    pub fn evict_past_damage(&mut self, backlog: &mut Backlog, keep: Size) -> bool {
+        let (all, mut has_dropped) = (backlog.pending(), false);
+        for span in backlog.spans.iter_mut().filter(|span| span.pending().messages > 1) {
+            let keep_bytes = scaled(span.pending().bytes, keep.bytes, all.bytes);
+            let (mut low, mut high, mut cut) = (span.next.messages, span.end.messages - 1, span.next);
+            while low < high {
+                let middle = low.midpoint(high);
+                match self.head(span.feed, middle) {
+                    Ok(head) if (span.end - head.at).bytes > keep_bytes => {
+                        (low, cut) = (middle + 1, head.end)
+                    }
+                    Ok(_) => high = middle,
+                    // Damage may lie on either side of the cut, but only a later record can prove that it is over.
+                    Err(_) => low = middle + 1,
+                }
+            }
+            backlog.advance.evicted += (cut - span.next).messages;
+            has_dropped |= std::mem::replace(&mut span.next, cut) != cut;
+        }
+        has_dropped
     }
 
     /// The last of the span's leading records that are `in_run`, or else its first. An exponential search: runs are

@@ -190,9 +190,6 @@ impl FrozenBacklogs {
             return Vec::new();
         }
         cursors.sort_unstable();
-        let scaled = |part: u64, level: u64, whole: u64| {
-            (u128::from(part) * u128::from(level.min(whole)) / u128::from(whole.max(1))) as u64
-        };
         // A feed is as long as the cursor that is furthest behind.
         let stored_at = |level: u64| -> u64 {
             let longest = |feed: &[(FeedId, u64, u64)]| feed.iter().map(|c| scaled(c.1, level, c.2)).max();
@@ -216,4 +213,9 @@ impl FrozenBacklogs {
 fn consumer(name: &Arc<str>, is_group: bool) -> ConsumerId {
     let name = Arc::clone(name);
     if is_group { ConsumerId::Group(name) } else { ConsumerId::Session(name) }
+}
+
+/// What is left of `part` if `whole` is cut down to `level`.
+pub(super) fn scaled(part: u64, level: u64, whole: u64) -> u64 {
+    (u128::from(part) * u128::from(level.min(whole)) / u128::from(whole.max(1))) as u64
 }
