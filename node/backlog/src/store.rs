@@ -21,8 +21,10 @@ use crate::memory::MemoryVolume;
 /// The size of a file, and of the write buffer. It bounds the store's memory: small records take three times as much
 /// there, and a flush, a compaction and the scrub each hold a whole file.
 const FILE_BYTES: u64 = 2 << 20;
-/// With this many files' worth in the buffer, the disk does not keep up.
-const CONGESTED_FILES: u64 = 4;
+/// With this much in the buffer, the disk does not keep up.
+const CONGESTED_BYTES: u64 = 4 * FILE_BYTES;
+/// Slowing publishers down has not helped. A few large messages during one slow fsync must not reach it.
+const OVERRUN_BYTES: u64 = 16 * FILE_BYTES;
 
 /// One node's stored messages. Methods block, unless they say otherwise.
 pub struct MessageStore {
@@ -184,7 +186,12 @@ impl MessageStore {
 
     /// Whether the disk falls behind, so that publishers should be slowed down. Does not block.
     pub fn is_congested(&self) -> bool {
-        self.buffered.load(Ordering::Relaxed) >= CONGESTED_FILES * FILE_BYTES
+        self.buffered.load(Ordering::Relaxed) >= CONGESTED_BYTES
+    }
+
+    /// Whether it is so far behind that publishes should be refused. Does not block.
+    pub fn is_overrun(&self) -> bool {
+        self.buffered.load(Ordering::Relaxed) >= OVERRUN_BYTES
     }
 
     pub(crate) fn change_buffer(&self, change: impl FnOnce(&mut Buffer)) {

@@ -177,9 +177,14 @@ impl LocalNode {
         self.is_alive() && self.is_clock_known() && self.lease.is_valid()
     }
 
-    /// Whether the log or the message store falls behind, so that publishes should be refused or slowed down.
+    /// Whether the log or the message store falls behind, so that publishers should be slowed down.
     pub(crate) fn is_congested(&self) -> bool {
         self.log.is_congested() || self.messages.is_congested()
+    }
+
+    /// Whether one of them is so far behind that publishes should be refused.
+    pub(crate) fn is_overrun(&self) -> bool {
+        self.log.is_congested() || self.messages.is_overrun()
     }
 
     /// Whether clients are refused what would have to be written to disk.

@@ -24,7 +24,7 @@ impl Publisher {
         if self.memory.refuses(publication) {
             return refuse(conn, ticket, PublishRefusal::Limit);
         }
-        if congested && !cannot_refuse {
+        if congested && !cannot_refuse && self.node.is_overrun() {
             return refuse(conn, ticket, PublishRefusal::LogFull);
         }
         // It would be acknowledged before `apply` could refuse it.

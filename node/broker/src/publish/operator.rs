@@ -48,7 +48,7 @@ impl Publisher {
         } else if let Err(why) = self.delayed.check(&message.topic) {
             answer(Ok(Published::refused(why.code())));
         } else if self.node.refuses_writes()
-            || self.node.is_congested()
+            || self.node.is_overrun()
             || self.memory.refuses(&message.borrow())
         {
             answer(Ok(Published::refused(ReasonCode::QuotaExceeded)));

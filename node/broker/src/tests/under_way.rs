@@ -84,6 +84,24 @@ async fn a_3_x_publisher_waits_for_a_congested_log() {
     assert_eq!(kept.take(), ["PUBLISH t 1 q1 id 1", "PUBLISH t 2 q1 id 2"]);
 }
 
+/// The write buffer is not flushed here. Fails if a buffer that a few large messages fill refuses publishers, or if nothing
+/// bounds it.
+#[tokio::test]
+async fn a_slow_message_store_slows_publishers_down_before_it_refuses_them() {
+    let mut bench = Bench::start(1).await;
+    bench.propose(A, Command::Raise { level: state::FEATURE_LEVEL });
+    bench.subscriber(A, "offline", KEPT, "t", Q1).await.lose();
+    bench.settle().await;
+    let (mut publisher, large) = (bench.client(A, "publisher", 0).await, "x".repeat(1_000_000));
+    for id in 1..=34 {
+        publisher.publish("t", &large, Q1);
+        bench.settle().await;
+        assert_eq!(publisher.take(), [format!("PUBACK {id} 00")]);
+    }
+    publisher.publish("t", "x", Q1);
+    assert_eq!(publisher.take(), ["PUBACK 35 97"]);
+}
+
 /// Every refusal is counted, whether or not the publisher can be told. Fails if `deny` does not count, or is
 /// bypassed.
 #[tokio::test]
