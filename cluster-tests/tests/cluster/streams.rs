@@ -48,7 +48,9 @@ pub fn subscriber(at: SocketAddr, options: &Options, filter: &str, qos: u8) -> C
 #[track_caller]
 pub fn refusal(at: SocketAddr, filter: &str, qos: u8) -> (u8, String) {
     let mut client = connect(at, &Options::v5(&fresh("refused")));
-    client.send(&cluster_tests::mqtt::subscribe(Version::V5, 1, &[(filter, qos)], &Props::default())).expect("sent");
+    client
+        .send(&cluster_tests::mqtt::subscribe(Version::V5, 1, &[(filter, qos)], &Props::default()))
+        .expect("sent");
     match client.packet(TIMEOUT) {
         Ok(Packet::SubAck { codes, props, .. }) => {
             (codes[0], props.text(prop::REASON_STRING).unwrap_or_default().into())

@@ -75,10 +75,11 @@ impl State {
             ConsumerId::Stream(_) | ConsumerId::WorkQueue(_) => return None,
         };
         let ahead = queue.has_backlog().then(|| queue.ahead_of_backlog())?;
-        let (page, in_flight) = if is_memory_short {
-            (Size { bytes: page.bytes, ..UNDER_PRESSURE }, 0)
-        } else {
-            (page, in_flight)
+        let (page, in_flight) = match consumer {
+            _ if !is_memory_short => (page, in_flight),
+            // Only a group's page has payloads.
+            ConsumerId::Group(_) => (UNDER_PRESSURE, 0),
+            _ => (Size { bytes: page.bytes, ..UNDER_PRESSURE }, 0),
         };
         // By bytes too: what is in a window cannot be evicted for the disk budget.
         let has_room = ahead.messages < page.messages + in_flight && ahead.bytes < 2 * page.bytes;

@@ -37,6 +37,34 @@ fn member(rig: &mut Rig, node: NodeId, client: &str, receive_maximum: u16) -> In
     incarnation
 }
 
+#[test]
+fn a_backlog_stays_in_the_store_while_memory_is_short() {
+    for strategy in [Strategy::RoundRobin, Strategy::Sticky] {
+        let mut rig = with(1, by(strategy));
+        rig.run(1, Command::Pressure(Pressure { disk: false, memory: true, missing: false }));
+        let members = ["a", "b"];
+        for client in members {
+            member(&mut rig, 1, client, 1_000);
+        }
+        let payloads: Vec<String> = (0..100).map(|n| format!("{n:05}").repeat(2_000)).collect();
+        for payload in &payloads {
+            rig.publish(1, message("a", payload, 1));
+        }
+        let (group, mut got) = (ConsumerId::Group(GROUP.into()), [Vec::new(), Vec::new()]);
+        for _ in 0..100 {
+            while rig.fill(&group) {}
+            assert!(members.iter().all(|client| rig.stored(client).len() <= 2), "{strategy:?}");
+            for (client, got) in members.iter().zip(&mut got) {
+                got.extend(rig.consume(client, usize::MAX).items.iter().map(|item| text(&item.message)));
+            }
+        }
+        assert_eq!(got.iter().any(Vec::is_empty), strategy.is_affine());
+        let mut all = got.concat();
+        all.sort();
+        assert!(all == payloads, "{strategy:?}");
+    }
+}
+
 fn release(rig: &mut Rig, node: NodeId, client: &str, incarnation: Incarnation, sent: Option<QueueSeq>) {
     let (client, will) = (client.into(), WillFate::Discard);
     rig.run(node, Command::Release { client, incarnation, will, expiry_s: None, sent });

@@ -15,7 +15,7 @@ use super::strategy::Strategy;
 use super::{Shared, choose};
 use crate::cluster::features::{HANDING_OUT_LEVEL, STREAMS_LEVEL};
 use crate::context::Context;
-use crate::limits::{ASSIGNED_IN_MEMORY, HANDED_OUT_MAX, MOVES_MAX, STUCK_MAX};
+use crate::limits::{ASSIGNED_IN_MEMORY, HANDED_OUT_MAX, MOVES_MAX, STUCK_MAX, UNDER_PRESSURE};
 use crate::queues::{Entry, QueueContext, QueuedMessage, Queues};
 use crate::routing::Routing;
 use crate::routing::index::TopicIndex;
@@ -357,6 +357,10 @@ impl<'a> Dispatcher<'a> {
         let near = if strategy == Strategy::Local { choice(true) } else { None };
         let at = near.or_else(|| choice(false));
         let pick = at.and_then(|at| self.pick_at(group, at, message));
+        // With an affine strategy, the message waits for its member: another one would break the order of its key.
+        if matches!(&pick, Some(Pick::Queue { client, .. }) if self.must_save_memory(client)) {
+            return None;
+        }
         if turn != before {
             self.shared.set_turn(full, turn);
         }
@@ -390,12 +394,23 @@ impl<'a> Dispatcher<'a> {
         self.sessions.session(&member.client).is_some_and(|session| {
             debug_assert_eq!(session.owner, member.owner, "a group follows the owners of its members");
             let (queue, size_bytes) = (&session.queue, queued_message.size_bytes());
-            (strategy.is_affine() || session.has_credit(self.cluster.feature_level))
+            (strategy.is_affine()
+                || (session.has_credit(self.cluster.feature_level) && !self.must_save_memory(&member.client)))
                 && queue.has_room(size_bytes, &self.cx.limits.queue)
                 && (!self.cluster.has_store()
                     || queue.len() == 0
                     || !queue.in_memory().exceeds(ASSIGNED_IN_MEMORY))
         })
+    }
+
+    /// Whether a member holds all that it may while memory is short. What it is assigned leaves the store for memory.
+    fn must_save_memory(&self, client: &str) -> bool {
+        self.cluster.pressure().memory
+            && self.cluster.feature_level >= STREAMS_LEVEL
+            && self
+                .sessions
+                .session(client)
+                .is_some_and(|session| session.queue.in_memory().exceeds(UNDER_PRESSURE))
     }
 
     /// Whether this slot's member is on the node that the command comes from.
