@@ -24,6 +24,8 @@ const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
 
 /// The default budget leaves at least this much room for new messages.
 const BUDGET_HEADROOM: u64 = 256 << 20;
+/// What the log, the store's index and `node.disk_free_min_bytes` take with default settings.
+const RESERVED_BYTES: u64 = 320 << 20;
 
 /// The last known state of the disk.
 #[derive(Debug, Default)]
@@ -78,8 +80,8 @@ impl Disk {
     }
 }
 
-/// The disk budget for backlogs: `configured_bytes`, or else half of the volume. On a volume that others have filled it
-/// is four fifths of what the store has and could get, so that the budget is exhausted before the disk is. Blocks.
+/// The disk budget for backlogs: `configured_bytes`, or else half of the volume. It is less on a small volume and on one
+/// that others have filled, so that the budget is exhausted before the disk is. Blocks.
 pub(crate) fn backlog_budget(dir: &Path, configured_bytes: u64, stored_bytes: u64) -> io::Result<u64> {
     if configured_bytes > 0 {
         return Ok(configured_bytes);
@@ -92,7 +94,8 @@ pub(crate) fn backlog_budget(dir: &Path, configured_bytes: u64, stored_bytes: u6
 fn default_budget(volume_bytes: u64, free_bytes: u64, stored_bytes: u64) -> u64 {
     // A start on a full disk must not make the node drop what it has.
     let available = (stored_bytes + free_bytes) / 5 * 4;
-    (volume_bytes / 2).min(available.max(stored_bytes + BUDGET_HEADROOM))
+    let share = volume_bytes.saturating_sub(RESERVED_BYTES).clamp(volume_bytes / 16, volume_bytes / 2);
+    share.min(available.max(stored_bytes + BUDGET_HEADROOM))
 }
 
 /// Watches the disk of `dir` until `stop`, and hands over leadership while it is full.
@@ -152,5 +155,11 @@ mod tests {
         assert!(!disk.is_short());
         disk.measured(1 << 30, 100, true);
         assert!(disk.is_short() && disk.trouble().expect("told").contains("waits for room"));
+    }
+
+    #[test]
+    fn the_default_budget_leaves_room_for_the_log() {
+        let of_empty_volume = |mib: u64| default_budget(mib << 20, (mib - 32) << 20, 0) >> 20;
+        assert_eq!([320, 400, 640, 10_000].map(of_empty_volume), [20, 80, 320, 5_000]);
     }
 }
