@@ -198,6 +198,7 @@ pub(super) fn shown_time(wall_ms: u64) -> String {
 
 fn describe(checked: &Checked) -> String {
     let Checked { header, made_at, contents } = checked;
+    let Contents { stream_messages, stream_bytes, jobs, dead_letters, .. } = contents;
     let messages = |count, bytes| format!("{count}, {bytes} bytes");
     let rows = [
         ("cluster", out::printable(&header.cluster)),
@@ -207,6 +208,8 @@ fn describe(checked: &Checked) -> String {
         ("queued", messages(contents.queued_messages, contents.queued_bytes)),
         ("retained", messages(contents.retained_messages, contents.retained_bytes)),
         ("delayed", messages(contents.delayed_messages, contents.delayed_bytes)),
+        ("streams", format!("{}, with {stream_messages} messages, {stream_bytes} bytes", contents.streams)),
+        ("queues", format!("{}, with {jobs} jobs and {dead_letters} dead letters", contents.work_queues)),
         ("users", contents.users.to_string()),
         ("rules", contents.rules.to_string()),
         ("bans", contents.bans.to_string()),

@@ -34,6 +34,11 @@ pub(super) struct Recovery {
     sessions: usize,
     retained_messages: usize,
     users: usize,
+    // The note of an interrupted recovery may be from an older release.
+    #[serde(default)]
+    streams: usize,
+    #[serde(default)]
+    work_queues: usize,
     /// The id of the new cluster; null with --dry-run.
     new_cluster: Option<String>,
     /// The directory that keeps the node's old data.
@@ -134,6 +139,8 @@ impl Recovery {
             sessions: counts.persistent_sessions,
             retained_messages: counts.retained_messages,
             users: stopped.state.settings().user_count(),
+            streams: stopped.state.streams().len(),
+            work_queues: stopped.state.work_queues().len(),
             new_cluster: None,
             kept: None,
         }
@@ -158,6 +165,8 @@ fn describe(recovery: &Recovery) -> String {
         ("learners", names(&recovery.learners)),
         ("sessions", recovery.sessions.to_string()),
         ("retained", recovery.retained_messages.to_string()),
+        ("streams", recovery.streams.to_string()),
+        ("queues", recovery.work_queues.to_string()),
         ("users", recovery.users.to_string()),
     ];
     let table: String = rows.iter().map(|(name, value)| format!("{name:<9} {value}\n")).collect();

@@ -92,11 +92,7 @@ impl<R: Read> Backup<R> {
     /// # Errors
     /// As [`Self::open`].
     pub fn contents(mut self) -> io::Result<Contents> {
-        let mut contents = Contents::read(&mut self.state)?;
-        while let Some(record) = read_record(&mut self.state)? {
-            contents.queued_messages += 1;
-            contents.queued_bytes += record.message.size_bytes() as u64;
-        }
+        let contents = Contents::read_with_records(&mut self.state, read_record)?;
         self.state.verify()?;
         Ok(contents)
     }

@@ -1,5 +1,6 @@
 //! Counts what a snapshot holds, without building the state.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::read::{check_head, record, take, unknown};
 use super::{ClaimItem, DelayedItem, RetainedItem, kind};
 use crate::queues::{MessageItem, OverflowItem, TimedMessageItem};
-use crate::{Ban, Body, Flow};
+use crate::{Ban, Body, FeedId, Flow, Record, Stream, WorkQueue};
 
 /// Numbers of what a new cluster gets from a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -33,6 +34,20 @@ pub struct Contents {
     pub delayed_messages: u64,
     #[serde(default)]
     pub delayed_bytes: u64,
+    #[serde(default)]
+    pub streams: u64,
+    /// Counted once for each stream that retains them.
+    #[serde(default)]
+    pub stream_messages: u64,
+    #[serde(default)]
+    pub stream_bytes: u64,
+    #[serde(default)]
+    pub work_queues: u64,
+    /// Unfinished jobs of all work queues.
+    #[serde(default)]
+    pub jobs: u64,
+    #[serde(default)]
+    pub dead_letters: u64,
 }
 
 impl Contents {
@@ -41,6 +56,30 @@ impl Contents {
     /// # Errors
     /// As [`State::read`](crate::State::read).
     pub fn read(from: &mut dyn Read) -> io::Result<Self> {
+        Self::read_state(from, &mut BTreeSet::new())
+    }
+
+    /// As [`Self::read`], and then counts the stored messages that `next_record` reads after the state.
+    ///
+    /// # Errors
+    /// As [`Self::read`], or those of `next_record`.
+    pub fn read_with_records(
+        from: &mut dyn Read,
+        next_record: fn(&mut dyn Read) -> io::Result<Option<Record>>,
+    ) -> io::Result<Self> {
+        let mut sinks = BTreeSet::new();
+        let mut contents = Self::read_state(from, &mut sinks)?;
+        while let Some(record) = next_record(from)? {
+            if record.targets.iter().any(|target| !sinks.contains(&target.feed)) {
+                contents.queued_messages += 1;
+                contents.queued_bytes += record.message.size_bytes() as u64;
+            }
+        }
+        Ok(contents)
+    }
+
+    /// Adds the feeds of streams and work queues to `sinks`.
+    fn read_state(from: &mut dyn Read, sinks: &mut BTreeSet<FeedId>) -> io::Result<Self> {
         check_head(from)?;
         let mut contents = Self::default();
         loop {
@@ -57,18 +96,20 @@ impl Contents {
                 | kind::RULES
                 | kind::BAN
                 | kind::FLOW
+                | kind::STREAM
+                | kind::WORK_QUEUE
                 | kind::DELAYED => {
                     while !rest.is_empty() {
-                        contents.count(kind, &mut rest)?;
+                        contents.count(kind, &mut rest, sinks)?;
                     }
                 }
-                kind::META..=kind::BEHIND_GROUPS | kind::OUTAGE..=kind::WORK_QUEUE => {}
+                kind::META..=kind::BEHIND_GROUPS | kind::OUTAGE..=kind::PLACE => {}
                 other => return Err(unknown(other)),
             }
         }
     }
 
-    fn count(&mut self, kind: u8, bytes: &mut &[u8]) -> io::Result<()> {
+    fn count(&mut self, kind: u8, bytes: &mut &[u8], sinks: &mut BTreeSet<FeedId>) -> io::Result<()> {
         match kind {
             kind::MESSAGE => {
                 let item: MessageItem = take(bytes)?;
@@ -107,6 +148,20 @@ impl Contents {
             kind::RULES => {
                 let (rules, _): (Rules, u64) = take(bytes)?;
                 self.rules += rules.0.len() as u64;
+            }
+            kind::STREAM => {
+                let (_, stream): (Arc<str>, Stream) = take(bytes)?;
+                self.streams += 1;
+                self.stream_messages += stream.size().messages;
+                self.stream_bytes += stream.size().bytes;
+                sinks.insert(stream.feed);
+            }
+            kind::WORK_QUEUE => {
+                let (_, queue): (Arc<str>, WorkQueue) = take(bytes)?;
+                self.work_queues += 1;
+                self.jobs += queue.size().messages;
+                self.dead_letters += queue.dead.size().messages;
+                sinks.extend([queue.feed, queue.dead.feed]);
             }
             kind::FLOW => {
                 take::<(Arc<str>, Flow)>(bytes)?;
