@@ -16,7 +16,7 @@ use util::env;
 use super::clients::ClientFilter;
 use super::routes::flows::counters;
 use super::routes::live::vitals::Vitals;
-use super::routes::{clients, nodes, presubscriptions, subscriptions};
+use super::routes::{clients, nodes, presubscriptions, queues, streams, subscriptions};
 use super::subscriptions::SubscriptionFilter;
 
 /// Most bytes of names on one page; the last item may exceed it.
@@ -80,6 +80,16 @@ pub(super) enum Question {
     ClientEvents {
         client: String,
     },
+    /// Its readers of a stream.
+    Readers {
+        stream: String,
+        limit: usize,
+    },
+    /// Its workers of a work queue.
+    Workers {
+        queue: String,
+        limit: usize,
+    },
 }
 
 /// A node's part of a page.
@@ -140,6 +150,9 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
     if let Question::Worst { lag, limit } = question {
         return json(&clients::worst::here(&node, &member, lag, limit).await);
     }
+    if let Question::Workers { queue, limit } = &question {
+        return json(&queues::workers_here(&node, &member, queue, *limit).await);
+    }
     // This may scan many clients, and read queued messages from disk.
     env::blocking(move || match question {
         Question::Connections { span, filter, limit } => {
@@ -167,8 +180,12 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
         }
         Question::Listeners => json(&nodes::listeners_here(&node)),
         Question::Flows { flows } => json(&counters::here(&node, &flows)),
+        Question::Readers { stream, limit } => json(&streams::readers_here(&node, &member, &stream, limit)),
         // Answered above.
-        Question::FlowsReach { .. } | Question::Vitals | Question::Worst { .. } => json(&false),
+        Question::FlowsReach { .. }
+        | Question::Vitals
+        | Question::Worst { .. }
+        | Question::Workers { .. } => json(&false),
     })
     .await
 }

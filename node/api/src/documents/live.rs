@@ -72,7 +72,7 @@ pub struct Alarm {
     pub code: String,
     /// Name of the node; `null`: the whole cluster.
     pub node: Option<String>,
-    /// The flow, the listener, the other node or the drop reason that it is about.
+    /// The flow, the work queue, the listener, the other node or the drop reason that it is about.
     pub subject: Option<String>,
     /// The number in `text`, in the unit of the code: a rate per second, a share in percent, bytes, seconds or messages.
     pub value: Option<f64>,

@@ -132,3 +132,9 @@ pub struct PublishedInfo {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
 }
+
+/// How many messages, jobs or dead letters were discarded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Purged {
+    pub purged: u64,
+}

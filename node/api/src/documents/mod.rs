@@ -14,7 +14,9 @@ pub mod nodes;
 pub mod presence;
 pub mod presubscriptions;
 mod probes;
+pub mod queues;
 pub mod settings;
+pub mod streams;
 pub mod subscriptions;
 pub mod traces;
 

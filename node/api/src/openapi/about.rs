@@ -33,6 +33,7 @@ pub(super) fn parameter_description(parameter: &str) -> Option<String> {
     let text = match parameter {
         "cursor" => "`next` of the previous page; without it, the first page.",
         "id" => "Client id.",
+        "letter" => "Id of a dead letter.",
         "limit" => {
             return Some(format!("Most items on the page: {DEFAULT_PAGE} by default, at most {MAX_PAGE}."));
         }

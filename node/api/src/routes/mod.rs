@@ -4,6 +4,7 @@ mod backup;
 pub(super) mod clients;
 mod cluster;
 mod configuration;
+mod dead_letters;
 mod delayed;
 pub(super) mod flows;
 mod groups;
@@ -15,7 +16,10 @@ mod metrics;
 pub(super) mod nodes;
 pub(super) mod presubscriptions;
 pub(super) mod probes;
+pub(super) mod queues;
 mod settings;
+mod sinks;
+pub(super) mod streams;
 pub(super) mod subscriptions;
 mod topics;
 mod traces;
@@ -51,13 +55,15 @@ const OPERATOR: Option<Role> = Some(Role::Operator);
 const ADMIN: Option<Role> = Some(Role::Admin);
 
 /// All routes, by section of the API documentation.
-pub(super) static ROUTES: LazyLock<[(&str, Vec<Route>); 9]> = LazyLock::new(|| {
+pub(super) static ROUTES: LazyLock<[(&str, Vec<Route>); 11]> = LazyLock::new(|| {
     [
         ("Probes and metrics", probes()),
         ("Cluster", cluster()),
         ("Nodes", nodes()),
         ("Clients", clients()),
         ("Messages", messages()),
+        ("Streams", streams()),
+        ("Work queues", queues()),
         ("Flows", flows()),
         ("Traces", traces()),
         ("Access", access()),
@@ -221,6 +227,71 @@ fn messages() -> Vec<Route> {
         delete(OPERATOR, "/api/v1/delayed/{id}", delayed::cancel)
             .named("cancelDelayed", "Cancels a delayed message")
             .fails(&[Timeout]),
+    ]
+}
+
+/// The content of messages is private.
+fn streams() -> Vec<Route> {
+    vec![
+        get(VIEWER, "/api/v1/streams", streams::list)
+            .named("listStreams", "Streams, with their sizes and offsets"),
+        post(ADMIN, "/api/v1/streams", streams::add)
+            .named("addStream", "Creates a stream")
+            .fails(&[Conflict, Timeout]),
+        get(VIEWER, "/api/v1/streams/{name}", streams::show).named("getStream", "A stream"),
+        put(ADMIN, "/api/v1/streams/{name}", streams::set)
+            .named("setStream", "Creates a stream, or replaces its whole configuration")
+            .fails(&[Conflict, Timeout]),
+        delete(ADMIN, "/api/v1/streams/{name}", streams::remove)
+            .named("removeStream", "Removes a stream with its messages, and disconnects its readers")
+            .fails(&[Conflict, Timeout]),
+        get(VIEWER, "/api/v1/streams/{name}/readers", streams::readers)
+            .named("listStreamReaders", "Connected and offline readers of a stream, the highest lag first"),
+        get(OPERATOR, "/api/v1/streams/{name}/messages", streams::messages).named(
+            "readStream",
+            "A page of a stream's messages; pass `next_offset` as `start=offset:N` to continue",
+        ),
+        delete(OPERATOR, "/api/v1/streams/{name}/messages", streams::purge)
+            .named("purgeStream", "Discards all messages of a stream; its offsets continue")
+            .fails(&[Conflict, Timeout]),
+    ]
+}
+
+/// The content of dead letters is private.
+fn queues() -> Vec<Route> {
+    vec![
+        get(VIEWER, "/api/v1/queues", queues::list).named("listQueues", "Work queues, with their job counts"),
+        post(ADMIN, "/api/v1/queues", queues::add)
+            .named("addQueue", "Creates a work queue")
+            .fails(&[Conflict, Timeout]),
+        get(VIEWER, "/api/v1/queues/{name}", queues::show).named("getQueue", "A work queue"),
+        put(ADMIN, "/api/v1/queues/{name}", queues::set)
+            .named("setQueue", "Creates a work queue, or replaces its whole configuration")
+            .fails(&[Conflict, Timeout]),
+        delete(ADMIN, "/api/v1/queues/{name}", queues::remove)
+            .named("removeQueue", "Removes a work queue, and disconnects its workers")
+            .fails(&[Conflict, Timeout]),
+        delete(OPERATOR, "/api/v1/queues/{name}/jobs", queues::purge)
+            .named("purgeQueue", "Discards all jobs of a work queue, but not its dead letters")
+            .fails(&[Conflict, Timeout]),
+        get(VIEWER, "/api/v1/queues/{name}/workers", queues::workers)
+            .named("listQueueWorkers", "The workers of a work queue, on all nodes"),
+        get(OPERATOR, "/api/v1/queues/{name}/dead-letters", dead_letters::list)
+            .named("listDeadLetters", "Dead letters, without their payloads"),
+        delete(OPERATOR, "/api/v1/queues/{name}/dead-letters", dead_letters::purge_all)
+            .named("purgeDeadLetters", "Discards all dead letters")
+            .fails(&[Conflict, Timeout]),
+        post(OPERATOR, "/api/v1/queues/{name}/dead-letters/redrive", dead_letters::redrive_all)
+            .named("redriveDeadLetters", "Enqueues all dead letters again, as new jobs")
+            .fails(&[Conflict, Timeout]),
+        get(OPERATOR, "/api/v1/queues/{name}/dead-letters/{letter}", dead_letters::show)
+            .named("getDeadLetter", "A dead letter"),
+        delete(OPERATOR, "/api/v1/queues/{name}/dead-letters/{letter}", dead_letters::purge_one)
+            .named("purgeDeadLetter", "Discards a dead letter")
+            .fails(&[Conflict, Timeout]),
+        post(OPERATOR, "/api/v1/queues/{name}/dead-letters/{letter}/redrive", dead_letters::redrive_one)
+            .named("redriveDeadLetter", "Enqueues a dead letter again, as a new job")
+            .fails(&[Conflict, Timeout]),
     ]
 }
 

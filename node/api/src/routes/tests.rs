@@ -20,6 +20,16 @@ fn unknown_routes_need_an_administrator() {
     assert_eq!(needed(&Method::HEAD, "/api/v1/clients"), VIEWER);
 }
 
+#[test]
+fn viewers_cannot_read_or_change_streams_and_dead_letters() {
+    let sections = ROUTES.iter().filter(|(section, _)| ["Streams", "Work queues"].contains(section));
+    let open = sections.flat_map(|(_, routes)| routes).filter(|route| route.role <= VIEWER);
+    assert_eq!(
+        open.map(|route| route.id).collect::<Vec<_>>(),
+        ["listStreams", "getStream", "listStreamReaders", "listQueues", "getQueue", "listQueueWorkers"]
+    );
+}
+
 /// A request for every route, in an order in which each succeeds: the route's name, path and body, the status, and a
 /// part of the answer.
 fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static str)> {
@@ -132,6 +142,27 @@ fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static str)> {
         ("exportFlows", "/api/v1/flows.toml", none.clone(), 200, "[hot]"),
         ("importFlows", "/api/v1/flows.toml", json!("no TOML"), 400, "line 1"),
         ("removeFlow", "/api/v1/flows/hot", none.clone(), 200, "null"),
+        ("addStream", "/api/v1/streams", json!({ "name": "s", "filters": ["x"] }), 200, r#""messages":0"#),
+        ("setStream", "/api/v1/streams/s", json!({ "filters": ["y"] }), 200, r#""filters":["y"]"#),
+        ("listStreams", "/api/v1/streams", none.clone(), 200, r#""name":"s""#),
+        ("getStream", "/api/v1/streams/s", none.clone(), 200, r#""next_offset":0"#),
+        ("listStreamReaders", "/api/v1/streams/s/readers", none.clone(), 200, r#""unanswered":[]"#),
+        ("readStream", "/api/v1/streams/s/messages?start=last:1", none.clone(), 200, r#""end":true"#),
+        ("purgeStream", "/api/v1/streams/s/messages", none.clone(), 200, r#""purged":0"#),
+        ("removeStream", "/api/v1/streams/s", none.clone(), 200, r#""purged":0"#),
+        ("addQueue", "/api/v1/queues", json!({ "name": "q", "filters": ["x"] }), 200, r#""prefetch":1"#),
+        ("setQueue", "/api/v1/queues/q", json!({ "filters": ["x"], "prefetch": 9 }), 200, r#""prefetch":9"#),
+        ("listQueues", "/api/v1/queues", none.clone(), 200, r#""name":"q""#),
+        ("getQueue", "/api/v1/queues/q", none.clone(), 200, r#""jobs":0"#),
+        ("listQueueWorkers", "/api/v1/queues/q/workers", none.clone(), 200, r#""unanswered":[]"#),
+        ("listDeadLetters", "/api/v1/queues/q/dead-letters", none.clone(), 200, r#""next":null"#),
+        ("getDeadLetter", "/api/v1/queues/q/dead-letters/7", none.clone(), 404, "no dead letter 7"),
+        ("redriveDeadLetter", "/api/v1/queues/q/dead-letters/7/redrive", none.clone(), 404, "no dead letter"),
+        ("redriveDeadLetters", "/api/v1/queues/q/dead-letters/redrive", none.clone(), 200, r#""redriven":0"#),
+        ("purgeDeadLetter", "/api/v1/queues/q/dead-letters/7", none.clone(), 404, "no dead letter 7"),
+        ("purgeDeadLetters", "/api/v1/queues/q/dead-letters", none.clone(), 200, r#""purged":0"#),
+        ("purgeQueue", "/api/v1/queues/q/jobs", none.clone(), 200, r#""purged":0"#),
+        ("removeQueue", "/api/v1/queues/q", none.clone(), 200, r#""purged":0"#),
         ("addApiKey", "/api/v1/apikeys", json!({ "name": "ci", "role": "viewer" }), 200, "rookery_"),
         ("listApiKeys", "/api/v1/apikeys", none.clone(), 200, r#""name":"ci""#),
         ("removeApiKey", "/api/v1/apikeys/ci", none.clone(), 200, "null"),

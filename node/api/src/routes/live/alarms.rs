@@ -11,6 +11,8 @@ use util::env;
 use super::track::Track;
 use super::vitals::Totals;
 use crate::live::{Alarm, Severity};
+use crate::queues::QueueInfo;
+use crate::routes::queues::usage_ratio;
 
 /// With less than this many times `node.disk_free_min_bytes`, a disk counts as nearly full.
 const DISK_LOW: u64 = 16;
@@ -18,6 +20,7 @@ const DISK_LOW: u64 = 16;
 const MEMORY_HIGH: f64 = 0.85;
 const CONNECTIONS_HIGH: f64 = 0.9;
 const BACKLOG_HIGH: f64 = 0.8;
+const QUEUE_HIGH: f64 = 0.8;
 /// Certificates that end within this time are reported, seconds.
 const CERTIFICATE_S: i64 = 14 * 24 * 3600;
 /// A node counts as cut off after this time without a lease, milliseconds.
@@ -26,6 +29,10 @@ const CUT_OFF_MS: u64 = 1_500;
 const FLOW_WAITS_MS: u64 = 300_000;
 /// Flows that are reported by name.
 const FLOWS_MAX: usize = 20;
+/// A work queue counts as stalled once its oldest job exceeds both this age and the ack timeout.
+const QUEUE_STALLED_MS: u64 = 300_000;
+/// Work queues that are reported for each kind of alarm.
+const QUEUES_MAX: usize = 20;
 /// So many log entries may be committed and not applied.
 const LAG_MAX: u64 = 10_000;
 /// How long the slowest writes of the log may take, microseconds.
@@ -244,6 +251,41 @@ fn flows(node: &Node) -> Vec<Alarm> {
     alarms.collect()
 }
 
+/// Work queues belong to the whole cluster, so their alarms name no node.
+pub fn of_queues(queues: &[QueueInfo]) -> Vec<Alarm> {
+    let checks = [queue_full, queue_stalled, queue_dead_letters];
+    checks.into_iter().flat_map(|check| queues.iter().filter_map(check).take(QUEUES_MAX)).collect()
+}
+
+fn queue_full(queue: &QueueInfo) -> Option<Alarm> {
+    let (name, ratio) = (&queue.name, usage_ratio(queue));
+    (ratio >= QUEUE_HIGH).then(|| {
+        let text = format!("the work queue {name} is {:.0} % full", ratio * 100.0);
+        let help = "a full queue refuses publishes: add workers, purge its dead letters, or raise its limits";
+        warning("queue_full", text, help).about(name).at(ratio * 100.0)
+    })
+}
+
+fn queue_stalled(queue: &QueueInfo) -> Option<Alarm> {
+    let age_ms = queue.oldest_age_ms.filter(|age_ms| *age_ms > QUEUE_STALLED_MS.max(queue.ack_timeout_ms))?;
+    let (name, seconds) = (&queue.name, age_ms / 1_000);
+    let text = format!("the oldest job of the work queue {name} has waited {}", lasting(seconds));
+    let help = format!(
+        "check its workers with `rookery queue show {name}`: they may be absent, failing or too slow"
+    );
+    Some(warning("queue_stalled", text, help).about(name).at(seconds as f64))
+}
+
+fn queue_dead_letters(queue: &QueueInfo) -> Option<Alarm> {
+    let (name, count) = (&queue.name, queue.dead_letters);
+    (count > 0).then(|| {
+        let text =
+            format!("the work queue {name} has {count} dead letter{}", if count == 1 { "" } else { "s" });
+        let help = format!("inspect them with `rookery queue dead ls {name}`, then redrive or purge them");
+        warning("queue_dead_letters", text, help).about(name).at(count as f64)
+    })
+}
+
 /// What the last minute of a node shows.
 pub fn of_track(name: &str, track: &Track) -> Vec<Alarm> {
     let rate = |total: fn(&Totals) -> u64| track.steady_rate(total).unwrap_or(0.0);
@@ -414,6 +456,32 @@ mod tests {
         assert!(of(79, 100, 0).is_empty() && of(79, 0, 0).is_empty());
         assert_eq!(of(80, 100, 0), ["backlog_budget"]);
         assert_eq!(of(0, 100, 1), ["backlog_damaged"]);
+    }
+
+    #[test]
+    fn full_stalled_and_failing_work_queues_are_reported() {
+        let healthy = QueueInfo {
+            jobs: 79,
+            max_messages: Some(100),
+            bytes: 79,
+            max_bytes: Some(100),
+            oldest_age_ms: Some(300_000),
+            ..QueueInfo::default()
+        };
+        let of = |change: fn(&mut QueueInfo)| {
+            let mut queue = healthy.clone();
+            change(&mut queue);
+            codes(of_queues(&[queue]))
+        };
+        assert!(of(|_| ()).is_empty());
+        assert_eq!(of(|queue| queue.jobs = 80), ["queue_full"]);
+        assert_eq!(of(|queue| queue.bytes = 80), ["queue_full"]);
+        assert_eq!(of(|queue| queue.oldest_age_ms = Some(300_001)), ["queue_stalled"]);
+        assert!(
+            of(|queue| (queue.oldest_age_ms, queue.ack_timeout_ms) = (Some(400_000), 400_000)).is_empty()
+        );
+        assert_eq!(of(|queue| queue.dead_letters = 1), ["queue_dead_letters"]);
+        assert_eq!(of_queues(&vec![QueueInfo { dead_letters: 1, ..healthy }; 100]).len(), QUEUES_MAX);
     }
 
     #[test]

@@ -167,11 +167,13 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
     for (of, vitals) in answers {
         tracks.entry(of).or_default().add(vitals);
     }
+    let of_queues = member.clone();
+    let mut alarms = env::blocking(move || alarms::of_queues(&super::queues::all(&of_queues))).await;
     let status = member.raft.status();
     tracks.retain(|node, _| status.members().any(|member| member.node == *node));
     let (leader, cut_off) = (member.raft.leadership().present_leader(), is_cut_off(member));
     let state = member.broker.state();
-    let (mut nodes, mut alarms) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
     for peer in status.members() {
         let known = state.cluster().node(peer.node);
         let answers = answered.contains(&peer.node);

@@ -259,8 +259,8 @@ pub(super) const FAMILIES: &[Entry] = &[
     Entry::counter(
         "rookery_messages_discarded_total",
         "Messages that were discarded, once per subscriber or denied publish. Each counts on one node, so sum over \
-         the nodes. Requested by clients: message_expired, session_expired, clean_start, disconnected. Unexpected: \
-         queue_full, denied, too_large, slow_subscriber, no_member, overloaded",
+         the nodes. Requested by clients: message_expired, session_expired, clean_start, disconnected. Requested by \
+         an operator: purged. Unexpected: queue_full, denied, too_large, slow_subscriber, no_member, overloaded",
         |c, to| {
             for reason in DropReason::ALL {
                 to.set_of([reason.name()], c.member.broker.node.drops.total(reason));

@@ -8,6 +8,8 @@ mod flows;
 mod node;
 #[cfg(test)]
 mod page;
+mod queues;
+mod streams;
 
 use std::sync::Arc;
 
@@ -21,17 +23,20 @@ use util::env;
 use self::cluster::Cluster;
 use self::family::Family;
 use self::flows::Flows;
+use self::queues::{Queues, WorkerCounts, count_workers};
+use self::streams::Streams;
 use crate::reply::Text;
 
 pub async fn show(State(node): State<Arc<Node>>) -> Text {
+    let workers = count_workers(&node).await;
     // On older kernels, counting open descriptors reads a directory.
-    let text = env::blocking(move || text(&node)).await;
+    let text = env::blocking(move || text(&node, workers)).await;
     Text(([(header::CONTENT_TYPE, TEXT_FORMAT)], text).into_response())
 }
 
 /// All metrics in the text format of Prometheus. A node that does not serve clients yet, or is not in a cluster, leaves
 /// out the metrics that it does not have.
-fn text(node: &Node) -> String {
+fn text(node: &Node, workers: WorkerCounts) -> String {
     let mut families = Family::read_all(node::FAMILIES, node);
     if let Some(counters) = node.mqtt().counters() {
         families.extend(Family::read_all(clients::FAMILIES, counters));
@@ -39,6 +44,8 @@ fn text(node: &Node) -> String {
     if let Some(cluster) = Cluster::of(node) {
         families.extend(Family::read_all(cluster::FAMILIES, &cluster));
     }
+    families.extend(Family::read_all(streams::FAMILIES, &Streams::of(node)));
+    families.extend(Family::read_all(queues::FAMILIES, &Queues::of(node, workers)));
     families.extend(Family::read_all(flows::FAMILIES, &Flows::of(node)));
     TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| {
         tracing::error!(%error, "cannot encode the metrics");

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use prometheus::proto::MetricType;
 
 use super::family::Family;
-use super::{clients, cluster, flows, node};
+use super::{clients, cluster, flows, node, queues, streams};
 
 const HEAD: &str = "# Metrics
 
@@ -23,6 +23,8 @@ fn page() -> String {
     let mut page = HEAD.to_owned();
     section(&mut page, "Clients and messages", clients::FAMILIES);
     section(&mut page, "Cluster and state", cluster::FAMILIES);
+    section(&mut page, "Streams", streams::FAMILIES);
+    section(&mut page, "Work queues", queues::FAMILIES);
     section(&mut page, "Flows on this node", flows::FAMILIES);
     section(&mut page, "Node and process", node::FAMILIES);
     page
@@ -65,6 +67,8 @@ fn alerts_and_dashboard_name_existing_metrics() {
     }
     let known: std::collections::BTreeSet<String> = names(clients::FAMILIES)
         .chain(names(cluster::FAMILIES))
+        .chain(names(streams::FAMILIES))
+        .chain(names(queues::FAMILIES))
         .chain(names(flows::FAMILIES))
         .chain(names(node::FAMILIES))
         .collect();

@@ -1,0 +1,173 @@
+//! Work queues.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use state::WorkQueueConfig;
+
+use super::messages::MessageProperties;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct QueueList {
+    /// Sorted by name.
+    pub queues: Vec<QueueInfo>,
+}
+
+/// A work queue: its configuration, its jobs, and its totals since it was created.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct QueueInfo {
+    pub name: String,
+    /// The topic filters whose messages become jobs.
+    pub filters: Vec<String>,
+    /// Deliveries of a job before it becomes a dead letter.
+    pub max_attempts: u32,
+    /// How long a worker has to acknowledge a job.
+    pub ack_timeout_ms: u64,
+    /// The delay before the second attempt. It doubles with each further one.
+    pub backoff_ms: u64,
+    /// Unacknowledged jobs per worker.
+    pub prefetch: u32,
+    /// Limit of `jobs`; `null`: unlimited.
+    pub max_messages: Option<u64>,
+    /// Limit of `bytes`; `null`: unlimited.
+    pub max_bytes: Option<u64>,
+    /// Unfinished jobs: the sum of `waiting`, `in_flight` and `retrying`.
+    pub jobs: u64,
+    /// Size of the unfinished jobs and the dead letters.
+    pub bytes: u64,
+    /// Jobs that wait for their first delivery.
+    pub waiting: u64,
+    /// Jobs that wait for a worker's acknowledgement.
+    pub in_flight: u64,
+    /// Jobs that wait for another attempt.
+    pub retrying: u64,
+    pub dead_letters: u64,
+    /// Age of the oldest unfinished job; `null`: there is none, or the node has not looked it up yet.
+    pub oldest_age_ms: Option<u64>,
+    /// Jobs ever enqueued, including redriven dead letters.
+    pub enqueued: u64,
+    pub acknowledged: u64,
+    pub failed_attempts: u64,
+    pub dead_lettered: u64,
+}
+
+/// The whole configuration of a work queue. An omitted field gets its default, also when a queue is replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QueueRequest {
+    /// Required by POST. With PUT, it must be the name in the path if it is given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The topic filters whose messages become jobs.
+    pub filters: Vec<String>,
+    /// Deliveries of a job before it becomes a dead letter.
+    #[serde(default = "default_max_attempts")]
+    pub max_attempts: u32,
+    /// How long a worker has to acknowledge a job.
+    #[serde(default = "default_ack_timeout_ms")]
+    pub ack_timeout_ms: u64,
+    /// The delay before the second attempt. It doubles with each further one.
+    #[serde(default = "default_backoff_ms")]
+    pub backoff_ms: u64,
+    /// Unacknowledged jobs per worker.
+    #[serde(default = "default_prefetch")]
+    pub prefetch: u32,
+    /// Limit of unfinished jobs; `null`, the default: unlimited. A full queue refuses publishes.
+    #[serde(default)]
+    pub max_messages: Option<u64>,
+    /// Limit of the size of unfinished jobs and dead letters; `null`: unlimited.
+    #[serde(default = "default_max_bytes")]
+    pub max_bytes: Option<u64>,
+}
+
+fn defaults() -> WorkQueueConfig {
+    WorkQueueConfig::new(Vec::new())
+}
+
+fn default_max_attempts() -> u32 {
+    defaults().max_attempts
+}
+
+fn default_ack_timeout_ms() -> u64 {
+    defaults().ack_timeout_ms
+}
+
+fn default_backoff_ms() -> u64 {
+    defaults().backoff_ms
+}
+
+fn default_prefetch() -> u32 {
+    defaults().prefetch
+}
+
+fn default_max_bytes() -> Option<u64> {
+    defaults().max_bytes
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WorkerList {
+    /// Sorted by overdue jobs, then by jobs in flight, both descending.
+    pub workers: Vec<WorkerInfo>,
+    /// The number of workers, including any beyond the limit.
+    pub total: u64,
+    /// Nodes that did not answer: their workers are missing.
+    pub unanswered: Vec<String>,
+}
+
+/// A connected client that takes jobs from a work queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WorkerInfo {
+    pub client_id: String,
+    pub node: String,
+    /// Jobs that it has not acknowledged yet.
+    pub in_flight: u64,
+    /// Jobs in flight that have exceeded the ack timeout.
+    pub overdue: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeadLetterPage {
+    /// The oldest first.
+    pub dead_letters: Vec<DeadLetterInfo>,
+    /// The cursor of the next page; `null` on the last page.
+    pub next: Option<String>,
+}
+
+/// A dead letter without its payload.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeadLetterInfo {
+    pub id: u64,
+    /// The `job-id` that workers saw.
+    pub job_id: u64,
+    pub topic: String,
+    /// Size of the payload.
+    pub bytes: u64,
+    pub attempts: u32,
+    /// Why the last attempt failed: `rejected`, `ack_timeout`, `disconnected`, `too_large` or `expired`.
+    pub reason: String,
+    /// With `rejected`, the reason code of the worker's PUBACK.
+    pub reason_code: Option<u8>,
+    /// When the job was enqueued, as Unix time in milliseconds.
+    pub enqueued_ms: u64,
+    /// When it became a dead letter, as Unix time in milliseconds.
+    pub failed_ms: u64,
+}
+
+/// A dead letter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeadLetter {
+    #[serde(flatten)]
+    pub info: DeadLetterInfo,
+    /// QoS of the original publish.
+    pub qos: u8,
+    /// Client id of the publisher; empty: the API or a flow.
+    pub publisher: String,
+    #[serde(flatten)]
+    pub properties: MessageProperties,
+    pub payload_base64: String,
+}
+
+/// How many dead letters became jobs again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Redriven {
+    pub redriven: u64,
+}

@@ -1,0 +1,154 @@
+//! The dead letters of work queues.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use broker::{SinkError, audit};
+use server::{Member, Node};
+use state::limits::DEAD_HOLES_MAX;
+use state::{FailureReason, Unchanged};
+
+use super::messages::properties_shown;
+use super::queues::find;
+use super::sinks::Sink;
+use crate::ErrorKind;
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::members::{member_of, wait_committed};
+use crate::messages::Purged;
+use crate::queues::{DeadLetter, DeadLetterInfo, DeadLetterPage, Redriven};
+use crate::request::{Paging, Path, Query, Reply, page_limit, run_to_completion};
+
+/// A redrive takes a commit per batch. This is below the command line's request timeout.
+const REDRIVE_TIMEOUT: Duration = Duration::from_secs(50);
+
+pub async fn list(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+    Query(Paging { cursor, limit }): Query<Paging>,
+) -> Reply<DeadLetterPage> {
+    let from =
+        cursor.map_or(Ok(0), |cursor| cursor.parse()).map_err(|_| ApiError::invalid("cursor: unknown"))?;
+    let member = member_of(&node)?;
+    let letters = member.broker.work_queues.dead_letters(&name, from, page_limit(limit)).await;
+    let letters = letters.map_err(|error| Sink::Queue(&name).error(error))?;
+    // A short page does not imply the end.
+    let end = find(&member, &name)?.dead.ranges().last().map_or(0, |ids| ids.end);
+    let next = letters.last().map(|last| last.id + 1).filter(|next| *next < end);
+    let dead_letters = letters.iter().map(info).collect();
+    Ok(Json(DeadLetterPage { dead_letters, next: next.map(|next| next.to_string()) }))
+}
+
+pub async fn show(State(node): State<Arc<Node>>, Path((name, id)): Path<(String, u64)>) -> Reply<DeadLetter> {
+    let member = member_of(&node)?;
+    let letter = member.broker.work_queues.dead_letter(&name, id).await;
+    let letter = letter.map_err(|error| explain(&member, &name, Some(id), error))?;
+    let message = &letter.message;
+    Ok(Json(DeadLetter {
+        info: info(&letter),
+        qos: message.qos as u8,
+        publisher: message.publisher.to_string(),
+        properties: properties_shown(&message.properties),
+        payload_base64: STANDARD.encode(&message.payload),
+    }))
+}
+
+fn info(letter: &broker::DeadLetter) -> DeadLetterInfo {
+    let failure = letter.failure;
+    DeadLetterInfo {
+        id: letter.id,
+        job_id: failure.job,
+        topic: letter.message.topic.to_string(),
+        bytes: letter.message.payload.len() as u64,
+        attempts: failure.attempts,
+        reason: failure.reason.name().to_owned(),
+        reason_code: if let FailureReason::Rejected(code) = failure.reason { Some(code) } else { None },
+        enqueued_ms: failure.enqueued_ms,
+        failed_ms: letter.failed_ms,
+    }
+}
+
+/// Distinguishes errors about a dead letter from those about its queue.
+fn explain(member: &Member, name: &str, id: Option<u64>, error: SinkError) -> ApiError {
+    match (error, id) {
+        (SinkError::Unchanged(Unchanged::NotFound), Some(id)) if find(member, name).is_ok() => {
+            ApiError::new(ErrorKind::NotFound, format!("the work queue {name:?} has no dead letter {id}"))
+        }
+        (SinkError::Unchanged(Unchanged::Full), _) => {
+            let what = format!(
+                "{DEAD_HOLES_MAX} dead letters were removed out of order, which is the limit: redrive or purge the \
+                 oldest one first"
+            );
+            ApiError::new(ErrorKind::Conflict, what)
+        }
+        (error, _) => Sink::Queue(name).error(error),
+    }
+}
+
+pub async fn purge_all(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<Purged> {
+    run_to_completion(purge(member_of(&node)?, caller, name, None)).await
+}
+
+pub async fn purge_one(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path((name, id)): Path<(String, u64)>,
+) -> Reply<Purged> {
+    run_to_completion(purge(member_of(&node)?, caller, name, Some(id))).await
+}
+
+async fn purge(
+    member: Arc<Member>,
+    caller: Caller,
+    name: String,
+    id: Option<u64>,
+) -> Result<Purged, ApiError> {
+    let purged = wait_committed(async {
+        let purged = member.broker.work_queues.purge_dead(&name, id).await;
+        purged.map_err(|error| explain(&member, &name, id, error))
+    });
+    let purged = audit::noted(&caller.name, "dead_letters_purged", &(&name, id), purged.await)?;
+    Ok(Purged { purged })
+}
+
+pub async fn redrive_all(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<Redriven> {
+    run_to_completion(redrive(member_of(&node)?, caller, name, None)).await
+}
+
+pub async fn redrive_one(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path((name, id)): Path<(String, u64)>,
+) -> Reply<Redriven> {
+    run_to_completion(redrive(member_of(&node)?, caller, name, Some(id))).await
+}
+
+async fn redrive(
+    member: Arc<Member>,
+    caller: Caller,
+    name: String,
+    id: Option<u64>,
+) -> Result<Redriven, ApiError> {
+    let redriven =
+        match tokio::time::timeout(REDRIVE_TIMEOUT, member.broker.work_queues.redrive(&name, id)).await {
+            Ok(redriven) => redriven.map_err(|error| explain(&member, &name, id, error)),
+            Err(_) => {
+                let what = "the redrive did not finish in time; repeat it for the remaining dead letters";
+                Err(ApiError::new(ErrorKind::Timeout, what))
+            }
+        };
+    let redriven = audit::noted(&caller.name, "dead_letters_redriven", &(&name, id), redriven)?;
+    Ok(Redriven { redriven })
+}

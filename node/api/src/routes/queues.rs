@@ -1,0 +1,195 @@
+//! Work queues: their configuration and their workers.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use broker::audit;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use server::{Member, Node};
+use state::{WorkQueue, WorkQueueConfig};
+use util::env;
+
+use super::sinks::{Limit, Ranked, Sink, Top, declared_name, until_supported};
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::inquiry::Question;
+use crate::members::member_of;
+use crate::messages::Purged;
+use crate::queues::{QueueInfo, QueueList, QueueRequest, WorkerInfo, WorkerList};
+use crate::request::{Body, Path, Query, Reply, page_limit, run_to_completion};
+
+pub async fn list(State(node): State<Arc<Node>>) -> Reply<QueueList> {
+    let member = member_of(&node)?;
+    Ok(Json(QueueList { queues: env::blocking(move || all(&member)).await }))
+}
+
+/// Its cost grows with the jobs in flight: do not call it on an event loop.
+pub(super) fn all(member: &Member) -> Vec<QueueInfo> {
+    let queues = member.broker.state().work_queues().clone();
+    queues.iter().map(|(name, queue)| info(member, name, queue)).collect()
+}
+
+pub async fn show(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Reply<QueueInfo> {
+    let member = member_of(&node)?;
+    Ok(Json(info(&member, &name, &*find(&member, &name)?)))
+}
+
+pub(super) fn find(member: &Member, name: &str) -> Result<Arc<WorkQueue>, ApiError> {
+    let queue = member.broker.state().work_queues().freeze(name);
+    queue.ok_or_else(|| Sink::Queue(name).not_found())
+}
+
+fn info(member: &Member, name: &str, queue: &WorkQueue) -> QueueInfo {
+    let (config, size, dead) = (&queue.config, queue.size(), queue.dead.size());
+    let (in_flight, retrying) = (queue.in_flight() as u64, queue.retrying() as u64);
+    QueueInfo {
+        name: name.to_owned(),
+        filters: config.filters.iter().map(ToString::to_string).collect(),
+        max_attempts: config.max_attempts,
+        ack_timeout_ms: config.ack_timeout_ms,
+        backoff_ms: config.backoff_ms,
+        prefetch: config.prefetch,
+        max_messages: config.max_messages,
+        max_bytes: config.max_bytes,
+        jobs: size.messages,
+        bytes: size.bytes + dead.bytes,
+        waiting: size.messages - in_flight - retrying,
+        in_flight,
+        retrying,
+        dead_letters: dead.messages,
+        oldest_age_ms: member.broker.work_queues.oldest_age_ms(queue),
+        enqueued: queue.enqueued(),
+        acknowledged: queue.totals.acknowledged,
+        failed_attempts: queue.totals.failed_attempts,
+        dead_lettered: queue.totals.dead_lettered,
+    }
+}
+
+/// How full a queue is, by the nearer of its limits; 0 without any.
+pub(super) fn usage_ratio(queue: &QueueInfo) -> f64 {
+    let ratio = |used: u64, max: Option<u64>| max.map_or(0.0, |max| used as f64 / max as f64);
+    ratio(queue.jobs, queue.max_messages).max(ratio(queue.bytes, queue.max_bytes))
+}
+
+pub async fn add(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(request): Body<QueueRequest>,
+) -> Reply<QueueInfo> {
+    declare(node, caller, None, request).await
+}
+
+pub async fn set(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Body(request): Body<QueueRequest>,
+) -> Reply<QueueInfo> {
+    declare(node, caller, Some(name), request).await
+}
+
+/// A name in the path replaces an existing queue.
+async fn declare(
+    node: Arc<Node>,
+    caller: Caller,
+    in_path: Option<String>,
+    request: QueueRequest,
+) -> Reply<QueueInfo> {
+    let (replace, name) = (in_path.is_some(), declared_name(in_path, request.name)?);
+    let config = WorkQueueConfig {
+        filters: request.filters.into_iter().map(Box::from).collect(),
+        max_attempts: request.max_attempts,
+        ack_timeout_ms: request.ack_timeout_ms,
+        backoff_ms: request.backoff_ms,
+        prefetch: request.prefetch,
+        max_messages: request.max_messages,
+        max_bytes: request.max_bytes,
+    };
+    config.check().map_err(ApiError::invalid)?;
+    run_to_completion(async move {
+        until_supported(&node).await?;
+        let member = member_of(&node)?;
+        let declared =
+            Sink::Queue(&name).commit(member.broker.work_queues.declare(&name, config.clone(), replace));
+        let action = if replace { "queue_set" } else { "queue_added" };
+        audit::noted(&caller.name, action, &(&name, &config), declared.await)?;
+        Ok(info(&member, &name, &*find(&member, &name)?))
+    })
+    .await
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Removal {
+    /// Discards the queue's jobs and dead letters. Without it, only an empty queue is removed.
+    force: Option<bool>,
+}
+
+pub async fn remove(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Query(Removal { force }): Query<Removal>,
+) -> Reply<Purged> {
+    let (member, force) = (member_of(&node)?, force.unwrap_or(false));
+    run_to_completion(async move {
+        let removed = Sink::Queue(&name).commit(member.broker.work_queues.remove(&name, force)).await;
+        audit::noted(&caller.name, "queue_removed", &(&name, force), removed).map(|purged| Purged { purged })
+    })
+    .await
+}
+
+pub async fn purge(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<Purged> {
+    let member = member_of(&node)?;
+    run_to_completion(async move {
+        let purged = Sink::Queue(&name).commit(member.broker.work_queues.purge(&name)).await;
+        audit::noted(&caller.name, "queue_purged", &name, purged).map(|purged| Purged { purged })
+    })
+    .await
+}
+
+pub async fn workers(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+    Query(Limit { limit }): Query<Limit>,
+) -> Reply<WorkerList> {
+    let (member, limit) = (member_of(&node)?, page_limit(limit));
+    find(&member, &name)?;
+    let question = Question::Workers { queue: name, limit };
+    let (top, unanswered) = Top::of_cluster(&node, &member, &question, limit).await;
+    Ok(Json(WorkerList { workers: top.items, total: top.total, unanswered }))
+}
+
+impl Ranked for WorkerInfo {
+    fn order(&self, other: &Self) -> Ordering {
+        (other.overdue, other.in_flight, &self.client_id).cmp(&(
+            self.overdue,
+            self.in_flight,
+            &other.client_id,
+        ))
+    }
+
+    fn name_bytes(&self) -> usize {
+        self.client_id.len()
+    }
+}
+
+/// The workers that are connected to this node.
+pub async fn workers_here(node: &Node, member: &Member, name: &str, limit: usize) -> Top<WorkerInfo> {
+    let Ok(feed) = find(member, name).map(|queue| queue.feed) else { return Top::of([], limit) };
+    let (workers, node) = (member.broker.work_queues.local_workers(feed).await, node.info().name.clone());
+    let workers = workers.into_iter().map(move |worker| WorkerInfo {
+        client_id: worker.client.to_string(),
+        node: node.clone(),
+        in_flight: worker.in_flight as u64,
+        overdue: worker.overdue as u64,
+    });
+    env::blocking(move || Top::of(workers, limit)).await
+}

@@ -1,0 +1,228 @@
+//! Streams: their configuration, their readers and their messages.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use broker::audit;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use server::{Member, Node};
+use state::{Start, Stream, StreamConfig};
+use util::env;
+
+use super::messages::properties_shown;
+use super::sinks::{Limit, Ranked, Sink, Top, declared_name, until_supported};
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::inquiry::Question;
+use crate::members::member_of;
+use crate::messages::Purged;
+use crate::request::{Body, Path, Query, Reply, page_limit, run_to_completion};
+use crate::streams::{
+    ReaderInfo, ReaderList, StreamInfo, StreamList, StreamMessage, StreamMessagePage, StreamRequest,
+};
+
+pub async fn list(State(node): State<Arc<Node>>) -> Reply<StreamList> {
+    let member = member_of(&node)?;
+    let streams = member.broker.state().streams().clone();
+    let streams = streams.iter().map(|(name, stream)| info(&member, name, stream)).collect();
+    Ok(Json(StreamList { streams }))
+}
+
+pub async fn show(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Reply<StreamInfo> {
+    let member = member_of(&node)?;
+    Ok(Json(info(&member, &name, &find(&member, &name)?)))
+}
+
+fn find(member: &Member, name: &str) -> Result<Stream, ApiError> {
+    let stream = member.broker.state().streams().get(name).cloned();
+    stream.ok_or_else(|| Sink::Stream(name).not_found())
+}
+
+pub(super) fn info(member: &Member, name: &str, stream: &Stream) -> StreamInfo {
+    StreamInfo {
+        name: name.to_owned(),
+        filters: stream.config.filters.iter().map(ToString::to_string).collect(),
+        max_age_ms: stream.config.max_age_ms,
+        max_bytes: stream.config.max_bytes,
+        messages: stream.size().messages,
+        bytes: stream.size().bytes,
+        first_offset: stream.offsets().start,
+        next_offset: stream.offsets().end,
+        oldest_age_ms: member.broker.streams.oldest_age_ms(stream),
+    }
+}
+
+pub async fn add(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(request): Body<StreamRequest>,
+) -> Reply<StreamInfo> {
+    declare(node, caller, None, request).await
+}
+
+pub async fn set(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Body(request): Body<StreamRequest>,
+) -> Reply<StreamInfo> {
+    declare(node, caller, Some(name), request).await
+}
+
+/// A name in the path replaces an existing stream.
+async fn declare(
+    node: Arc<Node>,
+    caller: Caller,
+    in_path: Option<String>,
+    request: StreamRequest,
+) -> Reply<StreamInfo> {
+    let StreamRequest { name, filters, max_age_ms, max_bytes } = request;
+    let (replace, name) = (in_path.is_some(), declared_name(in_path, name)?);
+    let config =
+        StreamConfig { filters: filters.into_iter().map(Box::from).collect(), max_age_ms, max_bytes };
+    config.check().map_err(ApiError::invalid)?;
+    run_to_completion(async move {
+        until_supported(&node).await?;
+        let member = member_of(&node)?;
+        let declared =
+            Sink::Stream(&name).commit(member.broker.streams.declare(&name, config.clone(), replace));
+        let action = if replace { "stream_set" } else { "stream_added" };
+        audit::noted(&caller.name, action, &(&name, &config), declared.await)?;
+        Ok(info(&member, &name, &find(&member, &name)?))
+    })
+    .await
+}
+
+pub async fn remove(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<Purged> {
+    let member = member_of(&node)?;
+    run_to_completion(async move {
+        let removed = Sink::Stream(&name).commit(member.broker.streams.remove(&name)).await;
+        audit::noted(&caller.name, "stream_removed", &name, removed).map(|purged| Purged { purged })
+    })
+    .await
+}
+
+pub async fn purge(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<Purged> {
+    let member = member_of(&node)?;
+    run_to_completion(async move {
+        let purged = Sink::Stream(&name).commit(member.broker.streams.purge(&name)).await;
+        audit::noted(&caller.name, "stream_purged", &name, purged).map(|purged| Purged { purged })
+    })
+    .await
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Reading {
+    /// `earliest` (the default), `latest`, `offset:N`, `last:N`, `ago:10m`, an RFC 3339 time, or Unix time. A position
+    /// that retention has removed means the oldest message.
+    start: Option<String>,
+    /// Only messages whose topic this filter matches.
+    filter: Option<String>,
+    limit: Option<usize>,
+}
+
+pub async fn messages(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+    Query(Reading { start, filter, limit }): Query<Reading>,
+) -> Reply<StreamMessagePage> {
+    let start = start.map_or(Ok(Start::Earliest), |start| start.parse()).map_err(ApiError::invalid)?;
+    let filter = filter.filter(|filter| !filter.is_empty());
+    let member = member_of(&node)?;
+    let slice = member.broker.streams.read(&name, start, filter.as_deref(), page_limit(limit) as u64).await;
+    let slice = slice.map_err(|error| Sink::Stream(&name).error(error))?;
+    let shown = |broker::StreamMessage { offset, timestamp_ms, message }| StreamMessage {
+        offset,
+        timestamp_ms,
+        topic: message.topic.to_string(),
+        qos: message.qos as u8,
+        publisher: message.publisher.to_string(),
+        properties: properties_shown(&message.properties),
+        payload_base64: STANDARD.encode(&message.payload),
+    };
+    let messages = slice.messages.into_iter().map(shown).collect();
+    Ok(Json(StreamMessagePage { messages, next_offset: slice.next_offset, end: slice.is_end }))
+}
+
+pub async fn readers(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+    Query(Limit { limit }): Query<Limit>,
+) -> Reply<ReaderList> {
+    let (member, limit) = (member_of(&node)?, page_limit(limit));
+    let stream = find(&member, &name)?;
+    let question = Question::Readers { stream: name, limit };
+    let (mut top, unanswered) = Top::of_cluster(&node, &member, &question, limit).await;
+    top.merge(env::blocking(move || offline_readers(&member, &stream, limit)).await, limit);
+    Ok(Json(ReaderList { readers: top.items, total: top.total, unanswered }))
+}
+
+impl Ranked for ReaderInfo {
+    fn order(&self, other: &Self) -> Ordering {
+        (other.lag, &self.client_id, &self.filter).cmp(&(self.lag, &other.client_id, &other.filter))
+    }
+
+    fn name_bytes(&self) -> usize {
+        self.client_id.len() + self.filter.len()
+    }
+}
+
+/// The next offset and the lag of a reader at `place`. `None`: it has caught up.
+pub(super) fn progress(stream: &Stream, place: Option<u64>) -> (u64, u64) {
+    let offsets = stream.offsets();
+    // Retention may have passed the reader, and the reader this copy of the stream.
+    let offset = place.map_or(offsets.end, |place| place.max(offsets.start));
+    (offset, offsets.end.saturating_sub(offset))
+}
+
+/// The readers that are connected to this node.
+pub fn readers_here(node: &Node, member: &Member, name: &str, limit: usize) -> Top<ReaderInfo> {
+    let Ok(stream) = find(member, name) else { return Top::of([], limit) };
+    let readers = member.broker.streams.local_readers(&stream).into_iter().map(|reader| {
+        let (offset, lag) = progress(&stream, reader.behind_at);
+        ReaderInfo {
+            client_id: reader.client.to_string(),
+            filter: reader.filter.into(),
+            node: Some(node.info().name.clone()),
+            connected: true,
+            persistent: reader.is_persistent,
+            offset: Some(offset),
+            lag,
+        }
+    });
+    Top::of(readers, limit)
+}
+
+/// Scans a frozen copy of all places, so that the state is locked only briefly.
+fn offline_readers(member: &Member, stream: &Stream, limit: usize) -> Top<ReaderInfo> {
+    let places = member.broker.state().places().clone();
+    let is_offline = |client: &str| member.broker.state().sessions().owner(client).is_none();
+    let offline = places.iter().filter(|(client, _, place)| place.feed == stream.feed && is_offline(client));
+    let readers = offline.map(|(client, filter, place)| {
+        let (offset, lag) = progress(stream, Some(place.offset));
+        ReaderInfo {
+            client_id: client.to_string(),
+            filter: filter.to_owned(),
+            node: None,
+            connected: false,
+            persistent: true,
+            offset: place.seek.is_none().then_some(offset),
+            lag,
+        }
+    });
+    Top::of(readers, limit)
+}
