@@ -251,7 +251,8 @@ impl NodeEndpoint {
 
 /// Whether a request changes the asked node instead of the whole cluster.
 fn changes_one_node(path: &str) -> bool {
-    ["/cluster/leave", "/nodes/@self/", "/config/", "/log"].iter().any(|part| path.contains(part))
+    let route = path.strip_prefix("/api/v1").unwrap_or(path);
+    ["/cluster/leave", "/nodes/@self/", "/config/", "/log"].iter().any(|prefix| route.starts_with(prefix))
 }
 
 /// A response body that is still being received.
@@ -300,6 +301,16 @@ mod tests {
     #[test]
     fn any_client_id_fits_a_path() {
         assert_eq!(escape("a/b c?ü%"), "a%2Fb%20c%3F%C3%BC%25");
+    }
+
+    #[test]
+    fn a_name_in_a_path_is_not_mistaken_for_a_route() {
+        assert!(
+            ["/api/v1/log", "/api/v1/config/reload", "/api/v1/nodes/@self/drain"]
+                .into_iter()
+                .all(changes_one_node)
+        );
+        assert!(!["/api/v1/streams/logs", "/api/v1/queues/config/jobs"].into_iter().any(changes_one_node));
     }
 
     #[tokio::test]

@@ -81,5 +81,5 @@ fn describe(group: &Group) -> String {
         ("subscriptions", group.subscriptions.join(", ")),
         ("members", group.members.join(", ")),
     ];
-    rows.iter().map(|(name, value)| format!("{name:<14} {}\n", out::printable(value))).collect()
+    out::fields(rows)
 }

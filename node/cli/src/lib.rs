@@ -29,12 +29,15 @@ mod mqtt;
 mod node;
 mod out;
 mod password;
+mod queues;
 mod recover;
 mod retained;
 mod rules;
 mod serve;
+mod streams;
 mod subscriptions;
 mod trace;
+mod units;
 mod users;
 pub mod verbs;
 
@@ -84,6 +87,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Log(command) => block_on(log::run(command, format)),
         Command::Trace(command) => block_on(trace::run(command, format)),
         Command::Delayed(command) => block_on(delayed::run(command, format)),
+        Command::Stream(command) => block_on(streams::run(command, format)),
+        Command::Queue(command) => block_on(queues::run(command, format)),
         Command::Retained(command) => block_on(retained::run(command, format)),
         Command::Mqtt(command @ MqttCommand::Bench(_)) => {
             tokio::runtime::Runtime::new()?.block_on(mqtt::run(command, format))

@@ -8,13 +8,14 @@ use super::exit::{Exit, Failure};
 use super::out;
 
 /// Items per request.
-const PAGE: usize = 1_000;
+pub const PAGE: usize = 1_000;
 
 /// Every route has its own name for the items.
 #[derive(Deserialize)]
 struct Page<T> {
     #[serde(
         alias = "clients",
+        alias = "dead_letters",
         alias = "flows",
         alias = "groups",
         alias = "members",

@@ -138,6 +138,11 @@ fn columns<const N: usize>(
     out
 }
 
+/// One labelled value per line.
+pub fn fields<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> String {
+    rows.into_iter().map(|(name, value)| format!("{name:<14} {}\n", printable(&value))).collect()
+}
+
 /// A cell. An empty one becomes `-`: scripts that split lines at blanks would find another column there.
 pub fn printable(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { escaped(text) }

@@ -216,7 +216,10 @@ fn page() -> String {
     let mut page = HEAD.to_owned();
     page.push_str("\n| command | | |\n|---|---|---|\n");
     for command in subcommands(&root) {
-        let verbs = subcommands(command).map(|verb| format!("[{}]({})", verb.get_name(), link(verb)));
+        let verbs = subcommands(command).flat_map(verbs).map(|verb| {
+            let (_, words) = name(verb).split_once(' ').expect("a subcommand");
+            format!("[{words}]({})", link(verb))
+        });
         let verbs = verbs.collect::<Vec<_>>().join(", ");
         let _ = writeln!(page, "| [{}]({}) | {} | {verbs} |", name(command), link(command), about(command));
     }
@@ -247,7 +250,7 @@ fn page() -> String {
         } else {
             verb(&mut page, command, "##");
         }
-        subcommands(command).for_each(|command| verb(&mut page, command, "###"));
+        subcommands(command).flat_map(verbs).for_each(|command| verb(&mut page, command, "###"));
     }
     page
 }

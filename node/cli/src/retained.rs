@@ -19,9 +19,7 @@ pub async fn run(command: RetainedCommand, format: Format) -> Result<(), Failure
         }
         RetainedCommand::Show { api, topic, raw } => {
             let message: RetainedMessage = Api::new(api.api).get(&path(&topic)).await?;
-            let payload = STANDARD
-                .decode(&message.payload_base64)
-                .map_err(|error| Failure::new(Exit::Error, format!("the payload is not base64: {error}")))?;
+            let payload = decode(&message.payload_base64)?;
             if raw {
                 return out::write(&payload).map(drop);
             }
@@ -33,6 +31,11 @@ pub async fn run(command: RetainedCommand, format: Format) -> Result<(), Failure
             out::done(format, &out::Removed { removed: topic })
         }
     }
+}
+
+pub(super) fn decode(payload_base64: &str) -> Result<Vec<u8>, Failure> {
+    let payload = STANDARD.decode(payload_base64);
+    payload.map_err(|error| Failure::new(Exit::Error, format!("the payload is not base64: {error}")))
 }
 
 fn path(topic: &str) -> String {

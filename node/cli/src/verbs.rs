@@ -6,11 +6,13 @@ use api::configuration::{ConfigKey, Reloaded, RunningConfig};
 use api::delayed::{DelayedCleared, DelayedInfo};
 use api::flows::{FlowDetails, FlowInfo, FlowResult, FlowsImported};
 use api::keys::{ApiKeyInfo, NewApiKey};
-use api::messages::{RetainedInfo, RetainedMessage};
+use api::messages::{Purged, RetainedInfo, RetainedMessage};
 use api::nodes::{ListenerInfo, NodeInfo};
 use api::presence::UserPresence;
 use api::presubscriptions::{GroupInfo, SubscribedFilter};
+use api::queues::{DeadLetter, DeadLetterInfo, QueueInfo, Redriven};
 use api::settings::{BanInfo, Checked, RuleList, UserInfo};
+use api::streams::{StreamInfo, StreamMessage};
 use api::subscriptions::{SubscriptionInfo, TopicInfo};
 use api::traces::TraceInfo;
 use api::{CaStatus, ClusterStatus, JoinToken, Member, NewLeader, Readiness};
@@ -19,7 +21,9 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, json_schema};
 use server::logging::InForce;
 
-use super::{backup, ban, clients, config, dev, failover, groups, mqtt, out, recover, rules, users};
+use super::{
+    backup, ban, clients, config, dev, failover, groups, mqtt, out, queues, recover, rules, streams, users,
+};
 
 /// What a command prints on stdout with `-o json`.
 #[derive(Clone, Copy, Debug)]
@@ -90,6 +94,21 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("delayed ls", document::<Vec<DelayedInfo>>()),
     ("delayed cancel", document::<out::Removed<String>>()),
     ("delayed clear", document::<DelayedCleared>()),
+    ("stream add", document::<StreamInfo>()),
+    ("stream ls", document::<Vec<StreamInfo>>()),
+    ("stream show", document::<streams::StreamDetails>()),
+    ("stream read", lines::<StreamMessage>()),
+    ("stream purge", document::<Purged>()),
+    ("stream rm", document::<out::Removed<String>>()),
+    ("queue add", document::<QueueInfo>()),
+    ("queue ls", document::<Vec<QueueInfo>>()),
+    ("queue show", document::<queues::QueueDetails>()),
+    ("queue purge", document::<Purged>()),
+    ("queue rm", document::<out::Removed<String>>()),
+    ("queue dead ls", document::<Vec<DeadLetterInfo>>()),
+    ("queue dead show", document::<DeadLetter>()),
+    ("queue dead redrive", document::<Redriven>()),
+    ("queue dead purge", document::<Purged>()),
     ("users ls", document::<Vec<UserInfo>>()),
     ("users add", document::<users::Added>()),
     ("users rm", document::<out::Removed<String>>()),

@@ -13,7 +13,9 @@ mod flows;
 mod log;
 mod mqtt;
 mod node;
+mod queues;
 mod retained;
+mod streams;
 mod tls;
 mod trace;
 mod value;
@@ -41,7 +43,9 @@ pub use flows::{FlowCommand, FlowOptions, FlowOrigin, Promise};
 pub use log::LogCommand;
 pub use mqtt::{MqttArgs, MqttCommand, Protocol};
 pub use node::NodeCommand;
+pub use queues::{DeadCommand, DeadSelection, QueueCommand, QueueOptions};
 pub use retained::RetainedCommand;
+pub use streams::StreamCommand;
 pub use tls::TlsArgs;
 pub use trace::TraceCommand;
 pub use value::{API_PORT, host};
@@ -101,6 +105,12 @@ pub enum Command {
     /// List or cancel delayed messages.
     #[command(subcommand)]
     Delayed(DelayedCommand),
+    /// Record topics in streams, which clients can replay.
+    #[command(subcommand)]
+    Stream(StreamCommand),
+    /// Manage work queues and their dead letters.
+    #[command(subcommand)]
+    Queue(QueueCommand),
     /// Manage the users who can log in.
     #[command(subcommand)]
     Users(UsersCommand),
@@ -414,6 +424,12 @@ mod tests {
             "rookery retained show",
             "rookery retained rm",
             "rookery delayed cancel",
+            "rookery stream add s",
+            "rookery stream add s a --max-age 7",
+            "rookery queue add q a --max-bytes lots",
+            "rookery queue dead redrive q",
+            "rookery queue dead purge q",
+            "rookery queue dead purge q 7 --all",
             "rookery mqtt pub --delay soon a/b hello",
             "rookery users scram",
             "rookery users scram u --password secret",

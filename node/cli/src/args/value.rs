@@ -6,6 +6,8 @@ use std::time::Duration;
 use client::is_number;
 use util::settings::HostPort;
 
+use crate::units::SIZE_UNITS;
+
 /// A number from 1.
 pub(super) fn number(text: &str) -> Result<usize, String> {
     text.parse().ok().filter(|number| *number > 0).ok_or_else(|| format!("{text:?} is not a number from 1"))
@@ -25,6 +27,48 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
         _ => return Err(wrong()),
     };
     number.checked_mul(unit_ms).map(Duration::from_millis).ok_or_else(wrong)
+}
+
+/// A limit; `None`: unlimited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limit(pub Option<u64>);
+
+fn limit(text: &str, expected: &str, parse: impl FnOnce() -> Option<u64>) -> Result<Limit, String> {
+    if text == "none" {
+        return Ok(Limit(None));
+    }
+    parse()
+        .map(|value| Limit(Some(value)))
+        .ok_or_else(|| format!("expected {expected}, or none, not {text:?}"))
+}
+
+pub(super) fn count_limit(text: &str) -> Result<Limit, String> {
+    limit(text, "a number", || text.parse().ok())
+}
+
+/// In milliseconds. The unit is required: a `7` that was meant as days would discard a stream within seconds.
+pub(super) fn age_limit(text: &str) -> Result<Limit, String> {
+    limit(text, "a duration with a unit, such as 15m, 12h or 7d", || {
+        duration(text).ok().filter(|_| !is_number(text))?.as_millis().try_into().ok()
+    })
+}
+
+/// In bytes. Parses `4096`, `4096B`, `64KiB`, `10GiB` and the decimal `10GB`.
+pub(super) fn size_limit(text: &str) -> Result<Limit, String> {
+    const DECIMAL: [(&str, u64); 6] = [
+        ("", 1),
+        ("B", 1),
+        ("KB", 1_000),
+        ("MB", 1_000_000),
+        ("GB", 1_000_000_000),
+        ("TB", 1_000_000_000_000),
+    ];
+    limit(text, "a size such as 4096, 500MB or 10GiB", || {
+        let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+        let (_, size) =
+            SIZE_UNITS.iter().chain(&DECIMAL).find(|(name, _)| name.eq_ignore_ascii_case(unit))?;
+        digits.parse::<u64>().ok()?.checked_mul(*size)
+    })
 }
 
 /// The default port of a node's API.
@@ -89,6 +133,21 @@ mod tests {
         assert_eq!(duration("2h"), Ok(Duration::from_secs(7_200)));
         for wrong in ["", "s", "1w", "-1s", "1.5s", "99999999999999999999", "18446744073709551615d"] {
             assert!(duration(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn limits_have_units_or_are_none() {
+        for (text, bytes) in [("4096", 4_096), ("7B", 7), ("10GiB", 10 << 30), ("2kb", 2_000)] {
+            assert_eq!(size_limit(text), Ok(Limit(Some(bytes))));
+        }
+        for wrong in ["", "GiB", "1G", "1.5GiB", "-1", "99999999999TiB"] {
+            assert!(size_limit(wrong).is_err(), "{wrong}");
+        }
+        assert_eq!(age_limit("2m"), Ok(Limit(Some(120_000))));
+        assert!(age_limit("7").is_err());
+        for parse in [size_limit, age_limit, count_limit] {
+            assert_eq!(parse("none"), Ok(Limit(None)));
         }
     }
 

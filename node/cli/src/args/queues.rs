@@ -1,0 +1,145 @@
+//! `rookery queue`
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use super::ApiArgs;
+use super::value::{Limit, count_limit, duration, size_limit};
+
+#[derive(Debug, Subcommand)]
+pub enum QueueCommand {
+    /// Create a work queue that turns all messages matching the filters into jobs. Workers subscribe to
+    /// `$queue/NAME` at QoS 1.
+    #[command(after_long_help = "Examples:\n  rookery queue add resize 'jobs/resize/#'\n  \
+        rookery queue add mail 'jobs/mail' --max-attempts 10 --ack-timeout 2m --prefetch 20 --replace")]
+    Add {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// Its name: ASCII letters, digits, `_`, `-` and `.`.
+        name: String,
+        #[command(flatten)]
+        options: QueueOptions,
+        /// Replace the whole configuration of an existing queue; omitted options revert to their defaults. Jobs and
+        /// dead letters are kept.
+        #[arg(long)]
+        replace: bool,
+    },
+    /// List work queues.
+    Ls(ApiArgs),
+    /// Show a work queue and its workers.
+    #[command(after_long_help = "Example:\n  rookery queue show resize")]
+    Show {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The work queue.
+        name: String,
+    },
+    /// Discard all jobs of a work queue. Its dead letters are kept.
+    Purge {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The work queue.
+        name: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Remove a work queue, and disconnect its workers.
+    Rm {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The work queue.
+        name: String,
+        /// Discard its jobs and dead letters. Without it, only an empty queue is removed.
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Inspect, redrive or discard dead letters.
+    #[command(subcommand)]
+    Dead(DeadCommand),
+}
+
+#[derive(Args, Debug)]
+pub struct QueueOptions {
+    /// The topic filters whose messages become jobs.
+    #[arg(required = true, value_name = "FILTER")]
+    pub filters: Vec<String>,
+    /// Deliveries of a job before it becomes a dead letter.
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    pub max_attempts: u32,
+    /// How long a worker has to acknowledge a job.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    pub ack_timeout: Duration,
+    /// The delay before the second attempt. It doubles with each further one, up to 5 minutes.
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
+    pub backoff: Duration,
+    /// Unacknowledged jobs per worker.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub prefetch: u32,
+    /// Limit of unfinished jobs, or `none`. A full queue refuses publishes.
+    #[arg(long, value_name = "N", default_value = "none", value_parser = count_limit)]
+    pub max_messages: Limit,
+    /// Limit of the size of unfinished jobs and dead letters, or `none`.
+    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = size_limit)]
+    pub max_bytes: Limit,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum DeadCommand {
+    /// List the dead letters of a work queue, the oldest first.
+    Ls {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The work queue.
+        name: String,
+        /// How many dead letters to list at most; 0 lists all.
+        #[arg(long, default_value_t = 1_000)]
+        limit: usize,
+    },
+    /// Show a dead letter with its payload.
+    #[command(after_long_help = "Examples:\n  rookery queue dead show resize 7\n  \
+        rookery queue dead show resize 7 --raw > job.bin")]
+    Show {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The work queue.
+        name: String,
+        /// The dead letter's id, as `rookery queue dead ls` shows it.
+        id: u64,
+        /// Write only the payload, byte for byte.
+        #[arg(long)]
+        raw: bool,
+    },
+    /// Enqueue dead letters again, as new jobs with all their attempts.
+    #[command(after_long_help = "Examples:\n  rookery queue dead redrive resize 7\n  \
+        rookery queue dead redrive resize --all")]
+    Redrive(DeadSelection),
+    /// Discard dead letters.
+    #[command(after_long_help = "Examples:\n  rookery queue dead purge resize 7\n  \
+        rookery queue dead purge resize --all --yes")]
+    Purge {
+        #[command(flatten)]
+        selection: DeadSelection,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct DeadSelection {
+    #[command(flatten)]
+    pub api: ApiArgs,
+    /// The work queue.
+    pub name: String,
+    /// The dead letter's id, as `rookery queue dead ls` shows it.
+    #[arg(required_unless_present = "all")]
+    pub id: Option<u64>,
+    /// All dead letters of the queue.
+    #[arg(long, conflicts_with = "id")]
+    all: bool,
+}

@@ -1,0 +1,82 @@
+//! `rookery stream`
+
+use clap::Subcommand;
+
+use super::ApiArgs;
+use super::value::{Limit, age_limit, size_limit};
+
+#[derive(Debug, Subcommand)]
+pub enum StreamCommand {
+    /// Create a stream that records all messages matching the filters. Clients replay it by subscribing to
+    /// `$stream/NAME@earliest`.
+    #[command(after_long_help = "Examples:\n  rookery stream add orders 'orders/#'\n  \
+        rookery stream add sensors 'plant/+/temp' 'plant/+/power' --max-age 30d --max-bytes 10GiB\n  \
+        rookery stream add orders 'orders/#' --max-age none --replace")]
+    Add {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// Its name: ASCII letters, digits, `_`, `-` and `.`.
+        name: String,
+        /// The topic filters to record.
+        #[arg(required = true, value_name = "FILTER")]
+        filters: Vec<String>,
+        /// Retention by age, or `none`.
+        #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = age_limit)]
+        max_age: Limit,
+        /// Retention by size, such as 10GiB, or `none`.
+        #[arg(long, value_name = "SIZE", default_value = "none", value_parser = size_limit)]
+        max_bytes: Limit,
+        /// Replace the whole configuration of an existing stream; omitted options revert to their defaults. Messages
+        /// within the new retention are kept.
+        #[arg(long)]
+        replace: bool,
+    },
+    /// List streams.
+    Ls(ApiArgs),
+    /// Show a stream, and its readers with their lag.
+    #[command(after_long_help = "Example:\n  rookery stream show orders")]
+    Show {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The stream.
+        name: String,
+    },
+    /// Print the messages of a stream, up to its current end.
+    #[command(after_long_help = "Examples:\n  rookery stream read orders --from last:10\n  \
+        rookery stream read orders --from ago:1h --filter 'orders/eu/#' --limit 0 -o json")]
+    Read {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The stream.
+        name: String,
+        /// Where to start: earliest, offset:N, last:N, ago:10m, an RFC 3339 time, or Unix time.
+        #[arg(long, value_name = "START", default_value = "earliest")]
+        from: String,
+        /// Only messages whose topic this filter matches.
+        #[arg(long)]
+        filter: Option<String>,
+        /// How many messages to print at most; 0 prints all.
+        #[arg(long, default_value_t = 100)]
+        limit: u64,
+    },
+    /// Discard all messages of a stream. Its offsets continue.
+    Purge {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The stream.
+        name: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Remove a stream with its messages, and disconnect its readers.
+    Rm {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The stream.
+        name: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
+}

@@ -1,0 +1,196 @@
+//! `rookery stream …`
+
+use api::messages::Purged;
+use api::streams::{ReaderList, StreamInfo, StreamList, StreamMessage, StreamMessagePage, StreamRequest};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::args::{Format, StreamCommand};
+use super::backup::shown_time;
+use super::client::{Api, escape};
+use super::exit::Failure;
+use super::listing::{PAGE, ensure_complete, query};
+use super::{out, retained, units};
+
+const STREAMS: &str = "/api/v1/streams";
+
+/// A stream with its readers.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct StreamDetails {
+    stream: StreamInfo,
+    #[serde(flatten)]
+    readers: ReaderList,
+}
+
+pub async fn run(command: StreamCommand, format: Format) -> Result<(), Failure> {
+    match command {
+        StreamCommand::Add { api, name, filters, max_age, max_bytes, replace } => {
+            let (api, path) = (Api::new(api.api), path(&name));
+            let request =
+                StreamRequest { name: Some(name), filters, max_age_ms: max_age.0, max_bytes: max_bytes.0 };
+            let stream: StreamInfo =
+                if replace { api.put(&path, &request).await? } else { api.post(STREAMS, &request).await? };
+            let (name, filters) = (&stream.name, out::printable(&stream.filters.join(", ")));
+            out::say(&format!(
+                "the stream {name} records {filters}; subscribe to $stream/{name}@earliest to replay it"
+            ));
+            out::done(format, &stream)
+        }
+        StreamCommand::Ls(api) => {
+            let StreamList { streams } = Api::new(api.api).get(STREAMS).await?;
+            out::show(format, &streams, |streams| table(streams))
+        }
+        StreamCommand::Show { api, name } => {
+            let (api, path) = (Api::new(api.api), path(&name));
+            let stream = api.get(&path).await?;
+            let readers = api.get(&format!("{path}/readers?limit={PAGE}")).await?;
+            let details = StreamDetails { stream, readers };
+            out::show(format, &details, describe)?;
+            ensure_complete(&details.readers.unanswered)
+        }
+        StreamCommand::Read { api, name, from, filter, limit } => {
+            read(&Api::new(api.api), &name, from, filter.as_deref(), limit, format).await
+        }
+        StreamCommand::Purge { api, name, yes } => {
+            let api = Api::new(api.api);
+            confirm(&api, &name, "Purge", yes).await?;
+            let purged: Purged = api.delete(&format!("{}/messages", path(&name))).await?;
+            out::say(&format!("messages discarded: {}", purged.purged));
+            out::done(format, &purged)
+        }
+        StreamCommand::Rm { api, name, yes } => {
+            let api = Api::new(api.api);
+            confirm(&api, &name, "Remove", yes).await?;
+            let Purged { purged } = api.delete(&path(&name)).await?;
+            out::say(&format!("removed the stream {name}; messages discarded: {purged}"));
+            out::done(format, &out::Removed { removed: name })
+        }
+    }
+}
+
+fn path(name: &str) -> String {
+    format!("{STREAMS}/{}", escape(name))
+}
+
+/// Fails without a prompt if there is no such stream.
+async fn confirm(api: &Api, name: &str, action: &str, yes: bool) -> Result<(), Failure> {
+    let StreamInfo { name, messages, .. } = api.get(&path(name)).await?;
+    out::confirm(&format!("{action} the stream {name}, discarding its messages ({messages})?"), yes)
+}
+
+/// Prints each page as it arrives: a stream may be larger than memory.
+async fn read(
+    api: &Api,
+    name: &str,
+    mut start: String,
+    filter: Option<&str>,
+    limit: u64,
+    format: Format,
+) -> Result<(), Failure> {
+    let (path, mut left) = (format!("{}/messages", path(name)), if limit == 0 { u64::MAX } else { limit });
+    loop {
+        let wanted = left.min(PAGE as u64).to_string();
+        let parameters = [("start", Some(&*start)), ("filter", filter), ("limit", Some(&*wanted))];
+        let page: StreamMessagePage = api.get(&query(&path, &parameters)).await?;
+        let lines = page.messages.iter().map(|message| out::rendered(format, message, line));
+        if out::write(lines.collect::<Result<String, _>>()?.as_bytes())?.is_break() || page.end {
+            return Ok(());
+        }
+        (start, left) =
+            (format!("offset:{}", page.next_offset), left.saturating_sub(page.messages.len() as u64));
+        if left == 0 {
+            out::say(&format!("stopped after {limit}; continue with --from {start}, or use --limit 0"));
+            return Ok(());
+        }
+    }
+}
+
+fn line(message: &StreamMessage) -> String {
+    let payload =
+        retained::decode(&message.payload_base64).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+    let payload =
+        payload.map_or_else(|| format!("base64:{}", message.payload_base64), |text| out::escaped(&text));
+    let (time, topic) = (shown_time(message.timestamp_ms), out::printable(&message.topic));
+    format!("{} {time} {topic} {payload}\n", message.offset)
+}
+
+fn table(streams: &[StreamInfo]) -> String {
+    let rows = streams.iter().map(|stream| {
+        [
+            stream.name.clone(),
+            stream.messages.to_string(),
+            stream.bytes.to_string(),
+            units::age(stream.oldest_age_ms),
+            units::limit(stream.max_age_ms, units::duration),
+            units::limit(stream.max_bytes, units::size),
+            stream.filters.join(", "),
+        ]
+    });
+    out::listing(["STREAM", "MESSAGES", "BYTES", "OLDEST", "MAX-AGE", "MAX-BYTES", "FILTERS"], rows)
+}
+
+fn describe(StreamDetails { stream, readers }: &StreamDetails) -> String {
+    let fields = out::fields([
+        ("stream", stream.name.clone()),
+        ("filters", stream.filters.join(", ")),
+        ("max age", units::limit(stream.max_age_ms, units::duration)),
+        ("max bytes", units::limit(stream.max_bytes, units::size)),
+        ("messages", stream.messages.to_string()),
+        ("bytes", stream.bytes.to_string()),
+        ("first offset", stream.first_offset.to_string()),
+        ("next offset", stream.next_offset.to_string()),
+        ("oldest", units::age(stream.oldest_age_ms)),
+        ("readers", readers.total.to_string()),
+    ]);
+    if readers.readers.is_empty() {
+        return fields;
+    }
+    let rows = readers.readers.iter().map(|reader| {
+        [
+            reader.client_id.clone(),
+            reader.lag.to_string(),
+            reader.offset.map(|offset| offset.to_string()).unwrap_or_default(),
+            reader.node.clone().unwrap_or_else(|| "offline".to_owned()),
+            if reader.persistent { "persistent" } else { "clean" }.to_owned(),
+            reader.filter.clone(),
+        ]
+    });
+    format!("{fields}\n{}", out::table(["CLIENT", "LAG", "OFFSET", "NODE", "SESSION", "FILTER"], rows))
+}
+
+#[cfg(test)]
+mod tests {
+    use api::streams::ReaderInfo;
+    use clap::Parser as _;
+    use state::StreamConfig;
+
+    use super::*;
+    use crate::args::{Cli, Command};
+
+    #[test]
+    fn the_default_retention_is_the_servers() {
+        let cli = Cli::parse_from(["rookery", "stream", "add", "s", "a"]);
+        let Command::Stream(StreamCommand::Add { max_age, max_bytes, .. }) = cli.command else { panic!() };
+        let config = StreamConfig::new(Vec::new());
+        assert_eq!((max_age.0, max_bytes.0), (config.max_age_ms, config.max_bytes));
+    }
+
+    #[test]
+    fn text_from_clients_cannot_end_a_line() {
+        let message = |payload: &str| StreamMessage {
+            offset: 7,
+            topic: "a\nb".to_owned(),
+            payload_base64: payload.to_owned(),
+            ..StreamMessage::default()
+        };
+        assert_eq!(line(&message("eAp5")), "7 1970-01-01T00:00:00Z a\\nb x\\ny\n");
+        assert!(line(&message("/w==")).ends_with(" base64:/w==\n"));
+        let reader =
+            ReaderInfo { client_id: "c\n".to_owned(), filter: "f\n".to_owned(), ..ReaderInfo::default() };
+        let details = StreamDetails {
+            stream: StreamInfo { filters: vec!["a\n".to_owned()], ..StreamInfo::default() },
+            readers: ReaderList { readers: vec![reader], total: 1, unanswered: Vec::new() },
+        };
+        assert_eq!(describe(&details).lines().count(), 13);
+    }
+}
