@@ -19,6 +19,8 @@ use rustix::fs::OFlags;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::{Value, json};
 
+use crate::streams_admin::reject;
+
 const SOON: Duration = Duration::from_secs(20);
 /// Clients with and without a user have the same rights.
 const OPEN: &str = "[auth]\nno_match = \"allow\"\n";
@@ -246,6 +248,33 @@ fn flows(folder: &Path, operator: &mut Operator) {
     operator.run("flow rm", "cold", "");
 }
 
+/// Tries the commands for streams and work queues.
+fn streams_and_queues(cluster: &Cluster, operator: &mut Operator) {
+    operator.run("stream add", "orders orders/# --max-age 1d --max-bytes 1GiB", "");
+    operator.run("queue add", "packing orders/# --max-attempts 1", "");
+    let mut shop = Client::connect(cluster.mqtt(1), &Options::v5("shop")).expect("connects");
+    shop.subscribe(&[("$stream/orders", 0)]).expect("SUBACK");
+    for order in ["tea", "milk"] {
+        shop.publish("orders/new", order, 1).expect("acknowledged");
+    }
+    operator.run("stream ls", "", "");
+    operator.run("stream show", "orders", "");
+    let read = operator.run("stream read", "orders --from last:1", "");
+    assert!(read.to_string().contains("orders/new"), "{read}");
+    operator.run("stream purge", "orders", "");
+    operator.run("stream rm", "orders", "");
+
+    reject(cluster, "packing", 2);
+    operator.run("queue ls", "", "");
+    operator.run("queue show", "packing", "");
+    operator.run("queue dead ls", "packing", "");
+    operator.run("queue dead show", "packing 0", "");
+    operator.run("queue dead redrive", "packing 0", "");
+    operator.run("queue dead purge", "packing --all", "");
+    operator.run("queue purge", "packing", "");
+    operator.run("queue rm", "packing --force", "");
+}
+
 /// Tries the commands for clients and messages.
 fn clients(cluster: &Cluster, operator: &mut Operator) {
     operator.run("trace start", "client guest --payload 16", "");
@@ -348,6 +377,7 @@ fn every_command(form_: Form) {
     form(&mut cluster, &mut operator);
     settings(&folder, &mut operator);
     flows(&folder, &mut operator);
+    streams_and_queues(&cluster, &mut operator);
     clients(&cluster, &mut operator);
     alone(&folder, &mut operator);
     leave(&mut cluster, &mut operator);
@@ -419,6 +449,10 @@ fn failures_have_their_exit_codes() {
             "retained show nothing",
             "retained rm nothing",
             "delayed cancel 7",
+            "stream read nothing",
+            "stream rm nothing",
+            "queue purge nothing",
+            "queue dead ls nothing",
             "users rm nobody",
             "clients subscribe nobody a",
             "clients unsubscribe nobody a",

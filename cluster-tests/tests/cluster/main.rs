@@ -68,6 +68,7 @@ mod shared;
 mod start;
 mod status;
 mod streams;
+mod streams_admin;
 mod sys;
 mod takeover;
 mod telemetry;

@@ -77,6 +77,9 @@ fn promtool(args: &[&str], input: &str) {
 #[ignore = "release: needs promtool"]
 fn metrics_pass_promtool() {
     let cluster = Cluster::start(1);
+    for path in ["/api/v1/streams/s", "/api/v1/queues/q"] {
+        assert_eq!(http::put(cluster.api(1), path, r#"{"filters": ["a"]}"#).expect("an answer").0, 200);
+    }
     let client = Client::connect(cluster.mqtt(1), &Options::v5("one")).expect("connects");
     let (_, text) = http::get(cluster.api(1), "/metrics").expect("metrics");
     promtool(&["check", "metrics"], &text);
