@@ -13,6 +13,10 @@ const addresses: Record<string, string> = {
   'messages/retained': 'Retained',
   'messages/delayed': 'Delayed',
   'messages/try': 'Try',
+  streams: 'Streams',
+  'streams/:': 'Stream',
+  queues: 'Queues',
+  'queues/:': 'Queue',
   flows: 'Flows',
   'flows/:': 'Flow',
   access: 'Access',
@@ -20,7 +24,7 @@ const addresses: Record<string, string> = {
 };
 
 /** In the order of the menu; their names are those of their texts. */
-const names = ['overview', 'clients', 'messages', 'flows', 'access', 'cluster'] as const;
+const names = ['overview', 'clients', 'messages', 'streams', 'queues', 'flows', 'access', 'cluster'] as const;
 
 export function find(parts: string[]): Component | undefined {
   const name = addresses[parts.join('/')] ?? addresses[[...parts.slice(0, -1), ':'].join('/')];

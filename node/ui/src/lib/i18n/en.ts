@@ -5,5 +5,7 @@ import common from './en/common';
 import flows from './en/flows';
 import messages from './en/messages';
 import overview from './en/overview';
+import queues from './en/queues';
+import streams from './en/streams';
 
-export default { access, clients, cluster, common, flows, messages, overview };
+export default { access, clients, cluster, common, flows, messages, overview, queues, streams };

@@ -5,5 +5,7 @@ import common from './zh/common';
 import flows from './zh/flows';
 import messages from './zh/messages';
 import overview from './zh/overview';
+import queues from './zh/queues';
+import streams from './zh/streams';
 
-export default { access, clients, cluster, common, flows, messages, overview };
+export default { access, clients, cluster, common, flows, messages, overview, queues, streams };

@@ -1,8 +1,10 @@
 export { default as Badge } from './Badge.svelte';
 export { default as Button } from './Button.svelte';
+export { default as Confirm } from './Confirm.svelte';
 export { default as Copy } from './Copy.svelte';
 export { default as Dialog } from './Dialog.svelte';
 export { default as Empty } from './Empty.svelte';
+export { default as Facts } from './Facts.svelte';
 export { default as Failure } from './Failure.svelte';
 export { default as Field } from './Field.svelte';
 export { default as Input } from './Input.svelte';

@@ -4,9 +4,8 @@
   import { duration } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
   import { load } from '../../lib/load.svelte';
-  import { fromBase64, visible } from '../../lib/payload';
   import { Button, Empty, Failure, Loaded, Panel } from '../../lib/ui';
-  import Payload from './Payload.svelte';
+  import StoredMessage from './StoredMessage.svelte';
   import Undo from './Undo.svelte';
   import { cleared } from './cleared.svelte';
   import type { RetainedMessage, RetainedPage } from './types';
@@ -39,25 +38,8 @@
   <Loaded of={message}>
     {#snippet children(message)}
       {#if message}
-        <Payload bytes={fromBase64(message.payload_base64)} name={message.topic} />
-        <dl class="facts">
-          <dt>{t.publisher}</dt>
-          <dd class="mono">{message.publisher ? visible(message.publisher) : t.api}</dd>
-          <dt>QoS</dt>
-          <dd>{message.qos}</dd>
-          {#if message.expires_in_s !== null}
-            <dt>{t.expires}</dt>
-            <dd>{duration(message.expires_in_s)}</dd>
-          {/if}
-          {#if message.content_type}
-            <dt>{t.contentType}</dt>
-            <dd>{visible(message.content_type)}</dd>
-          {/if}
-          {#each message.user_properties ?? [] as [name, value], at (at)}
-            <dt class="mono">{visible(name)}</dt>
-            <dd class="mono">{visible(value)}</dd>
-          {/each}
-        </dl>
+        {@const expiry = message.expires_in_s}
+        <StoredMessage {message} facts={expiry === null ? [] : [[t.expires, duration(expiry)]]} />
       {:else}
         <Empty title={t.noRetained} />
       {/if}

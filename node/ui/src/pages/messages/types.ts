@@ -7,8 +7,10 @@ export interface Retained {
   expires_in_s: number | null;
 }
 
-/** With its payload. */
-export interface RetainedMessage extends Retained {
+/** A message with its payload: retained, in a stream, or a dead letter. */
+export interface Stored {
+  topic: string;
+  qos: number;
   publisher: string;
   content_type?: string;
   response_topic?: string;
@@ -16,6 +18,8 @@ export interface RetainedMessage extends Retained {
   user_properties?: [string, string][];
   payload_base64: string;
 }
+
+export type RetainedMessage = Retained & Stored;
 
 export interface RetainedPage<T = Retained> {
   messages: T[];

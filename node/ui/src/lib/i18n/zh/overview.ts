@@ -87,6 +87,18 @@ const texts: typeof en = {
       `${node} 上的数据流因积压过多，每秒丢失 ${value} 条消息`,
       '用 `rookery flow ls` 查看；如果磁盘有空间，请调高 flows.buffer_bytes',
     ],
+    queue_dead_letters: ({ subject, value }) => [
+      `工作队列 ${subject} 有 ${value} 条死信`,
+      `用 \`rookery queue dead ls ${subject}\` 查看原因，然后将其重新入队或清除`,
+    ],
+    queue_full: ({ subject, value }) => [
+      `工作队列 ${subject} 已达到其上限的 ${Math.round(value ?? 0)}%`,
+      '队列已满时会拒绝发布：请增加消费者、清除死信，或调高其上限',
+    ],
+    queue_stalled: ({ subject, value }) => [
+      `工作队列 ${subject} 最早的任务已等待 ${Math.floor((value ?? 0) / 60)} 分钟`,
+      `用 \`rookery queue show ${subject}\` 查看其消费者：可能没有消费者，或处理过慢`,
+    ],
     messages_dropped: ({ node, value }) => [
       `因客户端处理过慢，${node} 每秒丢弃 ${value} 条消息`,
       '请在客户端列表中找出最慢的客户端；提高其速度，或用共享订阅分担',

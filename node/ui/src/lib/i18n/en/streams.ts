@@ -1,0 +1,63 @@
+/** Texts of streams, including those that work queues share. */
+export default {
+  title: 'Streams',
+  lead: 'A stream records matching messages so that clients can replay them later.',
+  add: 'New stream',
+  none: 'No streams yet',
+  noneHelp: 'With the admin role, create one here or on the command line:',
+
+  name: 'Name',
+  filters: 'Topic filters',
+  filtersHint: 'One per line, such as chat/#',
+  messages: 'Messages',
+  size: 'Size',
+  oldest: 'Oldest',
+  offsets: 'Offsets',
+  status: 'Status',
+  contents: 'Contents',
+  configuration: 'Configuration',
+  maxAge: 'Max age',
+  maxBytes: 'Max size',
+  retentionHint:
+    'Beyond either limit, the oldest messages are deleted. Lowering a limit takes effect at once.',
+  unlimited: 'Unlimited',
+  unitOf: (label: string) => `${label}: unit`,
+  /** Without an entry, the symbol is shown. */
+  units: {} as Record<string, string | undefined>,
+
+  create: 'Create',
+  edit: 'Edit',
+  editTitle: (name: string) => `Edit ${name}`,
+  save: 'Save',
+  saved: 'Saved.',
+  purge: 'Purge',
+  purgeTitle: (name: string) => `Purge ${name}`,
+  purgeText: (count: string) =>
+    `This permanently deletes all messages of the stream (currently ${count}). The stream keeps recording.`,
+  purged: (name: string) => `Purged ${name}.`,
+  remove: 'Remove',
+  removeTitle: (name: string) => `Remove ${name}`,
+  removeText: (count: string) =>
+    `This permanently deletes the stream and its messages (currently ${count}), and disconnects its readers.`,
+  removed: (name: string) => `Removed ${name}.`,
+
+  readers: 'Readers',
+  client: 'Client',
+  subscription: 'Subscription',
+  node: 'Node',
+  offline: 'offline',
+  nextOffset: 'Next offset',
+  lag: 'Lag',
+  showing: (shown: string, total: string) => `Showing ${shown} of ${total}.`,
+  noReaders: 'No readers',
+  noReadersHelp: 'To replay the stream, subscribe to this filter with any MQTT client:',
+
+  start: 'Start',
+  startHint: 'Start at earliest, last:50, ago:10m, offset:1200, or a time such as 2026-01-31T08:00:00Z.',
+  read: 'Read',
+  offset: 'Offset',
+  time: 'Time',
+  inspect: 'Inspect',
+  noMessages: 'No messages',
+  noMessagesHelp: 'Try an earlier start or a wider filter, or publish to one of the stream’s topics.',
+};

@@ -1,0 +1,132 @@
+// Operators create streams and work queues, read their messages, and handle dead letters.
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { end, open } from './browser.js';
+import { checkPages, ready } from './checks.js';
+import { silent } from './mqtt.js';
+import { cluster, mock, stop } from './servers.js';
+
+let server;
+const mocked = () => (server ??= mock());
+
+checkPages('streams and queues', mocked, {
+  streams: '/streams',
+  'a stream': '/streams/chat',
+  'its messages': '/streams/chat?tab=messages',
+  queues: '/queues',
+  'a queue': '/queues/thumbnails',
+  'its dead letters': '/queues/thumbnails?tab=dead-letters',
+});
+
+after(async () => {
+  await end();
+  await stop();
+});
+
+test('a role is offered only what it may do with a queue', async () => {
+  const { page, close } = await open(`${await mocked()}#/queues/thumbnails?tab=dead-letters`);
+  for (const [role, buttons] of [
+    ['viewer', []],
+    ['operator', ['Purge jobs…', 'Refresh', 'Redrive all…', 'Purge all…', 'Inspect', 'Inspect']],
+  ]) {
+    await page.route('**/api/v1/me', (route) => route.fulfill({ json: { name: 'n1', role, key: 'ann' } }));
+    await page.reload();
+    await ready(page);
+    assert.deepEqual(await page.locator('main').getByRole('button').allInnerTexts(), buttons);
+  }
+  await close();
+});
+
+test('a stream and a queue are created, used and removed', async () => {
+  const [{ url }, other] = await cluster();
+  const { page, faults, close } = await open(`${url}#/streams`);
+  const dialog = page.getByRole('dialog');
+  const press = (name, within = page) => within.getByRole('button', { name, exact: true }).first().click();
+  const follow = (name) => page.locator('main').getByRole('link', { name, exact: true }).click();
+  const fill = (label, text) => page.getByLabel(label, { exact: true }).fill(text);
+  const see = (text) => page.getByText(text, { exact: true }).waitFor();
+  const confirm = async (name) => {
+    await press(`${name}…`);
+    await press(name, dialog);
+  };
+  const get = async (route) => (await fetch(`${url}api/v1/${route}`)).json();
+
+  await press('New stream');
+  await fill('Name', 'orders');
+  await fill('Topic filters', 'orders/#');
+  await fill('Max size', '1.5');
+  await press('Create');
+  await see('1,536 MiB');
+  await press('Edit…');
+  await fill('Max age', '');
+  await press('Save');
+  await see('Unlimited');
+  const { filters, max_age_ms, max_bytes } = await get('streams/orders');
+  assert.deepEqual([filters, max_age_ms, max_bytes], [['orders/#'], null, 1.5 * 2 ** 30]);
+
+  await page.getByRole('link', { name: 'Queues' }).click();
+  await press('New queue');
+  await fill('Name', 'billing');
+  await fill('Topic filters', 'orders/eu');
+  await fill('Max attempts', '1');
+  await fill('Prefetch', '2');
+  await press('Create');
+  await see('No workers');
+
+  const markup = '<img src=x onerror=alert(1)>';
+  for (const [topic, payload] of [
+    ['orders/eu', markup],
+    ['orders/eu', 'second'],
+    ['orders/us', 'third'],
+  ]) {
+    const body = JSON.stringify({ topic, payload, qos: 1 });
+    const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body };
+    assert.equal((await fetch(`${url}api/v1/publish`, init)).status, 200);
+  }
+  const worker = await silent(other, 'biller', '$queue/billing');
+  await page.getByRole('row', { name: `biller ${other.name} 2 0` }).waitFor();
+  await follow('Dead letters');
+  await see('No dead letters');
+  worker.destroy();
+  await see('Dead letters: 2');
+  await press('Inspect');
+  await dialog.getByText(markup).waitFor();
+  await dialog.getByText('Worker disconnected').waitFor();
+  await press('Redrive', dialog);
+  await see('Dead letters: 1');
+  await page.getByRole('button', { name: 'Inspect' }).nth(1).waitFor({ state: 'detached' });
+  await press('Inspect');
+  await dialog.getByText('second').waitFor();
+  await confirm('Purge');
+  await see('No dead letters');
+  assert.equal((await get('queues/billing')).jobs, 1);
+  await confirm('Remove');
+  await see('No work queues yet');
+
+  const reader = await silent(other, 'auditor', '$stream/orders');
+  await page.goto(`${url}#/streams/orders`);
+  await page.getByRole('row', { name: `auditor $stream/orders ${other.name} 3 0` }).waitFor();
+  reader.destroy();
+  await follow('Messages');
+  await see(markup);
+  await fill('Start', 'yesterday');
+  await press('Read');
+  await page.getByRole('alert').getByText('yesterday').waitFor();
+  assert.equal(await page.getByRole('row').count(), 0);
+  await fill('Start', 'last:1');
+  await fill('Topic filter', 'orders/eu');
+  await press('Read');
+  await see('second');
+  assert.equal(await page.getByRole('row').count(), 2, 'the header and one message');
+  await confirm('Purge');
+  await see('No messages');
+  await confirm('Remove');
+  await see('No streams yet');
+
+  // The browser logs the refused start, and polls that race with a removal.
+  assert.deepEqual(
+    faults.filter((fault) => !/40[04]/.test(fault)),
+    [],
+  );
+  await close();
+});
