@@ -223,7 +223,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, instance: n1, severity: warning}
             exp_annotations:
-              summary: "Backlogs use 85% of the disk budget of n1. At 100%, messages are dropped or publishes refused. Find the largest with `rookery clients ls`, and drain or end them; or raise limits.max_backlog_bytes."
+              summary: "Backlogs use 85% of the disk budget of n1. At 100%, messages are dropped or publishes refused. Find the largest with `rookery clients ls`, `rookery stream ls` and `rookery queue ls`, and drain or trim them; or raise limits.max_backlog_bytes."
       - eval_time: 6m
         alertname: RookeryBacklogDamaged
         exp_alerts:
@@ -325,3 +325,64 @@ tests:
           - exp_labels: {job: a, flow: hot, severity: warning}
             exp_annotations:
               summary: "Messages have waited 10m 0s for the target of the flow hot of a. `rookery flow show hot` says why: the target cannot be reached, is too slow, or the flow is paused."
+
+  - name: one work queue has lost its workers, another keeps up, and an operator purges a third
+    interval: 1m
+    input_series:
+      - series: rookery_queue_dead_letters{job="a", instance="n1", queue="mail"}
+        values: 0x4 2x10
+      - series: rookery_queue_dead_letters{job="a", instance="n2", queue="mail"}
+        values: 0x4 2x10
+      - series: rookery_queue_dead_letters{job="a", instance="n1", queue="fine"}
+        values: 0x15
+      - series: rookery_queue_usage_ratio{job="a", instance="n1", queue="mail"}
+        values: 0.5x4 0.9x10
+      - series: rookery_queue_usage_ratio{job="a", instance="n1", queue="fine"}
+        values: 0.7x15
+      - series: rookery_queue_oldest_age_seconds{job="a", instance="n1", queue="mail"}
+        values: 0+60x15
+      - series: rookery_queue_oldest_age_seconds{job="a", instance="n1", queue="fine"}
+        values: 20x15
+      - series: rookery_messages_discarded_total{job="a", instance="n1", reason="purged"}
+        values: 0x7 500x7
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RookeryDeadLetters, exp_alerts: []}
+      - {eval_time: 4m, alertname: RookeryWorkQueueNearlyFull, exp_alerts: []}
+      - {eval_time: 4m, alertname: RookeryWorkQueueStalled, exp_alerts: []}
+      - {eval_time: 10m, alertname: RookeryMessagesDiscarded, exp_alerts: []}
+      - eval_time: 10m
+        alertname: RookeryDeadLetters
+        exp_alerts:
+          - exp_labels: {job: a, queue: mail, severity: warning}
+            exp_annotations:
+              summary: "The work queue mail of a has dead letters: 2. Inspect them with `rookery queue dead ls mail`, then redrive or purge them."
+      - eval_time: 10m
+        alertname: RookeryWorkQueueNearlyFull
+        exp_alerts:
+          - exp_labels: {job: a, queue: mail, severity: warning}
+            exp_annotations:
+              summary: "The work queue mail of a is 90% full. At 100%, publishes are refused. Add workers, purge dead letters, or raise its limits."
+      - eval_time: 10m
+        alertname: RookeryWorkQueueStalled
+        exp_alerts:
+          - exp_labels: {job: a, queue: mail, severity: warning}
+            exp_annotations:
+              summary: "The oldest job in the work queue mail of a is 10m 0s old. See `rookery queue show mail`: workers are missing, too slow, or failing."
+
+  - name: one reader stays behind, and another finishes its replay
+    interval: 1m
+    input_series:
+      - series: rookery_stream_reader_lag_max{job="a", instance="n1", stream="chat"}
+        values: 0x20
+      - series: rookery_stream_reader_lag_max{job="a", instance="n2", stream="chat"}
+        values: 50000x20
+      - series: rookery_stream_reader_lag_max{job="a", instance="n1", stream="audit"}
+        values: 900000-100000x9 0x10
+    alert_rule_test:
+      - {eval_time: 5m, alertname: RookeryStreamReaderLags, exp_alerts: []}
+      - eval_time: 16m
+        alertname: RookeryStreamReaderLags
+        exp_alerts:
+          - exp_labels: {job: a, stream: chat, severity: warning}
+            exp_annotations:
+              summary: "A reader of the stream chat of a is 50000 messages behind, and misses those that retention removes first. Find it with `rookery stream show chat`."

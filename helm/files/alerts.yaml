@@ -101,7 +101,7 @@ groups:
         annotations:
           summary: "Full queues of persistent sessions of {{ $labels.job }} lose {{ $value | humanize }} acknowledged messages a second. Find them with `rookery clients ls`; let their clients connect, end sessions that nobody needs, or raise limits.max_backlog_bytes or limits.max_session_queued_messages."
       - alert: RookeryMessagesDiscarded
-        # RookeryMessagesDropped covers slow_subscriber. Clients ask for the remaining reasons, such as expiry.
+        # RookeryMessagesDropped covers slow_subscriber. The remaining reasons are expected, such as expiry and purged.
         expr: sum by (job, reason) (rate(rookery_messages_discarded_total{reason=~"queue_full|denied|too_large|no_member|overloaded"}[5m])) > 0
         labels:
           severity: warning
@@ -113,7 +113,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Backlogs use {{ $value | humanizePercentage }} of the disk budget of {{ $labels.instance }}. At 100%, messages are dropped or publishes refused. Find the largest with `rookery clients ls`, and drain or end them; or raise limits.max_backlog_bytes."
+          summary: "Backlogs use {{ $value | humanizePercentage }} of the disk budget of {{ $labels.instance }}. At 100%, messages are dropped or publishes refused. Find the largest with `rookery clients ls`, `rookery stream ls` and `rookery queue ls`, and drain or trim them; or raise limits.max_backlog_bytes."
       - alert: RookeryBacklogDamaged
         expr: rookery_backlog_missing_messages > 0
         for: 5m
@@ -135,6 +135,38 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} queues ever more messages for clients that are away or slow. Find them with `rookery clients ls`; let sessions that nobody needs expire, or end them with `rookery clients kick`."
+
+  - name: rookery-streams
+    rules:
+      - alert: RookeryDeadLetters
+        expr: max by (job, queue) (rookery_queue_dead_letters) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The work queue {{ $labels.queue }} of {{ $labels.job }} has dead letters: {{ $value }}. Inspect them with `rookery queue dead ls {{ $labels.queue }}`, then redrive or purge them."
+      - alert: RookeryWorkQueueNearlyFull
+        expr: max by (job, queue) (rookery_queue_usage_ratio) >= 0.8
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The work queue {{ $labels.queue }} of {{ $labels.job }} is {{ $value | humanizePercentage }} full. At 100%, publishes are refused. Add workers, purge dead letters, or raise its limits."
+      - alert: RookeryWorkQueueStalled
+        # Raise the threshold for queues whose ack timeout is longer.
+        expr: max by (job, queue) (rookery_queue_oldest_age_seconds) > 300
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The oldest job in the work queue {{ $labels.queue }} of {{ $labels.job }} is {{ $value | humanizeDuration }} old. See `rookery queue show {{ $labels.queue }}`: workers are missing, too slow, or failing."
+      - alert: RookeryStreamReaderLags
+        # Every replay starts with a lag.
+        expr: max by (job, stream) (rookery_stream_reader_lag_max) > 10000
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A reader of the stream {{ $labels.stream }} of {{ $labels.job }} is {{ $value }} messages behind, and misses those that retention removes first. Find it with `rookery stream show {{ $labels.stream }}`."
 
   - name: rookery-flows
     rules:
