@@ -48,6 +48,13 @@ auth:
   # not change rules.
   rules: []
 
+# Streams by name, such as {chat: {filters: ["chat/#"], maxAge: 30d, maxBytes: 2GiB}}. Every install, upgrade and
+# rollback applies them, with the defaults for omitted options. Removing an entry does not delete the stream.
+streams: {}
+# Work queues by name, such as {jobs: {filters: ["jobs/#"]}}, with the options maxAttempts, ackTimeout, backoff,
+# prefetch, maxMessages and maxBytes. They are applied like streams. Removing an entry does not delete the queue.
+queues: {}
+
 # Your secret with the keys join-secret (at least 32 characters, with which pods join the cluster), api-token (with
 # which the chart's jobs administer it) and password (the first user's). Empty: the chart creates and keeps one.
 existingSecret: ""
@@ -144,7 +151,8 @@ ingress:
   tlsSecret: ""
 
 persistence:
-  # The size of each node's volume, for its log, state and backlogs, which may use half. An upgrade cannot change it.
+  # The size of each node's volume, for its log and state. Backlogs, streams and work queues may use half of it. An
+  # upgrade cannot change it.
   size: 10Gi
   # Empty: the default of the cluster. A disk that acknowledges before it has written loses messages.
   storageClass: ""

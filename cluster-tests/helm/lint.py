@@ -27,7 +27,7 @@ VERSIONS = ["1.27", "1.33", "1.37"]
 # Values that earlier versions of the chart did not have.
 ADDED_LATER = [
     "commonLabels", "recover", "backup", "test", "extraObjects", "configCheck", "dashboard", "image.registry",
-    "auth.users", "auth.usersSecret", "auth.rules", "api.service", "drain.delaySeconds",
+    "auth.users", "auth.usersSecret", "auth.rules", "api.service", "drain.delaySeconds", "streams", "queues",
 ]
 # Rules of checkov that do not apply to an object, by its name without the hash.
 EXEMPT = {
@@ -54,11 +54,24 @@ REFUSED: list[tuple[dict, str]] = [
     ({"backup": {"keep": 0}}, "keep"),
     ({"drain": {"delaySeconds": -1}}, "delaySeconds"),
     ({"dashboard": {"ingress": {"enabled": True}}}, "dashboard.ingress.host"),
+    ({"streams": {"a/b": {"filters": ["a"]}}}, "a/b"),
+    ({"streams": {"a": {"maxAge": "1d"}}}, "filters"),
+    ({"streams": {"a": {"filters": ["a/#/b"]}}}, "filters"),
+    ({"streams": {"a": {"filters": ["$SYS/#"]}}}, "filters"),
+    ({"streams": {"a": {"filters": ["a"], "maxAge": 7}}}, "maxAge"),
+    # It must not become the default, which deletes messages.
+    ({"streams": {"a": {"filters": ["a"], "maxAge": None}}}, "maxAge"),
+    ({"streams": {"a": {"filters": ["a"], "maxBytes": "lots"}}}, "maxBytes"),
+    ({"streams": {"a": {"filters": ["a"], "prefetch": 1}}}, "prefetch"),
+    ({"queues": {"a": {"filters": []}}}, "filters"),
+    ({"queues": {"a": {"filters": ["a"], "maxAttempts": 0}}}, "maxAttempts"),
+    ({"queues": {"a": {"filters": ["a"], "ackTimeout": "0s"}}}, "ackTimeout"),
 ]
 POD = "StatefulSet rookery spec template spec"
 TEST = "Pod rookery-test spec"
 BACKUP = "CronJob rookery-backup-night spec jobTemplate spec template spec"
 JOB = "Job rookery-first-user spec template"
+STREAMS = "Job rookery-streams spec template spec containers rookery args"
 RECOVER = "Job rookery-2-recover spec template spec"
 DRY_RUN = "Job rookery-0-dry-run spec template spec"
 ENV = f"{POD} containers rookery env"
@@ -68,6 +81,7 @@ PROXY = {"proxyProtocol": {"enabled": True, "trusted": ["10.0.0.0/8"]}}
 SECRET = "{apiVersion: v1, kind: Secret, metadata: {name: '{{ .Release.Name }}-more'}, stringData: {a: b}}"
 RULES = ['allow user "rookery" any #', "deny any x"]
 BACKUPS = {"schedules": {"night": "30 2 * * *"}}
+CHAT = {"streams": {"chat": {"filters": ["--help", "$$/$(A) `b`"], "maxBytes": 10**10}}}
 ISSUER = {"enabled": True, "certManager": {"issuerRef": {"name": "ours"}}}
 TLS_ALONE = {"listeners": {"tcp": False}, "tls": ISSUER}
 ANNOTATED = {"ingress": {"enabled": True, "host": "a.example.org", "annotations": {"a": "b"}}}
@@ -100,6 +114,14 @@ MEANINGS: list[tuple[dict | str, str, object]] = [
     ({"commonLabels": {"helm.sh/chart": "x"}}, "Service rookery metadata labels helm.sh/chart", "rookery-0.1.0"),
     ({"extraObjects": [SECRET]}, "Secret rookery-more stringData a", "b"),
     ({"auth": {"rules": ["deny any x"]}}, "ConfigMap rookery data auth.json rules", RULES),
+    (CHAT, f"{STREAMS} 3", "--retry-for=480s"),
+    (CHAT, f"{STREAMS} 4 3", "--max-bytes=10000000000"),
+    (CHAT, f"{STREAMS} 4 -4", "--"),
+    (CHAT, f"{STREAMS} 4 -1", "$$/$(A) `b`"),
+    ("production", f"{STREAMS} 4 3", "--ack-timeout=2m"),
+    ("production", f"{STREAMS} 4 7", "--max-messages=1000000"),
+    ({"streams": {"chat": None}}, STREAMS, "one of 0 objects"),
+    (CHAT | {"recover": "rookery-2"}, STREAMS, "one of 0 objects"),
     ({"backup": BACKUPS}, f"{BACKUP} containers rookery args 3 2", "--keep=5"),
     ({"backup": BACKUPS}, f"{BACKUP} containers rookery args 4 1", "check"),
     ({"backup": BACKUPS}, f"{BACKUP} volumes backups persistentVolumeClaim claimName", "rookery-backups"),

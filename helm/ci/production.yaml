@@ -89,6 +89,20 @@ auth:
   rules:
     - allow user alice publish,subscribe home/#
     - allow user bob subscribe $SYS/#
+streams:
+  chat:
+    filters: ["chat/#", "$aws/things/+"]
+    maxAge: none
+    maxBytes: 2GiB
+queues:
+  jobs:
+    filters: ["jobs/#"]
+    maxAttempts: 3
+    ackTimeout: 2m
+    backoff: 0s
+    prefetch: 4
+    maxMessages: 1000000
+    maxBytes: none
 backup:
   schedules:
     hour: "0 * * * *"

@@ -73,7 +73,8 @@ The pod template of a job that runs `rookery` commands in one container. Takes a
 {{- $args = append $args (printf "--retry-for=%s" .) }}
 {{- end }}
 {{- range .commands }}
-{{- $args = append $args (toJson .) }}
+{{- /* Kubernetes would expand $(NAME) and $$ in an argument. */}}
+{{- $args = append $args (toJson . | replace "$" "\\u0024") }}
 {{- end }}
 {{- $volumes := list }}
 {{- $mounts := list }}
