@@ -45,6 +45,10 @@ impl MemoryVolume {
     pub fn set_full(&self, is_full: bool) {
         self.0.lock().is_full = is_full;
     }
+
+    pub fn is_full(&self) -> bool {
+        self.0.lock().is_full
+    }
 }
 
 impl Disk for MemoryVolume {

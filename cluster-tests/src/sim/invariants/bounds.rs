@@ -2,7 +2,8 @@
 //!
 //! The length of a node's log, the queue of a persistent session and the backlog of a clean connection stay within
 //! their limits, whatever is down. The part of a queue that is in the message store is trimmed in the background, so it
-//! may exceed the limit during a fault and for a few seconds after it.
+//! may exceed the limit during a fault and for a few seconds after it. A node with a full volume cannot write a
+//! snapshot, so the entries up to then do not count.
 //! Seen to fail when the log is never purged (`max_in_snapshot_log_to_keep` in raft/node.rs): seeds 1 and 5; when
 //! `push` (state/queues/queue.rs) drops nothing: seed 18.
 
@@ -29,20 +30,27 @@ pub struct Bounds {
     full: BTreeMap<(usize, String), usize>,
     /// Stored backlogs beyond their limit, by node and client: their last length, and since when they have not shrunk.
     untrimmed: BTreeMap<(usize, String), (usize, u64)>,
+    /// By node: the last entry that it applied while its volume was full.
+    applied_while_full: BTreeMap<usize, u64>,
     has_faults: bool,
 }
 
-fn log(machine: &Machine) -> Option<String> {
-    let member = machine.member()?;
-    let (status, config) = (member.raft.status(), member.raft.config().clone());
-    // Only committed entries can be in a snapshot.
-    let kept = status.applied.unwrap_or(0).saturating_sub(status.purged.unwrap_or(0));
-    let most = config.snapshot_every + config.keep_log + PURGE_LAG;
-    (kept > most)
-        .then(|| format!("bounds: {} keeps {kept} entries, and not {most}: {status:?}", machine.host()))
-}
-
 impl Bounds {
+    fn log(&mut self, machine: &Machine) -> Option<String> {
+        let member = machine.member()?;
+        let (status, config) = (member.raft.status(), member.raft.config().clone());
+        // Only committed entries can be in a snapshot.
+        let applied = status.applied.unwrap_or(0);
+        let excused = self.applied_while_full.entry(machine.number).or_default();
+        if machine.volume.is_full() {
+            *excused = applied;
+        }
+        let kept = applied.saturating_sub(status.purged.unwrap_or(0).max(*excused));
+        let most = config.snapshot_every + config.keep_log + PURGE_LAG;
+        (kept > most)
+            .then(|| format!("bounds: {} keeps {kept} entries, and not {most}: {status:?}", machine.host()))
+    }
+
     fn check_trimmed(&mut self, queue: (usize, String), queued: usize) -> Option<String> {
         let (last, since_ms) = self.untrimmed.entry(queue.clone()).or_insert((queued, now_ms()));
         if queued < std::mem::replace(last, queued) || self.has_faults {
@@ -109,7 +117,7 @@ impl Invariant for Bounds {
 
     fn look(&mut self, world: &World) -> Option<String> {
         world.members().find_map(|machine| {
-            log(machine).or_else(|| self.queues(machine)).or_else(|| connections(machine))
+            self.log(machine).or_else(|| self.queues(machine)).or_else(|| connections(machine))
         })
     }
 }
