@@ -125,6 +125,12 @@ impl Client {
         self.history.note(self.conn, event);
     }
 
+    /// Records a packet that a correct broker does not send, and returns the error that ends the connection.
+    pub fn unexpected(&self, packet: &Packet) -> io::Error {
+        self.note(Event::Unexpected { packet: format!("{packet:?}") });
+        io::Error::other("unexpected packet")
+    }
+
     /// The next packet, or `None` after `limit`. Sends pings meanwhile.
     ///
     /// # Errors

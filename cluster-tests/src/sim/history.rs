@@ -1,5 +1,6 @@
 //! The history of a run: what clients observed and what happened to the nodes, in order of simulated time.
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde_json::Value;
@@ -98,6 +99,38 @@ pub enum GroupStep {
     Left,
 }
 
+/// Where a subscription to a stream begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    Earliest,
+    Latest,
+    Offset(u64),
+    Last(u64),
+}
+
+/// A subscription to a stream. It is displayed as its topic filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reading {
+    pub stream: &'static str,
+    pub filter: Option<&'static str>,
+    pub start: Start,
+    pub qos: u8,
+    pub is_persistent: bool,
+}
+
+impl std::fmt::Display for Reading {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "$stream/{}", self.stream)?;
+        match self.start {
+            Start::Earliest => write!(f, "@earliest")?,
+            Start::Latest => {}
+            Start::Offset(offset) => write!(f, "@offset:{offset}")?,
+            Start::Last(count) => write!(f, "@last:{count}")?,
+        }
+        self.filter.map_or(Ok(()), |filter| write!(f, "/{filter}"))
+    }
+}
+
 /// Something that a client observed or did, or that happened to the nodes. Some fields are only for readers of a trace.
 #[derive(Clone, Debug)]
 #[expect(dead_code, reason = "read in traces")]
@@ -125,6 +158,19 @@ pub enum Event {
     Delivered { message: MessageId, qos: u8, dup: bool, new: bool, clock_ms: u64 },
     /// A flow's worker has passed a message to its sink.
     Consumed { message: MessageId, id: flows::Id },
+    /// The first SUBSCRIBE for a new subscription to a stream is about to be sent. The stream ends at `tail` on that node.
+    Opening { reading: Reading, tail: u64 },
+    /// Its SUBACK. `tail` is the highest on any node.
+    Opened { reading: Reading, tail: u64 },
+    /// A PUBLISH from a stream that arrived. `new` is as in `Delivered`. `retained` has the highest head and tail of the
+    /// stream on any node.
+    Streamed { message: MessageId, offset: u64, dup: bool, new: bool, retained: Range<u64> },
+    /// A PUBLISH from the work queue that arrived.
+    Job { message: MessageId, job: u64, attempt: u64 },
+    /// A successful PUBACK for a job is about to be sent.
+    JobDone { job: u64 },
+    /// A reader or worker got a packet that it never should, such as a SUBACK with an error.
+    Unexpected { packet: String },
     /// A PUBLISH on a `$presence` topic that arrived.
     Presence(PresenceReport),
     /// A PINGRESP from a node that has a lease. The PINGREQ was sent at `pinged_ms`.

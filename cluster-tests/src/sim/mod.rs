@@ -143,7 +143,7 @@ impl Run {
             sim.host(machine.host(), move || machine.clone().boot(world.clone(), history.clone()));
         }
         let cast = Cast::enter(&mut sim, &scenario, seed, &history, &phases, &world);
-        let invariants = Invariants::new(&cast);
+        let invariants = Invariants::new(&cast, &scenario);
         Self { sim, seed, scenario, world, history, phases, cast, invariants, faults: None }
     }
 
@@ -155,7 +155,9 @@ impl Run {
             trace: TRACE.with_borrow(|trace| trace.hash.finish()),
             simulated_ms: now_ms(),
             acknowledged: count(|event| matches!(event, Event::Acknowledged { .. })),
-            delivered: count(|event| matches!(event, Event::Delivered { .. })),
+            delivered: count(|event| {
+                matches!(event, Event::Delivered { .. } | Event::Streamed { .. } | Event::Job { .. })
+            }),
             connections: log.attempts(),
             violations,
         })

@@ -6,6 +6,32 @@ use super::rng::Rng;
 
 /// The random stream for scenarios.
 const STREAM: u64 = 1000;
+/// Separate ones, which leave the other draws of a seed unchanged.
+const SINKS_STREAM: u64 = 2000;
+const MEMBERS_STREAM: u64 = 2001;
+
+/// The settings of the streams and the work queue that vary between seeds.
+#[derive(Clone, Copy, Debug)]
+pub struct Sinks {
+    /// The retention limits of the stream [`RECENT`](super::actors::cast::RECENT).
+    pub recent_bytes: u64,
+    pub recent_age_ms: Option<u64>,
+    pub prefetch: u32,
+    /// With a limit, the queue refuses publishes at times.
+    pub max_jobs: Option<u64>,
+}
+
+impl Sinks {
+    fn draw(seed: u64) -> Option<Self> {
+        let mut rng = Rng::new(seed, SINKS_STREAM);
+        rng.chance(50).then(|| Self {
+            recent_bytes: rng.pick(&[256, 2 << 10]),
+            recent_age_ms: rng.pick(&[None, None, Some(2_000)]),
+            prefetch: rng.pick(&[1, 4]),
+            max_jobs: rng.pick(&[None, None, Some(16)]),
+        })
+    }
+}
 
 #[derive(Clone, Debug)]
 pub struct Scenario {
@@ -34,6 +60,8 @@ pub struct Scenario {
     pub wills: bool,
     /// A share group and its publishers.
     pub shared: bool,
+    /// Its members have a Receive Maximum of 1, so that messages wait for the first one with room.
+    pub busy_members: bool,
     /// Clean subscribers.
     pub clean: bool,
     /// Messages and a session that expire.
@@ -57,6 +85,8 @@ pub struct Scenario {
     pub delayed: bool,
     /// A flow whose queue is in the cluster.
     pub flow: bool,
+    /// Two streams and a work queue, with their publishers, readers and workers.
+    pub sinks: Option<Sinks>,
     /// A subscriber that stays offline until the faults have ended and the stores have been compared.
     pub absentee: bool,
     /// The faults of the message store that may happen, besides the others.
@@ -95,6 +125,7 @@ impl Scenario {
             exactly_once: rng.between(0, 3) as usize,
             wills: rng.chance(60),
             shared: rng.chance(50),
+            busy_members: Rng::new(seed, MEMBERS_STREAM).chance(50),
             clean: rng.chance(60),
             expiry: rng.chance(40),
             flood: rng.chance(15),
@@ -106,6 +137,7 @@ impl Scenario {
             delayed: rng.chance(30),
             flow: rng.chance(25),
             device_takeovers: rng.chance(50),
+            sinks: Sinks::draw(seed),
             absentee: rng.chance(60),
             store_faults: StoreFault::ALL.into_iter().filter(|_| rng.chance(store_fault_percent)).collect(),
             file_bytes: rng.pick(&[1 << 10, 4 << 10]),

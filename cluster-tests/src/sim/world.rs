@@ -1,6 +1,7 @@
 //! What the simulation knows about the nodes: it reads their state after each step.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cluster::raft::Change;
@@ -34,6 +35,8 @@ struct Seen {
     live: Vec<Vec<(NodeId, Epoch)>>,
     /// Per node: its newest epoch, and whether that has ended.
     newest: BTreeMap<NodeId, (Epoch, bool)>,
+    /// Per stream: the highest head and tail that any node has had.
+    streams: BTreeMap<Arc<str>, Range<u64>>,
 }
 
 /// Membership changes that an operator requests, in order. Any leader carries them out.
@@ -98,6 +101,11 @@ impl World {
         self.seen().latest_ms
     }
 
+    /// The highest head and tail of a stream that any node has had.
+    pub fn stream_offsets(&self, name: &str) -> Range<u64> {
+        self.seen().streams.get(name).cloned().unwrap_or_default()
+    }
+
     /// The node's current epoch; 0 if it is down.
     pub fn epoch(&self, number: usize) -> Epoch {
         self.machine(number).member().map_or(0, |member| member.broker.node.epoch())
@@ -126,6 +134,10 @@ impl World {
             seen.message_clock_ms = seen.message_clock_ms.max(state.cluster().clock_ms());
             let estimate_ms = machine.inspect(|| member.broker.clock().now_ms());
             seen.latest_ms = seen.latest_ms.max(estimate_ms.unwrap_or(0));
+            for (name, stream) in state.streams().iter() {
+                let (known, offsets) = (seen.streams.entry(name.clone()).or_default(), stream.offsets());
+                *known = known.start.max(offsets.start)..known.end.max(offsets.end);
+            }
             let same = state
                 .cluster()
                 .live_nodes()

@@ -2,6 +2,7 @@
 
 use crate::mqtt::Options;
 use crate::sim::credentials;
+use crate::sim::history::MessageId;
 
 /// Who makes a client's subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,6 +168,48 @@ pub const DELAYED_SUBSCRIBER: Subscriber =
 /// The queue of a flow. Nodes read it, so it has no host.
 pub const FLOW: Subscriber = subscriber("", "$flow/archive", FILTER, 1);
 
+/// A stream, and what its readers may ask for.
+#[derive(Clone, Copy)]
+pub struct StreamSpec {
+    pub name: &'static str,
+    /// The stream's own filters.
+    pub records: [&'static str; 2],
+    /// The filters of readers. Each matches only a part of the stream.
+    pub filters: &'static [&'static str],
+}
+
+/// Keeps everything. It shares the records of `t/pub-a` with the backlogs of sessions.
+pub const ARCHIVE: StreamSpec = StreamSpec {
+    name: "archive",
+    records: ["f/#", "t/pub-a"],
+    filters: &["f/pub-f", "t/pub-a", "f/#", "t/+"],
+};
+/// Has a small byte limit. It shares records with [`ARCHIVE`] and with the work queue.
+pub const RECENT: StreamSpec =
+    StreamSpec { name: "recent", records: ["f/#", JOB_FILTER], filters: &["j/pub-j", "f/+"] };
+pub const STREAMS: [StreamSpec; 2] = [ARCHIVE, RECENT];
+/// Publishes below `f/` at QoS 2, with a persistent session.
+pub const STREAM_PUBLISHER: &str = "pub-f";
+pub const CLEAN_READERS: [&str; 2] = ["stream-a", "stream-b"];
+pub const PERSISTENT_READERS: [&str; 2] = ["stream-p", "stream-q"];
+
+pub const WORK_QUEUE: &str = "jobs";
+pub const JOB_FILTER: &str = "j/#";
+pub const JOB_ATTEMPTS: u32 = 3;
+pub const ACK_TIMEOUT_MS: u64 = 500;
+/// Publishes jobs at QoS 1.
+pub const JOB_PUBLISHER: &str = "pub-j";
+pub const WORKER_FILTER: &str = "$queue/jobs";
+pub const CLEAN_WORKERS: [&str; 2] = ["worker-a", "worker-b"];
+pub const PERSISTENT_WORKER: &str = "worker-p";
+/// Declares the streams and the work queue.
+pub const SINK_OPERATOR: &str = "sink-operator";
+
+/// Whether every worker rejects this job.
+pub fn is_poison(job: MessageId) -> bool {
+    job.number % 25 == 7
+}
+
 /// The delay of a message of [`DELAYING_PUBLISHER`], seconds.
 pub fn delay_s(number: u64) -> u64 {
     1 + number % 4
@@ -174,7 +217,7 @@ pub fn delay_s(number: u64) -> u64 {
 
 /// The names of all publishers.
 const PUBLISHERS: [&[&str]; 11] = [
-    &[DELAYING_PUBLISHER],
+    &[DELAYING_PUBLISHER, STREAM_PUBLISHER, JOB_PUBLISHER],
     &EDGES,
     &[FLOODING_PUBLISHER],
     &QOS1_PUBLISHERS,
@@ -198,6 +241,8 @@ pub fn topic_of(publisher: &str) -> String {
         EXPIRING_PUBLISHER => "e",
         FLOODING_PUBLISHER => "h",
         DELAYING_PUBLISHER => "l",
+        STREAM_PUBLISHER => "f",
+        JOB_PUBLISHER => "j",
         p if EDGES.contains(&p) => "b",
         p if DIRECT_PUBLISHERS.contains(&p) => "c",
         p if SHARED_PUBLISHERS.contains(&p) => "s",

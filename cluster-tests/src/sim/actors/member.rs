@@ -3,13 +3,14 @@
 use super::Stage;
 use super::attendance::Attendance;
 use super::cast::{MEMBERS, SHARED_FILTER};
-use crate::mqtt::Options;
+use crate::mqtt::{Options, Prop, prop};
 use crate::sim::client::{Client, Parting};
 
 /// Runs until the scenario is over. The first of the members keeps its session.
-pub async fn run(name: &'static str, mut stage: Stage) -> turmoil::Result {
+pub async fn run(name: &'static str, is_busy: bool, mut stage: Stage) -> turmoil::Result {
     let keeps = name == MEMBERS[0];
     let options = if keeps { Options::v5(name).persistent() } else { Options::v5(name) };
+    let options = if is_busy { options.prop(prop::RECEIVE_MAXIMUM, Prop::U16(1)) } else { options };
     let mut attendance = Attendance::new(SHARED_FILTER, 2);
     loop {
         let node = stage.any_node();

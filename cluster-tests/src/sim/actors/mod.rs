@@ -14,9 +14,12 @@ mod publisher;
 mod reader;
 mod receiver;
 mod rival;
+mod sink_operator;
+mod stream_reader;
 mod subscriber;
 mod watcher;
 mod will_client;
+mod worker;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
@@ -28,7 +31,7 @@ use turmoil::Sim;
 
 use super::history::{Event, History};
 use super::rng::Rng;
-use super::scenario::Scenario;
+use super::scenario::{Scenario, Sinks};
 use super::world::World;
 use cast::{
     MEMBERS, ONE, QOS1_PUBLISHERS, QOS2_PUBLISHERS, Source, Subscriber, TWINS, TWO, WATCHERS, WILL_CLIENTS,
@@ -204,7 +207,7 @@ impl Cast {
         }
         for name in MEMBERS.into_iter().filter(|_| scenario.shared) {
             cast.hosts.push(name);
-            sim.client(name, member::run(name, stage()));
+            sim.client(name, member::run(name, scenario.busy_members, stage()));
         }
         for (name, filter) in WATCHERS.into_iter().filter(|_| scenario.clean) {
             cast.hosts.push(name);
@@ -234,7 +237,10 @@ impl Cast {
             cast.hosts.push(cast::HOARDER);
             sim.client(cast::HOARDER, hoarder::run(cast::HOARDER, stage()));
         }
-        cast.enter_features(sim, scenario, stage);
+        cast.enter_features(sim, scenario, &mut stage);
+        if let Some(sinks) = scenario.sinks {
+            cast.enter_sinks(sim, sinks, stage);
+        }
         cast
     }
 
@@ -285,6 +291,24 @@ impl Cast {
             self.mortal += 1;
         }
         self.sessions.extend(scenario.flow.then_some(cast::FLOW));
+    }
+
+    /// Starts the clients of the streams and the work queue.
+    fn enter_sinks(&mut self, sim: &mut Sim<'_>, sinks: Sinks, mut stage: impl FnMut() -> Stage) {
+        let mut actors = vec![
+            sink_operator::run(sinks, stage()).boxed_local(),
+            publisher::qos2(cast::STREAM_PUBLISHER, stage()).boxed_local(),
+            publisher::qos1(cast::JOB_PUBLISHER, stage()).boxed_local(),
+            worker::run(cast::PERSISTENT_WORKER, stage()).boxed_local(),
+        ];
+        actors.extend(cast::CLEAN_WORKERS.map(|name| worker::run(name, stage()).boxed_local()));
+        actors.extend(cast::CLEAN_READERS.map(|name| stream_reader::clean(name, stage()).boxed_local()));
+        actors.extend(
+            cast::PERSISTENT_READERS.map(|name| stream_reader::persistent(name, stage()).boxed_local()),
+        );
+        self.share_host(sim, "sinks", actors);
+        self.first.push((cast::SINK_OPERATOR, cast::JOB_FILTER));
+        self.mortal += 2;
     }
 
     /// Runs several clients on one host: each step of the simulation visits every pair of hosts.

@@ -7,6 +7,7 @@ mod expired;
 mod flow_ids;
 mod group_left;
 mod group_membership;
+mod jobs;
 mod leased;
 mod newest_stays;
 mod node_epochs;
@@ -23,12 +24,14 @@ mod sessions_kept;
 mod shared;
 mod state_equal;
 pub mod stored;
+mod streamed;
 mod subacked;
 mod will_order;
 mod wills;
 
 use super::actors::Cast;
 use super::history::{Entry, History};
+use super::scenario::Scenario;
 use super::world::World;
 
 /// A property that must always hold.
@@ -59,8 +62,8 @@ pub struct Invariants {
 }
 
 impl Invariants {
-    pub fn new(cast: &Cast) -> Self {
-        let all: Vec<Box<dyn Invariant>> = vec![
+    pub fn new(cast: &Cast, scenario: &Scenario) -> Self {
+        let mut all: Vec<Box<dyn Invariant>> = vec![
             Box::new(delivered::Delivered::new(cast.sessions())),
             Box::new(once::Once::default()),
             Box::new(order::Order::default()),
@@ -85,6 +88,10 @@ impl Invariants {
             Box::new(stored::Stored),
             Box::new(bounds::Bounds::default()),
         ];
+        if scenario.sinks.is_some() {
+            all.push(Box::new(streamed::Streamed::default()));
+            all.push(Box::new(jobs::Jobs::default()));
+        }
         Self { all, seen: 0 }
     }
 

@@ -20,23 +20,31 @@ const SWEPT_AT_ONCE: usize = 16;
 #[derive(Default)]
 pub struct RoutesEqual {
     /// Connections of clean subscribers, with their node and filter.
-    subscribed: BTreeMap<ConnId, (usize, &'static str)>,
+    subscribed: BTreeMap<ConnId, (usize, String)>,
     nodes: BTreeMap<ConnId, usize>,
+}
+
+impl RoutesEqual {
+    fn subscribe(&mut self, conn: ConnId, filter: String) {
+        let node = self.nodes.get(&conn).copied().unwrap_or_default();
+        self.subscribed.insert(conn, (node, filter));
+    }
 }
 
 impl Invariant for RoutesEqual {
     fn see(&mut self, entry: &Entry) -> Option<String> {
         let clean = MEMBERS[1..].contains(&entry.client)
             || [cast::EDGE_WATCHER, cast::PRESENCE_WATCHER].contains(&entry.client)
+            || [cast::CLEAN_READERS, cast::CLEAN_WORKERS].as_flattened().contains(&entry.client)
             || WATCHERS.iter().any(|(name, _)| *name == entry.client);
         match entry.event {
             Event::Connected { node, .. } if clean => {
                 self.nodes.insert(entry.conn, node);
             }
             Event::Subscribed { filter } if clean => {
-                let node = self.nodes.get(&entry.conn).copied().unwrap_or_default();
-                self.subscribed.insert(entry.conn, (node, filter));
+                self.subscribe(entry.conn, filter.to_owned());
             }
+            Event::Opened { reading, .. } if clean => self.subscribe(entry.conn, reading.to_string()),
             Event::Closed { .. } => {
                 self.subscribed.remove(&entry.conn);
             }

@@ -1,13 +1,14 @@
 //! **All nodes have the same state.**
 //!
-//! Two nodes that have applied the same entry agree on the clock and the counts at any moment. Once nothing happens any
-//! more, they also agree on owners, subscriptions, queues, epochs and retained messages. They would drift apart if
+//! Two nodes that have applied the same entry agree on the clock, the counts and the sizes of streams and work queues at
+//! any moment. Once nothing happens any more, they also agree on owners, subscriptions, queues, epochs, retained messages,
+//! streams, the places of their readers, and work queues. They would drift apart if
 //! `apply` depended on anything but the log (a local clock, the order of a hash map), or if a snapshot was incomplete.
 //! Seen to fail when `Command::Tick` adds a random millisecond on each node (state/machine.rs): seeds 1 and 2.
 
 use std::collections::BTreeMap;
 
-use state::{Counts, LogIndex, State};
+use state::{Counts, LogIndex, Size, State};
 
 use super::Invariant;
 use crate::sim::actors::cast::{self, MEMBERS, QOS2_PUBLISHERS, SHARED_PUBLISHERS, Subscriber, WILL_CLIENTS};
@@ -23,10 +24,16 @@ pub struct StateEqual {
     seen: BTreeMap<LogIndex, (Digest, usize)>,
 }
 
-type Digest = ([u64; 2], Counts);
+type Digest = ([u64; 2], Counts, Vec<Size>);
 
 fn clocks(state: &State) -> [u64; 2] {
     [state.cluster().clock_ms(), state.cluster().session_clock_ms()]
+}
+
+fn sink_sizes(state: &State) -> Vec<Size> {
+    let streams = state.streams().iter().flat_map(|(_, stream)| [stream.head, stream.tail]);
+    let queues = state.work_queues().iter().flat_map(|(_, queue)| [queue.size(), queue.dead.size()]);
+    streams.chain(queues).collect()
 }
 
 impl StateEqual {
@@ -35,6 +42,8 @@ impl StateEqual {
         sessions.extend(QOS2_PUBLISHERS);
         sessions.extend(WILL_CLIENTS);
         sessions.extend([SHARED_PUBLISHERS[1], MEMBERS[0], cast::LAPSING, cast::PASSING]);
+        sessions.extend(cast::PERSISTENT_READERS);
+        sessions.extend([cast::STREAM_PUBLISHER, cast::PERSISTENT_WORKER]);
         Self { sessions, seen: BTreeMap::new() }
     }
 
@@ -56,6 +65,8 @@ impl StateEqual {
         }
         let retained = state.retained().get(&cast::topic_of(cast::RETAINING_PUBLISHER));
         text.push_str(&format!("retained: {retained:?}\n"));
+        let places: Vec<_> = state.places().iter().collect();
+        text.push_str(&format!("{:?}\n{places:?}\n{:?}\n", state.streams(), state.work_queues()));
         Some(text)
     }
 }
@@ -70,8 +81,9 @@ impl Invariant for StateEqual {
             if index == 0 {
                 continue;
             }
-            let digest = (clocks(&state), Counts { retained_refused: 0, ..state.counts() });
-            let (first, node) = self.seen.entry(index).or_insert((digest, machine.number));
+            let digest =
+                (clocks(&state), Counts { retained_refused: 0, ..state.counts() }, sink_sizes(&state));
+            let (first, node) = self.seen.entry(index).or_insert_with(|| (digest.clone(), machine.number));
             if *first != digest {
                 return Some(format!(
                     "state equal: after entry {index}, n{node} had {first:?} but {} has {digest:?}",

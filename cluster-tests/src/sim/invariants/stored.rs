@@ -1,4 +1,4 @@
-//! **Every node stores the same backlogs, and no garbage.**
+//! **Every node stores the same backlogs, streams and jobs, and no garbage.**
 //!
 //! Once nothing happens any more, no node lacks a record that its state refers to, all nodes read the same message at
 //! each address, and a store is empty if no backlog needs it. This is checked twice: with the absentee's backlog in the
@@ -34,7 +34,7 @@ fn contents(machine: &Machine) -> Result<Contents, String> {
 /// Ignores the targets of the records: each node's compaction removes those that are no longer needed.
 fn difference(ours: &Contents, theirs: &Contents) -> Option<String> {
     let key = |(address, record): &(Address, Arc<Record>)| {
-        (*address, record.offset, record.received_ms, record.message.clone())
+        (*address, record.offset, record.received_ms, record.message.clone(), record.annotation.clone())
     };
     let at =
         (0..ours.len().max(theirs.len())).find(|at| ours.get(*at).map(key) != theirs.get(*at).map(key))?;
