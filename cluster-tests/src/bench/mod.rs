@@ -10,6 +10,7 @@ mod flows;
 mod growth;
 mod presubscription;
 mod results;
+mod streams;
 
 use std::process::{Command, ExitCode};
 use std::time::Duration;
@@ -64,6 +65,8 @@ enum Scenario {
     Growth(growth::Args),
     /// What ten million messages for one offline session cost, and a publish to a million offline sessions.
     Backlog(backlog::Args),
+    /// How fast a stream of five million messages is read: one topic's history, and a full replay.
+    Streams(streams::Args),
     /// A million connected clients, in the process of their node.
     #[cfg(feature = "in-memory")]
     Connected(connected::Args),
@@ -173,6 +176,7 @@ fn run(scenario: Scenario) -> Failures {
             ));
         }
         Scenario::Backlog(args) => return backlog::run(&args),
+        Scenario::Streams(args) => return streams::run(&args),
         Scenario::Flows(args) => return flows::run(&args),
         Scenario::Presubscription(args) => return presubscription::run(&args),
         Scenario::Growth(args) => growth::run(&args)?,

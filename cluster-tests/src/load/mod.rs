@@ -6,6 +6,7 @@
 //! - [`Fleet`] connects and reconnects clients.
 //! - [`Sessions`] creates persistent sessions whose clients are offline.
 //! - [`Sequence`] fills and drains the backlog of one session.
+//! - [`StreamHistory`] fills a stream and reads it.
 
 mod engine;
 mod fleet;
@@ -16,6 +17,7 @@ mod priority;
 mod sequence;
 mod sessions;
 mod steady;
+mod stream_history;
 
 use std::collections::HashMap;
 use std::fs;
@@ -41,6 +43,7 @@ pub(crate) use priority::{low_priority, own_thread};
 pub use sequence::Sequence;
 pub use sessions::Sessions;
 pub use steady::Steady;
+pub use stream_history::StreamHistory;
 
 /// Connections per source address. With many more, the kernel searches long for a free port.
 const PER_SOURCE: usize = 500;

@@ -11,7 +11,7 @@ use super::frames::{Stamp, Template, connect_frame, connect_persistent_frame, pa
 const WINDOW: usize = 1_000;
 const READ_BYTES: usize = 256 << 10;
 const PUBLISH_QOS_1: u8 = 0x32;
-const PUBACK: u8 = 0x40;
+pub(super) const PUBACK: u8 = 0x40;
 
 /// The messages from 0 to `messages`. Each payload ends with its number, so it has at least 8 bytes.
 pub struct Sequence<'a> {
@@ -26,26 +26,8 @@ impl Sequence<'_> {
     /// # Errors
     /// When the broker closes the connection or stalls.
     pub fn publish(&self, at: SocketAddr) -> io::Result<()> {
-        let mut connection = Connection::open(at, &connect_frame("sequence-publisher"), false)?;
         let template = Template::verbatim(self.topic, 1, &vec![b'.'; self.payload_bytes]);
-        let (mut sent, mut acknowledged, mut out) = (0, 0, Vec::new());
-        while acknowledged < self.messages {
-            while sent < self.messages.min(acknowledged + WINDOW) {
-                template.write(&mut out, 1 + (sent % 65_535) as u16, Stamp::default());
-                out.truncate(out.len() - 8);
-                out.extend((sent as u64).to_be_bytes());
-                sent += 1;
-            }
-            let exchanged = connection.exchange(&mut out, |packet, _| match packet {
-                [PUBACK, ..] => {
-                    acknowledged += 1;
-                    Ok(())
-                }
-                _ => Err(unexpected(packet)),
-            });
-            exchanged.map_err(|error| io::Error::other(format!("publish {acknowledged}: {error}")))?;
-        }
-        Ok(())
+        publish_numbered(at, &[template], self.messages)
     }
 
     /// Resumes the session of `client_id` and acknowledges all messages.
@@ -79,12 +61,35 @@ impl Sequence<'_> {
     }
 }
 
-fn unexpected(packet: &[u8]) -> io::Error {
+/// Publishes the messages from 0 to `messages` at QoS 1 with the templates in turn, and waits for their acknowledgements.
+pub(super) fn publish_numbered(at: SocketAddr, templates: &[Template], messages: usize) -> io::Result<()> {
+    let mut connection = Connection::open(at, &connect_frame("sequence-publisher"), false)?;
+    let (mut sent, mut acknowledged, mut out) = (0, 0, Vec::new());
+    while acknowledged < messages {
+        while sent < messages.min(acknowledged + WINDOW) {
+            templates[sent % templates.len()].write(&mut out, 1 + (sent % 65_535) as u16, Stamp::default());
+            out.truncate(out.len() - 8);
+            out.extend((sent as u64).to_be_bytes());
+            sent += 1;
+        }
+        let exchanged = connection.exchange(&mut out, |packet, _| match packet {
+            [PUBACK, ..] => {
+                acknowledged += 1;
+                Ok(())
+            }
+            _ => Err(unexpected(packet)),
+        });
+        exchanged.map_err(|error| io::Error::other(format!("publish {acknowledged}: {error}")))?;
+    }
+    Ok(())
+}
+
+pub(super) fn unexpected(packet: &[u8]) -> io::Error {
     io::Error::other(format!("the broker sent {:02x?}", &packet[..packet.len().min(32)]))
 }
 
 /// A blocking MQTT 3.1.1 connection.
-struct Connection {
+pub(super) struct Connection {
     tcp: TcpStream,
     buffer: Vec<u8>,
     /// Bytes of an incomplete packet at the front of `buffer`.
@@ -92,7 +97,7 @@ struct Connection {
 }
 
 impl Connection {
-    fn open(at: SocketAddr, connect: &[u8], session_present: bool) -> io::Result<Self> {
+    pub(super) fn open(at: SocketAddr, connect: &[u8], session_present: bool) -> io::Result<Self> {
         let (mut tcp, mut connack) = (Run::new().connect(0, at)?, [0; 4]);
         tcp.set_write_timeout(Some(super::ANSWER_TIMEOUT))?;
         tcp.write_all(connect)?;
@@ -104,7 +109,7 @@ impl Connection {
     }
 
     /// Sends `out`, reads once, and passes each complete packet to `handle`, which may refill `out`.
-    fn exchange(
+    pub(super) fn exchange(
         &mut self,
         out: &mut Vec<u8>,
         mut handle: impl FnMut(&[u8], &mut Vec<u8>) -> io::Result<()>,
