@@ -7,7 +7,7 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use cluster_tests::backlog::{TIMEOUT, connect, short_log};
-use cluster_tests::cluster::{Cluster, PATIENT};
+use cluster_tests::cluster::{Cluster, PATIENT, rookery};
 use cluster_tests::fresh;
 use cluster_tests::mqtt::{self, AckKind, Client, Error, Options, Prop, Props, Publish, prop};
 use cluster_tests::wait::eventually;
@@ -141,6 +141,8 @@ fn a_subscription_is_a_worker_or_shared_or_refused() {
     declare(api, json!({}));
     let (code, reason) = refusal(at, "$queue/jobs", 0);
     assert!(code == 0x83 && reason.contains("QoS 1"), "{code:#x} {reason}");
+    let said = rookery(&["mqtt", "sub", "--url", &format!("mqtt://{at}"), "$queue/jobs"]);
+    assert!(said.stderr.contains(&reason), "{said:?}");
 
     let mut members = ["a", "b"].map(|id| subscriber(at, &Options::v5(id), "$queue/other/#", 1));
     let mut producer = connect(at, &Options::v5("producer"));

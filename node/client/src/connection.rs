@@ -16,6 +16,8 @@ use zeroize::Zeroizing;
 use super::wire::MAX_PACKET;
 use super::{Duplex, Error, Kind, Target, Wire};
 
+const REASON_CHARS_MAX: usize = 400;
+
 /// How long the broker may take to close after DISCONNECT.
 const CLOSE_GRACE: Duration = Duration::from_secs(2);
 /// What brokers before 5.0 answer to a CONNECT of 5.0, in the form of their own version.
@@ -213,7 +215,10 @@ impl Connection {
                     let failed = ack.codes.iter().zip(filters).find(|(code, _)| code.is_error());
                     return match failed {
                         Some((code, filter)) => {
-                            Err(Error::refused(format!("the broker refuses {}", filter.as_ref()), code))
+                            let why = ack.reason_string.map(|why| format!(" ({})", printable(why)));
+                            let what =
+                                format!("the broker refuses {}{}", filter.as_ref(), why.unwrap_or_default());
+                            Err(Error::refused(what, code))
                         }
                         None => Ok(()),
                     };
@@ -303,4 +308,9 @@ pub fn unexpected(packet: &Packet<'_>) -> Error {
         Packet::Disconnect(packet) => Error::refused("the broker ends the connection", packet.reason),
         other => Error::new(Kind::Protocol, format!("the broker sent an unexpected {}", other.name())),
     }
+}
+
+/// A Reason String for a terminal or a log line.
+fn printable(text: &str) -> String {
+    text.chars().take(REASON_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
