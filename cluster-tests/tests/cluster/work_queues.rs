@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use cluster_tests::backlog::{TIMEOUT, connect, short_log};
+use cluster_tests::backlog::{Backlog, MIB, TIMEOUT, connect, short_log};
 use cluster_tests::cluster::{Cluster, PATIENT, rookery};
 use cluster_tests::fresh;
 use cluster_tests::mqtt::{self, AckKind, Client, Error, Options, Prop, Props, Publish, prop};
@@ -132,6 +132,27 @@ fn a_full_queue_refuses_publishers_and_an_expired_job_is_a_dead_letter() {
     assert_eq!(client.texts(1, TIMEOUT).expect("a job"), ["kept"]);
     assert_eq!(settled(api, 0, 1)[0]["reason"], "expired");
     assert_eq!(producer.publish("jobs/a", "room again", 1).expect("PUBACK"), 0);
+}
+
+#[test]
+fn the_disk_budget_refuses_jobs_only_when_cutting_a_stream_cannot_make_room() {
+    let budget_bytes = 6 * MIB;
+    let cluster =
+        Cluster::start_with(1, &short_log(&format!("[limits]\nmax_backlog_bytes = {budget_bytes}\n")));
+    let (api, at, mut backlog) = (cluster.api(1), cluster.mqtt(1), Backlog::with_size(1, 64 << 10));
+    declare(api, json!({}));
+    put(api, "streams/log", &json!({ "filters": [backlog.topic] }));
+    let (mut producer, mut jobs) = (connect(at, &Options::v5("producer")), 0);
+    while backlog.published < backlog.count(2 * budget_bytes) {
+        assert_eq!(backlog.try_publish(&mut producer).expect("PUBACK"), 0);
+        assert_eq!(producer.publish("jobs/a", "small", 1).expect("PUBACK"), 0);
+        jobs += 1;
+    }
+    while producer.publish("jobs/a", backlog.payload(0), 1).expect("PUBACK") == 0 {
+        jobs += 1;
+        assert!(jobs < backlog.count(4 * budget_bytes), "the queue exceeds the budget");
+    }
+    assert_eq!(get(api, "queues/jobs")["jobs"], jobs);
 }
 
 #[test]

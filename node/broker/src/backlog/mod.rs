@@ -23,7 +23,8 @@ use backlog::{MessageStore, Pin};
 use cluster::peer::Dial;
 use cluster::raft::{Abandoned, SnapshotView};
 use parking_lot::Mutex;
-use state::{Command, ConsumerId, Effect, Frozen, Pressure};
+use state::limits::WhenFull;
+use state::{Command, ConsumerId, Effect, Frozen, Pressure, Size, State};
 use tokio::sync::{Notify, Semaphore, watch};
 use util::env;
 
@@ -187,12 +188,12 @@ impl Backlogs {
                 () = self.budget_reached.notified() => {}
                 _ = ticks.tick() => {}
             }
-            let reported = {
+            let (reported, can_cut) = {
                 let state = self.node.state();
                 if !self.node.is_alive() || !state.cluster().has_store() {
                     continue;
                 }
-                state.cluster().pressure_of(self.node.me)
+                (state.cluster().pressure_of(self.node.me), self.can_cut(&state))
             };
             // With hysteresis, so that a node at its bound does not report all the time.
             let is_short = |used: u64, budget: u64, was_short: bool| {
@@ -200,7 +201,7 @@ impl Backlogs {
             };
             let memory_bytes = self.node.queue_memory.footprint_bytes();
             let pressure = Pressure {
-                disk: is_short(self.store.bytes(), self.budget.disk_bytes, reported.disk),
+                disk: !can_cut && is_short(self.store.bytes(), self.budget.disk_bytes, reported.disk),
                 memory: is_short(memory_bytes, self.budget.memory_bytes, reported.memory),
                 missing: self.stats().missing > 0,
             };
@@ -209,6 +210,13 @@ impl Backlogs {
                 let _ = self.node.log.propose_and_wait(Command::Pressure(pressure)).await;
             }
         }
+    }
+
+    /// Whether an exhausted budget is resolved by cutting backlogs and streams, so that no publisher has to be refused.
+    fn can_cut(&self, state: &State) -> bool {
+        let of_queues = state.work_queues().iter().map(|(_, queue)| queue.size() + queue.dead.size());
+        let uncut_bytes: u64 = of_queues.map(Size::on_disk).sum();
+        state.cluster().when_full() == WhenFull::DropOldest && uncut_bytes < self.budget.disk_bytes / 2
     }
 
     /// Runs a read of the store on a blocking thread.

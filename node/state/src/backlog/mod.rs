@@ -35,6 +35,9 @@ pub use evict::Evictor;
 pub use plan::{Backlog, QueueListing};
 pub use survey::{FeedRange, FrozenBacklogs, Needed, Survey};
 
+/// About what a record takes on disk besides its message.
+const RECORD_OVERHEAD: u64 = 32;
+
 /// Never reused, even if the same filter gets a feed again.
 pub type FeedId = u64;
 /// Set in the id of a stream's feed, which the store also indexes by topic.
@@ -55,6 +58,11 @@ impl Size {
     /// One message.
     pub fn of(bytes: usize) -> Self {
         Self { messages: 1, bytes: bytes as u64 }
+    }
+
+    /// About what the records take in the store.
+    pub fn on_disk(self) -> u64 {
+        self.bytes + self.messages * RECORD_OVERHEAD
     }
 
     pub fn exceeds(self, limit: Self) -> bool {

@@ -14,9 +14,6 @@ use crate::queues::Queue;
 use crate::sessions::Claimed;
 use crate::{ConsumerId, State, Streams, WorkQueues};
 
-/// About what a record takes on disk besides its message.
-const RECORD_OVERHEAD: u64 = 32;
-
 /// Consecutive positions of a feed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedRange {
@@ -165,7 +162,7 @@ impl FrozenBacklogs {
     /// Records that a queue already references are subtracted from the excess. Otherwise a few stalled clients could get
     /// every other backlog evicted.
     pub fn cuts_to_free(&self, excess_bytes: u64) -> Vec<(ConsumerId, Size)> {
-        let weight = |size: Size| size.bytes + size.messages * RECORD_OVERHEAD;
+        let weight = Size::on_disk;
         // The feed and weight of each cursor, and the weight of its whole backlog.
         let (mut cursors, mut backlogs) = (Vec::new(), Vec::new());
         let mut entered = BTreeMap::new();
