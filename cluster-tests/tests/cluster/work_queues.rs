@@ -7,6 +7,7 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use cluster_tests::backlog::{Backlog, MIB, TIMEOUT, connect, short_log};
+use cluster_tests::cluster::cli::run_json;
 use cluster_tests::cluster::{Cluster, PATIENT, rookery};
 use cluster_tests::fresh;
 use cluster_tests::mqtt::{self, AckKind, Client, Error, Options, Prop, Props, Publish, prop};
@@ -176,6 +177,15 @@ fn a_subscription_is_a_worker_or_shared_or_refused() {
 
     put(api, "users/ann", &json!({ "password_hash": CHEAP }));
     put(api, "rules", &json!({ "rules": ["deny subscribe jobs/secret", "allow any #"] }));
+    for (action, topic, code) in [
+        ("subscribe", "$queue/jobs", 7),
+        ("subscribe", "$queue/jobs/secret", 7),
+        ("subscribe", "$queue/other", 0),
+        ("publish", "$queue/jobs", 7),
+    ] {
+        let said = run_json(api, &["acl", "check", "-u", "ann", action, topic], "");
+        assert_eq!(said.code, Some(code), "{action} {topic}: {said:?}");
+    }
     let mut ann = connect(at, &Options::v5("ann").user("ann", "password"));
     assert_eq!(ann.subscribe(&[("$queue/jobs", 1)]).expect("SUBACK"), [0x87], "any job may go to any worker");
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use auth::{Ask, Effect, Membership, Subject, SubscriptionTemplate, TemplateValues, read_subscriptions};
+use auth::{Ask, Membership, Subject, SubscriptionTemplate, TemplateValues, read_subscriptions};
 use axum::Extension;
 use axum::extract::State;
 use broker::audit;
@@ -189,17 +189,10 @@ pub fn forbidden(
         address: login.address,
         groups: Membership(Some(&is_member)),
     };
-    let policy = member.broker.acl.policy();
-    let decided = policy.rules.deciding(&subject, Ask::Subscribe { filter, qos });
-    match decided {
-        Some(rule) if rule.effect == Effect::Allow => None,
-        None if policy.permits_unmatched() => None,
-        rule => {
-            // A user without a client has no client id yet.
-            let who = if id.is_empty() { &*login.user } else { id };
-            Some(not_allowed(who, filter, rule.map(ToString::to_string)))
-        }
-    }
+    let (allowed, rule) = member.broker.acl.decide_for(&subject, Ask::Subscribe { filter, qos });
+    // A user without a client has no client id yet.
+    let who = if id.is_empty() { &*login.user } else { id };
+    (!allowed).then(|| not_allowed(who, filter, rule.as_ref().map(ToString::to_string)))
 }
 
 fn not_allowed(who: &str, filter: &str, rule: Option<String>) -> String {

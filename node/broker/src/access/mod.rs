@@ -66,7 +66,7 @@ impl Acl {
     pub fn permits_as(&self, conn: &Conn, client_id: &str, ask: Ask<'_>) -> bool {
         match ask {
             Ask::Subscribe { filter, qos } if is_source(filter) => {
-                self.permits_source(conn, client_id, filter, qos)
+                self.decide_source_of(conn, client_id, filter, qos).0
             }
             _ => self.evaluate(conn, client_id, ask, |allowed, _| allowed),
         }
@@ -147,7 +147,13 @@ impl Acl {
 
     /// Whether the client may do this, and the rule that decides, if one does.
     pub fn deciding_rule(&self, conn: &Conn, ask: Ask<'_>) -> (bool, Option<String>) {
-        self.evaluate(conn, conn.client(), ask, |allowed, rule| (allowed, rule.map(ToString::to_string)))
+        let (allowed, rule) = match ask {
+            Ask::Subscribe { filter, qos } if is_source(filter) => {
+                self.decide_source_of(conn, conn.client(), filter, qos)
+            }
+            _ => self.evaluate(conn, conn.client(), ask, |allowed, rule| (allowed, rule.cloned())),
+        };
+        (allowed, rule.as_ref().map(ToString::to_string))
     }
 
     /// The decision as an event of a trace.

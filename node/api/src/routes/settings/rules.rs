@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use auth::{Ask, Effect, Membership, Rule, Rules, Subject};
+use auth::{Ask, Membership, Rule, Rules, Subject};
 use axum::extract::State;
 use axum::{Extension, Json};
 use mqtt::{QoS, topic};
@@ -86,18 +86,16 @@ pub async fn check(State(node): State<Arc<Node>>, Body(check): Body<CheckRequest
         address: address.map_err(|_| ApiError::invalid("address is no IP address"))?,
         groups: Membership(Some(&is_member)),
     };
-    let policy = member.broker.acl.policy();
-    let decided = match (ask, topic::delayed(&check.topic)) {
+    let acl = &member.broker.acl;
+    let (allowed, rule) = match (ask, topic::delayed(&check.topic)) {
         (Ask::Publish { topic, qos, retain }, Some(delay)) => {
             let target = delay.map_err(|error| ApiError::invalid(format!("topic: {error}")))?.topic;
-            let of_delay = policy.rules.deciding(&subject, Ask::Delay { topic, qos, retain });
-            let denial = of_delay.filter(|rule| rule.effect == Effect::Deny);
-            denial.or_else(|| policy.rules.deciding(&subject, Ask::Publish { topic: target, qos, retain }))
+            match acl.decide_for(&subject, Ask::Delay { topic, qos, retain }) {
+                denial @ (false, Some(_)) => denial,
+                _ => acl.decide_for(&subject, Ask::Publish { topic: target, qos, retain }),
+            }
         }
-        _ => policy.rules.deciding(&subject, ask),
+        _ => acl.decide_for(&subject, ask),
     };
-    Ok(Json(match decided {
-        Some(rule) => Checked { allowed: rule.effect == Effect::Allow, rule: Some(rule.to_string()) },
-        None => Checked { allowed: policy.permits_unmatched(), rule: None },
-    }))
+    Ok(Json(Checked { allowed, rule: rule.as_ref().map(ToString::to_string) }))
 }
