@@ -191,6 +191,28 @@ fn a_subscription_is_a_worker_or_shared_or_refused() {
 }
 
 #[test]
+fn the_server_subscribes_as_a_client_would() {
+    let config = format!("{PATIENT}[clients]\nsubscriptions = [\"$queue/a/#\"]\n");
+    let cluster = Cluster::start_with(1, &config);
+    let (api, at) = (cluster.api(1), cluster.mqtt(1));
+    declare(api, json!({}));
+    let mut client = connect(at, &Options::v5("c").persistent());
+    let subscribe = |filter| run_json(api, &["clients", "subscribe", "c", filter], "");
+    for (filter, why) in
+        [("$stream/none", "no stream"), ("$exclusive/a", "exclusive"), ("$queue/jobs qos=0", "QoS 1")]
+    {
+        assert!(subscribe(filter).stderr.contains(why), "{filter}");
+    }
+    for filter in ["$queue/b/# qos=1", "$queue/jobs qos=1"] {
+        assert_eq!(subscribe(filter).code, Some(0), "{filter}");
+    }
+    for topic in ["a/1", "b/1", "jobs/1"] {
+        assert_eq!(client.publish(topic, topic, 1).expect("PUBACK"), 0);
+        assert_eq!(client.texts(1, TIMEOUT).expect("a message"), [topic]);
+    }
+}
+
+#[test]
 fn every_acknowledged_job_is_finished_or_dead_although_nodes_are_killed() {
     let mut cluster = Cluster::start_with(3, &short_log(""));
     declare(cluster.api(1), json!({ "max_attempts": 4, "backoff_ms": 10, "prefetch": 4 }));

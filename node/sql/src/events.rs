@@ -102,6 +102,9 @@ pub fn sources(source: &str, at: usize) -> Result<Vec<Source>, SyntaxError> {
             "{source} is a shared subscription: a flow takes each message once, so write its filter"
         ));
     }
+    if source.starts_with("$stream/") || source.starts_with("$queue/") {
+        return wrong(format!("{source}: a flow cannot read a stream or a work queue; name their topics"));
+    }
     if source.starts_with("$bridges/") || source.starts_with("$sources/") {
         return wrong(format!("{source}: there are no such sources; name the topic that they publish to"));
     }

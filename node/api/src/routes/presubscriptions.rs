@@ -127,7 +127,7 @@ fn fill(
         let wrong = |why: String| ApiError::invalid(format!("{:?}: {why}", template.filter()));
         let filter = template.fill(&values).map_err(|error| wrong(error.to_string()))?;
         topic::valid_filter(&filter, levels_max).map_err(|error| wrong(error.to_string()))?;
-        Ok((filter, template.options))
+        member.broker.presubscriptions.resolve(filter, template.options).map_err(wrong)
     };
     templates.iter().map(fill).collect()
 }

@@ -246,7 +246,10 @@ impl Presubscriptions {
     }
 
     /// The subscriptions that the rules and the limits of the client allow.
-    fn permitted_of(&self, conn: &Conn, wanted: Vec<Subscription>) -> Vec<Subscription> {
+    fn permitted_of(&self, conn: &Conn, mut wanted: Vec<Subscription>) -> Vec<Subscription> {
+        for Subscription { filter, options, .. } in &mut wanted {
+            self.subscriptions.sources.resolve(filter, options);
+        }
         let (codes, reason) = self.subscriptions.authorize(conn, &items(&wanted));
         let judged = wanted.into_iter().zip(codes);
         let admitted = judged.filter(|(subscription, code)| {
@@ -269,6 +272,22 @@ impl Presubscriptions {
 
     fn note_skipped(&self, conn: &Conn, filter: &str, why: &str) {
         self.observers.audit_refusal(conn, "presubscribe", filter, &why);
+    }
+
+    /// What [`Self::subscribe_client`] needs for a valid filter: `$queue/FILTER` may be a shared subscription.
+    ///
+    /// # Errors
+    /// Why it could never deliver.
+    pub fn resolve(
+        &self,
+        mut filter: Box<str>,
+        mut options: SubOptions,
+    ) -> Result<(Box<str>, SubOptions), String> {
+        let sources = &self.subscriptions.sources;
+        sources.resolve(&mut filter, &mut options);
+        let item = SubscribeItem { filter: &filter, options, stream_offset: None };
+        sources.check(&item).map_err(|refusal| refusal.text)?;
+        Ok((filter, options))
     }
 
     /// Subscribes a client of any node, connected or not. When it returns, every live node has applied it. Returns what

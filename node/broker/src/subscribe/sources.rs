@@ -10,6 +10,7 @@ use mqtt::{QoS, ReasonCode, SubOptions};
 use session::{Conn, SubscribeItem};
 use state::{QUEUE_PREFIX, STREAM_PREFIX, Start, StreamFilter, Subscription, is_source};
 
+use super::of_queue;
 use super::sys::shares_only_values;
 use crate::node::LocalNode;
 use crate::streams::{Streams, check_reading};
@@ -46,6 +47,16 @@ impl Sources {
     /// Whether the filter is `$queue/FILTER` and names no work queue. It then means [`shared_form`].
     pub(super) fn is_shared(&self, filter: &str) -> bool {
         filter.starts_with(QUEUE_PREFIX) && self.node.state().work_queues().named_by(filter).is_none()
+    }
+
+    /// Makes a subscription by the server what it would be in a SUBSCRIBE. The state must not be locked.
+    pub(super) fn resolve(&self, filter: &mut Box<str>, options: &mut SubOptions) {
+        let shared = self.is_shared(filter).then(|| shared_form(filter));
+        let item = SubscribeItem { filter, options: *options, stream_offset: None };
+        *options = of_queue(item, shared.as_deref()).options;
+        if let Some(shared) = shared {
+            *filter = shared.into();
+        }
     }
 
     /// Refuses a valid filter that could never deliver. The state must not be locked.

@@ -18,6 +18,8 @@ const MISTAKES: &[(&str, &str)] = &[
     ("SELECT topic FROM ^\"a/#/b\"", "topic filter"),
     ("SELECT topic FROM ^\"$events/message_acked\"", "$events/connected, $events/disconnected"),
     ("SELECT topic FROM ^\"$share/g/a\"", "shared subscription"),
+    ("SELECT topic FROM ^\"$stream/chat\"", "cannot read a stream"),
+    ("SELECT topic FROM ^\"$queue/jobs\"", "or a work queue"),
     ("SELECT topic FROM ^\"$bridges/mqtt:a\"", "$bridges/mqtt:a"),
     ("SELECT topic FROM ^\"$SYS/#\"", "$SYS/#"),
     ("SELECT topic FROM \"a\" ^JOIN b", "JOIN is not supported"),
