@@ -235,6 +235,28 @@ fn retention_trims_by_size_and_by_age_and_counts_what_a_reader_has_missed() {
 }
 
 #[test]
+fn lag_includes_what_waits_in_the_queue_of_a_persistent_session() {
+    let cluster = Cluster::start_with(1, PATIENT);
+    let (api, at) = (cluster.api(1), cluster.mqtt(1));
+    put(api, "streams/chat", &json!({ "filters": ["chat/#"] }));
+    chat(at, 0..20);
+    let mut stalled =
+        connect(at, &Options::v5("stalled").persistent().prop(prop::RECEIVE_MAXIMUM, Prop::U16(1)));
+    stalled.auto_ack = false;
+    stalled.subscribe(&[("$stream/chat@earliest", 1)]).expect("SUBACK");
+    stalled.recv(TIMEOUT).expect("a message");
+    let lag = |is_connected: bool| {
+        eventually("the reader is listed", TIMEOUT, || {
+            let reader = get(api, "streams/chat/readers")["readers"][0].clone();
+            reader["lag"].as_u64().filter(|_| reader["connected"] == is_connected)
+        })
+    };
+    assert_eq!(lag(true), 20);
+    stalled.crash();
+    assert_eq!(lag(false), 20);
+}
+
+#[test]
 fn a_stream_reveals_only_what_a_direct_subscription_would() {
     let cluster = Cluster::start_with(1, PATIENT);
     let (api, at) = (cluster.api(1), cluster.mqtt(1));

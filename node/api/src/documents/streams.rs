@@ -77,8 +77,7 @@ pub struct ReaderInfo {
     pub persistent: bool,
     /// The next offset that it reads; `null`: its start position has not been resolved yet.
     pub offset: Option<u64>,
-    /// Messages from there to the end of the stream, whether or not they match its filter. Messages that are in flight
-    /// or in its session's queue do not count.
+    /// Messages from there to the end of the stream, whether or not they match its filter.
     pub lag: u64,
 }
 

@@ -213,7 +213,8 @@ fn offline_readers(member: &Member, stream: &Stream, limit: usize) -> Top<Reader
     let is_offline = |client: &str| member.broker.state().sessions().owner(client).is_none();
     let offline = places.iter().filter(|(client, _, place)| place.feed == stream.feed && is_offline(client));
     let readers = offline.map(|(client, filter, place)| {
-        let (offset, lag) = progress(stream, Some(place.offset));
+        let queued = member.broker.state().first_queued_offset(client, stream.feed);
+        let (offset, lag) = progress(stream, queued.or(Some(place.offset)));
         ReaderInfo {
             client_id: client.to_string(),
             filter: filter.to_owned(),

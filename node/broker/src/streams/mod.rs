@@ -51,7 +51,7 @@ pub struct ReaderInfo {
     /// The filter as subscribed.
     pub filter: Box<str>,
     pub is_persistent: bool,
-    /// The next offset to read. `None`: it has caught up.
+    /// The next offset to read, or the first that a persistent session has not acknowledged. `None`: it has caught up.
     pub behind_at: Option<u64>,
 }
 
@@ -194,11 +194,11 @@ impl Streams {
 
     /// The stream's readers on this node. [`State::places`](state::State::places) has those that are offline.
     pub fn local_readers(&self, stream: &Stream) -> Vec<ReaderInfo> {
-        let info = |reader: Arc<Reader>| ReaderInfo {
-            client: reader.conn.client().into(),
-            filter: reader.whole.clone(),
-            is_persistent: reader.conn.is_persistent(),
-            behind_at: reader.mailbox.lock().behind_at,
+        let info = |reader: Arc<Reader>| {
+            let (client, is_persistent) = (reader.conn.client(), reader.conn.is_persistent());
+            let queued = is_persistent.then(|| self.node.state().first_queued_offset(client, stream.feed));
+            let behind_at = queued.flatten().or_else(|| reader.mailbox.lock().behind_at);
+            ReaderInfo { client: client.into(), filter: reader.whole.clone(), is_persistent, behind_at }
         };
         self.readers.of_stream(stream.feed).into_iter().map(info).collect()
     }

@@ -9,7 +9,7 @@ use super::Stream;
 use super::syntax::Start;
 use crate::cow::CowMap;
 use crate::limits::STREAM_PAGE;
-use crate::{FeedId, Filled, Incarnation, NodeId, Size, State};
+use crate::{Body, FeedId, Filled, Incarnation, NodeId, Size, State};
 
 /// The position of one subscription in a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +96,14 @@ impl State {
     /// The places of persistent sessions in streams.
     pub fn places(&self) -> &Places {
         &self.sessions.places
+    }
+
+    /// The first offset of a stream that is in the session's queue: its place is ahead of what it has acknowledged.
+    pub fn first_queued_offset(&self, client: &str, feed: FeedId) -> Option<u64> {
+        self.sessions.session(client)?.queue.bodies().find_map(|body| match body {
+            Body::Stored { address, .. } if address.feed == feed => Some(address.position),
+            _ => None,
+        })
     }
 
     /// How much of a stream the session's queue can take now. It leaves half of the limits that `origin` sets to other
