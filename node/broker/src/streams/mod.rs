@@ -43,6 +43,8 @@ const HELD_PAGES: usize = 64;
 const SLICE_BYTES: u64 = 4 << 20;
 /// Pages that it scans before it returns what it has.
 const SLICE_SCANS: usize = 64;
+/// A start time that is at most this far ahead means `latest`.
+const CLOCK_SKEW_MS: u64 = 60_000;
 
 /// A subscription to a stream on this node.
 #[derive(Clone, Debug)]
@@ -286,6 +288,7 @@ pub(crate) fn check_reading(stream: &Stream, start: Start, filter: Option<&str>)
     let (own, next) = (&stream.config.filters, stream.tail.messages);
     match (start, filter) {
         (Start::Offset(offset), _) if offset > next => Err(SinkError::BeyondEnd { offset, next }),
+        (Start::Time(ms), _) if ms > env::wall_ms() + CLOCK_SKEW_MS => Err(SyntaxError::Future.into()),
         (_, Some(filter)) if !own.iter().any(|own| filters_overlap(own, filter)) => Err(SinkError::Disjoint(
             filter.to_owned(),
             own.first().map(ToString::to_string).unwrap_or_default(),

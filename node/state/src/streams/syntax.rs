@@ -31,9 +31,11 @@ pub enum SyntaxError {
     ReservedFilter(String),
     #[error(
         "invalid start position {0:?}: use earliest, latest, offset:N, last:N, ago:10m, an RFC 3339 time such as \
-         2030-01-31T12:00:00Z, or Unix time in seconds, milliseconds or microseconds"
+         2026-01-31T12:00:00Z, or Unix time in seconds, milliseconds or microseconds"
     )]
     Start(String),
+    #[error("the start position is in the future: use latest, or check the client's clock")]
+    Future,
     #[error("{0} must be greater than 0")]
     Zero(&'static str),
     #[error("{0} must be at most {1}")]
