@@ -134,7 +134,7 @@ fn drops(name: &str, recent: impl Fn(DropReason) -> u64) -> Vec<Alarm> {
                  limits.max_session_queued_messages"
             }
             DropReason::Denied => {
-                "its log names a client and a topic: check them with `rookery rules check`; 3.x publishers get \
+                "its log names a client and a topic: check them with `rookery acl check`; 3.x publishers get \
                  no error"
             }
             DropReason::TooLarge => "its log names a client: raise the Maximum Packet Size of that client",

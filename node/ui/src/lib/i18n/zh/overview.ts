@@ -6,10 +6,7 @@ const drops: Record<string, [cause: string, help: string] | undefined> = {
     '队列或磁盘配额已满',
     '其日志记录了客户端：请排空或结束该会话，或调高 limits.max_backlog_bytes 或 limits.max_session_queued_messages',
   ],
-  denied: [
-    '被 ACL 拒绝',
-    '其日志记录了客户端和主题：请用 `rookery rules check` 检查；3.x 发布者不会收到错误',
-  ],
+  denied: ['被 ACL 拒绝', '其日志记录了客户端和主题：请用 `rookery acl check` 检查；3.x 发布者不会收到错误'],
   too_large: ['超过订阅者的最大报文长度', '其日志记录了客户端：请调高该客户端的 Maximum Packet Size'],
   no_member: ['共享订阅没有可用的成员', '其日志记录了共享订阅：请让其成员使用持久会话'],
   overloaded: [
