@@ -200,7 +200,7 @@ pub enum Body {
 /// may be removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pressure {
-    /// Its disk budget is exhausted.
+    /// Its disk budget is exhausted, and it cannot rely on cutting backlogs to make room.
     pub disk: bool,
     /// It holds more queued messages in memory than it should.
     pub memory: bool,
