@@ -21,6 +21,7 @@ mod postgres;
 mod progress;
 mod redact;
 mod redis;
+mod report;
 mod servers;
 mod sources;
 mod table;
@@ -36,12 +37,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::mqtt::{Properties, Property, QoS};
+use futures::future::{BoxFuture, ready};
 use sql::Row;
 
 pub use context::{Context, Reach, Secrets};
 pub use dial::dial;
 pub use options::{BadTarget, Options};
-pub use sources::{NAMES, Record, Source, SourceError, source};
+pub use report::{Outage, Outcome, Report};
+pub use sources::{Loss, NAMES, Record, Source, SourceError, source};
 pub use target::Target;
 
 /// The user property that counts the flows that have passed a message on. It also goes through Kafka and Redis, so that
@@ -111,9 +114,33 @@ pub type Sent = Result<Vec<Rejected>, Unavailable>;
 
 /// One lane's connection to the receiver. It connects when it sends.
 pub trait Action: Send {
-    /// Sends rows in order and returns when the receiver has taken them. If the future is dropped, the next call begins
-    /// with a new connection.
-    fn send<'a>(&'a mut self, items: &'a [Item]) -> Pin<Box<dyn Future<Output = Sent> + Send + 'a>>;
+    /// Sends rows in order, once, and reports what became of each. Where rows go out request by request, it stops at the
+    /// first failure, so that no row overtakes another with its key. The next batch may have any of the rows that are
+    /// left, and others. If the future is dropped, the next call begins with a new connection.
+    fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
+        Box::pin(async move {
+            let mut report = Report::new(items.len());
+            let (taken, rejected, outage) = match self.send(items).await {
+                Ok(rejected) => (items.len(), rejected, None),
+                Err(Unavailable { taken, rejected, why, retry_after }) => {
+                    (taken, rejected, Some(Outage { why, retry_after }))
+                }
+            };
+            report.deliver(0..taken);
+            rejected.into_iter().for_each(|row| report.reject(row.index, row.why));
+            Report { outage, ..report }
+        })
+    }
+
+    /// Connects and logs in, and changes nothing at the target. The error says what is wrong, where, and what to do.
+    fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(ready(Ok(())))
+    }
+
+    /// TRANSITIONAL: goes, with `Sent`, `Rejected` and `Unavailable`, once every connector implements `deliver`.
+    fn send<'a>(&'a mut self, _: &'a [Item]) -> Pin<Box<dyn Future<Output = Sent> + Send + 'a>> {
+        Box::pin(ready(Err(Unavailable::new("use deliver"))))
+    }
 }
 
 /// How much goes out together.
@@ -131,6 +158,17 @@ pub trait Connector: Send + Sync {
 
     /// Whether rows take [`FLOW_HOPS`] along, so that the target can be part of a loop that the hop limit ends.
     fn carries_hop_count(&self) -> bool {
+        false
+    }
+
+    /// Names a connection that the cluster may have only once. Flows with the same name, [sources](Source) included, run
+    /// on one node.
+    fn sole_connection(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether the target keeps retained messages, so that a new flow sends those that exist already.
+    fn mirrors_retained(&self) -> bool {
         false
     }
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::{Rejected, Sent, Unavailable};
+use super::{Rejected, Report, Sent, Unavailable};
 
 /// Rows that go out in order, some with each request.
 #[derive(Debug)]
@@ -45,6 +45,22 @@ impl Progress {
             self.rejected.push(Rejected { index: self.done, why });
             self.done += 1;
         }
+    }
+
+    /// What became of the rows so far.
+    pub fn report(self) -> Report {
+        let mut report = Report::new(self.rows);
+        report.deliver(0..self.done);
+        self.rejected.into_iter().for_each(|row| report.reject(row.index, row.why));
+        report
+    }
+
+    /// A request with the next `count` rows has failed, for a reason that may be a row's or the receiver's.
+    pub fn failed(self, count: usize, why: &str) -> Report {
+        let rows = self.done..self.done + count;
+        let mut report = self.report();
+        report.fail(rows, why);
+        report
     }
 
     /// The receiver takes nothing more at the moment.

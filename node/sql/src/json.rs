@@ -26,7 +26,7 @@ impl Serialize for Value {
             Self::Bool(is) => serializer.serialize_bool(*is),
             Self::Int(number) => serializer.serialize_i128(*number),
             Self::Float(number) => serializer.serialize_f64(*number),
-            Self::Text(text) => serializer.serialize_str(text),
+            Self::Text(text) | Self::Document(text) => serializer.serialize_str(text),
             Self::Bytes(bytes) => serializer.collect_str(&Base64Display::new(bytes, &STANDARD)),
             Self::List(values) => serializer.collect_seq(values),
             Self::Map(members) => serializer.collect_map(members.iter().map(|(key, value)| (&**key, value))),

@@ -19,6 +19,9 @@ pub enum Value {
     /// Always finite.
     Float(f64),
     Text(Box<str>),
+    /// Text that is a document of its own: the whole payload, or the result of `json_encode`. It is text everywhere, except
+    /// that it is [embedded](Self::embedded_json) where a target expects JSON. Other text is never taken for JSON.
+    Document(Box<str>),
     /// A payload that is not text.
     Bytes(Box<[u8]>),
     List(Vec<Value>),
@@ -40,6 +43,15 @@ impl Value {
         json::write(self)
     }
 
+    /// The value where a target expects JSON: a [document](Self::Document) that is JSON as that, and anything else as
+    /// [`Self::to_json`] writes it.
+    pub fn embedded_json(&self) -> String {
+        match self {
+            Self::Document(text) => Self::from_json(text.as_bytes()).as_ref().unwrap_or(self).to_json(),
+            other => other.to_json(),
+        }
+    }
+
     /// Appends what [`Self::to_json`] gives.
     pub fn write_json(&self, out: &mut String) {
         out.push_str(&self.to_json());
@@ -48,7 +60,7 @@ impl Value {
     /// Text as it is, bytes in base64, and anything else as JSON.
     pub fn to_text(&self) -> Cow<'_, str> {
         match self {
-            Self::Text(text) => Cow::Borrowed(text),
+            Self::Text(text) | Self::Document(text) => Cow::Borrowed(text),
             Self::Bytes(bytes) => Cow::Owned(STANDARD.encode(bytes)),
             other => Cow::Owned(other.to_json()),
         }
@@ -57,7 +69,7 @@ impl Value {
     /// As [`Self::to_text`], but bytes as they are.
     pub fn to_bytes(&self) -> Cow<'_, [u8]> {
         match self {
-            Self::Text(text) => Cow::Borrowed(text.as_bytes()),
+            Self::Text(text) | Self::Document(text) => Cow::Borrowed(text.as_bytes()),
             Self::Bytes(bytes) => Cow::Borrowed(bytes),
             other => Cow::Owned(other.to_json().into_bytes()),
         }

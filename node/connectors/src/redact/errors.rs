@@ -5,12 +5,15 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use util::env;
 
 use super::Redactor;
 use crate::context::secret_names;
 use crate::sources::{Done, Next};
-use crate::{Action, BadTarget, Batching, Connector, Context, Item, Sent, Source, SourceError, Target};
+use crate::{
+    Action, BadTarget, Batching, Connector, Context, Item, Loss, Report, Sent, Source, SourceError, Target,
+};
 
 pub fn redacting_connector(inner: Box<dyn Connector>, target: &Target) -> Box<dyn Connector> {
     Box::new(RedactingConnector { inner, names: names_in(target) })
@@ -51,8 +54,13 @@ impl TargetSecrets {
             redactor
         });
         let redactor = redactor.await;
+        // The rows of a failed request all have the same text.
+        let mut last = (String::new(), String::new());
         for error in errors {
-            *error = redactor.redact(error);
+            if *error != last.0 {
+                last = (error.clone(), redactor.redact(error));
+            }
+            error.clone_from(&last.1);
         }
     }
 
@@ -76,6 +84,14 @@ impl Connector for RedactingConnector {
         self.inner.carries_hop_count()
     }
 
+    fn sole_connection(&self) -> Option<String> {
+        self.inner.sole_connection()
+    }
+
+    fn mirrors_retained(&self) -> bool {
+        self.inner.mirrors_retained()
+    }
+
     fn batching(&self) -> Batching {
         self.inner.batching()
     }
@@ -96,6 +112,22 @@ struct Redacting<T> {
 }
 
 impl Action for Redacting<Box<dyn Action>> {
+    fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
+        Box::pin(async move {
+            let mut report = self.inner.deliver(items).await;
+            self.secrets.redact(report.texts().collect()).await;
+            report
+        })
+    }
+
+    fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let mut checked = self.inner.check().await;
+            self.secrets.redact(checked.as_mut().err().into_iter().collect()).await;
+            checked
+        })
+    }
+
     fn send<'a>(&'a mut self, items: &'a [Item]) -> Pin<Box<dyn Future<Output = Sent> + Send + 'a>> {
         Box::pin(async move {
             let mut sent = self.inner.send(items).await;
@@ -117,5 +149,25 @@ impl Source for Redacting<Box<dyn Source>> {
 
     fn done(&mut self, upto: u64) -> Done<'_> {
         Box::pin(async move { self.secrets.redacted(self.inner.done(upto).await).await })
+    }
+
+    fn check(&mut self) -> Done<'_> {
+        Box::pin(async move { self.secrets.redacted(self.inner.check().await).await })
+    }
+
+    fn checkpoint(&self) -> Option<String> {
+        self.inner.checkpoint()
+    }
+
+    fn resume(&mut self, checkpoint: &str) {
+        self.inner.resume(checkpoint);
+    }
+
+    fn take_loss(&mut self) -> Option<Loss> {
+        self.inner.take_loss()
+    }
+
+    fn sole_connection(&self) -> Option<String> {
+        self.inner.sole_connection()
     }
 }

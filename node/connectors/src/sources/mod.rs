@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use ::mqtt::{ForwardProperties, QoS, encode};
+use futures::future::ready;
 
 use super::redact::redacting_source;
 use super::{BadTarget, Context, Options, Target};
@@ -47,6 +48,15 @@ pub enum SourceError {
     Acknowledge(String),
 }
 
+/// Records that were gone before the flow could read them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Loss {
+    /// 0: the other system does not tell how many.
+    pub records: u64,
+    /// Says what and where.
+    pub why: String,
+}
+
 /// What `next` returns.
 pub type Next<'a> = Pin<Box<dyn Future<Output = Result<Vec<Record>, SourceError>> + Send + 'a>>;
 /// What `done` returns.
@@ -55,12 +65,38 @@ pub type Done<'a> = Pin<Box<dyn Future<Output = Result<(), SourceError>> + Send 
 /// A topic or stream that is read from where its group stands. Only one may read for a group at a time.
 pub trait Source: Send {
     /// Waits for a moment, and returns at most `max` records in order; none: there are none at present. An error says
-    /// what and where; the next call connects again and goes on behind the last record. May be dropped at any time.
+    /// what and where; the next call connects again and goes on behind the last record. The future is dropped
+    /// whenever `done` is due, which must cost neither a record nor the connection.
     fn next(&mut self, max: usize) -> Next<'_>;
 
     /// Tells the other system that all records up to this number are taken over. They do not come again. After an error
     /// the next call tells it again.
     fn done(&mut self, upto: u64) -> Done<'_>;
+
+    /// Connects and logs in, and changes nothing in the other system.
+    fn check(&mut self) -> Done<'_> {
+        Box::pin(ready(Ok(())))
+    }
+
+    /// Where the flow stands, in a form of the source's own and at most 64 KiB; `None`: it has not connected yet. The
+    /// cluster stores it, possibly some seconds late, so that a position that the other system has lost is not mistaken
+    /// for a new flow.
+    fn checkpoint(&self) -> Option<String> {
+        None
+    }
+
+    /// Takes the stored checkpoint, before the first `next`. Not called for a flow that has never read.
+    fn resume(&mut self, _checkpoint: &str) {}
+
+    /// What was lost since the last call.
+    fn take_loss(&mut self) -> Option<Loss> {
+        None
+    }
+
+    /// See [`Connector::sole_connection`](crate::Connector::sole_connection).
+    fn sole_connection(&self) -> Option<String> {
+        None
+    }
 }
 
 /// The part of an error that is about `names`.

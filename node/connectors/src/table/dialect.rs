@@ -131,8 +131,8 @@ impl Dialect {
             (Self::MySql, Value::Bytes(_)) => "longblob",
             (Self::Postgres, Value::List(_) | Value::Map(_)) => "jsonb",
             (Self::MySql, Value::List(_) | Value::Map(_)) => "json",
-            (Self::Postgres, Value::Text(_) | Value::Null) => "text",
-            (Self::MySql, Value::Text(_) | Value::Null) => "longtext",
+            (Self::Postgres, Value::Text(_) | Value::Document(_) | Value::Null) => "text",
+            (Self::MySql, Value::Text(_) | Value::Document(_) | Value::Null) => "longtext",
         }
     }
 

@@ -104,7 +104,7 @@ fn size(value: &Value, level: usize) -> Option<usize> {
     }
     let own = size_of::<Value>();
     Some(match value {
-        Value::Text(text) => own + text.len(),
+        Value::Text(text) | Value::Document(text) => own + text.len(),
         Value::Bytes(bytes) => own + bytes.len(),
         Value::List(values) => {
             values.iter().try_fold(own, |sum, value| Some(sum + size(value, level + 1)?))?
