@@ -1,9 +1,7 @@
-//! Rows to Redis and Kafka, as real servers take them.
+//! Rows to Redis, as real servers take them.
 
 #![allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs")]
 
-mod brokers;
-mod kafka;
 mod redis;
 mod sources;
 
@@ -66,9 +64,8 @@ fn items(numbers: std::ops::Range<usize>) -> Vec<Item> {
 #[tokio::test]
 #[ignore = "microbenchmarks: prints measurements"]
 async fn speed() {
-    let (redis_server, kafka_server) = (redis::start(&[]), kafka::start());
-    let urls = [redis_server.as_ref().map(redis::url), kafka_server.as_ref().map(kafka::url)];
-    for url in urls.into_iter().flatten() {
+    let server = redis::start(&[]);
+    if let Some(url) = server.as_ref().map(redis::url) {
         let mut flow = Flow::new(&url, &[], &[]);
         flow.lane.send(&items(0..1)).await.expect("taken");
         let began = Instant::now();

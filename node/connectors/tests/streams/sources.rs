@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use rookery_connectors::{Context, Record, Source, source};
 
-use super::{Flow, items, kafka, loopback, redis, target};
+use super::{Flow, items, loopback, redis, target};
 
 /// Reads `hot` from its start.
 fn open(url: &str) -> Box<dyn Source> {
@@ -58,12 +58,4 @@ async fn a_stream_of_redis_goes_on_where_it_was() {
     assert_eq!(Flow::new(&url, &[], &[]).lane.send(&items(0..250)).await, Ok(vec![]));
     let interrupt = || drop(redis::ask(&server, &["CLIENT", "KILL", "TYPE", "normal"]));
     goes_on(|| open(&url), interrupt).await;
-}
-
-#[tokio::test]
-async fn a_topic_of_kafka_goes_on_where_it_was() {
-    let Some(server) = kafka::start() else { return };
-    let url = kafka::url(&server);
-    assert_eq!(Flow::new(&url, &[("key", "one")], &[]).lane.send(&items(0..250)).await, Ok(vec![]));
-    goes_on(|| open(&url), || ()).await;
 }
