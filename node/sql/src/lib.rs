@@ -1,6 +1,7 @@
 //! The language of flows: one SELECT over messages and events, and templates over its rows. Pure. `DESIGN.md` has the
 //! decisions.
 
+mod budget;
 mod error;
 mod eval;
 mod events;

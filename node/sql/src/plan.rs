@@ -31,6 +31,8 @@ pub struct Plan {
     pub columns: Vec<Column>,
     /// Whether an expression refers to a column.
     pub keeps_columns: bool,
+    /// See [`crate::Statement::has_portable_filter`].
+    pub has_portable_filter: bool,
 }
 
 #[derive(Debug)]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::budget::Budget;
 use super::parse::syntax::Put;
 use super::plan::{Column, Plan};
 use super::{Input, Row, SyntaxError, Warning, eval, lower, parse};
@@ -65,7 +66,19 @@ impl Statement {
     /// # Errors
     /// The condition cannot be evaluated for this message.
     pub fn matches(&self, input: &Input<'_>) -> Result<bool, Failed> {
-        eval::matches(&self.0, input)
+        eval::matches(&self.0, input, &Budget::full())
+    }
+
+    /// Like [`Self::matches`], within a budget that is small enough for an event loop. `None` means that it was exceeded:
+    /// call [`Self::matches`] on a blocking thread.
+    pub fn try_matches(&self, input: &Input<'_>) -> Option<Result<bool, Failed>> {
+        inline(|budget| eval::matches(&self.0, input, budget))
+    }
+
+    /// Whether [`Self::matches`] is independent of the message's id, of the node and of the time, so that the condition
+    /// can be evaluated before they are assigned.
+    pub fn has_portable_filter(&self) -> bool {
+        self.0.has_portable_filter
     }
 
     /// The rows of a message: none if the condition is not true, and one unless an array is expanded.
@@ -73,6 +86,17 @@ impl Statement {
     /// # Errors
     /// The statement cannot be evaluated for this message.
     pub fn rows(&self, input: &Input<'_>) -> Result<Vec<Row>, Failed> {
-        eval::rows(&self.0, input)
+        eval::rows(&self.0, input, &Budget::full())
     }
+
+    /// Like [`Self::rows`], within the budget of [`Self::try_matches`].
+    pub fn try_rows(&self, input: &Input<'_>) -> Option<Result<Vec<Row>, Failed>> {
+        inline(|budget| eval::rows(&self.0, input, budget))
+    }
+}
+
+fn inline<T>(evaluate: impl FnOnce(&Budget) -> T) -> Option<T> {
+    let budget = Budget::inline();
+    let result = evaluate(&budget);
+    (!budget.is_exceeded()).then_some(result)
 }

@@ -103,6 +103,43 @@ impl Template {
         out
     }
 
+    /// Like [`Self::render`], but calls `check` with the text of each substituted value.
+    ///
+    /// # Errors
+    /// The first error of `check`.
+    pub fn render_each(
+        &self,
+        row: &Row,
+        mut check: impl FnMut(&str) -> Result<(), String>,
+    ) -> Result<String, String> {
+        let mut out = String::new();
+        for segment in &self.0 {
+            match segment {
+                Segment::Text(text) => out.push_str(text),
+                Segment::Path(steps) => {
+                    let value = find(row, steps);
+                    let text = value.to_text();
+                    check(&text)?;
+                    out.push_str(&text);
+                }
+            }
+        }
+        Ok(out)
+    }
+
+    /// Whether it is a single placeholder without literal text.
+    pub fn is_one_column(&self) -> bool {
+        matches!(*self.0, [Segment::Path(_)])
+    }
+
+    /// The literal text before the first placeholder.
+    pub fn literal_prefix(&self) -> &str {
+        match self.0.first() {
+            Some(Segment::Text(text)) => text,
+            _ => "",
+        }
+    }
+
     /// As [`Self::render`], with bytes as they are, not in base64.
     pub fn render_bytes(&self, row: &Row) -> Vec<u8> {
         let mut out = Vec::new();

@@ -86,8 +86,33 @@ impl Row {
         self.0.iter().find(|(column, _)| **column == *name).map(|(_, value)| value)
     }
 
+    /// The approximate heap footprint.
+    pub fn size_bytes(&self) -> usize {
+        members_bytes(&self.0)
+    }
+
     /// An object with a member for each column.
     pub fn to_json(&self) -> String {
         json::write(self)
+    }
+}
+
+/// What an allocation costs beyond its contents: rounding, and the counts of an `Arc`.
+const ALLOCATION: usize = 16;
+
+fn members_bytes(members: &[(Arc<str>, Value)]) -> usize {
+    let owned = members.iter().map(|(key, value)| ALLOCATION + key.len() + heap_bytes(value));
+    ALLOCATION + size_of_val(members) + owned.sum::<usize>()
+}
+
+fn heap_bytes(value: &Value) -> usize {
+    match value {
+        Value::Text(text) | Value::Document(text) => ALLOCATION + text.len(),
+        Value::Bytes(bytes) => ALLOCATION + bytes.len(),
+        Value::List(values) => {
+            ALLOCATION + size_of_val(&**values) + values.iter().map(heap_bytes).sum::<usize>()
+        }
+        Value::Map(members) => members_bytes(members),
+        Value::Null | Value::Bool(_) | Value::Int(_) | Value::Float(_) => 0,
     }
 }

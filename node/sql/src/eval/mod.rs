@@ -12,6 +12,7 @@ use mqtt::topic;
 
 pub use compare::same;
 
+use crate::budget::Budget;
 use crate::events::EVENTS;
 use crate::fields::{Field, member};
 use crate::members::Found;
@@ -20,10 +21,6 @@ use crate::plan::{Expr, Plan};
 use crate::val::{Val, objects_or_arrays};
 use crate::{Failed, Input, Row, Source, Value};
 
-/// What a message may cost; the unit is an eighth of a byte in a row.
-const WORK_MAX: usize = 512 << 20;
-/// What it may cost besides for each byte of its payload, so that large ones can be selected.
-const WORK_PER_BYTE: usize = 64;
 /// What a byte costs that a function or an operator reads.
 const READ_WORK: usize = 4;
 /// What an element costs that is looked at.
@@ -37,7 +34,7 @@ struct Context<'a> {
     input: &'a Input<'a>,
     members: OnceCell<Result<Found<'a>, String>>,
     bound: Vec<OnceCell<Value>>,
-    work: Cell<usize>,
+    budget: &'a Budget,
     seed: OnceCell<[u8; 32]>,
     random_numbers: Cell<u64>,
 }
@@ -55,7 +52,7 @@ struct Frame<'f> {
 type OnRow<'f> = dyn FnMut(&Context<'_>, &Frame<'_>) -> Result<ControlFlow<()>, Failed> + 'f;
 
 /// Calls `found` with each row that the statement gives, until it breaks.
-fn run(plan: &Plan, input: &Input<'_>, found: &mut OnRow<'_>) -> Result<(), Failed> {
+fn run(plan: &Plan, input: &Input<'_>, budget: &Budget, found: &mut OnRow<'_>) -> Result<(), Failed> {
     if !plan.sources.iter().any(|source| takes(source, input)) {
         return Ok(());
     }
@@ -64,7 +61,7 @@ fn run(plan: &Plan, input: &Input<'_>, found: &mut OnRow<'_>) -> Result<(), Fail
         input,
         members: OnceCell::new(),
         bound: plan.bound.iter().map(|_| OnceCell::new()).collect(),
-        work: Cell::new(input.payload.len().saturating_mul(WORK_PER_BYTE).saturating_add(WORK_MAX)),
+        budget,
         seed: OnceCell::new(),
         random_numbers: Cell::new(0),
     };
@@ -77,18 +74,18 @@ fn run(plan: &Plan, input: &Input<'_>, found: &mut OnRow<'_>) -> Result<(), Fail
     context.each(0, &frame, found).map(drop)
 }
 
-pub fn matches(plan: &Plan, input: &Input<'_>) -> Result<bool, Failed> {
+pub fn matches(plan: &Plan, input: &Input<'_>, budget: &Budget) -> Result<bool, Failed> {
     let mut any = false;
-    run(plan, input, &mut |_, _| {
+    run(plan, input, budget, &mut |_, _| {
         any = true;
         Ok(ControlFlow::Break(()))
     })?;
     Ok(any)
 }
 
-pub fn rows(plan: &Plan, input: &Input<'_>) -> Result<Vec<Row>, Failed> {
+pub fn rows(plan: &Plan, input: &Input<'_>, budget: &Budget) -> Result<Vec<Row>, Failed> {
     let mut rows = Vec::new();
-    run(plan, input, &mut |context, frame| {
+    run(plan, input, budget, &mut |context, frame| {
         rows.push(context.row(frame)?);
         Ok(ControlFlow::Continue(()))
     })?;
@@ -157,6 +154,9 @@ impl<'a> Context<'a> {
 
     /// The member of the payload with this number.
     fn member<'s>(&'s self, number: usize) -> Result<Val<'s>, Failed> {
+        if self.members.get().is_none() {
+            self.spend(self.input.payload.len().saturating_mul(READ_WORK))?;
+        }
         let found = self.members.get_or_init(|| match self.input.event {
             None => self.plan.members.find(self.input.payload).map_err(|error| error.to_string()),
             Some(Value::Map(event)) => {
@@ -184,12 +184,9 @@ impl<'a> Context<'a> {
 
     /// Bounds what one message can cost, whatever is in it.
     fn spend(&self, work: usize) -> Result<(), Failed> {
-        match self.work.get().checked_sub(work) {
-            Some(left) => {
-                self.work.set(left);
-                Ok(())
-            }
-            None => Err(Failed(
+        match self.budget.spend(work) {
+            true => Ok(()),
+            false => Err(Failed(
                 "this message makes too much work: its rows are larger than 64 MiB, or functions read its data again \
                  and again"
                     .to_owned(),

@@ -2,6 +2,7 @@
 
 mod expression;
 mod names;
+mod portable;
 
 use std::sync::Arc;
 
@@ -54,6 +55,8 @@ pub fn lower(text: &str, query: Query, mut warnings: Vec<Warning>) -> Lowered<Pl
     }
     warnings.extend(names.warnings);
     warnings.sort_by_key(|warning| warning.at);
+    let filter = before.iter().chain(&arrays).chain(&after);
+    let has_portable_filter = portable::are_portable(filter, &names.bound, &columns);
     Ok(Plan {
         text: text.into(),
         sources,
@@ -66,6 +69,7 @@ pub fn lower(text: &str, query: Query, mut warnings: Vec<Warning>) -> Lowered<Pl
         after,
         columns,
         keeps_columns: names.keeps_columns,
+        has_portable_filter,
     })
 }
 
