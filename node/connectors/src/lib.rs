@@ -29,6 +29,7 @@ mod target;
 #[cfg(test)]
 mod testing;
 mod tls;
+mod topic_template;
 mod webhook;
 
 use std::future::Future;
@@ -46,6 +47,7 @@ pub use options::{BadTarget, Options};
 pub use report::{Outage, Outcome, Report};
 pub use sources::{Loss, NAMES, Record, Source, SourceError, source};
 pub use target::Target;
+pub use topic_template::{TopicLevels, TopicTemplate};
 
 /// The user property that counts the flows that have passed a message on. It also goes through Kafka and Redis, so that
 /// circles end there.

@@ -1,0 +1,157 @@
+//! Topic templates in which text from a message cannot change the structure of the topic.
+
+use std::borrow::Cow;
+use std::cell::OnceCell;
+use std::str::FromStr;
+
+use ::mqtt::{Properties, Property, topic};
+use sql::{Row, Template};
+
+use crate::Item;
+
+/// Characters of a value that an error quotes.
+const QUOTED_CHARS_MAX: usize = 100;
+
+/// How many topic levels a column may fill: the option [`TopicLevels::OPTION`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TopicLevels {
+    /// One, unless the value is known to be a topic: it is the whole template, part of the message's own topic, or the
+    /// message's response topic.
+    #[default]
+    One,
+    Any,
+}
+
+impl TopicLevels {
+    pub const OPTION: &str = "topic_levels";
+}
+
+impl FromStr for TopicLevels {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "one" => Ok(Self::One),
+            "any" => Ok(Self::Any),
+            _ => Err("expected one or any"),
+        }
+    }
+}
+
+/// A template for the topic of a republished message.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TopicTemplate {
+    template: Template,
+    levels: TopicLevels,
+    /// The literal text begins with `$`.
+    is_reserved: bool,
+}
+
+impl TopicTemplate {
+    pub fn new(template: Template, levels: TopicLevels) -> Self {
+        let empty = Row::default();
+        let is_one_column = template.value(&empty).is_some();
+        let is_reserved = template.render_with(&empty, |_| Cow::Borrowed("_")).starts_with('$');
+        Self { template, levels: if is_one_column { TopicLevels::Any } else { levels }, is_reserved }
+    }
+
+    /// The topic, if it is the same for all rows.
+    pub fn fixed(&self) -> Option<String> {
+        (!self.template.has_columns()).then(|| self.template.render(&Row::default()))
+    }
+
+    /// Renders a valid topic name.
+    ///
+    /// # Errors
+    /// A column would add levels or a leading `$`, or the result is not a valid topic name.
+    pub fn render(&self, item: &Item) -> Result<String, String> {
+        let offender = OnceCell::new();
+        let name = self.template.render_with(&item.row, |value| {
+            if self.levels == TopicLevels::One && value.contains('/') && !is_topic_of(item, value) {
+                offender.get_or_init(|| quoted(value));
+            }
+            Cow::Borrowed(value)
+        });
+        let refuse = |why: &str| Err(format!("topic {}: {why}", quoted(&name)));
+        if let Err(error) = topic::valid_new_name(&name, usize::MAX) {
+            return refuse(&error.to_string());
+        }
+        // Comparing the first level keeps a message from `$events/` or `$SYS/` out of `$delayed/`.
+        if name.starts_with('$') && !self.is_reserved && first_level(&name) != first_level(&item.topic) {
+            return refuse("a column cannot add a leading $; if it is intended, write it in the template");
+        }
+        match offender.get() {
+            None => Ok(name),
+            Some(value) => refuse(&format!(
+                "the value {value} would add topic levels; if that is intended, set the option {}=any",
+                TopicLevels::OPTION
+            )),
+        }
+    }
+}
+
+/// Whether the levels in `value` are ones that the message already has.
+fn is_topic_of(item: &Item, value: &str) -> bool {
+    let is_response_topic = |property| matches!(property, Property::ResponseTopic(topic) if topic == value);
+    (value != "/" && item.topic.contains(value)) || Properties::new(&item.properties).any(is_response_topic)
+}
+
+fn first_level(name: &str) -> &str {
+    name.split('/').next().unwrap_or_default()
+}
+
+fn quoted(text: &str) -> String {
+    match text.char_indices().nth(QUOTED_CHARS_MAX) {
+        Some((end, _)) => format!("{:?}…", &text[..end]),
+        None => format!("{text:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ::mqtt::encode;
+    use sql::Value;
+
+    use super::TopicLevels::{Any, One};
+    use super::*;
+
+    #[test]
+    fn columns_cannot_change_the_structure_of_a_topic() {
+        let mut properties = Vec::new();
+        encode::property(&mut properties, Property::ResponseTopic("reply/7")).expect("short");
+        for (template, levels, own, value, expected) in [
+            ("a/${v}/c", One, "s/1", "b", Ok("a/b/c")),
+            ("a/${v}", One, "s/1", "$b", Ok("a/$b")),
+            ("a/${v}/c", One, "s/1", "x/y", Err("topic_levels=any")),
+            ("a/${v}/c", One, "s/1", "/", Err("topic_levels=any")),
+            ("a/${v}/c", Any, "s/1", "x/y", Ok("a/x/y/c")),
+            ("${v}", One, "s/1", "x/y", Ok("x/y")),
+            ("site/${v}", One, "s/1", "s/1", Ok("site/s/1")),
+            ("x/${v}", One, "site-1/orders/7", "orders/7", Ok("x/orders/7")),
+            ("site/${v}", One, "s/1", "reply/7", Ok("site/reply/7")),
+            ("a/${v}", Any, "s/1", "#", Err("wildcard")),
+            ("a/${v}", One, "s/1", "b+", Err("wildcard")),
+            ("${v}", Any, "s/1", "$delayed/9/x", Err("leading $")),
+            ("${v}/9/x", One, "s/1", "$delayed", Err("leading $")),
+            ("${v}", One, "$events/connected", "$delayed/9/x", Err("leading $")),
+            ("${v}", One, "$aws/things/a", "$aws/things/b", Ok("$aws/things/b")),
+            ("$delayed/${v}/x", One, "s/1", "9", Ok("$delayed/9/x")),
+            ("$delayed/${v}/x", One, "s/1", "9/y", Err("topic_levels=any")),
+        ] {
+            let item = Item {
+                topic: own.into(),
+                properties: properties.clone().into(),
+                row: Row(vec![("v".into(), Value::Text(value.into()))]),
+                ..Item::default()
+            };
+            let rendered =
+                TopicTemplate::new(Template::parse(template).expect(template), levels).render(&item);
+            match expected {
+                Ok(name) => assert_eq!(rendered.as_deref(), Ok(name)),
+                Err(cause) => {
+                    assert!(rendered.as_ref().is_err_and(|why| why.contains(cause)), "{rendered:?}")
+                }
+            }
+        }
+    }
+}
