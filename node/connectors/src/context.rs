@@ -25,6 +25,9 @@ pub struct Context {
     pub reach: Reach,
     /// The folder below which flows may write files; `None`: they may not.
     pub files: Option<PathBuf>,
+    /// The definition predates default client ids that include the cluster. Its MQTT source keeps the old id, under which
+    /// the remote broker holds its session.
+    pub legacy_client_ids: bool,
 }
 
 /// The secrets of a node: the variable `ROOKERY_SECRET_NAME`, or the file `NAME` in a folder.

@@ -65,7 +65,8 @@ impl Plan {
         let Surroundings { node, cluster, secrets, reach, files } = around;
         let (secrets, reach) = (secrets.clone(), reach.clone());
         let (node, cluster, files) = (node.clone(), cluster.clone(), files.clone());
-        let context = Arc::new(Context { flow, node, cluster, secrets, reach, files });
+        let context =
+            Arc::new(Context { flow, node, cluster, secrets, reach, files, legacy_client_ids: false });
         let read = serde_json::from_str(text).map_err(|error| error.to_string());
         let checked = read.and_then(|definition: Definition| {
             let checked = definition.check(name).map_err(|error| error.to_string())?;
