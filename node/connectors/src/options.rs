@@ -133,9 +133,11 @@ impl Options {
     }
 }
 
-/// Kafka has several servers in one URL, separated by commas, which the standard for URLs does not know.
+/// Kafka and Redis have several servers in one URL, separated by commas, which the standard for URLs does not know.
 fn with_first_server(url: &str) -> String {
-    let Some(start) = ["kafka://", "kafkas://"].into_iter().find(|start| url.starts_with(start)) else {
+    let Some(start) =
+        ["kafka://", "kafkas://", "redis://", "rediss://"].into_iter().find(|start| url.starts_with(start))
+    else {
         return url.to_owned();
     };
     let length = url[start.len()..].find(['/', '?', '#']).unwrap_or(url.len() - start.len());

@@ -75,6 +75,7 @@ async fn a_redis_server_that_echoes_auth_reveals_no_secret() {
     let url = format!("redis://:${{secret.pw}}@{}", listener.local_addr().expect("bound"));
     let server = tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
+            let _ = stream.read(&mut [0; 1024]).await;
             let replies = b"-ERR invalid password 'hunter2'\r\n+PONG\r\n";
             stream.write_all(replies).await.expect("connected");
             // The client may reset the connection.
@@ -82,9 +83,10 @@ async fn a_redis_server_that_echoes_auth_reveals_no_secret() {
         }
     });
     let (_folder, node) = context(&[("pw", "hunter2")]);
-    let sent = connector(&url, &[]).expect("a target").open(&node).send(&items(["{}"])).await;
+    let report = connector(&url, &[]).expect("a target").open(&node).deliver(&items(["{}"])).await;
     let mut source = crate::source(&target(&url, &[]), &["s".into()], "f", &node).expect("a source");
-    for error in [sent.expect_err("refused").why, source.next(1).await.expect_err("refused").to_string()] {
+    for error in [report.outage.expect("refused").why, source.next(1).await.expect_err("refused").to_string()]
+    {
         assert!(error.contains("invalid password '***'"), "{error}");
     }
     server.abort();

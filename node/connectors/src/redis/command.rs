@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use sql::{Template, Value};
+use ::redis::{Cmd, RedisWrite as _};
+use sql::{Row, Template, Value};
 
 use crate::{FLOW_HOPS, Item};
 
@@ -93,10 +94,29 @@ impl Command {
         }
     }
 
-    /// Appends the command for a row, as it is sent.
-    pub fn write(&self, item: &Item, out: &mut Vec<u8>) {
-        let arguments = self.arguments(item);
-        write(&arguments.iter().map(|argument| &**argument).collect::<Vec<_>>(), out);
+    pub fn build(&self, item: &Item) -> Cmd {
+        let mut command = Cmd::new();
+        for argument in self.arguments(item) {
+            command.write_arg(&argument);
+        }
+        command
+    }
+
+    pub fn name(&self) -> String {
+        match self {
+            Self::Any(arguments) => {
+                String::from_utf8_lossy(&arguments[0].render_bytes(&Row::default())).into()
+            }
+            Self::Stream { .. } => "XADD".to_owned(),
+        }
+    }
+
+    /// The stream that all rows go to, if there is one.
+    pub fn fixed_stream(&self) -> Option<Vec<u8>> {
+        match self {
+            Self::Stream { name, .. } if !name.has_columns() => Some(name.render_bytes(&Row::default())),
+            _ => None,
+        }
     }
 
     /// The command as people type it.
@@ -113,16 +133,6 @@ impl Command {
 
 fn template(text: &str, columns: Option<&[&str]>) -> Result<Template, String> {
     Template::checked(text, columns).map_err(|error| error.to_string())
-}
-
-/// Appends a command in the form of the protocol.
-pub fn write(arguments: &[&[u8]], out: &mut Vec<u8>) {
-    out.extend_from_slice(format!("*{}\r\n", arguments.len()).as_bytes());
-    for argument in arguments {
-        out.extend_from_slice(format!("${}\r\n", argument.len()).as_bytes());
-        out.extend_from_slice(argument);
-        out.extend_from_slice(b"\r\n");
-    }
 }
 
 /// Splits a command at its blanks. Quotes keep blanks in an argument.
@@ -151,8 +161,6 @@ fn words(text: &str) -> Result<Vec<String>, String> {
 
 #[cfg(test)]
 mod tests {
-    use sql::Row;
-
     use super::*;
 
     fn item(columns: &[(&str, Value)]) -> Item {
@@ -181,8 +189,7 @@ mod tests {
         }
         let raw = Command::parse("PUBLISH c ${raw}", None).expect("a command");
         assert_eq!(*raw.arguments(&item)[2], [0, 255]);
-        let mut sent = Vec::new();
-        raw.write(&item, &mut sent);
+        let sent = raw.build(&item).get_packed_command();
         assert_eq!(sent, b"*3\r\n$7\r\nPUBLISH\r\n$1\r\nc\r\n$2\r\n\0\xff\r\n");
     }
 

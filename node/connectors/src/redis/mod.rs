@@ -3,17 +3,25 @@
 //! A batch is one pipeline. Redis has no way to know a row that comes again, so each is there at least once; an entry
 //! of a stream has the row's id, by which readers can tell.
 
-pub mod command;
+mod client;
+mod command;
+mod connection;
+mod discovery;
+mod endpoint;
+mod error;
 mod lane;
-pub mod reply;
-pub mod wire;
+mod meter;
 
 use std::sync::Arc;
 
 use super::{Action, BadTarget, Batching, Connector, Context, Item, Options};
+pub use client::Client;
 use command::Command;
+pub use connection::Limits;
+pub use endpoint::Endpoint;
+use error::Scope;
+pub use error::{Cause, Error};
 use lane::Lane;
-use wire::Endpoint;
 
 /// Entries that a stream keeps by default, about.
 const MAXLEN: usize = 1_000_000;
@@ -22,7 +30,7 @@ const KNOWN: [&str; 5] = ["stream", "maxlen", "command", "batch", "lanes"];
 /// A checked target.
 #[derive(Debug)]
 struct Redis {
-    endpoint: Endpoint,
+    endpoint: Arc<Endpoint>,
     command: Command,
     batching: Batching,
 }
@@ -32,7 +40,7 @@ pub fn connector(
     flow: &str,
     columns: Option<&[&str]>,
 ) -> Result<Box<dyn Connector>, BadTarget> {
-    let endpoint = Endpoint::take(&mut options)?;
+    let endpoint = Arc::new(Endpoint::take(&mut options)?);
     let command = match options.text("command") {
         Some(text) => {
             if let Some(name) = ["stream", "maxlen"].into_iter().find(|name| options.text(name).is_some()) {
@@ -64,7 +72,7 @@ impl Connector for Arc<Redis> {
     }
 
     fn open(&self, context: &Arc<Context>) -> Box<dyn Action> {
-        Box::new(Lane::new(Self::clone(self), Arc::clone(context)))
+        Box::new(Lane::new(Self::clone(self), context))
     }
 
     fn preview(&self, items: &[Item]) -> Vec<String> {
