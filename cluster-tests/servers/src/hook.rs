@@ -35,6 +35,8 @@ impl Request {
 
 struct State {
     answer: Answer,
+    /// Text in a body, and the status that overrides `answer` for it.
+    poison: Option<(String, u16)>,
     requests: Vec<Request>,
 }
 
@@ -51,6 +53,8 @@ impl Shared {
         let mut state = self.lock();
         loop {
             if let Answer::Status(status) = state.answer {
+                let poison = state.poison.as_ref().filter(|(text, _)| request.body.contains(text));
+                let status = poison.map_or(status, |(_, status)| *status);
                 state.requests.push(Request { status, ..request });
                 return status;
             }
@@ -112,7 +116,7 @@ impl Hook {
     pub fn start() -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("bound");
-        let state = State { answer: Answer::Status(204), requests: Vec::new() };
+        let state = State { answer: Answer::Status(204), poison: None, requests: Vec::new() };
         let shared = Shared(Arc::new((Mutex::new(state), Condvar::new())));
         let serving = shared.clone();
         std::thread::spawn(move || {
@@ -132,6 +136,11 @@ impl Hook {
     pub fn answer(&self, answer: Answer) {
         self.shared.lock().answer = answer;
         self.shared.0.1.notify_all();
+    }
+
+    /// From now on, requests whose body contains `text` get this status.
+    pub fn fail_on(&self, text: &str, status: u16) {
+        self.shared.lock().poison = Some((text.to_owned(), status));
     }
 
     /// All requests that were answered, in order.
