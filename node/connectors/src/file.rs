@@ -2,27 +2,31 @@
 //! time.
 
 use std::fs::File;
-use std::future::Future;
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
-use std::pin::Pin;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{Mode, OFlags, StatVfs, fstatvfs, mkdirat, open, openat};
+use futures::future::BoxFuture;
+use rustix::fs::{Access, AtFlags, Mode, OFlags, StatVfs, accessat, fstatvfs, mkdirat, open, openat};
 use rustix::io::Errno;
 use util::env;
 
 use super::keys::Keys;
-use super::pattern::{Encoding, Pattern};
-use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, Sent, Unavailable};
+use super::pattern::{self, EXPANSION_MAX_BYTES, Encoding, Pattern, RenderError};
+use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, Report};
 
 const BATCHING: Batching = Batching { rows: 1_000, lanes: 1 };
 /// What is written at a time, bytes. A longer line is written whole.
 const WRITE_MAX_BYTES: usize = 1 << 20;
 /// What flows leave free on a disk, bytes, but at most a twentieth of it: the cluster's log may be there.
 const FREE_MIN_BYTES: u64 = 256 << 20;
+
+const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
+/// Non-blocking, since opening a pipe without a reader would hang.
+const FILE: OFlags =
+    OFlags::RDWR.union(OFlags::APPEND).union(OFlags::CLOEXEC).union(OFlags::NONBLOCK).union(OFlags::NOCTTY);
 
 #[cfg(test)]
 mod tests;
@@ -97,51 +101,69 @@ impl Connector for Lines {
     }
 
     fn preview(&self, items: &[Item]) -> Vec<String> {
-        items.iter().map(|item| self.line(item)).collect()
+        pattern::preview(items.iter().map(|item| self.line(item)))
     }
 }
 
 impl Lines {
-    fn line(&self, item: &Item) -> String {
-        self.line.as_ref().map_or_else(|| item.row.to_json(), |line| line.render(&item.row, &Keys::default()))
+    fn line(&self, item: &Item) -> Result<String, RenderError> {
+        match &self.line {
+            None => Ok(item.row.to_json()),
+            Some(line) => line.try_render(&item.row, &Keys::default(), EXPANSION_MAX_BYTES),
+        }
     }
 }
 
 impl Lane {
-    async fn send_all(&self, items: &[Item]) -> Sent {
-        let Some(folder) = self.context.files.clone() else {
-            return Err(Unavailable::new("flows may not write files here: set flows.files_dir of this node"));
+    fn folder(&self) -> Result<PathBuf, &'static str> {
+        self.context.files.clone().ok_or("flows may not write files here: set flows.files_dir of this node")
+    }
+
+    /// An I/O error is never about a row, so it makes the target unavailable.
+    async fn send_all(&self, items: &[Item]) -> Report {
+        let mut report = Report::new(items.len());
+        let folder = match self.folder() {
+            Ok(folder) => folder,
+            Err(why) => return report.unavailable(why, None),
         };
-        let mut taken = 0;
-        while taken < items.len() {
-            let (mut text, mut count) = (String::new(), 0);
-            for item in &items[taken..] {
-                text.push_str(&self.lines.line(item));
-                text.push('\n');
-                count += 1;
-                if text.len() >= WRITE_MAX_BYTES {
-                    break;
+        let mut items = items.iter().enumerate();
+        loop {
+            let (mut text, mut rows) = (String::new(), Vec::new());
+            while text.len() < WRITE_MAX_BYTES
+                && let Some((row, item)) = items.next()
+            {
+                match self.lines.line(item) {
+                    Ok(line) => {
+                        text.extend([&*line, "\n"]);
+                        rows.push(row);
+                    }
+                    Err(error) => report.reject(row, error.to_string()),
                 }
+            }
+            if rows.is_empty() {
+                return report;
             }
             let (file, sync, folder) = (self.lines.file.clone(), self.lines.sync, folder.clone());
-            let written = env::blocking(move || file.append(&folder, text.as_bytes(), sync)).await;
-            match written {
-                Ok(()) => taken += count,
-                Err(stopped) => {
-                    return Err(Unavailable {
-                        taken: taken + stopped.lines,
-                        ..Unavailable::new(stopped.why)
-                    });
-                }
+            let stopped = env::blocking(move || file.append(&folder, text.as_bytes(), sync)).await.err();
+            let written = stopped.as_ref().map_or(rows.len(), |stopped| stopped.lines);
+            rows[..written].iter().for_each(|row| report.deliver(*row..row + 1));
+            if let Some(stopped) = stopped {
+                return report.unavailable(stopped.why, None);
             }
         }
-        Ok(Vec::new())
     }
 }
 
 impl Action for Lane {
-    fn send<'a>(&'a mut self, items: &'a [Item]) -> Pin<Box<dyn Future<Output = Sent> + Send + 'a>> {
+    fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
         Box::pin(self.send_all(items))
+    }
+
+    fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let (file, folder) = (self.lines.file.clone(), self.folder()?);
+            env::blocking(move || file.check(&folder).map_err(|why| file.about(&folder, &why))).await
+        })
     }
 }
 
@@ -154,11 +176,16 @@ struct Stopped {
 }
 
 impl Name {
+    /// Prefixes an error with the path of the file.
+    fn about(&self, folder: &Path, why: &str) -> String {
+        let path =
+            self.folders.iter().chain([&self.name]).fold(folder.to_owned(), |path, name| path.join(name));
+        format!("{}: {why}", path.display())
+    }
+
     /// Appends lines. Blocks.
     fn append(&self, folder: &Path, lines: &[u8], sync: bool) -> Result<(), Stopped> {
-        let shown =
-            self.folders.iter().chain([&self.name]).fold(folder.to_owned(), |path, name| path.join(name));
-        let stopped = |lines, why: String| Stopped { lines, why: format!("{}: {why}", shown.display()) };
+        let stopped = |lines, why: String| Stopped { lines, why: self.about(folder, &why) };
         let mut file = self.open(folder).map_err(|why| stopped(0, why))?;
         // A crash or a full disk left half a line. It may be somebody else's, and tools may have read it: it stays.
         let length = file.metadata().map_err(|error| stopped(0, error.to_string()))?.len();
@@ -169,32 +196,61 @@ impl Name {
         if last != [b'\n'] {
             file.write_all(b"\n").map_err(|error| stopped(0, error.to_string()))?;
         }
-        write_lines(&mut file, lines).map_err(|(whole, error)| stopped(whole, error.to_string()))?;
-        if sync { file.sync_data().map_err(|error| stopped(0, error.to_string())) } else { Ok(()) }
+        let written = write_lines(&mut file, lines);
+        // The lines before a write error count as delivered, so they have to be durable too.
+        if sync {
+            file.sync_data().map_err(|error| stopped(0, error.to_string()))?;
+        }
+        written.map_err(|(whole, error)| stopped(whole, error.to_string()))
     }
 
     /// Opens the file and makes its folders. Follows no links below `folder`.
     fn open(&self, folder: &Path) -> Result<File, String> {
-        let is_folder = OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let mut inside = open(folder, is_folder, Mode::empty()).map_err(|error| error.to_string())?;
-        if is_full(&fstatvfs(&inside).map_err(|error| error.to_string())?) {
-            return Err("the disk is full; flows leave the rest to the cluster's log".to_owned());
-        }
+        let mut inside = open_root(folder)?;
         for name in &self.folders {
             match mkdirat(&inside, name, Mode::from_raw_mode(0o750)) {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(error) => return Err(error.to_string()),
             }
-            inside = open_below(&inside, name, is_folder)?;
+            inside = open_below(&inside, name, FOLDER).map_err(|error| describe(name, error))?;
         }
-        let flags = OFlags::RDWR | OFlags::APPEND | OFlags::CREATE | OFlags::CLOEXEC;
-        // A pipe without a reader would hold everybody up.
-        let file = File::from(open_below(&inside, &self.name, flags | OFlags::NONBLOCK | OFlags::NOCTTY)?);
-        match file.metadata() {
-            Ok(about) if about.is_file() => Ok(file),
-            Ok(_) => Err("is no regular file".to_owned()),
-            Err(error) => Err(error.to_string()),
+        let file = open_below(&inside, &self.name, FILE | OFlags::CREATE);
+        regular(file.map_err(|error| describe(&self.name, error))?)
+    }
+
+    /// Checks that [`Self::open`] would succeed, without creating anything. Blocks.
+    fn check(&self, folder: &Path) -> Result<(), String> {
+        let mut opened = open_root(folder)?;
+        let folders = self.folders.iter().map(|name| (name, FOLDER));
+        for (name, flags) in folders.chain([(&self.name, FILE)]) {
+            opened = match open_below(&opened, name, flags) {
+                Ok(next) => next,
+                Err(Errno::NOENT) => {
+                    let access = accessat(&opened, ".", Access::WRITE_OK | Access::EXEC_OK, AtFlags::empty());
+                    return access.map_err(|error| format!("cannot create {name}: {error}"));
+                }
+                Err(error) => return Err(describe(name, error)),
+            };
         }
+        regular(opened).map(drop)
+    }
+}
+
+/// Opens `flows.files_dir`, if its disk has room.
+fn open_root(folder: &Path) -> Result<OwnedFd, String> {
+    let root = open(folder, FOLDER, Mode::empty()).map_err(|error| format!("flows.files_dir: {error}"))?;
+    if is_full(&fstatvfs(&root).map_err(|error| error.to_string())?) {
+        return Err("the disk is full; flows leave the rest to the cluster's log".to_owned());
+    }
+    Ok(root)
+}
+
+fn regular(file: OwnedFd) -> Result<File, String> {
+    let file = File::from(file);
+    match file.metadata() {
+        Ok(about) if about.is_file() => Ok(file),
+        Ok(_) => Err("is no regular file".to_owned()),
+        Err(error) => Err(error.to_string()),
     }
 }
 
@@ -213,11 +269,15 @@ fn write_lines(file: &mut impl Write, lines: &[u8]) -> Result<(), (usize, io::Er
     Ok(())
 }
 
-fn open_below(folder: &OwnedFd, name: &str, flags: OFlags) -> Result<OwnedFd, String> {
-    openat(folder, name, flags | OFlags::NOFOLLOW, Mode::from_raw_mode(0o640)).map_err(|error| match error {
+fn open_below(folder: &OwnedFd, name: &str, flags: OFlags) -> Result<OwnedFd, Errno> {
+    openat(folder, name, flags | OFlags::NOFOLLOW, Mode::from_raw_mode(0o640))
+}
+
+fn describe(name: &str, error: Errno) -> String {
+    match error {
         Errno::LOOP | Errno::NOTDIR => format!("{name} is a link, or no folder: flows follow no links"),
         error => error.to_string(),
-    })
+    }
 }
 
 fn is_full(disk: &StatVfs) -> bool {

@@ -1,31 +1,32 @@
 //! Rows to OpenSearch and Elasticsearch as documents, many with each `_bulk` request. A document has the row's id, so one
 //! that is sent twice is there once.
 
-use std::future::Future;
-use std::pin::Pin;
+mod bulk;
+mod index;
+#[cfg(test)]
+mod tests;
+
+use std::iter;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{Method, header};
+use futures::future::BoxFuture;
+use http::{Method, StatusCode, header};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use sql::Row;
 
-use super::http::{Client, Draft, Failure, KNOWN, REQUEST_MAX_BYTES, Service, Verdict};
+use self::bulk::Document;
+use self::index::IndexName;
+use super::http::{Answer, Client, Draft, Failure, KNOWN, Service};
 use super::keys::Keys;
-use super::pattern::{Encoding, Pattern, escape_json};
+use super::pattern::{self, RenderError};
 use super::progress::Progress;
-use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, Sent, tls};
+use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, Report, tls};
 
 /// Largest answer that is read, bytes: an error for each row of a batch.
 const ANSWER_MAX_BYTES: usize = 16 << 20;
-/// How much of an error people are told, characters.
-const TOLD_MAX: usize = 200;
-const TIME: &str = "@timestamp";
-
-#[cfg(test)]
-mod tests;
+const NOT_BULK: &str = "this is not a response to _bulk: is the server OpenSearch or Elasticsearch?";
 
 struct OpenSearch {
     target: Arc<Target>,
@@ -37,7 +38,8 @@ struct Target {
     service: Arc<Service>,
     /// With the query.
     path: String,
-    index: Pattern,
+    index: IndexName,
+    pipeline: Option<String>,
 }
 
 struct Lane {
@@ -62,17 +64,11 @@ pub fn connector(
         (None, index) => ("url", index.to_owned()),
         (Some(_), _) => return Err(BadTarget::option("index", "is in the URL already")),
     };
-    let index =
-        Pattern::parse(&index, Encoding::Plain, columns).map_err(|error| BadTarget::option(part, error))?;
-    if index.secrets().next().is_some() {
-        return Err(BadTarget::option(part, "an index is no secret"));
-    }
-    if !index.has_columns() {
-        check_index(&name(&index, &Item::default())).map_err(|what| BadTarget::option(part, what))?;
-    }
+    let index = IndexName::parse(&index, columns).map_err(|error| BadTarget::option(part, error))?;
     let mut path = "/_bulk?filter_path=errors,items.*.status,items.*.error".to_owned();
-    if let Some(pipeline) = options.text("pipeline") {
-        path = format!("{path}&pipeline={}", utf8_percent_encode(&pipeline, NON_ALPHANUMERIC));
+    let pipeline = options.text("pipeline");
+    if let Some(pipeline) = &pipeline {
+        path = format!("{path}&pipeline={}", utf8_percent_encode(pipeline, NON_ALPHANUMERIC));
     }
     let rows = options.number("batch", 500, 1..=10_000)?;
     let lanes = options.number("lanes", 1, 1..=64)?;
@@ -80,23 +76,8 @@ pub fn connector(
     known.extend(KNOWN);
     known.extend(tls::KNOWN.iter().filter(|_| is_encrypted));
     options.finish(&known)?;
-    let target = Arc::new(Target { service: Arc::new(service), path, index });
+    let target = Arc::new(Target { service: Arc::new(service), path, index, pipeline });
     Ok(Box::new(OpenSearch { target, batching: Batching { rows, lanes } }))
-}
-
-/// The index of a row. All have names in lower case.
-fn name(index: &Pattern, item: &Item) -> String {
-    index.render(&item.row, &Keys::default()).to_lowercase()
-}
-
-/// Whether an index can have this name.
-fn check_index(name: &str) -> Result<(), String> {
-    let wrong = |c: char| c.is_control() || " \"*\\<|,>/?#:".contains(c);
-    if name.is_empty() || name.len() > 255 || name.starts_with(['-', '_', '+', '.']) || name.contains(wrong) {
-        let rule = "use lower case letters, digits, '-', '_' and '.', and begin with a letter or a digit";
-        return Err(format!("{name:?} cannot name an index: {rule}"));
-    }
-    Ok(())
 }
 
 impl Connector for OpenSearch {
@@ -110,139 +91,148 @@ impl Connector for OpenSearch {
     }
 
     fn preview(&self, items: &[Item]) -> Vec<String> {
-        let mut progress = Progress::new(items.len(), self.batching.rows);
-        let mut shown = Vec::new();
-        while let Some(rows) = progress.ahead() {
-            let (body, count) = self.target.body(&items[rows]);
-            shown.push(self.target.service.show(&self.target.draft(&body, &Keys::default())));
+        let target = &self.target;
+        let (documents, report) = target.documents(items);
+        let mut progress = Progress::new(documents.len(), self.batching.rows);
+        let requests = iter::from_fn(|| {
+            let (body, count) = bulk::body(&documents[progress.ahead()?]);
             progress.taken(count);
-        }
-        shown
+            Some(target.draft(&body, &Keys::default()).map(|draft| target.service.show(&draft)))
+        });
+        let rejected = report.rejected().map(|(_, why)| Err(RenderError::Row(why.to_owned())));
+        pattern::preview(rejected.chain(requests))
     }
 }
 
 impl Target {
-    /// Two lines for each row, for as many as fit a request, and how many they are.
-    fn body(&self, items: &[Item]) -> (Bytes, usize) {
-        let (mut body, mut count) = (String::new(), 0);
-        for item in items {
-            let row = item.row.to_json();
-            if count > 0 && body.len() + row.len() > REQUEST_MAX_BYTES {
-                break;
+    /// The rows that name a valid index, and a report in which the others are rejected.
+    fn documents<'a>(&self, items: &'a [Item]) -> (Vec<Document<'a>>, Report) {
+        let (mut documents, mut report) = (Vec::with_capacity(items.len()), Report::new(items.len()));
+        for (row, item) in items.iter().enumerate() {
+            match self.index.of(&item.row) {
+                Ok(index) => documents.push(Document { row, index, item }),
+                Err(why) => report.reject(row, why),
             }
-            let (index, id) = (escape_json(&name(&self.index, item)), escape_json(&item.id));
-            body.extend(["{\"create\":{\"_index\":\"", &index, "\",\"_id\":\"", &id, "\"}}\n"]);
-            match date(item.at_ms).filter(|_| item.row.get(TIME).is_none()) {
-                None => body.push_str(&row),
-                Some(date) => {
-                    let comma = if item.row.0.is_empty() { "" } else { "," };
-                    body.extend(["{\"", TIME, "\":\"", &date, "\"", comma, &row[1..]]);
-                }
-            }
-            body.push('\n');
-            count += 1;
         }
-        (body.into(), count)
+        (documents, report)
     }
 
-    fn draft(&self, body: &Bytes, keys: &Keys) -> Draft {
-        let mut draft = self.service.draft(Method::POST, self.path.clone(), &Default::default(), keys);
+    fn draft(&self, body: &Bytes, keys: &Keys) -> Result<Draft, RenderError> {
+        let mut draft = self.service.draft(Method::POST, self.path.clone(), &Row::default(), keys)?;
         draft.headers.push((header::CONTENT_TYPE, "application/x-ndjson".to_owned()));
         draft.body = body.clone();
-        draft
+        Ok(draft)
     }
-
-    /// Notes what became of the next `count` rows.
-    ///
-    /// # Errors
-    /// The server may take one of them later, or this is no answer of `_bulk`.
-    fn read(&self, answer: &[u8], count: usize, progress: &mut Progress) -> Result<(), String> {
-        let answer: Value = serde_json::from_slice(answer).unwrap_or_default();
-        if answer["errors"] == false {
-            progress.taken(count);
-            return Ok(());
-        }
-        let items = answer["items"].as_array().filter(|items| items.len() == count);
-        for item in items.ok_or("this is no answer of _bulk: is it OpenSearch or Elasticsearch?")? {
-            let (status, error) =
-                (item["create"]["status"].as_u64().unwrap_or(500), &item["create"]["error"]);
-            match self.verdict(status, error) {
-                Verdict::Taken => progress.taken(1),
-                Verdict::Refused => progress.refused(1, told(status, error)),
-                Verdict::Later => return Err(told(status, error)),
-            }
-        }
-        Ok(())
-    }
-
-    /// What the status of a document means.
-    fn verdict(&self, status: u64, error: &Value) -> Verdict {
-        let text = |name: &str| error[name].as_str().unwrap_or_default();
-        match status {
-            // There is a document with this id: the row came before.
-            200..=299 | 409 => Verdict::Taken,
-            429 | 500.. => Verdict::Later,
-            // Nothing is wrong with the row: the index is read-only, or the pipeline is not there.
-            _ if text("type") == "cluster_block_exception" => Verdict::Later,
-            _ if text("reason").starts_with("pipeline with id") => Verdict::Later,
-            // Somebody has to make the index or to allow it. If the row names it, others need not wait for that.
-            401 | 403 | 404 if !self.index.has_columns() => Verdict::Later,
-            _ => Verdict::Refused,
-        }
-    }
-}
-
-/// In the form that both servers recognise as a date.
-fn date(at_ms: u64) -> Option<String> {
-    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(at_ms) * 1_000_000).ok()?;
-    at.format(&Rfc3339).ok()
-}
-
-/// An error of a document, in the words of the server.
-fn told(status: u64, error: &Value) -> String {
-    let text = |error: &Value| match (error["type"].as_str(), error["reason"].as_str()) {
-        (Some(kind), Some(reason)) => Some(format!("{kind}: {reason}")),
-        _ => None,
-    };
-    let (what, why) = (text(error).unwrap_or_default(), text(&error["caused_by"]));
-    let told =
-        format!("status {status} {what}{}{}", if why.is_some() { ": " } else { "" }, why.unwrap_or_default());
-    told.chars().take(TOLD_MAX).collect()
 }
 
 impl Lane {
-    async fn send_all(&mut self, items: &[Item]) -> Sent {
+    async fn send_all(&mut self, items: &[Item]) -> Report {
         let target = &self.target;
-        let mut progress = Progress::new(items.len(), items.len());
-        while let Some(rows) = progress.ahead() {
-            let (body, count) = target.body(&items[rows]);
-            let answer = match self.client.send(|keys| Ok(target.draft(&body, keys))).await {
-                Ok(answer) => answer,
-                Err(Failure::Row(why) | Failure::Away(why)) => return progress.stopped(why, None),
-            };
-            let stop = match answer.status.as_u16() {
-                // Too much at once, whatever a single row is.
-                400 | 413 => {
-                    progress.refused(count, answer.told);
-                    continue;
+        let (documents, mut report) = target.documents(items);
+        // Only splits the requests. The outcomes go to `report`, since they differ within a request.
+        let mut progress = Progress::new(documents.len(), documents.len());
+        while report.error().is_none()
+            && let Some(range) = progress.ahead()
+        {
+            let (body, count) = bulk::body(&documents[range.clone()]);
+            let sent = &documents[range.start..][..count];
+            let rows = sent.iter().map(|document| document.row);
+            match self.client.send(|keys| target.draft(&body, keys)).await {
+                Err(Failure::Unavailable(why)) => return report.unavailable(why, None),
+                Err(Failure::Request(why) | Failure::Row(why)) => report.fail(rows, &why),
+                Ok(Answer { outage: Some(outage), .. }) => {
+                    return report.unavailable(outage.why, outage.retry_after);
                 }
-                _ if answer.verdict() != Verdict::Taken => Some(answer.told),
-                _ if !answer.is_whole && count > 1 => {
+                Ok(answer) if count > 1 && is_too_large(&answer) => {
                     progress.refused(count, String::new());
                     continue;
                 }
-                _ => target.read(&answer.body, count, &mut progress).err(),
-            };
-            if let Some(why) = stop {
-                return progress.stopped(format!("{}: {why}", target.service), answer.retry_after);
+                Ok(answer) => match answer.status.as_u16() {
+                    413 => report.reject(sent[0].row, answer.told),
+                    401 => return report.unavailable(self.client.about(answer.told), None),
+                    200..=299 => match bulk::results(&answer.body, count) {
+                        Some(results) => report = record(report, rows.zip(results), &self.client),
+                        None => report.fail(rows, &self.client.about(NOT_BULK)),
+                    },
+                    _ => report.fail(rows, &self.client.about(answer.told)),
+                },
             }
+            progress.taken(count);
         }
-        progress.finished()
+        report
+    }
+
+    /// Sends an empty bulk request. The server authenticates it and then rejects it with 400 before it authorises
+    /// anything, so this needs no permission. It also passes proxies that allow only `_bulk`.
+    async fn check_login(&mut self) -> Result<(), String> {
+        let target = &self.target;
+        let sent = self.client.send(|keys| {
+            let mut draft = target.draft(&Bytes::new(), keys)?;
+            draft.headers.push((header::CONTENT_LENGTH, "0".to_owned()));
+            Ok(draft)
+        });
+        let answer = sent
+            .await
+            .map_err(|(Failure::Row(why) | Failure::Unavailable(why) | Failure::Request(why))| why)?;
+        let response: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        let why = match answer.status.as_u16() {
+            400 if response["error"]["type"].is_string() => return Ok(()),
+            200..=299 if response["errors"].is_boolean() => return Ok(()),
+            200..=299 => NOT_BULK.to_owned(),
+            401 | 403 => format!("{}; check the user and the password", answer.told),
+            _ => answer.told,
+        };
+        Err(self.client.about(why))
+    }
+
+    /// Only a 404 counts: a user who may write documents is often not allowed to read pipelines.
+    async fn check_pipeline(&mut self) -> Result<(), String> {
+        let target = &self.target;
+        // `_none` disables the default pipeline of an index.
+        let Some(pipeline) = target.pipeline.as_ref().filter(|name| *name != "_none") else { return Ok(()) };
+        let path = format!("/_ingest/pipeline/{}", utf8_percent_encode(pipeline, NON_ALPHANUMERIC));
+        let draft = |keys: &Keys| target.service.draft(Method::GET, path.clone(), &Row::default(), keys);
+        match self.client.send(draft).await {
+            Ok(answer) if answer.status == StatusCode::NOT_FOUND => Err(self
+                .client
+                .about(format_args!("the ingest pipeline {pipeline:?} does not exist: create it"))),
+            _ => Ok(()),
+        }
     }
 }
 
+/// Whether the request or its response exceeds a limit.
+fn is_too_large(answer: &Answer) -> bool {
+    answer.status == StatusCode::PAYLOAD_TOO_LARGE
+        || (answer.status.is_success() && answer.body.len() == ANSWER_MAX_BYTES)
+}
+
+/// Adds the result of each row of a bulk request to the report.
+fn record(
+    mut report: Report,
+    results: impl Iterator<Item = (usize, bulk::Status)>,
+    client: &Client,
+) -> Report {
+    for (row, result) in results {
+        match result {
+            bulk::Status::Stored => report.deliver(row..row + 1),
+            bulk::Status::Invalid(why) => report.reject(row, why),
+            bulk::Status::Failed(why) => report.fail([row], &client.about(why)),
+            bulk::Status::Throttled(why) => report = report.unavailable(client.about(why), None),
+        }
+    }
+    report
+}
+
 impl Action for Lane {
-    fn send<'a>(&'a mut self, items: &'a [Item]) -> Pin<Box<dyn Future<Output = Sent> + Send + 'a>> {
+    fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
         Box::pin(self.send_all(items))
+    }
+
+    fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            self.check_login().await?;
+            self.check_pipeline().await
+        })
     }
 }

@@ -10,6 +10,8 @@ use tokio::net::TcpListener;
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsAcceptor;
 
+use crate::keys::Keys;
+use crate::pattern::{EXPANSION_MAX_BYTES, Pattern};
 use crate::{Action, BadTarget, Connector, Context, Item, Reach, Secrets, Target};
 
 /// A request as it came.
@@ -162,6 +164,14 @@ async fn next(stream: &mut (impl AsyncRead + Unpin), input: &mut Vec<u8>) -> Opt
         if stream.read_buf(input).await.ok()? == 0 {
             return None;
         }
+    }
+}
+
+impl Pattern {
+    /// Renders a row that is expected to be valid.
+    #[track_caller]
+    pub fn render(&self, row: &Row, keys: &Keys) -> String {
+        self.try_render(row, keys, EXPANSION_MAX_BYTES).expect("a valid row")
     }
 }
 

@@ -1,18 +1,18 @@
 //! Rows to a webhook: a request for each, or arrays of them.
 
-use std::future::Future;
-use std::pin::Pin;
+use std::iter;
 use std::sync::Arc;
 
-use http::{HeaderName, Method, header};
+use futures::future::BoxFuture;
+use http::{HeaderName, Method, StatusCode, header};
 use percent_encoding::percent_decode_str;
-use sql::Row;
 
-use super::http::{Answer, Client, Draft, Failure, KNOWN, REQUEST_MAX_BYTES, Service, Verdict};
+use super::http::{Client, Draft, Failure, HEAD_PART_MAX_BYTES, KNOWN, REQUEST_MAX_BYTES, Service};
 use super::keys::Keys;
-use super::pattern::{Encoding, Pattern};
+use super::pattern::{self, Encoding, Pattern, RenderError};
 use super::progress::Progress;
-use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, Sent, tls};
+use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, Report, tls};
+use multipart::Boundary;
 
 /// Rows that a lane gets at a time if each has a request of its own.
 const ROWS: usize = 32;
@@ -21,6 +21,12 @@ const ANSWER_MAX_BYTES: usize = 64 << 10;
 const METHODS: [Method; 5] = [Method::POST, Method::PUT, Method::PATCH, Method::GET, Method::DELETE];
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
+/// The statuses that are about the content of a request. 409 is not: it also means that a request with the same
+/// `Idempotency-Key` is still in progress. Neither is 415, since all rows have the same content type.
+const REJECTIONS: [StatusCode; 3] =
+    [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
+
+mod multipart;
 #[cfg(test)]
 mod tests;
 
@@ -36,6 +42,7 @@ struct Hook {
     path: Pattern,
     content_type: String,
     body: Body,
+    boundary: Option<Boundary>,
 }
 
 enum Body {
@@ -56,7 +63,7 @@ pub fn connector(mut options: Options, columns: Option<&[&str]>) -> Result<Box<d
     let (service, path) = Service::take(&mut options, is_encrypted, 80, columns)?;
     let path = if path.starts_with('/') { path } else { format!("/{path}") };
     let path = Pattern::parse(&path, Encoding::Url, columns).map_err(BadTarget::url)?;
-    if leaves_its_folder(&path.render(&Row::default(), &Keys::default())) {
+    if leaves_its_folder(&path.sample()) {
         return Err(BadTarget::url("has a . or .. in its path: write the path without it"));
     }
     let method = match options.text("method") {
@@ -97,7 +104,8 @@ pub fn connector(mut options: Options, columns: Option<&[&str]>) -> Result<Box<d
     known.extend(KNOWN);
     known.extend(tls::KNOWN.iter().filter(|_| is_encrypted));
     options.finish(&known)?;
-    let hook = Hook { service: Arc::new(service), method, path, content_type, body };
+    let boundary = if let Body::Own(body) = &body { Boundary::of(&content_type, body) } else { None };
+    let hook = Hook { service: Arc::new(service), method, path, content_type, body, boundary };
     Ok(Box::new(Webhook { hook: Arc::new(hook), lanes }))
 }
 
@@ -118,16 +126,12 @@ impl Connector for Webhook {
     fn preview(&self, items: &[Item]) -> Vec<String> {
         let (hook, keys) = (&self.hook, Keys::default());
         let mut progress = Progress::new(items.len(), hook.at_once());
-        let mut shown = Vec::new();
-        while let Some(rows) = progress.ahead() {
-            let (body, count) = hook.array(&items[rows.clone()]);
-            shown.push(match hook.draft(&items[rows.start..][..count], &body, &keys) {
-                Ok(draft) => hook.service.show(&draft),
-                Err(why) => format!("refused: {why}"),
-            });
+        pattern::preview(iter::from_fn(|| {
+            let rows = &items[progress.ahead()?];
+            let (body, count) = hook.array(rows);
             progress.taken(count);
-        }
-        shown
+            Some(hook.draft(&rows[..count], &body, &keys).map(|draft| hook.service.show(&draft)))
+        }))
     }
 }
 
@@ -154,32 +158,28 @@ impl Hook {
         (json.into(), count)
     }
 
-    /// A wrong key or address is none of the row's business: somebody can repair it, and no row is lost meanwhile.
-    fn verdict(&self, answer: &Answer) -> Verdict {
-        match answer.status.as_u16() {
-            401 | 403 | 404 | 405 if !self.path.has_columns() => Verdict::Later,
-            _ => answer.verdict(),
-        }
-    }
-
+    /// The request for `items`, of which there is at least one.
+    ///
     /// # Errors
-    /// The first row makes no request.
-    fn draft(&self, items: &[Item], array: &bytes::Bytes, keys: &Keys) -> Result<Draft, String> {
-        let [first, more @ ..] = items else { return Err("there is no row".to_owned()) };
-        let path = self.path.render(&first.row, keys);
+    /// The first row cannot be rendered.
+    fn draft(&self, items: &[Item], array: &bytes::Bytes, keys: &Keys) -> Result<Draft, RenderError> {
+        let row = &items[0].row;
+        let path = self.path.try_render(row, keys, HEAD_PART_MAX_BYTES)?;
         if self.path.has_columns() && leaves_its_folder(&path) {
-            return Err("a column would make the path of the URL lead to another folder".to_owned());
+            let why = "a column would make the path of the URL lead to another folder";
+            return Err(RenderError::Row(why.to_owned()));
         }
-        let mut draft = self.service.draft(self.method.clone(), path, &first.row, keys);
+        let mut draft = self.service.draft(self.method.clone(), path, row, keys)?;
         draft.body = match &self.body {
             Body::None => bytes::Bytes::new(),
-            Body::Row => first.row.to_json().into(),
+            Body::Row => row.to_json().into(),
             Body::Rows(_) => array.clone(),
-            Body::Own(body) => body.render_bytes(&first.row, keys).into(),
+            Body::Own(body) => body.render_body(row, keys)?.into(),
         };
-        // The service must take another batch for another request, also if it begins with the same row.
-        let id = if more.is_empty() { first.id.to_string() } else { format!("{}+{}", first.id, more.len()) };
-        let mut own = vec![(IDEMPOTENCY_KEY, id)];
+        if let Some(boundary) = &self.boundary {
+            boundary.check(&draft.body)?;
+        }
+        let mut own = vec![(IDEMPOTENCY_KEY, idempotency_key(items))];
         if !matches!(self.body, Body::None) {
             own.push((header::CONTENT_TYPE, self.content_type.clone()));
         }
@@ -187,6 +187,20 @@ impl Hook {
         draft.headers = own;
         Ok(draft)
     }
+}
+
+/// Identifies exactly these rows. A retried batch may differ in any of its rows, and a service that took it for a
+/// duplicate would drop the new ones.
+fn idempotency_key(items: &[Item]) -> String {
+    let (first, more) = (&items[0].id, &items[1..]);
+    if more.is_empty() {
+        return first.to_string();
+    }
+    // FNV-1a: unlike the hashers of the standard library, it is the same on every node and in every release.
+    let bytes = more.iter().flat_map(|item| item.id.bytes().chain([0]));
+    let hash = bytes
+        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+    format!("{first}+{}-{hash:016x}", more.len())
 }
 
 /// Whether a path has a `.` or `..` in it after decoding. Proxies resolve these, however they are encoded.
@@ -197,31 +211,35 @@ fn leaves_its_folder(path: &str) -> bool {
 }
 
 impl Lane {
-    async fn send_all(&mut self, items: &[Item]) -> Sent {
+    async fn send_all(&mut self, items: &[Item]) -> Report {
         let hook = &self.hook;
         let mut progress = Progress::new(items.len(), hook.at_once());
         while let Some(rows) = progress.ahead() {
             let (array, count) = hook.array(&items[rows.clone()]);
             let rows = &items[rows.start..][..count];
             match self.client.send(|keys| hook.draft(rows, &array, keys)).await {
-                Ok(answer) => match hook.verdict(&answer) {
-                    Verdict::Taken => progress.taken(count),
-                    Verdict::Refused => progress.refused(count, answer.told),
-                    Verdict::Later => {
-                        let why = format!("{}: {}", hook.service, answer.told);
-                        return progress.stopped(why, answer.retry_after);
-                    }
+                Ok(answer) if answer.status.is_success() => progress.taken(count),
+                Ok(answer) => match answer.outage {
+                    Some(outage) => return progress.report().unavailable(outage.why, outage.retry_after),
+                    None if REJECTIONS.contains(&answer.status) => progress.refused(count, answer.told),
+                    None => return progress.failed(count, &self.client.about(answer.told)),
                 },
                 Err(Failure::Row(why)) => progress.refused(count, why),
-                Err(Failure::Away(why)) => return progress.stopped(why, None),
+                Err(Failure::Request(why)) => return progress.failed(count, &why),
+                Err(Failure::Unavailable(why)) => return progress.report().unavailable(why, None),
             }
         }
-        progress.finished()
+        progress.report()
     }
 }
 
 impl Action for Lane {
-    fn send<'a>(&'a mut self, items: &'a [Item]) -> Pin<Box<dyn Future<Output = Sent> + Send + 'a>> {
+    fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
         Box::pin(self.send_all(items))
+    }
+
+    /// Sends no request, since any request could have an effect.
+    fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(self.client.check())
     }
 }

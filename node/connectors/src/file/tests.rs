@@ -4,15 +4,16 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use rustix::fs::{CWD, FileType, mknodat};
 
 use super::*;
+use crate::Outcome;
 use crate::testing::{connector, items};
 
 fn node(folder: &Path) -> Arc<Context> {
     Arc::new(Context { files: Some(folder.to_owned()), ..Context::default() })
 }
 
-async fn send(folder: &Path, url: &str, options: &[(&str, &str)], rows: &[&str]) -> Sent {
+async fn send(folder: &Path, url: &str, options: &[(&str, &str)], rows: &[&str]) -> Report {
     let lines = connector(url, options).expect(url);
-    lines.open(&node(folder)).send(&items(rows.iter().copied())).await
+    lines.open(&node(folder)).deliver(&items(rows.iter().copied())).await
 }
 
 #[tokio::test]
@@ -24,8 +25,8 @@ async fn a_row_is_a_line() {
         ("file:x/y/a.txt", vec![("line", "t=${t};"), ("sync", "true")], "t=1;\nt=a \"b;\n"),
         ("file:b c.jsonl", vec![("line", "{\"v\":${t}}")], "{\"v\":1}\n{\"v\":\"a\\n\\\"b\"}\n"),
     ] {
-        assert_eq!(send(folder.path(), url, &options, &rows).await, Ok(vec![]), "{url}");
-        assert_eq!(send(folder.path(), url, &options, &rows[..1]).await, Ok(vec![]), "{url}");
+        assert_eq!(send(folder.path(), url, &options, &rows).await, Report::delivered(2), "{url}");
+        assert_eq!(send(folder.path(), url, &options, &rows[..1]).await, Report::delivered(1), "{url}");
         let path = folder.path().join(&url["file:".len()..]);
         let text = fs::read_to_string(&path).expect("written");
         let first = expected.split_inclusive('\n').next().expect("a line");
@@ -46,9 +47,9 @@ async fn half_a_line_stays_alone_and_files_may_be_renamed() {
     fs::write(&path, "{\"t\":0}\n{\"t\":").expect("written");
     let lines = connector("file:a", &[]).expect("it can be used");
     let mut lane = lines.open(&node(folder.path()));
-    assert_eq!(lane.send(&items([r#"{"t":1}"#])).await, Ok(vec![]));
+    assert_eq!(lane.deliver(&items([r#"{"t":1}"#])).await, Report::delivered(1));
     fs::rename(&path, &old).expect("renamed");
-    assert_eq!(lane.send(&items([r#"{"t":2}"#])).await, Ok(vec![]));
+    assert_eq!(lane.deliver(&items([r#"{"t":2}"#])).await, Report::delivered(1));
     assert_eq!(fs::read_to_string(old).expect("written"), "{\"t\":0}\n{\"t\":\n{\"t\":1}\n");
     assert_eq!(fs::read_to_string(path).expect("written"), "{\"t\":2}\n");
 }
@@ -69,8 +70,10 @@ async fn nothing_leads_out_of_the_folder() {
         ("file:sub", "sub: "),
         ("file:pipe", "no regular file"),
     ] {
-        let stopped = send(&folder, url, &[], &["{}"]).await.expect_err(url);
-        assert!(stopped.taken == 0 && stopped.why.contains(named), "{url}: {}", stopped.why);
+        let mut lane = connector(url, &[]).expect(url).open(&node(&folder));
+        let why = lane.check().await.expect_err(url);
+        assert!(why.contains(named), "{url}: {why}");
+        assert_eq!(lane.deliver(&items(["{}"])).await, Report::new(1).unavailable(why, None));
     }
     assert_eq!(fs::read(outside.path().join("secret")).expect("there"), b"");
     for (url, options) in [
@@ -88,9 +91,35 @@ async fn nothing_leads_out_of_the_folder() {
     ] {
         assert!(connector(url, &options).is_err(), "{url} {options:?}");
     }
-    let lane =
-        connector("file:a", &[]).expect("it can be used").open(&Arc::default()).send(&items(["{}"])).await;
-    assert!(lane.expect_err("not allowed").why.contains("flows.files_dir"));
+}
+
+#[tokio::test]
+async fn the_check_needs_files_dir_and_creates_nothing() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let lines = connector("file:a/b", &[]).expect("it can be used");
+    for node in [Arc::default(), node(&folder.path().join("missing"))] {
+        let mut lane = lines.open(&node);
+        let why = lane.check().await.expect_err("no folder");
+        assert!(why.contains("flows.files_dir"), "{why}");
+        assert_eq!(lane.deliver(&items(["{}"])).await, Report::new(1).unavailable(why, None));
+    }
+    let mut lane = lines.open(&node(folder.path()));
+    assert_eq!(lane.check().await, Ok(()));
+    assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 0);
+    assert_eq!(lane.deliver(&items(["{}"])).await, Report::delivered(1));
+    assert_eq!(lane.check().await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_row_that_expands_too_far_is_rejected_alone() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let large = format!(r#"{{"t": "{}"}}"#, "x".repeat(EXPANSION_MAX_BYTES / 63));
+    let rows = [r#"{"t": 1}"#, &large, r#"{"t": 2}"#];
+    let report =
+        send(folder.path(), "file:a", &[("line", &format!("[{}0]", "${t},".repeat(64)))], &rows).await;
+    assert!(matches!(*report.outcomes, [Outcome::Delivered, Outcome::Rejected(_), Outcome::Delivered]));
+    let expected = format!("[{}0]\n[{}0]\n", "1,".repeat(64), "2,".repeat(64));
+    assert_eq!(fs::read_to_string(folder.path().join("a")).expect("written"), expected);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! waiting are bounded.
 
 use std::error::Error;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ use util::env::{self, Instant};
 
 use super::{Draft, Service};
 use crate::keys::Keys;
-use crate::{Context, dial};
+use crate::pattern::RenderError;
+use crate::{Context, Outage, dial};
 
 /// How much of an answer people are told, characters.
 const TOLD_MAX: usize = 200;
@@ -32,46 +34,25 @@ const REDACTED_MAX_BYTES: usize = 4 << 10;
 /// Longest pause that a service can ask for.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// What an answer means for the rows of its request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    Taken,
-    /// Not now.
-    Later,
-    /// Never.
-    Refused,
-}
-
 pub struct Answer {
     pub status: StatusCode,
     pub body: Vec<u8>,
     /// False: the rest was too long, or did not come.
     pub is_whole: bool,
-    /// How long the service asks to wait.
-    pub retry_after: Option<Duration>,
-    /// What was refused and why, for people; empty if nothing was.
+    /// Set if the service turns away every request for now, whatever its rows.
+    pub outage: Option<Outage>,
+    /// The status and the start of the body, redacted; empty for a success.
     pub told: String,
-}
-
-impl Answer {
-    pub fn verdict(&self) -> Verdict {
-        match self.status {
-            status if status.is_success() => Verdict::Taken,
-            StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_EARLY | StatusCode::TOO_MANY_REQUESTS => {
-                Verdict::Later
-            }
-            status if status.is_server_error() => Verdict::Later,
-            _ => Verdict::Refused,
-        }
-    }
 }
 
 /// Why there is no answer.
 pub enum Failure {
-    /// The row makes no request.
+    /// The row cannot be rendered as a request.
     Row(String),
-    /// The service cannot be reached, or does not answer.
-    Away(String),
+    /// Nothing was sent: there is no connection, or a secret cannot be used.
+    Unavailable(String),
+    /// The request got no answer, and its rows may be the cause.
+    Request(String),
 }
 
 /// A connection that is made when it is needed.
@@ -117,50 +98,71 @@ impl Client {
         Self { service: service.clone(), context: context.clone(), secrets, answer_max_bytes, open: None }
     }
 
+    /// Reads the secrets and completes the TCP and TLS handshakes, without sending a request.
+    ///
+    /// # Errors
+    /// One of these steps fails.
+    pub async fn check(&self) -> Result<(), String> {
+        self.connect_by(env::now() + self.service.timeout).await.map(drop)
+    }
+
     /// Sends the request that `draft` makes with the secrets of the connection.
     ///
     /// # Errors
     /// There is no answer.
     pub async fn send(
         &mut self,
-        draft: impl Fn(&Keys) -> Result<Draft, String> + Send + Sync,
+        draft: impl Fn(&Keys) -> Result<Draft, RenderError> + Send + Sync,
     ) -> Result<Answer, Failure> {
         let deadline = env::now() + self.service.timeout;
         // A request that is given up takes its connection along.
         let mut kept = self.open.take().filter(|open| !open.sender.is_closed());
         loop {
             let is_kept = kept.is_some();
-            let connection = match kept.take() {
-                Some(connection) => Ok(connection),
-                None => timeout_at(deadline, self.connect()).await.unwrap_or(Err(Lost::TimedOut)),
+            let mut connection = match kept.take() {
+                Some(connection) => connection,
+                None => self.connect_by(deadline).await.map_err(Failure::Unavailable)?,
             };
-            let mut connection = connection.map_err(|lost| self.failure(lost))?;
-            let request = match draft(&connection.keys).and_then(|draft| self.service.request(draft)) {
-                Ok(request) => request,
-                Err(why) => {
+            let request = match draft(&connection.keys) {
+                Ok(draft) => self.service.request(draft).map_err(|why| Failure::Request(self.about(why)))?,
+                Err(RenderError::Row(why)) => {
                     self.open = Some(connection);
                     return Err(Failure::Row(why));
                 }
+                Err(error @ RenderError::Secret(_)) => return Err(Failure::Unavailable(self.about(error))),
             };
-            match connection.exchange(request, deadline, self.answer_max_bytes).await {
+            match connection.exchange(&self.service, request, deadline, self.answer_max_bytes).await {
                 // Services close idle connections at any moment, and passwords change. A new connection helps both.
                 Err(Lost::Broken(_)) if is_kept => {}
                 Ok(answer) if is_kept && answer.status == StatusCode::UNAUTHORIZED => {}
                 Ok(answer) => {
-                    self.open = Some(connection).filter(|_| answer.is_whole);
+                    // Services also answer an outdated token with 403 or 404. Reconnecting reads the secrets again.
+                    let may_be_stale = matches!(answer.status.as_u16(), 401 | 403 | 404 | 407);
+                    self.open = Some(connection).filter(|_| answer.is_whole && !may_be_stale);
                     return Ok(answer);
                 }
-                Err(lost) => return Err(self.failure(lost)),
+                Err(lost) => return Err(Failure::Request(self.describe(lost))),
             }
         }
     }
 
-    fn failure(&self, lost: Lost) -> Failure {
-        let service = &self.service;
-        Failure::Away(match lost {
-            Lost::TimedOut => format!("{service}: no answer in {} ms", service.timeout.as_millis()),
-            Lost::Broken(why) => format!("{service}: {why}"),
-        })
+    /// Prefixes an error with the address of the service.
+    pub fn about(&self, error: impl Display) -> String {
+        format!("{}: {error}", self.service)
+    }
+
+    fn describe(&self, lost: Lost) -> String {
+        match lost {
+            Lost::TimedOut => {
+                self.about(format_args!("no answer in {} ms", self.service.timeout.as_millis()))
+            }
+            Lost::Broken(why) => self.about(why),
+        }
+    }
+
+    async fn connect_by(&self, deadline: Instant) -> Result<Connection, String> {
+        let connected = timeout_at(deadline, self.connect()).await.unwrap_or(Err(Lost::TimedOut));
+        connected.map_err(|lost| self.describe(lost))
     }
 
     async fn connect(&self) -> Result<Connection, Lost> {
@@ -192,6 +194,7 @@ impl Client {
 impl Connection {
     async fn exchange(
         &mut self,
+        service: &Service,
         request: Request<Full<Bytes>>,
         deadline: Instant,
         max_bytes: usize,
@@ -202,15 +205,27 @@ impl Connection {
         // The status counts, whatever becomes of the rest.
         let mut body = Vec::new();
         let is_whole = timeout_at(deadline, read(&mut incoming, &mut body, max_bytes)).await == Ok(true);
-        let retry_after =
-            retry_after(head.status, &head.headers, env::wall_ms()).map(|pause| pause.min(PAUSE_MAX));
-        let told = if head.status.is_success() {
-            String::new()
-        } else {
-            told(head.status, &head.headers, &body, &self.keys)
-        };
-        Ok(Answer { status: head.status, body, is_whole, retry_after, told })
+        let (status, headers) = (head.status, &head.headers);
+        if status.is_success() {
+            return Ok(Answer { status, body, is_whole, outage: None, told: String::new() });
+        }
+        let told = told(status, headers, &body, &self.keys);
+        let is_outage = matches!(status.as_u16(), 407 | 429)
+            || headers.contains_key(header::RETRY_AFTER)
+            || (!service.is_encrypted && status == StatusCode::BAD_REQUEST && expects_tls(&body));
+        let outage = is_outage.then(|| {
+            // `retry_after` reads the header only for 429 and 503, but here it counts with any status.
+            let pause = retry_after(StatusCode::TOO_MANY_REQUESTS, headers, env::wall_ms());
+            Outage { why: format!("{service}: {told}"), retry_after: pause.map(|pause| pause.min(PAUSE_MAX)) }
+        });
+        Ok(Answer { status, body, is_whole, outage, told })
     }
+}
+
+/// Whether this is the 400 with which nginx, Go or Apache answer plain HTTP on a TLS port.
+fn expects_tls(body: &[u8]) -> bool {
+    let body = String::from_utf8_lossy(body);
+    ["sent to HTTPS port", "to an HTTPS server", "speaking plain HTTP"].iter().any(|text| body.contains(text))
 }
 
 async fn start<T>(stream: T, keys: Keys) -> Result<Connection, Lost>
@@ -241,19 +256,35 @@ async fn read(incoming: &mut Incoming, body: &mut Vec<u8>, max_bytes: usize) -> 
 /// A status that is no success, with the start of the answer on one line.
 fn told(status: StatusCode, headers: &HeaderMap, body: &[u8], keys: &Keys) -> String {
     let mut told = format!("status {status}");
-    if let Some(to) = headers.get(header::LOCATION).filter(|_| status.is_redirection()) {
-        let to = String::from_utf8_lossy(to.as_bytes());
-        told = format!("{told}: redirects are not followed, the service is at {}", keys.redactor.redact(&to));
+    if let Some(location) = headers.get(header::LOCATION).filter(|_| status.is_redirection()) {
+        let location = without_credentials(&redacted(location.as_bytes(), keys));
+        let location = excerpt(&location);
+        told = format!("{told}: redirects are not followed; change the flow's URL to {location}");
     }
-    let body = body.trim_ascii_start();
-    let text = keys.redactor.redact(&String::from_utf8_lossy(&body[..body.len().min(REDACTED_MAX_BYTES)]));
-    let text = text.replace(char::is_control, " ");
+    match excerpt(&redacted(body, keys)) {
+        "" => told,
+        text => format!("{told}: {text}"),
+    }
+}
+
+/// The start of a text that the service wrote, on one line and without the flow's secrets.
+fn redacted(text: &[u8], keys: &Keys) -> String {
+    let text = text.trim_ascii_start();
+    let text = String::from_utf8_lossy(&text[..text.len().min(REDACTED_MAX_BYTES)]);
+    keys.redactor.redact(&text).replace(char::is_control, " ")
+}
+
+fn excerpt(text: &str) -> &str {
     let text = text.trim();
-    if text.is_empty() {
-        return told;
-    }
-    let end = text.char_indices().nth(TOLD_MAX).map_or(text.len(), |(at, _)| at);
-    format!("{told}: {}", &text[..end])
+    &text[..text.char_indices().nth(TOLD_MAX).map_or(text.len(), |(at, _)| at)]
+}
+
+/// Removes user information, query and fragment from a URL: they may hold credentials that the service has added.
+fn without_credentials(url: &str) -> String {
+    let url = url.split(['?', '#']).next().unwrap_or_default();
+    let Some((scheme, rest)) = url.split_once("//") else { return url.to_owned() };
+    let authority = rest.split('/').next().unwrap_or_default();
+    format!("{scheme}//{}", &rest[authority.rfind('@').map_or(0, |at| at + 1)..])
 }
 
 fn about_tls(error: &std::io::Error) -> String {

@@ -3,8 +3,8 @@
 mod client;
 mod service;
 
-pub use client::{Answer, Client, Failure, Verdict};
-pub use service::{Draft, KNOWN, Service};
+pub use client::{Answer, Client, Failure};
+pub use service::{Draft, HEAD_PART_MAX_BYTES, KNOWN, Service};
 
 /// Rows beyond this go into the next request, bytes.
 pub const REQUEST_MAX_BYTES: usize = 8 << 20;

@@ -13,12 +13,14 @@ use sql::Row;
 use url::Host;
 
 use crate::keys::Keys;
-use crate::pattern::{Encoding, Pattern};
+use crate::pattern::{Encoding, Pattern, RenderError};
 use crate::tls::TlsOptions;
 use crate::{BadTarget, Options};
 
 /// The options that it takes, but for those of TLS.
 pub const KNOWN: [&str; 2] = ["header.NAME", "timeout_ms"];
+/// Longest URL or header value that columns may produce. Servers accept less.
+pub const HEAD_PART_MAX_BYTES: usize = 60 << 10;
 const HEADER: &str = "header.";
 const AGENT: &str = concat!("rookery/", env!("CARGO_PKG_VERSION"));
 
@@ -104,16 +106,23 @@ impl Service {
     }
 
     /// A request with the headers that all have.
-    pub fn draft(&self, method: Method, path: String, row: &Row, keys: &Keys) -> Draft {
-        let login = self.login.as_ref().map(|login| (header::AUTHORIZATION, credentials(login, keys)));
-        let more = self.headers.iter().map(|(name, value)| (name.clone(), value.render(row, keys)));
-        Draft { method, path, headers: login.into_iter().chain(more).collect(), body: Bytes::new() }
+    ///
+    /// # Errors
+    /// A header cannot be rendered for this row.
+    pub fn draft(&self, method: Method, path: String, row: &Row, keys: &Keys) -> Result<Draft, RenderError> {
+        let mut headers = Vec::new();
+        if let Some(login) = &self.login {
+            headers.push((header::AUTHORIZATION, credentials(login, keys)?));
+        }
+        for (name, value) in &self.headers {
+            headers.push((name.clone(), value.try_render(row, keys, HEAD_PART_MAX_BYTES)?));
+        }
+        Ok(Draft { method, path, headers, body: Bytes::new() })
     }
 
     /// Hides the credentials that a request has, too.
     pub(super) fn conceal_login(&self, keys: &mut Keys) {
-        if let Some(login) = &self.login {
-            let credentials = credentials(login, keys);
+        if let Some(Ok(credentials)) = self.login.as_ref().map(|login| credentials(login, keys)) {
             keys.redactor.add(credentials.trim_start_matches("Basic "));
         }
     }
@@ -123,13 +132,13 @@ impl Service {
     pub(super) fn request(&self, draft: Draft) -> Result<Request<Full<Bytes>>, String> {
         let mut request = Request::new(Full::new(draft.body));
         *request.method_mut() = draft.method;
-        *request.uri_mut() = draft.path.parse().map_err(|error| format!("the URL of this row: {error}"))?;
+        *request.uri_mut() = draft.path.parse().map_err(|error| format!("invalid URL: {error}"))?;
         let headers = request.headers_mut();
         headers.insert(header::USER_AGENT, HeaderValue::from_static(AGENT));
         let host = (header::HOST, self.authority.clone());
         for (name, value) in draft.headers.into_iter().chain([host]) {
             let mut value = HeaderValue::from_bytes(value.as_bytes())
-                .map_err(|error| format!("the header {name} of this row: {error}"))?;
+                .map_err(|error| format!("invalid header {name}: {error}"))?;
             value.set_sensitive(name == header::AUTHORIZATION);
             headers.insert(name, value);
         }
@@ -157,10 +166,10 @@ impl std::fmt::Display for Service {
 }
 
 /// The value of `Authorization`. With the names of secrets only, it stays readable.
-fn credentials(login: &Pattern, keys: &Keys) -> String {
-    let text = login.render(&Row::default(), keys);
+fn credentials(login: &Pattern, keys: &Keys) -> Result<String, RenderError> {
+    let text = login.try_render(&Row::default(), keys, HEAD_PART_MAX_BYTES)?;
     let is_named = login.secrets().any(|name| keys.get(name).is_none());
-    format!("Basic {}", if is_named { text } else { STANDARD.encode(text) })
+    Ok(format!("Basic {}", if is_named { text } else { STANDARD.encode(text) }))
 }
 
 fn take_headers(

@@ -10,8 +10,8 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::*;
+use crate::Outcome;
 use crate::testing::{Reply, Seen, Server, connector, context, items, lane, status};
-use crate::{Rejected, Unavailable};
 
 const HOT: &str = r#"{"t": 31, "who": "dev-1"}"#;
 
@@ -19,12 +19,33 @@ fn url(server: &Server, path: &str) -> String {
     format!("http://127.0.0.1:{}{path}", server.port)
 }
 
+fn rejected(report: &Report) -> Vec<(usize, &str)> {
+    assert_eq!(report.error(), None);
+    report.rejected().collect()
+}
+
+/// Why the only row has failed.
+#[track_caller]
+fn failure(report: Report) -> String {
+    match (&*report.outcomes, &report.outage) {
+        ([Outcome::Failed(why)], None) => why.clone(),
+        _ => panic!("{report:?}"),
+    }
+}
+
+/// Why the only row is still pending.
+#[track_caller]
+fn outage(report: Report) -> String {
+    assert_eq!(report.outcomes, [Outcome::Pending]);
+    report.outage.expect("an outage").why
+}
+
 /// The request that a row makes.
 async fn request(path: &str, options: &[(&str, &str)], row: &str) -> Seen {
     let server = Server::start(|_, _| status(204)).await;
     assert_eq!(
-        lane(&url(&server, path), options).send(&items([row])).await,
-        Ok(vec![]),
+        lane(&url(&server, path), options).deliver(&items([row])).await,
+        Report::delivered(1),
         "{path} {options:?}"
     );
     server.seen().remove(0)
@@ -63,69 +84,86 @@ async fn text_of_users_stays_text() {
     let server = Server::start(|_, _| status(200)).await;
     let rows = ["..", "../admin", "a/../../admin", "a\\..\\b", ".", "a..b/c"]
         .map(|who| json!({"who": who}).to_string());
-    let rejected = lane(&url(&server, "/of/${who}"), &[]).send(&items(rows.iter().map(String::as_str))).await;
-    let rejected = rejected.expect("all are judged");
-    assert_eq!(rejected.iter().map(|row| row.index).collect::<Vec<_>>(), [0, 1, 2, 3, 4]);
-    assert!(rejected[0].why.contains("another folder"), "{}", rejected[0].why);
+    let report =
+        lane(&url(&server, "/of/${who}"), &[]).deliver(&items(rows.iter().map(String::as_str))).await;
+    let rejected = rejected(&report);
+    assert_eq!(rejected.iter().map(|(row, _)| *row).collect::<Vec<_>>(), [0, 1, 2, 3, 4]);
+    assert!(rejected[0].1.contains("another folder"), "{report:?}");
     assert_eq!(server.seen().len(), 1);
     assert_eq!(server.seen()[0].line, "POST /of/a..b%2Fc");
 }
 
 #[tokio::test]
+async fn a_row_that_cannot_be_rendered_is_rejected_alone() {
+    let form = "--b1\r\nContent-Disposition: form-data; name=\"v\"\r\n\r\n${v}\r\n--b1--\r\n";
+    let long = "x".repeat(HEAD_PART_MAX_BYTES + 1);
+    for (path, options, value, cause) in [
+        ("/", vec![("content_type", "text/xml"), ("body", "<a>${v}</a>")], "\u{7}", "U+0007"),
+        (
+            "/",
+            vec![("content_type", "multipart/form-data; boundary=\"b1\""), ("body", form)],
+            "\r\n--b1\r\n",
+            "boundary",
+        ),
+        ("/?v=${v}", vec![], &long, "longer than"),
+        ("/", vec![("header.x-v", "${v}")], &long, "longer than"),
+    ] {
+        let server = Server::start(|_, _| status(200)).await;
+        let rows = items([&*json!({"v": value}).to_string(), r#"{"v": "-- b"}"#]);
+        let report = lane(&url(&server, path), &options).deliver(&rows).await;
+        assert!(matches!(*rejected(&report), [(0, why)] if why.contains(cause)), "{report:?}");
+        assert_eq!(server.seen().len(), 1);
+    }
+}
+
+#[tokio::test]
 async fn every_status() {
-    let later = |retry_after: Option<u64>| Some(retry_after.map(Duration::from_secs));
     let server = Server::start(|_, seen| {
-        let (code, headers) = match &seen.line["POST /".len()..] {
-            "429-7" => (429, "retry-after: 7\r\n"),
-            "503-long" => (503, "retry-after: 99999999\r\n"),
-            "503-date" => (503, "retry-after: Mon, 01 Jan 2001 00:00:00 GMT\r\n"),
-            "302" => (302, "location: /elsewhere\r\n"),
-            code => (code.parse().expect("a status"), ""),
+        let case = &seen.line["POST /".len()..];
+        let headers = match &case[3..] {
+            "-7" => "retry-after: 7\r\n",
+            "-long" => "retry-after: 99999999\r\n",
+            "-date" => "retry-after: Mon, 01 Jan 2001 00:00:00 GMT\r\n",
+            "-moved" => "location: https://user:pw@h.example/in/?token=t0k3n\r\n",
+            _ => "",
         };
-        Reply::Answer(
-            code,
-            headers,
-            if code < 300 { String::new() } else { format!("no\n{}", "x".repeat(300)) },
-        )
+        let body = match case {
+            "400-tls" => "Client sent an HTTP request to an HTTPS server.".to_owned(),
+            _ => format!("no\n{}", "x".repeat(300)),
+        };
+        Reply::Answer(case[..3].parse().expect("a status"), headers, body)
     })
     .await;
-    for (path, unavailable, told) in [
-        ("200", None, ""),
-        ("201", None, ""),
-        ("202", None, ""),
-        ("302", None, "status 302 Found: redirects are not followed, the service is at /elsewhere: no xxx"),
-        ("400", None, "status 400 Bad Request: no xxx"),
-        ("401", later(None), "status 401"),
-        ("403", later(None), "status 403"),
-        ("404", later(None), "status 404"),
-        ("408", later(None), "status 408"),
-        ("410", None, "status 410"),
-        ("413", None, "status 413"),
-        ("422", None, "status 422"),
-        ("425", later(None), "status 425"),
-        ("429", later(None), "status 429"),
-        ("429-7", later(Some(7)), "status 429"),
-        ("500", later(None), "status 500"),
-        ("502", later(None), "status 502"),
-        ("503-date", later(Some(0)), "status 503"),
-        ("503-long", later(Some(3600)), "status 503"),
-        ("504", later(None), "status 504"),
+    // Columns in the URL make no difference.
+    let mut lane = lane(&url(&server, "/${case}"), &[]);
+    let mut send = async |case: &str| lane.deliver(&items([&*json!({"case": case}).to_string()])).await;
+    for case in ["200", "201", "202-7"] {
+        assert_eq!(send(case).await, Report::delivered(1), "{case}");
+    }
+    for case in ["400", "413", "422"] {
+        let report = send(case).await;
+        let is_bounded = |why: &str| why.contains(case) && why.contains(": no xxx") && why.len() < 250;
+        assert!(matches!(*rejected(&report), [(0, why)] if is_bounded(why)), "{report:?}");
+    }
+    for case in [301, 401, 403, 404, 405, 408, 409, 410, 415, 425, 499, 500, 502, 503, 504] {
+        let why = failure(send(&case.to_string()).await);
+        assert!(why.starts_with(&format!("{}: status {case}", url(&server, ""))), "{why}");
+    }
+    let why = failure(send("307-moved").await);
+    assert!(why.contains("not followed; change the flow's URL to https://h.example/in/: no"), "{why}");
+    for (case, seconds) in [
+        ("400-tls", None),
+        ("407", None),
+        ("413-7", Some(7)),
+        ("429", None),
+        ("429-7", Some(7)),
+        ("503-date", Some(0)),
+        ("503-long", Some(3600)),
     ] {
-        let sent = lane(&url(&server, &format!("/{path}")), &[]).send(&items([HOT])).await;
-        let why = match (sent, unavailable) {
-            (Ok(rejected), None) if told.is_empty() => {
-                assert_eq!(rejected, [], "{path}");
-                continue;
-            }
-            (Ok(mut rejected), None) => rejected.pop().expect("rejected").why,
-            (Err(Unavailable { taken: 0, why, retry_after, .. }), Some(expected)) => {
-                assert_eq!(retry_after, expected, "{path}");
-                assert!(why.starts_with("http://127.0.0.1:"), "{why}");
-                why
-            }
-            (sent, _) => panic!("{path}: {sent:?}"),
-        };
-        assert!(why.contains(told) && why.len() < 350, "{path}: {why}");
+        let report = send(case).await;
+        let retry_after = report.outage.as_ref().and_then(|outage| outage.retry_after);
+        assert_eq!(retry_after, seconds.map(Duration::from_secs), "{case}");
+        assert!(outage(report).contains(&case[..3]), "{case}");
     }
 }
 
@@ -134,9 +172,13 @@ async fn rows_before_a_failure_are_not_sent_again() {
     let server = Server::start(|number, _| status(if number == 3 { 503 } else { 200 })).await;
     let mut lane = lane(&url(&server, "/"), &[]);
     let rows = items([r#"{"n":0}"#, r#"{"n":1}"#, r#"{"n":2}"#, r#"{"n":3}"#]);
-    let stopped = lane.send(&rows).await.expect_err("it is busy");
-    assert_eq!(stopped.taken, 2);
-    assert_eq!(lane.send(&rows[2..]).await, Ok(vec![]));
+    let report = lane.deliver(&rows).await;
+    let is_expected = matches!(
+        *report.outcomes,
+        [Outcome::Delivered, Outcome::Delivered, Outcome::Failed(_), Outcome::Pending]
+    );
+    assert!(is_expected, "{report:?}");
+    assert_eq!(lane.deliver(&rows[2..]).await, Report::delivered(2));
     assert_eq!(server.bodies(), [r#"{"n":0}"#, r#"{"n":1}"#, r#"{"n":2}"#, r#"{"n":2}"#, r#"{"n":3}"#]);
     assert!(server.seen().iter().all(|seen| seen.connection == 1), "the connection is kept");
 }
@@ -148,17 +190,29 @@ async fn the_bad_row_of_a_batch_is_found() {
         .map(|n| if n == 13 { r#"{"n":"bad"}"#.to_owned() } else { format!(r#"{{"n":{n}}}"#) })
         .collect();
     let rows = items(rows.iter().map(String::as_str));
-    let rejected = lane(&url(&server, "/"), &[("batch", "16")]).send(&rows).await.expect("all are judged");
-    assert_eq!(rejected, [Rejected { index: 13, why: "status 422 Unprocessable Entity".to_owned() }]);
+    let report = lane(&url(&server, "/"), &[("batch", "16")]).deliver(&rows).await;
+    assert_eq!(rejected(&report), [(13, "status 422 Unprocessable Entity")]);
     let taken = server.seen().into_iter().filter(|seen| !seen.body.contains("bad"));
     let taken: Vec<_> = taken.flat_map(|seen| seen.json().as_array().expect("an array").clone()).collect();
     assert_eq!(taken, (0..20).filter(|n| *n != 13).map(|n| json!({"n": n})).collect::<Vec<_>>());
-    let mut keys: Vec<_> =
-        server.seen().iter().map(|seen| seen.header("idempotency-key").map(str::to_owned)).collect();
-    let requests = keys.len();
-    keys.sort();
-    keys.dedup();
-    assert_eq!(keys.len(), requests, "each batch has its own key");
+}
+
+#[tokio::test]
+async fn only_the_same_rows_have_the_same_idempotency_key() {
+    let server = Server::start(|_, _| status(500)).await;
+    let (mut lane, rows) = (lane(&url(&server, "/"), &[("batch", "4")]), items([HOT; 4]));
+    let batches: [&[usize]; 5] = [&[0, 1, 3], &[0, 1, 3], &[0, 2, 3], &[0, 1, 2], &[0, 1]];
+    for batch in batches {
+        let report = lane.deliver(&batch.iter().map(|row| rows[*row].clone()).collect::<Vec<_>>()).await;
+        assert!(report.outcomes.iter().all(|outcome| matches!(outcome, Outcome::FailedWithOthers(_))));
+    }
+    let seen = server.seen();
+    for (a, first) in seen.iter().enumerate() {
+        for (b, second) in seen.iter().enumerate() {
+            let is_same = first.header("idempotency-key") == second.header("idempotency-key");
+            assert_eq!(is_same, batches[a] == batches[b], "{first:?} {second:?}");
+        }
+    }
 }
 
 #[tokio::test]
@@ -171,19 +225,20 @@ async fn a_service_that_hangs_or_ends_early() {
         _ => status(200),
     })
     .await;
-    let mut lane = lane(&url(&server, "/"), &[("timeout_ms", "200")]);
+    let mut hung = lane(&url(&server, "/"), &[("timeout_ms", "1000")]);
+    let mut lane = lane(&url(&server, "/"), &[]);
     let rows = items([HOT]);
-    let hung = lane.send(&rows).await.expect_err("it hangs");
-    assert!(hung.why.ends_with("no answer in 200 ms"), "{}", hung.why);
+    let hung = failure(hung.deliver(&rows).await);
+    assert!(hung.ends_with("no answer in 1000 ms"), "{hung}");
     for _ in 0..2 {
         // The second time, the kept connection ends, and another one takes the row.
-        assert_eq!(lane.send(&rows).await, Ok(vec![]));
+        assert_eq!(lane.deliver(&rows).await, Report::delivered(1));
     }
     // The status says that the row was taken.
-    assert_eq!(lane.send(&rows).await, Ok(vec![]));
-    assert_eq!(lane.send(&rows).await, Ok(vec![]));
-    let cut = lane.send(&rows).await.expect_err("it ends early twice");
-    assert!(cut.why.contains("connection closed"), "{}", cut.why);
+    assert_eq!(lane.deliver(&rows).await, Report::delivered(1));
+    assert_eq!(lane.deliver(&rows).await, Report::delivered(1));
+    let cut = failure(lane.deliver(&rows).await);
+    assert!(cut.contains("connection closed"), "{cut}");
     assert_eq!(server.seen().len(), 8);
 }
 
@@ -192,19 +247,16 @@ async fn a_request_that_is_given_up_leaves_nothing_behind() {
     let server = Server::start(|number, _| if number == 1 { Reply::Hang } else { status(200) }).await;
     let mut lane = lane(&url(&server, "/"), &[]);
     let rows = items([HOT]);
-    assert!(timeout(Duration::from_millis(200), lane.send(&rows)).await.is_err());
-    assert_eq!(lane.send(&rows).await, Ok(vec![]));
+    assert!(timeout(Duration::from_millis(200), lane.deliver(&rows)).await.is_err());
+    assert_eq!(lane.deliver(&rows).await, Report::delivered(1));
     assert_eq!(server.seen()[1].connection, 2);
 }
 
 #[tokio::test]
 async fn answers_are_bounded() {
     let server = Server::start(|number, _| Reply::Endless(if number == 1 { 200 } else { 400 })).await;
-    let rejected = lane(&url(&server, "/"), &[]).send(&items([HOT, HOT])).await.expect("answers");
-    assert_eq!(
-        rejected,
-        [Rejected { index: 1, why: format!("status 400 Bad Request: {}", "x".repeat(200)) }]
-    );
+    let report = lane(&url(&server, "/"), &[]).deliver(&items([HOT, HOT])).await;
+    assert_eq!(rejected(&report), [(1, &*format!("status 400 Bad Request: {}", "x".repeat(200)))]);
 }
 
 #[tokio::test]
@@ -212,8 +264,9 @@ async fn this_machine_is_guarded() {
     let server = Server::start(|_, _| status(200)).await;
     for host in ["127.0.0.1", "0x7f.1", "2130706433", "[::ffff:127.0.0.1]"] {
         let hook = connector(&format!("http://{host}:{}/", server.port), &[]).expect(host);
-        let refused = hook.open(&Arc::default()).send(&items([HOT])).await.expect_err(host);
-        assert!(refused.why.contains("flows.allowed_networks"), "{}", refused.why);
+        let refused = outage(hook.open(&Arc::default()).deliver(&items([HOT])).await);
+        assert!(refused.contains("flows.allowed_networks"), "{refused}");
+        assert_eq!(hook.open(&Arc::default()).check().await, Err(refused));
     }
     assert_eq!(server.seen().len(), 0);
 }
@@ -229,14 +282,14 @@ async fn secrets_are_sent_and_not_told() {
         &[("header.authorization-2", "Key ${secret.key}"), ("body", "{\"k\": ${secret.key}}")],
     );
     let hook = hook.expect("it can be used");
-    let rejected = hook.open(&node).send(&items([HOT])).await.expect("an answer");
+    let report = hook.open(&node).deliver(&items([HOT])).await;
     let seen = server.seen().remove(0);
     let login = STANDARD.encode("app@x:s3cr/t");
     assert_eq!(seen.line, "POST /k3y%22");
     assert_eq!(seen.header("authorization"), Some(&*format!("Basic {login}")));
     assert_eq!(seen.header("authorization-2"), Some("Key k3y\""));
     assert_eq!(seen.json(), json!({"k": "k3y\""}));
-    let why = &rejected[0].why;
+    let why = rejected(&report)[0].1;
     assert!(
         why.contains("***") && !why.contains("k3y") && !why.contains("s3cr") && !why.contains(&login),
         "{why}"
@@ -249,23 +302,29 @@ async fn secrets_are_sent_and_not_told() {
         assert!(shown.contains(part), "{part} in {shown}");
     }
     let (_folder, node) = context(&[("pw", "s3cr/t")]);
-    let missing = hook.open(&node).send(&items([HOT])).await.expect_err("it has no key");
-    assert!(missing.why.contains("ROOKERY_SECRET_KEY"), "{}", missing.why);
+    let missing = outage(hook.open(&node).deliver(&items([HOT])).await);
+    assert!(missing.contains("ROOKERY_SECRET_KEY"), "{missing}");
+    assert_eq!(hook.open(&node).check().await, Err(missing));
 }
 
 #[tokio::test]
 async fn a_new_password_is_read_by_itself() {
-    let server = Server::start(|number, seen| {
-        let right = if number == 1 { "Bearer old" } else { "Bearer new" };
-        status(if seen.header("authorization") == Some(right) { 200 } else { 401 })
-    })
-    .await;
-    let (folder, node) = context(&[("token", "old")]);
-    let options = [("header.Authorization", "Bearer ${secret.token}")];
-    let mut lane = connector(&url(&server, "/"), &options).expect("it can be used").open(&node);
-    assert_eq!(lane.send(&items([HOT])).await, Ok(vec![]));
-    std::fs::write(folder.path().join("token"), "new\n").expect("written");
-    assert_eq!(lane.send(&items([HOT])).await, Ok(vec![]));
+    for denial in [401, 403, 404] {
+        let server = Server::start(move |number, seen| {
+            let right = if number == 1 { "Bearer old" } else { "Bearer new" };
+            status(if seen.header("authorization") == Some(right) { 200 } else { denial })
+        })
+        .await;
+        let (folder, node) = context(&[("token", "old")]);
+        let options = [("header.Authorization", "Bearer ${secret.token}")];
+        let mut lane = connector(&url(&server, "/"), &options).expect("it can be used").open(&node);
+        assert_eq!(lane.deliver(&items([HOT])).await, Report::delivered(1));
+        std::fs::write(folder.path().join("token"), "new\n").expect("written");
+        if denial != 401 {
+            failure(lane.deliver(&items([HOT])).await);
+        }
+        assert_eq!(lane.deliver(&items([HOT])).await, Report::delivered(1));
+    }
 }
 
 #[tokio::test]
@@ -282,13 +341,12 @@ async fn certificates_are_checked() {
     let server = Server::start_with(Some(Arc::new(tls).into()), |_, _| status(200)).await;
     let (_folder, node) = context(&[("ca", &made.cert.pem()), ("other", &other.cert.pem())]);
     let address = format!("https://127.0.0.1:{}/", server.port);
-    let send = async |ca| {
-        let hook = connector(&address, &[("ca", ca)]).expect("it can be used");
-        hook.open(&node).send(&items([HOT])).await
-    };
-    assert_eq!(send("ca").await, Ok(vec![]));
-    let refused = send("other").await.expect_err("signed by somebody else");
-    assert!(refused.why.contains("option ca"), "{}", refused.why);
+    let lane = |ca| connector(&address, &[("ca", ca)]).expect("it can be used").open(&node);
+    assert_eq!(lane("ca").deliver(&items([HOT])).await, Report::delivered(1));
+    let refused = outage(lane("other").deliver(&items([HOT])).await);
+    assert!(refused.contains("option ca"), "{refused}");
+    // The check shakes hands, but sends no request.
+    assert_eq!((lane("ca").check().await, lane("other").check().await), (Ok(()), Err(refused)));
     assert_eq!(server.seen().len(), 1);
 }
 
