@@ -5,9 +5,13 @@ use std::sync::Arc;
 
 use mqtt::{Properties, Property};
 
+use crate::budget::{Budget, Exceeded};
 use crate::events::EVENTS;
 use crate::val::{Members, Val};
 use crate::{Input, Value};
+
+/// What a property takes as a value, apart from its text.
+const PROPERTY_BYTES: usize = 512;
 
 /// A field that all messages have, or all events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +89,21 @@ impl Field {
         )
     }
 
-    pub fn of<'a>(self, input: &Input<'a>) -> Val<'a> {
+    pub fn of<'a>(self, input: &Input<'a>, budget: &Budget) -> Result<Val<'a>, Exceeded> {
+        match self {
+            Self::Payload => budget.spend(input.payload.len())?,
+            Self::Properties | Self::UserProperties => {
+                budget.spend(input.properties.len().saturating_mul(8))?;
+                let count = Properties::new(input.properties).count();
+                budget.allocate(count * PROPERTY_BYTES + 2 * input.properties.len())?;
+            }
+            Self::Flags | Self::Event => budget.spend(200)?,
+            _ => {}
+        }
+        Ok(self.read(input))
+    }
+
+    fn read<'a>(self, input: &Input<'a>) -> Val<'a> {
         if let Some(Value::Map(event)) = input.event {
             if let Some(value) = member(event, self.name()) {
                 return value.into();
@@ -99,7 +117,7 @@ impl Field {
             Self::Id => text(input.id),
             Self::ClientId | Self::Publisher => text(input.client_id),
             Self::Username => input.username.map_or(Val::Null, text),
-            Self::Payload => Val::of_bytes(input.payload),
+            Self::Payload => Val::of_bytes(input.payload).into_document(),
             Self::Address => input.address.map_or(Val::Null, text),
             Self::Topic => text(input.topic),
             Self::QoS => Val::Int(input.qos as i128),
@@ -124,19 +142,21 @@ impl Field {
 const MESSAGE: &str = "message.publish";
 
 /// What `SELECT *` stands for.
-pub fn all(input: &Input<'_>) -> Vec<(Arc<str>, Value)> {
+pub fn all(input: &Input<'_>, budget: &Budget) -> Result<Vec<(Arc<str>, Value)>, Exceeded> {
+    budget.allocate(ALL.len() * 100)?;
     let is_event = input.event.is_some();
-    let fields = ALL.iter().filter(|(_, field)| !is_event || field.is_of_events());
-    let mut row: Vec<_> =
-        fields.map(|(name, field)| (Arc::from(*name), field.of(input).into_value())).collect();
+    let mut row = Vec::with_capacity(ALL.len());
+    for (name, field) in ALL.iter().filter(|(_, field)| !is_event || field.is_of_events()) {
+        row.push((Arc::from(*name), budget.own(field.of(input, budget)?)?));
+    }
     if let Some(Value::Map(event)) = input.event {
         for (name, value) in event {
             if member(&row, name).is_none() {
-                row.push((name.clone(), value.clone()));
+                row.push((name.clone(), budget.own(value.into())?));
             }
         }
     }
-    row
+    Ok(row)
 }
 
 pub fn member<'a>(members: &'a Members, key: &str) -> Option<&'a Value> {

@@ -13,6 +13,7 @@ mod lower;
 mod members;
 mod parse;
 mod plan;
+mod regex;
 mod statement;
 mod template;
 #[cfg(test)]

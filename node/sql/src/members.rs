@@ -1,17 +1,18 @@
 //! Finds all members of a payload that a statement names in one walk, and skips the rest.
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
-use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
-use serde::de::{Deserialize, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use smallvec::{SmallVec, smallvec};
 
 use crate::Value;
-use crate::fields::member;
-use crate::val::{Step, Val, objects_or_arrays};
+use crate::budget::{Budget, Exceeded};
+use crate::json::{self, Tree, lenient};
+use crate::val::{Step, Val, find};
+
+const VISIT_WORK: usize = 30;
 
 /// What a walk has found. A few values need no memory of their own.
 pub type Found<'a> = SmallVec<[Val<'a>; 8]>;
@@ -62,20 +63,34 @@ impl Members {
     }
 
     /// # Errors
-    /// The payload is no JSON.
-    pub fn find<'a>(&self, payload: &'a [u8]) -> Result<Found<'a>, serde_json::Error> {
-        let mut found = smallvec![Val::Null; self.root.to];
-        let mut json = serde_json::Deserializer::from_slice(payload);
-        Walk { node: &self.root, found: &mut found }.deserialize(&mut json)?;
-        json.end()?;
+    /// The payload is no JSON, or the budget is exceeded.
+    pub fn find<'a>(&self, payload: &'a [u8], budget: &Budget) -> serde_json::Result<Found<'a>> {
+        budget.spend(payload.len()).map_err(Error::custom)?;
+        let (payload, mark) = (lenient::trim(payload), budget.mark());
+        self.walk(payload, budget).or_else(|error| {
+            budget.rewind(mark);
+            let repaired = lenient::repair(payload, budget).ok_or(error)?;
+            let found = self.walk(&repaired, budget)?.into_iter();
+            found.map(|value| budget.own(value).map(Val::from).map_err(Error::custom)).collect()
+        })
+    }
+
+    fn walk<'a>(&self, json: &'a [u8], budget: &Budget) -> serde_json::Result<Found<'a>> {
+        let mut found = self.slots(budget).map_err(Error::custom)?;
+        json::read_with(Walk { node: &self.root, found: &mut found, budget }, json, budget)?;
         Ok(found)
     }
 
     /// As [`Self::find`], in a value that was read before.
-    pub fn find_in<'a>(&self, value: &Value) -> Found<'a> {
-        let mut found = smallvec![Val::Null; self.root.to];
-        self.root.take(value, &mut found);
-        found
+    pub fn find_in<'a>(&self, value: &Value, budget: &Budget) -> Result<Found<'a>, Exceeded> {
+        let mut found = self.slots(budget)?;
+        self.root.take(value, &mut found, budget)?;
+        Ok(found)
+    }
+
+    fn slots<'a>(&self, budget: &Budget) -> Result<Found<'a>, Exceeded> {
+        budget.allocate(self.root.to * size_of::<Val<'_>>())?;
+        Ok(smallvec![Val::Null; self.root.to])
     }
 
     /// The way to a member, as it is written after `payload`.
@@ -88,9 +103,9 @@ impl Members {
         self.lookups[number].way.iter().map(step).collect()
     }
 
-    pub fn get<'a>(&self, number: usize, found: &'a Found<'_>) -> Val<'a> {
+    pub fn get<'a>(&self, number: usize, found: &'a Found<'_>, budget: &Budget) -> Val<'a> {
         let lookup = &self.lookups[number];
-        found.get(lookup.slot).map_or(Val::Null, Val::borrow).walk(&lookup.way[lookup.walked..])
+        found.get(lookup.slot).map_or(Val::Null, Val::borrow).walk(&lookup.way[lookup.walked..], budget)
     }
 }
 
@@ -124,32 +139,34 @@ impl Node {
         node
     }
 
-    fn take(&self, value: &Value, found: &mut [Val<'_>]) {
-        if self.is_wanted {
-            found[self.from] = value.clone().into();
-            return;
-        }
+    fn take(&self, value: &Value, found: &mut [Val<'_>], budget: &Budget) -> Result<(), Exceeded> {
+        budget.spend(VISIT_WORK + self.keys.len() + self.elements.len())?;
         match value {
+            _ if self.is_wanted => found[self.from] = budget.own(value.into())?.into(),
             Value::Map(members) => {
                 for (key, node) in &self.keys {
-                    if let Some(value) = member(members, key) {
-                        node.take(value, found);
+                    if let Some(at) = find(members, key, budget) {
+                        node.take(&members[at].1, found, budget)?;
                     }
                 }
             }
             Value::List(values) => {
                 for (at, node) in &self.elements {
                     if let Some(value) = values.get(*at) {
-                        node.take(value, found);
+                        node.take(value, found, budget)?;
                     }
                 }
             }
-            Value::Text(text) => {
-                if let Some(value) = objects_or_arrays(text) {
-                    self.take(&value, found);
-                }
-            }
+            Value::Text(text) | Value::Document(text) => self.take_from_text(text, found, budget)?,
             _ => {}
+        }
+        Ok(())
+    }
+
+    fn take_from_text(&self, text: &str, found: &mut [Val<'_>], budget: &Budget) -> Result<(), Exceeded> {
+        match json::container(text, budget) {
+            Some(value) => self.take(&value, found, budget),
+            None => budget.check(),
         }
     }
 }
@@ -158,6 +175,7 @@ impl Node {
 struct Walk<'n, 'f, 'a> {
     node: &'n Node,
     found: &'f mut [Val<'a>],
+    budget: &'f Budget,
 }
 
 impl<'a> Walk<'_, '_, 'a> {
@@ -170,16 +188,10 @@ impl<'a> Walk<'_, '_, 'a> {
         Ok(())
     }
 
-    fn text<E>(mut self, text: Cow<'a, str>) -> Result<(), E> {
-        if self.node.is_wanted {
-            self.found[self.node.from] = Val::Text(text);
-        } else {
-            self.forget();
-            if let Some(value) = objects_or_arrays(&text) {
-                self.node.take(&value, self.found);
-            }
-        }
-        Ok(())
+    /// Looks into a string that is on the way to a member.
+    fn nested<E: Error>(mut self, text: &str) -> Result<(), E> {
+        self.forget();
+        self.node.take_from_text(text, self.found, self.budget).map_err(E::custom)
     }
 
     /// Of a key that comes twice, the last counts.
@@ -192,6 +204,7 @@ impl<'a> DeserializeSeed<'a> for Walk<'_, '_, 'a> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'a>>(self, deserializer: D) -> Result<(), D::Error> {
+        self.budget.spend(VISIT_WORK + 4 * (self.node.to - self.node.from)).map_err(Error::custom)?;
         deserializer.deserialize_any(self)
     }
 }
@@ -223,17 +236,21 @@ impl<'a> Visitor<'a> for Walk<'_, '_, 'a> {
         self.scalar(Val::Float(number))
     }
 
-    fn visit_borrowed_str<E>(self, text: &'a str) -> Result<(), E> {
-        self.text(Cow::Borrowed(text))
+    fn visit_borrowed_str<E: Error>(self, text: &'a str) -> Result<(), E> {
+        if self.node.is_wanted { self.scalar(Val::Text(text.into())) } else { self.nested(text) }
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<(), E> {
-        self.text(Cow::Owned(text.to_owned()))
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        if !self.node.is_wanted {
+            return self.nested(text);
+        }
+        let value = Tree(self.budget).visit_str::<E>(text)?;
+        self.scalar(value.into())
     }
 
     fn visit_seq<A: SeqAccess<'a>>(mut self, mut seq: A) -> Result<(), A::Error> {
         if self.node.is_wanted {
-            let value = Value::deserialize(SeqAccessDeserializer::new(seq))?;
+            let value = Tree(self.budget).visit_seq(seq)?;
             return self.scalar(value.into());
         }
         self.forget();
@@ -242,7 +259,9 @@ impl<'a> Visitor<'a> for Walk<'_, '_, 'a> {
         loop {
             let node = wanted.next_if(|(position, _)| *position == at).map(|(_, node)| node);
             let more = match node {
-                Some(node) => seq.next_element_seed(Walk { node, found: &mut *self.found })?.is_some(),
+                Some(node) => seq
+                    .next_element_seed(Walk { node, found: &mut *self.found, budget: self.budget })?
+                    .is_some(),
                 None => seq.next_element::<IgnoredAny>()?.is_some(),
             };
             if !more {
@@ -254,13 +273,15 @@ impl<'a> Visitor<'a> for Walk<'_, '_, 'a> {
 
     fn visit_map<A: MapAccess<'a>>(mut self, mut map: A) -> Result<(), A::Error> {
         if self.node.is_wanted {
-            let value = Value::deserialize(MapAccessDeserializer::new(map))?;
+            let value = Tree(self.budget).visit_map(map)?;
             return self.scalar(value.into());
         }
         self.forget();
         while let Some(node) = map.next_key_seed(Key(&self.node.keys))? {
             match node {
-                Some(node) => map.next_value_seed(Walk { node, found: &mut *self.found })?,
+                Some(node) => {
+                    map.next_value_seed(Walk { node, found: &mut *self.found, budget: self.budget })?
+                }
                 None => map.next_value::<IgnoredAny>().map(drop)?,
             }
         }

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use regex_lite::Regex;
-
 use crate::fields::Field;
 use crate::functions::Function;
 use crate::members::Members;
 use crate::parse::syntax::{Comparison, Operator, Put, Span};
+use crate::regex::Regex;
 use crate::val::Step;
 use crate::{Source, Value, Warning};
 
@@ -38,6 +37,8 @@ pub struct Plan {
 #[derive(Debug)]
 pub enum Column {
     All,
+    /// `x.*`: a column for each member of an object.
+    Members(Expr, Span),
     One {
         value: Expr,
         target: Vec<Put>,
@@ -66,6 +67,8 @@ pub enum Expr {
     /// The first, unless it is null.
     Else(Box<(Expr, Expr)>),
     List(Box<[Expr]>),
+    /// Built on demand, since a statement could otherwise hold hundreds of megabytes of them.
+    Range(i64, i64),
     Negative(Box<Expr>, Span),
     Not(Box<Expr>, Span),
     And(Box<[(Expr, Span)]>),
@@ -99,7 +102,7 @@ pub struct Call {
     pub function: &'static Function,
     pub arguments: Box<[Expr]>,
     /// The second argument, if it is a regular expression that is always the same.
-    pub regex: Option<Regex>,
+    pub regex: Option<Arc<Regex>>,
     pub span: Span,
 }
 
@@ -107,6 +110,8 @@ impl Expr {
     /// Whether evaluating it again costs next to nothing.
     pub fn is_cheap(&self) -> bool {
         match self {
+            // It would be copied for each reference.
+            Self::Literal(Value::Text(text)) => text.len() <= 256,
             Self::Literal(_)
             | Self::Payload
             | Self::Member(_)
@@ -133,6 +138,7 @@ impl Expr {
             | Self::Element(_)
             | Self::Bound(_)
             | Self::Column(_)
+            | Self::Range(..)
             | Self::Columns(..) => {}
             Self::Get(value, parts) => {
                 visit(value);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::budget::Budget;
+use super::budget::{Budget, Exceeded};
 use super::parse::syntax::Put;
 use super::plan::{Column, Plan};
 use super::{Input, Row, SyntaxError, Warning, eval, lower, parse};
@@ -21,9 +21,15 @@ pub enum Source {
 #[error("{0}")]
 pub struct Failed(pub String);
 
+impl From<Exceeded> for Failed {
+    fn from(exceeded: Exceeded) -> Self {
+        Self(exceeded.into())
+    }
+}
+
 /// One SELECT or FOREACH.
 #[derive(Clone, Debug)]
-pub struct Statement(Arc<Plan>);
+pub struct Statement(pub(crate) Arc<Plan>);
 
 impl Statement {
     /// # Errors
@@ -42,7 +48,7 @@ impl Statement {
         &self.0.warnings
     }
 
-    /// The names of the columns; `None` if they depend on the message (`SELECT *`).
+    /// The names of the columns; `None` if they depend on the message (`*`, `payload.*`).
     pub fn columns(&self) -> Option<Vec<&str>> {
         let mut names: Vec<&str> = Vec::new();
         for column in &self.0.columns {
@@ -66,7 +72,7 @@ impl Statement {
     /// # Errors
     /// The condition cannot be evaluated for this message.
     pub fn matches(&self, input: &Input<'_>) -> Result<bool, Failed> {
-        eval::matches(&self.0, input, &Budget::full())
+        eval::matches(&self.0, input, &Budget::full(input.payload.len()))
     }
 
     /// Like [`Self::matches`], within a budget that is small enough for an event loop. `None` means that it was exceeded:
@@ -86,7 +92,7 @@ impl Statement {
     /// # Errors
     /// The statement cannot be evaluated for this message.
     pub fn rows(&self, input: &Input<'_>) -> Result<Vec<Row>, Failed> {
-        eval::rows(&self.0, input, &Budget::full())
+        eval::rows(&self.0, input, &Budget::full(input.payload.len()))
     }
 
     /// Like [`Self::rows`], within the budget of [`Self::try_matches`].
@@ -98,5 +104,5 @@ impl Statement {
 fn inline<T>(evaluate: impl FnOnce(&Budget) -> T) -> Option<T> {
     let budget = Budget::inline();
     let result = evaluate(&budget);
-    (!budget.is_exceeded()).then_some(result)
+    budget.check().is_ok().then_some(result)
 }

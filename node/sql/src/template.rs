@@ -2,11 +2,14 @@
 
 use std::borrow::Cow;
 
+use super::budget::{Budget, Exceeded};
 use super::val::{Step, Val};
-use super::{Row, SyntaxError, Value};
+use super::{Row, SyntaxError, Value, json};
 
 /// Most members that a placeholder goes down.
 const STEPS_MAX: usize = 50;
+/// Placeholders times the size of the row up to which rendering cannot exceed the budget.
+const SMALL: usize = 1 << 20;
 
 /// A checked template.
 #[derive(Clone, Debug, PartialEq)]
@@ -86,6 +89,43 @@ impl Template {
         Ok(template)
     }
 
+    /// Checks that rendering this row stays within the memory and the work that one message may use. The methods that
+    /// cannot fail do not enforce that, so call this first. It is cheap for small rows.
+    ///
+    /// # Errors
+    /// The template repeats large values too often, or looks into JSON text that is too large.
+    pub fn check_size(&self, row: &Row) -> Result<(), String> {
+        let mut paths = self.0.iter().filter_map(|segment| match segment {
+            Segment::Path(steps) => Some(steps),
+            Segment::Text(_) => None,
+        });
+        let bytes = row.size_bytes();
+        if paths.clone().count().saturating_mul(bytes) <= SMALL {
+            return Ok(());
+        }
+        let budget = Budget::full(bytes);
+        let charged = paths.try_for_each(|steps| {
+            let mark = budget.mark();
+            let value = Val::Map(row.0.as_slice().into()).walk(steps, &budget);
+            budget.settle(mark, &value)?;
+            match value.as_bytes() {
+                Some(bytes) => budget.allocate(bytes.len()),
+                None => json::charge(&value, &budget),
+            }
+        });
+        charged.map_err(|exceeded| {
+            match exceeded {
+                Exceeded::Memory => {
+                    "the template needs more than 64 MiB for this row: use fewer or smaller columns in it"
+                }
+                Exceeded::Work => {
+                    "the template takes too much work for this row: select its members as columns"
+                }
+            }
+            .to_owned()
+        })
+    }
+
     /// The text for a row. Missing values and null are `null`.
     pub fn render(&self, row: &Row) -> String {
         self.render_with(row, |text| Cow::Borrowed(text))
@@ -106,12 +146,13 @@ impl Template {
     /// Like [`Self::render`], but calls `check` with the text of each substituted value.
     ///
     /// # Errors
-    /// The first error of `check`.
+    /// The first error of `check`, or that of [`Self::check_size`].
     pub fn render_each(
         &self,
         row: &Row,
         mut check: impl FnMut(&str) -> Result<(), String>,
     ) -> Result<String, String> {
+        self.check_size(row)?;
         let mut out = String::new();
         for segment in &self.0 {
             match segment {
@@ -172,7 +213,8 @@ fn find<'a>(row: &'a Row, steps: &[Step]) -> Cow<'a, Value> {
         [Step::Key(column)] => row.get(column).map_or(Cow::Owned(Value::Null), Cow::Borrowed),
         [Step::Key(column), members @ ..] => {
             let value = row.get(column).map_or(Val::Null, Val::from);
-            Cow::Owned(value.walk(members).into_value())
+            let budget = Budget::full(value.as_bytes().map_or(0, <[u8]>::len));
+            Cow::Owned(value.walk(members, &budget).into_value())
         }
         _ => Cow::Owned(Value::Null),
     }

@@ -1,9 +1,14 @@
 //! A value while a statement is evaluated: it borrows from the message and the statement what it can.
 
 use std::borrow::Cow;
+use std::ops::Deref;
 use std::sync::Arc;
 
-use super::Value;
+use super::budget::Budget;
+use super::value::{ALLOCATION, list_bytes, members_bytes};
+use super::{Value, json};
+
+const STEP_WORK: usize = 10;
 
 /// A member of a value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,13 +31,59 @@ pub enum Val<'a> {
     Bool(bool),
     Int(i128),
     Float(f64),
-    Text(Cow<'a, str>),
+    Text(Text<'a>),
     Bytes(Cow<'a, [u8]>),
     List(Cow<'a, [Value]>),
     Map(Cow<'a, Members>),
 }
 
+/// [`Value::Text`] or [`Value::Document`]. They share a variant so that no operator or function can tell them apart.
+#[derive(Clone, Debug)]
+pub struct Text<'a> {
+    pub content: Cow<'a, str>,
+    is_document: bool,
+}
+
+impl Deref for Text<'_> {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.content
+    }
+}
+
+impl<'a, T: Into<Cow<'a, str>>> From<T> for Text<'a> {
+    fn from(content: T) -> Self {
+        Self { content: content.into(), is_document: false }
+    }
+}
+
 impl<'a> Val<'a> {
+    /// Marks text as a [document](Value::Document).
+    pub fn into_document(self) -> Self {
+        match self {
+            Self::Text(text) => Self::Text(Text { is_document: true, ..text }),
+            other => other,
+        }
+    }
+
+    /// The contents of text or bytes.
+    pub fn as_bytes(&self) -> Option<&[u8]> {
+        match self {
+            Self::Text(text) => Some(text.as_bytes()),
+            Self::Bytes(bytes) => Some(bytes),
+            _ => None,
+        }
+    }
+
+    /// Parses text that holds a JSON object or array, and returns anything else as it is.
+    pub fn parsed(self, budget: &Budget) -> Self {
+        match &self {
+            Self::Text(text) => json::container(text, budget).map_or(self, Self::from),
+            _ => self,
+        }
+    }
+
     /// Text if it is UTF-8.
     pub fn of_bytes(bytes: &'a [u8]) -> Self {
         std::str::from_utf8(bytes).map_or(Self::Bytes(bytes.into()), |text| Self::Text(text.into()))
@@ -50,7 +101,9 @@ impl<'a> Val<'a> {
             Self::Bool(is) => Val::Bool(*is),
             Self::Int(number) => Val::Int(*number),
             Self::Float(number) => Val::Float(*number),
-            Self::Text(text) => Val::Text(Cow::Borrowed(text)),
+            Self::Text(text) => {
+                Val::Text(Text { content: Cow::Borrowed(text), is_document: text.is_document })
+            }
             Self::Bytes(bytes) => Val::Bytes(Cow::Borrowed(bytes)),
             Self::List(values) => Val::List(Cow::Borrowed(values)),
             Self::Map(members) => Val::Map(Cow::Borrowed(members)),
@@ -63,7 +116,8 @@ impl<'a> Val<'a> {
             Self::Bool(is) => Value::Bool(is),
             Self::Int(number) => Value::Int(number),
             Self::Float(number) => Value::Float(number),
-            Self::Text(text) => Value::Text(text.into()),
+            Self::Text(Text { content, is_document: true }) => Value::Document(content.into()),
+            Self::Text(Text { content, is_document: false }) => Value::Text(content.into()),
             Self::Bytes(bytes) => Value::Bytes(bytes.into()),
             Self::List(values) => Value::List(values.into_owned()),
             Self::Map(members) => Value::Map(members.into_owned()),
@@ -87,35 +141,43 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// Bytes that it takes, without what is in its elements.
-    pub fn size(&self) -> usize {
+    #[inline]
+    pub fn is_owned(&self) -> bool {
+        matches!(
+            self,
+            Self::Text(Text { content: Cow::Owned(_), .. })
+                | Self::Bytes(Cow::Owned(_))
+                | Self::List(Cow::Owned(_))
+                | Self::Map(Cow::Owned(_))
+        )
+    }
+
+    /// The heap that an owned copy takes.
+    pub fn heap_bytes(&self) -> usize {
         match self {
-            Self::Null | Self::Bool(_) | Self::Int(_) | Self::Float(_) => size_of::<Value>(),
-            Self::Text(text) => text.len(),
-            Self::Bytes(bytes) => bytes.len(),
-            Self::List(values) => size_of_val::<[Value]>(values),
-            Self::Map(members) => size_of_val::<Members>(members),
+            Self::Null | Self::Bool(_) | Self::Int(_) | Self::Float(_) => 0,
+            Self::Text(text) => ALLOCATION + text.len(),
+            Self::Bytes(bytes) => ALLOCATION + bytes.len(),
+            Self::List(values) => list_bytes(values),
+            Self::Map(members) => members_bytes(members),
         }
     }
 
-    /// The value that the steps lead to; null if there is none.
-    pub fn walk(self, steps: &[Step]) -> Self {
-        steps.iter().fold(self, Self::member)
+    /// The value that the steps lead to; null if there is none, or if the budget is exceeded.
+    pub fn walk(self, steps: &[Step], budget: &Budget) -> Self {
+        steps.iter().fold(self, |value, step| value.member(step, budget))
     }
 
-    pub fn member(self, step: &Step) -> Self {
-        match (self, step) {
-            (Self::Text(text), step) => match objects_or_arrays(&text) {
-                Some(value) => Self::from(value).member(step),
-                None => Self::Null,
+    pub fn member(self, step: &Step, budget: &Budget) -> Self {
+        if budget.spend(STEP_WORK).is_err() {
+            return Self::Null;
+        }
+        match (self.parsed(budget), step) {
+            (Self::Map(members), Step::Key(key)) => match (find(&members, key, budget), members) {
+                (None, _) => Self::Null,
+                (Some(at), Cow::Borrowed(members)) => (&members[at].1).into(),
+                (Some(at), Cow::Owned(mut members)) => members.swap_remove(at).1.into(),
             },
-            (Self::Map(Cow::Borrowed(members)), Step::Key(key)) => {
-                members.iter().find(|(name, _)| name == key).map_or(Self::Null, |(_, value)| value.into())
-            }
-            (Self::Map(Cow::Owned(members)), Step::Key(key)) => members
-                .into_iter()
-                .find(|(name, _)| name == key)
-                .map_or(Self::Null, |(_, value)| value.into()),
             (Self::List(values), Step::Index(index)) => match (position(*index, values.len()), values) {
                 (None, _) => Self::Null,
                 (Some(at), Cow::Borrowed(values)) => values.get(at).map_or(Self::Null, Self::from),
@@ -127,7 +189,12 @@ impl<'a> Val<'a> {
                 let start = position(*from, values.len()).unwrap_or(0).min(end);
                 match values {
                     Cow::Borrowed(values) => Self::List(Cow::Borrowed(&values[start..end])),
-                    Cow::Owned(mut values) => Self::List(values.drain(start..end).collect()),
+                    Cow::Owned(mut values) => {
+                        values.truncate(end);
+                        values.drain(..start);
+                        values.shrink_to_fit();
+                        Self::List(values.into())
+                    }
                 }
             }
             _ => Self::Null,
@@ -142,10 +209,17 @@ pub fn position(index: i64, length: usize) -> Option<usize> {
         .filter(|_| index != 0)
 }
 
-/// The object or array that a text holds as JSON.
-pub fn objects_or_arrays(text: &str) -> Option<Value> {
-    let is_one = text.trim_ascii_start().starts_with(['{', '[']);
-    if is_one { Value::from_json(text.as_bytes()).ok() } else { None }
+/// The position of a key; `None` also if the budget is exceeded.
+pub fn find(members: &Members, key: &str, budget: &Budget) -> Option<usize> {
+    let mut at = 0;
+    for chunk in members.chunks(32) {
+        budget.spend(chunk.len() * (4 + key.len() / 16)).ok()?;
+        if let Some(found) = chunk.iter().position(|(name, _)| **name == *key) {
+            return Some(at + found);
+        }
+        at += chunk.len();
+    }
+    None
 }
 
 impl<'a> From<&'a Value> for Val<'a> {
@@ -155,7 +229,8 @@ impl<'a> From<&'a Value> for Val<'a> {
             Value::Bool(is) => Self::Bool(*is),
             Value::Int(number) => Self::Int(*number),
             Value::Float(number) => Self::Float(*number),
-            Value::Text(text) | Value::Document(text) => Self::Text(Cow::Borrowed(text)),
+            Value::Text(text) => Self::Text((&**text).into()),
+            Value::Document(text) => Self::Text((&**text).into()).into_document(),
             Value::Bytes(bytes) => Self::Bytes(Cow::Borrowed(bytes)),
             Value::List(values) => Self::List(Cow::Borrowed(values)),
             Value::Map(members) => Self::Map(Cow::Borrowed(members)),
@@ -170,7 +245,8 @@ impl From<Value> for Val<'_> {
             Value::Bool(is) => Self::Bool(is),
             Value::Int(number) => Self::Int(number),
             Value::Float(number) => Self::Float(number),
-            Value::Text(text) | Value::Document(text) => Self::Text(String::from(text).into()),
+            Value::Text(text) => String::from(text).into(),
+            Value::Document(text) => Self::from(String::from(text)).into_document(),
             Value::Bytes(bytes) => Self::Bytes(Vec::from(bytes).into()),
             Value::List(values) => Self::List(values.into()),
             Value::Map(members) => Self::Map(members.into()),

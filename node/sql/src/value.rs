@@ -6,7 +6,9 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use super::budget::Budget;
 use super::json;
+use super::val::{Members, Val};
 
 /// A value of a statement. A missing field is [`Value::Null`].
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -30,12 +32,12 @@ pub enum Value {
 }
 
 impl Value {
-    /// Reads JSON. Of a key that comes twice, the last counts.
+    /// Parses trusted JSON, strictly and without a memory limit. Of duplicate keys, the last wins.
     ///
     /// # Errors
     /// It is no JSON, or nested deeper than 128 levels.
     pub fn from_json(text: &[u8]) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(text)
+        json::parse_strict(text, &Budget::unlimited())
     }
 
     /// Bytes are written in base64.
@@ -44,10 +46,10 @@ impl Value {
     }
 
     /// The value where a target expects JSON: a [document](Self::Document) that is JSON as that, and anything else as
-    /// [`Self::to_json`] writes it.
+    /// [`Self::to_json`] writes it. The result is one line; a document keeps its numbers and strings as they are written.
     pub fn embedded_json(&self) -> String {
         match self {
-            Self::Document(text) => Self::from_json(text.as_bytes()).as_ref().unwrap_or(self).to_json(),
+            Self::Document(text) => json::lenient::normalize(text).unwrap_or_else(|| self.to_json()),
             other => other.to_json(),
         }
     }
@@ -88,7 +90,7 @@ impl Row {
 
     /// The approximate heap footprint.
     pub fn size_bytes(&self) -> usize {
-        members_bytes(&self.0)
+        members_bytes(&self.0) + spare_bytes(&self.0)
     }
 
     /// An object with a member for each column.
@@ -97,22 +99,26 @@ impl Row {
     }
 }
 
-/// What an allocation costs beyond its contents: rounding, and the counts of an `Arc`.
-const ALLOCATION: usize = 16;
+/// The overhead of an allocation. The reference counts of an `Arc` take as much again.
+pub const ALLOCATION: usize = 16;
 
-fn members_bytes(members: &[(Arc<str>, Value)]) -> usize {
-    let owned = members.iter().map(|(key, value)| ALLOCATION + key.len() + heap_bytes(value));
+pub fn members_bytes(members: &Members) -> usize {
+    let owned = members.iter().map(|(key, value)| 2 * ALLOCATION + key.len() + heap_bytes(value));
     ALLOCATION + size_of_val(members) + owned.sum::<usize>()
+}
+
+pub fn list_bytes(values: &[Value]) -> usize {
+    ALLOCATION + size_of_val(values) + values.iter().map(heap_bytes).sum::<usize>()
 }
 
 fn heap_bytes(value: &Value) -> usize {
     match value {
-        Value::Text(text) | Value::Document(text) => ALLOCATION + text.len(),
-        Value::Bytes(bytes) => ALLOCATION + bytes.len(),
-        Value::List(values) => {
-            ALLOCATION + size_of_val(&**values) + values.iter().map(heap_bytes).sum::<usize>()
-        }
-        Value::Map(members) => members_bytes(members),
-        Value::Null | Value::Bool(_) | Value::Int(_) | Value::Float(_) => 0,
+        Value::List(values) => list_bytes(values) + spare_bytes(values),
+        Value::Map(members) => members_bytes(members) + spare_bytes(members),
+        other => Val::from(other).heap_bytes(),
     }
+}
+
+fn spare_bytes<T>(vec: &Vec<T>) -> usize {
+    (vec.capacity() - vec.len()) * size_of::<T>()
 }

@@ -6,20 +6,34 @@ use smallvec::SmallVec;
 
 use super::compare::{holds, is_like, same};
 use super::{Context, Frame};
-use crate::fields::Field;
+use crate::budget::Budget;
 use crate::functions::{Arguments, join, number};
 use crate::parse::syntax::{Comparison, Operator, Span};
 use crate::plan::{Call, Case, Expr, Part};
 use crate::val::{Step, Val};
 use crate::{Failed, Value};
 
+/// The work of evaluating a node of an expression, and the additional work of calling a function.
+const NODE_WORK: usize = 25;
+const CALL_WORK: usize = 100;
+
 impl Context<'_> {
+    /// Afterwards, only the result is still charged as temporary memory.
     pub(super) fn eval<'s>(&'s self, expr: &'s Expr, frame: &'s Frame<'s>) -> Result<Val<'s>, Failed> {
+        self.budget.spend(NODE_WORK)?;
+        let mark = self.budget.mark();
+        let value = self.compute(expr, frame)?;
+        self.budget.settle(mark, &value)?;
+        Ok(value)
+    }
+
+    fn compute<'s>(&'s self, expr: &'s Expr, frame: &'s Frame<'s>) -> Result<Val<'s>, Failed> {
+        let budget = self.budget;
         Ok(match expr {
             Expr::Literal(value) => value.into(),
-            Expr::Payload => self.field(Field::Payload),
+            Expr::Payload => self.payload()?,
             Expr::Member(number) => self.member(*number)?,
-            Expr::Field(field) => self.field(*field),
+            Expr::Field(field) => field.of(self.input, budget)?,
             Expr::Named(name) => match self.input.event {
                 Some(Value::Map(event)) => crate::fields::member(event, name).map_or(Val::Null, Val::from),
                 _ => Val::Null,
@@ -31,12 +45,16 @@ impl Context<'_> {
             Expr::Get(value, parts) => {
                 let mut value = self.eval(value, frame)?;
                 for part in parts {
-                    self.read(&value)?;
                     value = match part {
-                        Part::Fixed(step) => value.member(step),
+                        Part::Fixed(step) => value.member(step, budget),
                         Part::Computed(index) => match self.eval(index, frame)? {
-                            Val::Int(index) => value.member(&Step::Index(i64::try_from(index).unwrap_or(0))),
-                            Val::Text(key) => value.member(&Step::Key(key.as_ref().into())),
+                            Val::Int(index) => {
+                                value.member(&Step::Index(i64::try_from(index).unwrap_or(0)), budget)
+                            }
+                            Val::Text(key) => {
+                                budget.allocate(key.len())?;
+                                value.member(&Step::Key((*key).into()), budget)
+                            }
                             _ => Val::Null,
                         },
                     };
@@ -48,8 +66,17 @@ impl Context<'_> {
                 value => value,
             },
             Expr::List(values) => {
-                let values = values.iter().map(|value| self.owned(value, frame));
-                Val::List(Cow::Owned(values.collect::<Result<_, _>>()?))
+                budget.allocate(values.len() * size_of::<Value>())?;
+                let mut list = Vec::with_capacity(values.len());
+                for value in values {
+                    list.push(self.owned(value, frame)?);
+                }
+                Val::List(Cow::Owned(list))
+            }
+            Expr::Range(from, to) => {
+                let range = *from..=*to;
+                budget.hold(range.size_hint().0 * size_of::<Value>())?;
+                Val::List(range.map(|number| Value::Int(number.into())).collect())
             }
             Expr::Negative(inner, span) => match self.eval(inner, frame)? {
                 Val::Null => Val::Null,
@@ -62,20 +89,23 @@ impl Context<'_> {
             Expr::Or(parts) => self.join_truths(parts, true, frame)?,
             Expr::Compare(comparison, both) => {
                 let left = self.eval(&both.0, frame)?;
-                truth(holds(*comparison, &left, &self.eval(&both.1, frame)?))
+                truth(holds(*comparison, &left, &self.eval(&both.1, frame)?, budget))
             }
             Expr::In(value, values) => {
                 let value = self.eval(value, frame)?;
                 let mut found = false;
                 for other in values {
-                    found = found || same(&value, &self.eval(other, frame)?);
+                    if same(&value, &self.eval(other, frame)?, budget) {
+                        found = true;
+                        break;
+                    }
                 }
                 if value.is_null() { Val::Null } else { Val::Bool(found) }
             }
             Expr::Between(all) => {
                 let value = self.eval(&all.0, frame)?;
-                let low = holds(Comparison::GreaterOrEqual, &value, &self.eval(&all.1, frame)?);
-                let high = holds(Comparison::LessOrEqual, &value, &self.eval(&all.2, frame)?);
+                let low = holds(Comparison::GreaterOrEqual, &value, &self.eval(&all.1, frame)?, budget);
+                let high = holds(Comparison::LessOrEqual, &value, &self.eval(&all.2, frame)?, budget);
                 match (low, high) {
                     (Some(false), _) | (_, Some(false)) => Val::Bool(false),
                     (Some(true), Some(true)) => Val::Bool(true),
@@ -84,18 +114,18 @@ impl Context<'_> {
             }
             Expr::Like(both, escape) => match (self.eval(&both.0, frame)?, self.eval(&both.1, frame)?) {
                 (Val::Text(text), Val::Text(pattern)) => {
-                    self.spend(text.len().saturating_mul(pattern.len()))?;
-                    Val::Bool(is_like(&text, &pattern, *escape))
+                    Val::Bool(is_like(&text, &pattern, *escape, budget)?)
                 }
                 _ => Val::Null,
             },
             Expr::IsNull(inner) => Val::Bool(self.eval(inner, frame)?.is_null()),
             Expr::Chain(first, rest, span) => {
+                let mark = budget.mark();
                 let mut value = self.eval(first, frame)?;
                 for (operator, other) in rest {
-                    value = calculate(*operator, value, self.eval(other, frame)?)
+                    value = calculate(*operator, value, self.eval(other, frame)?, budget)
                         .map_err(|what| self.failed(*span, &what))?;
-                    self.read(&value)?;
+                    budget.settle(mark, &value)?;
                 }
                 value
             }
@@ -135,7 +165,7 @@ impl Context<'_> {
         let of = case.of.as_ref().map(|of| self.eval(of, frame)).transpose()?;
         for (when, span, then) in &case.arms {
             let holds = match &of {
-                Some(of) => !of.is_null() && same(of, &self.eval(when, frame)?),
+                Some(of) => !of.is_null() && same(of, &self.eval(when, frame)?, self.budget),
                 None => self.truth(when, *span, frame)? == Some(true),
             };
             if holds {
@@ -152,18 +182,17 @@ impl Context<'_> {
             if value.is_null() && !call.function.takes_null {
                 return Ok(Val::Null);
             }
-            self.read(&value)?;
             values.push(value);
         }
+        self.budget.spend(CALL_WORK)?;
         let arguments = Arguments {
             values: &mut values,
-            regex: call.regex.as_ref(),
+            regex: call.regex.as_deref(),
+            budget: self.budget,
             now_ms: self.input.at_ms,
             random: &|| self.random(),
         };
-        let value = (call.function.run)(arguments).map_err(|what| self.failed(call.span, &what))?;
-        self.read(&value)?;
-        Ok(value)
+        call.function.call(arguments).map_err(|what| self.failed(call.span, &what))
     }
 }
 
@@ -185,13 +214,18 @@ fn truth(is: Option<bool>) -> Val<'static> {
     is.map_or(Val::Null, Val::Bool)
 }
 
-fn calculate<'s>(operator: Operator, left: Val<'s>, right: Val<'s>) -> Result<Val<'s>, String> {
+fn calculate<'s>(
+    operator: Operator,
+    left: Val<'s>,
+    right: Val<'s>,
+    budget: &Budget,
+) -> Result<Val<'s>, String> {
     if left.is_null() || right.is_null() {
         return Ok(Val::Null);
     }
     let is_text = |value: &Val<'_>| matches!(value, Val::Text(_) | Val::Bytes(_));
     if operator == Operator::Join || (operator == Operator::Add && (is_text(&left) || is_text(&right))) {
-        return join("", [left, right]);
+        return join("", [left, right], budget);
     }
-    number::calculate(operator, &left, &right)
+    number::calculate(operator, &left, &right, budget)
 }

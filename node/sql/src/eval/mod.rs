@@ -11,20 +11,21 @@ use aws_lc_rs::digest::{Context as Digest, SHA256};
 use mqtt::topic;
 
 pub use compare::same;
+pub use row::slot;
 
-use crate::budget::Budget;
+use crate::budget::{Budget, Exceeded};
 use crate::events::EVENTS;
 use crate::fields::{Field, member};
 use crate::members::Found;
 use crate::parse::syntax::Span;
 use crate::plan::{Expr, Plan};
-use crate::val::{Val, objects_or_arrays};
+use crate::val::Val;
 use crate::{Failed, Input, Row, Source, Value};
 
-/// What a byte costs that a function or an operator reads.
-const READ_WORK: usize = 4;
-/// What an element costs that is looked at.
-const ELEMENT_WORK: usize = 1024;
+/// The work of visiting an element of an array.
+const ELEMENT_WORK: usize = 100;
+/// The work of deriving a random number.
+const RANDOM_WORK: usize = 1000;
 /// Longest part of a statement in an error, bytes.
 const SNIPPET_MAX: usize = 80;
 
@@ -33,6 +34,7 @@ struct Context<'a> {
     plan: &'a Plan,
     input: &'a Input<'a>,
     members: OnceCell<Result<Found<'a>, String>>,
+    payload: OnceCell<Val<'a>>,
     bound: Vec<OnceCell<Value>>,
     budget: &'a Budget,
     seed: OnceCell<[u8; 32]>,
@@ -53,6 +55,9 @@ type OnRow<'f> = dyn FnMut(&Context<'_>, &Frame<'_>) -> Result<ControlFlow<()>, 
 
 /// Calls `found` with each row that the statement gives, until it breaks.
 fn run(plan: &Plan, input: &Input<'_>, budget: &Budget, found: &mut OnRow<'_>) -> Result<(), Failed> {
+    budget.spend(
+        plan.sources.len() * (20 + input.topic.len()) + 10 * (plan.bound.len() + plan.columns.len()),
+    )?;
     if !plan.sources.iter().any(|source| takes(source, input)) {
         return Ok(());
     }
@@ -60,6 +65,7 @@ fn run(plan: &Plan, input: &Input<'_>, budget: &Budget, found: &mut OnRow<'_>) -
         plan,
         input,
         members: OnceCell::new(),
+        payload: OnceCell::new(),
         bound: plan.bound.iter().map(|_| OnceCell::new()).collect(),
         budget,
         seed: OnceCell::new(),
@@ -69,9 +75,10 @@ fn run(plan: &Plan, input: &Input<'_>, budget: &Budget, found: &mut OnRow<'_>) -
     if let Some(before) = &plan.before
         && !context.is_true(before, "WHERE", &frame)?
     {
-        return Ok(());
+        return Ok(budget.check()?);
     }
-    context.each(0, &frame, found).map(drop)
+    let _ = context.each(0, &frame, found)?;
+    Ok(budget.check()?)
 }
 
 pub fn matches(plan: &Plan, input: &Input<'_>, budget: &Budget) -> Result<bool, Failed> {
@@ -86,7 +93,9 @@ pub fn matches(plan: &Plan, input: &Input<'_>, budget: &Budget) -> Result<bool, 
 pub fn rows(plan: &Plan, input: &Input<'_>, budget: &Budget) -> Result<Vec<Row>, Failed> {
     let mut rows = Vec::new();
     run(plan, input, budget, &mut |context, frame| {
-        rows.push(context.row(frame)?);
+        let mark = budget.mark();
+        budget.push(&mut rows, context.row(frame)?)?;
+        budget.keep(mark);
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(rows)
@@ -128,18 +137,17 @@ impl<'a> Context<'a> {
             };
             return if holds { found(self, frame) } else { Ok(ControlFlow::Continue(())) };
         };
-        let mut array = self.eval(array, frame)?;
-        if let Val::Text(text) = &array {
-            array = objects_or_arrays(text).map_or(Val::Null, Val::from);
-        }
-        let Val::List(elements) = array else { return Ok(ControlFlow::Continue(())) };
-        for element in elements.iter() {
-            let inner = self.frame(Some(element), Some(frame));
-            self.spend(ELEMENT_WORK + size_of_val(&*inner.columns))?;
-            if self.each(number + 1, &inner, found)?.is_break() {
-                return Ok(ControlFlow::Break(()));
+        let mark = self.budget.mark();
+        if let Val::List(elements) = self.eval(array, frame)?.parsed(self.budget) {
+            for element in elements.iter() {
+                let inner = self.frame(Some(element), Some(frame));
+                self.budget.spend(ELEMENT_WORK + size_of_val(&*inner.columns))?;
+                if self.each(number + 1, &inner, found)?.is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
             }
         }
+        self.budget.rewind(mark);
         Ok(ControlFlow::Continue(()))
     }
 
@@ -154,50 +162,43 @@ impl<'a> Context<'a> {
 
     /// The member of the payload with this number.
     fn member<'s>(&'s self, number: usize) -> Result<Val<'s>, Failed> {
-        if self.members.get().is_none() {
-            self.spend(self.input.payload.len().saturating_mul(READ_WORK))?;
-        }
-        let found = self.members.get_or_init(|| match self.input.event {
-            None => self.plan.members.find(self.input.payload).map_err(|error| error.to_string()),
-            Some(Value::Map(event)) => {
-                Ok(self.plan.members.find_in(member(event, "payload").unwrap_or(&Value::Null)))
-            }
-            Some(_) => Ok(self.plan.members.find_in(&Value::Null)),
+        let (members, budget) = (&self.plan.members, self.budget);
+        let found = self.members.get_or_init(|| {
+            let mark = budget.mark();
+            let found = match self.input.event {
+                None => members.find(self.input.payload, budget).map_err(|error| error.to_string()),
+                Some(Value::Map(event)) => members
+                    .find_in(member(event, "payload").unwrap_or(&Value::Null), budget)
+                    .map_err(String::from),
+                Some(_) => members.find_in(&Value::Null, budget).map_err(String::from),
+            };
+            budget.keep(mark);
+            found
         });
         match found {
-            Ok(found) => Ok(self.plan.members.get(number, found)),
+            Ok(found) => Ok(members.get(number, found, budget)),
             Err(error) => {
-                let name = self.plan.members.name(number);
-                Err(Failed(format!("payload{name}: the payload is no JSON: {error}")))
+                budget.check()?;
+                Err(Failed(format!("payload{}: the payload is no JSON: {error}", members.name(number))))
             }
         }
     }
 
-    fn field(&self, field: Field) -> Val<'a> {
-        field.of(self.input)
-    }
-
-    /// Pays for reading a value.
-    fn read(&self, value: &Val<'_>) -> Result<(), Failed> {
-        self.spend(value.size().saturating_mul(READ_WORK))
-    }
-
-    /// Bounds what one message can cost, whatever is in it.
-    fn spend(&self, work: usize) -> Result<(), Failed> {
-        match self.budget.spend(work) {
-            true => Ok(()),
-            false => Err(Failed(
-                "this message makes too much work: its rows are larger than 64 MiB, or functions read its data again \
-                 and again"
-                    .to_owned(),
-            )),
+    /// Validates it as UTF-8 only once.
+    fn payload(&self) -> Result<Val<'_>, Failed> {
+        if self.payload.get().is_none() {
+            let _ = self.payload.set(Field::Payload.of(self.input, self.budget)?);
         }
+        Ok(self.payload.get().map_or(Val::Null, Val::borrow))
     }
 
     /// 128 random bits. They come from the message and the statement, and so are the same when it is processed again.
-    fn random(&self) -> u128 {
+    fn random(&self) -> Result<u128, Exceeded> {
+        let Input { id, topic, payload, client_id, at_ms, .. } = self.input;
+        let hashed = self.plan.text.len() + topic.len() + client_id.len() + payload.len();
+        self.budget
+            .spend(RANDOM_WORK + if self.seed.get().is_none() { hashed.saturating_mul(4) } else { 0 })?;
         let seed = self.seed.get_or_init(|| {
-            let Input { id, topic, payload, client_id, at_ms, .. } = self.input;
             let mut digest = Digest::new(&SHA256);
             let at = at_ms.to_be_bytes();
             for part in [
@@ -217,11 +218,13 @@ impl<'a> Context<'a> {
         let mut digest = Digest::new(&SHA256);
         digest.update(seed);
         digest.update(&self.random_numbers.get().to_be_bytes());
-        u128::from_be_bytes(first_bytes(digest))
+        Ok(u128::from_be_bytes(first_bytes(digest)))
     }
 
     /// An error that begins with the place in the statement.
     fn failed(&self, span: Span, what: &str) -> Failed {
+        // Whatever goes wrong after the budget is exceeded is a consequence of that.
+        let what = self.budget.check().map_or_else(String::from, |()| what.to_owned());
         let text = self.plan.text.get(span.start..span.end).unwrap_or_default();
         let shown = &text[..text.floor_char_boundary(SNIPPET_MAX)];
         let more = if shown.len() < text.len() { "…" } else { "" };

@@ -1,69 +1,109 @@
 //! Makes rows, and keeps the columns that others are made of.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use super::{Context, Frame};
-use crate::parse::syntax::Put;
+use crate::budget::{Budget, Exceeded};
+use crate::parse::syntax::{Put, Span};
 use crate::plan::{Column, Expr};
-use crate::val::{Step, Val, objects_or_arrays, position};
-use crate::{Failed, Row, Value, fields};
+use crate::val::{Step, Val, find, position};
+use crate::{Failed, Row, Value, fields, json};
 
-/// What a byte in a row costs.
-const ROW_WORK: usize = 8;
+/// A row that is this much larger than its message must also fit the budget as JSON, which can be six times its size.
+const LARGE_ROW: usize = 1 << 20;
+/// The work of a step of an alias such as `a.b[1]`.
+const STEP_WORK: usize = 100;
 /// Most levels of a value that a statement makes.
 const LEVELS_MAX: usize = 256;
 
+type Columns = Vec<(Arc<str>, Value)>;
+
 impl Context<'_> {
+    /// Afterwards, the row is charged as temporary memory.
     pub(super) fn row(&self, frame: &Frame<'_>) -> Result<Row, Failed> {
+        let (budget, mark) = (self.budget, self.budget.mark());
+        budget.allocate(self.plan.columns.len() * size_of::<(Arc<str>, Value)>())?;
         let mut row = Vec::with_capacity(self.plan.columns.len());
         for (number, column) in self.plan.columns.iter().enumerate() {
             match column {
                 Column::All => {
-                    for (name, value) in fields::all(self.input) {
-                        self.pay_for(&value)?;
-                        put(&mut row, &[Put::Key(name)], value);
+                    for (name, value) in fields::all(self.input, budget)? {
+                        *slot(&mut row, &name, budget)? = value;
                     }
                 }
+                Column::Members(object, span) => self.spread(object, *span, frame, &mut row)?,
                 Column::One { value, target, is_new } => {
-                    let kept = frame.columns.get(number).and_then(|kept| kept.get());
-                    let value = match kept {
-                        Some(value) => {
-                            self.pay_for(value)?;
-                            value.clone()
-                        }
+                    let value = match frame.columns.get(number).and_then(|kept| kept.get()) {
+                        Some(value) => budget.own(value.into())?,
                         None => self.owned(value, frame)?,
                     };
                     match &**target {
                         [Put::Key(name)] if *is_new => row.push((name.clone(), value)),
-                        target => put(&mut row, target, value),
+                        target => put(&mut row, target, value, budget)?,
                     }
                 }
             }
         }
-        Ok(Row(row))
+        row.shrink_to_fit();
+        let row = Row(row);
+        let bytes = row.size_bytes();
+        if bytes > LARGE_ROW + self.input.payload.len() {
+            json::charge(&row, budget)?;
+        }
+        budget.rewind(mark);
+        budget.hold(bytes)?;
+        Ok(row)
+    }
+
+    /// Adds the members of an object as columns. They never replace one, so a payload cannot forge `clientid`.
+    fn spread(&self, object: &Expr, span: Span, frame: &Frame<'_>, row: &mut Columns) -> Result<(), Failed> {
+        let members = match self.eval(object, frame)?.parsed(self.budget) {
+            Val::Map(members) => members,
+            Val::Null => return Ok(()),
+            other => {
+                return Err(self.failed(span, &format!(".* needs an object, and this is {}", other.kind())));
+            }
+        };
+        let earlier = row.len();
+        self.budget.reserve(row, members.len())?;
+        for (name, value) in members.iter() {
+            if find(&row[..earlier], name, self.budget).is_none() {
+                self.budget.spend(50)?;
+                row.push((name.clone(), self.budget.own(value.into())?));
+            }
+        }
+        Ok(())
     }
 
     /// A value of its own.
     pub(super) fn owned(&self, expr: &Expr, frame: &Frame<'_>) -> Result<Value, Failed> {
-        let value = self.eval(expr, frame)?.into_value();
-        self.pay_for(&value)?;
+        let value = self.budget.own(self.eval(expr, frame)?)?;
+        if is_too_deep(&value, 0) {
+            return Err(Failed(format!("a value has more than {LEVELS_MAX} levels")));
+        }
         Ok(value)
     }
 
-    fn pay_for(&self, value: &Value) -> Result<(), Failed> {
-        let size =
-            size(value, 0).ok_or_else(|| Failed(format!("a value has more than {LEVELS_MAX} levels")))?;
-        self.spend(size.saturating_mul(ROW_WORK))
+    /// Evaluates an expression at most once.
+    fn cached<'s>(
+        &'s self,
+        cache: &'s OnceCell<Value>,
+        expr: &Expr,
+        frame: &Frame<'_>,
+    ) -> Result<Val<'s>, Failed> {
+        if cache.get().is_none() {
+            let mark = self.budget.mark();
+            // It can refer to earlier values only, so this does not recurse into the same cell.
+            let _ = cache.set(self.owned(expr, frame)?);
+            self.budget.keep(mark);
+        }
+        Ok(cache.get().map_or(Val::Null, Val::from))
     }
 
     /// What FOREACH names with this number.
     pub(super) fn bound<'s>(&'s self, number: usize, frame: &'s Frame<'s>) -> Result<Val<'s>, Failed> {
-        let kept = &self.bound[number];
-        if kept.get().is_none() {
-            // It may refer to those before it only.
-            let _ = kept.set(self.owned(&self.plan.bound[number], frame)?);
-        }
-        Ok(kept.get().map_or(Val::Null, Val::from))
+        self.cached(&self.bound[number], &self.plan.bound[number], frame)
     }
 
     pub(super) fn column<'s>(&'s self, number: usize, frame: &'s Frame<'s>) -> Result<Val<'s>, Failed> {
@@ -72,10 +112,7 @@ impl Context<'_> {
         else {
             return Ok(Val::Null);
         };
-        if kept.get().is_none() {
-            let _ = kept.set(self.owned(value, frame)?);
-        }
-        Ok(kept.get().map_or(Val::Null, Val::from))
+        self.cached(kept, value, frame)
     }
 
     /// Puts some columns together as in the row, and finds a value in there.
@@ -88,56 +125,50 @@ impl Context<'_> {
         let mut row = Vec::new();
         for number in numbers {
             if let Some(Column::One { target, .. }) = self.plan.columns.get(*number) {
-                let value = self.column(*number, frame)?.into_value();
-                self.pay_for(&value)?;
-                put(&mut row, target, value);
+                let value = self.budget.own(self.column(*number, frame)?)?;
+                put(&mut row, target, value, self.budget)?;
             }
         }
-        Ok(Val::from(Value::Map(row)).walk(way))
+        Ok(Val::from(Value::Map(row)).walk(way, self.budget))
     }
 }
 
-/// Bytes of a value with all that is in it; `None`: too many levels.
-fn size(value: &Value, level: usize) -> Option<usize> {
-    if level > LEVELS_MAX {
-        return None;
-    }
-    let own = size_of::<Value>();
-    Some(match value {
-        Value::Text(text) | Value::Document(text) => own + text.len(),
-        Value::Bytes(bytes) => own + bytes.len(),
-        Value::List(values) => {
-            values.iter().try_fold(own, |sum, value| Some(sum + size(value, level + 1)?))?
+fn is_too_deep(value: &Value, level: usize) -> bool {
+    level > LEVELS_MAX
+        || match value {
+            Value::List(values) => values.iter().any(|value| is_too_deep(value, level + 1)),
+            Value::Map(members) => members.iter().any(|(_, value)| is_too_deep(value, level + 1)),
+            _ => false,
         }
-        Value::Map(members) => members
-            .iter()
-            .try_fold(own, |sum, (key, value)| Some(sum + key.len() + size(value, level + 1)?))?,
-        _ => own,
-    })
 }
 
 /// Puts a value where AS says, and makes the objects and arrays that are missing on the way.
-fn put(row: &mut Vec<(Arc<str>, Value)>, target: &[Put], value: Value) {
-    if let [Put::Key(name), rest @ ..] = target {
-        put_into(slot(row, name), rest, value);
+fn put(row: &mut Columns, target: &[Put], value: Value, budget: &Budget) -> Result<(), Exceeded> {
+    let [Put::Key(name), rest @ ..] = target else { return Ok(()) };
+    put_into(slot(row, name, budget)?, rest, value, budget)
+}
+
+/// The member with this key, which is added if it is missing.
+pub fn slot<'r>(
+    members: &'r mut Columns,
+    key: &Arc<str>,
+    budget: &Budget,
+) -> Result<&'r mut Value, Exceeded> {
+    let at = find(members, key, budget).unwrap_or(members.len());
+    if at == members.len() {
+        budget.push(members, (key.clone(), Value::Null))?;
     }
+    Ok(&mut members[at].1)
 }
 
-fn slot<'r>(members: &'r mut Vec<(Arc<str>, Value)>, key: &Arc<str>) -> &'r mut Value {
-    let at = members.iter().position(|(name, _)| name == key).unwrap_or_else(|| {
-        members.push((key.clone(), Value::Null));
-        members.len() - 1
-    });
-    &mut members[at].1
-}
-
-fn put_into(place: &mut Value, target: &[Put], value: Value) {
+fn put_into(place: &mut Value, target: &[Put], value: Value, budget: &Budget) -> Result<(), Exceeded> {
     let [first, rest @ ..] = target else {
         *place = value;
-        return;
+        return Ok(());
     };
-    if let Value::Text(text) = &*place
-        && let Some(json) = objects_or_arrays(text)
+    budget.spend(STEP_WORK)?;
+    if let Value::Text(text) | Value::Document(text) = &*place
+        && let Some(json) = json::container(text, budget)
     {
         *place = json;
     }
@@ -146,27 +177,28 @@ fn put_into(place: &mut Value, target: &[Put], value: Value) {
             if !matches!(place, Value::Map(_)) {
                 *place = Value::Map(Vec::new());
             }
-            if let Value::Map(members) = place {
-                put_into(slot(members, key), rest, value);
-            }
+            let Value::Map(members) = place else { return Ok(()) };
+            put_into(slot(members, key, budget)?, rest, value, budget)
         }
         Put::At(_) | Put::Prepend | Put::Append => {
             let is_new = !matches!(place, Value::List(_));
             if is_new {
                 *place = Value::List(Vec::new());
             }
-            let Value::List(values) = place else { return };
+            let Value::List(values) = place else { return Ok(()) };
             let at = match first {
                 Put::Prepend => 0,
                 Put::At(index) if !is_new => match position(*index, values.len()) {
-                    Some(at) if at < values.len() => return put_into(&mut values[at], rest, value),
+                    Some(at) if at < values.len() => return put_into(&mut values[at], rest, value, budget),
                     // There is nothing to replace.
-                    _ => return,
+                    _ => return Ok(()),
                 },
                 _ => values.len(),
             };
+            budget.reserve(values, 1)?;
+            budget.spend(size_of_val(&values[at..]) / 4)?;
             values.insert(at, Value::Null);
-            put_into(&mut values[at], rest, value);
+            put_into(&mut values[at], rest, value, budget)
         }
     }
 }

@@ -18,9 +18,9 @@ pub const FUNCTIONS: &[Function] = &[
         let (number, by) = (a.int(0)?, a.size(1)?);
         Ok(Val::Int(number >> by.min(127)))
     }),
-    function("bytesize", 1, 1, |mut a| Ok(Val::Int(a.bytes(0)?.len() as i128))),
-    function("bitsize", 1, 1, |mut a| Ok(Val::Int(a.bytes(0)?.len() as i128 * 8))),
-    function("subbits", 2, 6, subbits),
+    function("bytesize", 1, 1, |mut a| Ok(Val::Int(a.bytes(0)?.len() as i128))).metered(),
+    function("bitsize", 1, 1, |mut a| Ok(Val::Int(a.bytes(0)?.len() as i128 * 8))).metered(),
+    function("subbits", 2, 6, subbits).metered(),
 ];
 
 /// `subbits(BYTES, [START,] LENGTH, [TYPE, SIGN, ORDER])`: the first bit is 1.
@@ -44,6 +44,8 @@ fn subbits<'s>(mut a: Arguments<'_, 's>) -> Result<Val<'s>, String> {
         if length % 8 != 0 {
             return Err("'bits' gives whole bytes: take 8, 16, 24 … bits".to_owned());
         }
+        a.budget.hold(length / 8)?;
+        a.budget.spend(length.saturating_mul(2))?;
         return Ok(Val::of_vec(groups.map(|(byte, _)| byte).collect()));
     }
     if length > 64 {
@@ -65,12 +67,17 @@ fn subbits<'s>(mut a: Arguments<'_, 's>) -> Result<Val<'s>, String> {
             Ok(Val::Int(((number << unused).cast_signed() >> unused).into()))
         }
         ("integer", _) => Ok(Val::Int(number.into())),
-        ("float", 64) => super::number::finite(f64::from_bits(number)),
-        ("float", 32) => super::number::finite(f32::from_bits(number as u32).into()),
-        ("float", 16) => super::number::finite(half(number as u16)),
+        ("float", 64) => float(f64::from_bits(number)),
+        ("float", 32) => float(f32::from_bits(number as u32).into()),
+        ("float", 16) => float(half(number as u16)),
         ("float", _) => Err("'float' has 16, 32 or 64 bits".to_owned()),
         _ => Err("argument 4 must be 'integer', 'float' or 'bits'".to_owned()),
     }
+}
+
+/// A sensor without a reading sends NaN, which is null as it is in JSON.
+fn float(number: f64) -> Result<Val<'static>, String> {
+    Ok(if number.is_finite() { Val::Float(number) } else { Val::Null })
 }
 
 fn choice(given: &str, argument: usize, no: &str, yes: &str) -> Result<bool, String> {

@@ -2,73 +2,87 @@
 
 use std::sync::Arc;
 
-use super::{Arguments, Function, function, of_null, types};
+use super::{Arguments, Function, function, join, list, of_null, texts};
 use crate::Value;
-use crate::fields::member;
+use crate::budget::Budget;
+use crate::eval::{same, slot};
 use crate::val::{Step, Val};
+use crate::value::ALLOCATION;
 
 /// Most parts of a key with dots.
 const KEYS_MAX: usize = 50;
 
 pub const FUNCTIONS: &[Function] = &[
-    function("length", 1, 1, |mut a| Ok(Val::Int(a.list(0)?.len() as i128))),
-    function("first", 1, 1, |mut a| element(&mut a, 0, |_| Some(0))),
-    function("last", 1, 1, |mut a| element(&mut a, 0, |length| length.checked_sub(1))),
+    function("length", 1, 1, |mut a| Ok(Val::Int(a.list(0)?.len() as i128))).metered(),
+    function("first", 1, 1, |mut a| element(&mut a, 0, |_| Some(0))).metered(),
+    function("last", 1, 1, |mut a| element(&mut a, 0, |length| length.checked_sub(1))).metered(),
     function("nth", 2, 2, |mut a| {
         let number = a.int(0)?;
-        element(&mut a, 1, |_| usize::try_from(number - 1).ok())
-    }),
+        element(&mut a, 1, |_| usize::try_from(number).ok()?.checked_sub(1))
+    })
+    .metered(),
     function("sublist", 2, 3, |mut a| {
         let last = a.count() - 1;
         let start = if last == 2 { a.size(0)?.max(1) - 1 } else { 0 };
         let (length, values) = (a.size(last - 1)?, a.list(last)?);
-        Ok(Val::List(values.iter().skip(start).take(length).cloned().collect::<Vec<_>>().into()))
-    }),
+        list(values.iter().skip(start).take(length).map(Val::from), a.budget)
+    })
+    .metered(),
     function("contains", 2, 2, |mut a| {
         let (wanted, values) = (a.take(0), a.list(1)?);
-        Ok(Val::Bool(values.iter().any(|value| crate::eval::same(&wanted, &value.into()))))
-    }),
+        let mut values = values.iter().take_while(|_| a.budget.check().is_ok());
+        Ok(Val::Bool(values.any(|value| same(&wanted, &value.into(), a.budget))))
+    })
+    .metered(),
     function("map_new", 0, 0, |_| Ok(Val::Map(Vec::new().into()))),
     of_null("map_get", 2, 3, |mut a| {
-        let way = way(&a.text(0)?)?;
-        let default = a.take(2);
-        let found = a.take(1).walk(&way);
-        Ok(if found.is_null() { default } else { found })
+        let way = way(&a.text(0)?, a.budget)?;
+        Ok(get(a, &way))
     }),
     of_null("map_put", 3, 3, |mut a| {
-        let way = way(&a.text(0)?)?;
+        let way = way(&a.text(0)?, a.budget)?;
         put(a, &way)
     }),
     of_null("mget", 2, 3, |mut a| {
-        let way = keys(a.take(0))?;
-        let default = a.take(2);
-        let found = a.take(1).walk(&way);
-        Ok(if found.is_null() { default } else { found })
+        let way = keys(a.take(0), a.budget)?;
+        Ok(get(a, &way))
     }),
     of_null("mput", 3, 3, |mut a| {
-        let way = keys(a.take(0))?;
+        let way = keys(a.take(0), a.budget)?;
         put(a, &way)
     }),
-    function("map_size", 1, 1, |mut a| Ok(Val::Int(a.members(0)?.len() as i128))),
-    function("map_keys", 1, 1, |mut a| of_each(&mut a, |key, _| Value::Text((**key).into()))),
-    function("map_values", 1, 1, |mut a| of_each(&mut a, |_, value| value.clone())),
+    function("map_size", 1, 1, |mut a| Ok(Val::Int(a.members(0)?.len() as i128))).metered(),
+    function("map_keys", 1, 1, |mut a| texts(a.members(0)?.iter().map(|(key, _)| &**key), a.budget))
+        .metered(),
+    function("map_values", 1, 1, |mut a| list(a.members(0)?.iter().map(|(_, value)| value.into()), a.budget))
+        .metered(),
     function("map_to_entries", 1, 1, |mut a| {
-        of_each(&mut a, |key, value| {
-            let key = ("key".into(), Value::Text((**key).into()));
-            Value::Map(vec![key, ("value".into(), value.clone())])
-        })
-    }),
+        let names: [Arc<str>; 2] = ["key".into(), "value".into()];
+        let mut entries = Vec::new();
+        for (key, value) in a.members(0)?.iter() {
+            a.budget.allocate(ALLOCATION + 2 * size_of::<(Arc<str>, Value)>())?;
+            let parts = [a.budget.own(Val::Text((&**key).into()))?, a.budget.own(value.into())?];
+            a.budget.push(&mut entries, Value::Map(names.iter().cloned().zip(parts).collect()))?;
+        }
+        a.budget.shrink(&mut entries);
+        Ok(Val::List(entries.into()))
+    })
+    .metered(),
     function("map_to_redis_hset_args", 1, 1, |mut a| {
-        let members = a.members(0)?;
-        let simple = |value: &Value| !matches!(value, Value::Null | Value::List(_) | Value::Map(_));
-        let pairs = members.iter().filter(|(_, value)| simple(value)).flat_map(|(key, value)| {
-            [
-                Value::Text((**key).into()),
-                Val::of_vec(types::text_of(&value.into()).into_owned()).into_value(),
-            ]
-        });
-        Ok(Val::List(pairs.collect::<Vec<_>>().into()))
-    }),
+        let mut arguments = Vec::new();
+        for (key, value) in a.members(0)?.iter() {
+            a.budget.spend(20)?;
+            if !matches!(value, Value::Null | Value::List(_) | Value::Map(_)) {
+                a.budget.allocate(ALLOCATION)?;
+                for part in [Val::Text((&**key).into()), join("", [value.into()], a.budget)?] {
+                    a.budget.push(&mut arguments, a.budget.own(part)?)?;
+                }
+            }
+        }
+        a.budget.shrink(&mut arguments);
+        Ok(Val::List(arguments.into()))
+    })
+    .metered(),
 ];
 
 fn element<'s>(
@@ -77,28 +91,28 @@ fn element<'s>(
     at: impl FnOnce(usize) -> Option<usize>,
 ) -> Result<Val<'s>, String> {
     let values = arguments.list(array)?;
-    let found = at(values.len()).and_then(|at| values.get(at)).cloned();
-    found.map(Val::from).ok_or_else(|| format!("the array has {} elements", values.len()))
+    let at = at(values.len()).filter(|at| *at < values.len());
+    let at = at.ok_or_else(|| format!("the array has {} elements", values.len()))?;
+    Ok(Val::List(values).member(&Step::Index(at as i64 + 1), arguments.budget))
 }
 
-fn of_each<'s>(
-    arguments: &mut Arguments<'_, 's>,
-    of: fn(&Arc<str>, &Value) -> Value,
-) -> Result<Val<'s>, String> {
-    let members = arguments.members(0)?;
-    Ok(Val::List(members.iter().map(|(key, value)| of(key, value)).collect::<Vec<_>>().into()))
+fn get<'s>(mut arguments: Arguments<'_, 's>, way: &[Step]) -> Val<'s> {
+    let found = arguments.take(1).walk(way, arguments.budget);
+    if found.is_null() { arguments.take(2) } else { found }
 }
 
 /// The steps of a key with dots.
-fn way(key: &str) -> Result<Vec<Step>, String> {
+fn way(key: &str, budget: &Budget) -> Result<Vec<Step>, String> {
+    budget.allocate(key.len() + 64 * key.len().min(KEYS_MAX))?;
     let steps: Vec<_> = key.split('.').take(KEYS_MAX + 1).map(|key| Step::Key(key.into())).collect();
     if steps.len() > KEYS_MAX { Err(format!("a key has at most {KEYS_MAX} parts")) } else { Ok(steps) }
 }
 
 /// One key, or an array of keys that go deeper.
-fn keys(key: Val<'_>) -> Result<Vec<Step>, String> {
+fn keys(key: Val<'_>, budget: &Budget) -> Result<Vec<Step>, String> {
+    budget.allocate(key.heap_bytes())?;
     let step = |key: Val<'_>| match key {
-        Val::Text(key) => Ok(Step::Key(key.as_ref().into())),
+        Val::Text(key) => Ok(Step::Key((*key).into())),
         other => Err(format!("a key must be text, and is {}", other.kind())),
     };
     match key {
@@ -110,28 +124,21 @@ fn keys(key: Val<'_>) -> Result<Vec<Step>, String> {
 
 /// The object with a value put into it; what is no object is replaced by one.
 fn put<'s>(mut arguments: Arguments<'_, 's>, way: &[Step]) -> Result<Val<'s>, String> {
-    let value = arguments.take(1).into_value();
-    let members = match arguments.json(2) {
-        Val::Map(members) => members.into_owned(),
-        _ => Vec::new(),
+    let budget = arguments.budget;
+    let mut object = match arguments.json(2) {
+        object @ Val::Map(_) => budget.own(object)?,
+        _ => Value::Map(Vec::new()),
     };
-    Ok(Val::Map(put_into(members, way, value).into()))
-}
-
-fn put_into(mut members: Vec<(Arc<str>, Value)>, way: &[Step], value: Value) -> Vec<(Arc<str>, Value)> {
-    let [Step::Key(key), rest @ ..] = way else { return members };
-    let value = if rest.is_empty() {
-        value
-    } else {
-        let inner = match member(&members, key) {
-            Some(Value::Map(inner)) => inner.clone(),
-            _ => Vec::new(),
-        };
-        Value::Map(put_into(inner, rest, value))
-    };
-    match members.iter_mut().find(|(name, _)| name == key) {
-        Some((_, old)) => *old = value,
-        None => members.push((key.clone(), value)),
+    let mut place = &mut object;
+    for step in way {
+        if !matches!(place, Value::Map(_)) {
+            *place = Value::Map(Vec::new());
+        }
+        let (Value::Map(members), Step::Key(key)) = (place, step) else { return Ok(Val::Null) };
+        place = slot(members, key, budget)?;
     }
-    members
+    if !way.is_empty() {
+        *place = budget.own(arguments.take(1))?;
+    }
+    Ok(object.into())
 }

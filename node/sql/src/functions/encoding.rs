@@ -1,6 +1,5 @@
 //! JSON, base64, hexadecimal, hashes and compression.
 
-use std::fmt::Write as _;
 use std::io::Read;
 
 use aws_lc_rs::digest::{Algorithm, SHA1_FOR_LEGACY_USE_ONLY, SHA224, SHA256, SHA384, SHA512, digest};
@@ -11,16 +10,30 @@ use flate2::Compression;
 use flate2::read::{DeflateDecoder, DeflateEncoder, GzDecoder, GzEncoder, ZlibDecoder, ZlibEncoder};
 use md5::{Digest as _, Md5};
 
-use super::{Arguments, Function, RESULT_MAX, function, of_null};
-use crate::Value;
+use super::{Arguments, Function, function, of_null};
+use crate::budget::{Budget, Buffer};
+use crate::json;
 use crate::val::Val;
 
+/// The state of a compressor and of a decompressor, with their buffers.
+const DEFLATE_BYTES: usize = 384 << 10;
+const INFLATE_BYTES: usize = 96 << 10;
+/// The work for each byte of their input.
+const DEFLATE_WORK: usize = 100;
+const INFLATE_WORK: usize = 200;
+/// The work of building the decoding tables for a block.
+const BLOCK_WORK: usize = 4000;
+
 pub const FUNCTIONS: &[Function] = &[
-    of_null("json_encode", 1, 1, |mut a| Ok(a.take(0).into_value().to_json().into())),
-    function("json_decode", 1, 1, |mut a| {
-        let value = Value::from_json(&a.bytes(0)?);
-        value.map(Val::from).map_err(|error| format!("no JSON: {error}"))
+    of_null("json_encode", 1, 1, |mut a| {
+        let mut out = Buffer::new(a.budget);
+        json::write_to(&mut out, &a.take(0))?;
+        Ok(out.finish().into_document())
     }),
+    function("json_decode", 1, 1, |mut a| {
+        json::parse(&a.bytes(0)?, a.budget).map(Val::from).map_err(|error| format!("no JSON: {error}"))
+    })
+    .metered(),
     function("base64_encode", 1, 3, |mut a| Ok(base64(&mut a)?.encode(a.bytes(0)?).into())),
     function("base64_decode", 1, 3, |mut a| {
         let decoded = base64(&mut a)?.decode(a.bytes(0)?);
@@ -55,12 +68,17 @@ pub const FUNCTIONS: &[Function] = &[
         };
         Ok(sha(algorithm, &a.bytes(1)?).into())
     }),
-    function("gzip", 1, 1, |mut a| read(GzEncoder::new(&*a.bytes(0)?, Compression::default()))),
-    function("gunzip", 1, 1, |mut a| read(GzDecoder::new(&*a.bytes(0)?))),
-    function("zip", 1, 1, |mut a| read(DeflateEncoder::new(&*a.bytes(0)?, Compression::default()))),
-    function("unzip", 1, 1, |mut a| read(DeflateDecoder::new(&*a.bytes(0)?))),
-    function("zip_compress", 1, 1, |mut a| read(ZlibEncoder::new(&*a.bytes(0)?, Compression::default()))),
-    function("zip_uncompress", 1, 1, |mut a| read(ZlibDecoder::new(&*a.bytes(0)?))),
+    function("gzip", 1, 1, |a| deflate(a, |data| Box::new(GzEncoder::new(data, Compression::default()))))
+        .metered(),
+    function("gunzip", 1, 1, |a| inflate(a, |data| Box::new(GzDecoder::new(data)))).metered(),
+    function("zip", 1, 1, |a| deflate(a, |data| Box::new(DeflateEncoder::new(data, Compression::default()))))
+        .metered(),
+    function("unzip", 1, 1, |a| inflate(a, |data| Box::new(DeflateDecoder::new(data)))).metered(),
+    function("zip_compress", 1, 1, |a| {
+        deflate(a, |data| Box::new(ZlibEncoder::new(data, Compression::default())))
+    })
+    .metered(),
+    function("zip_uncompress", 1, 1, |a| inflate(a, |data| Box::new(ZlibDecoder::new(data)))).metered(),
 ];
 
 /// The kind of base64 that the arguments after the first ask for.
@@ -80,9 +98,9 @@ fn base64(arguments: &mut Arguments<'_, '_>) -> Result<GeneralPurpose, String> {
 fn hex(prefix: &str, bytes: &[u8], upper: bool) -> String {
     let mut out = String::with_capacity(prefix.len() + 2 * bytes.len());
     out.push_str(prefix);
+    let digits = if upper { b"0123456789ABCDEF" } else { b"0123456789abcdef" };
     for byte in bytes {
-        // Writing to a String does not fail.
-        let _ = if upper { write!(out, "{byte:02X}") } else { write!(out, "{byte:02x}") };
+        out.extend([byte >> 4, byte & 15].map(|digit| char::from(digits[usize::from(digit)])));
     }
     out
 }
@@ -103,11 +121,48 @@ fn sha(algorithm: &'static Algorithm, bytes: &[u8]) -> String {
     hex("", digest(algorithm, bytes).as_ref(), false)
 }
 
-/// Reads up to the largest size of a result: a few bytes can unpack to any number.
-fn read<'s>(from: impl Read) -> Result<Val<'s>, String> {
-    let mut out = Vec::new();
-    let count = from.take(RESULT_MAX as u64 + 1).read_to_end(&mut out);
-    count.map_err(|_| "the data is damaged, or packed in another way".to_owned())?;
-    super::check_size(out.len())?;
-    Ok(Val::of_vec(out))
+type Codec = for<'d> fn(&'d [u8]) -> Box<dyn Read + 'd>;
+
+fn deflate<'s>(mut arguments: Arguments<'_, 's>, codec: Codec) -> Result<Val<'s>, String> {
+    let (data, budget) = (arguments.bytes(0)?, arguments.budget);
+    budget.hold(DEFLATE_BYTES)?;
+    budget.spend(data.len().saturating_mul(DEFLATE_WORK).saturating_add(DEFLATE_BYTES / 16))?;
+    read(codec(&data), budget)
+}
+
+fn inflate<'s>(mut arguments: Arguments<'_, 's>, codec: Codec) -> Result<Val<'s>, String> {
+    let (data, budget) = (arguments.bytes(0)?, arguments.budget);
+    budget.hold(INFLATE_BYTES)?;
+    budget.spend(data.len().saturating_mul(INFLATE_WORK).saturating_add(INFLATE_BYTES / 16))?;
+    budget.spend(fixed_blocks_max(&data).saturating_mul(BLOCK_WORK))?;
+    read(codec(&data), budget)
+}
+
+/// An upper bound on the non-final fixed-Huffman blocks, which can be as short as ten bits and produce no output to charge
+/// for. Each ends in a run of eight zero bits: the end-of-block code and the next header's BFINAL [RFC 1951, 3.2.6].
+/// [`INFLATE_WORK`] covers the other kinds, whose headers are longer.
+fn fixed_blocks_max(data: &[u8]) -> usize {
+    let (mut runs, mut zeros) = (0, 0);
+    for byte in data {
+        if *byte == 0 {
+            zeros = 8;
+        } else {
+            runs += usize::from(zeros + byte.trailing_zeros() >= 8);
+            zeros = byte.leading_zeros();
+        }
+    }
+    runs
+}
+
+/// Reads in chunks, since a few bytes can inflate to any size.
+fn read<'s>(mut from: impl Read, budget: &Budget) -> Result<Val<'s>, String> {
+    let (mut out, mut chunk) = (Buffer::new(budget), [0; 4096]);
+    loop {
+        let count = from.read(&mut chunk).map_err(|_| "the data is damaged, or packed in another way")?;
+        if count == 0 {
+            return Ok(out.finish());
+        }
+        budget.spend(2 * count)?;
+        out.push(&chunk[..count])?;
+    }
 }

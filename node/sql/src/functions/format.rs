@@ -1,7 +1,8 @@
 //! `sprintf`, with the control sequences that people know from EMQX.
 
-use super::types::text_of;
-use super::{Arguments, Function, check_size, number, of_null};
+use super::{Arguments, Function, decimal, join, of_null};
+use crate::budget::{Budget, Buffer};
+use crate::json;
 use crate::val::Val;
 
 pub const FUNCTIONS: &[Function] = &[of_null("sprintf", 1, usize::MAX, sprintf)];
@@ -17,44 +18,43 @@ struct Control {
 
 fn sprintf<'s>(mut arguments: Arguments<'_, 's>) -> Result<Val<'s>, String> {
     let format = arguments.text(0)?;
-    let mut out = String::new();
+    let budget = arguments.budget;
+    budget.spend(format.len().saturating_mul(4))?;
+    let mut out = Buffer::new(budget);
     let mut next = 1;
     let mut rest = &*format;
     while let Some(at) = rest.find('~') {
-        out.push_str(&rest[..at]);
+        out.push(&rest[..at])?;
         let (control, after) = control(&rest[at + 1..]).ok_or("argument 1 has a ~ that means nothing")?;
         rest = after;
         match control.kind {
-            '~' => out.push('~'),
-            'n' => out.push('\n'),
+            '~' => out.push("~")?,
+            'n' => out.push("\n")?,
             _ => {
                 if next >= arguments.count() {
                     return Err("argument 1 names more values than there are".to_owned());
                 }
                 let value = arguments.take(next);
                 next += 1;
-                let text = written(&control, &value).ok_or_else(|| {
+                let text = written(&control, &value, budget).ok_or_else(|| {
                     format!("argument {next} is {}, which ~{} cannot write", value.kind(), control.kind)
                 })?;
                 let missing = control.width.unsigned_abs().saturating_sub(text.chars().count() as u64);
                 let missing = usize::try_from(missing).unwrap_or(usize::MAX);
-                check_size(out.len().saturating_add(text.len()).saturating_add(missing.saturating_mul(4)))?;
-                let fill = std::iter::repeat_n(control.fill, missing);
-                if control.width < 0 {
-                    out.push_str(&text);
-                    out.extend(fill);
-                } else {
-                    out.extend(fill);
-                    out.push_str(&text);
-                }
+                let (before, after) = if control.width < 0 { (0, missing) } else { (missing, 0) };
+                let mut fill = [0; 4];
+                let fill = control.fill.encode_utf8(&mut fill);
+                out.repeat(fill, before)?;
+                out.push(text)?;
+                out.repeat(fill, after)?;
             }
         }
     }
-    out.push_str(rest);
+    out.push(rest)?;
     if next < arguments.count() {
         return Err("there are more values than argument 1 names".to_owned());
     }
-    Ok(out.into())
+    Ok(out.finish())
 }
 
 /// Reads what follows a `~`, and returns what comes after it.
@@ -84,25 +84,35 @@ fn control(text: &str) -> Option<(Control, &str)> {
     Some((control, chars.as_str()))
 }
 
-/// `None`: such a value cannot be written like this.
-fn written(control: &Control, value: &Val<'_>) -> Option<String> {
+/// `None`: such a value cannot be written like this, or the budget is exceeded.
+fn written(control: &Control, value: &Val<'_>, budget: &Budget) -> Option<String> {
     let float = match value {
         Val::Int(number) => Some(*number as f64),
         Val::Float(number) => Some(*number),
         _ => None,
     };
-    let decimals = |default: usize| number::check_decimals(control.precision.unwrap_or(default)).ok();
+    let decimals = control.precision.unwrap_or(6);
+    budget.spend(200).ok()?;
     match (control.kind, value) {
         ('s', value) => {
-            let text = String::from_utf8_lossy(&text_of(value)).into_owned();
-            Some(text.chars().take(control.precision.unwrap_or(usize::MAX)).collect())
+            let joined = join("", [value.borrow()], budget).ok()?;
+            let bytes = joined.as_bytes()?;
+            // A replacement character takes three bytes, in a buffer that doubles.
+            budget.allocate(bytes.len() * if matches!(joined, Val::Bytes(_)) { 6 } else { 1 }).ok()?;
+            let mut text = String::from_utf8_lossy(bytes).into_owned();
+            if let Some((end, _)) = control.precision.and_then(|chars| text.char_indices().nth(chars)) {
+                text.truncate(end);
+            }
+            Some(text)
         }
-        ('p' | 'w', value) => Some(value.borrow().into_value().to_json()),
+        ('p' | 'w', value) => json::charge(value, budget).ok().map(|()| json::write(value)),
         ('b' | 'B', Val::Int(number)) => {
+            budget.spend(10 * (128 - number.unsigned_abs().leading_zeros() as usize)).ok()?;
             in_base(*number, control.precision.unwrap_or(10), control.kind == 'B')
         }
-        ('f', _) => Some(format!("{:.*}", decimals(6)?, float?)),
-        ('e', _) => Some(format!("{:.*e}", decimals(6)?.saturating_sub(1), float?)),
+        ('f', Val::Int(number)) => decimal::fixed_int(*number, decimals, budget).ok(),
+        ('f', _) => decimal::fixed(float?, decimals, budget).ok(),
+        ('e', _) => decimal::scientific(float?, decimals.saturating_sub(1), budget).ok(),
         ('g', _) => Some(format!("{:?}", float?)),
         ('c', Val::Int(number)) => char::from_u32(u32::try_from(*number).ok()?).map(String::from),
         _ => None,

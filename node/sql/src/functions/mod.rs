@@ -2,6 +2,7 @@
 
 mod bits;
 mod collections;
+mod decimal;
 mod encoding;
 mod format;
 pub mod number;
@@ -13,17 +14,13 @@ mod types;
 use std::borrow::Cow;
 use std::fmt;
 
-use regex_lite::Regex;
-
 pub use number::parse as number_of;
-pub use pattern::regex;
-pub use types::join;
+pub use types::{bool_of, join};
 
 use crate::Value;
-use crate::val::{Members, Val, objects_or_arrays};
-
-/// Largest text or value that a function makes, bytes.
-const RESULT_MAX: usize = 64 << 20;
+use crate::budget::{Budget, Exceeded};
+use crate::regex::Regex;
+use crate::val::{Members, Val};
 
 pub struct Function {
     pub name: &'static str,
@@ -32,7 +29,32 @@ pub struct Function {
     pub most: usize,
     /// Otherwise it is null if one of its arguments is.
     pub takes_null: bool,
-    pub run: for<'s> fn(Arguments<'_, 's>) -> Result<Val<'s>, String>,
+    /// The work and the memory that are charged up front for each byte of text or bytes among the arguments. Anything
+    /// that is not linear in those, such as copying an array, is charged by the function itself.
+    work: usize,
+    memory: usize,
+    run: Run,
+}
+
+impl Function {
+    const fn costs(self, work: usize, memory: usize) -> Self {
+        Self { work, memory, ..self }
+    }
+
+    /// For a function that charges all of its cost itself, or has none.
+    const fn metered(self) -> Self {
+        self.costs(0, 0)
+    }
+
+    pub fn call<'s>(&self, arguments: Arguments<'_, 's>) -> Result<Val<'s>, String> {
+        let budget = arguments.budget;
+        let bytes: usize = arguments.values.iter().filter_map(Val::as_bytes).map(<[u8]>::len).sum();
+        budget.hold(bytes.saturating_mul(self.memory))?;
+        budget.spend(bytes.saturating_mul(self.work))?;
+        let value = (self.run)(arguments)?;
+        budget.check()?;
+        Ok(value)
+    }
 }
 
 impl fmt::Debug for Function {
@@ -44,12 +66,12 @@ impl fmt::Debug for Function {
 type Run = for<'s> fn(Arguments<'_, 's>) -> Result<Val<'s>, String>;
 
 const fn function(name: &'static str, least: usize, most: usize, run: Run) -> Function {
-    Function { name, least, most, takes_null: false, run }
+    Function { name, least, most, takes_null: false, work: 4, memory: 2, run }
 }
 
-/// A function that gets null like any other value.
+/// A [metered](Function::metered) function that gets null like any other value.
 const fn of_null(name: &'static str, least: usize, most: usize, run: Run) -> Function {
-    Function { name, least, most, takes_null: true, run }
+    Function { takes_null: true, ..function(name, least, most, run).metered() }
 }
 
 const ALL: [&[Function]; 9] = [
@@ -118,7 +140,8 @@ pub struct Arguments<'c, 's> {
     pub values: &'c mut [Val<'s>],
     pub regex: Option<&'c Regex>,
     pub now_ms: u64,
-    pub random: &'c dyn Fn() -> u128,
+    pub random: &'c dyn Fn() -> Result<u128, Exceeded>,
+    pub budget: &'c Budget,
 }
 
 impl<'s> Arguments<'_, 's> {
@@ -132,7 +155,7 @@ impl<'s> Arguments<'_, 's> {
 
     fn text(&mut self, at: usize) -> Result<Cow<'s, str>, String> {
         match self.take(at) {
-            Val::Text(text) => Ok(text),
+            Val::Text(text) => Ok(text.content),
             other => Err(wrong(at, "text", &other)),
         }
     }
@@ -145,8 +168,10 @@ impl<'s> Arguments<'_, 's> {
     /// Text or bytes.
     fn bytes(&mut self, at: usize) -> Result<Cow<'s, [u8]>, String> {
         match self.take(at) {
-            Val::Text(Cow::Borrowed(text)) => Ok(text.as_bytes().into()),
-            Val::Text(Cow::Owned(text)) => Ok(text.into_bytes().into()),
+            Val::Text(text) => Ok(match text.content {
+                Cow::Borrowed(text) => text.as_bytes().into(),
+                Cow::Owned(text) => text.into_bytes().into(),
+            }),
             Val::Bytes(bytes) => Ok(bytes),
             other => Err(wrong(at, "text or bytes", &other)),
         }
@@ -192,10 +217,7 @@ impl<'s> Arguments<'_, 's> {
     }
 
     fn json(&mut self, at: usize) -> Val<'s> {
-        match self.take(at) {
-            Val::Text(text) => objects_or_arrays(&text).map_or(Val::Text(text), Val::from),
-            other => other,
-        }
+        self.take(at).parsed(self.budget)
     }
 }
 
@@ -203,8 +225,17 @@ fn wrong(at: usize, expected: &str, found: &Val<'_>) -> String {
     format!("argument {} must be {expected}, and is {}", at + 1, found.kind())
 }
 
-/// # Errors
-/// A result of so many bytes is too large.
-fn check_size(bytes: usize) -> Result<(), String> {
-    if bytes > RESULT_MAX { Err("the result is larger than 64 MiB".to_owned()) } else { Ok(()) }
+/// An array of copies of the values.
+fn list<'v>(values: impl Iterator<Item = Val<'v>>, budget: &Budget) -> Result<Val<'static>, String> {
+    let mut list = Vec::new();
+    for value in values {
+        budget.spend(50)?;
+        budget.push(&mut list, budget.own(value)?)?;
+    }
+    budget.shrink(&mut list);
+    Ok(Val::List(list.into()))
+}
+
+fn texts<'t>(texts: impl Iterator<Item = &'t str>, budget: &Budget) -> Result<Val<'static>, String> {
+    list(texts.map(|text| Val::Text(text.into())), budget)
 }

@@ -1,8 +1,13 @@
 //! Numbers.
 
-use super::{Arguments, Function, function};
+use super::{Arguments, Function, decimal, function};
+use crate::budget::Budget;
+use crate::json::lenient;
 use crate::parse::syntax::Operator;
 use crate::val::Val;
+
+/// Integers up to this magnitude convert to `f64` exactly.
+const EXACT_MAX: u128 = 1 << 53;
 
 pub const FUNCTIONS: &[Function] = &[
     function("abs", 1, 1, |mut a| match a.take(0) {
@@ -19,7 +24,10 @@ pub const FUNCTIONS: &[Function] = &[
             return rounded(a, f64::round);
         }
         let decimals = a.size(1)?;
-        decimal(a.float(0)?, decimals)
+        match a.values[0] {
+            Val::Int(number) if number.unsigned_abs() > EXACT_MAX => Ok(Val::Int(number)),
+            _ => round(a.float(0)?, decimals, a.budget),
+        }
     }),
     function("sqrt", 1, 1, |a| real(a, f64::sqrt)),
     function("exp", 1, 1, |a| real(a, f64::exp)),
@@ -27,9 +35,9 @@ pub const FUNCTIONS: &[Function] = &[
     function("log2", 1, 1, |a| real(a, f64::log2)),
     function("log10", 1, 1, |a| real(a, f64::log10)),
     function("power", 2, 2, |mut a| finite(a.float(0)?.powf(a.float(1)?))),
-    function("fmod", 2, 2, |mut a| finite(a.float(0)? % a.float(1)?)),
-    function("div", 2, 2, |mut a| calculate(Operator::Div, &a.take(0), &a.take(1))),
-    function("mod", 2, 2, |mut a| calculate(Operator::Mod, &a.take(0), &a.take(1))),
+    function("fmod", 2, 2, |mut a| remainder(a.float(0)?, a.float(1)?, a.budget)),
+    function("div", 2, 2, |mut a| calculate(Operator::Div, &a.take(0), &a.take(1), a.budget)),
+    function("mod", 2, 2, |mut a| calculate(Operator::Mod, &a.take(0), &a.take(1), a.budget)),
     function("sin", 1, 1, |a| real(a, f64::sin)),
     function("cos", 1, 1, |a| real(a, f64::cos)),
     function("tan", 1, 1, |a| real(a, f64::tan)),
@@ -43,7 +51,7 @@ pub const FUNCTIONS: &[Function] = &[
     function("acosh", 1, 1, |a| real(a, f64::acosh)),
     function("atanh", 1, 1, |a| real(a, f64::atanh)),
     // 53 bits are what a number between 0 and 1 can hold.
-    function("random", 0, 0, |a| Ok(Val::Float(((a.random)() >> 75) as f64 / (1u64 << 53) as f64))),
+    function("random", 0, 0, |a| Ok(Val::Float(((a.random)()? >> 75) as f64 / (1u64 << 53) as f64))),
 ];
 
 fn too_large() -> String {
@@ -87,22 +95,29 @@ pub fn whole(number: f64) -> Result<Val<'static>, String> {
 ///
 /// # Errors
 /// More decimals than there can be.
-pub fn decimal(number: f64, decimals: usize) -> Result<Val<'static>, String> {
-    let text = format!("{number:.*}", check_decimals(decimals)?);
-    Ok(text.parse().map_or(Val::Null, Val::Float))
+pub fn round(number: f64, decimals: usize, budget: &Budget) -> Result<Val<'static>, String> {
+    Ok(decimal::fixed(number, decimals, budget)?.parse().map_or(Val::Null, Val::Float))
 }
 
-/// # Errors
-/// More decimals than there can be.
-pub fn check_decimals(decimals: usize) -> Result<usize, String> {
-    if decimals <= 253 { Ok(decimals) } else { Err("a number has at most 253 decimals".to_owned()) }
+fn remainder(left: f64, right: f64, budget: &Budget) -> Result<Val<'static>, String> {
+    // It takes a step for each bit by which the exponents differ.
+    budget.spend(4 * (left / right).abs().log2().min(2100.0) as usize)?;
+    finite(left % right)
 }
 
-/// The number that a text is, and nothing else.
+/// The number in a text, ignoring the padding that devices add. NaN and infinities are null.
 pub fn parse(text: &str) -> Option<Val<'static>> {
-    // The standard library also reads `inf`, `nan` and `infinity`.
-    if !text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E')) {
-        return None;
+    let bytes = lenient::trim(text.as_bytes());
+    if !bytes.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E')) {
+        return lenient::is_non_finite(bytes).then_some(Val::Null);
+    }
+    let text = std::str::from_utf8(bytes).ok()?;
+    if let Some((whole, fraction)) = text.split_once('.')
+        && fraction.bytes().all(|digit| digit == b'0')
+        && let Ok(number) = whole.parse::<i128>()
+        && number.unsigned_abs() > EXACT_MAX
+    {
+        return Some(Val::Int(number));
     }
     let float = || text.parse().ok().filter(|number: &f64| number.is_finite()).map(Val::Float);
     text.parse().ok().map(Val::Int).or_else(float)
@@ -110,7 +125,12 @@ pub fn parse(text: &str) -> Option<Val<'static>> {
 
 /// # Errors
 /// An operand is no number, or there is no result.
-pub fn calculate(operator: Operator, left: &Val<'_>, right: &Val<'_>) -> Result<Val<'static>, String> {
+pub fn calculate(
+    operator: Operator,
+    left: &Val<'_>,
+    right: &Val<'_>,
+    budget: &Budget,
+) -> Result<Val<'static>, String> {
     let float = |value: &Val<'_>| match value {
         Val::Int(number) => Ok(*number as f64),
         Val::Float(number) => Ok(*number),
@@ -128,6 +148,14 @@ pub fn calculate(operator: Operator, left: &Val<'_>, right: &Val<'_>) -> Result<
             Operator::Multiply => left.checked_mul(*right),
             Operator::Div => left.checked_div(*right),
             Operator::Mod => left.checked_rem(*right),
+            // A quotient is a float, unless that would round a whole number.
+            Operator::Divide if left.unsigned_abs() > EXACT_MAX && left.checked_rem(*right) == Some(0) => {
+                let quotient = left / right;
+                if quotient.unsigned_abs() <= EXACT_MAX {
+                    return Ok(Val::Float(quotient as f64));
+                }
+                Some(quotient)
+            }
             Operator::Divide | Operator::Join => None,
         };
         if let Some(number) = exact {
@@ -141,6 +169,6 @@ pub fn calculate(operator: Operator, left: &Val<'_>, right: &Val<'_>) -> Result<
         Operator::Multiply => finite(left * right),
         Operator::Divide => finite(left / right),
         Operator::Div => whole((left / right).trunc()),
-        Operator::Mod => finite(left % right),
+        Operator::Mod => remainder(left, right, budget),
     }
 }

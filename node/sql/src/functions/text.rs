@@ -2,18 +2,18 @@
 
 use std::borrow::Cow;
 
-use super::{Arguments, Function, check_size, function, join};
-use crate::Value;
+use super::{Arguments, Function, function, join, texts};
+use crate::budget::Buffer;
 use crate::val::Val;
 
 pub const FUNCTIONS: &[Function] = &[
-    function("lower", 1, 1, |mut a| Ok(a.text(0)?.to_lowercase().into())),
-    function("upper", 1, 1, |mut a| Ok(a.text(0)?.to_uppercase().into())),
+    function("lower", 1, 1, |mut a| Ok(a.text(0)?.to_lowercase().into())).costs(12, 3),
+    function("upper", 1, 1, |mut a| Ok(a.text(0)?.to_uppercase().into())).costs(12, 4),
     function("trim", 1, 2, |a| trim(a, true, true)),
     function("ltrim", 1, 2, |a| trim(a, true, false)),
     function("rtrim", 1, 2, |a| trim(a, false, true)),
     function("reverse", 1, 1, |mut a| Ok(a.text(0)?.chars().rev().collect::<String>().into())),
-    function("strlen", 1, 1, |mut a| Ok(Val::Int(a.text(0)?.chars().count() as i128))),
+    function("strlen", 1, 1, |mut a| Ok(Val::Int(a.text(0)?.chars().count() as i128))).costs(1, 0),
     function("ascii", 1, 1, |mut a| match a.bytes(0)?.first() {
         Some(byte) => Ok(Val::Int((*byte).into())),
         None => Err("the text is empty".to_owned()),
@@ -26,16 +26,18 @@ pub const FUNCTIONS: &[Function] = &[
         Ok(part(text, from, to))
     }),
     function("concat", 1, usize::MAX, |a| match a.values {
-        [Val::List(values)] => join("", values.iter().map(Val::from)).map(|text| text.into_value().into()),
-        values => join("", values.iter_mut().map(std::mem::take)),
-    }),
+        [Val::List(values)] => join("", values.iter().map(Val::from), a.budget),
+        values => join("", values.iter_mut().map(std::mem::take), a.budget),
+    })
+    .metered(),
     function("join_to_string", 1, 2, |mut a| {
         let separator = if a.count() == 1 { Cow::Borrowed(", ") } else { a.text(0)? };
         let values = a.list(a.count() - 1)?;
-        join(&separator, values.iter().map(Val::from)).map(|text| text.into_value().into())
-    }),
-    function("pad", 2, 4, pad),
-    function("replace", 3, 4, replace),
+        join(&separator, values.iter().map(Val::from), a.budget)
+    })
+    .metered(),
+    function("pad", 2, 4, pad).costs(1, 0),
+    function("replace", 3, 4, replace).costs(4, 0),
     function("rm_prefix", 2, 2, |mut a| {
         let (text, prefix) = (a.text(0)?, a.text(1)?);
         let from = if text.starts_with(&*prefix) { prefix.len() } else { 0 };
@@ -52,7 +54,7 @@ pub const FUNCTIONS: &[Function] = &[
         let to = text.len();
         Ok(part(text, at.unwrap_or(to), to))
     }),
-    function("split", 2, 3, split),
+    function("split", 2, 3, split).costs(8, 0),
     function("tokens", 2, 3, |mut a| {
         let (text, separators) = (a.text(0)?, a.text(1)?);
         let lines = match &*a.text_or(2, "")? {
@@ -60,9 +62,11 @@ pub const FUNCTIONS: &[Function] = &[
             "nocrlf" => true,
             _ => return Err("argument 3 must be 'nocrlf'".to_owned()),
         };
+        a.budget.spend(text.len().saturating_mul(8 + 2 * separators.len()))?;
         let separates = |char| separators.contains(char) || (lines && matches!(char, '\r' | '\n'));
-        Ok(texts(text.split(separates).filter(|token| !token.is_empty())))
-    }),
+        texts(text.split(separates).filter(|token| !token.is_empty()), a.budget)
+    })
+    .metered(),
     function("unescape", 1, 1, |mut a| unescape(&a.text(0)?).map(Val::from)),
 ];
 
@@ -79,14 +83,13 @@ fn part(text: Cow<'_, str>, from: usize, to: usize) -> Val<'_> {
     }
 }
 
-fn texts<'s, 't>(texts: impl Iterator<Item = &'t str>) -> Val<'s> {
-    Val::List(texts.map(|text| Value::Text(text.into())).collect::<Vec<_>>().into())
-}
-
 fn trim<'s>(mut arguments: Arguments<'_, 's>, start: bool, end: bool) -> Result<Val<'s>, String> {
     let text = arguments.text(0)?;
     let chars = if arguments.count() == 2 { Some(arguments.text(1)?) } else { None };
-    let goes = |char: char| chars.as_ref().map_or(char.is_whitespace(), |chars| chars.contains(char));
+    let goes = |char: char| match &chars {
+        Some(chars) => arguments.budget.spend(8 + 2 * chars.len()).is_ok() && chars.contains(char),
+        None => char.is_whitespace(),
+    };
     let from = if start { text.len() - text.trim_start_matches(goes).len() } else { 0 };
     let to = if end { from + text[from..].trim_end_matches(goes).len() } else { text.len() };
     Ok(part(text, from, to))
@@ -102,28 +105,31 @@ fn pad<'s>(mut arguments: Arguments<'_, 's>) -> Result<Val<'s>, String> {
         "both" => (missing / 2, missing.div_ceil(2)),
         _ => return Err("argument 3 must be 'leading', 'trailing' or 'both'".to_owned()),
     };
-    check_size(missing.saturating_mul(fill.len()))?;
-    Ok(format!("{}{text}{}", fill.repeat(before), fill.repeat(after)).into())
+    let mut out = Buffer::new(arguments.budget);
+    out.repeat(&fill, before)?;
+    out.push(&*text)?;
+    out.repeat(&fill, after)?;
+    Ok(out.finish())
 }
 
 fn replace<'s>(mut arguments: Arguments<'_, 's>) -> Result<Val<'s>, String> {
     let (text, wanted, new) = (arguments.text(0)?, arguments.text(1)?, arguments.text(2)?);
-    let at = match &*arguments.text_or(3, "all")? {
-        "all" => {
-            if wanted.is_empty() {
-                return Ok(Val::Text(text));
-            }
-            check_size(text.len().saturating_add(text.matches(&*wanted).count().saturating_mul(new.len())))?;
-            return Ok(text.replace(&*wanted, &new).into());
-        }
-        "leading" => text.find(&*wanted),
-        "trailing" => text.rfind(&*wanted),
+    let places: &mut dyn Iterator<Item = usize> = match &*arguments.text_or(3, "all")? {
+        "all" if wanted.is_empty() => &mut std::iter::empty(),
+        "all" => &mut text.match_indices(&*wanted).map(|(at, _)| at),
+        "leading" => &mut text.find(&*wanted).into_iter(),
+        "trailing" => &mut text.rfind(&*wanted).into_iter(),
         _ => return Err("argument 4 must be 'all', 'leading' or 'trailing'".to_owned()),
     };
-    Ok(match at {
-        Some(at) => format!("{}{new}{}", &text[..at], &text[at + wanted.len()..]).into(),
-        None => Val::Text(text),
-    })
+    let mut out = Buffer::new(arguments.budget);
+    let mut from = 0;
+    for at in places {
+        out.push(&text[from..at])?;
+        out.push(&*new)?;
+        from = at + wanted.len();
+    }
+    out.push(&text[from..])?;
+    Ok(out.finish())
 }
 
 fn split<'s>(mut arguments: Arguments<'_, 's>) -> Result<Val<'s>, String> {
@@ -136,18 +142,19 @@ fn split<'s>(mut arguments: Arguments<'_, 's>) -> Result<Val<'s>, String> {
         None if how == "notrim" => ("all", true),
         None => (&*how, false),
     };
-    let parts: Vec<&str> = match how {
-        "all" => text.split(&*separator).collect(),
-        "leading" => text.splitn(2, &*separator).collect(),
-        "trailing" => {
-            text.rsplit_once(&*separator).map_or(vec![&*text], |(before, after)| vec![before, after])
-        }
+    let parts: &mut dyn Iterator<Item = &str> = match how {
+        "all" => &mut text.split(&*separator),
+        "leading" => &mut text.splitn(2, &*separator),
+        "trailing" => &mut text
+            .rsplit_once(&*separator)
+            .map_or(vec![&*text], |(before, after)| vec![before, after])
+            .into_iter(),
         _ => {
             let known = "'notrim', 'leading', 'trailing', 'leading_notrim' or 'trailing_notrim'";
             return Err(format!("argument 3 must be {known}"));
         }
     };
-    Ok(texts(parts.into_iter().filter(|part| keeps_empty || !part.is_empty())))
+    texts(parts.filter(|part| keeps_empty || !part.is_empty()), arguments.budget)
 }
 
 /// Escape sequences as C has them.

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use time::{Date, Month, OffsetDateTime, Time};
 
 use super::{Arguments, Function, function};
+use crate::budget::{Budget, Exceeded};
 use crate::val::Val;
 
 const SECOND: i128 = 1_000_000_000;
@@ -16,47 +17,53 @@ pub const FUNCTIONS: &[Function] = &[
     }),
     function("now_rfc3339", 0, 1, |mut a| {
         let unit = unit(&mut a, 0)?;
-        rfc3339(now(&a), unit)
+        rfc3339(now(&a), unit, a.budget)
     }),
     function("unix_ts_to_rfc3339", 1, 2, |mut a| {
         let unit = unit(&mut a, 1)?;
-        rfc3339(nanoseconds(a.int(0)?, unit)?, unit)
+        rfc3339(nanoseconds(a.int(0)?, unit)?, unit, a.budget)
     }),
     function("rfc3339_to_unix_ts", 1, 2, |mut a| {
         let unit = unit(&mut a, 1)?;
         let text = a.text(0)?;
-        let at = from_rfc3339(&text).ok_or("the text is no time such as 2030-01-01T00:00:00Z")?;
+        let at = from_rfc3339(&text, a.budget).ok_or("the text is no time such as 2030-01-01T00:00:00Z")?;
         Ok(Val::Int(at.div_euclid(unit)))
     }),
     function("format_date", 3, 4, |mut a| {
         let unit = unit(&mut a, 0)?;
         let (offset, format) = (offset(a.take(1))?, a.text(2)?);
         let at = if a.count() == 4 { nanoseconds(a.int(3)?, unit)? } else { now(&a) };
-        write(at, offset, &items(&format)).map(Val::from)
+        write(at, offset, &items(&format, a.budget)?).map(Val::from)
     }),
     function("date_to_unix_ts", 3, 4, |mut a| {
         let unit = unit(&mut a, 0)?;
-        let zone = if a.count() == 4 { offset(a.take(1))? } else { 0 };
+        let zone = if a.count() == 4 { Some(offset(a.take(1))?) } else { None };
         let (format, text) = (a.text(a.count() - 2)?, a.text(a.count() - 1)?);
-        let at = read(&text, &items(&format), zone);
+        let items = items(&format, a.budget)?;
+        if let Some(letter) = unknown_directive(&items) {
+            return Err(format!(
+                "%{letter} is not supported in a format: use %Y %m %d %H %M %S %3N %6N %N %z %:z %::z"
+            ));
+        }
+        let at = read(&text, &items, zone);
         at.map(|at| Val::Int(at.div_euclid(unit)))
             .ok_or_else(|| "the text does not fit the format".to_owned())
     }),
     function("timezone_to_offset_seconds", 1, 1, |mut a| offset(a.take(0)).map(|zone| Val::Int(zone.into()))),
     function("timezone_to_second", 1, 1, |mut a| offset(a.take(0)).map(|zone| Val::Int(zone.into()))),
     function("uuid_v4", 0, 0, |a| {
-        let digits = uuid(&a);
+        let digits = uuid(&a)?;
         let parts = [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]];
         Ok(parts.join("-").into())
     }),
-    function("uuid_v4_no_hyphen", 0, 0, |a| Ok(uuid(&a).into())),
+    function("uuid_v4_no_hyphen", 0, 0, |a| Ok(uuid(&a)?.into())),
 ];
 
 /// The digits of a random UUID [RFC 9562, 5.4].
-fn uuid(arguments: &Arguments<'_, '_>) -> String {
-    let random = (arguments.random)();
+fn uuid(arguments: &Arguments<'_, '_>) -> Result<String, Exceeded> {
+    let random = (arguments.random)()?;
     let version = random & !(0xF << 76) | 4 << 76;
-    format!("{:032x}", version & !(0b11 << 62) | 0b10 << 62)
+    Ok(format!("{:032x}", version & !(0b11 << 62) | 0b10 << 62))
 }
 
 /// Nanoseconds since 1970.
@@ -131,7 +138,7 @@ enum Item {
     Zone(usize),
 }
 
-fn items(format: &str) -> Vec<Item> {
+fn items(format: &str, budget: &Budget) -> Result<Vec<Item>, Exceeded> {
     const KNOWN: [(&str, Item); 12] = [
         ("%Y", Item::Year),
         ("%m", Item::Month),
@@ -146,7 +153,9 @@ fn items(format: &str) -> Vec<Item> {
         ("%:z", Item::Zone(1)),
         ("%::z", Item::Zone(2)),
     ];
-    let mut items = Vec::new();
+    // Covers the items and the text that is written from them.
+    budget.allocate(format.len().saturating_mul(64))?;
+    let mut items = Vec::with_capacity(format.len());
     let mut rest = format;
     while let Some(char) = rest.chars().next() {
         let known = KNOWN.iter().find(|(written, _)| rest.starts_with(written));
@@ -155,7 +164,21 @@ fn items(format: &str) -> Vec<Item> {
         items.push(item);
         rest = &rest[length..];
     }
-    items
+    Ok(items)
+}
+
+/// Skipping a directive such as `%p` would give a time that is twelve hours off.
+fn unknown_directive(items: &[Item]) -> Option<char> {
+    items.windows(2).find_map(|pair| match pair {
+        [Item::Char('%'), Item::Char(letter)] if letter.is_ascii_alphanumeric() => Some(*letter),
+        _ => None,
+    })
+}
+
+/// Separators are interchangeable, as they are in EMQX. Digits, letters and signs carry meaning, and have to match.
+fn is_same_literal(expected: char, found: char) -> bool {
+    let is_separator = |char: char| char == 'T' || !(char.is_alphanumeric() || char == '+');
+    expected.eq_ignore_ascii_case(&found) || (is_separator(expected) && is_separator(found))
 }
 
 fn write(at: i128, zone: i32, items: &[Item]) -> Result<String, String> {
@@ -191,19 +214,18 @@ fn write(at: i128, zone: i32, items: &[Item]) -> Result<String, String> {
     Ok(out)
 }
 
-fn rfc3339<'s>(at: i128, unit: i128) -> Result<Val<'s>, String> {
+fn rfc3339<'s>(at: i128, unit: i128, budget: &Budget) -> Result<Val<'s>, String> {
     let format = match unit {
         SECOND => "%Y-%m-%dT%H:%M:%S%:z",
         1_000_000 => "%Y-%m-%dT%H:%M:%S.%3N%:z",
         1000 => "%Y-%m-%dT%H:%M:%S.%6N%:z",
         _ => "%Y-%m-%dT%H:%M:%S.%N%:z",
     };
-    write(at, 0, &items(format)).map(Val::from)
+    write(at, 0, &items(format, budget)?).map(Val::from)
 }
 
-/// Nanoseconds since 1970. Other characters than digits are not compared, so that formats from elsewhere work as they
-/// did. `zone` counts if the text has none.
-fn read(text: &str, items: &[Item], mut zone: i32) -> Option<i128> {
+/// Nanoseconds since 1970. `zone` applies if the text has none; without it, a zone that the format names is required.
+fn read(text: &str, items: &[Item], mut zone: Option<i32>) -> Option<i128> {
     let mut rest = text;
     let (mut year, mut month, mut day) = (None, None, None);
     let (mut hour, mut minute, mut second, mut nanosecond) = (0, 0, 0, 0);
@@ -214,9 +236,9 @@ fn read(text: &str, items: &[Item], mut zone: i32) -> Option<i128> {
             digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
         };
         match item {
-            Item::Char(_) => {
+            Item::Char(expected) => {
                 let mut chars = rest.chars();
-                chars.next()?;
+                chars.next().filter(|found| is_same_literal(*expected, *found))?;
                 rest = chars.as_str();
             }
             Item::Year => year = Some(digits(4)?),
@@ -228,7 +250,7 @@ fn read(text: &str, items: &[Item], mut zone: i32) -> Option<i128> {
             Item::Fraction(count) => {
                 nanosecond = digits(*count)? * 10u32.pow(9 - u32::try_from(*count).ok()?)
             }
-            Item::Zone(_) if rest.is_empty() => {}
+            Item::Zone(_) if rest.is_empty() && zone.is_some() => {}
             Item::Zone(colons) => {
                 let length = [5, 6, 9][*colons];
                 let (written, after) = if rest.starts_with(['Z', 'z']) {
@@ -237,7 +259,7 @@ fn read(text: &str, items: &[Item], mut zone: i32) -> Option<i128> {
                     rest.split_at_checked(length)?
                 };
                 rest = after;
-                zone = if written.len() == 1 { 0 } else { zone_offset(written)? };
+                zone = Some(if written.len() == 1 { 0 } else { zone_offset(written)? });
             }
         }
     }
@@ -248,11 +270,11 @@ fn read(text: &str, items: &[Item], mut zone: i32) -> Option<i128> {
     let month = Month::try_from(small(month?)?).ok()?;
     let date = Date::from_calendar_date(i32::try_from(year?).ok()?, month, small(day?)?).ok()?;
     let time = Time::from_hms_nano(small(hour)?, small(minute)?, small(second)?, nanosecond).ok()?;
-    Some(date.with_time(time).assume_utc().unix_timestamp_nanos() - i128::from(zone) * SECOND)
+    Some(date.with_time(time).assume_utc().unix_timestamp_nanos() - i128::from(zone.unwrap_or(0)) * SECOND)
 }
 
 /// With any number of digits in the fraction.
-fn from_rfc3339(text: &str) -> Option<i128> {
+fn from_rfc3339(text: &str, budget: &Budget) -> Option<i128> {
     let (whole, rest) = text.split_at_checked(19)?;
     let form = whole.bytes().enumerate().all(|(at, byte)| match at {
         4 | 7 => byte == b'-',
@@ -271,5 +293,5 @@ fn from_rfc3339(text: &str) -> Option<i128> {
         if zone.eq_ignore_ascii_case("z") { 0 } else { zone_offset(zone).filter(|_| zone.len() == 6)? };
     let digits = &fraction[..fraction.len().min(9)];
     let fraction = if digits.is_empty() { 0 } else { format!("{digits:0<9}").parse::<i128>().ok()? };
-    Some(read(whole, &items("%Y-%m-%dT%H:%M:%S"), zone)? + fraction)
+    Some(read(whole, &items("%Y-%m-%dT%H:%M:%S", budget).ok()?, Some(zone))? + fraction)
 }

@@ -1,18 +1,24 @@
 //! Expressions with every name and function found.
 
+use std::sync::Arc;
+
 use mqtt::topic;
 
 use super::Lowered;
 use super::names::Names;
+use crate::budget::Budget;
 use crate::fields::Field;
 use crate::functions::{self, Function};
 use crate::parse::syntax::{Ast, Comparison, Kind, Member, Span};
 use crate::plan::{Call, Case, Expr, Part};
+use crate::regex::Regex;
 use crate::val::Step;
 use crate::{SyntaxError, Value, Warning};
 
 /// Most elements of a range.
 const RANGE_MAX: u64 = 10_000;
+/// Once a statement holds this much in compiled patterns, further ones are compiled for each call.
+const REGEX_BYTES_MAX: usize = 4 << 20;
 
 impl Names {
     pub fn expression(&mut self, ast: &Ast) -> Lowered<Expr> {
@@ -31,7 +37,7 @@ impl Names {
                 }
             }
             Kind::List(values) => Expr::List(self.all(values)?),
-            Kind::Range(from, to) => Expr::Literal(range(*from, *to, span.start)?),
+            Kind::Range(from, to) => range(*from, *to, span.start)?,
             Kind::Negative(inner) => Expr::Negative(self.expression(inner)?.into(), span),
             Kind::Not(inner) => Expr::Not(self.expression(inner)?.into(), inner.span),
             Kind::And(parts) => Expr::And(self.conditions(parts)?),
@@ -110,7 +116,10 @@ impl Names {
         }
         let regex = match written.get(1).map(|pattern| (&pattern.kind, pattern.span)) {
             Some((Kind::Literal(Value::Text(pattern)), at)) if name.starts_with("regex_") => {
-                Some(functions::regex(pattern).map_err(|what| SyntaxError::new(at.start, what))?)
+                let regex =
+                    Regex::new(pattern, &Budget::full(0)).map_err(|what| SyntaxError::new(at.start, what))?;
+                self.regex_bytes += regex.size_bytes();
+                (self.regex_bytes <= REGEX_BYTES_MAX).then(|| Arc::new(regex))
             }
             _ => None,
         };
@@ -166,9 +175,9 @@ fn check_count(function: &Function, count: usize, span: Span) -> Lowered<()> {
     Err(SyntaxError::new(span.start, what))
 }
 
-fn range(from: i64, to: i64, at: usize) -> Lowered<Value> {
+fn range(from: i64, to: i64, at: usize) -> Lowered<Expr> {
     if from <= to && from.abs_diff(to) >= RANGE_MAX {
         return Err(SyntaxError::new(at, format!("a range has at most {RANGE_MAX} elements")));
     }
-    Ok(Value::List((from..=to).map(|number| Value::Int(number.into())).collect()))
+    Ok(Expr::Range(from, to))
 }

@@ -10,7 +10,7 @@ use names::Names;
 
 use crate::events::{self, EVENTS};
 use crate::parse::ITEM;
-use crate::parse::syntax::{Ast, Column as Written, Kind, Put, Query};
+use crate::parse::syntax::{Ast, Column as Written, Kind, Put, Query, Span};
 use crate::plan::{Column, Expr, Plan};
 use crate::{Source, SyntaxError, Value, Warning};
 
@@ -89,7 +89,9 @@ impl Names {
         let mut last = Last { name: None, value: Expr::Literal(Value::Null) };
         for item in items {
             let (value, name) = match item {
-                Written::All(at) => return Err(SyntaxError::new(at, "FOREACH needs an array, not *")),
+                Written::Members(Ast { span: Span { start: at, .. }, .. }) | Written::All(at) => {
+                    return Err(SyntaxError::new(at, "FOREACH needs an array, not *"));
+                }
                 Written::One { value, name } => (value, name),
             };
             let name = match name.as_deref() {
@@ -125,11 +127,14 @@ impl Names {
         let mut columns = Vec::new();
         let mut has_all = false;
         for (place, column) in written.into_iter().enumerate() {
-            let Written::One { value, name } = column else {
-                has_all = true;
-                self.add_column(Vec::new(), &Expr::Literal(Value::Null), false);
-                columns.push(Column::All);
-                continue;
+            let (value, name) = match column {
+                Written::One { value, name } => (value, name),
+                Written::All(_) | Written::Members(_) => {
+                    has_all = true;
+                    columns.push(self.wildcard(&column)?);
+                    self.add_column(Vec::new(), &Expr::Literal(Value::Null), false);
+                    continue;
+                }
             };
             let lowered = self.expression(&value)?;
             let is_named = name.is_some();
@@ -142,6 +147,20 @@ impl Names {
             columns.push(Column::One { value: lowered, target, is_new });
         }
         Ok(columns)
+    }
+
+    /// `*` or `x.*`.
+    fn wildcard(&mut self, column: &Written) -> Lowered<Column> {
+        let Written::Members(object) = column else { return Ok(Column::All) };
+        let lowered = match self.expression(object)? {
+            // Shares the single pass over the payload, and its error message.
+            Expr::Payload => self.way(Vec::new()),
+            other => other,
+        };
+        if self.depth(&lowered) > DEPTH_MAX {
+            return Err(too_deep(object.span.start));
+        }
+        Ok(Column::Members(lowered, object.span))
     }
 
     /// The name of a column without AS.

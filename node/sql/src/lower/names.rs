@@ -25,6 +25,8 @@ pub struct Names {
     pub ways: Vec<Box<[Step]>>,
     pub bound: Vec<Expr>,
     pub keeps_columns: bool,
+    /// The size of the regular expressions that were compiled so far.
+    pub regex_bytes: usize,
     pub local: Option<&'static str>,
     pub warnings: Vec<Warning>,
 }
@@ -50,6 +52,7 @@ impl Names {
             ways: Vec::new(),
             bound: Vec::new(),
             keeps_columns: false,
+            regex_bytes: 0,
             local: None,
             warnings: Vec::new(),
         }

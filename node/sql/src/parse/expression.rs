@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::lexer::Token;
+use super::lexer::{Lexed, Token};
 use super::syntax::{Ast, Comparison, Kind, Member, Operator};
 use super::{DEPTH_MAX, Parsed, Parser, STEPS_MAX};
 use crate::{SyntaxError, Value};
@@ -173,25 +173,50 @@ impl Parser<'_> {
         let first = read(self)?;
         let mut rest = Vec::new();
         while let Some(operator) = operator(self.token()) {
-            self.warn_of_dash(&first, operator);
+            self.warn_of_dash();
             self.at += 1;
             rest.push((operator, read(self)?));
         }
         Ok(if rest.is_empty() { first } else { self.ast(start, Kind::Chain(first.into(), rest)) })
     }
 
-    /// `payload.user-id` subtracts, and was hardly meant to.
-    fn warn_of_dash(&mut self, left: &Ast, operator: Operator) {
-        let here = &self.tokens[self.at];
-        let next = self.tokens.get(self.at + 1).filter(|next| matches!(next.token, Token::Word(_)));
-        if operator == Operator::Subtract
-            && matches!(left.kind, Kind::Member(..))
-            && here.start == left.span.end
-            && next.is_some_and(|next| next.start == here.end)
-        {
-            let what = "this subtracts; a name with a dash needs quotation marks: payload.\"user-id\"";
-            self.warn(here.start, what);
+    /// The token after the next one, if the next one is a dash that joins it to the name of a member without spaces.
+    fn after_dash(&self) -> Option<&Lexed<'_>> {
+        let [dot, name, dash, next] = self.tokens.get(self.at.checked_sub(2)?..self.at + 2)? else {
+            return None;
+        };
+        let is_joined = dot.token == Token::Sign(".")
+            && matches!(name.token, Token::Word(_))
+            && dash.token == Token::Sign("-")
+            && name.end == dash.start
+            && dash.end == next.start;
+        (is_joined && matches!(next.token, Token::Word(_) | Token::Int(_))).then_some(next)
+    }
+
+    /// `payload.user-id` and `payload.relay-2` subtract, which is rarely intended.
+    fn warn_of_dash(&mut self) {
+        let Some(next) = self.after_dash() else { return };
+        let name = &self.text[self.tokens[self.at - 1].start..next.end];
+        let what = format!(
+            "this subtracts: quote a name with a dash, as in payload.\"{name}\", or put spaces around the minus sign"
+        );
+        self.warn(self.start(), what);
+    }
+
+    /// The name after a dot. `DS18B20-1.Temperature` cannot be a subtraction, since a number has no members.
+    fn key(&mut self) -> Parsed<Arc<str>> {
+        let start = self.start();
+        let key = self.takes_name().ok_or_else(|| self.unexpected("the name of a member"))?;
+        let is_numbered = self.after_dash().is_some_and(|next| matches!(next.token, Token::Int(_)))
+            && self
+                .tokens
+                .get(self.at + 2)
+                .is_some_and(|after| matches!(after.token, Token::Sign("." | "[")));
+        if !is_numbered {
+            return Ok(key);
         }
+        self.at += 2;
+        Ok(self.text[start..self.span(start).end].into())
     }
 
     fn signed(&mut self) -> Parsed<Ast> {
@@ -223,9 +248,8 @@ impl Parser<'_> {
                     format!("more than {STEPS_MAX} members within each other"),
                 ));
             }
-            if self.takes(".") {
-                let key = self.takes_name().ok_or_else(|| self.unexpected("the name of a member"))?;
-                members.push(Member::Key(key));
+            if !self.is_wildcard() && self.takes(".") {
+                members.push(Member::Key(self.key()?));
             } else if self.takes("[") {
                 members.push(self.nested(Self::element)?);
                 self.expect("]")?;

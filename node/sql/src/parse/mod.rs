@@ -127,6 +127,10 @@ impl<'a> Parser<'a> {
             return Err(self.unexpected("a column"));
         }
         let value = self.expression()?;
+        if self.is_wildcard() {
+            self.at += 2;
+            return Ok(Column::Members(value));
+        }
         if self.takes_word("AS") {
             return Ok(Column::One { value, name: Some(self.target()?) });
         }
@@ -139,6 +143,11 @@ impl<'a> Parser<'a> {
             return Err(SyntaxError::new(self.start(), what));
         }
         Ok(Column::One { value, name: Some(self.target()?) })
+    }
+
+    /// Whether `.*` comes next.
+    fn is_wildcard(&self) -> bool {
+        *self.token() == Token::Sign(".") && *self.second() == Token::Sign("*")
     }
 
     /// What follows AS.
@@ -237,6 +246,12 @@ impl<'a> Parser<'a> {
 
     /// The error that something else comes next.
     fn unexpected(&self, expected: &str) -> SyntaxError {
+        if self.is_wildcard() {
+            return SyntaxError::new(
+                self.start(),
+                ".* is only allowed at the end of a column: SELECT payload.*",
+            );
+        }
         let found = self.found();
         let refused = REFUSED.iter().find(|(word, _)| self.is_word(word));
         let what = match refused {

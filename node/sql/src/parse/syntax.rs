@@ -28,6 +28,8 @@ pub struct Unnest {
 pub enum Column {
     /// `*`, and where.
     All(usize),
+    /// `x.*`
+    Members(Ast),
     One {
         value: Ast,
         name: Option<Vec<Put>>,

@@ -1,6 +1,6 @@
 //! Mistakes are found at their place, in words that say what to do.
 
-use super::{SAMPLE, rows, sample};
+use super::{SAMPLE, rows};
 use crate::Statement;
 
 /// Statements with `^` before the place of the mistake, and what the message has to name.
@@ -86,7 +86,7 @@ fn warnings_have_a_place() {
             warning.what
         );
     }
-    let usual = "SELECT payload.temp AS t, topic, t * 2 AS u FROM \"s/+\" WHERE t > 30 AND u < 100 AND payload.a-1 > 2";
+    let usual = "SELECT payload.temp AS t, topic, t * 2 AS u FROM \"s/+\" WHERE t > 30 AND u < 100 AND payload.a - 1 > 2";
     assert_eq!(Statement::parse(usual).expect(usual).warnings(), []);
 }
 
@@ -164,26 +164,4 @@ fn everything_is_bounded() {
     assert_eq!(rows(&sum, ""), Ok(vec![serde_json::json!({ "a": 3000 })]));
     let either = format!("SELECT topic FROM \"#\" WHERE {}qos = 1", "qos = 2 OR ".repeat(1000));
     assert_eq!(rows(&either, "").map(|rows| rows.len()), Ok(1));
-}
-
-/// What a message costs has a bound, whatever the statement makes of it.
-#[test]
-fn no_message_takes_everything() {
-    let doubling = |first: &str, next: &str| {
-        let columns: String =
-            (0..60).map(|n| format!(", {} AS c{}", next.replace('@', &format!("c{n}")), n + 1)).collect();
-        format!("SELECT {first} AS c0{columns} FROM \"#\"")
-    };
-    let array = format!("[{}0]", "0,".repeat(3000));
-    for (sql, payload) in [
-        (doubling("topic", "@ || @"), ""),
-        (doubling("[topic]", "[@, @]"), ""),
-        (doubling("json_decode(payload)", "map_put('a', @, map_put('b', @, @))"), "{}"),
-        ("SELECT 1 AS a FROM \"#\", UNNEST(payload) AS a, UNNEST(payload) AS b, UNNEST(payload) AS c WHERE c = 1".into(), &array),
-        ("SELECT payload FROM \"#\", UNNEST(payload) AS a, UNNEST(payload) AS b".into(), &array),
-    ] {
-        let statement = Statement::parse(&sql).expect(&sql);
-        let why = statement.rows(&sample(payload.as_bytes())).expect_err(&sql);
-        assert!(why.0.contains("too much work") || why.0.contains("64 MiB") || why.0.contains("levels"), "{why}");
-    }
 }

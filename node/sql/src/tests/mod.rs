@@ -2,8 +2,11 @@
 
 mod errors;
 mod events;
+mod fidelity;
+mod limits;
 mod page;
 mod random;
+mod regex;
 mod rows;
 mod rules;
 mod speed;

@@ -230,6 +230,22 @@ fn what_others_ask_of_a_statement() {
     assert!(statement.matches(&input).expect("a match"));
 }
 
+#[test]
+fn filters_are_portable_unless_they_depend_on_id_node_or_time() {
+    for (sql, expected) in [
+        ("SELECT *, uuid_v4() AS u, timestamp AS at FROM \"#\" WHERE payload.t > 30", true),
+        ("SELECT upper(topic) AS u FROM \"#\" WHERE u = format_date('second', 'Z', '%Y', payload.at)", true),
+        ("SELECT topic FROM \"#\" WHERE format_date('second', 'Z', '%H') = '08'", false),
+        ("SELECT topic FROM \"#\" WHERE msgid() = node", false),
+        ("SELECT random() AS r, r * 2 AS s FROM \"#\" WHERE s > 1", false),
+        ("SELECT timestamp AS a.t, 1 AS a.n FROM \"#\" WHERE map_size(a) = 2", false),
+        ("SELECT x FROM \"#\", UNNEST([now_timestamp()]) AS x", false),
+        ("FOREACH uuid_v4() AS u, payload.a AS e INCASE e = u FROM \"#\"", false),
+    ] {
+        assert_eq!(Statement::parse(sql).expect(sql).has_portable_filter(), expected, "{sql}");
+    }
+}
+
 /// A message that is processed again gives the same, also where chance or time come in.
 #[test]
 fn rows_do_not_change_when_a_message_is_processed_again() {

@@ -41,6 +41,21 @@ fn places_in_a_row() {
 }
 
 #[test]
+fn substituted_values_can_be_checked() {
+    let row = row(r#"{"a": "x", "b": "y/z"}"#);
+    let one_level = |text: &str| if text.contains('/') { Err(text.to_owned()) } else { Ok(()) };
+    for (text, rendered, prefix, is_one_column) in [
+        ("up/${a}/t", Ok("up/x/t"), "up/", false),
+        ("${a}/${b}", Err("y/z"), "", false),
+        ("${a}", Ok("x"), "", true),
+    ] {
+        let template = Template::parse(text).expect(text);
+        assert_eq!(template.render_each(&row, one_level), rendered.map(str::to_owned).map_err(str::to_owned));
+        assert_eq!((template.literal_prefix(), template.is_one_column()), (prefix, is_one_column), "{text}");
+    }
+}
+
+#[test]
 fn mistakes_have_a_place() {
     for (template, at) in [
         ("ab ${t", 3),
