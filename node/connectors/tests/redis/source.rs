@@ -132,3 +132,20 @@ async fn a_reply_may_take_longer_than_the_timeout_while_it_makes_progress() {
     let url = link(&redis, Duration::from_millis(20), None).await;
     consume(&mut *Node::new().source(&url, &[("start", "earliest"), ("timeout_ms", "1500")]), 0..2).await;
 }
+
+#[tokio::test]
+async fn an_idle_source_does_not_keep_inspecting_the_stream() {
+    let Some(redis) = Redis::start() else { return };
+    // The group never reaches the stream's last id.
+    add(&redis, 0..1);
+    redis.run(&["XTRIM", "hot", "MAXLEN", "0"]);
+    let mut source = Node::new().source(&redis.url(), EARLIEST);
+    read(&mut *source, 0..0).await;
+    redis.run(&["CONFIG", "RESETSTAT"]);
+    for _ in 0..6 {
+        read(&mut *source, 0..0).await;
+    }
+    // A pause between two reads, as on a busy machine, may cause one.
+    let stats = redis.run(&["INFO", "commandstats"]).concat();
+    assert!(!stats.contains("xinfo") || stats.contains("xinfo|stream:calls=1,"), "{stats}");
+}

@@ -142,8 +142,9 @@ impl Reader {
         }
         let batch = self.fetch(max, None).await?;
         if batch.is_empty() {
-            self.is_stale |= !self.ledger.needs_mark();
             self.ledger.pass_mark();
+            // The server's count needs correcting.
+            self.is_stale |= self.ledger.lost > 0;
         }
         let mut entries = Vec::with_capacity(batch.len());
         for (id, fields) in batch {
