@@ -1,5 +1,5 @@
 //! Third-party servers for tests and benchmarks, each with its data in a temporary directory. `scripts/test-tools servers`
-//! installs them. They are the real ones, except for Kafka, which no package registry has.
+//! installs them.
 //!
 //! This is a crate of its own so that the tests of the connectors need not build a node.
 
@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 pub use hook::{Answer, Hook, Request};
-pub use kafka::KafkaStandIn;
+pub use kafka::Kafka;
 pub use mariadb::MariaDb;
 pub use mosquitto::Mosquitto;
 pub use opensearch::OpenSearch;

@@ -12,7 +12,7 @@ use crate::attack::Process;
 use crate::cluster::{Cluster, cli};
 use crate::load::{CpuTimer, Engine, Job, Shape, Subscribed, WARM_UP};
 use crate::report::{Table, median, short};
-use crate::servers::{Hook, KafkaStandIn, PASSWORD, Postgres};
+use crate::servers::{Hook, Kafka, PASSWORD, Postgres};
 use crate::{http, wait};
 
 /// 200 bytes, with ten members.
@@ -42,7 +42,7 @@ enum Part {
     /// A web service, 100 messages per request.
     HttpBatch,
     Postgres,
-    /// A stand-in for Kafka.
+    /// Apache Kafka.
     Kafka,
     /// PostgreSQL with guarantee cluster, on three nodes.
     PostgresCluster,
@@ -204,8 +204,8 @@ fn throughput(cluster: &Cluster, part: Part, args: &Args) -> Failures {
     let (url, arrived): (String, Box<dyn Fn() -> usize>) = match part {
         _ if is_http => (hook.url("rows"), Box::new(count_hook)),
         Part::Kafka => {
-            let kafka = KafkaStandIn::start().ok_or_else(missing)?;
-            (kafka.url("rows"), Box::new(move || kafka.count("rows")))
+            let kafka = Kafka::start().ok_or_else(missing)?;
+            (format!("{}/rows", kafka.url()), Box::new(move || kafka.count("rows")))
         }
         _ => {
             let database = Postgres::start_with(&["-c", "fsync=on"]).ok_or_else(missing)?;

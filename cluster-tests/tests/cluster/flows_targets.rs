@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::fresh;
 use cluster_tests::mqtt::{Client, Options};
-use cluster_tests::servers::{Answer, Hook, KafkaStandIn, MariaDb, Mosquitto, Redis};
+use cluster_tests::servers::{Answer, Hook, Kafka, MariaDb, Mosquitto, Redis};
 use cluster_tests::wait::{eventually, pass};
 use serde_json::{Value, json};
 
@@ -138,11 +138,11 @@ fn another_broker() {
 }
 
 #[test]
-#[ignore = "release: needs a stand-in for Kafka"]
+#[ignore = "release: starts a JVM"]
 fn kafka() {
-    let Some(kafka) = KafkaStandIn::start() else { return };
-    all_arrive(&kafka.url("rows"), &[], |_| {
-        let records = kafka.read("rows", COUNT);
+    let Some(kafka) = Kafka::start() else { return };
+    all_arrive(&format!("{}/rows", kafka.url()), &[], |_| {
+        let records = kafka.records("rows");
         let values = records.iter().map(|record| parsed(record["value"].as_str().expect("text")));
         values.collect()
     });

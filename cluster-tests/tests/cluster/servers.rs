@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cluster_tests::http;
-use cluster_tests::servers::{Answer, Hook, KafkaStandIn, MariaDb, Postgres, Redis, Server};
+use cluster_tests::servers::{Answer, Hook, MariaDb, Postgres, Redis, Server};
 use cluster_tests::wait::{eventually, within};
 
 /// Far longer than any of them takes.
@@ -61,14 +61,6 @@ fn redis_dies_and_hangs() {
     nobody_answers(&redis.server, wait, || {
         redis.run(&["INFO", "clients"]).contains(&"blocked_clients:1".to_owned())
     });
-}
-
-#[test]
-#[ignore = "release: needs a stand-in for Kafka"]
-fn the_stand_in_for_kafka_dies() {
-    let Some(mut kafka) = KafkaStandIn::start() else { return };
-    kafka.server.kill();
-    kafka.server.restart();
 }
 
 #[test]
