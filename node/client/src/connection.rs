@@ -156,6 +156,16 @@ impl Connection {
         }
     }
 
+    /// Bytes that were read and not yet returned. They grow while a large packet arrives.
+    pub fn buffered(&self) -> usize {
+        self.wire.received.len()
+    }
+
+    /// The longest time that the client may go without sending, for callers that send their own pings.
+    pub fn ping_interval(&self) -> Duration {
+        self.ping_after
+    }
+
     /// The next packet. Sends pings meanwhile, and takes the answers to them.
     ///
     /// # Errors
@@ -228,56 +238,6 @@ impl Connection {
             }
             self.early.push_back(packet);
         }
-    }
-
-    /// The next packet, or what `wanted` returns if that is ready first. Sends pings meanwhile, and takes the answers to
-    /// them.
-    ///
-    /// # Errors
-    /// See [`Self::next`].
-    pub async fn next_or<T>(
-        &mut self,
-        wanted: impl Future<Output = T>,
-    ) -> Result<Result<BytesMut, T>, Error> {
-        let mut wanted = std::pin::pin!(wanted);
-        loop {
-            let packet = tokio::select! {
-                biased;
-                wanted = &mut wanted => return Ok(Err(wanted)),
-                packet = self.receive_or_ping() => packet?,
-            };
-            if let Some(packet) = self.tend(packet).await? {
-                return Ok(Ok(packet));
-            }
-        }
-    }
-
-    /// Keeps an unused connection open until `wanted` is ready. Messages that arrive meanwhile are dropped.
-    ///
-    /// # Errors
-    /// The connection ends.
-    pub async fn idle<T>(&mut self, wanted: impl Future<Output = T>) -> Result<T, Error> {
-        let mut wanted = std::pin::pin!(wanted);
-        loop {
-            let packet = match self.next_or(wanted.as_mut()).await? {
-                Ok(packet) => packet,
-                Err(wanted) => return Ok(wanted),
-            };
-            match decode_from_server(&packet, self.version)? {
-                Packet::Publish(_) | Packet::PubRel(_) => {}
-                other => return Err(unexpected(&other)),
-            }
-        }
-    }
-
-    /// Sends a ping. For a client that reads nothing for a while: [`Self::next`] sends them by itself.
-    ///
-    /// # Errors
-    /// The connection breaks.
-    pub async fn ping(&mut self) -> Result<(), Error> {
-        let mut out = Vec::new();
-        encode::pingreq(&mut out);
-        self.send(&out).await
     }
 
     /// Sends DISCONNECT and closes the connection.

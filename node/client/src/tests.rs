@@ -177,7 +177,7 @@ async fn an_unused_connection_sends_pings_and_notices_its_end() {
     let listener = listener().await;
     let ack = ConnAck { server_keep_alive_s: Some(1), ..ConnAck::new(ReasonCode::Success) };
     let (mut connection, mut broker) = open(&listener, &ack).await;
-    let idle = tokio::spawn(async move { connection.idle(std::future::pending::<()>()).await });
+    let idle = tokio::spawn(async move { connection.next().await });
     for _ in 0..2 {
         broker
             .answer(|packet, out| {
@@ -190,15 +190,15 @@ async fn an_unused_connection_sends_pings_and_notices_its_end() {
     let mut out = Vec::new();
     assert!(encode::disconnect(&mut out, &goodbye, u32::MAX));
     broker.send(&out).await;
-    let error = idle.await.expect("no panic").expect_err("the broker ends it");
+    let packet = idle.await.expect("no panic").expect("the DISCONNECT");
+    let error = crate::unexpected(&mqtt::decode_from_server(&packet, Version::V5).expect("a packet"));
     assert_eq!(error.reason, Some(ReasonCode::SessionTakenOver));
 
     let (mut connection, broker) = open(&listener, &ack).await;
-    let error = connection.idle(std::future::pending::<()>()).await.expect_err("no answer to a ping");
+    let error = connection.next().await.expect_err("no answer to a ping");
     assert_eq!(error.kind, Kind::TimedOut);
     drop(broker);
-    let (mut connection, broker) = open(&listener, &ack).await;
-    assert_eq!(connection.idle(async { 7 }).await, Ok(7));
+    let (connection, broker) = open(&listener, &ack).await;
     let (closed, ()) = tokio::join!(connection.disconnect(), broker.farewell());
     closed.expect("closed");
 }

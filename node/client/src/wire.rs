@@ -21,7 +21,7 @@ pub(super) const MAX_PACKET: u32 = 268_435_460;
 /// A connection, with a buffer for received bytes.
 pub struct Wire {
     stream: Stream,
-    received: BytesMut,
+    pub(super) received: BytesMut,
     remedies: Remedies,
     /// The largest packet that the broker may send, bytes.
     pub(super) largest: u32,

@@ -7,43 +7,71 @@
 //! | `qos` | `1` | `0`, `1`, `2` or `message`; lower if the broker takes less |
 //! | `retain` | `message` | `true`, `false` or `message` |
 //! | `version` | `5` | or `3.1.1` |
-//! | `client_id` | `rookery-FLOW-${node}` | further lanes add `-2`, `-3` and so on |
+//! | `topic_levels` | `one` | or `any`: a column in `topic` may add levels |
+//! | `client_id` | `rookery-FLOW-CLUSTER-${node}` | further lanes add `-2`, `-3` and so on |
+//! | `rate` | unlimited | messages per second and connection |
 //! | `alpn` | none | names of protocols that clouds ask for, separated by commas |
-//! | `batch`, `lanes`, `timeout_ms` | 500, 1, 30000 | rows at a time, connections, patience |
+//! | `batch`, `lanes`, `timeout_ms` | 500, 1, 30000 | rows at a time, connections, timeout |
 //!
-//! A row is taken when the broker has acknowledged it: at least once at QoS 1. At QoS 2 with 5.0 it comes once, unless the
-//! node ends in the middle of a batch.
+//! A row is delivered when the broker has acknowledged it: at least once at QoS 1, and exactly once at QoS 2 with MQTT 5,
+//! unless the node dies in the middle of a batch.
+//!
+//! Lanes and sources reach the broker through a [`link::Link`], which they share if they have the same client id.
 
+mod batch;
 pub mod broker;
+mod discovery;
+mod driver;
+mod echo;
 pub mod form;
+pub mod inbox;
 mod lane;
+pub mod link;
+mod outbox;
+pub mod reader;
+pub mod session;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, tls};
-use broker::{Broker, NODE};
+use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, TopicLevels, tls};
+use broker::Broker;
 use form::{Form, Hops};
 use lane::{Lane, Numbers};
 
 /// Options of all targets; those with TLS have more.
-const KNOWN: [&str; 10] =
-    ["topic", "prefix", "payload", "qos", "retain", "client_id", "version", "batch", "lanes", "timeout_ms"];
+const KNOWN: [&str; 12] = [
+    "topic",
+    TopicLevels::OPTION,
+    "prefix",
+    "payload",
+    "qos",
+    "retain",
+    "client_id",
+    "version",
+    "rate",
+    "batch",
+    "lanes",
+    "timeout_ms",
+];
 
 /// What all lanes of a flow share.
 struct Bridge {
+    flow: Arc<str>,
     broker: Arc<Broker>,
     form: Form,
     batching: Batching,
+    numbers: Arc<Numbers>,
     /// How long the broker may take to connect, or for the next acknowledgement.
     patience: Duration,
+    /// The least time between two messages on a connection.
+    interval: Duration,
 }
 
 struct Checked {
     bridge: Arc<Bridge>,
-    numbers: Arc<Numbers>,
 }
 
 pub fn connector(
@@ -51,10 +79,13 @@ pub fn connector(
     flow: &str,
     columns: Option<&[&str]>,
 ) -> Result<Box<dyn Connector>, BadTarget> {
-    let broker = Broker::take(&mut options, format!("rookery-{flow}-{NODE}"))?;
+    let broker = Broker::take(&mut options)?;
     let form = Form::take(&mut options, columns)?;
+    let rate = options.number("rate", 0, 1..=1_000_000)?;
+    let rows = options.number("batch", 500, 1..=10_000)?;
     let batching = Batching {
-        rows: options.number("batch", 500, 1..=10_000)?,
+        // A rate-limited batch takes about a second, so that the flow keeps recording its progress.
+        rows: if rate == 0 { rows } else { rows.min(rate) },
         lanes: options.number("lanes", 1, 1..=64)?,
     };
     let patience = Duration::from_millis(options.number("timeout_ms", 30_000, 10..=600_000)? as u64);
@@ -64,8 +95,16 @@ pub fn connector(
         known.extend(tls::KNOWN);
     }
     options.finish(&known)?;
-    let bridge = Arc::new(Bridge { broker: Arc::new(broker), form, batching, patience });
-    Ok(Box::new(Checked { bridge, numbers: Arc::default() }))
+    let bridge = Bridge {
+        flow: flow.into(),
+        broker: Arc::new(broker),
+        form,
+        batching,
+        numbers: Arc::default(),
+        patience,
+        interval: outbox::interval(rate as u32),
+    };
+    Ok(Box::new(Checked { bridge: Arc::new(bridge) }))
 }
 
 impl Connector for Checked {
@@ -77,8 +116,16 @@ impl Connector for Checked {
         self.bridge.batching
     }
 
+    fn sole_connection(&self) -> Option<String> {
+        self.bridge.broker.sole_connection()
+    }
+
+    fn mirrors_retained(&self) -> bool {
+        self.bridge.form.passes_retain_flag()
+    }
+
     fn open(&self, context: &Arc<Context>) -> Box<dyn Action> {
-        Box::new(Lane::new(self.bridge.clone(), context.clone(), self.numbers.take()))
+        Box::new(Lane::new(self.bridge.clone(), context.clone()))
     }
 
     fn preview(&self, items: &[Item]) -> Vec<String> {

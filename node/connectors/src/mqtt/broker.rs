@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::mqtt::{Connect, Packet, ReasonCode, SubOptions, Version, decode_from_server};
+use ::mqtt::{Connect, ReasonCode, SubOptions, Version};
 use client::{Connection, Error, Kind, Login, Remedies, Target, Tls, Url, within};
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
@@ -11,9 +11,11 @@ use tokio::time::timeout;
 use util::env;
 use util::settings::HostPort;
 
+use super::form::stable_hash;
+use super::reader::{FILTERS_PER_SUBSCRIBE, RETAINED_NEVER};
 use crate::context::has_secret;
 use crate::dial::dial;
-use crate::tls::TlsOptions;
+use crate::tls::{self, TlsOptions};
 use crate::{BadTarget, Context, Options, Secrets};
 
 const KEEP_ALIVE_S: u16 = 60;
@@ -22,10 +24,6 @@ const ANSWER_MAX_BYTES: u32 = 64 << 10;
 const MESSAGE_MAX_BYTES: u32 = 16 << 20;
 /// Messages that the broker may send before the first of them is acknowledged.
 const RECEIVE_MAXIMUM: u16 = 1_024;
-/// Where a cluster of this kind says its id.
-const CLUSTER: &str = "$SYS/broker/cluster";
-/// How long to wait for that. Other brokers have nothing there.
-const TELLS_WITHIN: Duration = Duration::from_secs(2);
 /// Stands for the node's name in the option `client_id`.
 pub const NODE: &str = "${node}";
 
@@ -40,30 +38,36 @@ pub struct Broker {
     pub version: Version,
     /// User and password, with the names of secrets in them.
     login: Option<(String, Option<String>)>,
-    /// With [`NODE`] in it.
-    client_id: String,
+    /// The option, possibly with [`NODE`] in it.
+    client_id: Option<String>,
+    /// Everything that a connection depends on but the client id, with the names of secrets.
+    pub settings: String,
     tls: Option<TlsOptions>,
     alpn: Vec<Vec<u8>>,
 }
 
+/// A client of the broker.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    pub client_id: String,
+    /// The session may hold a source's messages, so no connection may start clean or shorten its expiry.
+    pub is_persistent: bool,
+}
+
 /// How a connection begins.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub struct Opening {
-    /// The lane, from 0.
-    pub lane: usize,
+    pub client_id: String,
     /// How long the broker keeps the session after this connection, seconds. Before 5.0 it decides that by itself.
     pub expiry_s: u32,
     /// The session goes on from an earlier connection.
     pub resumes: bool,
     /// The broker sends messages.
     pub receives: bool,
-    /// Tells a broker before 5.0 that the client is a bridge.
-    pub is_bridge: bool,
 }
 
 impl Broker {
-    /// `client_id`: if there is no such option.
-    pub fn take(options: &mut Options, client_id: String) -> Result<Self, BadTarget> {
+    pub fn take(options: &mut Options) -> Result<Self, BadTarget> {
         let (scheme, rest) = options.url.split_once("://").unwrap_or_default();
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let (login, host) =
@@ -85,12 +89,16 @@ impl Broker {
             Some("3.1.1" | "4") => Version::V311,
             Some(_) => return Err(BadTarget::option("version", "expected 5 or 3.1.1")),
         };
-        let client_id = options.text("client_id").unwrap_or(client_id);
+        let client_id = options.text("client_id");
+        let mut unread = options.clone();
+        let tls_options: Vec<_> = tls::KNOWN.iter().chain(&["alpn"]).map(|name| unread.text(name)).collect();
+        let settings =
+            format!("{:?}", (&url.address, &url.path, url.is_encrypted, &login, version, tls_options));
         let tls = url.is_encrypted.then(|| TlsOptions::take(options)).transpose()?;
         let alpn = url.is_encrypted.then(|| options.text("alpn")).flatten().unwrap_or_default();
         let alpn = alpn.split(',').map(|name| name.trim().as_bytes().to_vec());
         let alpn = alpn.filter(|name| !name.is_empty()).collect();
-        Ok(Self { url, place, version, login, client_id, tls, alpn })
+        Ok(Self { url, place, version, login, client_id, settings, tls, alpn })
     }
 
     pub fn is_encrypted(&self) -> bool {
@@ -98,20 +106,88 @@ impl Broker {
     }
 
     pub fn has_node_in_client_id(&self) -> bool {
-        self.client_id.contains(NODE)
+        self.client_id.as_ref().is_some_and(|id| id.contains(NODE))
     }
 
-    /// Each connection needs a client id of its own, or the broker ends the other one.
-    pub fn client_id(&self, context: &Context, lane: usize) -> String {
-        let id = self.client_id.replace(NODE, &context.node);
-        if lane == 0 { id } else { format!("{id}-{}", lane + 1) }
+    fn has_fixed_client_id(&self) -> bool {
+        self.client_id.is_some() && !self.has_node_in_client_id()
+    }
+
+    /// Nodes with one client id would take over each other's connection, and an MQTT 3.1.1 echo is recognized only by
+    /// the node that sent the message. The name omits the client id, because the echo also crosses client ids.
+    pub fn sole_connection(&self) -> Option<String> {
+        let can_echo = self.version != Version::V5 && self.client_id.is_none();
+        (self.has_fixed_client_id() || can_echo).then(|| format!("mqtt://{}", self.place))
+    }
+
+    /// The client of a lane. With a fixed client id, the first lane may share its session with a source.
+    pub fn publisher(&self, flow: &str, context: &Context, lane: usize) -> Identity {
+        let id = match &self.client_id {
+            Some(id) => id.replace(NODE, &context.node),
+            None => format!("{}-{}", default_client_id(flow, &context.cluster), context.node),
+        };
+        Identity {
+            client_id: if lane == 0 { id } else { format!("{id}-{}", lane + 1) },
+            is_persistent: lane == 0 && self.has_fixed_client_id(),
+        }
+    }
+
+    /// The client of a source, which is the same on all nodes.
+    pub fn subscriber(&self, flow: &str, context: &Context) -> Identity {
+        let cluster = if context.legacy_client_ids { "" } else { &*context.cluster };
+        let client_id = self.client_id.clone().unwrap_or_else(|| default_client_id(flow, cluster));
+        Identity { client_id, is_persistent: true }
+    }
+
+    /// Logs in and subscribes to `filters` under a client id of its own, because the flow's id would take over the
+    /// flow's connection.
+    ///
+    /// # Errors
+    /// The broker is unreachable, or refuses the login or a filter.
+    pub async fn check(
+        self: &Arc<Self>,
+        context: &Arc<Context>,
+        identity: &Identity,
+        filters: &[Box<str>],
+        patience: Duration,
+    ) -> Result<(), String> {
+        let client_id = format!("{}-check", identity.client_id);
+        let opening = Opening { client_id, receives: true, ..Opening::default() };
+        // Subscribing to a shared subscription or a queue would consume its messages.
+        let filters: Vec<_> = filters.iter().filter(|filter| !filter.starts_with('$')).collect();
+        let connected = self.log_in(context, &opening, false, patience).await?;
+        let checked = async {
+            let mut connection = connected?;
+            let options = SubOptions { retain_handling: RETAINED_NEVER, ..SubOptions::default() };
+            for filters in filters.chunks(FILTERS_PER_SUBSCRIBE) {
+                within(patience, "subscribing", connection.subscribe(filters, options)).await?;
+            }
+            // The check has succeeded whether or not the DISCONNECT arrives.
+            let _ = connection.disconnect().await;
+            Ok::<(), Error>(())
+        };
+        match checked.await {
+            Ok(()) => Ok(()),
+            // This says nothing about the flow's own id.
+            Err(error) if error.reason == Some(ReasonCode::ClientIdentifierNotValid) => Ok(()),
+            Err(error) => Err(format!(
+                "{} (checked as client {}, which a broker that authorizes by client id may refuse)",
+                self.describe(&error, &identity.client_id),
+                opening.client_id
+            )),
+        }
     }
 
     /// Reads the secrets. Blocks.
     ///
     /// # Errors
     /// This node does not have one of them, or a certificate cannot be used.
-    pub fn prepare(&self, context: &Context, opening: Opening) -> Result<(Target, Login), String> {
+    fn prepare(
+        &self,
+        context: &Context,
+        opening: &Opening,
+        is_bridge: bool,
+    ) -> Result<(Target, Login), String> {
         let secrets = &context.secrets;
         let config = self.tls.as_ref().map(|tls| self.config(tls, secrets)).transpose()?;
         let tls = config.map(|config| Tls { config, remedies: REMEDIES });
@@ -121,10 +197,10 @@ impl Broker {
             Some((user, password)) => (Some(fill(user)?), password.as_ref().map(fill).transpose()?),
         };
         let connect = Connect {
-            bridge: opening.is_bridge,
+            bridge: is_bridge,
             clean_start: !opening.resumes,
             keep_alive_s: KEEP_ALIVE_S,
-            client_id: &self.client_id(context, opening.lane),
+            client_id: &opening.client_id,
             username: user.as_ref().map(|user| user.as_str()),
             password: password.as_ref().map(|password| password.as_bytes()),
             session_expiry_s: opening.expiry_s,
@@ -144,14 +220,14 @@ impl Broker {
     pub async fn connect(
         self: &Arc<Self>,
         context: &Arc<Context>,
-        opening: Opening,
+        opening: &Opening,
         knows_bridges: &mut bool,
         patience: Duration,
     ) -> Result<Result<Connection, Error>, String> {
-        let opening = Opening { is_bridge: self.version != Version::V5 && *knows_bridges, ..opening };
-        let mut connected = self.log_in(context, opening, patience).await?;
-        if opening.is_bridge && matches!(&connected, Err(error) if is_unknown_version(error)) {
-            connected = self.log_in(context, Opening { is_bridge: false, ..opening }, patience).await?;
+        let is_bridge = self.version != Version::V5 && *knows_bridges;
+        let mut connected = self.log_in(context, opening, is_bridge, patience).await?;
+        if is_bridge && matches!(&connected, Err(error) if is_unknown_version(error)) {
+            connected = self.log_in(context, opening, false, patience).await?;
             *knows_bridges = connected.is_err();
         }
         Ok(connected)
@@ -160,11 +236,13 @@ impl Broker {
     async fn log_in(
         self: &Arc<Self>,
         context: &Arc<Context>,
-        opening: Opening,
+        opening: &Opening,
+        is_bridge: bool,
         patience: Duration,
     ) -> Result<Result<Connection, Error>, String> {
         let (broker, node, place) = (self.clone(), context.clone(), &self.place);
-        let (target, login) = env::blocking(move || broker.prepare(&node, opening)).await?;
+        let opening = opening.clone();
+        let (target, login) = env::blocking(move || broker.prepare(&node, &opening, is_bridge)).await?;
         let stream = match timeout(patience, dial(&context.reach, &place.host, place.port)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(format!("{place}: no connection: {error}")),
@@ -173,15 +251,17 @@ impl Broker {
         Ok(within(patience, "connecting", login.over(stream, &target)).await)
     }
 
-    /// Says where it happened and what to do. `client_id`: what to do if another client has the same.
-    pub fn describe(&self, error: &Error, client_id: impl FnOnce() -> String) -> String {
+    /// Says where it happened and what to do.
+    pub fn describe(&self, error: &Error, client_id: &str) -> String {
         let remedy = match error.reason {
             Some(ReasonCode::UnsupportedProtocolVersion) => "; set the option version to 3.1.1".to_owned(),
             Some(ReasonCode::BadUserNameOrPassword | ReasonCode::NotAuthorized) => {
-                "; check the user and the password in the URL".to_owned()
+                "; check the user and the password in the URL, and the user's permissions".to_owned()
             }
             Some(ReasonCode::SessionTakenOver | ReasonCode::ClientIdentifierNotValid) => {
-                format!("; {}", client_id())
+                format!(
+                    "; the client id is {client_id}: set the option client_id to one that no other client uses"
+                )
             }
             _ => String::new(),
         };
@@ -199,27 +279,13 @@ impl Broker {
     }
 }
 
-/// The id of the cluster that the broker belongs to; `None`: it is of another kind, or does not tell. What else arrives
-/// meanwhile is dropped.
-pub async fn cluster_behind(
-    connection: &mut Connection,
-    version: Version,
-    patience: Duration,
-) -> Option<String> {
-    let subscribed = connection.subscribe(&[CLUSTER], SubOptions::default());
-    within(patience, "the subscription", subscribed).await.ok()?;
-    let told = async {
-        loop {
-            let packet = connection.next().await.ok()?;
-            match decode_from_server(&packet, version).ok()? {
-                Packet::Publish(publish) if publish.topic == CLUSTER => {
-                    return String::from_utf8(publish.payload.to_vec()).ok();
-                }
-                _ => {}
-            }
-        }
-    };
-    timeout(TELLS_WITHIN, told).await.ok().flatten()
+/// A 32-bit hash of the cluster's id keeps the id short: some brokers accept only 23 characters.
+fn default_client_id(flow: &str, cluster: &str) -> String {
+    if cluster.is_empty() {
+        return format!("rookery-{flow}");
+    }
+    let hash = stable_hash(cluster);
+    format!("rookery-{flow}-{:08x}", (hash ^ (hash >> 32)) as u32)
 }
 
 /// Whether the broker may not have understood the protocol version. Some close the connection then.
@@ -241,7 +307,8 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
-    use crate::testing::{connector, context, items};
+    use crate::Item;
+    use crate::testing::{connector, context};
 
     #[test]
     fn targets_are_checked() {
@@ -259,6 +326,8 @@ mod tests {
             ("mqtt://h", &[("version", "3.1")], "version: expected 5 or 3.1.1"),
             ("mqtt://h", &[("alpn", "mqtt")], "alpn: mqtt has no such option"),
             ("mqtts://h", &[("cert", "x")], "key: is needed with cert"),
+            ("mqtt://h", &[("rate", "0")], "rate: expected a number from 1"),
+            ("mqtt://h", &[("topic_levels", "2")], "topic_levels: expected one or any"),
             ("mqtt://h", &[("batch", "0")], "batch: expected a number from 1"),
         ] {
             let error = connector(url, options).err().expect(url).to_string();
@@ -268,6 +337,39 @@ mod tests {
             let batching = connector(url, &[("lanes", "2")]).expect(url).batching();
             assert_eq!((batching.rows, batching.lanes), (500, 2));
         }
+    }
+
+    #[test]
+    fn one_node_sends_only_where_that_is_needed() {
+        for (options, is_sole) in [
+            (&[][..], false),
+            (&[("client_id", "a")], true),
+            (&[("client_id", "a-${node}")], false),
+            (&[("version", "3.1.1")], true),
+            (&[("version", "3.1.1"), ("client_id", "a-${node}")], false),
+        ] {
+            let name = connector("mqtt://h", options).expect("a target").sole_connection();
+            assert_eq!(name.as_deref(), is_sole.then_some("mqtt://h:1883"), "{options:?}");
+        }
+    }
+
+    #[test]
+    fn default_client_ids_differ_between_clusters_but_for_legacy_sources() {
+        let mut options = Options::of(&crate::testing::target("mqtt://h", &[])).expect("options");
+        let broker = Broker::take(&mut options).expect("a broker");
+        let ids = |cluster: &str, legacy_client_ids| {
+            let context = Context {
+                cluster: cluster.into(),
+                node: "n1".into(),
+                legacy_client_ids,
+                ..Context::default()
+            };
+            [broker.subscriber("in", &context).client_id, broker.publisher("up", &context, 0).client_id]
+        };
+        // A change of these ids would abandon the sessions of existing flows.
+        assert_eq!(ids("a", false), ["rookery-in-296230c0", "rookery-up-296230c0-n1"]);
+        assert!(ids("b", false).iter().all(|id| !ids("a", false).contains(id)));
+        assert_eq!(ids("a", true), ["rookery-in", "rookery-up-296230c0-n1"]);
     }
 
     #[tokio::test]
@@ -308,9 +410,9 @@ mod tests {
                 stream.read_exact(&mut first).await.expect("a CONNECT");
                 Some(first[0] >> 4)
             };
-            let items = items([r#"{"t":1}"#]);
-            let (sent, connected) = tokio::join!(lane.send(&items), broker);
-            let why = sent.expect_err("the broker closes").why;
+            let items = [Item { topic: "t".into(), ..Item::default() }];
+            let (sent, connected) = tokio::join!(lane.deliver(&items), broker);
+            let why = sent.outage.expect("the broker closes").why;
             assert!(why.contains(named), "{why}");
             assert_eq!(connected, named.contains("closed").then_some(1), "{why}");
         }

@@ -3,10 +3,10 @@
 use std::fmt;
 
 use ::mqtt::{ForwardProperties, Property, Publication, QoS, encode, topic};
-use sql::{Row, Template};
+use sql::Template;
 use util::settings::HostPort;
 
-use crate::{BadTarget, Item, Options};
+use crate::{BadTarget, Item, Options, TopicLevels, TopicTemplate};
 
 /// A user property that comes once for each cluster that a message has passed: with the cluster's id when it has left, and
 /// with that and the broker that it came from when it has arrived.
@@ -22,6 +22,13 @@ pub struct Hops {
     pub there: Option<String>,
 }
 
+/// FNV-1a, which is the same on every node and in every release.
+pub fn stable_hash(text: &str) -> u64 {
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
+    })
+}
+
 /// The cluster of a hop.
 fn cluster_of(hop: &str) -> &str {
     hop.split('<').next().unwrap_or_default()
@@ -32,10 +39,7 @@ impl Hops {
         if cluster.is_empty() {
             return Self::default();
         }
-        // FNV-1a.
-        let hash = broker.to_string().bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-        });
+        let hash = stable_hash(&broker.to_string());
         Self { cluster: cluster.to_owned(), arrival: format!("{cluster}<{hash:016x}"), there: None }
     }
 
@@ -74,7 +78,7 @@ impl Hops {
 /// What rows become.
 pub struct Form {
     /// `None`: the topic of the message, after `prefix`.
-    topic: Option<Template>,
+    topic: Option<TopicTemplate>,
     prefix: String,
     /// `None`: the row as JSON, or the payload as it came if nothing else was selected.
     payload: Option<Template>,
@@ -98,7 +102,8 @@ pub struct Draft {
 
 impl Form {
     pub fn take(options: &mut Options, columns: Option<&[&str]>) -> Result<Self, BadTarget> {
-        let topic = options.template("topic", columns)?;
+        let levels = options.parsed(TopicLevels::OPTION)?.unwrap_or_default();
+        let topic = options.template("topic", columns)?.map(|topic| TopicTemplate::new(topic, levels));
         let prefix = options.text("prefix");
         if topic.is_some() && prefix.is_some() {
             return Err(BadTarget::option(
@@ -106,8 +111,7 @@ impl Form {
                 "stands before the message's own topic: write it into topic",
             ));
         }
-        let fixed =
-            topic.as_ref().filter(|topic| !topic.has_columns()).map(|topic| topic.render(&Row::default()));
+        let fixed = topic.as_ref().and_then(TopicTemplate::fixed);
         for (name, text) in [("topic", &fixed), ("prefix", &prefix)] {
             if let Some(text) = text {
                 topic::valid_new_name(text, usize::MAX)
@@ -131,9 +135,9 @@ impl Form {
         Ok(Self { topic, prefix: prefix.unwrap_or_default(), payload, qos, retain })
     }
 
-    /// Whether all messages go to one topic.
-    pub fn has_fixed_topic(&self) -> bool {
-        self.topic.as_ref().is_some_and(|topic| !topic.has_columns())
+    /// Whether a retained message stays retained.
+    pub fn passes_retain_flag(&self) -> bool {
+        self.retain != Some(false)
     }
 
     pub fn may_send_once(&self) -> bool {
@@ -142,25 +146,29 @@ impl Form {
 
     pub fn draft(&self, item: &Item, hops: &Hops) -> Draft {
         let topic = match &self.topic {
-            Some(topic) => topic.render(&item.row),
-            None => format!("{}{}", self.prefix, item.topic),
+            Some(topic) => topic.render(item),
+            None => {
+                let name = format!("{}{}", self.prefix, item.topic);
+                match topic::valid_new_name(&name, usize::MAX) {
+                    Ok(()) => Ok(name),
+                    Err(error) => Err(format!("topic {name:?}: {error}")),
+                }
+            }
         };
         let (payload, is_unchanged) = match (&self.payload, &*item.row.0) {
             (Some(payload), _) => (payload.render_bytes(&item.row), false),
             (None, [(name, value)]) if **name == *"payload" => (value.to_bytes().into_owned(), true),
             (None, _) => (item.row.to_json().into_bytes(), false),
         };
-        let fault =
-            topic::valid_new_name(&topic, usize::MAX).err().map(|error| format!("topic {topic:?}: {error}"));
         let properties = ForwardProperties::from_wire(&item.properties).unwrap_or_default();
         Draft {
-            topic,
+            fault: topic.as_ref().err().cloned(),
+            topic: topic.unwrap_or_default(),
             payload,
             properties: forwarded(&properties, is_unchanged, &hops.cluster),
             qos: self.qos.unwrap_or(item.qos),
             retain: self.retain.unwrap_or(item.retain),
             has_returned: hops.end_here(&properties),
-            fault,
         }
     }
 }
@@ -209,7 +217,7 @@ impl fmt::Display for Draft {
 
 #[cfg(test)]
 mod tests {
-    use sql::Value;
+    use sql::{Row, Value};
 
     use super::*;
     use crate::testing::{connector, row};
@@ -233,6 +241,16 @@ mod tests {
                 "topic a/0, QoS 0, retained: it's \"{}\"!",
             ),
             (row(), &[("topic", "a/${name}/#")], "refused: topic \"a/it's \\\"{}\\\"/#\": a wildcard"),
+            (
+                payload(Value::Text("x/y".into())),
+                &[("topic", "a/${payload}")],
+                "refused: topic \"a/x/y\": the value",
+            ),
+            (
+                payload(Value::Text("x/y".into())),
+                &[("topic", "a/${payload}"), ("topic_levels", "any")],
+                "topic a/x/y, QoS 1",
+            ),
             (payload(Value::Text("as it came".into())), &[], "topic s/1, QoS 1, retained: as it came"),
             (
                 payload(Value::Bytes([255, 0].into())),

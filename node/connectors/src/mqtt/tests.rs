@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use crate::testing::connector;
-use crate::{Action, Context, Item, Reach, Rejected, Secrets, Sent};
+use crate::{Action, Context, Item, Outcome, Reach, Report, Secrets};
 
 /// A node that may connect to itself.
 fn context() -> Context {
@@ -38,15 +38,34 @@ fn rows(names: &[&str]) -> Vec<Item> {
     (0..).zip(names).map(item).collect()
 }
 
-type Sending = JoinHandle<(Box<dyn Action>, Sent)>;
+type Sending = JoinHandle<(Box<dyn Action>, Report)>;
 
 /// Sends at the same time as the test goes on.
 fn send(mut lane: Box<dyn Action>, items: &[Item]) -> Sending {
     let items = items.to_vec();
     tokio::spawn(async move {
-        let sent = lane.send(&items).await;
+        let sent = lane.deliver(&items).await;
         (lane, sent)
     })
+}
+
+/// One letter per row: delivered, rejected, failed, failed with others (`M`) or pending. `!` is an outage.
+fn outcomes(report: &Report) -> String {
+    let letter = |outcome: &Outcome| match outcome {
+        Outcome::Delivered => 'D',
+        Outcome::Rejected(_) => 'R',
+        Outcome::Failed(_) => 'F',
+        Outcome::FailedWithOthers(_) => 'M',
+        _ => '.',
+    };
+    report.outcomes.iter().map(letter).chain(report.outage.as_ref().map(|_| '!')).collect()
+}
+
+async fn disconnect(mut broker: Broker, reason: ReasonCode) {
+    let mut out = Vec::new();
+    assert!(encode::disconnect(&mut out, &Disconnect { reason, ..Disconnect::default() }, u32::MAX));
+    broker.send(&out).await;
+    broker.ended().await;
 }
 
 async fn welcome(listener: &TcpListener) -> Broker {
@@ -78,7 +97,7 @@ async fn a_row_is_taken_when_it_is_acknowledged() {
     std::fs::write(folder.path().join("pw"), "p%41@:/").expect("written");
     let secrets = Secrets { folder: Some(folder.path().to_owned()) };
     let url = format!("mqtt://u%40x:${{secret.pw}}@{}", listener.local_addr().expect("bound"));
-    let connector = connector(&url, &[]).expect("a target");
+    let connector = connector(&url, &[("client_id", "c-${node}")]).expect("a target");
     let context = Arc::new(Context { secrets, ..context() });
     let (first, second) = (connector.open(&context), connector.open(&context));
     let sending = send(first, &rows(&["a", "b"]));
@@ -86,91 +105,110 @@ async fn a_row_is_taken_when_it_is_acknowledged() {
     broker
         .answer(|packet, out| {
             let Packet::Connect(connect) = packet else { panic!("{packet:?}") };
-            assert_eq!((connect.client_id, connect.username), ("rookery-hot-n1", Some("u@x")));
+            assert_eq!((connect.client_id, connect.username), ("c-n1", Some("u@x")));
             assert_eq!(connect.password, Some(&b"p%41@:/"[..]));
             assert!(encode::connack(out, Version::V5, &ConnAck::new(ReasonCode::Success), u32::MAX));
         })
         .await;
     take(&mut broker, &["s/0", "s/1"]).await;
     let (lane, sent) = sending.await.expect("no panic");
-    assert_eq!(sent, Ok(Vec::new()));
+    assert_eq!(sent, Report::delivered(sent.outcomes.len()));
     // The connection stays open for the next batch.
     let sending = send(lane, &rows(&["c"]));
     take(&mut broker, &["s/0"]).await;
     let (lane, sent) = sending.await.expect("no panic");
-    assert_eq!(sent, Ok(Vec::new()));
-    drop(lane);
-    broker.farewell().await;
+    assert_eq!(sent, Report::delivered(sent.outcomes.len()));
     // The second lane has a client id of its own.
     let sending = send(second, &rows(&["d"]));
     Broker::accept(&listener)
         .await
         .answer(|packet, _| {
-            assert!(matches!(packet, Packet::Connect(c) if c.client_id == "rookery-hot-n1-2"), "{packet:?}");
+            assert!(matches!(packet, Packet::Connect(c) if c.client_id == "c-n1-2"), "{packet:?}");
         })
         .await;
-    let error = sending.await.expect("no panic").1.expect_err("the broker closed it");
-    assert!(error.taken == 0 && error.why.contains("closed") && !error.why.contains("p%41"), "{error:?}");
+    let why = sending.await.expect("no panic").1.outage.expect("the broker closed it").why;
+    assert!(why.contains("closed") && !why.contains("p%41"), "{why}");
+    drop(lane);
+    broker.farewell().await;
 }
 
 #[tokio::test]
-async fn refused_rows_are_rejected_or_wait() {
+async fn only_codes_about_the_message_reject_it() {
     let listener = listener().await;
-    let fixed = [("topic", "all")];
-    // The answers to three rows, which of them are rejected, and how many are taken if not all.
-    for (options, reason, rejected, taken) in [
-        (&[][..], ReasonCode::NotAuthorized, &[1][..], None),
-        (&[], ReasonCode::PayloadFormatInvalid, &[1], None),
-        (&[], ReasonCode::NoMatchingSubscribers, &[], None),
-        (&[], ReasonCode::QuotaExceeded, &[], Some(1)),
-        (&fixed, ReasonCode::NotAuthorized, &[], Some(1)),
-        (&fixed, ReasonCode::PayloadFormatInvalid, &[1], None),
+    for (reason, expected) in [
+        (ReasonCode::NoMatchingSubscribers, "DDD"),
+        (ReasonCode::PayloadFormatInvalid, "DRD"),
+        (ReasonCode::TopicNameInvalid, "DRD"),
+        (ReasonCode::NotAuthorized, "DFD"),
+        (ReasonCode::UnspecifiedError, "DFD"),
+        (ReasonCode::ImplementationSpecificError, "DFD"),
+        (ReasonCode::QuotaExceeded, "D.D!"),
     ] {
-        let items = rows(&["a", "b", "c"]);
-        let sending = send(lane(&listener, options), &items);
+        let sending = send(lane(&listener, &[]), &rows(&["a", "b", "c"]));
         let mut broker = welcome(&listener).await;
         for reason in [ReasonCode::Success, reason, ReasonCode::Success] {
             acknowledge(&mut broker, reason).await;
         }
-        let (lane, sent) = sending.await.expect("no panic");
-        let places = |rows: &[Rejected]| rows.iter().map(|row| row.index).collect::<Vec<_>>();
-        let Err(stopped) = sent else {
-            assert_eq!((places(&sent.expect("checked")).as_slice(), None), (rejected, taken), "{reason}");
-            continue;
-        };
-        assert_eq!(
-            (places(&stopped.rejected).as_slice(), Some(stopped.taken)),
-            (rejected, taken),
-            "{reason}"
-        );
-        assert!(stopped.why.contains(&reason.to_string()), "{stopped:?}");
-        // The last row has its acknowledgement, and does not go out again.
-        let sending = send(lane, &items[1..]);
-        acknowledge(&mut broker, ReasonCode::Success).await;
-        assert_eq!(sending.await.expect("no panic").1, Ok(Vec::new()));
-        assert!(!broker.has_more());
+        let report = sending.await.expect("no panic").1;
+        assert_eq!(outcomes(&report), expected, "{reason}");
+        assert!(report.error().is_none_or(|why| why.contains(&reason.to_string())), "{report:?}");
     }
 }
 
 #[tokio::test]
-async fn after_a_lost_connection_only_the_rest_is_sent_again() {
+async fn a_disconnect_fails_the_unacknowledged_rows() {
     let listener = listener().await;
-    let items = rows(&["a", "b", "c", "d"]);
+    // The DISCONNECT, if any, and which rows were acknowledged before it.
+    for (reason, acknowledged, expected) in [
+        (None, [true, false, true], "DFD"),
+        (None, [false, true, false], "MDM"),
+        (Some(ReasonCode::NotAuthorized), [true, true, false], "DDF"),
+        (Some(ReasonCode::NotAuthorized), [false; 3], "MMM"),
+        (Some(ReasonCode::PacketTooLarge), [true, true, false], "DDR"),
+        (Some(ReasonCode::PacketTooLarge), [true, false, false], "DMM"),
+        (Some(ReasonCode::QuotaExceeded), [true, false, false], "D..!"),
+        (Some(ReasonCode::SessionTakenOver), [true, true, false], "DD.!"),
+    ] {
+        let sending = send(lane(&listener, &[]), &rows(&["a", "b", "c"]));
+        let mut broker = welcome(&listener).await;
+        for is_acknowledged in acknowledged {
+            if is_acknowledged {
+                acknowledge(&mut broker, ReasonCode::Success).await;
+            } else {
+                broker.answer(|packet, _| assert!(matches!(packet, Packet::Publish(_)), "{packet:?}")).await;
+            }
+        }
+        match reason {
+            Some(reason) => disconnect(broker, reason).await,
+            None => drop(broker),
+        }
+        assert_eq!(outcomes(&sending.await.expect("no panic").1), expected, "{reason:?}");
+    }
+}
+
+#[tokio::test]
+async fn no_row_is_sent_behind_a_failed_one_with_its_key() {
+    let listener = listener().await;
+    let mut items = rows(&["a", "b", "c"]);
+    items[2].key = "other".into();
     let sending = send(lane(&listener, &[]), &items);
-    let mut broker = welcome(&listener).await;
-    take(&mut broker, &["s/0"]).await;
-    // The second row is never answered, and the third one is.
-    broker.answer(|packet, _| assert!(matches!(packet, Packet::Publish(_)), "{packet:?}")).await;
+    let mut broker = Broker::accept(&listener).await;
+    broker.welcome(Version::V5, &ConnAck { receive_maximum: 1, ..ConnAck::new(ReasonCode::Success) }).await;
+    acknowledge(&mut broker, ReasonCode::NotAuthorized).await;
     take(&mut broker, &["s/2"]).await;
-    drop(broker);
-    let (lane, sent) = sending.await.expect("no panic");
-    let stopped = sent.expect_err("lost");
-    assert_eq!((stopped.taken, stopped.rejected.len()), (1, 0), "{stopped:?}");
-    let sending = send(lane, &items[1..]);
-    let mut broker = welcome(&listener).await;
-    take(&mut broker, &["s/1", "s/3"]).await;
-    assert_eq!(sending.await.expect("no panic").1, Ok(Vec::new()));
-    assert!(!broker.has_more());
+    assert_eq!(outcomes(&sending.await.expect("no panic").1), "F.D");
+}
+
+#[tokio::test]
+async fn a_row_without_an_answer_fails() {
+    let listener = listener().await;
+    let sending = send(lane(&listener, &[("timeout_ms", "2000")]), &rows(&["a"]));
+    let _broker = welcome(&listener).await;
+    let report = sending.await.expect("no panic").1;
+    assert!(
+        outcomes(&report) == "F" && report.error().is_some_and(|why| why.contains("responds")),
+        "{report:?}"
+    );
 }
 
 #[tokio::test]
@@ -197,48 +235,11 @@ async fn a_broker_can_take_one_message_at_a_time() {
         broker.send(&out).await;
     }
     let (lane, sent) = sending.await.expect("no panic");
-    assert_eq!(sent, Ok(Vec::new()));
+    assert_eq!(sent, Report::delivered(sent.outcomes.len()));
     // What is too large for the broker is not sent, and does not hold up the rest.
     let sending = send(lane, &rows(&["x".repeat(200).as_str(), "b"]));
     take(&mut broker, &["s/1"]).await;
-    let rejected = sending.await.expect("no panic").1.expect("the rest is taken");
-    assert!(rejected.len() == 1 && rejected[0].why.contains("too large"), "{rejected:?}");
-}
-
-#[tokio::test]
-async fn a_message_at_which_the_broker_always_closes_is_rejected() {
-    let listener = listener().await;
-    let mut left = rows(&["a", "bad", "c"]);
-    let mut lane = lane(&listener, &[]);
-    let mut closings = 0;
-    loop {
-        let sending = send(lane, &left);
-        let mut broker = welcome(&listener).await;
-        let is_bad = |packet: &Packet<'_>, out: &mut Vec<u8>| {
-            let Packet::Publish(publish) = packet else { panic!("{packet:?}") };
-            let is_bad = publish.payload.windows(3).any(|part| part == b"bad");
-            if !is_bad {
-                encode::puback(out, Version::V5, publish.packet_id, ReasonCode::Success);
-            }
-            is_bad
-        };
-        while !left.is_empty() {
-            if broker.answer(is_bad).await {
-                break;
-            }
-            left.remove(0);
-        }
-        drop(broker);
-        let (back, sent) = sending.await.expect("no panic");
-        lane = back;
-        let Err(stopped) = sent else { break };
-        closings += 1;
-        if let [rejected] = &*stopped.rejected {
-            assert_eq!((closings, stopped.taken, rejected.index), (5, 1, 0), "{stopped:?}");
-            left.remove(0);
-        }
-    }
-    assert_eq!((left.len(), closings), (0, 5));
+    assert_eq!(outcomes(&sending.await.expect("no panic").1), "RD");
 }
 
 #[tokio::test]
@@ -282,7 +283,7 @@ async fn messages_do_not_go_round_in_circles() {
             encode::puback(out, Version::V5, publish.packet_id, ReasonCode::Success);
         })
         .await;
-    assert_eq!(sending.await.expect("no panic").1, Ok(Vec::new()));
+    assert_eq!(sending.await.expect("no panic").1, Report::delivered(3));
     assert!(!broker.has_more());
 }
 
@@ -317,58 +318,9 @@ async fn before_5_0_a_bridge_says_what_it_is_if_the_broker_understands() {
             }
         }
         let (back, sent) = sending.await.expect("no panic");
-        assert_eq!(sent, Ok(Vec::new()));
+        assert_eq!(sent, Report::delivered(sent.outcomes.len()));
         lane = back;
     }
-}
-
-#[tokio::test]
-async fn at_qos_2_a_message_comes_once_although_the_connection_is_lost() {
-    let listener = listener().await;
-    let items = rows(&["a", "b"]);
-    let sending = send(lane(&listener, &[("qos", "2")]), &items);
-    let mut broker = welcome(&listener).await;
-    for _ in &items {
-        broker
-            .answer(|packet, out| {
-                let Packet::Publish(publish) = packet else { panic!("{packet:?}") };
-                encode::pubrec(out, Version::V5, publish.packet_id, ReasonCode::Success);
-            })
-            .await;
-    }
-    drop(broker);
-    let (lane, sent) = sending.await.expect("no panic");
-    assert_eq!(sent.expect_err("lost").taken, 0);
-    let sending = send(lane, &items);
-    let mut broker = Broker::accept(&listener).await;
-    broker
-        .answer(|packet, out| {
-            assert!(matches!(packet, Packet::Connect(c) if !c.clean_start), "{packet:?}");
-            let ack = ConnAck { session_present: true, ..ConnAck::new(ReasonCode::Success) };
-            assert!(encode::connack(out, Version::V5, &ack, u32::MAX));
-        })
-        .await;
-    let mut completed = 0;
-    while completed < items.len() {
-        broker
-            .answer(|packet, out| match packet {
-                Packet::PubRel(ack) => {
-                    let reason = match completed {
-                        0 => ReasonCode::PacketIdentifierNotFound,
-                        _ => ReasonCode::Success,
-                    };
-                    encode::pubcomp(out, Version::V5, ack.packet_id, reason);
-                    completed += 1;
-                }
-                // The broker knows it by its packet id.
-                Packet::Publish(publish) if publish.dup => {
-                    encode::pubrec(out, Version::V5, publish.packet_id, ReasonCode::Success);
-                }
-                other => panic!("{other:?}"),
-            })
-            .await;
-    }
-    assert_eq!(sending.await.expect("no panic").1, Ok(Vec::new()));
 }
 
 #[tokio::test]
@@ -384,8 +336,8 @@ async fn what_stops_a_lane_is_told_with_a_remedy() {
         (&*plain, guarded, "flows.allowed_networks"),
         ("mqtt://127.0.0.1:1", context(), "127.0.0.1:1: no connection"),
     ] {
-        let stopped = open(url, context).send(&items).await.expect_err(url);
-        assert!(stopped.taken == 0 && stopped.why.contains(named), "{stopped:?}");
+        let stopped = open(url, context).deliver(&items).await.outage.expect(url);
+        assert!(stopped.why.contains(named), "{stopped:?}");
     }
     for (reason, named) in [
         (ReasonCode::BadUserNameOrPassword, "check the user"),
@@ -394,7 +346,7 @@ async fn what_stops_a_lane_is_told_with_a_remedy() {
     ] {
         let sending = send(lane(&listener, &[]), &items);
         Broker::accept(&listener).await.connect(Version::V5, reason).await;
-        let stopped = sending.await.expect("no panic").1.expect_err("refused");
+        let stopped = sending.await.expect("no panic").1.outage.expect("refused");
         assert!(stopped.why.contains(named) && stopped.why.starts_with("127.0.0.1:"), "{stopped:?}");
     }
     // Another client takes the id over while there is nothing to send.
@@ -402,11 +354,7 @@ async fn what_stops_a_lane_is_told_with_a_remedy() {
     let mut broker = welcome(&listener).await;
     take(&mut broker, &["s/0"]).await;
     let (mut lane, _) = sending.await.expect("no panic");
-    let mut out = Vec::new();
-    let goodbye = Disconnect { reason: ReasonCode::SessionTakenOver, ..Disconnect::default() };
-    assert!(encode::disconnect(&mut out, &goodbye, u32::MAX));
-    broker.send(&out).await;
-    broker.ended().await;
-    let stopped = lane.send(&items).await.expect_err("taken over");
-    assert!(stopped.why.contains("the client id is rookery-hot-n1"), "{stopped:?}");
+    disconnect(broker, ReasonCode::SessionTakenOver).await;
+    let stopped = lane.deliver(&items).await.outage.expect("taken over");
+    assert!(stopped.why.contains("the client id is rookery-hot-"), "{stopped:?}");
 }
