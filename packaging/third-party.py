@@ -16,6 +16,9 @@ import subprocess
 import sys
 
 NAMES = re.compile(r"(licen[cs]e|copying|notice|copyright|unlicense)", re.IGNORECASE)
+SUFFIXES = ("", ".md", ".txt", ".mit", ".apache", ".bsd-2-clause", ".bsd-3-clause")
+# Build dependencies that hold the source of a C library which is linked into the program.
+VENDORED = {"openssl-src"}
 
 
 def metadata(target):
@@ -39,6 +42,8 @@ def contained(tree):
             is_macro = any("proc-macro" in target["kind"] for target in packages[dep["pkg"]]["targets"])
             if not is_macro and any(kind["kind"] is None for kind in dep["dep_kinds"]):
                 left.append(dep["pkg"])
+            elif packages[dep["pkg"]]["name"] in VENDORED:
+                seen.add(dep["pkg"])
     # Those without a source are our own.
     return [packages[id] for id in seen if packages[id]["source"]]
 
@@ -47,7 +52,7 @@ def texts(package):
     """All files of a package that are about licences."""
     root = pathlib.Path(package["manifest_path"]).parent
     for path in sorted(root.rglob("*")):
-        if path.is_file() and NAMES.match(path.name) and path.suffix.lower() in ("", ".md", ".txt", ".mit", ".apache"):
+        if path.is_file() and NAMES.match(path.name) and path.suffix.lower() in SUFFIXES:
             yield path.relative_to(root), path.read_text(encoding="utf-8", errors="replace").strip()
 
 
@@ -84,8 +89,9 @@ def main():
     print("Rookery contains these libraries. Each line is followed, below, by the texts that come with it.\n")
     for (name, version), package in sorted(packages.items()):
         print(f"{name} {version}: {package['license'] or 'see below'}")
-    print("\nand the standard library of Rust (MIT OR Apache-2.0) and musl (MIT). The image has the CA certificates that")
-    print("Mozilla trusts (MPL-2.0).")
+    print("\nand the standard library of Rust (MIT OR Apache-2.0) and musl (MIT). The crates rdkafka-sys, openssl-src,")
+    print("zstd-sys and libz-sys contain librdkafka (BSD-2-Clause), OpenSSL (Apache-2.0), Zstandard (BSD-3-Clause) and")
+    print("zlib (Zlib). The image has the CA certificates that Mozilla trusts (MPL-2.0).")
     # Print a text once for all packages that share it.
     owners: dict[str, list[str]] = {}
     for (name, version), package in sorted(packages.items()):

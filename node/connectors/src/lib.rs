@@ -10,6 +10,7 @@ mod context;
 mod dial;
 mod file;
 mod http;
+#[cfg_attr(not(feature = "kafka"), path = "kafka/disabled.rs")]
 mod kafka;
 mod keys;
 mod mqtt;

@@ -59,6 +59,7 @@ impl Servers {
         self.login.as_ref().map(|(user, password)| Ok((fill(user)?, fill(password)?))).transpose()
     }
 
+    #[cfg(feature = "kafka")]
     pub fn has_login(&self) -> bool {
         self.login.is_some()
     }

@@ -1,183 +1,364 @@
-//! Sends batches, and remembers what became of each row until the batch is done.
+//! Sends batches, and tracks each row by its id until its outcome is reported.
 //!
-//! A batch that is sent again after a time-out has rows that the sender still holds, or that Kafka has taken after all.
-//! These are not sent twice.
+//! After a timeout the producer still holds the rows, and the brokers may have written them. When the flow sends them
+//! again, the lane waits for the first attempt instead of producing duplicates.
 
-use std::collections::VecDeque;
-use std::pin::Pin;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures::FutureExt;
-use krafka::producer::DeliveryHandle;
-use tokio::task::unconstrained;
-use tokio::time::timeout;
+use futures::future::BoxFuture;
+use rdkafka::error::RDKafkaErrorCode as Code;
+use sql::Row;
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::time::{sleep, timeout};
+use util::env;
 
-use super::Kafka;
-use super::producer::{Sender, Trouble, trouble};
-use crate::{Action, Context, Item, Rejected, Sent, Unavailable};
+use super::client::Role as _;
+use super::producer::{self, Delivery, Producer};
+use super::{Kafka, topics};
+use crate::{Action, Context, Item, Report};
+
+/// How long a topic may take to appear after the request that creates it.
+const CREATION: Duration = Duration::from_secs(2);
+const CREATION_POLL: Duration = Duration::from_millis(100);
+/// librdkafka keeps every topic that it was asked about, so the producer is replaced after this many bad ones.
+const BAD_TOPICS_MAX: usize = 1000;
+/// Finished rows that are remembered although the flow has not asked for them again.
+const ORPHANS_MAX: usize = 50_000;
 
 pub struct Lane {
     kafka: Arc<Kafka>,
     context: Arc<Context>,
-    sender: Option<Sender>,
-    /// The rows of the batch, as far as they were looked at.
-    rows: VecDeque<Row>,
+    session: Option<Session>,
+    rows: HashMap<Arc<str>, RowState>,
 }
 
-struct Row {
-    id: Arc<str>,
-    state: RowState,
+/// The result of looking up topics: for each, the broker's error if there is one.
+type Lookup = BoxFuture<'static, Result<Vec<(String, Option<Code>)>, Code>>;
+
+/// One producer, and what it has learned.
+struct Session {
+    producer: Producer,
+    /// Rows are queued only for these. librdkafka would hold rows for a missing topic, and not notice its creation.
+    good_topics: HashSet<String>,
+    bad_topics: HashSet<String>,
+    /// Kept across calls, because it cannot be cancelled.
+    lookup: Option<Lookup>,
+    /// It is replaced as soon as no row is in flight.
+    is_retired: bool,
 }
 
 enum RowState {
-    Pending,
-    /// Brokers refuse whole requests. This row was in one, and goes again in a request of its own.
-    PendingAlone,
     InFlight {
-        answer: DeliveryHandle,
+        delivery: Delivery,
+        topic: String,
         is_alone: bool,
     },
-    Acknowledged,
+    /// Brokers refuse whole record batches as too large, so this row is sent again in a batch of its own.
+    Suspect,
+    Delivered,
     Rejected(String),
+    /// With the other rows that have the same error.
+    Failed(String),
 }
 
-impl Row {
-    fn is_done(&self) -> bool {
-        matches!(self.state, RowState::Acknowledged | RowState::Rejected(_))
+impl RowState {
+    fn is_in_flight(&self) -> bool {
+        matches!(self, Self::InFlight { .. })
     }
 }
 
 impl Lane {
     pub fn new(kafka: Arc<Kafka>, context: Arc<Context>) -> Self {
-        Self { kafka, context, sender: None, rows: VecDeque::new() }
+        Self { kafka, context, session: None, rows: HashMap::new() }
     }
 
-    async fn deliver(&mut self, items: &[Item]) -> Sent {
-        let is_known = self.rows.len() <= items.len()
-            && self.rows.iter().zip(items).all(|(row, item)| row.id == item.id);
-        if !is_known {
-            self.disconnect();
-            self.rows.clear();
+    async fn deliver_batch(&mut self, items: &[Item]) -> Report {
+        self.collect_reports();
+        if self.session.as_ref().is_some_and(|session| session.is_retired)
+            && !self.rows.values().any(RowState::is_in_flight)
+        {
+            self.session = None;
         }
-        for item in items.iter().skip(self.rows.len()) {
-            self.rows.push_back(Row { id: Arc::clone(&item.id), state: RowState::Pending });
+        let outage = self.send_batch(items).await.err();
+        self.collect_reports();
+        let report = self.report(items);
+        let Some(why) = outage else { return report };
+        if let Some(Session { producer, .. }) = &mut self.session
+            && (producer.fatal_error().is_some()
+                || producer.client.has_stale_certificates(&self.kafka.endpoint, &self.context).await)
+        {
+            self.session = None;
+            self.rows.retain(|_, row| !row.is_in_flight());
         }
-        let patience = self.kafka.endpoint.patience;
-        let end = match timeout(patience, self.deliver_all(items)).await {
-            Ok(end) => end,
-            Err(_) => self.settle().map_err(|trouble| self.told(&trouble)).and_then(|()| {
-                let failure = self.sender.as_ref().and_then(Sender::failure);
-                let failure = failure.map(|why| format!("; {why}")).unwrap_or_default();
-                Err(format!("no answer in {} ms{failure}", patience.as_millis()))
-            }),
+        report.unavailable(self.kafka.endpoint.locate(&why), None)
+    }
+
+    /// Returns when every row has an outcome, or with the reason for an outage.
+    async fn send_batch(&mut self, items: &[Item]) -> Result<(), String> {
+        let Self { kafka, context, session, rows } = self;
+        let endpoint = &kafka.endpoint;
+        let session = match session {
+            Some(session) => session,
+            None => {
+                let create = Producer::create(endpoint, context, producer::config(kafka, &context.flow));
+                let producer =
+                    timeout(endpoint.timeout, create).await.map_err(|_| endpoint.timed_out())??;
+                session.insert(Session::new(producer))
+            }
         };
-        let taken = self.rows.iter().position(|row| !row.is_done()).unwrap_or(self.rows.len());
-        let rejected = self.rows.drain(..taken).enumerate().filter_map(|(index, row)| match row.state {
-            RowState::Rejected(why) => Some(Rejected { index, why }),
-            _ => None,
+        let monitor = Arc::clone(session.producer.client.handle.native().context());
+        let mut batch = Batch { kafka, session, rows, items, refused_topics: HashMap::new() };
+        let sent = tokio::select! {
+            biased;
+            sent = batch.send() => sent,
+            why = monitor.outage() => Err(why),
+            () = sleep(endpoint.timeout) => Err(monitor.explain(&endpoint.timed_out())),
+        };
+        if sent.is_ok() {
+            monitor.recovered();
+        }
+        batch.session.producer.fatal_error().map_or(sent, Err)
+    }
+
+    /// Records the delivery reports that have arrived.
+    fn collect_reports(&mut self) {
+        let Some(session) = &mut self.session else { return };
+        self.rows.retain(|_, row| {
+            let RowState::InFlight { delivery, topic, is_alone } = row else { return true };
+            let result = match delivery.try_recv() {
+                Ok(result) => result,
+                Err(TryRecvError::Empty) => return true,
+                Err(TryRecvError::Closed) => return false,
+            };
+            session.outcome(result, topic, *is_alone).map(|state| *row = state).is_some()
         });
-        let rejected = rejected.collect();
-        match end {
-            Err(why) if !self.rows.is_empty() => {
-                let (host, port) = &self.kafka.endpoint.servers.list[0];
-                let why = format!("kafka {host}:{port}: {why}");
-                Err(Unavailable { taken, rejected, why, retry_after: None })
+    }
+
+    /// Reports the finished rows of the batch, and forgets them.
+    fn report(&mut self, items: &[Item]) -> Report {
+        let mut report = Report::new(items.len());
+        let mut failed: HashMap<&str, Vec<usize>> = HashMap::new();
+        for (index, item) in items.iter().enumerate() {
+            match self.rows.get(&item.id) {
+                Some(RowState::Delivered) => report.deliver(index..index + 1),
+                Some(RowState::Rejected(why)) => report.reject(index, why),
+                Some(RowState::Failed(why)) => failed.entry(why).or_default().push(index),
+                Some(RowState::InFlight { .. } | RowState::Suspect) | None => {}
             }
-            _ => Ok(rejected),
+        }
+        for (why, rows) in failed {
+            report.fail(rows, &self.kafka.endpoint.locate(why));
+        }
+        for item in items {
+            if !matches!(self.rows.get(&item.id), Some(RowState::InFlight { .. } | RowState::Suspect)) {
+                self.rows.remove(&item.id);
+            }
+        }
+        if self.rows.values().filter(|row| !row.is_in_flight()).count() > ORPHANS_MAX {
+            self.rows.retain(|_, row| row.is_in_flight());
+        }
+        report
+    }
+}
+
+impl Session {
+    fn new(producer: Producer) -> Self {
+        Self {
+            producer,
+            good_topics: HashSet::new(),
+            bad_topics: HashSet::new(),
+            lookup: None,
+            is_retired: false,
         }
     }
 
-    /// Returns when Kafka has answered for all rows.
-    async fn deliver_all(&mut self, items: &[Item]) -> Result<(), String> {
-        while !self.rows.iter().all(Row::is_done) {
-            let sender = match &self.sender {
-                Some(sender) => sender,
-                None => self.sender.insert(Sender::connect(&self.kafka, &self.context).await?),
-            };
-            let handed = hand_over(&self.kafka, sender, &mut self.rows, items).await;
-            if handed.is_ok() {
-                sender.flush().await;
+    /// What a delivery report means for its row. `None`: the producer has failed, and the row is still to be sent.
+    fn outcome(&mut self, result: Result<(), Code>, topic: &str, is_alone: bool) -> Option<RowState> {
+        let Err(code) = result else { return Some(RowState::Delivered) };
+        Some(match code {
+            Code::MessageSizeTooLarge | Code::MessageBatchTooLarge if is_alone => {
+                RowState::Rejected(format!("the record is too large for topic {topic}: {code}"))
             }
-            let settled = self.settle();
-            handed.and(settled).map_err(|trouble| self.told(&trouble))?;
+            Code::MessageSizeTooLarge | Code::MessageBatchTooLarge => RowState::Suspect,
+            Code::InvalidTopic => RowState::Rejected(topics::explain(topic, code)),
+            Code::PurgeQueue | Code::PurgeInflight | Code::Fatal => return None,
+            // The other records of a batch with an invalid one.
+            Code::InvalidDifferentRecord => RowState::Failed(topics::explain(topic, Code::InvalidRecord)),
+            code => {
+                self.good_topics.remove(topic);
+                // librdkafka drops the partitions of a vanished topic, and their sequence numbers with them.
+                self.is_retired |= topics::is_missing(code) || code == Code::UnknownPartition;
+                RowState::Failed(topics::explain(topic, code))
+            }
+        })
+    }
+}
+
+/// One attempt to send a batch. It may be dropped at any await.
+struct Batch<'a> {
+    kafka: &'a Kafka,
+    session: &'a mut Session,
+    rows: &'a mut HashMap<Arc<str>, RowState>,
+    items: &'a [Item],
+    /// These stay refused for the whole attempt, so that no row overtakes another within its topic.
+    refused_topics: HashMap<String, Code>,
+}
+
+impl Batch<'_> {
+    async fn send(&mut self) -> Result<(), String> {
+        let creation_ends = env::now() + CREATION;
+        // A row that is left from an earlier attempt may now share its record batch.
+        for row in self.rows.values_mut() {
+            if let RowState::InFlight { is_alone, .. } = row {
+                *is_alone = false;
+            }
+        }
+        // Rows for known topics are under way while the others are looked up.
+        loop {
+            let unknown = self.enqueue_all()?;
+            if unknown.is_empty() {
+                break;
+            }
+            if self.look_up(unknown, env::now() < creation_ends).await? {
+                sleep(CREATION_POLL).await;
+            }
+        }
+        for item in self.items {
+            self.settle(&item.id).await;
+        }
+        self.isolate_suspects().await
+    }
+
+    /// Sends each suspect while nothing else is in flight, so that a refusal can only be about that row.
+    async fn isolate_suspects(&mut self) -> Result<(), String> {
+        let is_suspect = |item: &&Item| matches!(self.rows.get(&item.id), Some(RowState::Suspect));
+        let suspects: Vec<_> = self.items.iter().filter(is_suspect).collect();
+        if !suspects.is_empty() {
+            for id in self.rows.keys().cloned().collect::<Vec<_>>() {
+                self.settle(&id).await;
+            }
+        }
+        for item in suspects {
+            self.enqueue(item, true)?;
+            self.settle(&item.id).await;
         }
         Ok(())
     }
 
-    /// Notes the answers that have come.
-    fn settle(&mut self) -> Result<(), Trouble> {
-        let mut end = Ok(());
-        for row in &mut self.rows {
-            let RowState::InFlight { answer, is_alone } = &mut row.state else { continue };
-            // Tokio would show only the first hundred answers to a task that does not pause.
-            let Some(answer) = unconstrained(answer).now_or_never() else { continue };
-            row.state = match answer.map_err(|error| trouble(&error)) {
-                Ok(_) => RowState::Acknowledged,
-                Err(Trouble::Refused(why)) if *is_alone => RowState::Rejected(why),
-                Err(Trouble::Refused(_)) => RowState::PendingAlone,
-                Err(trouble) => {
-                    end = end.and(Err(trouble));
-                    RowState::Pending
-                }
-            };
-        }
-        end
-    }
-
-    /// The words of an error that is no row's fault.
-    fn told(&mut self, trouble: &Trouble) -> String {
-        if matches!(trouble, Trouble::Ended(_)) {
-            self.disconnect();
-        }
-        trouble.to_string()
-    }
-
-    /// Ends the sender. What it holds has to be sent again.
-    fn disconnect(&mut self) {
-        self.sender = None;
-        for row in &mut self.rows {
-            if matches!(row.state, RowState::InFlight { .. }) {
-                row.state = RowState::Pending;
+    /// Queues the new rows, and returns the topics that have to be looked up for the rest.
+    fn enqueue_all(&mut self) -> Result<BTreeSet<String>, String> {
+        let mut unknown = BTreeSet::new();
+        for item in self.items {
+            if !self.rows.contains_key(&item.id) {
+                unknown.extend(self.enqueue(item, false)?);
             }
         }
+        Ok(unknown)
     }
-}
 
-/// Gives the sender the rows that it does not have: first all, then one by one those that need a request of their own.
-async fn hand_over(
-    kafka: &Kafka,
-    sender: &Sender,
-    rows: &mut VecDeque<Row>,
-    items: &[Item],
-) -> Result<(), Trouble> {
-    let is_alone = !rows.iter().any(|row| matches!(row.state, RowState::Pending));
-    for (row, item) in rows.iter_mut().zip(items) {
-        let is_next = if is_alone {
-            matches!(row.state, RowState::PendingAlone)
-        } else {
-            matches!(row.state, RowState::Pending)
+    /// Returns the row's topic if that has to be looked up first.
+    fn enqueue(&mut self, item: &Item, is_alone: bool) -> Result<Option<String>, String> {
+        let record = match self.kafka.record(item) {
+            Ok(record) => record,
+            Err(why) => {
+                self.rows.insert(Arc::clone(&item.id), RowState::Rejected(why));
+                return Ok(None);
+            }
         };
-        if !is_next {
-            continue;
-        }
-        let handed = match kafka.record(item) {
-            Ok(record) => sender.enqueue(record).await,
-            Err(why) => Err(Trouble::Refused(why)),
+        let queued = match self.refused_topics.get(&record.topic) {
+            Some(code) => Err(*code),
+            None if is_alone || self.session.good_topics.contains(&record.topic) => {
+                self.session.producer.enqueue(&record)
+            }
+            None => return Ok(Some(record.topic)),
         };
-        row.state = match handed {
-            Ok(answer) => RowState::InFlight { answer, is_alone },
-            Err(Trouble::Refused(why)) => RowState::Rejected(why),
-            Err(trouble) => return Err(trouble),
+        let topic = record.topic;
+        let state = match queued {
+            Ok(delivery) => RowState::InFlight { delivery, topic, is_alone },
+            Err(Code::MessageSizeTooLarge) => {
+                RowState::Rejected(format!("the record is too large: {} bytes", record.value.len()))
+            }
+            Err(Code::InvalidTopic) => RowState::Rejected(topics::explain(&topic, Code::InvalidTopic)),
+            Err(code @ (Code::QueueFull | Code::Fatal)) => return Err(code.to_string()),
+            Err(code) => {
+                // As for a topic that vanishes while rows are in flight.
+                self.session.is_retired |= self.session.good_topics.remove(&topic);
+                let why = topics::explain(&topic, code);
+                self.refused_topics.insert(topic, code);
+                RowState::Failed(why)
+            }
         };
-        if is_alone {
-            break;
-        }
+        self.rows.insert(Arc::clone(&item.id), state);
+        Ok(None)
     }
-    Ok(())
+
+    /// Sorts topics into good and refused ones. Returns whether some are neither, because they may be being created.
+    async fn look_up(&mut self, names: BTreeSet<String>, may_wait: bool) -> Result<bool, String> {
+        let (endpoint, session) = (&self.kafka.endpoint, &mut *self.session);
+        let (client, timeout) = (&session.producer.client, endpoint.timeout);
+        let is_inherited = session.lookup.is_some();
+        let lookup = session.lookup.get_or_insert_with(|| {
+            client.call(move |producer| {
+                let describe = |name: String| {
+                    topics::describe(producer.native(), &name, timeout).map(|topic| (name, topic.err()))
+                };
+                names.into_iter().map(describe).collect()
+            })
+        });
+        let results = lookup.await;
+        session.lookup = None;
+        let results = match results {
+            Ok(results) => results,
+            // It belongs to an earlier attempt, which has reported that outage.
+            Err(_) if is_inherited => return Ok(false),
+            Err(code) => return Err(client.monitor().explain(&endpoint.unanswered(code))),
+        };
+        let mut is_waiting = false;
+        for (name, error) in results {
+            match error {
+                None => drop(session.good_topics.insert(name)),
+                Some(_) if is_inherited => {}
+                Some(code)
+                    if may_wait
+                        && endpoint.create
+                        && topics::is_missing(code)
+                        && !session.bad_topics.contains(&name) =>
+                {
+                    is_waiting = true;
+                }
+                Some(code) => {
+                    session.bad_topics.insert(name.clone());
+                    self.refused_topics.insert(name, code);
+                }
+            }
+        }
+        session.is_retired |= session.bad_topics.len() > BAD_TOPICS_MAX;
+        Ok(is_waiting)
+    }
+
+    /// Waits for the delivery report of a row that is in flight.
+    async fn settle(&mut self, id: &Arc<str>) {
+        let Some(RowState::InFlight { delivery, topic, is_alone }) = self.rows.get_mut(id) else {
+            return;
+        };
+        let result = delivery.await.unwrap_or(Err(Code::PurgeQueue));
+        match self.session.outcome(result, topic, *is_alone) {
+            Some(state) => self.rows.insert(Arc::clone(id), state),
+            None => self.rows.remove(id),
+        };
+    }
 }
 
 impl Action for Lane {
-    fn send<'a>(&'a mut self, items: &'a [Item]) -> Pin<Box<dyn Future<Output = Sent> + Send + 'a>> {
-        Box::pin(self.deliver(items))
+    fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
+        Box::pin(self.deliver_batch(items))
+    }
+
+    fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
+        let Kafka { endpoint, topic, .. } = &*self.kafka;
+        let topic = (!topic.has_columns()).then(|| topic.render(&Row::default()));
+        Box::pin(topics::check(endpoint, &self.context, topic, !endpoint.create))
     }
 }

@@ -1,21 +1,25 @@
-//! Rows to Kafka, and to what speaks its protocol: a record for each row.
+//! Rows to Kafka and compatible brokers, one record per row, and the client that the Kafka source shares.
 //!
-//! Records of one key keep their order, also when brokers fail: Kafka puts them into one partition, and the client has
-//! one request under way for each. While a lane lives, each row is there once. After the death of a node some come
-//! again; the header `rookery-id` tells.
+//! Records with the same key go to the same partition and keep their order, also when brokers fail. While a lane lives,
+//! each row is written once. After a node has died some are written again, with the same header `rookery-id`.
 
-pub mod cluster;
+mod certificates;
+pub mod client;
+pub mod endpoint;
+pub mod ffi;
 mod lane;
+pub mod monitor;
+mod oauth;
 mod producer;
-mod relay;
+mod sasl;
+pub mod topics;
 
 use std::sync::Arc;
 
-use krafka::{Compression, Record};
 use sql::{Row, Template};
 
 use super::{Action, BadTarget, Batching, Connector, Context, FLOW_HOPS, Item, Options};
-use cluster::Endpoint;
+use endpoint::Endpoint;
 use lane::Lane;
 
 /// The header with the id of a row, which stays the same when the row comes again.
@@ -23,9 +27,9 @@ const ID: &str = "rookery-id";
 /// Longest name of a topic, which is the name of a folder too.
 const TOPIC_MAX_BYTES: usize = 249;
 const KNOWN: [&str; 6] = ["topic", "record_key", "value", "compression", "batch", "lanes"];
+const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
 /// A checked target.
-#[derive(Debug)]
 struct Kafka {
     endpoint: Endpoint,
     topic: Template,
@@ -33,18 +37,17 @@ struct Kafka {
     key: Option<Template>,
     /// `None`: the row as JSON.
     value: Option<Template>,
-    compression: Compression,
+    compression: &'static str,
     batching: Batching,
 }
 
-fn compression(name: &str) -> Option<Compression> {
-    match name {
-        "none" => Some(Compression::None),
-        "gzip" => Some(Compression::Gzip),
-        "snappy" => Some(Compression::Snappy),
-        "lz4" => Some(Compression::Lz4),
-        _ => None,
-    }
+struct Record<'a> {
+    topic: String,
+    /// Empty: it has none.
+    key: Vec<u8>,
+    value: Vec<u8>,
+    headers: Vec<(&'static str, &'a str)>,
+    timestamp: i64,
 }
 
 pub fn connector(
@@ -76,8 +79,8 @@ pub fn connector(
         check_topic(&topic.render(&Row::default())).map_err(|error| BadTarget::option("topic", error))?;
     }
     let named = options.text("compression").unwrap_or_else(|| "none".to_owned());
-    let compression = compression(&named).ok_or_else(|| {
-        BadTarget::option("compression", format!("expected none, gzip, snappy or lz4, not {named:?}"))
+    let compression = CODECS.into_iter().find(|codec| *codec == named).ok_or_else(|| {
+        BadTarget::option("compression", format!("expected none, gzip, snappy, lz4 or zstd, not {named:?}"))
     })?;
     let batching = Batching {
         rows: options.number("batch", 1000, 1..=10_000)?,
@@ -103,22 +106,16 @@ pub fn check_topic(name: &str) -> Result<(), String> {
 impl Kafka {
     /// # Errors
     /// The row cannot be a record.
-    fn record(&self, item: &Item) -> Result<Record, String> {
+    fn record<'a>(&self, item: &'a Item) -> Result<Record<'a>, String> {
         let topic = self.topic.render(&item.row);
         check_topic(&topic)?;
         let value =
             self.value.as_ref().map_or_else(|| body(&item.row), |value| value.render_bytes(&item.row));
-        let mut record = Record::new(topic, value).header(ID, item.id.as_bytes().to_vec());
-        if let Some(hops) = item.flow_hops() {
-            record = record.header(FLOW_HOPS, hops.as_bytes().to_vec());
-        }
-        // Records without a key are spread over all partitions.
+        let mut headers = vec![(ID, &*item.id)];
+        headers.extend(item.flow_hops().map(|hops| (FLOW_HOPS, hops)));
         let key =
             self.key.as_ref().map_or_else(|| item.key.as_bytes().to_vec(), |key| key.render_bytes(&item.row));
-        if !key.is_empty() {
-            record = record.key(key);
-        }
-        Ok(record.timestamp(i64::try_from(item.at_ms).unwrap_or(i64::MAX)))
+        Ok(Record { topic, key, value, headers, timestamp: i64::try_from(item.at_ms).unwrap_or(i64::MAX) })
     }
 }
 
@@ -146,9 +143,8 @@ impl Connector for Arc<Kafka> {
     fn preview(&self, items: &[Item]) -> Vec<String> {
         let show = |item: &Item| match self.record(item) {
             Ok(record) => {
-                let text =
-                    |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
-                let (key, value) = (text(record.key.as_deref()), text(record.value.as_deref()));
+                let (key, value) =
+                    (String::from_utf8_lossy(&record.key), String::from_utf8_lossy(&record.value));
                 format!("topic {}, key {key:?}: {value}", record.topic)
             }
             Err(why) => format!("rejected: {why}"),
@@ -203,8 +199,16 @@ mod tests {
     fn wrong_targets_are_named() {
         for (url, options, named) in [
             ("kafka://h/a/b", vec![], "topic: \"a/b\" cannot name"),
-            ("kafka://h/a", vec![("compression", "zstd")], "compression: expected none, gzip"),
+            ("kafka://h/a", vec![("compression", "brotli")], "compression: expected none, gzip"),
             ("kafka://h/a", vec![("sasl", "plain")], "sasl: needs a user"),
+            ("kafka://h/a", vec![("sasl", "oauthbearer")], "sasl: oauthbearer needs either"),
+            ("kafka://h/a", vec![("token", "${secret.t}")], "token: needs sasl=oauthbearer"),
+            ("kafka://h/a", vec![("extension.a", "b")], "extension.a: needs sasl=oauthbearer"),
+            ("kafka://h/a", vec![("sasl", "oauthbearer"), ("token", "ey")], "token: must not be stored"),
+            ("kafka://h/a", vec![("sasl", "oauthbearer"), ("scope", "a")], "scope: needs token_url"),
+            ("kafka://h/a", vec![("sasl", "oauthbearer"), ("token_url", "https://i/t")], "CLIENT_ID:"),
+            ("kafka://h/a", vec![("sasl", "oauthbearer"), ("token_url", "file:///t")], "token_url: expected"),
+            ("kafka://h/a", vec![("ssl.ca.location", "/x")], "kafka has no such option"),
             ("kafka://h/a", vec![("ca", "x")], "ca: kafka has no such option"),
             ("kafka://h/a", vec![("key", "x"), ("record_key", "x")], "key: means record_key"),
             ("kafkas://h/a", vec![("key", "${site}")], "the key of the records is record_key"),

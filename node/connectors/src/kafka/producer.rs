@@ -1,122 +1,101 @@
-//! The few functions of the Kafka client that are used here, and what its errors mean.
+//! An idempotent producer whose delivery reports can be awaited.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use krafka::error::ErrorCode;
-use krafka::producer::{DeliveryHandle, Producer};
-use krafka::{CloseOptions, KrafkaError, Record};
+use rdkafka::ClientConfig;
+use rdkafka::error::RDKafkaErrorCode as Code;
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _, PurgeConfig};
+use tokio::sync::oneshot;
+use tokio::task::coop::consume_budget;
 
-use super::Kafka;
-use super::cluster::{Cluster, Open, close_later};
+use super::client::{Client, Task};
+use super::endpoint::Endpoint;
+use super::monitor::{Monitor, code_of};
+use super::{Kafka, Record, ffi};
 use crate::Context;
 
-/// How long the client itself repeats a record. Longer than any repair: a row that it gives up may come twice.
-const DELIVERY: Duration = Duration::from_hours(24 * 7);
-/// How long a topic may take to appear.
-const TOPIC: Duration = Duration::from_secs(5);
-/// How long records wait for others. A flush sends them, unless the caller has stopped waiting.
-const LINGER: Duration = Duration::from_secs(1);
-/// Bytes of one request to a partition. Larger records go alone, so that a broker refuses nothing but them.
+/// Bytes of one record batch. A larger record is sent alone.
 const BATCH_BYTES: usize = 256 << 10;
+const RECORD_MAX_BYTES: usize = 32 << 20;
+/// Bounds the records that are queued or in flight.
+const QUEUE_MAX_BYTES: usize = 64 << 20;
 
-/// What an error means for a record.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Trouble {
-    /// Kafka will never take it.
-    #[error("{0}")]
-    Refused(String),
-    /// It may be taken later.
-    #[error("{0}")]
-    NotNow(String),
-    /// This client sends nothing more.
-    #[error("{0}")]
-    Ended(String),
+/// Resolves when the brokers have acknowledged or refused a record.
+pub type Delivery = oneshot::Receiver<Result<(), Code>>;
+
+pub struct Producer {
+    pub client: Client<BaseProducer<Monitor>>,
+    _events: Task,
 }
 
-/// A producer. What it holds ends with it.
-pub struct Sender {
-    producer: Arc<Producer>,
-    cluster: Cluster,
-    _open: Open,
+pub fn config(target: &Kafka, flow: &str) -> ClientConfig {
+    let mut config = target.endpoint.config(flow);
+    config
+        .set("enable.idempotence", "true")
+        // Retry for ever: a record that librdkafka gave up on and the flow sent again could be written twice.
+        .set("message.timeout.ms", "0")
+        .set("request.timeout.ms", target.endpoint.request_timeout_ms())
+        // The same partition for a key as Java's producer picks.
+        .set("partitioner", "murmur2_random")
+        .set("compression.type", target.compression)
+        .set("linger.ms", "2")
+        .set("batch.size", BATCH_BYTES.to_string())
+        .set("message.max.bytes", RECORD_MAX_BYTES.to_string())
+        .set("queue.buffering.max.kbytes", (QUEUE_MAX_BYTES >> 10).to_string());
+    config
 }
 
-impl Sender {
+impl Producer {
     /// # Errors
-    /// Says why there is no connection. Holds no secret.
-    pub async fn connect(target: &Kafka, context: &Arc<Context>) -> Result<Self, String> {
-        let cluster = Cluster::connect(&target.endpoint, context).await?;
-        let producer = cluster.kafka.producer();
-        let producer = producer
-            .compression(target.compression)
-            .batch_size(BATCH_BYTES)
-            .linger(LINGER)
-            .delivery_timeout(DELIVERY)
-            // Earlier than the batch, so that the reason is told.
-            .max_block(TOPIC.min(target.endpoint.patience / 2))
-            .metrics_push(false)
-            .build()
-            .await;
-        let producer = producer.map_err(|error| cluster.failure().unwrap_or_else(|| error.to_string()))?;
-        let producer = Arc::new(producer);
-        let (closed, reached) = (Arc::clone(&producer), cluster.clone());
-        let open = close_later(async move {
-            // Without this it would go on for as long as it repeats records.
-            let _ = closed.close_with(CloseOptions::new().timeout(Duration::ZERO)).await;
-            drop(reached);
+    /// See [`Client::create`].
+    pub async fn create(
+        endpoint: &Endpoint,
+        context: &Arc<Context>,
+        config: ClientConfig,
+    ) -> Result<Self, String> {
+        let client: Client<BaseProducer<Monitor>> = Client::create(endpoint, context, config).await?;
+        let producer = Arc::clone(&client.handle);
+        let events = Task::spawn(async move {
+            loop {
+                while ffi::has_events(producer.client()) {
+                    producer.poll(Duration::ZERO);
+                    consume_budget().await;
+                }
+                producer.context().events.notified().await;
+            }
         });
-        Ok(Self { producer, cluster, _open: open })
+        Ok(Self { client, _events: events })
     }
 
-    /// Takes a record over, behind those before it.
+    /// Queues a record behind the earlier ones. Does not block.
     ///
     /// # Errors
-    /// It was not taken over.
-    pub async fn enqueue(&self, record: Record) -> Result<DeliveryHandle, Trouble> {
-        let topic = record.topic.clone();
-        self.producer.enqueue(record).await.map_err(|error| match error {
-            KrafkaError::UnknownTopic { .. }
-            | KrafkaError::Broker { code: ErrorCode::UnknownTopicOrPartition, .. } => {
-                Trouble::NotNow(format!("there is no topic {topic}: create it"))
-            }
-            // It is too large for this client.
-            KrafkaError::Config { message } => Trouble::Refused(message),
-            error => trouble(&error),
-        })
+    /// It was not queued.
+    pub fn enqueue(&self, record: &Record<'_>) -> Result<Delivery, Code> {
+        let (sender, delivery) = oneshot::channel();
+        let headers = record.headers.iter().fold(OwnedHeaders::new(), |headers, (key, value)| {
+            headers.insert(Header { key, value: Some(*value) })
+        });
+        let mut queued = BaseRecord::<[u8], [u8], _>::with_opaque_to(&record.topic, Box::new(sender))
+            .payload(&record.value)
+            .timestamp(record.timestamp)
+            .headers(headers);
+        // Records without a key are spread over all partitions.
+        queued.key = Some(&*record.key).filter(|key| !key.is_empty());
+        self.client.handle.send(queued).map(|()| delivery).map_err(|(error, _)| code_of(&error))
     }
 
-    /// Waits until there is an answer for each record that was taken over.
-    pub async fn flush(&self) {
-        // It has no error of its own: the records have.
-        let _ = self.producer.flush().await;
-    }
-
-    /// Why the last connection to a broker failed; `None`: it did not.
-    pub fn failure(&self) -> Option<String> {
-        self.cluster.failure()
+    /// Why this producer will never send again.
+    pub fn fatal_error(&self) -> Option<String> {
+        self.client.handle.client().fatal_error().map(|(_, why)| why)
     }
 }
 
-/// What an error means for the record that got it.
-pub fn trouble(error: &KrafkaError) -> Trouble {
-    let why = error.to_string();
-    match error {
-        KrafkaError::Broker { code, .. } if is_final(*code) => Trouble::Refused(why),
-        KrafkaError::Serialization { .. } | KrafkaError::Compression { .. } => Trouble::Refused(why),
-        error if error.is_fatal() => Trouble::Ended(why),
-        _ => Trouble::NotNow(why),
+impl Drop for Producer {
+    fn drop(&mut self) {
+        // A blocking call may keep the client alive for a while. It must not send these records after its successor has.
+        self.client.handle.purge(PurgeConfig::default().queue().inflight().non_blocking());
     }
-}
-
-/// Whether the record is at fault.
-fn is_final(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::MessageTooLarge
-            | ErrorCode::RecordListTooLarge
-            | ErrorCode::InvalidMessageSize
-            | ErrorCode::InvalidTimestamp
-            | ErrorCode::InvalidRecord
-            | ErrorCode::InvalidTopic
-    )
 }

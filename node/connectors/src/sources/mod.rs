@@ -1,5 +1,6 @@
 //! Messages from other systems. What was not acknowledged comes again, so each is taken at least once.
 
+#[cfg(feature = "kafka")]
 mod kafka;
 mod mqtt;
 mod redis;
@@ -13,6 +14,8 @@ use futures::future::ready;
 
 use super::redact::redacting_source;
 use super::{BadTarget, Context, Options, Target};
+#[cfg(not(feature = "kafka"))]
+use crate::kafka;
 
 /// A message of another system.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

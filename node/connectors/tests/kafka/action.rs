@@ -1,170 +1,132 @@
-//! Against noida-db, an emulator for development: a stand-in for Kafka, which no package has.
+//! Rows to Kafka.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::Duration;
 
-use krafka::admin::CreateTopicsOptions;
-use krafka::consumer::{AutoOffsetReset, ConsumerRecord};
-use rookery_connectors::Reach;
-use sql::Value;
-use test_servers::{KafkaStandIn, Server};
-use tokio::net::TcpListener;
-use tokio::time::timeout;
+use rookery_connectors::{FLOW_HOPS, Outcome};
+use serde_json::json;
+use test_servers::Kafka;
 
-use super::{Flow, NASTY, item, items};
+use super::{AT_MS, Node, deliver_all, item, items, outcomes, unavailable};
 
-pub fn start() -> Option<Server> {
-    Some(KafkaStandIn::start()?.server)
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_arrive_once_or_are_reported() {
+    let Some(mut kafka) = Kafka::start() else { return };
+    let node = Node::new();
+    records_match_their_rows(&kafka, &node).await;
+    only_bad_rows_are_rejected(&kafka, &node).await;
+    a_missing_topic_fails_only_its_rows(&kafka, &node).await;
+    outages_cause_no_duplicates(&mut kafka, &node).await;
 }
 
-pub fn url(server: &Server) -> String {
-    format!("kafka://127.0.0.1:{}", server.address.port())
-}
-
-/// All records of a topic, once there are as many.
-async fn records(server: &Server, topic: &str, count: usize) -> Vec<ConsumerRecord> {
-    let kafka = krafka::Kafka::builder(format!("127.0.0.1:{}", server.address.port()))
-        .connect()
-        .await
-        .expect("Kafka");
-    let consumer = kafka.consumer_without_group().auto_offset_reset(AutoOffsetReset::Earliest);
-    let consumer = consumer.build().await.expect("a consumer");
-    consumer.subscribe([topic]).await.expect("a topic");
-    let mut records = Vec::new();
-    while records.len() < count {
-        let more = consumer.poll(Duration::from_secs(10)).await.expect("records");
-        assert!(!more.is_empty(), "{} of {count} records", records.len());
-        records.extend(more);
+/// Asserts that the topic has exactly these rows, and those of each key in order.
+#[track_caller]
+fn assert_rows(kafka: &Kafka, topic: &str, numbers: Range<usize>) {
+    let (mut found, mut expected) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    for record in kafka.records(topic) {
+        assert_eq!(record["partition"], record["java_partition"]);
+        let key = record["key"].as_str().expect("a key").to_owned();
+        found.entry(key).or_default().push(record["headers"]["rookery-id"].clone());
     }
-    // Nothing came twice.
-    records.extend(consumer.poll(Duration::from_millis(200)).await.expect("records"));
-    consumer.close().await.expect("closed");
-    records
-}
-
-/// The ids of the rows of each key, in order.
-fn by_key(records: &[ConsumerRecord]) -> HashMap<String, Vec<String>> {
-    let mut keys: HashMap<_, Vec<_>> = HashMap::new();
-    for record in records {
-        let id = record.header_str("rookery-id").expect("an id").to_owned();
-        keys.entry(record.key_str().expect("a key").to_owned()).or_default().push(id);
+    for item in items(numbers) {
+        expected.entry(item.key.to_string()).or_default().push(json!(*item.id));
     }
-    keys
+    assert_eq!(found, expected);
 }
 
-fn expected(numbers: Range<usize>) -> HashMap<String, Vec<String>> {
-    let mut keys: HashMap<_, Vec<_>> = HashMap::new();
-    for number in numbers {
-        keys.entry(format!("c{}", number % 7)).or_default().push(format!("n1-{number}"));
+async fn records_match_their_rows(kafka: &Kafka, node: &Node) {
+    kafka.create_topic("rows", 5);
+    let url = format!("{}/rows", kafka.url());
+    for (index, codec) in ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().enumerate() {
+        let mut action = node.action(&url, &[("compression", codec)]);
+        deliver_all(&mut *action, items(index * 300..(index + 1) * 300)).await;
     }
-    keys
+    assert_rows(kafka, "rows", 0..1500);
+
+    let mut action = node.action(&format!("{}/created", kafka.url()), &[("record_key", "")]);
+    assert_eq!(action.check().await, Ok(()));
+    let mut row = item(1, "\"ü\"");
+    let mut properties = Vec::new();
+    mqtt::encode::user_property(&mut properties, FLOW_HOPS, "2").expect("a property");
+    row.properties = properties.into();
+    deliver_all(&mut *action, vec![row]).await;
+    let expected = json!({
+        "partition": 0, "timestamp": AT_MS, "key": null, "value": r#"{"n":1,"text":"\"ü\""}"#,
+        "headers": {"rookery-id": "n1-1", FLOW_HOPS: "2"},
+    });
+    assert_eq!(kafka.records("created"), [expected]);
 }
 
-#[tokio::test]
-async fn a_thousand_rows_are_in_order() {
-    let Some(server) = start() else { return };
-    let mut flow = Flow::new(&url(&server), &[("compression", "lz4")], &[]);
-    assert_eq!(flow.lane.send(&items(0..1000)).await, Ok(vec![]));
-    let records = records(&server, "hot", 1000).await;
-    assert_eq!(by_key(&records), expected(0..1000));
-    let row: serde_json::Value =
-        serde_json::from_slice(records[0].value.as_ref().expect("a value")).expect("JSON");
-    assert_eq!(row["who"], NASTY);
-    assert_eq!(records[0].timestamp, 1_800_000_000_000);
-}
-
-#[tokio::test]
-async fn a_bad_row_is_rejected_alone() {
-    let Some(server) = start() else { return };
-    let options = [("topic", "${who}"), ("value", "${t}"), ("key", "k")];
-    let mut flow = Flow::new(&url(&server), &options, &[]);
-    let topics = ["good", "not/good", "good"];
-    let items: Vec<_> = topics
-        .iter()
-        .enumerate()
-        .map(|(n, topic)| item(n, Value::Bytes([n as u8, 255].into()), topic))
-        .collect();
-    let rejected = flow.lane.send(&items).await.expect("taken");
-    assert!(rejected.len() == 1 && rejected[0].index == 1, "{rejected:?}");
-    assert!(rejected[0].why.contains("not/good"), "{rejected:?}");
-    let values: Vec<_> = records(&server, "good", 2).await.into_iter().map(|record| record.value).collect();
-    assert_eq!(values, [Some(vec![0, 255].into()), Some(vec![2, 255].into())]);
-}
-
-#[tokio::test]
-async fn a_server_that_hangs_gets_each_row_once() {
-    let Some(server) = start() else { return };
-    let mut flow = Flow::new(&url(&server), &[("timeout_ms", "700")], &[]);
-    assert_eq!(flow.lane.send(&items(0..10)).await, Ok(vec![]));
-    server.hang();
-    for _ in 0..2 {
-        let unavailable = flow.lane.send(&items(10..500)).await.expect_err("it hangs");
-        assert_eq!(unavailable.taken, 0);
-        assert!(unavailable.why.contains("no answer in 700 ms"), "{unavailable:?}");
+async fn only_bad_rows_are_rejected(kafka: &Kafka, node: &Node) {
+    let configs = json!({"max.message.bytes": 2000});
+    kafka.run(&json!({"do": "create_topic", "topic": "small", "partitions": 1, "configs": configs}));
+    let mut action = node.action(&format!("{}/small", kafka.url()), &[("value", "${text}")]);
+    let rows =
+        [item(0, "a"), item(1, &"x".repeat(3000)), item(2, "b"), item(3, &"x".repeat(2 << 20)), item(4, "c")];
+    for (index, outcome) in outcomes(&mut *action, &rows).await.into_iter().enumerate() {
+        match outcome {
+            Outcome::Rejected(why) => assert!(index % 2 == 1 && why.contains("too large"), "{index}: {why}"),
+            outcome => assert_eq!((index % 2, outcome), (0, Outcome::Delivered)),
+        }
     }
-    server.resume();
-    let mut from = 10;
-    while let Err(unavailable) = flow.lane.send(&items(from..500)).await {
-        from += unavailable.taken;
-    }
-    assert_eq!(by_key(&records(&server, "hot", 500).await), expected(0..500));
+    let mut values: Vec<_> =
+        kafka.records("small").iter().map(|record| record["value"].to_string()).collect();
+    values.sort();
+    assert_eq!(values.concat(), r#""a""b""c""#);
 }
 
-#[tokio::test]
-async fn a_server_that_dies_is_sent_the_rest_later() {
-    let Some(mut server) = start() else { return };
-    let mut flow = Flow::new(&url(&server), &[("timeout_ms", "1000")], &[]);
-    assert_eq!(flow.lane.send(&items(0..10)).await, Ok(vec![]));
-    server.kill();
-    let unavailable = flow.lane.send(&items(10..20)).await.expect_err("it is dead");
-    assert!(unavailable.why.contains("refused"), "{unavailable:?}");
-    server.restart();
-    let mut from = 10;
-    while let Err(unavailable) = flow.lane.send(&items(from..20)).await {
-        from += unavailable.taken;
-    }
-    // The emulator forgets the records before.
-    assert_eq!(by_key(&records(&server, "hot", 10).await), expected(10..20));
+async fn a_missing_topic_fails_only_its_rows(kafka: &Kafka, node: &Node) {
+    kafka.create_topic("site-a", 1);
+    let error = node.action(&format!("{}/site-b", kafka.url()), &[("create", "false")]).check().await;
+    assert!(
+        error.as_ref().is_err_and(|why| why.ends_with("there is no topic site-b: create it")),
+        "{error:?}"
+    );
+    // A check creates nothing.
+    assert_eq!(node.action(&format!("{}/site-b", kafka.url()), &[]).check().await, Ok(()));
+
+    // A lane that waited for the topic until its timeout would miss the test's deadline.
+    let options = [("topic", "site-${text}"), ("create", "false"), ("timeout_ms", "600000")];
+    let mut action = node.action(&kafka.url(), &options);
+    let rows = [item(0, "a"), item(1, "b"), item(2, "a/b"), item(3, "a")];
+    let found = outcomes(&mut *action, &rows).await;
+    let [Outcome::Delivered, Outcome::Failed(missing), Outcome::Rejected(invalid), Outcome::Delivered] =
+        &found[..]
+    else {
+        panic!("{found:?}");
+    };
+    assert!(
+        missing.ends_with("there is no topic site-b: create it") && invalid.contains("site-a/b"),
+        "{found:?}"
+    );
+    kafka.create_topic("site-b", 1);
+    deliver_all(&mut *action, vec![item(1, "b")]).await;
+    assert_eq!((kafka.count("site-a"), kafka.count("site-b")), (2, 1));
+
+    kafka.run(&json!({"do": "delete_topic", "topic": "site-b"}));
+    let found = outcomes(&mut *action, &[item(4, "b"), item(5, "a")]).await;
+    assert!(matches!(found[..], [Outcome::Failed(_), Outcome::Delivered]), "{found:?}");
+    kafka.create_topic("site-b", 1);
+    deliver_all(&mut *action, vec![item(4, "b")]).await;
+    assert_eq!((kafka.count("site-a"), kafka.count("site-b")), (3, 1));
 }
 
-#[tokio::test]
-async fn this_machine_is_refused() {
-    let mut flow = Flow::within(Reach::default(), "kafka://127.0.0.1:1", &[("timeout_ms", "2000")], &[]);
-    let unavailable = flow.lane.send(&items(0..1)).await.expect_err("refused");
-    assert!(unavailable.why.contains("flows.allowed_networks"), "{unavailable:?}");
-}
+async fn outages_cause_no_duplicates(kafka: &mut Kafka, node: &Node) {
+    kafka.create_topic("outages", 3);
+    let mut action = node.action(&format!("{}/outages", kafka.url()), &[("timeout_ms", "1500")]);
+    deliver_all(&mut *action, items(0..10)).await;
 
-#[tokio::test]
-async fn a_topic_that_is_missing_is_waited_for() {
-    let Some(server) = start() else { return };
-    let mut flow = Flow::new(&url(&server), &[("create", "false"), ("timeout_ms", "1000")], &[]);
-    let unavailable = flow.lane.send(&items(0..3)).await.expect_err("no topic");
-    assert!(unavailable.why.ends_with("there is no topic hot: create it"), "{unavailable:?}");
-    let kafka = krafka::Kafka::builder(format!("127.0.0.1:{}", server.address.port()))
-        .connect()
-        .await
-        .expect("Kafka");
-    let topic = krafka::admin::NewTopic::new("hot", 2, 1).expect("a topic");
-    kafka.admin().create_topics([topic], CreateTopicsOptions::default()).await.expect("created");
-    assert_eq!(flow.lane.send(&items(0..3)).await, Ok(vec![]));
-}
+    kafka.server.hang();
+    unavailable(&mut *action, &items(10..300), "no answer in 1500 ms").await;
+    // The flow may come back with any subset, and with new rows.
+    unavailable(&mut *action, &items(200..400), "kafka 127.0.0.1").await;
+    kafka.server.resume();
+    deliver_all(&mut *action, items(300..500)).await;
+    deliver_all(&mut *action, items(10..300)).await;
 
-#[tokio::test]
-async fn a_closed_lane_connects_no_more() {
-    let Some(mut server) = start() else { return };
-    let mut flow = Flow::new(&url(&server), &[("timeout_ms", "500")], &[]);
-    assert_eq!(flow.lane.send(&items(0..10)).await, Ok(vec![]));
-    server.kill();
-    flow.lane.send(&items(10..20)).await.expect_err("it is dead");
-    let listener = TcpListener::bind(("127.0.0.1", server.address.port())).await.expect("the port");
-    // It tries again at least once a second.
-    listener.accept().await.expect("a connection");
-    drop(flow);
-    let mut tries = 0;
-    while timeout(Duration::from_millis(1500), listener.accept()).await.is_ok() {
-        // One may have been on its way.
-        tries += 1;
-        assert!(tries < 2);
-    }
+    kafka.server.kill();
+    unavailable(&mut *action, &items(500..600), "refused").await;
+    kafka.server.restart();
+    deliver_all(&mut *action, items(500..700)).await;
+    assert_rows(kafka, "outages", 0..700);
 }
