@@ -35,11 +35,7 @@ impl MariaDb {
         let server = Server::start("MariaDB", sandbox, address, command, |address| {
             run(address, "", "SELECT 1").is_ok()
         });
-        let password = PASSWORD.replace('\'', "''");
-        let create = format!(
-            "CREATE DATABASE plant; CREATE USER rookery IDENTIFIED BY '{password}'; GRANT ALL ON *.* TO rookery"
-        );
-        run(address, "", &create).expect("root may do that");
+        run(address, "", &create_user()).expect("root may do that");
         Some(MariaDb { server })
     }
 
@@ -59,7 +55,24 @@ impl MariaDb {
 }
 
 fn run(address: SocketAddr, database: &str, sql: &str) -> Result<Vec<String>, String> {
-    let mut command = Command::new("mariadb");
-    command.args(["--no-defaults", "--batch", "--raw", "--skip-column-names", "--user=root"]);
-    lines(command.args(at(address)).args(["--execute", sql, database]))
+    run_client(Command::new("mariadb"), address, database, sql)
+}
+
+/// Runs a statement as root with the client of MariaDB or of MySQL.
+pub fn run_client(
+    mut client: Command,
+    address: SocketAddr,
+    database: &str,
+    sql: &str,
+) -> Result<Vec<String>, String> {
+    client.args(["--no-defaults", "--batch", "--raw", "--skip-column-names", "--user=root"]);
+    lines(client.args(at(address)).args(["--execute", sql, database]))
+}
+
+/// Creates the database and the user of the tests.
+pub fn create_user() -> String {
+    let password = PASSWORD.replace('\'', "''");
+    format!(
+        "CREATE DATABASE plant; CREATE USER rookery IDENTIFIED BY '{password}'; GRANT ALL ON *.* TO rookery"
+    )
 }
