@@ -133,16 +133,17 @@ impl Options {
     }
 }
 
-/// Kafka and Redis have several servers in one URL, separated by commas, which the standard for URLs does not know.
+/// Kafka, Redis and PostgreSQL have several comma-separated servers in one URL, which the URL standard does not allow.
 fn with_first_server(url: &str) -> String {
-    let Some(start) =
-        ["kafka://", "kafkas://", "redis://", "rediss://"].into_iter().find(|start| url.starts_with(start))
-    else {
+    let starts = ["kafka://", "kafkas://", "redis://", "rediss://", "postgres://", "postgresql://"];
+    let Some(start) = starts.into_iter().find(|start| url.starts_with(start)) else {
         return url.to_owned();
     };
     let length = url[start.len()..].find(['/', '?', '#']).unwrap_or(url.len() - start.len());
     let (authority, rest) = url.split_at(start.len() + length);
     let servers = authority.rfind('@').map_or(start.len(), |at| at + 1);
     let end = authority[servers..].find(',').map_or(authority.len(), |comma| servers + comma);
-    format!("{}{rest}", &authority[..end])
+    // libpq also takes the host from a parameter, but the standard allows no login without a host.
+    let kept = if end == servers && start.starts_with("postgres") { start } else { &authority[..end] };
+    format!("{kept}{rest}")
 }

@@ -12,13 +12,15 @@ use util::env;
 use super::errors::told;
 use super::within;
 use crate::dial::resolve;
-use crate::table::{Encryption, Plan, Server};
+use crate::table::{Encryption, Host, Plan, Server};
 use crate::{Context, Secrets};
 
+/// Returns the connection, and a warning if it is unexpectedly not encrypted.
+///
 /// # Errors
 /// Says why there is no connection, and what to do.
-pub async fn open(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Conn, String> {
-    let Server { host, port, encryption, .. } = &plan.server;
+pub async fn open(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<(Conn, Option<String>), String> {
+    let Host { name: host, port, .. } = &plan.server.hosts[0];
     let options = {
         let (plan, context) = (plan.clone(), context.clone());
         env::blocking(move || settings(&plan.server, &context.secrets)).await?
@@ -27,18 +29,24 @@ pub async fn open(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Conn, Stri
         let addresses = resolve(&context.reach, host, *port).await.map_err(|error| error.to_string())?;
         // The name stays, for the certificate. The server's socket is none of the addresses that may be reached.
         let addresses = addresses.iter().map(|address| address.ip()).collect::<Vec<_>>();
+        let plaintext_warning = addresses.iter().find_map(|address| plan.server.plaintext_warning(*address));
         let options = options.resolved_ips(Some(addresses)).prefer_socket(false);
-        match Conn::new(options.clone()).await {
-            Err(
-                Error::Driver(DriverError::NoClientSslFlagFromServer)
-                | Error::Io(IoError::Tls(_) | IoError::Io(_)),
-            ) if *encryption == Encryption::Preferred => Conn::new(options.ssl_opts(None)).await,
-            connected => connected,
-        }
-        .map_err(|error| told(&error))
+        let warning = match Conn::new(options.clone()).await {
+            Ok(conn) => return Ok((conn, None)),
+            Err(error) if plan.server.encryption != Encryption::Preferred => return Err(told(&error)),
+            Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) => plaintext_warning,
+            // Older servers have only protocol versions or certificates that the client cannot use.
+            Err(error @ Error::Io(IoError::Tls(_) | IoError::Io(_))) => Some(format!(
+                "the TLS handshake failed ({}), so rows are sent unencrypted: correct the server's TLS settings, or \
+                 add ?sslmode=disable to the URL to accept that",
+                told(&error)
+            )),
+            Err(error) => return Err(told(&error)),
+        };
+        Conn::new(options.ssl_opts(None)).await.map(|conn| (conn, warning)).map_err(|error| told(&error))
     };
     let opened = timeout(plan.timeout, opening).await;
-    let mut conn =
+    let (mut conn, warning) =
         opened.map_err(|_| format!("no answer to a new connection in {} ms", plan.timeout.as_millis()))??;
     // A statement that nobody waits for any more must not wait for a lock.
     let seconds = plan.timeout.as_secs().max(1);
@@ -47,15 +55,15 @@ pub async fn open(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Conn, Stri
          lock_wait_timeout = {seconds}, innodb_lock_wait_timeout = {seconds}"
     );
     within(plan, conn.query_drop(strict)).await?.map_err(|error| told(&error))?;
-    Ok(conn)
+    Ok((conn, warning))
 }
 
 /// Reads the secrets. Blocks.
 fn settings(server: &Server, secrets: &Secrets) -> Result<OptsBuilder, String> {
     let login = server.login(secrets)?;
     let options = OptsBuilder::default()
-        .ip_or_hostname(&server.host)
-        .tcp_port(server.port)
+        .ip_or_hostname(&server.hosts[0].name)
+        .tcp_port(server.hosts[0].port)
         .user(Some(login.user.as_str()))
         .pass(login.password.as_ref().map(|password| password.as_str()))
         .db_name(server.database.as_deref());

@@ -3,17 +3,18 @@
 mod connect;
 mod errors;
 
+use std::collections::HashSet;
 use std::future::Future;
 use std::sync::Arc;
 
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Params, Row, Statement, Value};
+use mysql_async::{Conn, Params, Row, Value};
 use tokio::time::timeout;
 
 use self::errors::{refusal, told};
 use super::table::{
-    Cell, Column, Database, Dialect, Insert, Kind, Layout, MADE, Plan, Ready, Refusal, Table,
-    connector as table,
+    Cell, Column, Database, Destination, Dialect, Insert, Kind, Layout, MADE, Own, Plan, RECEIVED, Ready,
+    Refusal, Table, connector as table,
 };
 use super::{BadTarget, Connector, Context, Options};
 
@@ -28,15 +29,16 @@ pub fn connector(
     table::<MySql>(options, flow, columns)
 }
 
-const COLUMNS: &str = "SELECT column_name, data_type, column_type, numeric_scale FROM information_schema.columns \
-    WHERE table_schema = ? AND table_name = ? ORDER BY ordinal_position";
+const COLUMNS: &str = "SELECT column_name, data_type, column_type, numeric_scale, column_comment \
+    FROM information_schema.columns WHERE table_schema = ? AND table_name = ? ORDER BY ordinal_position";
 
 /// MariaDB keeps JSON as text with this condition.
-const JSON_COLUMNS: &str = "SELECT constraint_name FROM information_schema.check_constraints \
+const JSON_COLUMNS: &str = "SELECT check_clause FROM information_schema.check_constraints \
     WHERE constraint_schema = ? AND table_name = ? AND check_clause LIKE 'json_valid(%'";
 
 const ABOUT: &str = "SELECT table_comment, (SELECT count(*) FROM information_schema.statistics s \
-    WHERE s.table_schema = t.table_schema AND s.table_name = t.table_name AND s.non_unique = 0 AND s.column_name = ?) \
+    WHERE s.table_schema = t.table_schema AND s.table_name = t.table_name AND s.non_unique = 0 AND s.column_name = ?), \
+    (SELECT e.transactions FROM information_schema.engines e WHERE e.engine = t.engine) \
     FROM information_schema.tables t WHERE t.table_schema = ? AND t.table_name = ?";
 
 struct MySql {
@@ -45,8 +47,7 @@ struct MySql {
     is_mariadb: bool,
     /// Largest request that the server reads, bytes.
     request_max: usize,
-    /// The user's.
-    statement: Option<Statement>,
+    warning: Option<String>,
 }
 
 impl MySql {
@@ -58,23 +59,22 @@ impl MySql {
 
     /// Whether so large a request would be cut off.
     fn check(&self, rows: &[Ready<'_>]) -> Result<(), Refusal> {
-        let bytes = rows.iter().map(Ready::len).sum::<usize>() + AROUND;
-        if bytes > self.request_max {
+        if rows.iter().map(Ready::len).sum::<usize>() > self.request_max_bytes() {
             let limit = self.request_max;
-            return Err(Refusal::Rows(format!(
-                "is too large for the server's max_allowed_packet, {limit} bytes"
+            return Err(Refusal::Failed(format!(
+                "a row is too large for the server's max_allowed_packet, {limit} bytes"
             )));
         }
         Ok(())
     }
 
-    async fn run_each(&mut self, statement: &Statement, rows: &[Ready<'_>]) -> mysql_async::Result<()> {
+    async fn run_each(&mut self, sql: &str, rows: &[Ready<'_>]) -> mysql_async::Result<()> {
         let is_one = rows.len() == 1;
         if !is_one {
             self.conn.query_drop("START TRANSACTION").await?;
         }
         for row in rows {
-            self.conn.exec_drop(statement, values(std::slice::from_ref(row))).await?;
+            self.conn.exec_drop(sql, values(&row.cells)).await?;
         }
         if !is_one {
             self.conn.query_drop("COMMIT").await?;
@@ -96,7 +96,7 @@ impl Database for MySql {
     const PARAMETERS_MAX: usize = u16::MAX as usize;
 
     async fn connect(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Self, String> {
-        let mut conn = connect::open(plan, context).await?;
+        let (mut conn, warning) = connect::open(plan, context).await?;
         let about =
             within(plan, conn.query_first::<Row, _>("SELECT version(), @@max_allowed_packet")).await?;
         let about = about.map_err(|error| told(&error))?.ok_or("the server does not tell its version")?;
@@ -105,12 +105,20 @@ impl Database for MySql {
             plan: plan.clone(),
             is_mariadb: text(&about, 0).contains("MariaDB"),
             request_max: text(&about, 1).parse().unwrap_or(usize::MAX),
-            statement: None,
+            warning,
         })
     }
 
     fn is_closed(&self) -> bool {
         self.conn.is_disconnected()
+    }
+
+    fn warning(&self) -> Option<&str> {
+        self.warning.as_deref()
+    }
+
+    fn request_max_bytes(&self) -> usize {
+        self.request_max.saturating_sub(AROUND)
     }
 
     async fn layout(&mut self, table: &Table, id: Option<&str>) -> Result<Option<Layout>, String> {
@@ -123,7 +131,8 @@ impl Database for MySql {
         let json = if self.is_mariadb { self.rows(JSON_COLUMNS, &place).await? } else { Vec::new() };
         let columns = found.iter().map(|row| {
             let name = text(row, 0);
-            let is_json = json.iter().any(|json| text(json, 0) == name);
+            let clause = format!("json_valid({})", Dialect::MySql.quote(&name));
+            let is_json = json.iter().any(|json| text(json, 0) == clause);
             let kind = if is_json { Kind::Json } else { kind_of(&text(row, 1), text(row, 3) == "0") };
             Column { name, kind, type_name: if is_json { "json".to_owned() } else { text(row, 2) } }
         });
@@ -135,62 +144,74 @@ impl Database for MySql {
             columns,
             is_ours,
             key: id.filter(|_| has_key).map(str::to_owned).into_iter().collect(),
+            time: found.iter().find(|row| text(row, 4) == RECEIVED).map(|row| text(row, 0)),
+            lacks_transactions: about.first().is_some_and(|row| text(row, 2) == "NO"),
         }))
     }
 
-    async fn define(&mut self, sql: &str) -> Result<(), String> {
-        within(&self.plan, self.conn.query_drop(sql)).await?.map_err(|error| told(&error))
+    async fn define(&mut self, sql: &str) -> Result<(), Refusal> {
+        let done = within(&self.plan, self.conn.query_drop(sql)).await;
+        done.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |_| false))
     }
 
-    async fn insert(&mut self, into: Insert<'_>, rows: &[Ready<'_>]) -> Result<(), Refusal> {
+    async fn insert(&mut self, into: Insert<'_>, rows: &[Ready<'_>]) -> Result<Vec<usize>, Refusal> {
         self.check(rows)?;
-        let table = Dialect::MySql.quote_table(into.table);
-        let names: Vec<_> = into.columns.iter().map(|column| Dialect::MySql.quote(&column.name)).collect();
-        let marks = |count| vec!["?"; count].join(", ");
-        let row = format!("({})", marks(names.len()));
-        let mut sql =
-            format!("INSERT INTO {table} ({}) VALUES {}", names.join(", "), vec![row; rows.len()].join(", "));
+        let mut sql = into.sql(Dialect::MySql, rows);
         // The ids are in the first column.
-        let id = names.first().filter(|_| !into.key.is_empty());
-        if let Some(id) = id {
+        let id = into.columns.first().filter(|_| !into.key.is_empty());
+        let id = id.map(|id| Dialect::MySql.quote(&id.name));
+        if let Some(id) = &id {
             sql.push_str(&format!(" ON DUPLICATE KEY UPDATE {id} = {id}"));
         }
-        let inserted = within(&self.plan, self.conn.exec_drop(sql, values(rows))).await;
-        inserted.map_err(Refusal::All)?.map_err(|error| refusal(&error))?;
+        let parameters = values(Insert::parameters(rows));
+        let inserted = within(&self.plan, self.conn.exec_drop(sql, parameters)).await;
+        inserted.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |name| into.has(name)))?;
 
-        let Some(id) = id.filter(|_| self.conn.affected_rows() < rows.len() as u64) else { return Ok(()) };
-        // Others are there with the same value in some unique key: these rows, sent before, or different ones.
-        let sql = format!("SELECT count(*) FROM {table} WHERE {id} IN ({})", marks(rows.len()));
-        let ids = rows.iter().filter_map(|row| row.cells.first()).map(value).collect();
-        let there = within(&self.plan, self.conn.exec_first::<Row, _, _>(sql, Params::Positional(ids))).await;
-        let there = there.map_err(Refusal::All)?.map_err(|error| refusal(&error))?;
-        if there.is_some_and(|row| text(&row, 0) != rows.len().to_string()) {
-            return Err(Refusal::Rows("another row has the same value in a unique key".to_owned()));
-        }
-        Ok(())
-    }
-
-    async fn prepare(&mut self, sql: &str) -> Result<Vec<(Kind, String)>, String> {
-        let statement = within(&self.plan, self.conn.prep(sql)).await?.map_err(|error| told(&error))?;
-        let parameters = vec![(Kind::Untold, "a value".to_owned()); statement.num_params().into()];
-        self.statement = Some(statement);
-        Ok(parameters)
-    }
-
-    async fn run(&mut self, rows: &[Ready<'_>]) -> Result<(), Refusal> {
-        self.check(rows)?;
-        let Some(statement) = self.statement.clone() else {
-            return Err(Refusal::All("sql is not prepared".to_owned()));
+        let Some(id) = id.filter(|_| self.conn.affected_rows() < rows.len() as u64) else {
+            return Ok(Vec::new());
         };
+        // A skipped row collided with itself, sent before, or with a different row in another unique key.
+        let (table, marks) = (Dialect::MySql.quote_table(into.table), vec!["?"; rows.len()].join(", "));
+        let sql = format!("SELECT {id} FROM {table} WHERE {id} IN ({marks})");
+        let ids = values(rows.iter().map(|row| &row.cells[0]));
+        let stored = within(&self.plan, self.conn.exec::<Row, _, _>(sql, ids)).await;
+        let stored =
+            stored.and_then(|stored| stored.map_err(|error| told(&error))).map_err(Refusal::Unanswered)?;
+        let stored: HashSet<String> = stored.iter().map(|row| text(row, 0)).collect();
+        let skipped =
+            rows.iter().filter(|row| !matches!(&row.cells[0], Cell::Text(id) if stored.contains(&**id)));
+        Ok(skipped.map(|row| row.index).collect())
+    }
+
+    async fn describe(&mut self, own: &Own) -> Result<Vec<(Kind, String)>, String> {
+        let statement = within(&self.plan, self.conn.prep(&*own.sql)).await?.map_err(|error| told(&error))?;
+        let destination = Destination::of(&own.sql);
+        let layout = match &destination {
+            Some(destination) => self.layout(&destination.table, None).await?.unwrap_or_default(),
+            None => Layout::default(),
+        };
+        let parameters = (0..statement.num_params().into()).map(|parameter| {
+            let column = destination.as_ref().and_then(|destination| destination.column(parameter, &layout));
+            // For the other kinds, the server's own conversions lose nothing.
+            match column.filter(|column| !matches!(column.kind, Kind::Text | Kind::Bytes | Kind::Other)) {
+                Some(column) => (column.kind.clone(), column.type_name.clone()),
+                None => (Kind::Untold, "a value".to_owned()),
+            }
+        });
+        Ok(parameters.collect())
+    }
+
+    async fn run(&mut self, own: &Own, rows: &[Ready<'_>]) -> Result<(), Refusal> {
+        self.check(rows)?;
         let plan = self.plan.clone();
-        let done = within(&plan, self.run_each(&statement, rows)).await;
-        let Err(error) = done.map_err(Refusal::All)? else { return Ok(()) };
-        if let (refused @ Refusal::Rows(_), true) = (refusal(&error), rows.len() > 1) {
+        let done = within(&plan, self.run_each(&own.sql, rows)).await;
+        let Err(error) = done.map_err(Refusal::Unanswered)? else { return Ok(()) };
+        let refusal = refusal(&error, |_| false);
+        if rows.len() > 1 && matches!(refusal, Refusal::Rows(_) | Refusal::Failed(_)) {
             let back = within(&plan, self.conn.query_drop("ROLLBACK")).await;
-            back.map_err(Refusal::All)?.map_err(|error| Refusal::All(told(&error)))?;
-            return Err(refused);
+            back.and_then(|back| back.map_err(|error| told(&error))).map_err(Refusal::Unanswered)?;
         }
-        Err(refusal(&error))
+        Err(refusal)
     }
 }
 
@@ -208,11 +229,14 @@ fn kind_of(name: &str, is_whole: bool) -> Kind {
     match &*name.to_ascii_lowercase() {
         "tinyint" | "smallint" | "mediumint" | "int" | "bigint" => Kind::Whole,
         "decimal" if is_whole => Kind::Whole,
-        "decimal" | "float" | "double" => Kind::Number,
+        "decimal" => Kind::Number,
+        "float" => Kind::Single,
+        "double" => Kind::Double,
         "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => Kind::Text,
         "json" => Kind::Json,
         // The connection is in UTC.
-        "datetime" | "timestamp" => Kind::Moment(""),
+        "datetime" | "timestamp" => Kind::Moment { has_zone: false },
+        "time" => Kind::Time { has_zone: false },
         "date" => Kind::Date,
         "binary" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => Kind::Bytes,
         // Text would be taken for its bytes.
@@ -221,8 +245,8 @@ fn kind_of(name: &str, is_whole: bool) -> Kind {
     }
 }
 
-fn values(rows: &[Ready<'_>]) -> Params {
-    Params::Positional(rows.iter().flat_map(|row| &row.cells).map(value).collect())
+fn values<'a, 'b: 'a>(cells: impl IntoIterator<Item = &'a Cell<'b>>) -> Params {
+    Params::from(cells.into_iter().map(value).collect::<Vec<_>>())
 }
 
 fn value(cell: &Cell<'_>) -> Value {

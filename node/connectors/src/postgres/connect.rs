@@ -1,39 +1,40 @@
-//! Connections to PostgreSQL, with `sslmode` as its own programs have it.
+//! Connects to the first suitable host of a PostgreSQL URL, as libpq does.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::http::trusting;
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tokio_postgres::config::SslMode;
-use tokio_postgres::tls::MakeTlsConnect;
-use tokio_postgres::{Client, Config};
+use tokio_postgres::config::{ChannelBinding, SslMode};
+use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
+use tokio_postgres::{Client, Config, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use util::env;
 
 use super::errors::told;
-use crate::table::{Encryption, Plan, Server};
-use crate::{Context, Secrets, dial};
+use crate::table::{Encryption, Host, Libpq, Plan, Server};
+use crate::{Context, dial};
 
-/// How long a request to stop a statement may take.
+/// How long a request to cancel a statement may take.
 const CANCEL: Duration = Duration::from_secs(5);
+/// The default `connect_timeout` if there is another host to try.
+const FAILOVER: Duration = Duration::from_secs(10);
 
-/// A connection, and the task that moves its bytes.
+/// A connection, and the task that drives it.
 pub struct Connection {
     pub client: Client,
+    /// Set if it is unexpectedly not encrypted.
+    pub warning: Option<String>,
+    host: Host,
     tls: MakeRustlsConnect,
     task: JoinHandle<()>,
 }
 
 impl Drop for Connection {
-    /// The task would wait for the answers of a server that hangs.
+    /// The task would wait for the responses of a server that hangs.
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -41,164 +42,161 @@ impl Drop for Connection {
 
 impl Connection {
     /// # Errors
-    /// Says why there is no connection, and what to do.
+    /// Says for each host why there is no connection, and what to do.
     pub async fn open(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Self, String> {
-        let (mut config, tls) = {
+        let (config, tls) = {
             let (plan, context) = (plan.clone(), context.clone());
             env::blocking(move || settings(&plan.server, &context)).await?
         };
-        let tls = MakeRustlsConnect::new(tls);
-        let connecting = async {
-            match connect(&config, &tls, plan, context).await {
-                // As PostgreSQL's own programs do it.
-                Err(Failure::Handshake(error))
-                    if plan.server.encryption == Encryption::Preferred && error.as_db_error().is_none() =>
-                {
-                    connect(config.ssl_mode(SslMode::Disable), &tls, plan, context).await
-                }
-                connected => connected,
-            }
-        };
-        match timeout(plan.timeout, connecting).await {
-            Ok(Ok(connection)) => Ok(connection),
-            Ok(Err(Failure::Handshake(error))) => Err(told(&error)),
-            Ok(Err(Failure::Dial(why))) => Err(why),
-            Err(_) => Err(format!("no answer to a new connection in {} ms", plan.timeout.as_millis())),
+        let server = &plan.server;
+        let mut hosts: Vec<&Host> = server.hosts.iter().collect();
+        if server.libpq.shuffles_hosts {
+            hosts.sort_by_cached_key(|_| env::random_u64());
         }
+        let has_several = hosts.len() > 1;
+        let default = if has_several { plan.timeout.min(FAILOVER) } else { plan.timeout };
+        let limit = server.libpq.connect_timeout.unwrap_or(default);
+        let mut errors = Vec::new();
+        for host in hosts {
+            let connecting = async {
+                let connection = Self::connect(&config, &tls, server, host, context).await?;
+                if server.libpq.needs_writable.unwrap_or(has_several) && connection.is_read_only().await? {
+                    return Err("the server is read-only".to_owned());
+                }
+                Ok(connection)
+            };
+            let why = match timeout(limit, connecting).await {
+                Ok(Ok(connection)) => return Ok(connection),
+                Ok(Err(why)) => why,
+                Err(_) => format!("no answer to a new connection in {} ms", limit.as_millis()),
+            };
+            errors.push(if has_several { format!("{host}: {why}") } else { why });
+        }
+        Err(errors.join("; "))
     }
 
-    /// Asks the server to stop what this connection is at. Nobody waits for it.
-    pub fn cancel(&self, plan: &Arc<Plan>, context: &Arc<Context>) {
+    /// A failed TLS handshake is an error in every mode: a plaintext retry would let anybody on the path force it.
+    async fn connect(
+        config: &Config,
+        tls: &MakeRustlsConnect,
+        server: &Server,
+        host: &Host,
+        context: &Context,
+    ) -> Result<Self, String> {
+        let stream = dial_host(context, host).await.map_err(|error| error.to_string())?;
+        let peer = stream.peer_addr().map_err(|error| error.to_string())?.ip();
+        tune(&stream, &server.libpq).map_err(|error| format!("keepalives or tcp_user_timeout: {error}"))?;
+        let mut is_encrypted = false;
+        let observed = Observed { inner: connector(tls, host), is_used: &mut is_encrypted };
+        let (client, connection) =
+            config.connect_raw(stream, observed).await.map_err(|error| told(&error))?;
+        // An error of the connection is that of the next request as well.
+        let task = env::spawn(async move { drop(connection.await) });
+        let warning = if is_encrypted { None } else { server.plaintext_warning(peer) };
+        Ok(Self { client, warning, host: host.clone(), tls: tls.clone(), task })
+    }
+
+    async fn is_read_only(&self) -> Result<bool, String> {
+        let messages =
+            self.client.simple_query("SHOW transaction_read_only").await.map_err(|error| told(&error))?;
+        Ok(messages.iter().any(|message| {
+            matches!(message, SimpleQueryMessage::Row(row) if matches!(row.try_get(0), Ok(Some("on"))))
+        }))
+    }
+
+    /// Asks the server, in the background, to cancel the statement that this connection runs.
+    pub fn cancel(&self, context: &Arc<Context>) {
         let (token, tls) = (self.client.cancel_token(), self.tls.clone());
-        let (plan, context) = (plan.clone(), context.clone());
+        let (host, context) = (self.host.clone(), context.clone());
         env::spawn(async move {
-            let Server { host, port, .. } = &plan.server;
             let cancelling = async {
-                let stream = dial(&context.reach, host, *port).await.ok()?;
-                token.cancel_query_raw(stream, connector(&tls, host)).await.ok()
+                let stream = dial_host(&context, &host).await.ok()?;
+                token.cancel_query_raw(stream, connector(&tls, &host)).await.ok()
             };
             if !matches!(timeout(CANCEL, cancelling).await, Ok(Some(()))) {
-                tracing::debug!(server = %plan.server, "a statement could not be stopped");
+                tracing::debug!(server = %host, "a statement could not be cancelled");
             }
         });
     }
 }
 
-enum Failure {
-    Dial(String),
-    Handshake(tokio_postgres::Error),
+/// Records whether the server accepted TLS, which the client library does not tell.
+struct Observed<'a> {
+    inner: Connector,
+    is_used: &'a mut bool,
 }
 
-async fn connect(
-    config: &Config,
-    tls: &MakeRustlsConnect,
-    plan: &Plan,
-    context: &Context,
-) -> Result<Connection, Failure> {
-    let Server { host, port, .. } = &plan.server;
-    let stream = dial(&context.reach, host, *port).await.map_err(|error| Failure::Dial(error.to_string()))?;
-    let (client, connection) =
-        config.connect_raw(stream, connector(tls, host)).await.map_err(Failure::Handshake)?;
-    // An error of the connection is that of the next request as well.
-    let task = env::spawn(async move { drop(connection.await) });
-    Ok(Connection { client, tls: tls.clone(), task })
+type Connector = <MakeRustlsConnect as MakeTlsConnect<TcpStream>>::TlsConnect;
+
+impl TlsConnect<TcpStream> for Observed<'_> {
+    type Stream = <Connector as TlsConnect<TcpStream>>::Stream;
+    type Error = io::Error;
+    type Future = <Connector as TlsConnect<TcpStream>>::Future;
+
+    fn connect(self, stream: TcpStream) -> Self::Future {
+        *self.is_used = true;
+        self.inner.connect(stream)
+    }
 }
 
-fn connector(
-    tls: &MakeRustlsConnect,
-    host: &str,
-) -> <MakeRustlsConnect as MakeTlsConnect<TcpStream>>::TlsConnect {
-    let Ok(connector) = MakeTlsConnect::<TcpStream>::make_tls_connect(&mut tls.clone(), host);
+fn connector(tls: &MakeRustlsConnect, host: &Host) -> Connector {
+    let Ok(connector) = MakeTlsConnect::<TcpStream>::make_tls_connect(&mut tls.clone(), &host.name);
     connector
 }
 
+async fn dial_host(context: &Context, host: &Host) -> io::Result<TcpStream> {
+    let name = host.address.map_or_else(|| host.name.clone(), |address| address.to_string());
+    dial(&context.reach, &name, host.port).await
+}
+
+fn tune(stream: &TcpStream, libpq: &Libpq) -> io::Result<()> {
+    let socket = SockRef::from(stream);
+    #[cfg(target_os = "linux")]
+    if libpq.tcp_user_timeout.is_some() {
+        socket.set_tcp_user_timeout(libpq.tcp_user_timeout)?;
+    }
+    if libpq.omits_keepalives {
+        return Ok(());
+    }
+    let mut keepalive = TcpKeepalive::new();
+    if let Some(idle) = libpq.keepalives_idle {
+        keepalive = keepalive.with_time(idle);
+    }
+    if let Some(interval) = libpq.keepalives_interval {
+        keepalive = keepalive.with_interval(interval);
+    }
+    if let Some(count) = libpq.keepalives_count {
+        keepalive = keepalive.with_retries(count);
+    }
+    socket.set_tcp_keepalive(&keepalive)
+}
+
 /// Reads the secrets. Blocks.
-fn settings(server: &Server, context: &Context) -> Result<(Config, ClientConfig), String> {
-    let login = server.login(&context.secrets)?;
+fn settings(server: &Server, context: &Context) -> Result<(Config, MakeRustlsConnect), String> {
+    let (login, libpq) = (server.login(&context.secrets)?, &server.libpq);
     let mut config = Config::new();
-    config.user(login.user.as_str()).application_name(format!("rookery flow {}", context.flow));
+    let name = libpq.application_name.clone().unwrap_or_else(|| format!("rookery flow {}", context.flow));
+    config.user(login.user.as_str()).application_name(name);
     config.ssl_mode(match server.encryption {
         Encryption::Never => SslMode::Disable,
         Encryption::Preferred => SslMode::Prefer,
         _ => SslMode::Require,
     });
+    config.channel_binding(match libpq.channel_binding {
+        Some(false) => ChannelBinding::Disable,
+        None => ChannelBinding::Prefer,
+        Some(true) => ChannelBinding::Require,
+    });
+    if let Some(options) = &libpq.options {
+        config.options(options);
+    }
     if let Some(database) = &server.database {
         config.dbname(database);
     }
     if let Some(password) = &login.password {
         config.password(password.as_bytes());
     }
-    Ok((config, encryption(server, &context.secrets)?))
-}
-
-fn encryption(server: &Server, secrets: &Secrets) -> Result<ClientConfig, String> {
-    let verified = server.verified();
-    if verified == Encryption::Full {
-        return server.tls.load(secrets).map(Arc::unwrap_or_clone);
-    }
-    let mut config = match server.tls.identity {
-        Some(_) => server.tls.load(secrets).map(Arc::unwrap_or_clone)?,
-        None => trusting(RootCertStore::empty()).map_err(|error| error.to_string())?.with_no_client_auth(),
-    };
-    let provider = Arc::new(aws_lc_rs::default_provider());
-    let algorithms = provider.signature_verification_algorithms;
-    let authorities = if verified == Encryption::Authority {
-        let roots = server.tls.authorities(secrets)?;
-        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-        Some(verifier.map_err(|error| error.to_string())?)
-    } else {
-        None
-    };
-    config.dangerous().set_certificate_verifier(Arc::new(Lenient { authorities, algorithms }));
-    Ok(config)
-}
-
-/// Accepts the certificates that `sslmode` accepts below `verify-full`.
-#[derive(Debug)]
-struct Lenient {
-    /// Who must have signed the certificate, whatever name it has; `None`: anybody.
-    authorities: Option<Arc<WebPkiServerVerifier>>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Lenient {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let Some(verifier) = &self.authorities else { return Ok(ServerCertVerified::assertion()) };
-        match verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
-            // The name is looked at last.
-            Err(rustls::Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            verified => verified,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    let mut tls = super::tls::config(server, &context.secrets)?;
+    tls.enable_sni = !libpq.omits_sni;
+    Ok((config, MakeRustlsConnect::new(tls)))
 }

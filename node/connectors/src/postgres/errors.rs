@@ -3,24 +3,45 @@
 use std::error::Error as _;
 
 use tokio_postgres::Error;
+use tokio_postgres::error::DbError;
 
-use crate::table::{Insert, Refusal};
+use crate::table::Refusal;
 
-/// Whether the rows are wrong, or the server takes nothing. `into`: where they went, if not through the user's
-/// statement.
-pub fn refusal(error: &Error, into: Option<Insert<'_>>) -> Refusal {
-    let Some(answer) = error.as_db_error() else { return Refusal::All(told(error)) };
+/// Classifies an error. `is_sent`: whether the rows supply the column with this name.
+pub fn refusal(error: &Error, is_sent: impl Fn(&str) -> bool) -> Refusal {
+    let Some(answer) = error.as_db_error() else { return Refusal::Unanswered(told(error)) };
     let code = answer.code().code();
-    // It would be so for every row, and a default value repairs it.
-    let is_unknown =
-        |name: &str| into.is_some_and(|into| into.columns.iter().all(|column| column.name != *name));
-    if let ("23502", Some(column)) = (code, answer.column().filter(|name| is_unknown(name))) {
-        return Refusal::All(format!("column {column} needs a value: give it a default, or select one"));
+    // A read-only server, a full disk, too many connections, and a server or pooler that closes the connection.
+    if matches!(code, "25006" | "53100" | "53300")
+        || ["08", "28", "57P"].iter().any(|class| code.starts_with(class))
+    {
+        return Refusal::Unavailable(told(error));
     }
-    match code.get(..2) {
-        // Data, constraints, limits such as those of an index, and what a trigger of the user's refuses.
-        Some("22" | "23" | "44" | "54" | "P0") => Refusal::Rows(told(error)),
-        _ => Refusal::All(told(error)),
+    if let ("23502", Some(column)) = (code, answer.column().filter(|name| !is_sent(name))) {
+        let why = told(error);
+        return Refusal::Failed(format!("{why}: give column {column} a default, or select a value for it"));
+    }
+    if is_about_content(answer, is_sent) { Refusal::Rows(told(error)) } else { Refusal::Failed(told(error)) }
+}
+
+fn is_about_content(answer: &DbError, is_sent: impl Fn(&str) -> bool) -> bool {
+    // Whatever its code, an error within a trigger or function may be a bug in that function.
+    if answer.where_().is_some_and(|context| context.contains("PL/") || context.contains("SQL function")) {
+        return false;
+    }
+    match answer.code().code() {
+        // A sequence is exhausted, or has outgrown its column. Parameters overflow in the type's input function.
+        "2200H" => false,
+        "22003" => !matches!(answer.routine(), Some("int84" | "int82" | "int42")),
+        "23502" => answer.column().is_some(),
+        // A key that the rows have no part in collides because a sequence is behind.
+        "23505" => answer.detail().and_then(|detail| detail.split_once(")=(")).is_none_or(|(key, _)| {
+            key.split(['(', ')', ',']).any(|name| is_sent(name.trim_matches([' ', '"'])))
+        }),
+        // Without a constraint, 23514 is a missing partition, and 54000 is a limit of the server rather than of an index.
+        "23514" | "54000" => answer.constraint().is_some(),
+        "23P01" | "44000" => true,
+        code => code.starts_with("22"),
     }
 }
 
@@ -37,6 +58,11 @@ pub fn told(error: &Error) -> String {
             ": write USER:${secret.NAME}@ before the host"
         } else if text.contains("UnknownIssuer") {
             ": name the authority of its certificate with ca"
+        } else if text.contains("UnsupportedCertVersion") {
+            ": an X.509 v1 certificate cannot be verified; issue one with a subjectAltName, or use sslmode=require \
+             without ca"
+        } else if text.contains("TLS handshake") && !text.contains("certificate") {
+            ": correct the server's TLS settings, or use sslmode=disable to send rows unencrypted"
         } else {
             ""
         };
@@ -47,8 +73,10 @@ pub fn told(error: &Error) -> String {
         "28P01" => ": correct the user in the URL, or the secret",
         "28000" if message.contains("no encryption") => ": add ?sslmode=require to the URL",
         "28000" => ": allow this user and node in pg_hba.conf",
-        "3D000" => ": make the database, or correct the URL",
-        "3F000" => ": make the schema, or correct the table's name",
+        "3D000" => ": create the database, or correct the URL",
+        "3F000" => ": create the schema, or correct the table's name",
+        "23514" if answer.constraint().is_none() => ": create the partition",
+        "42501" if message.contains("row-level") => ": correct the table's policy",
         "42501" => ": grant it to the user in the URL",
         "42P18" => ": write the type behind the column, such as ${COLUMN}::text",
         "22021" | "22P05" => ": PostgreSQL stores no NUL characters",

@@ -1,27 +1,29 @@
 //! Rows to PostgreSQL. Values travel as text, and the server reads them as the types of their columns: so every type
 //! works, also those of extensions, and none of it becomes a part of a statement.
+//!
+//! Nothing outlives a transaction on the server, so that a pooler may switch connections between any two of them.
 
+mod catalog;
 mod connect;
 mod errors;
+mod tls;
 
 use std::borrow::Cow;
 use std::error::Error as StdError;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 
 use bytes::BytesMut;
 use tokio::time::timeout;
-use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{self, Format, IsNull, ToSql, Type};
-use tokio_postgres::{Client, Error, Statement};
+use tokio_postgres::{Client, Error};
 
 use self::connect::Connection;
 use self::errors::{refusal, told};
 use super::table::{
-    Cell, Column, Database, Dialect, Insert, Kind, Layout, MADE, Plan, Ready, Refusal, Table,
-    connector as table,
+    Cell, Database, Dialect, Insert, Kind, Layout, Own, Plan, Ready, Refusal, Table, connector as table,
 };
 use super::{BadTarget, Connector, Context, Options};
 
@@ -33,28 +35,14 @@ pub fn connector(
     table::<Postgres>(options, flow, columns)
 }
 
-/// The comment of a table, and the smallest unique key that has the rows' id in it. Only such a key can be named in
-/// ON CONFLICT that holds at once and for all rows.
-const ABOUT: &str = "
-    SELECT coalesce(obj_description(t.oid, 'pg_class'), ''), (
-        SELECT array_agg(a.attname::text)
-        FROM pg_index i
-        JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
-        WHERE i.indrelid = t.oid AND i.indisunique AND i.indisvalid AND i.indimmediate
-            AND i.indpred IS NULL AND i.indexprs IS NULL
-        GROUP BY i.indexrelid
-        HAVING bool_or(lower(a.attname::text) = lower($2))
-        ORDER BY count(*)
-        LIMIT 1
-    )
-    FROM (SELECT to_regclass($1) AS oid) t";
+/// Lets the server infer a parameter's type each time, so that no value passes through a type that the column had before.
+static INFERRED: LazyLock<Type> =
+    LazyLock::new(|| Type::new("unspecified".to_owned(), 0, types::Kind::Pseudo, String::new()));
 
 struct Postgres {
     connection: Connection,
     plan: Arc<Plan>,
     context: Arc<Context>,
-    /// The user's.
-    statement: Option<Statement>,
 }
 
 impl Postgres {
@@ -66,7 +54,7 @@ impl Postgres {
         let done = timeout(self.plan.timeout, exchange).await;
         done.map_err(|_| {
             // The server may wait for a lock, and would do so for each attempt with one more process.
-            self.connection.cancel(&self.plan, &self.context);
+            self.connection.cancel(&self.context);
             format!("no answer in {} ms", self.plan.timeout.as_millis())
         })
     }
@@ -78,157 +66,100 @@ impl Postgres {
 
 impl Database for Postgres {
     const DIALECT: Dialect = Dialect::Postgres;
-    /// Each column is one parameter, however many rows there are.
-    const PARAMETERS_MAX: usize = usize::MAX;
+    const PARAMETERS_MAX: usize = i16::MAX as usize;
 
     async fn connect(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Self, String> {
         let connection = Connection::open(plan, context).await?;
-        Ok(Self { connection, plan: plan.clone(), context: context.clone(), statement: None })
+        Ok(Self { connection, plan: plan.clone(), context: context.clone() })
     }
 
     fn is_closed(&self) -> bool {
         self.client().is_closed()
     }
 
+    fn warning(&self) -> Option<&str> {
+        self.connection.warning.as_deref()
+    }
+
     async fn layout(&mut self, table: &Table, id: Option<&str>) -> Result<Option<Layout>, String> {
-        let table = Dialect::Postgres.quote_table(table);
-        // It is not run: its columns are all that is wanted, and whoever may only insert can ask for them.
-        let select = format!("SELECT * FROM {table}");
-        let columns = match self.within(self.client().prepare(&select)).await? {
-            Ok(statement) => statement.columns().iter().map(|it| column(it.name(), it.type_())).collect(),
-            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => return Ok(None),
-            Err(error) => return Err(told(&error)),
-        };
-        let id = id.unwrap_or_default();
-        let parameters: [(&(dyn ToSql + Sync), Type); 2] = [(&table, Type::TEXT), (&id, Type::TEXT)];
-        let about = self.within(self.client().query_typed_one(ABOUT, &parameters)).await?;
-        let about = about.map_err(|error| told(&error))?;
-        let comment: String = about.try_get(0).map_err(|error| told(&error))?;
-        let key: Option<Vec<String>> = about.try_get(1).map_err(|error| told(&error))?;
-        Ok(Some(Layout { columns, is_ours: comment == MADE, key: key.unwrap_or_default() }))
+        self.within(catalog::layout(self.client(), table, id)).await?.map_err(|error| told(&error))
     }
 
-    async fn define(&mut self, sql: &str) -> Result<(), String> {
-        self.within(self.client().batch_execute(sql)).await?.map_err(|error| told(&error))
+    async fn define(&mut self, sql: &str) -> Result<(), Refusal> {
+        let done = self.within(self.client().batch_execute(sql)).await;
+        done.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |_| false))
     }
 
-    async fn insert(&mut self, into: Insert<'_>, rows: &[Ready<'_>]) -> Result<(), Refusal> {
-        let sql = insert(into);
-        let values: Vec<Vec<Option<Cow<'_, str>>>> =
-            (0..into.columns.len()).map(|at| rows.iter().map(|row| text(&row.cells[at])).collect()).collect();
-        let parameters: Vec<(&(dyn ToSql + Sync), Type)> =
-            values.iter().map(|column| (column as &(dyn ToSql + Sync), Type::TEXT_ARRAY)).collect();
-        let done = self.within(self.client().execute_typed(&sql, &parameters)).await;
-        match done.map_err(Refusal::All)? {
-            Ok(_) => Ok(()),
-            Err(error) => Err(refusal(&error, Some(into))),
+    async fn insert(&mut self, into: Insert<'_>, rows: &[Ready<'_>]) -> Result<Vec<usize>, Refusal> {
+        let mut sql = into.sql(Dialect::Postgres, rows);
+        if !into.key.is_empty() {
+            let key: Vec<_> = into.key.iter().map(|name| Dialect::Postgres.quote(name)).collect();
+            sql.push_str(&format!(" ON CONFLICT ({}) DO NOTHING", key.join(", ")));
         }
+        let done = self.within(execute(self.client(), &sql, Insert::parameters(rows))).await;
+        done.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |name| into.has(name)))?;
+        Ok(Vec::new())
     }
 
-    async fn prepare(&mut self, sql: &str) -> Result<Vec<(Kind, String)>, String> {
-        let statement = self.within(self.client().prepare(sql)).await?.map_err(|error| told(&error))?;
-        let parameters = statement.params().iter().map(|kind| (kind_of(kind), name_of(kind))).collect();
-        self.statement = Some(statement);
-        Ok(parameters)
+    async fn describe(&mut self, own: &Own) -> Result<Vec<(Kind, String)>, String> {
+        self.within(catalog::parameters(self.client(), &own.sql)).await?.map_err(|error| told(&error))
     }
 
-    async fn run(&mut self, rows: &[Ready<'_>]) -> Result<(), Refusal> {
-        let Some(statement) = &self.statement else {
-            return Err(Refusal::All("sql is not prepared".to_owned()));
-        };
+    async fn run(&mut self, own: &Own, rows: &[Ready<'_>]) -> Result<(), Refusal> {
         let client = self.client();
-        let run = |row: &Ready<'_>| -> Request<'_> {
-            let parameters: Vec<_> =
-                row.cells.iter().map(|cell| Parameter(text(cell).map(Cow::into_owned))).collect();
-            Box::pin(async move { client.execute_raw(statement, parameters).await.map(|_| ()) })
-        };
-        let mut requests: Vec<_> = rows.iter().map(run).collect();
+        let mut requests: Vec<_> = rows.iter().map(|row| execute(client, &own.sql, &row.cells)).collect();
         if rows.len() > 1 {
-            // After an error COMMIT takes everything back.
+            // After an error COMMIT rolls back.
             requests.insert(0, Box::pin(client.batch_execute("BEGIN")));
             requests.push(Box::pin(client.batch_execute("COMMIT")));
         }
         let done = self.within(pipeline(requests)).await;
-        done.map_err(Refusal::All)?.map_err(|error| refusal(&error, None))
+        done.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |name| own.has(name)))
     }
 }
 
 type Request<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 
-/// Sends all requests, in order, before it waits for the first answer.
-async fn pipeline(mut requests: Vec<Request<'_>>) -> Result<(), Error> {
-    let mut answers = Vec::with_capacity(requests.len());
-    for request in &mut requests {
-        answers.push(futures::poll!(request));
-    }
-    for (request, answer) in requests.into_iter().zip(answers) {
-        match answer {
-            Poll::Ready(done) => done?,
-            Poll::Pending => request.await?,
+/// Runs an unnamed statement in one round trip.
+fn execute<'a, 'b: 'a>(
+    client: &'a Client,
+    sql: &'a str,
+    cells: impl IntoIterator<Item = &'a Cell<'b>>,
+) -> Request<'a> {
+    let values: Vec<Parameter<'a>> = cells.into_iter().map(|cell| Parameter(text(cell))).collect();
+    Box::pin(async move {
+        let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> = Vec::with_capacity(values.len());
+        for value in &values {
+            parameters.push((value, INFERRED.clone()));
         }
-    }
-    Ok(())
+        client.execute_typed(sql, &parameters).await.map(drop)
+    })
 }
 
-/// One statement for any number of rows: an array for each column.
-fn insert(into: Insert<'_>) -> String {
-    let quote = |name: &String| Dialect::Postgres.quote(name);
-    let list = |part: &dyn Fn(usize, &Column) -> String| {
-        let parts = into.columns.iter().enumerate().map(|(at, column)| part(at, column));
-        parts.collect::<Vec<_>>().join(", ")
-    };
-    let mut sql = format!(
-        "INSERT INTO {} ({}) SELECT {} FROM unnest({}) AS r ({})",
-        Dialect::Postgres.quote_table(into.table),
-        list(&|_, column| quote(&column.name)),
-        // Without the type's length, so that text which is too long is refused and not cut.
-        list(&|at, column| format!("r.c{at}::{}", column.type_name)),
-        list(&|at, _| format!("${}", at + 1)),
-        list(&|at, _| format!("c{at}")),
-    );
-    if !into.key.is_empty() {
-        let key = into.key.iter().map(quote).collect::<Vec<_>>().join(", ");
-        sql.push_str(&format!(" ON CONFLICT ({key}) DO NOTHING"));
+/// Sends all requests, in order, before it waits for the first response. Returns the first error.
+async fn pipeline(mut requests: Vec<Request<'_>>) -> Result<(), Error> {
+    let mut responses = Vec::with_capacity(requests.len());
+    for request in &mut requests {
+        responses.push(futures::poll!(request));
     }
-    sql
-}
-
-fn column(name: &str, kind: &Type) -> Column {
-    Column { name: name.to_owned(), kind: kind_of(kind), type_name: name_of(kind) }
-}
-
-/// As it can stand in a statement. Without quotation marks `bit` and `char` would have a length.
-fn name_of(kind: &Type) -> String {
-    let name = Dialect::Postgres.quote(kind.name());
-    match kind.schema() {
-        "pg_catalog" if !matches!(kind.name(), "bit" | "char") => kind.name().to_owned(),
-        schema => format!("{}.{name}", Dialect::Postgres.quote(schema)),
+    let mut result = Ok(());
+    // Every response is awaited: a pooler must see the transaction end before the next request.
+    for (request, response) in requests.into_iter().zip(responses) {
+        let done = match response {
+            Poll::Ready(done) => done,
+            Poll::Pending => request.await,
+        };
+        result = result.and(done);
     }
-}
-
-fn kind_of(kind: &Type) -> Kind {
-    match *kind {
-        Type::INT2 | Type::INT4 | Type::INT8 => Kind::Whole,
-        Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC => Kind::Number,
-        Type::TEXT | Type::VARCHAR | Type::BPCHAR => Kind::Text,
-        Type::BOOL => Kind::Bool,
-        Type::JSON | Type::JSONB => Kind::Json,
-        Type::TIMESTAMP | Type::TIMESTAMPTZ => Kind::Moment("+00"),
-        Type::DATE => Kind::Date,
-        Type::BYTEA => Kind::Bytes,
-        _ => match kind.kind() {
-            types::Kind::Array(member) => Kind::List(Box::new(kind_of(member))),
-            types::Kind::Domain(base) => kind_of(base),
-            _ => Kind::Other,
-        },
-    }
+    result
 }
 
 /// A value as the server reads it.
 fn text<'a>(cell: &'a Cell<'_>) -> Option<Cow<'a, str>> {
     match cell {
         Cell::Null => None,
-        Cell::Text(text) => Some(Cow::Borrowed(text)),
+        // Firmware often sends the terminator of a C string, and PostgreSQL cannot store NUL.
+        Cell::Text(text) => Some(Cow::Borrowed(text.trim_end_matches('\0'))),
         Cell::Bytes(bytes) => {
             let mut hex = String::with_capacity(2 + 2 * bytes.len());
             hex.push_str("\\x");
@@ -246,9 +177,9 @@ fn text<'a>(cell: &'a Cell<'_>) -> Option<Cow<'a, str>> {
 
 /// A parameter of any type, as text.
 #[derive(Debug)]
-struct Parameter(Option<String>);
+struct Parameter<'a>(Option<Cow<'a, str>>);
 
-impl ToSql for Parameter {
+impl ToSql for Parameter<'_> {
     fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn StdError + Sync + Send>> {
         let Some(text) = &self.0 else { return Ok(IsNull::Yes) };
         out.extend_from_slice(text.as_bytes());

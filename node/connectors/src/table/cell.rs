@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use sql::Value;
-use time::format_description::well_known::Rfc3339;
-use time::{OffsetDateTime, UtcOffset};
+
+use super::moment;
 
 /// What a column or parameter holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,11 +12,22 @@ pub enum Kind {
     Text,
     /// Numbers without a fraction.
     Whole,
+    /// Decimal numbers.
     Number,
+    /// Floating point, 32 bits.
+    Single,
+    /// Floating point, 64 bits.
+    Double,
     Bool,
     Json,
-    /// A date with a time. Has what follows it to say that it is in UTC.
-    Moment(&'static str),
+    /// A date with a time. Without a time zone it is in UTC.
+    Moment {
+        has_zone: bool,
+    },
+    /// A time of day.
+    Time {
+        has_zone: bool,
+    },
     Date,
     Bytes,
     /// A list of such values, in PostgreSQL's way of writing.
@@ -27,9 +38,43 @@ pub enum Kind {
     Untold,
 }
 
+/// Why a value does not fit a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Misfit {
+    Type,
+    Fraction,
+    Precision,
+    /// A number that is no plausible time in any unit.
+    Unit,
+    /// A date whose day, month and year can be read in several orders.
+    Order,
+    /// The column would ignore the time zone.
+    Zone,
+}
+
+impl Misfit {
+    /// The cause and the remedy, as the end of a sentence.
+    pub fn hint(self) -> &'static str {
+        match self {
+            Self::Type => "",
+            Self::Fraction => " without rounding: use round() in the SELECT, or change the column's type",
+            Self::Precision => " without rounding: change the column to bigint or decimal",
+            Self::Unit => {
+                ": it is not clearly seconds, milliseconds, microseconds or nanoseconds since 1970; convert it to \
+                 RFC 3339 in the SELECT"
+            }
+            Self::Order => {
+                ": the order of day, month and year is ambiguous; convert it to RFC 3339 in the SELECT"
+            }
+            Self::Zone => ": the column would ignore the time zone; convert it to RFC 3339 in the SELECT",
+        }
+    }
+}
+
 /// A bound value. It never becomes a part of a statement.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Cell<'a> {
+    /// NULL in the user's statement, and the column's default in a table.
     Null,
     Text(Cow<'a, str>),
     Bytes(Cow<'a, [u8]>),
@@ -38,6 +83,16 @@ pub enum Cell<'a> {
 }
 
 impl Cell<'_> {
+    pub fn into_owned(self) -> Cell<'static> {
+        match self {
+            Self::Null => Cell::Null,
+            Self::Text(text) => Cell::Text(text.into_owned().into()),
+            Self::Bytes(bytes) => Cell::Bytes(bytes.into_owned().into()),
+            Self::Int(number) => Cell::Int(number),
+            Self::Float(number) => Cell::Float(number),
+        }
+    }
+
     /// Its size in a request, roughly.
     pub fn len(&self) -> usize {
         match self {
@@ -50,51 +105,75 @@ impl Cell<'_> {
 }
 
 impl Kind {
-    /// The value for such a column; `None`: it does not fit.
-    pub fn cell<'a>(&self, value: &'a Value) -> Option<Cell<'a>> {
-        let text = |text: String| Some(Cell::Text(text.into()));
-        match (self, value) {
-            (_, Value::Null) => Some(Cell::Null),
-            (Self::Untold, Value::Bool(yes)) => Some(Cell::Int((*yes).into())),
+    /// The value for such a column.
+    ///
+    /// # Errors
+    /// The column cannot hold it, or would change it.
+    pub fn cell<'a>(&self, value: &'a Value) -> Result<Cell<'a>, Misfit> {
+        let owned = |text: String| Cell::Text(text.into());
+        Ok(match (self, value) {
+            (_, Value::Null) => Cell::Null,
+            (Self::Untold, Value::Bool(yes)) => Cell::Int((*yes).into()),
             (Self::Untold, Value::Int(number)) => {
-                Some(i64::try_from(*number).map_or_else(|_| Cell::Text(number.to_string().into()), Cell::Int))
+                i64::try_from(*number).map_or_else(|_| owned(number.to_string()), Cell::Int)
             }
-            (Self::Untold, Value::Float(number)) => Some(Cell::Float(*number)),
-            (Self::Untold | Self::Bytes, Value::Bytes(bytes)) => Some(Cell::Bytes((&**bytes).into())),
-            (Self::Bytes, Value::Text(text)) => Some(Cell::Bytes(text.as_bytes().into())),
-            (Self::Bytes, other) => Some(Cell::Bytes(other.to_json().into_bytes().into())),
-            (Self::Json, other) => text(other.to_json()),
-            (_, Value::Bytes(_)) => None,
+            (Self::Untold, Value::Float(number)) => Cell::Float(*number),
+            (Self::Untold | Self::Bytes, Value::Bytes(bytes)) => Cell::Bytes((&**bytes).into()),
+            (Self::Bytes, other) => Cell::Bytes(other.to_bytes()),
+            (Self::Json, other) => owned(other.embedded_json()),
+            (_, Value::Bytes(_)) => return Err(Misfit::Type),
 
-            (Self::Whole | Self::Number, Value::Bool(yes)) => text(u8::from(*yes).to_string()),
-            (Self::Whole | Self::Number, Value::Int(number)) => text(number.to_string()),
-            (Self::Whole, Value::Float(number)) if number.fract() != 0.0 => None,
-            (Self::Whole | Self::Number, Value::Float(number)) => text(number.to_string()),
-            (Self::Whole, Value::Text(number)) if number.parse::<i128>().is_err() => None,
-            (Self::Number, Value::Text(number)) if !is_number(number) => None,
-            (Self::Whole | Self::Number, Value::List(_) | Value::Map(_)) => None,
+            (Self::Whole | Self::Number | Self::Single | Self::Double, _) => Cell::Text(self.number(value)?),
 
-            (Self::Bool, Value::Bool(yes)) => text(yes.to_string()),
-            (Self::Bool, Value::Int(number @ (0 | 1))) => text((*number == 1).to_string()),
-            (Self::Bool, Value::Text(yes)) if matches!(&**yes, "true" | "false") => Some(borrowed(yes)),
-            (Self::Bool, _) => None,
+            (Self::Bool, Value::Bool(yes)) => owned(yes.to_string()),
+            (Self::Bool, Value::Int(number @ (0 | 1))) => owned((*number == 1).to_string()),
+            (Self::Bool, Value::Text(yes) | Value::Document(yes)) if matches!(&**yes, "true" | "false") => {
+                borrowed(yes)
+            }
 
-            (Self::Moment(utc), _) => moment(value, |at| {
-                let (hour, minute, second, micros) = at.to_hms_micro();
-                format!("{} {hour:02}:{minute:02}:{second:02}.{micros:06}{utc}", date(at))
-            }),
-            (Self::Date, _) => moment(value, date),
+            (Self::Moment { has_zone }, _) => owned(moment::timestamp(value, *has_zone)?),
+            (Self::Time { has_zone }, _) => owned(moment::time_of_day(value, *has_zone)?),
+            (Self::Date, _) => owned(moment::date(value)?),
 
-            (Self::List(kind), Value::List(values)) => list(kind, values).map(|list| Cell::Text(list.into())),
-            // A list that the statement has written in the server's way.
-            (Self::List(_), Value::Text(list)) if list.starts_with('{') => Some(borrowed(list)),
-            (Self::List(_), _) => None,
+            (Self::List(kind), Value::List(values)) => owned(list(kind, values)?),
+            // An array literal that the SELECT has written.
+            (Self::List(_), Value::Text(list) | Value::Document(list)) if list.starts_with('{') => {
+                borrowed(list)
+            }
+            (Self::Bool | Self::List(_), _) => return Err(Misfit::Type),
 
-            (_, Value::Text(text)) => Some(borrowed(text)),
-            (_, Value::Float(number)) => text(number.to_string()),
-            (_, other) => text(other.to_json()),
+            (_, Value::Text(text) | Value::Document(text)) => borrowed(text),
+            (_, Value::Float(number)) => owned(number.to_string()),
+            (_, other) => owned(other.to_json()),
+        })
+    }
+
+    fn number<'a>(&self, value: &'a Value) -> Result<Cow<'a, str>, Misfit> {
+        let (text, integer): (Cow<'_, str>, _) = match value {
+            Value::Bool(yes) => return Ok(u8::from(*yes).to_string().into()),
+            Value::Float(number) if *self == Self::Whole && number.fract() != 0.0 => {
+                return Err(Misfit::Fraction);
+            }
+            Value::Float(number) => return Ok(number.to_string().into()),
+            Value::Int(number) => (number.to_string().into(), Some(*number)),
+            Value::Text(text) | Value::Document(text) if is_number(text) => {
+                ((&**text).into(), text.parse().ok())
+            }
+            _ => return Err(Misfit::Type),
+        };
+        match (self, integer) {
+            (Self::Whole, None) => Err(Misfit::Type),
+            (Self::Single, Some(number)) if !is_exact(number, number as f32, 24) => Err(Misfit::Precision),
+            (Self::Double, Some(number)) if !is_exact(number, number as f64, 53) => Err(Misfit::Precision),
+            _ => Ok(text),
         }
     }
+}
+
+/// Whether a float with `bits` of mantissa holds the integer, and is also printed as that integer.
+fn is_exact(integer: i128, float: impl Into<f64> + ToString, bits: u32) -> bool {
+    integer.unsigned_abs() <= 1 << bits
+        || (float.to_string() == integer.to_string() && float.into() as i128 == integer)
 }
 
 fn borrowed(text: &str) -> Cell<'_> {
@@ -107,27 +186,7 @@ fn is_number(text: &str) -> bool {
     text.bytes().all(only) && text.parse().is_ok_and(f64::is_finite)
 }
 
-/// Numbers are milliseconds since the Unix epoch. Text that is not as in RFC 3339 is left to the server.
-fn moment<'a>(value: &'a Value, show: impl Fn(OffsetDateTime) -> String) -> Option<Cell<'a>> {
-    const NANOS: i128 = 1_000_000;
-    let at = match value {
-        Value::Int(ms) => OffsetDateTime::from_unix_timestamp_nanos(ms.checked_mul(NANOS)?).ok()?,
-        Value::Float(ms) => OffsetDateTime::from_unix_timestamp_nanos((ms * 1e6) as i128).ok()?,
-        Value::Text(text) => match OffsetDateTime::parse(text, &Rfc3339) {
-            Ok(at) => at.to_offset(UtcOffset::UTC),
-            // Words such as `now` are no data.
-            Err(_) => return text.starts_with(|first: char| first.is_ascii_digit()).then(|| borrowed(text)),
-        },
-        _ => return None,
-    };
-    Some(Cell::Text(show(at).into()))
-}
-
-fn date(at: OffsetDateTime) -> String {
-    format!("{:04}-{:02}-{:02}", at.year(), u8::from(at.month()), at.day())
-}
-
-fn list(kind: &Kind, values: &[Value]) -> Option<String> {
+fn list(kind: &Kind, values: &[Value]) -> Result<String, Misfit> {
     let mut list = String::from("{");
     for (index, value) in values.iter().enumerate() {
         if index > 0 {
@@ -140,11 +199,11 @@ fn list(kind: &Kind, values: &[Value]) -> Option<String> {
                 list.push('"');
             }
             Cell::Null => list.push_str("NULL"),
-            _ => return None,
+            _ => return Err(Misfit::Type),
         }
     }
     list.push('}');
-    Some(list)
+    Ok(list)
 }
 
 #[cfg(test)]
@@ -152,7 +211,7 @@ mod tests {
     use super::*;
 
     fn shown(kind: &Kind, value: &Value) -> Option<String> {
-        kind.cell(value).map(|cell| match cell {
+        kind.cell(value).ok().map(|cell| match cell {
             Cell::Null => "NULL".to_owned(),
             Cell::Text(text) => text.into_owned(),
             Cell::Bytes(bytes) => format!("{bytes:?}"),
@@ -164,7 +223,8 @@ mod tests {
     #[test]
     fn the_column_decides() {
         let text = |text: &str| Value::Text(text.into());
-        let utc = Kind::Moment("+00");
+        let utc = Kind::Moment { has_zone: true };
+        let document = |text: &str| Value::Document(text.into());
         for (kind, value, expected) in [
             (Kind::Text, Value::Null, Some("NULL")),
             (Kind::Text, text("a'b\\"), Some("a'b\\")),
@@ -188,6 +248,18 @@ mod tests {
             (Kind::Number, text("1e999"), None),
             (Kind::Number, text(""), None),
             (Kind::Number, Value::List(Vec::new()), None),
+            (Kind::Number, document("21.5"), Some("21.5")),
+            (Kind::Double, Value::Int(1 << 53), Some("9007199254740992")),
+            (Kind::Double, Value::Int((1 << 53) + 1), None),
+            (Kind::Double, text("-9007199254740993"), None),
+            (Kind::Double, Value::Int(1 << 60), None),
+            (Kind::Double, Value::Int(10_i128.pow(18)), Some("1000000000000000000")),
+            (Kind::Single, Value::Int(16_777_217), None),
+            (Kind::Single, Value::Float(0.1), Some("0.1")),
+            (Kind::Text, document("{ }"), Some("{ }")),
+            (Kind::Json, document(r#"{"a":1}"#), Some(r#"{"a":1}"#)),
+            (Kind::Json, document("on"), Some(r#""on""#)),
+            (Kind::Json, text("{}"), Some(r#""{}""#)),
             (Kind::Bool, Value::Bool(false), Some("false")),
             (Kind::Bool, Value::Int(1), Some("true")),
             (Kind::Bool, Value::Int(2), None),

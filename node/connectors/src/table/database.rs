@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::cell::{Cell, Kind};
 use super::dialect::{Dialect, Table};
-use super::{Context, Plan};
+use super::{Context, Own, Plan};
 
 /// A place for a value: a column of a table, or a parameter of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +26,27 @@ pub struct Layout {
     /// The columns of the smallest unique key that has the rows' id in it; empty: there is none, and a row that is sent
     /// twice is there twice.
     pub key: Vec<String>,
+    /// The column for the time of the message, which its comment identifies.
+    pub time: Option<String>,
+    /// Whether a statement that fails keeps the rows that it has written, as with MyISAM.
+    pub lacks_transactions: bool,
+}
+
+impl Layout {
+    /// Case matters only between columns whose names differ in nothing else.
+    pub fn column(&self, name: &str) -> Option<&Column> {
+        let exact = self.columns.iter().find(|column| column.name == name);
+        exact.or_else(|| self.columns.iter().find(|column| column.name.eq_ignore_ascii_case(name)))
+    }
+
+    /// The column for the rows' ids. A numeric `id`, which many tables generate themselves, is left alone.
+    pub fn id(&self, name: &str) -> Option<&Column> {
+        self.column(name).filter(|column| column.kind == Kind::Text)
+    }
+
+    pub fn time(&self) -> Option<&Column> {
+        self.column(self.time.as_ref()?)
+    }
 }
 
 /// A row with a value for each column.
@@ -52,16 +73,54 @@ pub struct Insert<'a> {
     pub key: &'a [String],
 }
 
-/// Why rows were not taken. None of them is there.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
-    /// At least one of them is wrong.
-    Rows(String),
-    /// The server takes nothing, whatever the rows are.
-    All(String),
+impl Insert<'_> {
+    pub fn has(&self, column: &str) -> bool {
+        self.columns.iter().any(|known| known.name == column)
+    }
+
+    /// The INSERT for these rows, without a conflict clause. Its parameters are the cells that are not null.
+    pub fn sql(&self, dialect: Dialect, rows: &[Ready<'_>]) -> String {
+        let names: Vec<_> = self.columns.iter().map(|column| dialect.quote(&column.name)).collect();
+        let mut sql =
+            format!("INSERT INTO {} ({}) VALUES ", dialect.quote_table(self.table), names.join(", "));
+        let mut parameters = 0;
+        for (index, row) in rows.iter().enumerate() {
+            sql.push_str(if index == 0 { "(" } else { ", (" });
+            for (index, cell) in row.cells.iter().enumerate() {
+                sql.push_str(if index == 0 { "" } else { ", " });
+                if *cell == Cell::Null {
+                    sql.push_str("DEFAULT");
+                } else {
+                    parameters += 1;
+                    sql.push_str(&dialect.parameter(parameters));
+                }
+            }
+            sql.push(')');
+        }
+        sql
+    }
+
+    /// The parameters of [`Self::sql`].
+    pub fn parameters<'a, 'b>(rows: &'a [Ready<'b>]) -> impl Iterator<Item = &'a Cell<'b>> {
+        rows.iter().flat_map(|row| &row.cells).filter(|cell| **cell != Cell::Null)
+    }
 }
 
-/// A connection. It is dropped after [`Refusal::All`], and whenever an exchange was not finished.
+/// Why a request did not succeed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The content of at least one row is known to be wrong. Nothing was written.
+    Rows(String),
+    /// Any other error from the server, which may be about a row or about the table. Nothing was written.
+    Failed(String),
+    /// The connection broke or timed out, so the rows may have been written.
+    Unanswered(String),
+    /// The server takes nothing, whatever the rows are.
+    Unavailable(String),
+}
+
+/// A connection. It is dropped after any error but [`Refusal::Rows`] and [`Refusal::Failed`], and when a request is
+/// cancelled.
 pub trait Database: Sized + Send + Sync {
     const DIALECT: Dialect;
     /// Most parameters of an [`Self::insert`], all rows together.
@@ -74,6 +133,14 @@ pub trait Database: Sized + Send + Sync {
 
     /// Whether the server has closed the connection, as far as is known.
     fn is_closed(&self) -> bool;
+
+    /// Set if the connection is not encrypted and the user may not expect that.
+    fn warning(&self) -> Option<&str>;
+
+    /// Most bytes of values that the server accepts in a request.
+    fn request_max_bytes(&self) -> usize {
+        usize::MAX
+    }
 
     /// Looks a table up; `None`: it is not there. `id`: the column of the rows' ids.
     ///
@@ -89,9 +156,10 @@ pub trait Database: Sized + Send + Sync {
     ///
     /// # Errors
     /// The server does not allow it.
-    fn define(&mut self, sql: &str) -> impl Future<Output = Result<(), String>> + Send;
+    fn define(&mut self, sql: &str) -> impl Future<Output = Result<(), Refusal>> + Send;
 
-    /// Inserts all rows or none. Those that are there already count as inserted.
+    /// Inserts all rows or none. Those that are there already count as inserted. Returns the [indexes](Ready::index)
+    /// of the rows that were skipped because a different row has their value in a unique key.
     ///
     /// # Errors
     /// See [`Refusal`].
@@ -99,17 +167,17 @@ pub trait Database: Sized + Send + Sync {
         &mut self,
         into: Insert<'_>,
         rows: &[Ready<'_>],
-    ) -> impl Future<Output = Result<(), Refusal>> + Send;
+    ) -> impl Future<Output = Result<Vec<usize>, Refusal>> + Send;
 
-    /// Prepares the user's statement and returns the kinds and types of its parameters.
+    /// The kinds and types of the parameters of the user's statement.
     ///
     /// # Errors
     /// The server does not understand it.
-    fn prepare(&mut self, sql: &str) -> impl Future<Output = Result<Vec<(Kind, String)>, String>> + Send;
+    fn describe(&mut self, own: &Own) -> impl Future<Output = Result<Vec<(Kind, String)>, String>> + Send;
 
-    /// Runs the statement that was prepared last for each row, in order: for all or for none.
+    /// Runs the user's statement for each row, in order: for all or for none.
     ///
     /// # Errors
     /// See [`Refusal`].
-    fn run(&mut self, rows: &[Ready<'_>]) -> impl Future<Output = Result<(), Refusal>> + Send;
+    fn run(&mut self, own: &Own, rows: &[Ready<'_>]) -> impl Future<Output = Result<(), Refusal>> + Send;
 }

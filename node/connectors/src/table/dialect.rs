@@ -5,8 +5,13 @@ use sql::Value;
 /// The comment of tables that flows made. Only these get further columns.
 pub const MADE: &str = "Made by a flow, which adds the columns that it needs";
 
-/// Largest whole number up to which a `double` has them all.
-const EXACT: u128 = 1 << 53;
+/// The comment of the column that gets the time of the message. Tables from before this column have none.
+pub const RECEIVED: &str = "When a node received the message";
+
+/// Whether it is an integer beyond the range in which a `double` holds every integer.
+pub fn needs_decimal(value: &Value) -> bool {
+    matches!(value, Value::Int(number) if number.unsigned_abs() > 1 << 53)
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
@@ -124,7 +129,7 @@ impl Dialect {
             // Holds 30 and 30.5, and large whole numbers exactly.
             (Self::Postgres, Value::Int(_) | Value::Float(_)) => "numeric",
             // MySQL has no number with as many digits as needed.
-            (Self::MySql, Value::Int(number)) if number.unsigned_abs() > EXACT => "decimal(38,0)",
+            (Self::MySql, _) if needs_decimal(value) => "decimal(38,0)",
             (Self::MySql, Value::Int(_) | Value::Float(_)) => "double",
             (_, Value::Bool(_)) => "boolean",
             (Self::Postgres, Value::Bytes(_)) => "bytea",
@@ -136,8 +141,8 @@ impl Dialect {
         }
     }
 
-    /// Makes a table. `columns`: names and types.
-    pub fn create(self, table: &Table, id: Option<&str>, columns: &[(String, String)]) -> String {
+    /// Creates a table. `columns`: names and types. `time`: the name of its time column.
+    pub fn create(self, table: &Table, id: Option<&str>, columns: &[(String, String)], time: &str) -> String {
         let key = match self {
             Self::Postgres => "text PRIMARY KEY",
             // Ids differ in case.
@@ -145,15 +150,20 @@ impl Dialect {
         };
         let id = id.map(|id| format!("{} {key}", self.quote(id)));
         let columns = columns.iter().map(|(name, kind)| format!("{} {kind}", self.quote(name)));
-        let columns = id.into_iter().chain(columns).collect::<Vec<_>>().join(", ");
+        let columns: String = id.into_iter().chain(columns).map(|column| column + ", ").collect();
+        let time = self.quote(time);
         let name = self.quote_table(table);
         match self {
             Self::Postgres => {
-                format!("CREATE TABLE IF NOT EXISTS {name} ({columns}); COMMENT ON TABLE {name} IS '{MADE}'")
+                format!(
+                    "CREATE TABLE IF NOT EXISTS {name} ({columns}{time} timestamptz); \
+                 COMMENT ON TABLE {name} IS '{MADE}'; COMMENT ON COLUMN {name}.{time} IS '{RECEIVED}'"
+                )
             }
             Self::MySql => {
                 format!(
-                    "CREATE TABLE IF NOT EXISTS {name} ({columns}) DEFAULT CHARSET = utf8mb4 COMMENT = '{MADE}'"
+                    "CREATE TABLE IF NOT EXISTS {name} ({columns}{time} datetime(3) COMMENT '{RECEIVED}') \
+                 DEFAULT CHARSET = utf8mb4 COMMENT = '{MADE}'"
                 )
             }
         }

@@ -1,10 +1,15 @@
 //! Rows into tables. PostgreSQL and MySQL differ in how they are spoken to; what is said is the same.
 
 mod action;
+mod bind;
 mod cell;
 mod database;
+mod destination;
 mod dialect;
+mod libpq;
+mod moment;
 mod own;
+mod schema;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -12,27 +17,37 @@ mod tests;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use sql::Value;
+
 use self::action::Lane;
-use self::own::Own;
 use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, tls};
 
 pub use self::cell::{Cell, Kind};
 pub use self::database::{Column, Database, Insert, Layout, Ready, Refusal};
-pub use self::dialect::{Dialect, MADE, Table};
-pub use self::server::{Encryption, Server};
+pub use self::destination::Destination;
+pub use self::dialect::{Dialect, MADE, RECEIVED, Table};
+pub use self::libpq::Libpq;
+pub use self::own::Own;
+pub use self::server::{Encryption, Host, Server};
 
 const KNOWN: [&str; 8] = ["table", "create", "id", "type.COLUMN", "sql", "batch", "lanes", "timeout_ms"];
 
+/// The column for a member of `payload.*` that has the name of the id column.
+const PAYLOAD_ID: &str = "payload_id";
+
 /// What a target says, checked.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Plan {
     pub server: Server,
     /// How long the server may take for one answer.
     pub timeout: Duration,
     batching: Batching,
     way: Way,
+    /// Whether a lane has logged that its connection is not encrypted.
+    has_warned: AtomicBool,
 }
 
 #[derive(Clone, Debug)]
@@ -76,7 +91,8 @@ pub fn connector<D: Database + 'static>(
     };
     options.finish(&[known, &tls::KNOWN].concat())?;
     let timeout = Duration::from_millis(timeout as u64);
-    let plan = Plan { server, timeout, batching: Batching { rows, lanes }, way };
+    let plan =
+        Plan { server, timeout, batching: Batching { rows, lanes }, way, has_warned: AtomicBool::new(false) };
     Ok(Box::new(Tables::<D> { plan: Arc::new(plan), database: PhantomData }))
 }
 
@@ -169,11 +185,9 @@ impl Plan {
                 (own.sql.clone(), own.values(&item.row).iter().map(|value| value.to_json()).collect())
             }
             Way::Rows(rows) => {
-                let id =
-                    rows.id.iter().map(|id| (id.clone(), sql::Value::Text((&*item.id).into()).to_json()));
-                let columns = item.row.0.iter().filter(|(name, _)| !rows.is_id(name));
-                let columns = columns.map(|(name, value)| {
-                    (dialect.name(name).unwrap_or_else(|_| name.to_string()), value.to_json())
+                let id = rows.id.iter().map(|id| (id.clone(), Value::Text((&*item.id).into()).to_json()));
+                let columns = rows.members(item, None).map(|(name, value)| {
+                    (dialect.name(name).unwrap_or_else(|_| name.to_owned()), value.to_json())
                 });
                 let (names, values): (Vec<_>, Vec<_>) = id.chain(columns).unzip();
                 let names = names.iter().map(|name| dialect.quote(name)).collect::<Vec<_>>().join(", ");
@@ -189,8 +203,27 @@ impl Plan {
 }
 
 impl Rows {
-    /// Whether a column of a row would be that of its id. `SELECT *` has the message's id, which the row's begins with.
-    fn is_id(&self, column: &str) -> bool {
-        self.id.as_ref().is_some_and(|id| id.eq_ignore_ascii_case(column))
+    /// Whether the flow adds the columns that this table lacks.
+    fn extends(&self, layout: &Layout) -> bool {
+        self.create && layout.is_ours
+    }
+
+    /// The values of a row with the names of their columns. Only `*` and `payload.*` can collide with the id column.
+    fn members<'a>(
+        &self,
+        item: &'a Item,
+        layout: Option<&Layout>,
+    ) -> impl Iterator<Item = (&'a str, &'a Value)> {
+        item.row.0.iter().filter_map(move |(name, value)| {
+            let Some(id) = self.id.as_ref().filter(|id| id.eq_ignore_ascii_case(name)) else {
+                return Some((&**name, value));
+            };
+            match value {
+                // `*` has the message's id, which is a prefix of the row's.
+                Value::Text(message) if item.id.starts_with(&**message) => None,
+                _ if layout.is_none_or(|layout| layout.id(id).is_some()) => Some((PAYLOAD_ID, value)),
+                _ => Some((&**name, value)),
+            }
+        })
     }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use sql::{Row, Template, Value};
 
-use super::Dialect;
+use super::{Column, Dialect, Kind, Layout};
 
 /// `INSERT INTO log VALUES (${topic}, ${t})`, taken apart.
 #[derive(Clone, Debug, PartialEq)]
@@ -70,6 +70,28 @@ impl Own {
         self.columns.iter().map(value).collect()
     }
 
+    /// Whether a parameter is the column of the SELECT that has this name.
+    pub fn has(&self, name: &str) -> bool {
+        self.columns.iter().any(|column| column.name.eq_ignore_ascii_case(&format!("${{{name}}}")))
+    }
+
+    /// The parameters as columns, from the kinds and types that the server gives them.
+    ///
+    /// # Errors
+    /// The server counts another number of parameters.
+    pub fn layout(&self, types: Vec<(Kind, String)>) -> Result<Layout, String> {
+        if types.len() != self.columns.len() {
+            return Err(format!("sql has {} parameters for {} columns", types.len(), self.columns.len()));
+        }
+        let columns = self.columns.iter().zip(types);
+        let columns = columns.map(|(placeholder, (kind, type_name))| Column {
+            name: placeholder.name.clone(),
+            kind,
+            type_name,
+        });
+        Ok(Layout { columns: columns.collect(), ..Layout::default() })
+    }
+
     fn column(&mut self, name: &str, dialect: Dialect, columns: Option<&[&str]>) -> Result<(), String> {
         let template = Template::checked(name, columns).map_err(|error| error.to_string())?;
         self.columns.push(Placeholder { name: name.to_owned(), template });
@@ -79,7 +101,7 @@ impl Own {
 }
 
 /// The text, name or comment at the start, or one character. True: it is text or a name.
-fn opaque(rest: &str, dialect: Dialect) -> (&str, bool) {
+pub fn opaque(rest: &str, dialect: Dialect) -> (&str, bool) {
     let until = |end: &str| rest.find(end).map_or(rest, |at| &rest[..at + end.len()]);
     let Some(mark @ ('\'' | '"' | '`')) = rest.chars().next() else {
         let is_comment = rest.starts_with("--") || (dialect == Dialect::MySql && rest.starts_with('#'));

@@ -1,11 +1,14 @@
 //! Where a database is, and how to log in there.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 
 use percent_encoding::percent_decode_str;
+use url::Url;
 use zeroize::Zeroizing;
 
-use super::Dialect;
+use super::{Dialect, Libpq};
 use crate::context::has_secret;
 use crate::tls::TlsOptions;
 use crate::{BadTarget, Options, Secrets};
@@ -24,13 +27,24 @@ pub enum Encryption {
     Full,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Host {
+    /// A name, or an address without brackets.
+    pub name: String,
+    /// Where to connect instead of resolving the name.
+    pub address: Option<IpAddr>,
+    pub port: u16,
+}
+
 #[derive(Clone, Debug)]
 pub struct Server {
-    /// A name, or an address without brackets.
-    pub host: String,
-    pub port: u16,
+    /// At least one, and exactly one for MySQL.
+    pub hosts: Vec<Host>,
     pub database: Option<String>,
     pub encryption: Encryption,
+    /// Whether the URL has an `sslmode`.
+    has_sslmode: bool,
+    pub libpq: Libpq,
     pub tls: TlsOptions,
     /// With the names of secrets.
     user: String,
@@ -54,50 +68,51 @@ impl Server {
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
         let (login, place) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = login.split_once(':').map_or((login, None), |(user, word)| (user, Some(word)));
-        let host = shape.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        let after = &rest[authority.len()..];
-        if host.is_empty() || user.is_empty() || has_secret(place) || has_secret(after) {
-            return Err(BadTarget::url(format!(
-                "expected {example}, with secrets in place of user and password only"
-            )));
+        let expected =
+            || BadTarget::url(format!("expected {example}, with secrets in place of user and password only"));
+        let mut query = Query::parse(shape, dialect).map_err(BadTarget::url)?;
+        if has_secret(place) || has_secret(&rest[authority.len()..]) {
+            return Err(expected());
         }
-        let decode = |text: &str| {
-            let decoded = percent_decode_str(text).decode_utf8();
-            decoded.map(|text| text.into_owned()).map_err(|_| BadTarget::url("is not UTF-8"))
+        let hosts = query.hosts(place, dialect).map_err(BadTarget::url)?;
+        let mut or_decoded = |parameter, text| {
+            query.overrides.remove(parameter).map_or_else(|| decode(text), Ok).map_err(BadTarget::url)
         };
-        let database = decode(shape.path().trim_start_matches('/'))?;
+        let user = or_decoded("user", user)?;
+        let database = or_decoded("dbname", shape.path().trim_start_matches('/'))?;
+        if user.is_empty() || hosts.iter().any(|host| host.name.is_empty()) {
+            return Err(expected());
+        }
         if database.is_empty() && dialect == Dialect::MySql {
             return Err(BadTarget::url(format!("names no database: expected {example}")));
         }
-        let mut encryption = None;
-        for (name, value) in shape.query_pairs() {
-            if !matches!(&*name, "sslmode" | "ssl-mode" | "ssl_mode") {
-                return Err(BadTarget::url(format!(
-                    "{name} means nothing here: sslmode is the only such part"
-                )));
-            }
-            encryption = Some(Encryption::parse(&value).map_err(BadTarget::url)?);
-        }
-        let (host, port) = (host.to_owned(), shape.port());
-        let (user, password) = (decode(user)?, password.map(decode).transpose()?);
+        let password = password.map(decode).transpose().map_err(BadTarget::url)?;
         let tls = TlsOptions::take(options)?;
-        // Whoever names certificates wants them to count.
-        let is_verified = tls.ca.is_some() || tls.identity.is_some();
+        // Certificates that were named are meant to be used.
+        let is_verified = tls.ca.is_some() || tls.identity.is_some() || query.trusts_system;
+        let default = if is_verified { Encryption::Full } else { Encryption::Preferred };
+        let encryption = query.encryption.unwrap_or(default);
+        if query.trusts_system && encryption != Encryption::Full {
+            return Err(BadTarget::url("sslrootcert=system needs sslmode=verify-full"));
+        }
         Ok(Self {
-            host,
-            port: port.unwrap_or(match dialect {
-                Dialect::Postgres => 5432,
-                Dialect::MySql => 3306,
-            }),
+            hosts,
             database: (!database.is_empty()).then_some(database),
-            encryption: encryption.unwrap_or(if is_verified {
-                Encryption::Full
-            } else {
-                Encryption::Preferred
-            }),
+            encryption,
+            has_sslmode: query.encryption.is_some(),
+            libpq: query.libpq,
             tls,
             user,
             password,
+        })
+    }
+
+    /// The warning for a connection to `peer` that is not encrypted because the server offers no TLS.
+    pub fn plaintext_warning(&self, peer: IpAddr) -> Option<String> {
+        (!self.has_sslmode && !peer.to_canonical().is_loopback()).then(|| {
+            "the server offers no TLS, so rows are sent unencrypted: enable TLS on the server, or add \
+             ?sslmode=disable to the URL to accept that"
+                .to_owned()
         })
     }
 
@@ -121,20 +136,109 @@ impl Server {
 
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.host, self.port)
+        f.write_str(&self.hosts.iter().map(Host::to_string).collect::<Vec<_>>().join(","))
     }
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.name, self.port)
+    }
+}
+
+/// The parameters of a URL.
+#[derive(Default)]
+struct Query {
+    encryption: Option<Encryption>,
+    /// `sslrootcert=system`.
+    trusts_system: bool,
+    /// Those that replace another part of the URL.
+    overrides: BTreeMap<String, String>,
+    libpq: Libpq,
+}
+
+impl Query {
+    fn parse(url: &Url, dialect: Dialect) -> Result<Self, String> {
+        let mut query = Self::default();
+        // Unlike in a form, `+` is not a space.
+        for pair in url.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            let (name, value) = (decode(name)?, decode(value)?);
+            match (&*name, &*value) {
+                ("sslmode" | "ssl-mode" | "ssl_mode", _) => {
+                    query.encryption = Some(Encryption::parse(&value)?)
+                }
+                _ if dialect == Dialect::MySql => {
+                    return Err(format!("the parameter {name} is not supported: sslmode is the only one"));
+                }
+                ("ssl", "true") | ("requiressl", "1") => query.encryption = Some(Encryption::Required),
+                ("sslrootcert", "system") => query.trusts_system = true,
+                ("host" | "hostaddr" | "port" | "user" | "dbname", _) => {
+                    _ = query.overrides.insert(name, value)
+                }
+                _ => query.libpq.set(&name, &value)?,
+            }
+        }
+        Ok(query)
+    }
+
+    /// `place`: the hosts and ports between the login and the path.
+    fn hosts(&self, place: &str, dialect: Dialect) -> Result<Vec<Host>, String> {
+        let (default_port, most) = match dialect {
+            Dialect::Postgres => (5432, usize::MAX),
+            Dialect::MySql => (3306, 1),
+        };
+        let (mut names, mut ports) = (Vec::new(), Vec::new());
+        for part in place.splitn(most, ',') {
+            let url =
+                Url::parse(&format!("db://{part}")).map_err(|error| format!("host {part:?}: {error}"))?;
+            names.push(url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned());
+            ports.push(url.port().unwrap_or(default_port));
+        }
+        let list = |name: &str| self.overrides.get(name).map(|list| list.split(','));
+        if let Some(list) = list("host") {
+            names = list.map(str::to_owned).collect();
+        }
+        if names.iter().any(|name| name.starts_with(['/', '@'])) {
+            return Err("Unix sockets are not supported: name a host".to_owned());
+        }
+        if let Some(list) = list("port") {
+            let port = |port: &str| if port.is_empty() { Ok(default_port) } else { port.parse() };
+            ports = list.map(port).collect::<Result<_, _>>().map_err(|error| format!("port: {error}"))?;
+        }
+        let addresses =
+            list("hostaddr").into_iter().flatten().map(str::parse).collect::<Result<Vec<IpAddr>, _>>();
+        let addresses = addresses.map_err(|error| format!("hostaddr: {error}"))?;
+        if names == [""] && !addresses.is_empty() {
+            names = addresses.iter().map(IpAddr::to_string).collect();
+        }
+        if ![1, names.len()].contains(&ports.len()) || ![0, names.len()].contains(&addresses.len()) {
+            return Err("port and hostaddr need one entry for each host".to_owned());
+        }
+        let hosts = names.into_iter().enumerate().map(|(at, name)| Host {
+            name,
+            address: addresses.get(at).copied(),
+            port: ports[at % ports.len()],
+        });
+        Ok(hosts.collect())
+    }
+}
+
+fn decode(text: &str) -> Result<String, String> {
+    percent_decode_str(text).decode_utf8().map(Into::into).map_err(|_| "is not UTF-8".to_owned())
 }
 
 impl Encryption {
     fn parse(text: &str) -> Result<Self, String> {
         Ok(match &*text.to_ascii_lowercase().replace('_', "-") {
             "disable" | "disabled" => Self::Never,
-            "prefer" | "preferred" => Self::Preferred,
+            // `allow` accepts either kind of connection, like `prefer`.
+            "allow" | "prefer" | "preferred" => Self::Preferred,
             "require" | "required" => Self::Required,
             "verify-ca" => Self::Authority,
             "verify-full" | "verify-identity" => Self::Full,
             _ => {
-                let known = "disable, prefer, require, verify-ca and verify-full";
+                let known = "disable, allow, prefer, require, verify-ca and verify-full";
                 return Err(format!("sslmode {text:?} is unknown: there are {known}"));
             }
         })
@@ -195,11 +299,60 @@ mod tests {
             ("postgres://u@h/${secret.a}", "only"),
             ("postgres://u:word@h/d", "must not be stored"),
             ("postgres://u@h/d?sslmode=maybe", "verify-full"),
-            ("postgres://u@h/d?connect_timeout=3", "connect_timeout"),
+            ("postgres://u@h/d?connect_timeout=soon", "connect_timeout"),
+            ("postgres://u@h/d?password=word@", "${secret.NAME}"),
+            ("postgres://u@h/d?sslrootcert=/etc/ca.pem", "option ca"),
+            ("postgres://u@h/d?sslkey=/etc/key.pem", "cert and key"),
+            ("postgres://u@h/d?sslrootcert=system&sslmode=prefer", "verify-full"),
+            ("postgres://u@h/d?gssencmode=require", "not supported"),
+            ("postgres://u@h/d?target_session_attrs=standby", "read-write"),
+            ("postgres://u@h/d?colour=red", "application_name"),
+            ("postgres://u@/d?host=/run/postgresql", "Unix sockets"),
+            ("postgres://u@a,b/d?port=1,2,3", "each host"),
+            ("postgres://u@a,/d", "HOST"),
+            ("postgres://u@a,b:x/d", "port"),
+            ("mysql://u@h/d?connect_timeout=3", "connect_timeout"),
             ("mysql://u@h", "DATABASE"),
         ] {
             let error = server(url, &[]).expect_err(url).to_string();
             assert!(error.contains(named) && !error.contains("word@"), "{error}");
+        }
+    }
+
+    #[test]
+    fn libpq_urls_are_understood() {
+        for (url, hosts) in [
+            ("postgres://u@a:1,[::1]:2,c/d", "a:1,::1:2,c:5432"),
+            ("postgresql:///?host=a,b&port=7&user=u&dbname=d", "a:7,b:7"),
+            ("postgres://u@/d?host=a,b&port=7,", "a:7,b:5432"),
+            ("postgres://u@/d?hostaddr=192.0.2.1", "192.0.2.1:5432"),
+        ] {
+            let server = server(url, &[]).expect(url);
+            assert_eq!(
+                (&*server.to_string(), &*server.user, server.database.as_deref()),
+                (hosts, "u", Some("d"))
+            );
+        }
+        let url = "postgres://u@h?options=-c%20TimeZone%3DEtc/GMT+1&connect_timeout=0&sslrootcert=system";
+        let server = server(url, &[]).expect(url);
+        assert_eq!(
+            server.libpq,
+            Libpq { options: Some("-c TimeZone=Etc/GMT+1".to_owned()), ..Libpq::default() }
+        );
+        assert_eq!(server.encryption, Encryption::Full);
+    }
+
+    #[test]
+    fn unrequested_plaintext_is_reported() {
+        for (query, peer, warns) in
+            [("", "192.0.2.1", true), ("", "127.0.0.1", false), ("?sslmode=prefer", "192.0.2.1", false)]
+        {
+            let server = server(&format!("postgres://u@h/d{query}"), &[]).expect("a server");
+            assert_eq!(
+                server.plaintext_warning(peer.parse().expect(peer)).is_some(),
+                warns,
+                "{query} {peer}"
+            );
         }
     }
 

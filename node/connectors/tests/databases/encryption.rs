@@ -2,7 +2,7 @@
 
 use sql::Value;
 
-use super::{Flow, PRODUCTS, Product, Server, item, per};
+use super::{Attempt as _, Flow, PRODUCTS, Product, Server, item, per};
 
 /// How a server runs, what the URL says, whether its certificate is named as `ca`, and what comes of it: whether the
 /// row arrives encrypted, or a word of the error.
@@ -17,8 +17,9 @@ enum Has {
     OtherName,
 }
 
-const CASES: [Case; 12] = [
+const CASES: [Case; 13] = [
     (Has::Nothing, "", false, Ok(false)),
+    (Has::Nothing, "?sslmode=allow", false, Ok(false)),
     (Has::Nothing, "?sslmode=require", false, Err("")),
     (Has::Certificate, "", false, Ok(true)),
     (Has::Certificate, "", true, Ok(true)),
@@ -62,7 +63,7 @@ async fn connections_are_encrypted_as_asked() {
                 expected => expected,
             };
             server.query("DELETE FROM seen").await;
-            let sent = flow.open().send(&[item(1, &[("n", Value::Int(1))])]).await;
+            let sent = flow.open().attempt(&[item(1, &[("n", Value::Int(1))])]).await;
             let case = format!("{product:?} {has:?} {url_end:?} {names_ca}: {sent:?}");
             match expected {
                 Ok(is_encrypted) => {
@@ -70,7 +71,7 @@ async fn connections_are_encrypted_as_asked() {
                     let seen = format!("1|{}", u8::from(is_encrypted));
                     assert_eq!(server.query("SELECT n, is_encrypted FROM seen").await, [seen], "{case}");
                 }
-                Err(word) => assert!(sent.expect_err(&case).why.contains(word), "{case}"),
+                Err(word) => assert!(sent.expect_err(&case).contains(word), "{case}"),
             }
         }
     }
@@ -80,18 +81,6 @@ async fn connections_are_encrypted_as_asked() {
 fn certify(server: &mut Server, has: Has) -> String {
     let name = if has == Has::Certificate { "localhost" } else { "db.example" };
     let own = rcgen::generate_simple_self_signed([name.to_owned()]).expect("a certificate");
-    let certificate = server.process.sandbox.write("certificate", &own.cert.pem()).display().to_string();
-    let key = server.process.sandbox.write("key", &own.signing_key.serialize_pem()).display().to_string();
-    server.process.kill();
-    let options = match server.product {
-        Product::PostgreSql => vec![
-            "--ssl=on".to_owned(),
-            format!("--ssl_cert_file={certificate}"),
-            format!("--ssl_key_file={key}"),
-        ],
-        Product::MariaDb => vec![format!("--ssl-cert={certificate}"), format!("--ssl-key={key}")],
-    };
-    server.process.command.args(options);
-    server.process.restart();
+    server.certify(&own.cert.pem(), &own.signing_key.serialize_pem());
     own.cert.pem()
 }

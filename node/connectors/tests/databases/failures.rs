@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use rookery_connectors::{Action, Item, Reach, Unavailable};
+use rookery_connectors::{Action, Item, Reach};
 use sql::Value;
 use test_servers::PASSWORD;
 
-use super::{Flow, PRODUCTS, Server, item, per};
+use super::{Attempt as _, Flow, PRODUCTS, Rejected, Server, item, per};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -15,44 +15,51 @@ fn rows(from: i128, count: i128) -> Vec<Item> {
 }
 
 /// Sends again until the database has taken everything, as a flow does.
-async fn deliver(action: &mut dyn Action, items: &[Item]) {
+async fn deliver(action: &mut (dyn Action + 'static), items: &[Item]) {
     let deadline = Instant::now() + PATIENCE;
-    while let Err(stopped) = action.send(items).await {
-        assert_eq!(stopped.taken, 0);
-        assert!(Instant::now() < deadline, "{}", stopped.why);
+    while let Err(why) = action.attempt(items).await {
+        assert!(Instant::now() < deadline, "{why}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 #[track_caller]
-fn refused(sent: Result<Vec<rookery_connectors::Rejected>, Unavailable>, words: &[&str]) {
-    let why = sent.expect_err("nothing can be taken").why;
+fn refused(sent: Result<Vec<Rejected>, String>, words: &[&str]) {
+    let why = sent.expect_err("nothing can be taken");
     assert!(words.iter().all(|word| why.contains(word)), "{why}");
     assert!(!why.contains(PASSWORD), "{why}");
+}
+
+async fn refused_by_check(flow: &Flow<'_>, words: &str) {
+    refused(flow.open().check().await.map(|()| Vec::new()), &[words]);
 }
 
 #[tokio::test]
 async fn a_database_that_dies_or_hangs_gets_all_later() {
     for product in PRODUCTS {
         let Some(mut server) = Server::start(product).await else { continue };
-        let mut action = Flow::new(&server, "hot", &["t"]).with("timeout_ms", "1000").open();
-        deliver(&mut *action, &rows(0, 10)).await;
-
-        server.process.kill();
-        let place = format!("localhost:{}", server.port);
-        refused(action.send(&rows(10, 10)).await, &[&place]);
-        refused(action.send(&rows(10, 10)).await, &[&place]);
-        server.process.restart();
-        deliver(&mut *action, &rows(10, 10)).await;
-
-        server.process.hang();
-        // First on the open connection, then on a new one.
-        refused(action.send(&rows(20, 10)).await, &[&place, "no answer in 1000 ms"]);
-        refused(action.send(&rows(20, 10)).await, &[&place, "no answer"]);
-        server.process.resume();
-        deliver(&mut *action, &rows(20, 10)).await;
-        assert_eq!(server.query("SELECT count(*), sum(t) FROM hot").await, ["30|435"], "{product:?}");
+        outages_lose_nothing(&mut server).await;
     }
+}
+
+pub async fn outages_lose_nothing(server: &mut Server) {
+    let mut action = Flow::new(server, "survivor", &["t"]).with("timeout_ms", "1000").open();
+    deliver(&mut *action, &rows(0, 10)).await;
+
+    server.process.kill();
+    let place = format!("localhost:{}", server.port);
+    refused(action.attempt(&rows(10, 10)).await, &[&place]);
+    refused(action.attempt(&rows(10, 10)).await, &[&place]);
+    server.process.restart();
+    deliver(&mut *action, &rows(10, 10)).await;
+
+    server.process.hang();
+    // First on the open connection, then on a new one.
+    refused(action.attempt(&rows(20, 10)).await, &[&place, "no answer in 1000 ms"]);
+    refused(action.attempt(&rows(20, 10)).await, &[&place, "no answer"]);
+    server.process.resume();
+    deliver(&mut *action, &rows(20, 10)).await;
+    assert_eq!(server.query("SELECT count(*), sum(t) FROM survivor").await, ["30|435"]);
 }
 
 /// A server goes on with a statement that waits for a lock, also when nobody waits for the statement any more.
@@ -86,7 +93,7 @@ async fn a_locked_table_does_not_collect_connections() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             };
             let (mut failed, mut most) = (0, 0);
-            while action.send(&rows(1, 1)).await.is_err() {
+            while action.attempt(&rows(1, 1)).await.is_err() {
                 failed += 1;
                 most = most.max(server.query(waiting).await[0].parse::<u32>().expect("a number"));
                 if failed == 10 {
@@ -107,36 +114,47 @@ async fn a_locked_table_does_not_collect_connections() {
 async fn operators_are_told_what_to_do() {
     for product in PRODUCTS {
         let Some(server) = Server::start(product).await else { continue };
-        let flow = Flow::new(&server, "hot", &["t"]);
-        refused(flow.open_with(Reach::default()).send(&rows(0, 1)).await, &["flows.allowed_networks"]);
-
-        std::fs::write(server.secrets.path().join("db"), "wrong").expect("written");
-        let mut action = flow.open();
-        refused(action.send(&rows(0, 1)).await, &["rookery", "correct the user in the URL, or the secret"]);
-        std::fs::remove_file(server.secrets.path().join("db")).expect("removed");
-        refused(action.send(&rows(0, 1)).await, &["ROOKERY_SECRET_DB"]);
-        std::fs::write(server.secrets.path().join("db"), PASSWORD).expect("written");
-
-        let mut careful = Flow::new(&server, "hot", &["t"]).with("create", "false").open();
-        refused(careful.send(&rows(0, 1)).await, &["there is no table", "CREATE TABLE", "create=true"]);
-        // A table that people made is not changed.
-        server.query("CREATE TABLE hot (id varchar(20) PRIMARY KEY, site int NOT NULL)").await;
-        refused(action.send(&rows(0, 1)).await, &["no column t", "ALTER TABLE"]);
-        server.query(per(&server, "ALTER TABLE hot ADD t float8", "ALTER TABLE hot ADD t double")).await;
-        refused(action.send(&rows(0, 1)).await, &["site", "default"]);
-        server.query("ALTER TABLE hot ALTER site SET DEFAULT 7").await;
-        assert_eq!(action.send(&rows(0, 1)).await, Ok(vec![]));
-        assert_eq!(careful.send(&rows(1, 1)).await, Ok(vec![]));
-        assert_eq!(server.query("SELECT id, site, t FROM hot ORDER BY id").await, ["0|7|0", "1|7|1"]);
-
-        let mut own = Flow::new(&server, "x", &["t"]).with("sql", "INSERT INTO nowhere VALUES (${t})").open();
-        refused(own.send(&rows(0, 1)).await, &["nowhere"]);
-        // A column that goes away while the flow runs.
-        server.query("ALTER TABLE hot DROP t").await;
-        refused(action.send(&rows(2, 1)).await, &["t"]);
-        refused(action.send(&rows(2, 1)).await, &["no column t"]);
-        server.query("DROP TABLE hot").await;
-        deliver(&mut *action, &rows(2, 1)).await;
-        assert_eq!(server.query("SELECT id, t FROM hot").await, ["2|2"]);
+        errors_have_remedies(&server).await;
     }
+}
+
+pub async fn errors_have_remedies(server: &Server) {
+    let flow = Flow::new(server, "told", &["t"]);
+    refused(flow.open_with(Reach::default()).attempt(&rows(0, 1)).await, &["flows.allowed_networks"]);
+
+    std::fs::write(server.secrets.path().join("db"), "wrong").expect("written");
+    let mut action = flow.open();
+    refused(action.attempt(&rows(0, 1)).await, &["rookery", "correct the user in the URL, or the secret"]);
+    refused_by_check(&flow, "correct the user in the URL, or the secret").await;
+    std::fs::remove_file(server.secrets.path().join("db")).expect("removed");
+    refused(action.attempt(&rows(0, 1)).await, &["ROOKERY_SECRET_DB"]);
+    std::fs::write(server.secrets.path().join("db"), PASSWORD).expect("written");
+
+    assert_eq!(action.check().await, Ok(()));
+    assert!(server.try_query("SELECT * FROM told").await.is_err(), "the check created the table");
+    refused_by_check(&Flow::new(server, "told", &["t"]).ending("_not"), "create the database").await;
+    let careful = Flow::new(server, "told", &["t"]).with("create", "false");
+    refused_by_check(&careful, "there is no table").await;
+    let mut careful = careful.open();
+    refused(careful.attempt(&rows(0, 1)).await, &["there is no table", "CREATE TABLE", "create=true"]);
+    // A table that people made is not changed.
+    server.query("CREATE TABLE told (id varchar(20) PRIMARY KEY, site int NOT NULL)").await;
+    refused(action.attempt(&rows(0, 1)).await, &["no column t", "ALTER TABLE"]);
+    refused_by_check(&flow, "no column t").await;
+    server.query(per(server, "ALTER TABLE told ADD t float8", "ALTER TABLE told ADD t double")).await;
+    refused(action.attempt(&rows(0, 1)).await, &["site", "default"]);
+    server.query("ALTER TABLE told ALTER site SET DEFAULT 7").await;
+    assert_eq!(action.attempt(&rows(0, 1)).await, Ok(vec![]));
+    assert_eq!(careful.attempt(&rows(1, 1)).await, Ok(vec![]));
+    assert_eq!(server.query("SELECT id, site, t FROM told ORDER BY id").await, ["0|7|0", "1|7|1"]);
+
+    let mut own = Flow::new(server, "x", &["t"]).with("sql", "INSERT INTO nowhere VALUES (${t})").open();
+    refused(own.attempt(&rows(0, 1)).await, &["nowhere"]);
+    assert!(own.check().await.is_err_and(|why| why.contains("nowhere")));
+    // A column that goes away while the flow runs.
+    server.query("ALTER TABLE told DROP t").await;
+    refused(action.attempt(&rows(2, 1)).await, &["no column t"]);
+    server.query("DROP TABLE told").await;
+    deliver(&mut *action, &rows(2, 1)).await;
+    assert_eq!(server.query("SELECT id, t FROM told").await, ["2|2"]);
 }

@@ -4,24 +4,20 @@ use std::time::Instant;
 
 use sql::Value;
 
-use super::{Flow, PRODUCTS, Server, item, per, text};
+use super::{Attempt as _, Flow, PRODUCTS, Server, item, per, text};
 
-#[tokio::test]
-async fn rows_arrive() {
-    for product in PRODUCTS {
-        let Some(server) = Server::start(product).await else { continue };
-        a_batch_is_there_once(&server).await;
-        text_stays_text(&server).await;
-        columns_come_with_their_values(&server).await;
-        bad_rows_are_alone(&server).await;
-        columns_decide_about_types(&server).await;
-        a_table_without_our_ids_is_filled(&server).await;
-        a_longer_key_is_found(&server).await;
-        ids_of_users_are_kept(&server).await;
-        another_key_is_not_ours(&server).await;
-        everything_selected_finds_its_columns(&server).await;
-        statements_of_users_run(&server).await;
-    }
+pub async fn arrive(server: &Server) {
+    a_batch_is_there_once(server).await;
+    text_stays_text(server).await;
+    columns_come_with_their_values(server).await;
+    bad_rows_are_alone(server).await;
+    columns_decide_about_types(server).await;
+    a_table_without_our_ids_is_filled(server).await;
+    a_longer_key_is_found(server).await;
+    ids_of_users_are_kept(server).await;
+    another_key_is_not_ours(server).await;
+    everything_selected_finds_its_columns(server).await;
+    statements_of_users_run(server).await;
 }
 
 /// `cargo test --release -p rookery-connectors --test databases -- --ignored --nocapture`
@@ -38,7 +34,7 @@ async fn rows_per_second() {
             (0..BATCHES).map(|batch| (batch * 500..(batch + 1) * 500).map(row).collect()).collect();
         let start = Instant::now();
         for batch in &batches {
-            assert_eq!(action.send(batch).await, Ok(vec![]));
+            assert_eq!(action.attempt(batch).await, Ok(vec![]));
         }
         let rows = BATCHES as f64 * 500.0;
         println!("{product:?}: {:.0} rows a second", rows / start.elapsed().as_secs_f64());
@@ -50,10 +46,10 @@ async fn a_batch_is_there_once(server: &Server) {
     let mut action = flow.open();
     let number = |at: i128| if at % 2 == 0 { Value::Int(at) } else { Value::Float(at as f64 + 0.5) };
     let rows: Vec<_> = (0..1000).map(|at| item(at, &[("t", number(at)), ("deviceId", text("d"))])).collect();
-    assert_eq!(action.send(&rows).await, Ok(vec![]));
-    assert_eq!(action.send(&rows).await, Ok(vec![]));
+    assert_eq!(action.attempt(&rows).await, Ok(vec![]));
+    assert_eq!(action.attempt(&rows).await, Ok(vec![]));
     // Another lane has a connection of its own.
-    assert_eq!(flow.open().send(&rows[..10]).await, Ok(vec![]));
+    assert_eq!(flow.open().attempt(&rows[..10]).await, Ok(vec![]));
     let hot = per(server, "hot", "Hot");
     let sql = format!("SELECT count(*), sum(t) FROM {hot} WHERE deviceId = 'd'");
     assert_eq!(server.query(&sql).await, [per(server, "1000|499750.0", "1000|499750")]);
@@ -73,20 +69,21 @@ async fn text_stays_text(server: &Server) {
     let rows =
         words.iter().enumerate().map(|(at, word)| item(at, &[("word", text(word)), ("where", text("x"))]));
     let rows: Vec<_> = rows.collect();
-    assert_eq!(action.send(&rows).await, Ok(vec![]));
+    assert_eq!(action.attempt(&rows).await, Ok(vec![]));
     assert_eq!(server.query("SELECT word FROM words ORDER BY id").await, words);
 
-    let nul = [item("nul", &[("word", text("a\0")), ("where", text("x"))])];
-    let rejected = action.send(&nul).await.expect("answered");
+    let nul = [item("nul", &[("word", text("a\0b")), ("where", text("x"))])];
+    let rejected = action.attempt(&nul).await.expect("answered");
     assert_eq!(rejected.len(), per(server, "1", "").len(), "only PostgreSQL has no NUL");
     assert!(rejected.iter().all(|row| row.why.contains("NUL")), "{rejected:?}");
+    assert_eq!(action.attempt(&[item("c", &[("word", text("terminated\0"))])]).await, Ok(vec![]));
 }
 
 async fn columns_come_with_their_values(server: &Server) {
     let columns = ["n", "yes", "doc", "raw", "at", "big"];
     let flow = Flow::new(server, "late", &columns).with("type.at", per(server, "timestamptz", "datetime(3)"));
     let mut action = flow.open();
-    assert_eq!(action.send(&[item(0, &[("n", Value::Null)])]).await, Ok(vec![]));
+    assert_eq!(action.attempt(&[item(0, &[("n", Value::Null)])]).await, Ok(vec![]));
     let row = item(
         1,
         &[
@@ -98,11 +95,11 @@ async fn columns_come_with_their_values(server: &Server) {
             ("big", Value::Int(i128::from(u64::MAX))),
         ],
     );
-    assert_eq!(action.send(&[row]).await, Ok(vec![]));
-    assert_eq!(action.send(&[item(2, &[("n", Value::Float(30.5))])]).await, Ok(vec![]));
+    assert_eq!(action.attempt(&[row]).await, Ok(vec![]));
+    assert_eq!(action.attempt(&[item(2, &[("n", Value::Float(30.5))])]).await, Ok(vec![]));
     // A flow that is changed finds its table.
     let mut changed = Flow::new(server, "late", &["n", "more"]).open();
-    assert_eq!(changed.send(&[item(3, &[("n", Value::Int(1)), ("more", text("x"))])]).await, Ok(vec![]));
+    assert_eq!(changed.attempt(&[item(3, &[("n", Value::Int(1)), ("more", text("x"))])]).await, Ok(vec![]));
     let sql = per(
         server,
         "SELECT id, n, yes, doc->>'a', raw, at AT TIME ZONE 'UTC', big, more FROM late ORDER BY id",
@@ -133,7 +130,7 @@ async fn bad_rows_are_alone(server: &Server) {
     rows[7] = item(7, &[("t", text("hot")), ("word", text("x"))]);
     rows[123] = item(123, &[("t", Value::Int(1)), ("word", text("too long"))]);
     rows[499] = item(499, &[("t", Value::Null), ("word", text("x"))]);
-    let rejected = action.send(&rows).await.expect("taken");
+    let rejected = action.attempt(&rows).await.expect("taken");
     let places: Vec<_> = rejected.iter().map(|row| row.index).collect();
     assert_eq!(places, [7, 123, 499], "{rejected:?}");
     assert!(
@@ -179,7 +176,7 @@ async fn columns_decide_about_types(server: &Server) {
             ("p", text("100")),
         ],
     );
-    assert_eq!(action.send(&[row]).await, Ok(vec![]));
+    assert_eq!(action.attempt(&[row]).await, Ok(vec![]));
     let sql = per(
         server,
         "SELECT f, t, ts AT TIME ZONE 'UTC', d, j, b, n, l, ip, c, p FROM types",
@@ -201,7 +198,7 @@ async fn columns_decide_about_types(server: &Server) {
         ("c", text("abcd")),
         ("p", Value::Int(150)),
     ] {
-        let rejected = action.send(&[item(2, &[(column, wrong)])]).await.expect("answered");
+        let rejected = action.attempt(&[item(2, &[(column, wrong)])]).await.expect("answered");
         assert_eq!(rejected.len(), 1, "{column}");
     }
     assert_eq!(server.query("SELECT count(*) FROM types").await, ["1"]);
@@ -212,15 +209,15 @@ async fn a_table_without_our_ids_is_filled(server: &Server) {
     let id = per(server, "id serial PRIMARY KEY", "id int AUTO_INCREMENT PRIMARY KEY");
     server.query(&format!("CREATE TABLE counted ({id}, t int, message varchar(20) UNIQUE)")).await;
     let rows = [item("a", &[("t", Value::Int(5))]), item("b", &[("t", Value::Int(6))])];
-    assert_eq!(Flow::new(server, "counted", &["t"]).open().send(&rows).await, Ok(vec![]));
+    assert_eq!(Flow::new(server, "counted", &["t"]).open().attempt(&rows).await, Ok(vec![]));
     assert_eq!(
         server.query("SELECT id, t, message FROM counted ORDER BY id").await,
         ["1|5|NULL", "2|6|NULL"]
     );
 
     let mut once = Flow::new(server, "x", &["t"]).with("table", "counted").with("id", "message").open();
-    assert_eq!(once.send(&rows).await, Ok(vec![]));
-    assert_eq!(once.send(&rows).await, Ok(vec![]));
+    assert_eq!(once.attempt(&rows).await, Ok(vec![]));
+    assert_eq!(once.attempt(&rows).await, Ok(vec![]));
     assert_eq!(server.query("SELECT count(*), count(message) FROM counted").await, ["4|2"]);
 }
 
@@ -234,7 +231,7 @@ async fn a_longer_key_is_found(server: &Server) {
     let mut action = Flow::new(server, "parts", &["t", "at"]).open();
     let rows = [1, 2].map(|t| item(t, &[("t", Value::Int(t)), ("at", Value::Int(1_700_000_000_000))]));
     for _ in 0..2 {
-        assert_eq!(action.send(&rows).await, Ok(vec![]));
+        assert_eq!(action.attempt(&rows).await, Ok(vec![]));
     }
     assert_eq!(server.query("SELECT id, t FROM parts ORDER BY id").await, ["1|1", "2|2"]);
 }
@@ -243,8 +240,8 @@ async fn a_longer_key_is_found(server: &Server) {
 async fn ids_of_users_are_kept(server: &Server) {
     let mut action = Flow::new(server, "theirs", &["id", "t"]).open();
     let rows = [1, 2].map(|t| item(t, &[("id", text("device")), ("t", Value::Int(t))]));
-    assert_eq!(action.send(&rows).await, Ok(vec![]));
-    assert_eq!(action.send(&rows[..1]).await, Ok(vec![]));
+    assert_eq!(action.attempt(&rows).await, Ok(vec![]));
+    assert_eq!(action.attempt(&rows[..1]).await, Ok(vec![]));
     assert_eq!(
         server.query("SELECT id, t FROM theirs ORDER BY t").await,
         ["device|1", "device|1", "device|2"]
@@ -257,7 +254,7 @@ async fn another_key_is_not_ours(server: &Server) {
     let days = [1, 2, 1, 3].into_iter().enumerate();
     let rows: Vec<_> = days.map(|(at, day)| item(at, &[("day", Value::Int(day))])).collect();
     for _ in 0..2 {
-        let rejected = action.send(&rows).await.expect("answered");
+        let rejected = action.attempt(&rows).await.expect("answered");
         assert_eq!(rejected.iter().map(|row| row.index).collect::<Vec<_>>(), [2], "{rejected:?}");
     }
     assert_eq!(server.query("SELECT id, day FROM days ORDER BY id").await, ["0|1", "1|2", "3|3"]);
@@ -268,14 +265,14 @@ async fn everything_selected_finds_its_columns(server: &Server) {
     flow.columns = None;
     let mut action = flow.open();
     let message = [("id", text("message")), ("topic", text("a/b")), ("qos", Value::Int(1))];
-    assert_eq!(action.send(&[item("row", &message)]).await, Ok(vec![]));
+    assert_eq!(action.attempt(&[item("message-0", &message)]).await, Ok(vec![]));
     let quoted = per(server, "\"all-of.it\"", "`all-of.it`");
-    assert_eq!(server.query(&format!("SELECT id, topic, qos FROM {quoted}")).await, ["row|a/b|1"]);
+    assert_eq!(server.query(&format!("SELECT id, topic, qos FROM {quoted}")).await, ["message-0|a/b|1"]);
 
     server.query("CREATE TABLE some_of_it (Topic varchar(9))").await;
     let mut some = Flow::new(server, "some_of_it", &[]);
     some.columns = None;
-    assert_eq!(some.open().send(&[item("row", &message)]).await, Ok(vec![]));
+    assert_eq!(some.open().attempt(&[item("message-0", &message)]).await, Ok(vec![]));
     assert_eq!(server.query("SELECT * FROM some_of_it").await, ["a/b"]);
 }
 
@@ -298,7 +295,7 @@ async fn statements_of_users_run(server: &Server) {
     let mut rows: Vec<_> = (0..50).map(|at| row("a", 1, &format!("'{at}"))).collect();
     rows[20] = row("a", 200, "too much");
     rows[49] = row("b", 1, "far");
-    let rejected = action.send(&rows).await.expect("answered");
+    let rejected = action.attempt(&rows).await.expect("answered");
     assert_eq!(rejected.iter().map(|row| row.index).collect::<Vec<_>>(), [20], "{rejected:?}");
     assert_eq!(server.query("SELECT * FROM seen ORDER BY client").await, ["a|48|'48", "b|1|far"]);
 }

@@ -1,13 +1,16 @@
-//! A PostgreSQL or MariaDB server with asynchronous queries, so that a test can query while a connector sends.
+//! A PostgreSQL, MariaDB or MySQL server with asynchronous queries, so that a test can query while a connector sends.
+
+use std::ffi::OsStr;
 
 use mysql_async::prelude::Queryable as _;
-use test_servers::{MariaDb, PASSWORD, Postgres};
+use test_servers::{MariaDb, MySql, PASSWORD, Postgres};
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Product {
     PostgreSql,
     MariaDb,
+    MySql,
 }
 
 pub struct Server {
@@ -24,12 +27,39 @@ impl Server {
         let process = match product {
             Product::PostgreSql => Postgres::start()?.server,
             Product::MariaDb => MariaDb::start()?.server,
+            Product::MySql => MySql::start()?.server,
         };
-        let secrets = tempfile::tempdir().expect("a folder");
-        std::fs::write(secrets.path().join("db"), PASSWORD).expect("written");
-        let server = Self { product, port: process.address.port(), secrets, process };
+        let server = Self::of(product, process);
         server.query("CREATE DATABASE iot").await;
         Some(server)
+    }
+
+    pub fn of(product: Product, process: test_servers::Server) -> Self {
+        let secrets = tempfile::tempdir().expect("a folder");
+        std::fs::write(secrets.path().join("db"), PASSWORD).expect("written");
+        Self { product, port: process.address.port(), secrets, process }
+    }
+
+    /// Restarts the server with a certificate and its key, in PEM.
+    pub fn certify(&mut self, certificate: &str, key: &str) {
+        let certificate = self.process.sandbox.write("certificate", certificate).display().to_string();
+        let key = self.process.sandbox.write("key", key).display().to_string();
+        self.restart_with(&match self.product {
+            Product::PostgreSql => vec![
+                "--ssl=on".to_owned(),
+                format!("--ssl_cert_file={certificate}"),
+                format!("--ssl_key_file={key}"),
+            ],
+            Product::MariaDb | Product::MySql => {
+                vec![format!("--ssl-cert={certificate}"), format!("--ssl-key={key}")]
+            }
+        });
+    }
+
+    pub fn restart_with(&mut self, options: &[impl AsRef<OsStr>]) {
+        self.process.kill();
+        self.process.command.args(options);
+        self.process.restart();
     }
 
     /// The rows of an answer, their values joined by `|`.
@@ -59,7 +89,7 @@ impl Server {
                 let (rows, _) = tokio::join!(ask, connection);
                 rows
             }
-            Product::MariaDb => {
+            Product::MariaDb | Product::MySql => {
                 let options = mysql_async::OptsBuilder::default()
                     .ip_or_hostname("127.0.0.1")
                     .tcp_port(self.port)

@@ -1,0 +1,118 @@
+//! Asks PostgreSQL for the types of a table's columns and of a statement's parameters.
+
+use tokio_postgres::types::{self, Type};
+use tokio_postgres::{Client, Error};
+
+use crate::table::{Column, Dialect, Kind, Layout, MADE, RECEIVED, Table};
+
+/// The comment of a table, and the smallest unique key that has the rows' id in it. ON CONFLICT can only name a key that
+/// is neither deferred nor partial. No row: there is no such table.
+const ABOUT: &str = "
+    SELECT coalesce(obj_description(t.oid, 'pg_class'), ''), (
+        SELECT array_agg(a.attname::text ORDER BY a.attnum)
+        FROM pg_index i
+        JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
+        WHERE i.indrelid = t.oid AND i.indisunique AND i.indisvalid AND i.indimmediate
+            AND i.indpred IS NULL AND i.indexprs IS NULL
+        GROUP BY i.indexrelid
+        HAVING bool_or(lower(a.attname::text) = lower($2))
+        ORDER BY count(*), i.indexrelid
+        LIMIT 1
+    )
+    FROM (SELECT to_regclass($1) AS oid) t
+    WHERE t.oid IS NOT NULL";
+
+/// The columns of a table, with domains and arrays resolved to the types beneath them.
+const COLUMNS: &str = "
+    WITH RECURSIVE c AS (
+        SELECT attnum, attname::text AS name, format_type(atttypid, atttypmod) AS shown,
+            coalesce(col_description(attrelid, attnum), '') AS comment,
+            atttypid AS base, atttypmod AS modifier, false AS is_array, 0 AS depth
+        FROM pg_attribute
+        WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped
+        UNION ALL
+        SELECT attnum, name, shown, comment, CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END,
+            greatest(modifier, typtypmod), is_array OR typtype <> 'd', depth + 1
+        FROM c JOIN pg_type t ON t.oid = c.base
+        WHERE typtype = 'd' OR (typcategory = 'A' AND typelem <> 0)
+    )
+    SELECT DISTINCT ON (attnum) name, shown, comment, base, modifier, is_array FROM c ORDER BY attnum, depth DESC";
+
+/// The statements that the client library has prepared in this transaction.
+const PREPARED: &str =
+    "SELECT name FROM pg_prepared_statements WHERE prepare_time >= now() AND name ~ '^s[0-9]+$'";
+
+/// `None`: there is no such table.
+pub async fn layout(client: &Client, table: &Table, id: Option<&str>) -> Result<Option<Layout>, Error> {
+    let (table, id) = (Dialect::Postgres.quote_table(table), id.unwrap_or_default());
+    let Some(about) = client.query_typed_opt(ABOUT, &[(&table, Type::TEXT), (&id, Type::TEXT)]).await? else {
+        return Ok(None);
+    };
+    let mut layout = Layout {
+        is_ours: about.try_get::<_, &str>(0)? == MADE,
+        key: about.try_get::<_, Option<_>>(1)?.unwrap_or_default(),
+        ..Layout::default()
+    };
+    for row in client.query_typed(COLUMNS, &[(&table, Type::TEXT)]).await? {
+        let name: String = row.try_get("name")?;
+        if row.try_get::<_, &str>("comment")? == RECEIVED {
+            layout.time = Some(name.clone());
+        }
+        let kind = match Type::from_oid(row.try_get("base")?) {
+            Some(Type::NUMERIC) if has_scale_zero(row.try_get("modifier")?) => Kind::Whole,
+            Some(base) => kind_of(&base),
+            None => Kind::Other,
+        };
+        let kind = if row.try_get("is_array")? { Kind::List(Box::new(kind)) } else { kind };
+        layout.columns.push(Column { name, kind, type_name: row.try_get("shown")? });
+    }
+    Ok(Some(layout))
+}
+
+/// The modifier of `numeric(p, s)` is `(p << 16 | s) + 4`, and -1 without a precision.
+fn has_scale_zero(modifier: i32) -> bool {
+    modifier >= 4 && (modifier - 4) % (1 << 16) == 0
+}
+
+/// The kinds and types of a statement's parameters. After an error the connection is still in a transaction.
+pub async fn parameters(client: &Client, sql: &str) -> Result<Vec<(Kind, String)>, Error> {
+    // The client library can only describe named statements. The transaction pins a pooler's server connection until
+    // they are closed.
+    client.batch_execute("BEGIN").await?;
+    let statement = client.prepare(sql).await?;
+    let parameters = statement.params().iter().map(|kind| (kind_of(kind), kind.name().to_owned())).collect();
+    let mut types = statement.params().iter().chain(statement.columns().iter().map(|column| column.type_()));
+    let has_custom_types = types.any(|kind| Type::from_oid(kind.oid()).is_none());
+    drop(statement);
+    let mut end = String::new();
+    if has_custom_types {
+        // The library never closes the statements that it looks types up with, and their names would collide with those
+        // of a pooler's next client. If it needs them again, that request fails and the lane reconnects.
+        for row in client.query_typed(PREPARED, &[]).await? {
+            end.push_str(&format!("DEALLOCATE {};", row.try_get::<_, &str>(0)?));
+        }
+    }
+    client.batch_execute(&(end + "COMMIT")).await?;
+    Ok(parameters)
+}
+
+fn kind_of(kind: &Type) -> Kind {
+    match *kind {
+        Type::INT2 | Type::INT4 | Type::INT8 => Kind::Whole,
+        Type::NUMERIC => Kind::Number,
+        Type::FLOAT4 => Kind::Single,
+        Type::FLOAT8 => Kind::Double,
+        Type::TEXT | Type::VARCHAR | Type::BPCHAR => Kind::Text,
+        Type::BOOL => Kind::Bool,
+        Type::JSON | Type::JSONB => Kind::Json,
+        Type::TIMESTAMP | Type::TIMESTAMPTZ => Kind::Moment { has_zone: *kind == Type::TIMESTAMPTZ },
+        Type::TIME | Type::TIMETZ => Kind::Time { has_zone: *kind == Type::TIMETZ },
+        Type::DATE => Kind::Date,
+        Type::BYTEA => Kind::Bytes,
+        _ => match kind.kind() {
+            types::Kind::Array(member) => Kind::List(Box::new(kind_of(member))),
+            types::Kind::Domain(base) => kind_of(base),
+            _ => Kind::Other,
+        },
+    }
+}
