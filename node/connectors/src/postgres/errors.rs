@@ -34,8 +34,9 @@ fn is_about_content(answer: &DbError, is_sent: impl Fn(&str) -> bool) -> bool {
         "2200H" => false,
         "22003" => !matches!(answer.routine(), Some("int84" | "int82" | "int42")),
         "23502" => answer.column().is_some(),
-        // A key that the rows have no part in collides because a sequence is behind.
-        "23505" => answer.detail().and_then(|detail| detail.split_once(")=(")).is_none_or(|(key, _)| {
+        // A key that the rows have no part in collides because a sequence is behind. The server names the key only
+        // to users who may read it.
+        "23505" => answer.detail().and_then(|detail| detail.split_once(")=(")).is_some_and(|(key, _)| {
             key.split(['(', ')', ',']).any(|name| is_sent(name.trim_matches([' ', '"'])))
         }),
         // Without a constraint, 23514 is a missing partition, and 54000 is a limit of the server rather than of an index.

@@ -1,5 +1,5 @@
-//! Finds the columns that the parameters of a plain `INSERT … VALUES` go to. MySQL and MariaDB do not reliably describe
-//! parameters, and would round or guess where the column's type calls for a conversion.
+//! Finds the columns that the parameters of a plain INSERT, REPLACE or UPDATE go to. MySQL and MariaDB do not reliably
+//! describe parameters, and would round or guess where the column's type calls for a conversion.
 
 use super::own::opaque;
 use super::{Column, Dialect, Layout, Table};
@@ -9,48 +9,89 @@ const MODIFIERS: [&str; 5] = ["low_priority", "delayed", "high_priority", "ignor
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
     pub table: Table,
-    /// The statement's column list; `None`: all columns, in the table's order.
-    names: Option<Vec<String>>,
-    /// For each parameter in VALUES, its position in the row; `None`: it is part of an expression.
-    positions: Vec<Option<usize>>,
-    /// Values in the row.
-    width: usize,
+    /// For each parameter; `None`: it is not a column's whole value.
+    places: Vec<Option<Place>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Place {
+    Named(String),
+    /// In a row of `width` values without a column list.
+    At {
+        position: usize,
+        width: usize,
+    },
 }
 
 impl Destination {
     /// `None`: it is some other statement.
     pub fn of(sql: &str) -> Option<Self> {
-        let is_any = |token: &str, words: &[&str]| words.iter().any(|word| token.eq_ignore_ascii_case(word));
         let mut tokens = tokens(sql).into_iter().peekable();
-        tokens.next_if(|token| is_any(token, &["insert", "replace"]))?;
+        tokens.next_if(|token| is_any(token, &["insert", "replace", "update"]))?;
         while tokens.next_if(|token| is_any(token, &MODIFIERS)).is_some() {}
         let mut table = tokens.next()?.to_owned();
         if tokens.next_if_eq(&".").is_some() {
             table = format!("{table}.{}", tokens.next()?);
         }
-        let names = match tokens.next_if_eq(&"(") {
-            Some(_) => Some(list(&mut tokens)?.iter().map(|name| name.concat().replace('`', "")).collect()),
-            None => None,
-        };
-        tokens.next_if(|token| is_any(token, &["values", "value"]))?;
-        tokens.next_if_eq(&"(")?;
-        let values = list(&mut tokens)?;
-        let positions = values.iter().enumerate().flat_map(|(position, value)| {
-            value.iter().filter(|token| **token == "?").map(move |_| (value.len() == 1).then_some(position))
-        });
-        let table = Dialect::MySql.table(&table).ok()?;
-        Some(Self { table, names, positions: positions.collect(), width: values.len() })
+        let mut places = Vec::new();
+        if !is_any(tokens.peek()?, &["set"]) {
+            let names = match tokens.next_if_eq(&"(") {
+                Some(_) => Some(list(&mut tokens)?),
+                None => None,
+            };
+            tokens.next_if(|token| is_any(token, &["values", "value"]))?;
+            tokens.next_if_eq(&"(")?;
+            let values = list(&mut tokens)?;
+            for (position, value) in values.iter().enumerate() {
+                let place = match &names {
+                    _ if value.len() != 1 => None,
+                    Some(names) => Some(named(&names.get(position)?.concat())),
+                    None => Some(Place::At { position, width: values.len() }),
+                };
+                places.extend(value.iter().filter(|token| **token == "?").map(|_| place.clone()));
+            }
+        }
+        places.extend(assignments(&tokens.collect::<Vec<_>>()));
+        Some(Self { table: Dialect::MySql.table(&table).ok()?, places })
     }
 
     /// The column that a parameter is stored in as it is.
     pub fn column<'a>(&self, parameter: usize, layout: &'a Layout) -> Option<&'a Column> {
-        let position = (*self.positions.get(parameter)?)?;
-        match &self.names {
-            Some(names) => layout.column(names.get(position)?),
+        match self.places.get(parameter)?.as_ref()? {
+            Place::Named(name) => layout.column(name),
             // With invisible columns the positions would be off.
-            None => layout.columns.get(position).filter(|_| layout.columns.len() == self.width),
+            Place::At { position, width } => {
+                layout.columns.get(*position).filter(|_| layout.columns.len() == *width)
+            }
         }
     }
+}
+
+/// The places of the parameters in SET and ON DUPLICATE KEY UPDATE: those written as `column = ?`.
+fn assignments(tokens: &[&str]) -> Vec<Option<Place>> {
+    let (mut places, mut depth) = (Vec::new(), 0_i32);
+    for (at, token) in tokens.iter().enumerate() {
+        depth += i32::from(*token == "(") - i32::from(*token == ")");
+        if *token == "?" {
+            let is_whole =
+                depth == 0 && tokens.get(at + 1).is_none_or(|next| is_any(next, &[",", "where", "on"]));
+            places.push(match tokens[..at] {
+                [.., before, name, "="] if is_whole && is_any(before, &["set", "update", ","]) => {
+                    Some(named(name))
+                }
+                _ => None,
+            });
+        }
+    }
+    places
+}
+
+fn named(name: &str) -> Place {
+    Place::Named(name.replace('`', ""))
+}
+
+fn is_any(token: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| token.eq_ignore_ascii_case(word))
 }
 
 /// Words, quoted text and punctuation, without comments.
@@ -99,7 +140,10 @@ mod tests {
         for (sql, expected) in [
             ("INSERT INTO t VALUES (?, 'x,?', ?)", "a c -"),
             ("insert ignore d.`t` (`C`, b, a) /* ( */ value (?, f(?, 1), ?)", "c - a"),
-            ("REPLACE INTO t (b) VALUES (?) ON DUPLICATE KEY UPDATE a = ?", "b - -"),
+            ("INSERT INTO t (b) VALUES (?) ON DUPLICATE KEY UPDATE a = ?, c = ? + 1", "b a -"),
+            ("REPLACE t SET a = if(b, c = ?, 0), `b` = ?", "- b -"),
+            ("UPDATE t SET c = ?, a = ? WHERE b = ?", "c a -"),
+            ("UPDATE t, u SET a = ?", "- - -"),
             ("INSERT INTO t VALUES (?, ?)", "- - -"),
             ("INSERT INTO t (a) SELECT ?", "- - -"),
             ("INSERT INTO t (a) VALUES (?", "- - -"),

@@ -219,8 +219,15 @@ impl Rows {
                 return Some((&**name, value));
             };
             match value {
-                // `*` has the message's id, which is a prefix of the row's.
-                Value::Text(message) if item.id.starts_with(&**message) => None,
+                // `*` has the message's id. The row's id is the same, or has a suffix such as `.1`.
+                Value::Text(message)
+                    if item
+                        .id
+                        .strip_prefix(&**message)
+                        .is_some_and(|rest| rest.is_empty() || rest.starts_with('.')) =>
+                {
+                    None
+                }
                 _ if layout.is_none_or(|layout| layout.id(id).is_some()) => Some((PAYLOAD_ID, value)),
                 _ => Some((&**name, value)),
             }

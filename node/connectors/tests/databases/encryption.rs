@@ -74,6 +74,13 @@ async fn connections_are_encrypted_as_asked() {
                 Err(word) => assert!(sent.expect_err(&case).contains(word), "{case}"),
             }
         }
+        if product == Product::MariaDb {
+            // The client has no CBC cipher suites.
+            server.restart_with(&["--tls-version=TLSv1.2", "--ssl-cipher=ECDHE-ECDSA-AES256-SHA384"]);
+            let warning =
+                Flow::new(&server, "seen", &["n"]).open().check().await.expect_err("it is plaintext");
+            assert!(warning.contains("unencrypted"), "{warning}");
+        }
     }
 }
 

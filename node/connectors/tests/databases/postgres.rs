@@ -115,3 +115,22 @@ async fn tls_is_never_given_up() {
     assert!(why.contains("TLS handshake") && why.contains("sslmode=disable"), "{why}");
     assert_eq!(server.query("SELECT * FROM seen").await, ["TLSv1.3", "TLSv1.3", "TLSv1.2"]);
 }
+
+#[tokio::test]
+async fn policies_and_sequences_are_not_the_fault_of_rows() {
+    let Some(server) = Server::start(Product::PostgreSql).await else { return };
+    server.query("CREATE ROLE writer; CREATE TABLE t (k serial PRIMARY KEY, n int); GRANT ALL ON t, t_k_seq TO writer").await;
+    let mut action = Flow::new(&server, "t", &["n"]).ending("?options=-c%20role%3Dwriter").open();
+    for (damage, repair) in [
+        ("ALTER TABLE t ENABLE ROW LEVEL SECURITY", "ALTER TABLE t DISABLE ROW LEVEL SECURITY"),
+        ("SELECT setval('t_k_seq', max(k), false) FROM t", "SELECT setval('t_k_seq', 10)"),
+        ("SELECT setval('t_k_seq', 2147483647)", "SELECT setval('t_k_seq', 20)"),
+        ("ALTER SEQUENCE t_k_seq AS bigint RESTART 2147483648", "ALTER TABLE t ALTER k TYPE bigint"),
+    ] {
+        server.query(damage).await;
+        let report = action.deliver(&one()).await;
+        assert!(matches!(report.outcomes[..], [Outcome::Failed(_)]), "{damage}: {report:?}");
+        server.query(repair).await;
+        assert_eq!(action.attempt(&one()).await, Ok(vec![]), "{repair}");
+    }
+}

@@ -265,14 +265,14 @@ async fn everything_selected_finds_its_columns(server: &Server) {
     flow.columns = None;
     let mut action = flow.open();
     let message = [("id", text("message")), ("topic", text("a/b")), ("qos", Value::Int(1))];
-    assert_eq!(action.attempt(&[item("message-0", &message)]).await, Ok(vec![]));
+    assert_eq!(action.attempt(&[item("message.1", &message)]).await, Ok(vec![]));
     let quoted = per(server, "\"all-of.it\"", "`all-of.it`");
-    assert_eq!(server.query(&format!("SELECT id, topic, qos FROM {quoted}")).await, ["message-0|a/b|1"]);
+    assert_eq!(server.query(&format!("SELECT id, topic, qos FROM {quoted}")).await, ["message.1|a/b|1"]);
 
     server.query("CREATE TABLE some_of_it (Topic varchar(9))").await;
     let mut some = Flow::new(server, "some_of_it", &[]);
     some.columns = None;
-    assert_eq!(some.open().attempt(&[item("message-0", &message)]).await, Ok(vec![]));
+    assert_eq!(some.open().attempt(&[item("message.1", &message)]).await, Ok(vec![]));
     assert_eq!(server.query("SELECT * FROM some_of_it").await, ["a/b"]);
 }
 

@@ -17,10 +17,12 @@ pub async fn arrive_as_meant(server: &Server) {
         let by_name = || Flow::new(server, &table, &["n", "v"]);
         let cast = format!("INSERT INTO {table} VALUES (${{n}}, ${{v}}::{kind})");
         let listed = format!("INSERT INTO {table} (v, n) VALUES (${{v}}, ${{n}})");
+        let assigned = format!("INSERT INTO {table} SET v = ${{v}}, n = ${{n}}");
         let positional = format!("INSERT INTO {table} VALUES (${{n}}, ${{v}})");
         for flow in [
             by_name(),
             by_name().with("sql", &listed),
+            by_name().with("sql", per(server, &positional, &assigned)),
             by_name().with("sql", per(server, &cast, &positional)),
         ] {
             let context = format!("{kind} {:?}", flow.options);
