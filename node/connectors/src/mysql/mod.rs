@@ -146,6 +146,7 @@ impl Database for MySql {
             key: id.filter(|_| has_key).map(str::to_owned).into_iter().collect(),
             time: found.iter().find(|row| text(row, 4) == RECEIVED).map(|row| text(row, 0)),
             lacks_transactions: about.first().is_some_and(|row| text(row, 2) == "NO"),
+            row_type: None,
         }))
     }
 

@@ -5,8 +5,8 @@ use tokio_postgres::{Client, Error};
 
 use crate::table::{Column, Dialect, Kind, Layout, MADE, RECEIVED, Table};
 
-/// The comment of a table, and the smallest unique key that has the rows' id in it. ON CONFLICT can only name a key that
-/// is neither deferred nor partial. No row: there is no such table.
+/// The comment of a table, the smallest unique key that has the rows' id in it, and the table's type. ON CONFLICT can only
+/// name a key that is neither deferred nor partial. No row: there is no such table.
 const ABOUT: &str = "
     SELECT coalesce(obj_description(t.oid, 'pg_class'), ''), (
         SELECT array_agg(a.attname::text ORDER BY a.attnum)
@@ -18,7 +18,7 @@ const ABOUT: &str = "
         HAVING bool_or(lower(a.attname::text) = lower($2))
         ORDER BY count(*), i.indexrelid
         LIMIT 1
-    )
+    ), (SELECT reltype::regtype::text FROM pg_class WHERE oid = t.oid)
     FROM (SELECT to_regclass($1) AS oid) t
     WHERE t.oid IS NOT NULL";
 
@@ -51,6 +51,7 @@ pub async fn layout(client: &Client, table: &Table, id: Option<&str>) -> Result<
     let mut layout = Layout {
         is_ours: about.try_get::<_, &str>(0)? == MADE,
         key: about.try_get::<_, Option<_>>(1)?.unwrap_or_default(),
+        row_type: about.try_get(2)?,
         ..Layout::default()
     };
     for row in client.query_typed(COLUMNS, &[(&table, Type::TEXT)]).await? {

@@ -3,6 +3,7 @@
 //!
 //! Nothing outlives a transaction on the server, so that a pooler may switch connections between any two of them.
 
+mod arrays;
 mod catalog;
 mod connect;
 mod errors;
@@ -91,12 +92,16 @@ impl Database for Postgres {
     }
 
     async fn insert(&mut self, into: Insert<'_>, rows: &[Ready<'_>]) -> Result<Vec<usize>, Refusal> {
-        let mut sql = into.sql(Dialect::Postgres, rows);
+        let arrays = into.row_type.and_then(|row_type| arrays::insert(into, row_type, rows));
+        let (mut sql, parameters): (_, Vec<_>) = match &arrays {
+            Some((sql, arrays)) => (sql.clone(), arrays.iter().collect()),
+            None => (into.sql(Dialect::Postgres, rows), Insert::parameters(rows).collect()),
+        };
         if !into.key.is_empty() {
             let key: Vec<_> = into.key.iter().map(|name| Dialect::Postgres.quote(name)).collect();
             sql.push_str(&format!(" ON CONFLICT ({}) DO NOTHING", key.join(", ")));
         }
-        let done = self.within(execute(self.client(), &sql, Insert::parameters(rows))).await;
+        let done = self.within(execute(self.client(), &sql, parameters)).await;
         done.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |name| into.has(name)))?;
         Ok(Vec::new())
     }

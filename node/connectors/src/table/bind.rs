@@ -73,7 +73,8 @@ impl<'a> Binding<'a> {
     }
 
     pub fn insert<'b>(&'b self, table: &'b Table) -> Insert<'b> {
-        Insert { table, columns: &self.columns, key: if self.has_id { &self.layout.key } else { &[] } }
+        let key = if self.has_id { &*self.layout.key } else { &[] };
+        Insert { table, columns: &self.columns, key, row_type: self.layout.row_type.as_deref() }
     }
 
     /// # Errors

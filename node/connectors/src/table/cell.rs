@@ -193,17 +193,25 @@ fn list(kind: &Kind, values: &[Value]) -> Result<String, Misfit> {
             list.push(',');
         }
         match kind.cell(value)? {
-            Cell::Text(text) => {
-                list.push('"');
-                list.push_str(&text.replace('\\', r"\\").replace('"', "\\\""));
-                list.push('"');
-            }
+            Cell::Text(text) => push_element(&mut list, &text),
             Cell::Null => list.push_str("NULL"),
             _ => return Err(Misfit::Type),
         }
     }
     list.push('}');
     Ok(list)
+}
+
+/// Appends text to a PostgreSQL array literal, quoted.
+pub fn push_element(array: &mut String, text: &str) {
+    array.push('"');
+    for c in text.chars() {
+        if matches!(c, '"' | '\\') {
+            array.push('\\');
+        }
+        array.push(c);
+    }
+    array.push('"');
 }
 
 #[cfg(test)]

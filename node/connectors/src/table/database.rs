@@ -30,6 +30,8 @@ pub struct Layout {
     pub time: Option<String>,
     /// Whether a statement that fails keeps the rows that it has written, as with MyISAM.
     pub lacks_transactions: bool,
+    /// PostgreSQL's name for the table's composite type.
+    pub row_type: Option<String>,
 }
 
 impl Layout {
@@ -71,6 +73,8 @@ pub struct Insert<'a> {
     pub columns: &'a [&'a Column],
     /// See [`Layout::key`]. Empty as well if the rows go without their ids.
     pub key: &'a [String],
+    /// See [`Layout::row_type`].
+    pub row_type: Option<&'a str>,
 }
 
 impl Insert<'_> {

@@ -25,7 +25,7 @@ use sql::Value;
 use self::action::Lane;
 use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, tls};
 
-pub use self::cell::{Cell, Kind};
+pub use self::cell::{Cell, Kind, push_element};
 pub use self::database::{Column, Database, Insert, Layout, Ready, Refusal};
 pub use self::destination::Destination;
 pub use self::dialect::{Dialect, MADE, RECEIVED, Table};

@@ -30,6 +30,7 @@ async fn a_transaction_pooler_changes_nothing() {
     };
     on_each_connection("").await;
     shared_cases(&server).await;
+    arrays_hold_every_kind(&server).await;
 
     server.query("CREATE TYPE mood AS ENUM ('up'); CREATE TABLE moods (m mood)").await;
     server.query("CREATE PROCEDURE feel(m mood) LANGUAGE sql AS 'INSERT INTO moods VALUES (m)'").await;
@@ -42,6 +43,23 @@ async fn a_transaction_pooler_changes_nothing() {
     }
     assert_eq!(server.query("SELECT count(*) FROM moods").await, ["20"]);
     assert_eq!(on_each_connection("SELECT count(*) FROM pg_prepared_statements").await, ["0"; 3]);
+}
+
+/// Batches without missing values go out as arrays.
+async fn arrays_hold_every_kind(server: &Server) {
+    // `line` is also the name of a built-in type.
+    server
+        .query("CREATE DOMAIN needed AS int NOT NULL; CREATE TABLE line (n needed, c char(3), b bytea)")
+        .await;
+    let rows = ["a\"", "\\,}", "long"]
+        .map(|word| item(0, &[("n", Value::Int(1)), ("c", text(word)), ("b", text(word))]));
+    let mut action = Flow::new(server, "line", &["n", "c", "b"]).open();
+    assert_eq!(action.attempt(&rows[..2]).await, Ok(vec![]));
+    assert_eq!(action.attempt(&rows[1..]).await.map(|rejected| rejected.len()), Ok(1));
+    assert_eq!(
+        server.query("SELECT * FROM line").await,
+        [r#"1|a" |\x6122"#, r"1|\,}|\x5c2c7d", r"1|\,}|\x5c2c7d"]
+    );
 }
 
 #[tokio::test]

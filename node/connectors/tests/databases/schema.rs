@@ -83,8 +83,9 @@ async fn changes_are_noticed(server: &Server, sql: Option<&str>) {
         ("decimal(9,1)", Value::Float(0.5), "0.5"),
     ] {
         retype(kind).await;
-        assert_eq!(action.attempt(&row(value)).await, Ok(vec![]), "{kind} {sql:?}");
-        assert_eq!(server.query("SELECT t FROM altered").await, [stored], "{sql:?}");
+        let rows = [row(value.clone()), row(value)].concat();
+        assert_eq!(action.attempt(&rows).await, Ok(vec![]), "{kind} {sql:?}");
+        assert_eq!(server.query("SELECT t FROM altered").await, [stored; 2], "{sql:?}");
     }
     // MySQL rounds without an error, so only the expiry of the cached layout reveals this change.
     retype("int").await;
