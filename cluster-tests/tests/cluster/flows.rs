@@ -43,6 +43,13 @@ pub fn flow(api: SocketAddr, arguments: &[&str]) -> String {
     said.stdout
 }
 
+/// The counters of a flow on all nodes that answer.
+pub fn status(api: SocketAddr, name: &str) -> Value {
+    let said = run_json(api, &["flow", "show", name], "");
+    let mut shown: Value = serde_json::from_str(&said.stdout).unwrap_or_else(|_| panic!("{said:?}"));
+    shown["status"].take()
+}
+
 /// Publishes numbers at QoS 1, each in a message of its own, always as the same client: its order must last.
 fn publish(at: SocketAddr, topic: &str, numbers: impl Iterator<Item = usize>) {
     let mut client = Client::connect(at, &Options::v5("source")).expect("connects");
@@ -82,21 +89,22 @@ fn a_wrong_target_is_told_and_repaired_without_loss() {
     let topic = fresh("oven");
     let sql = format!("SELECT payload AS number FROM \"{topic}\"");
     let set = |to: &str, option: &str| {
-        flow(api, &["set", "hot", &sql, "--to", to, "--with", option, "--guarantee", "cluster"]);
+        let shown = flow(api, &["set", "hot", &sql, "--to", to, "--with", option, "--guarantee", "cluster"]);
+        serde_json::from_str::<Value>(&shown).expect("JSON")["warnings"].to_string()
     };
     for (number, (to, option, told)) in wrong.iter().enumerate() {
-        set(to, option);
+        let warnings = set(to, option);
+        assert!(warnings.contains(told) && !warnings.contains(PASSWORD), "{to} {option}: {warnings}");
         publish(cluster.mqtt(1), &topic, number..=number);
         let mut error = String::new();
         let is_told = within(ARRIVES, || {
-            let shown: Value = serde_json::from_str(&flow(api, &["show", "hot"])).expect("JSON");
-            error = shown["status"]["last_error"].as_str().unwrap_or_default().to_owned();
+            error = status(api, "hot")["last_error"].as_str().unwrap_or_default().to_owned();
             error.contains(told).then_some(())
         });
         assert!(is_told.is_some(), "{to} {option}: {told:?} is not in {error:?}");
         assert!(!error.contains(PASSWORD), "{error}");
     }
-    set(&right, "create=");
+    assert_eq!(set(&right, "create="), "[]");
     expect(&database, "hot", wrong.len());
 }
 
@@ -127,37 +135,22 @@ fn what_waits_survives_a_restart_of_all_nodes() {
 }
 
 #[test]
-fn a_full_cluster_flow_refuses_publishes() {
+fn a_full_cluster_flow_refuses_publishes_and_counts_what_it_drops_at_qos_0() {
     let secrets = Secrets::new();
-    let full = "[mqtt]\nsession_queue_full = \"refuse\"\n[limits]\nmax_session_queued_messages = 10\n";
-    let cluster = Cluster::start_with(3, &format!("{}\n{full}", secrets.config()));
+    let cluster = Cluster::start_with(3, &format!("{}buffer_bytes = 1048576\n", secrets.config()));
     let (topic, mut ports) = (fresh("full"), PortBlock::reserve());
     let (sql, nobody) = (format!("SELECT payload FROM \"{topic}\""), format!("mqtt://{}", ports.address()));
     flow(cluster.api(1), &["add", "full", &sql, "--to", &nobody, "--guarantee", "cluster"]);
     let mut client = Client::connect(cluster.mqtt(2), &Options::v5("source")).expect("connects");
-    let codes: Vec<u8> = (0..30).map(|_| client.publish(&topic, "x", 1).expect("an answer")).collect();
-    assert_eq!(codes.iter().filter(|code| **code == QUOTA_EXCEEDED).count(), 20, "{codes:?}");
-}
+    let payload = "x".repeat(100_000);
+    let codes: Vec<u8> = (0..15).map(|_| client.publish(&topic, &payload, 1).expect("an answer")).collect();
+    assert_eq!(codes, [[0; 10].as_slice(), &[QUOTA_EXCEEDED; 5]].concat());
 
-#[test]
-fn messages_that_a_full_cluster_flow_drops_are_counted() {
-    let secrets = Secrets::new();
-    let config = format!("{}\n[limits]\nmax_session_queued_messages = 10\n", secrets.config());
-    let cluster = Cluster::start_with(3, &config);
-    let (topic, mut ports) = (fresh("full"), PortBlock::reserve());
-    // Paused, because a running flow reads thousands of messages ahead, and those are never dropped.
-    import_paused(
-        &cluster,
-        &format!("SELECT payload FROM \"{topic}\""),
-        &format!("mqtt://{}", ports.address()),
-    );
-    publish(cluster.mqtt(2), &topic, 0..30);
+    (0..5).for_each(|_| assert_eq!(client.publish(&topic, &payload, 0).expect("sent"), 0));
     let dropped = eventually("the loss is shown", ARRIVES, || {
-        let shown: Value = serde_json::from_str(&flow(cluster.api(3), &["show", "paused"])).expect("JSON");
-        // Even a paused flow may have read one message.
-        shown["status"]["dropped"].as_u64().filter(|dropped| *dropped >= 19)
+        status(cluster.api(3), "full")["dropped"].as_u64().filter(|dropped| *dropped >= 5)
     });
-    assert!(dropped <= 20, "{dropped} drops: each must count once, not once per node");
+    assert_eq!(dropped, 5, "each counts once, not once per node");
 }
 
 /// Adds the `cluster` flow `paused`.

@@ -80,12 +80,21 @@ impl Replica for Applier {
         dispatcher.offload_wakes(&mut effects);
         let mut matches = matches.into_iter();
         let is_ours = is_ours();
-        for effect in effects {
-            if let Effect::Deliver { message, .. } = &effect
-                && is_ours
-                && let Some(tap) = observers.tap_for(&message.topic)
-            {
-                tap.published(&message.borrow(), node.clients.get(&message.publisher).as_deref());
+        let mut routed = Vec::new();
+        for mut effect in effects {
+            match &mut effect {
+                Effect::Routed { queues } => routed = std::mem::take(queues),
+                Effect::Deliver { message, .. } => {
+                    if is_ours && let Some(tap) = observers.tap_for(&message.topic) {
+                        tap.published(
+                            &message.borrow(),
+                            node.clients.get(&message.publisher).as_deref(),
+                            &routed,
+                        );
+                    }
+                    routed.clear();
+                }
+                _ => {}
             }
             self.carry_out(effect, pack.origin, &mut matches);
         }
@@ -99,10 +108,11 @@ impl Replica for Applier {
 
     fn takes_long(&self, command: &Command) -> bool {
         let are_many = || self.0.node.clients.len() > ONLINE_MAX;
+        if let Some(message) = command.published() {
+            return are_many()
+                && self.0.index.read().matches(&message.topic).iter().any(Recipients::are_many);
+        }
         match command {
-            Command::Publish { message, .. } | Command::Retain { message, .. } => {
-                are_many() && self.0.index.read().matches(&message.topic).iter().any(Recipients::are_many)
-            }
             // Wills, messages that are due, and whatever closes connections.
             Command::Sweep { .. }
             | Command::Delayed(_)
@@ -193,14 +203,18 @@ impl Applier {
                     broker.begin_epoch();
                 }
             }
-            // `check_outdated` handles it.
-            Effect::Outdated { .. } => {}
+            // `check_outdated` and `apply` handle them.
+            Effect::Outdated { .. } | Effect::Routed { .. } => {}
             Effect::Dropped(dropped) => local.drops.replicated(&dropped, origin == local.me),
             // `Backlogs::append` has stored it.
-            Effect::Store(record) => broker.streams.appended(&record),
+            Effect::Store(record) => {
+                broker.streams.appended(&record);
+                broker.flow_queues.appended(&record);
+            }
             Effect::Declared => broker.work_queues.declared(),
             Effect::Undeclared { feed } => {
                 broker.streams.removed(feed);
+                broker.flow_queues.removed(feed);
                 broker.work_queues.declared();
             }
             Effect::Source { client, node, epoch, incarnation, filter } => {
@@ -311,10 +325,9 @@ fn others_wait_for(command: &Command) -> bool {
         Command::Stream(command) => !matches!(command, StreamCommand::Read(_)),
         Command::WorkQueue(command) => !matches!(command, WorkCommand::Settle { .. }),
         Command::Delayed(change) => matches!(change, DelayedChange::Cancel { .. }),
-        Command::Publish { message, .. } | Command::Retain { message, .. } => message.retain,
         // It may be part of any of them.
         Command::Part { last, .. } => *last,
-        _ => false,
+        _ => command.published().is_some_and(|message| message.retain),
     }
 }
 

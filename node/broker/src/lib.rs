@@ -79,7 +79,7 @@ pub use sink_error::SinkError;
 pub use state::CONSUMER_PREFIX;
 pub use streams::{ReaderInfo, StreamMessage, StreamSlice, Streams};
 pub use subscribe::sys::{SysInterest, SysValues};
-pub use work_queues::{DeadLetter, WorkQueues, WorkerInfo};
+pub use work_queues::{DeadLetter, FlowQueues, WorkQueues, WorkerInfo};
 
 /// What a node's configuration says about its broker.
 #[derive(Default)]
@@ -112,6 +112,7 @@ pub struct Broker {
     pub backlogs: Arc<Backlogs>,
     pub streams: Arc<Streams>,
     pub work_queues: Arc<WorkQueues>,
+    pub flow_queues: Arc<FlowQueues>,
     index: Arc<IndexLock>,
     queues: Arc<SessionQueues>,
     dispatcher: Arc<Dispatcher>,
@@ -145,6 +146,7 @@ impl Broker {
         Arc::new(Self {
             connect: ConnectHandler::new(&node, &gate, &acl, &log_ins, &presubscriptions, &queues, &events),
             disconnect: DisconnectHandler::new(&node, &log_ins, &subscriptions, &shared, &queues, &events),
+            flow_queues: FlowQueues::new(&node, &backlogs),
             drain: Drainer::new(&node),
             recovering: AtomicBool::new(true),
             node,

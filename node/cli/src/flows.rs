@@ -49,7 +49,15 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
             put(&api, &name, revision, &definition, format).await
         }
         FlowCommand::Rm { api, name } => {
-            Api::new(api.api).delete::<()>(&path(&name)).await?;
+            let api = Api::new(api.api);
+            // A definition that this release cannot read can still be removed.
+            let status = api.get::<FlowDetails>(&path(&name)).await.ok().and_then(|details| details.status);
+            api.delete::<()>(&path(&name)).await?;
+            if let Some(FlowStatus { waiting, dead_letters, .. }) =
+                status.filter(|s| s.waiting + s.dead_letters > 0)
+            {
+                warn(&[format!("discarded {waiting} waiting messages and {dead_letters} dead letters")]);
+            }
             out::say(&format!("{} is removed", out::printable(&name)));
             out::done(format, &out::Removed { removed: name })
         }
@@ -236,6 +244,21 @@ fn describe(details: &FlowDetails) -> String {
     rows.extend(definition.order_by.iter().map(|text| ("order by", text.clone())));
     rows.extend(definition.dead_letters.iter().map(|topic| ("dead letters", topic.clone())));
     rows.push(("paused", if definition.paused { "yes" } else { "no" }.to_owned()));
+    if let Some(status) = &details.status {
+        // The table of nodes lacks what waits in the cluster.
+        if status.waiting > 0 {
+            rows.push((
+                "waiting",
+                format!("{} messages, for up to {} s", status.waiting, status.oldest_ms / 1_000),
+            ));
+        }
+        if status.dead_letters > 0 {
+            rows.push((
+                "dead",
+                format!("{} messages: rookery queue dead ls flow:{name}", status.dead_letters),
+            ));
+        }
+    }
     let mut text: String =
         rows.iter().map(|(name, value)| format!("{name:<14} {}\n", out::printable(value))).collect();
     if nodes.is_empty() {

@@ -186,6 +186,9 @@ fn describe(QueueDetails { queue, workers }: &QueueDetails) -> String {
 }
 
 fn reason(letter: &DeadLetterInfo) -> String {
+    if let Some(detail) = &letter.detail {
+        return detail.clone();
+    }
     letter.reason_code.map_or_else(|| letter.reason.clone(), |code| format!("{}:{code:#04x}", letter.reason))
 }
 

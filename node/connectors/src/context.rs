@@ -14,7 +14,7 @@ const SECRET_MAX_BYTES: u64 = 1 << 20;
 const BEGIN: &str = "${secret.";
 
 /// What the connectors of a flow need of their node.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Context {
     pub flow: Arc<str>,
     /// The node's name.

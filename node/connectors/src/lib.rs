@@ -1,7 +1,7 @@
 //! Connections to other systems: actions take rows to databases, services and brokers. They know nothing of this broker.
 //!
-//! A flow has one [`Connector`], and one [`Action`] per lane. A lane sends one batch at a time, in order, and sends it
-//! again until the receiver has taken it. `DESIGN.md` has the decisions.
+//! A flow has one [`Connector`], and one [`Action`] per lane. A lane sends one batch at a time and [reports](Report)
+//! what became of each row; the flow decides about retries. `DESIGN.md` has the decisions.
 
 // Unit tests run in real time and order their own tasks.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
@@ -33,13 +33,10 @@ mod tls;
 mod topic_template;
 mod webhook;
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ::mqtt::{Properties, Property, QoS};
-use futures::future::{BoxFuture, ready};
+use futures::future::BoxFuture;
 use sql::Row;
 
 pub use context::{Context, Reach, Secrets};
@@ -83,67 +80,15 @@ impl Item {
     }
 }
 
-/// A row that the receiver will never take.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rejected {
-    /// Its place in the batch.
-    pub index: usize,
-    /// In the receiver's words. Holds no secret.
-    pub why: String,
-}
-
-/// The receiver cannot take anything at the moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Unavailable {
-    /// How many rows from the start of the batch it has taken. They are not sent again.
-    pub taken: usize,
-    /// Those of `taken` that it will never take.
-    pub rejected: Vec<Rejected>,
-    /// Says what, where and what to do. Holds no secret.
-    pub why: String,
-    /// How long the receiver asks to wait.
-    pub retry_after: Option<Duration>,
-}
-
-impl Unavailable {
-    /// Nothing of the batch was taken.
-    pub fn new(why: impl Into<String>) -> Self {
-        Self { why: why.into(), ..Self::default() }
-    }
-}
-
-/// What became of a batch. `Ok`: the receiver has taken all rows but those rejected.
-pub type Sent = Result<Vec<Rejected>, Unavailable>;
-
 /// One lane's connection to the receiver. It connects when it sends.
 pub trait Action: Send {
     /// Sends rows in order, once, and reports what became of each. Where rows go out request by request, it stops at the
     /// first failure, so that no row overtakes another with its key. The next batch may have any of the rows that are
     /// left, and others. If the future is dropped, the next call begins with a new connection.
-    fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
-        Box::pin(async move {
-            let mut report = Report::new(items.len());
-            let (taken, rejected, outage) = match self.send(items).await {
-                Ok(rejected) => (items.len(), rejected, None),
-                Err(Unavailable { taken, rejected, why, retry_after }) => {
-                    (taken, rejected, Some(Outage { why, retry_after }))
-                }
-            };
-            report.deliver(0..taken);
-            rejected.into_iter().for_each(|row| report.reject(row.index, row.why));
-            Report { outage, ..report }
-        })
-    }
+    fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report>;
 
     /// Connects and logs in, and changes nothing at the target. The error says what is wrong, where, and what to do.
-    fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(ready(Ok(())))
-    }
-
-    /// TRANSITIONAL: goes, with `Sent`, `Rejected` and `Unavailable`, once every connector implements `deliver`.
-    fn send<'a>(&'a mut self, _: &'a [Item]) -> Pin<Box<dyn Future<Output = Sent> + Send + 'a>> {
-        Box::pin(ready(Err(Unavailable::new("use deliver"))))
-    }
+    fn check(&mut self) -> BoxFuture<'_, Result<(), String>>;
 }
 
 /// How much goes out together.

@@ -1,9 +1,8 @@
 //! How far the rows of a batch are. A request that is refused for good is halved until the bad row is alone.
 
 use std::ops::Range;
-use std::time::Duration;
 
-use super::{Rejected, Report, Sent, Unavailable};
+use super::Report;
 
 /// Rows that go out in order, some with each request.
 #[derive(Debug)]
@@ -15,12 +14,12 @@ pub struct Progress {
     done: usize,
     /// Where the next requests end, the first one last. Refused requests are cut there.
     ends: Vec<usize>,
-    rejected: Vec<Rejected>,
+    report: Report,
 }
 
 impl Progress {
     pub fn new(rows: usize, at_once: usize) -> Self {
-        Self { rows, at_once, done: 0, ends: Vec::new(), rejected: Vec::new() }
+        Self { rows, at_once, done: 0, ends: Vec::new(), report: Report::new(rows) }
     }
 
     /// The rows of the next request, at least one; `None`: all are done.
@@ -34,6 +33,7 @@ impl Progress {
 
     /// The receiver has taken the next `count` rows.
     pub fn taken(&mut self, count: usize) {
+        self.report.deliver(self.done..self.done + count);
         self.done += count;
     }
 
@@ -42,17 +42,14 @@ impl Progress {
         if count > 1 {
             self.ends.push(self.done + count / 2);
         } else {
-            self.rejected.push(Rejected { index: self.done, why });
+            self.report.reject(self.done, why);
             self.done += 1;
         }
     }
 
     /// What became of the rows so far.
     pub fn report(self) -> Report {
-        let mut report = Report::new(self.rows);
-        report.deliver(0..self.done);
-        self.rejected.into_iter().for_each(|row| report.reject(row.index, row.why));
-        report
+        self.report
     }
 
     /// A request with the next `count` rows has failed, for a reason that may be a row's or the receiver's.
@@ -62,16 +59,6 @@ impl Progress {
         report.fail(rows, why);
         report
     }
-
-    /// The receiver takes nothing more at the moment.
-    pub fn stopped(self, why: String, retry_after: Option<Duration>) -> Sent {
-        Err(Unavailable { taken: self.done, rejected: self.rejected, why, retry_after })
-    }
-
-    /// All rows are done.
-    pub fn finished(self) -> Sent {
-        Ok(self.rejected)
-    }
 }
 
 #[cfg(test)]
@@ -79,6 +66,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::Outcome;
 
     /// Sends rows to a receiver that refuses every request with a bad row. Returns the requests.
     fn send(progress: &mut Progress, bad: &[usize]) -> Vec<Range<usize>> {
@@ -98,19 +86,19 @@ mod tests {
         let mut progress = Progress::new(10, 8);
         let requests = send(&mut progress, &[5]);
         assert_eq!(requests, [0..8, 0..4, 4..8, 4..6, 4..5, 5..6, 6..8, 8..10]);
-        assert_eq!(progress.finished(), Ok(vec![Rejected { index: 5, why: "row 5".to_owned() }]));
+        assert!(progress.report().rejected().eq([(5, "row 5")]));
         assert_eq!(Progress::new(0, 8).ahead(), None);
     }
 
     #[test]
-    fn a_receiver_that_stops_has_taken_the_start() {
+    fn a_failed_request_leaves_the_rest_pending() {
         let mut progress = Progress::new(4, 1);
         progress.ahead();
         progress.refused(1, "bad".to_owned());
         progress.ahead();
         progress.taken(1);
-        let stopped = progress.stopped("busy".to_owned(), None).expect_err("it stopped");
-        assert_eq!((stopped.taken, stopped.rejected.len(), &*stopped.why), (2, 1, "busy"));
+        let (bad, busy) = (Outcome::Rejected("bad".to_owned()), Outcome::Failed("busy".to_owned()));
+        assert_eq!(progress.failed(1, "busy").outcomes, [bad, Outcome::Delivered, busy, Outcome::Pending]);
     }
 
     proptest! {
@@ -122,7 +110,7 @@ mod tests {
             let mut progress = Progress::new(rows, at_once);
             let requests = send(&mut progress, &bad);
             prop_assert!(requests.len() <= 2 * rows);
-            let rejected: Vec<usize> = progress.finished().expect("done").iter().map(|row| row.index).collect();
+            let rejected: Vec<usize> = progress.report().rejected().map(|(row, _)| row).collect();
             prop_assert_eq!(rejected, bad);
         }
     }

@@ -11,6 +11,8 @@ pub enum Outcome {
     Pending,
     /// The target has it. It is not sent again.
     Delivered,
+    /// It needs no sending: it has come back to where it is from. This says nothing about the target.
+    Skipped,
     /// The error is known to be about this row's content, so no repair of the target would help.
     Rejected(String),
     /// This row got an error or no answer, and the cause may be the row or the target. Every unknown error belongs here.
@@ -92,7 +94,7 @@ impl Report {
     pub(crate) fn texts(&mut self) -> impl Iterator<Item = &mut String> {
         let rows = self.outcomes.iter_mut().filter_map(|outcome| match outcome {
             Outcome::Rejected(why) | Outcome::Failed(why) | Outcome::FailedWithOthers(why) => Some(why),
-            Outcome::Pending | Outcome::Delivered => None,
+            Outcome::Pending | Outcome::Delivered | Outcome::Skipped => None,
         });
         rows.chain(self.outage.as_mut().map(|outage| &mut outage.why))
     }

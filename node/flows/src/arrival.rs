@@ -1,5 +1,6 @@
 //! A message or an event as it came to a node, and what a statement sees of it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -22,6 +23,16 @@ pub struct Id {
     /// One life of whatever counts the messages.
     pub epoch: u64,
     pub index: u64,
+}
+
+impl Id {
+    /// Set in the index of a message that a node has queued without evaluating the condition.
+    pub(crate) const UNFILTERED: u64 = 1 << 62;
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.split('-').map(|part| u64::from_str_radix(part, 16).ok());
+        Some(Self { node: parts.next()??, epoch: parts.next()??, index: parts.next()?? })
+    }
 }
 
 impl fmt::Display for Id {
@@ -49,9 +60,53 @@ pub struct Waiting {
     pub id: Id,
     /// Shared by all flows that take it.
     pub arrival: Arc<Arrival>,
+    /// The flow's condition was found true, and that was counted.
+    pub(crate) is_matched: bool,
+    pub(crate) delivered: Option<Box<Delivered>>,
+}
+
+/// The rows of a message that the target has already, so that a retry or a redrive does not repeat them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Delivered {
+    /// The checksum of the statement that made them. Another one may number its rows differently.
+    pub statement: u32,
+    pub rows: BTreeSet<u32>,
+}
+
+impl Waiting {
+    /// A message whose condition has not been evaluated.
+    pub fn unfiltered(id: Id, arrival: Arc<Arrival>) -> Self {
+        Self { id, arrival, is_matched: false, delivered: None }
+    }
+
+    pub(crate) fn matched(id: Id, arrival: Arc<Arrival>) -> Self {
+        Self { id, arrival, is_matched: true, delivered: None }
+    }
+
+    /// A message of the queue on a node, whose id tells whether it was filtered.
+    pub(crate) fn local(id: Id, arrival: Arc<Arrival>) -> Self {
+        Self { id, arrival, is_matched: id.index & Id::UNFILTERED == 0, delivered: None }
+    }
+
+    pub(crate) fn was_delivered(&self, statement: u32, row: u32) -> bool {
+        self.delivered.as_ref().is_some_and(|done| done.statement == statement && done.rows.contains(&row))
+    }
+
+    pub(crate) fn note_delivered(&mut self, statement: u32, row: u32) {
+        self.delivered.take_if(|done| done.statement != statement);
+        self.delivered
+            .get_or_insert_with(|| Box::new(Delivered { statement, rows: BTreeSet::new() }))
+            .rows
+            .insert(row);
+    }
 }
 
 impl Arrival {
+    /// A message without anything that only its connection knows.
+    pub fn new(at_ms: u64, message: Arc<Message>) -> Self {
+        Self { at_ms, message, username: None, address: None, event: None }
+    }
+
     /// What it takes in memory, bytes.
     pub fn size_bytes(&self) -> usize {
         let len = |text: &Option<Box<str>>| text.as_ref().map_or(0, |text| text.len());

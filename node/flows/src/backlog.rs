@@ -1,19 +1,23 @@
-//! Where the messages of a flow wait.
+//! Where the messages of a flow wait, and what flows need of the cluster.
+
+use std::sync::Arc;
 
 use futures::future::{BoxFuture, pending, ready};
+use mqtt::Message;
+use state::FlowLetter;
 
 use super::{Claim, Waiting};
 
-/// A queue that one worker reads.
+/// A queue that one worker reads. The worker may drop any of these futures.
 pub trait Backlog: Send {
-    /// Makes the queue take messages although nobody reads them yet, because the flow is paused. May be dropped.
+    /// Makes the queue take messages although nobody reads them, because the flow is paused.
     fn begin(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(ready(()))
     }
 
-    /// The next messages, oldest first: at most `max`, and at least one. Waits for them. Returns each once. The worker
-    /// drops this future only when it ends.
-    fn next(&mut self, max: usize) -> BoxFuture<'_, Vec<Waiting>>;
+    /// Waits for the next messages, oldest first: at least one, and at most `max` of about `max_bytes`. Returns each once.
+    /// `None`: as [`Self::lost`].
+    fn next(&mut self, max: usize, max_bytes: usize) -> BoxFuture<'_, Option<Vec<Waiting>>>;
 
     /// Of the messages that [`Self::next`] has returned and that are not done yet, the first `count` are done now.
     fn done(&mut self, count: usize) -> BoxFuture<'_, ()>;
@@ -24,20 +28,50 @@ pub trait Backlog: Send {
     }
 }
 
-/// What the nodes of a cluster share for a flow.
-pub trait Cluster: Send + Sync {
-    /// Reads the queue of a flow with [`Guarantee::Cluster`](super::Guarantee::Cluster), which gets all messages that
-    /// match `filters`. Each node does so at the same time, and one of them gets the messages.
-    fn open(&self, flow: &str, filters: Vec<Box<str>>) -> Box<dyn Backlog>;
+/// How much waits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Amount {
+    pub messages: u64,
+    pub bytes: u64,
+    pub oldest_at_ms: Option<u64>,
+}
 
-    /// How many messages the queue of a flow has lost to its limits since the last call. Each loss is counted by one node,
-    /// the one that reads the queue.
+/// What a flow wants of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Routing {
+    /// Publishes that match these go to its queue. Empty unless its guarantee is `cluster`.
+    pub filters: Vec<Box<str>>,
+    /// Flows with the same text here are read by the same node.
+    pub affinity: Option<String>,
+}
+
+/// The queues of flows in the cluster. Errors are temporary, and say why.
+pub trait Cluster: Send + Sync {
+    /// Called by each node with each definition that it understands.
+    fn route(&self, flow: &str, routing: Routing);
+
+    /// Reads the queue of a flow. Each node does so at the same time, and one of them gets the messages.
+    fn open(&self, flow: &str) -> Box<dyn Backlog>;
+
+    /// Whether anything waits in the queue. It may, whatever the guarantee is now.
+    fn has_backlog(&self, flow: &str) -> bool;
+
+    /// How many messages the queue has lost to its limits since the last call. Each loss is counted by one node.
     fn dropped(&self, flow: &str) -> u64;
 
     /// The right to read another system for a flow. Each node asks for it, and one of them has it.
     fn claim(&self, flow: &str) -> Box<dyn Claim>;
 
-    /// The flow needs its queue or claim no more: it was removed, or its messages wait on their nodes now. Called by each
-    /// node.
+    /// The flow was removed. Called by each node.
     fn close(&self, flow: &str);
+
+    /// False until a rolling upgrade from a release without queues is complete. Until then, backlogs are in sessions,
+    /// which cannot be filtered or appended to, and dead letters are only published.
+    fn has_queues(&self) -> bool;
+
+    /// Appends all of these messages to the queue, or none.
+    fn enqueue(&self, flow: &str, messages: Vec<Arc<Message>>) -> BoxFuture<'static, Result<(), String>>;
+
+    /// Stores dead letters, and returns for how many there was no room.
+    fn bury(&self, flow: &str, letters: Vec<FlowLetter>) -> BoxFuture<'static, Result<u64, String>>;
 }

@@ -8,7 +8,6 @@ use tokio::sync::Notify;
 use util::env;
 
 use super::FlowStatus;
-use super::queue::Amount;
 
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -18,7 +17,7 @@ pub(crate) struct Counters {
     failed: AtomicU64,
     dropped: AtomicU64,
     /// Dropped messages that no dead letter has told of, and why the last of them were.
-    untold: Mutex<(u64, &'static str)>,
+    untold: Mutex<(u64, String)>,
     /// What went wrong last, and when.
     trouble: Mutex<Option<(Box<str>, u64)>>,
     /// The target cannot take anything.
@@ -49,12 +48,13 @@ impl Counters {
         self.trouble(why);
     }
 
-    pub fn dropped(&self, messages: u64, why: &'static str) {
+    pub fn dropped(&self, messages: u64, why: &str) {
         self.dropped.fetch_add(messages, Relaxed);
         self.trouble(why);
         let mut untold = self.untold.lock();
         let are_first = untold.0 == 0;
-        *untold = (untold.0 + messages, why);
+        untold.0 += messages;
+        why.clone_into(&mut untold.1);
         drop(untold);
         if are_first {
             self.drops.notify_one();
@@ -62,7 +62,7 @@ impl Counters {
     }
 
     /// How many messages were dropped since the last call, and why the last of them were.
-    pub fn take_untold(&self) -> Option<(u64, &'static str)> {
+    pub fn take_untold(&self) -> Option<(u64, String)> {
         let (messages, why) = std::mem::take(&mut *self.untold.lock());
         (messages > 0).then_some((messages, why))
     }
@@ -81,7 +81,7 @@ impl Counters {
         self.is_away.load(Relaxed) != is_away && self.is_away.swap(is_away, Relaxed) != is_away
     }
 
-    pub fn status(&self, amount: Amount) -> FlowStatus {
+    pub fn status(&self) -> FlowStatus {
         let trouble = self.trouble.lock().clone();
         FlowStatus {
             received: self.received.load(Relaxed),
@@ -89,11 +89,9 @@ impl Counters {
             sent: self.sent.load(Relaxed),
             failed: self.failed.load(Relaxed),
             dropped: self.dropped.load(Relaxed),
-            waiting: amount.messages,
-            waiting_bytes: amount.bytes,
-            oldest_ms: amount.oldest_at_ms.map_or(0, |at_ms| env::wall_ms().saturating_sub(at_ms)),
             last_error_at_ms: trouble.as_ref().map_or(0, |(_, at_ms)| *at_ms),
             last_error: trouble.map(|(why, _)| why.into()),
+            ..FlowStatus::default()
         }
     }
 }

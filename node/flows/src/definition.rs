@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use connectors::{Connector, Item, NAMES, Target};
+use connectors::{Batching, Connector, Item, NAMES, Target};
 use mqtt::topic;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
-use sql::{Failed, Input, Source, Statement, Template};
+use sql::{Failed, Input, Row, Source, Statement, Template};
 
 use super::Republish;
 use super::inflow::Inlet;
@@ -16,6 +16,10 @@ use super::inflow::Inlet;
 const TOPIC: &str = "topic:";
 /// Longest name of a flow, bytes.
 const NAME_MAX_BYTES: usize = 63;
+/// No template that fits into a definition can make too much of such a row.
+const SMALL_ROW_BYTES: usize = 1 << 10;
+/// The ordering keys of all rows of one message.
+const KEYS_MAX_BYTES: usize = 8 << 20;
 
 /// Checks the name of a flow. It is part of client ids, topics and paths.
 ///
@@ -42,7 +46,7 @@ pub enum Guarantee {
     /// before a crash.
     #[default]
     Node,
-    /// Messages at QoS 1 and 2 wait on a quorum of nodes. Whatever was acknowledged to its publisher is sent.
+    /// It waits on a quorum of nodes. Whatever was acknowledged to its publisher is sent.
     Cluster,
 }
 
@@ -137,24 +141,50 @@ pub struct Checked {
     /// `None`: by client id.
     pub order_by: Option<Template>,
     pub dead_letters: String,
+    /// The parts of the target that are templates, to check what a row would expand to.
+    pub(crate) templates: Vec<Template>,
 }
 
 impl Checked {
-    /// The filters that a queue inside the cluster subscribes to; none if the flow has no such queue.
-    pub fn cluster_filters(&self, definition: &Definition) -> Vec<Box<str>> {
-        let filters = self.statement.sources().iter().filter_map(|source| match source {
-            Source::Messages(filter) if definition.guarantee == Guarantee::Cluster => Some(filter.clone()),
-            _ => None,
-        });
-        filters.collect()
+    /// The guarantee that applies. A connection that the cluster may have only once needs all messages on one node.
+    pub(crate) fn guarantee(&self, definition: &Definition) -> Guarantee {
+        let needs_one_node = self.sole_connection().is_some() && local_only(&self.statement).is_none();
+        if needs_one_node { Guarantee::Cluster } else { definition.guarantee }
     }
 
-    /// Whether FROM names the message's topic, or the event.
-    pub fn takes(&self, input: &Input<'_>) -> bool {
-        self.statement.sources().iter().any(|source| match source {
-            Source::Messages(filter) => input.event.is_none() && topic::matches(filter, input.topic),
-            Source::Event(name) => input.event.is_some() && *name == input.topic,
-        })
+    /// The filters of its queue in the cluster; none unless its messages wait there.
+    pub fn cluster_filters(&self, definition: &Definition) -> Vec<Box<str>> {
+        let waits_there = definition.from.is_none() && self.guarantee(definition) == Guarantee::Cluster;
+        if waits_there { filters(&self.statement) } else { Vec::new() }
+    }
+
+    /// The filters of the retained messages that the flow sends when it is added.
+    pub fn mirrored_filters(&self, definition: &Definition) -> Vec<Box<str>> {
+        let mirrors = definition.from.is_none() && self.connector().is_some_and(Connector::mirrors_retained);
+        if mirrors { filters(&self.statement) } else { Vec::new() }
+    }
+
+    pub(crate) fn connector(&self) -> Option<&dyn Connector> {
+        match &self.destination {
+            Destination::Outside(connector) => Some(&**connector),
+            Destination::Topic(_) => None,
+        }
+    }
+
+    pub(crate) fn sole_connection(&self) -> Option<String> {
+        self.connector()?.sole_connection()
+    }
+
+    /// Whether the target can send a message back, hop count included.
+    pub(crate) fn can_loop(&self) -> bool {
+        self.connector().is_none_or(Connector::carries_hop_count)
+    }
+
+    pub(crate) fn batching(&self) -> Batching {
+        /// Messages are published without waiting for each other, so one lane is enough.
+        const TOPIC: Batching = Batching { rows: 256, lanes: 1 };
+        let Batching { rows, lanes } = self.connector().map_or(TOPIC, Connector::batching);
+        Batching { rows: rows.max(1), lanes: lanes.max(1) }
     }
 
     /// The rows of a message or an event, as they go to the target.
@@ -162,7 +192,13 @@ impl Checked {
     /// # Errors
     /// The statement cannot be evaluated for it.
     pub fn items(&self, input: &Input<'_>) -> Result<Vec<Item>, Failed> {
-        let rows = self.statement.rows(input)?;
+        self.items_of(input, self.statement.rows(input)?)
+    }
+
+    pub(crate) fn items_of(&self, input: &Input<'_>, rows: Vec<Row>) -> Result<Vec<Item>, Failed> {
+        for row in rows.iter().filter(|row| row.size_bytes() > SMALL_ROW_BYTES) {
+            self.templates.iter().try_for_each(|template| template.check_size(row)).map_err(Failed)?;
+        }
         let (topic, client_id): (Arc<str>, Arc<str>) = (input.topic.into(), input.client_id.into());
         let properties: Arc<[u8]> = input.properties.into();
         let item = |(at, row)| Item {
@@ -179,7 +215,17 @@ impl Checked {
             at_ms: input.at_ms,
             row,
         };
-        Ok(rows.into_iter().enumerate().map(item).collect())
+        let mut key_bytes = 0;
+        let bounded = rows.into_iter().enumerate().map(item).map(|item| {
+            key_bytes += self.order_by.as_ref().map_or(0, |_| item.key.len());
+            if key_bytes > KEYS_MAX_BYTES {
+                return Err(Failed(format!(
+                    "order_by gives more than {KEYS_MAX_BYTES} bytes for one message"
+                )));
+            }
+            Ok(item)
+        });
+        bounded.collect()
     }
 
     /// What would be sent for these rows, as text for people.
@@ -189,6 +235,24 @@ impl Checked {
             Destination::Topic(republish) => items.iter().map(|item| republish.preview(item)).collect(),
         }
     }
+}
+
+/// The topic filters in FROM.
+pub(crate) fn filters(statement: &Statement) -> Vec<Box<str>> {
+    let filters = statement.sources().iter().filter_map(|source| match source {
+        Source::Messages(filter) => Some(filter.clone()),
+        Source::Event(_) => None,
+    });
+    filters.collect()
+}
+
+/// The first field or event in a statement that only the client's node knows.
+fn local_only(statement: &Statement) -> Option<&str> {
+    let event = statement.sources().iter().find_map(|source| match source {
+        Source::Event(event) => Some(*event),
+        Source::Messages(_) => None,
+    });
+    statement.local_field().or(event)
 }
 
 impl Definition {
@@ -212,17 +276,10 @@ impl Definition {
             at: Some(error.at),
         })?;
         self.check_inlet(name, &statement)?;
-        if self.guarantee == Guarantee::Cluster {
-            let event = statement.sources().iter().find_map(|source| match source {
-                Source::Event(event) => Some(*event),
-                Source::Messages(_) => None,
-            });
-            if let Some(field) = statement.local_field().or(event) {
-                let what = format!(
-                    "only the node of the client knows {field}, so this needs the guarantee \"node\""
-                );
-                return Err(BadFlow::new("guarantee", what));
-            }
+        if let Some(field) = local_only(&statement).filter(|_| self.guarantee == Guarantee::Cluster) {
+            let what =
+                format!("only the node of the client knows {field}, so this needs the guarantee \"node\"");
+            return Err(BadFlow::new("guarantee", what));
         }
         let columns = statement.columns();
         let columns = columns.as_deref();
@@ -248,17 +305,16 @@ impl Definition {
         let dead_letters = self.dead_letters.clone().unwrap_or_else(|| format!("$flows/{name}/dead"));
         topic::valid_new_name(&dead_letters, usize::MAX)
             .map_err(|error| BadFlow::new("dead_letters", error.to_string()))?;
-        Ok(Checked { statement, destination, order_by, dead_letters })
+        let parts = self.with.values().chain([&self.to]).chain(&self.order_by);
+        let templates =
+            parts.filter_map(|text| Template::parse(text).ok()).filter(Template::has_columns).collect();
+        Ok(Checked { statement, destination, order_by, dead_letters, templates })
     }
 
     /// What the flow reads in another system; `None`: its messages are those of this cluster.
     pub(crate) fn inlet(&self, statement: &Statement) -> Option<Inlet> {
-        let names = statement.sources().iter().filter_map(|source| match source {
-            Source::Messages(name) => Some(name.clone()),
-            Source::Event(_) => None,
-        });
         let target = Target { url: self.from.clone()?, options: self.from_with.clone() };
-        Some(Inlet { target, names: names.collect() })
+        Some(Inlet { target, names: filters(statement) })
     }
 
     fn check_inlet(&self, name: &str, statement: &Statement) -> Result<(), BadFlow> {

@@ -3,17 +3,22 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use aws_lc_rs::digest::{self, SHA256};
-use connectors::{BadTarget, Context, Record, Source, SourceError, Target, source};
+use connectors::{BadTarget, Context, Loss, Record, Source, SourceError, Target, source};
 use futures::future::BoxFuture;
 use mqtt::Message;
+use state::FlowState;
 use tokio::time::sleep;
-use util::env;
+use util::env::{self, Instant};
 
+use super::backoff::Backoff;
 use super::flow::Flow;
-use super::lane::Pauses;
-use super::{Arrival, Backlog, Id, Waiting};
+use super::{Amount, Arrival, Backlog, Id, Waiting};
+
+/// A checkpoint costs a commit, and only matters if the other system loses the flow's position.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The right to read for a flow. One node of the cluster has it.
 pub trait Claim: Send {
@@ -22,6 +27,12 @@ pub trait Claim: Send {
 
     /// Completes when this node does not have it any more.
     fn lost(&mut self) -> BoxFuture<'_, ()>;
+
+    /// What the cluster remembers of the flow's earlier readers.
+    fn remembered(&self) -> FlowState;
+
+    /// Has the cluster remember a checkpoint. Does not wait, and may fail silently.
+    fn remember(&self, checkpoint: String);
 }
 
 /// What a flow reads in another system.
@@ -32,36 +43,66 @@ pub(crate) struct Inlet {
     pub names: Vec<Box<str>>,
 }
 
+impl Inlet {
+    pub fn open(&self, context: &Arc<Context>) -> Result<Box<dyn Source>, BadTarget> {
+        source(&self.target, &self.names, &context.flow, context)
+    }
+
+    /// The address of the other system, without a user.
+    fn server(&self) -> &str {
+        self.target.url.rsplit_once('@').map_or(&self.target.url, |(_, server)| server)
+    }
+
+    /// Precedes its checkpoints: that of another server, topic or consumer means nothing here.
+    fn tag(&self) -> String {
+        let consumer =
+            ["group", "client_id"].map(|name| self.target.options.get(name).map_or("", String::as_str));
+        let parts = [self.server(), &self.names.join("\0"), &consumer.join("\0")].join("\0");
+        format!("{:08x}:", crc32c::crc32c(parts.as_bytes()))
+    }
+}
+
+/// Opens the other system, with the default client ids of older releases or without. It was checked, so this works.
+type Opener = Box<dyn Fn(bool) -> Result<Box<dyn Source>, BadTarget> + Send>;
+
 pub(crate) struct Inflow {
     claim: Box<dyn Claim>,
     reader: Reader,
+    tag: String,
+    checkpointed_at: Option<Instant>,
 }
-
-/// Opens the other system. It was checked, so this works.
-type Opener = Box<dyn Fn() -> Result<Box<dyn Source>, BadTarget> + Send>;
 
 /// The part of it that needs the claim.
 struct Reader {
     flow: Arc<Flow>,
-    /// The address of the other system, without a user.
     server: Box<str>,
     open_source: Opener,
     source: Option<Box<dyn Source>>,
-    /// The numbers of records that are not done, and whether the worker has them.
-    open: VecDeque<(u64, bool)>,
+    open: VecDeque<OpenRecord>,
+    /// Those of them that the worker has.
+    amount: Amount,
     /// All up to this record are done, and the other system has not been told.
     untold: Option<u64>,
-    pauses: Pauses,
-    is_away: bool,
+    backoff: Backoff,
+    /// Set after a failure.
+    retry_at: Option<Instant>,
+}
+
+/// A record that is not done.
+struct OpenRecord {
+    number: u64,
+    /// `None`: it is not for this flow.
+    bytes: Option<u64>,
+    read_at_ms: u64,
 }
 
 impl Inflow {
     pub fn new(flow: Arc<Flow>, inlet: Inlet, context: Arc<Context>, claim: Box<dyn Claim>) -> Self {
-        let url = &inlet.target.url;
-        let server = url.rsplit_once('@').map_or(&**url, |(_, server)| server).into();
-        let name = flow.name.clone();
-        let open = move || source(&inlet.target, &inlet.names, &name, &context);
-        Self::reading(flow, server, Box::new(open), claim)
+        let (server, tag) = (inlet.server().into(), inlet.tag());
+        let open = move |legacy_client_ids| {
+            inlet.open(&Arc::new(Context { legacy_client_ids, ..Context::clone(&context) }))
+        };
+        Self { tag, ..Self::reading(flow, server, Box::new(open), claim) }
     }
 
     pub(crate) fn reading(
@@ -76,23 +117,62 @@ impl Inflow {
             open_source,
             source: None,
             open: VecDeque::new(),
+            amount: Amount::default(),
             untold: None,
-            pauses: Pauses::default(),
-            is_away: false,
+            backoff: Backoff::default(),
+            retry_at: None,
         };
-        Self { claim, reader }
+        Self { claim, reader, tag: String::new(), checkpointed_at: None }
+    }
+
+    fn connect(&mut self) -> Result<(), SourceError> {
+        let FlowState { checkpoint, predates_queues, .. } = self.claim.remembered();
+        let source = self.reader.source.insert((self.reader.open_source)(predates_queues)?);
+        if let Some(checkpoint) = checkpoint.as_deref().and_then(|text| text.strip_prefix(&self.tag)) {
+            source.resume(checkpoint);
+        }
+        Ok(())
+    }
+
+    /// Stores the first checkpoint at once, and later ones now and then.
+    fn checkpoint(&mut self) {
+        if self.checkpointed_at.is_some_and(|at| at.elapsed() < CHECKPOINT_INTERVAL) {
+            return;
+        }
+        let Some(checkpoint) = self.reader.source.as_ref().and_then(|source| source.checkpoint()) else {
+            return;
+        };
+        let text = format!("{}{checkpoint}", self.tag);
+        if self.claim.remembered().checkpoint.as_deref() != Some(&text) {
+            self.checkpointed_at = Some(env::now());
+            self.claim.remember(text);
+        }
     }
 }
 
 impl Backlog for Inflow {
-    fn next(&mut self, max: usize) -> BoxFuture<'_, Vec<Waiting>> {
+    /// Takes the claim from a node that drains.
+    fn begin(&mut self) -> BoxFuture<'_, ()> {
+        self.claim.own()
+    }
+
+    /// The source bounds the bytes.
+    fn next(&mut self, max: usize, _: usize) -> BoxFuture<'_, Option<Vec<Waiting>>> {
         Box::pin(async move {
             loop {
                 self.claim.own().await;
-                tokio::select! {
+                let connected = if self.reader.source.is_some() { Ok(()) } else { self.connect() };
+                let messages = tokio::select! {
                     biased;
-                    () = self.claim.lost() => self.reader.forget(),
-                    messages = self.reader.next(max) => return messages,
+                    () = self.claim.lost() => None,
+                    messages = self.reader.poll(connected, max) => Some(messages),
+                };
+                match &messages {
+                    Some(_) => self.checkpoint(),
+                    None => self.reader.forget(),
+                }
+                if messages.as_ref().is_none_or(|messages| !messages.is_empty()) {
+                    return messages;
                 }
             }
         })
@@ -104,6 +184,7 @@ impl Backlog for Inflow {
             if let Err(why) = self.reader.tell().await {
                 self.reader.flow.counters.trouble(&why.to_string());
             }
+            self.checkpoint();
         })
     }
 
@@ -115,56 +196,74 @@ impl Backlog for Inflow {
     }
 }
 
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.forget();
+    }
+}
+
 impl Reader {
     /// Another node reads now, and gets what is not done.
     fn forget(&mut self) {
         self.source = None;
         self.open.clear();
         self.untold = None;
+        self.amount = Amount::default();
+        *self.flow.inflow.lock() = self.amount;
     }
 
-    async fn next(&mut self, max: usize) -> Vec<Waiting> {
-        loop {
-            match self.read(max).await {
-                Ok(records) => {
-                    self.pauses = Pauses::default();
-                    if std::mem::take(&mut self.is_away) {
-                        tracing::info!(flow = %self.flow.name, "the flow reads again");
-                    }
-                    let messages: Vec<_> =
-                        records.into_iter().filter_map(|record| self.take(record)).collect();
-                    self.settle(0);
-                    if !messages.is_empty() {
-                        return messages;
-                    }
+    /// One attempt to read, after the backoff of the last failure.
+    async fn poll(&mut self, connected: Result<(), SourceError>, max: usize) -> Vec<Waiting> {
+        if let Some(at) = self.retry_at {
+            sleep(at.saturating_duration_since(env::now())).await;
+        }
+        let read = self.read(connected, max).await;
+        let (flow, counters) = (self.flow.name.clone(), self.flow.counters.clone());
+        if let Some(Loss { records, why }) = self.source.as_mut().and_then(|source| source.take_loss()) {
+            tracing::warn!(%flow, records, %why, "the source has lost records that the flow had not read");
+            if records > 0 { counters.dropped(records, &why) } else { counters.trouble(&why) }
+        }
+        match read {
+            Ok(records) => {
+                self.backoff = Backoff::default();
+                if self.retry_at.take().is_some() {
+                    tracing::info!(%flow, "the source is available again");
                 }
-                Err(why) => {
-                    self.flow.counters.trouble(&why.to_string());
-                    if !std::mem::replace(&mut self.is_away, true) {
-                        tracing::warn!(flow = %self.flow.name, %why, "the flow cannot read: it tries again");
-                    }
-                    sleep(self.pauses.next(None)).await;
+                let messages = records.into_iter().filter_map(|record| self.take(record)).collect();
+                self.settle(0);
+                messages
+            }
+            Err(why) => {
+                counters.trouble(&why.to_string());
+                if self.retry_at.replace(env::now() + self.backoff.next(None)).is_none() {
+                    tracing::warn!(%flow, %why, "cannot read from the source; retrying");
                 }
+                Vec::new()
             }
         }
     }
 
-    async fn read(&mut self, max: usize) -> Result<Vec<Record>, SourceError> {
+    async fn read(
+        &mut self,
+        connected: Result<(), SourceError>,
+        max: usize,
+    ) -> Result<Vec<Record>, SourceError> {
+        connected?;
         self.tell().await?;
-        let source = match &mut self.source {
-            Some(source) => source,
-            none => none.insert((self.open_source)()?),
-        };
-        source.next(max).await
+        match &mut self.source {
+            Some(source) => source.next(max).await,
+            None => Ok(Vec::new()),
+        }
     }
 
     /// `None`: the record is not for this flow.
     fn take(&mut self, record: Record) -> Option<Waiting> {
-        self.open.push_back((record.number, !record.is_left_out));
-        if record.is_left_out {
-            self.flow.counters.received(1);
-            return None;
-        }
+        let (bytes, read_at_ms) =
+            ((!record.is_left_out).then_some(record.payload.len() as u64), env::wall_ms());
+        self.open.push_back(OpenRecord { number: record.number, bytes, read_at_ms });
+        self.flow.counters.received(1);
+        self.amount.bytes += bytes?;
+        self.amount.messages += 1;
         let id = id_of(&self.flow.name, &self.server, &record);
         let Record { topic, key, payload, qos, retain, properties, at_ms, .. } = record;
         let message = Message {
@@ -176,23 +275,22 @@ impl Reader {
             expires_at_ms: 0,
             publisher: key.into(),
         };
-        let at_ms = if at_ms == 0 { env::wall_ms() } else { at_ms };
-        let arrival =
-            Arrival { at_ms, message: Arc::new(message), username: None, address: None, event: None };
-        Some(Waiting { id, arrival: Arc::new(arrival) })
+        let at_ms = if at_ms == 0 { read_at_ms } else { at_ms };
+        Some(Waiting::unfiltered(id, Arc::new(Arrival::new(at_ms, Arc::new(message)))))
     }
 
     /// Of the records that the worker has, the first `count` are done, and with them what is not for this flow.
-    fn settle(&mut self, count: usize) {
-        let mut left = count;
-        while let Some((number, is_taken)) = self.open.front().copied() {
-            if is_taken {
-                let Some(less) = left.checked_sub(1) else { return };
-                left = less;
+    fn settle(&mut self, mut count: usize) {
+        while let Some(record) = self.open.pop_front_if(|record| record.bytes.is_none() || count > 0) {
+            if let Some(bytes) = record.bytes {
+                count -= 1;
+                self.amount.messages -= 1;
+                self.amount.bytes -= bytes;
             }
-            self.open.pop_front();
-            self.untold = Some(number);
+            self.untold = Some(record.number);
         }
+        self.amount.oldest_at_ms = self.open.front().map(|record| record.read_at_ms);
+        *self.flow.inflow.lock() = self.amount;
     }
 
     /// Tells the other system what is done.

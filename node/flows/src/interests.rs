@@ -47,6 +47,8 @@ struct Wanted {
     presence: usize,
     /// How many of the flows use what only the connection knows.
     asking_origin: usize,
+    /// How many of them have the guarantee `cluster`.
+    in_cluster: usize,
 }
 
 /// No wildcard stands for the first level of such a topic.
@@ -77,6 +79,7 @@ impl Wanted {
             takers.push(taker.clone());
             self.presence += usize::from(is_presence(source));
         }
+        self.in_cluster += usize::from(taker.waits_in_cluster());
         self.asking_origin += usize::from(statement.local_field().is_some());
     }
 
@@ -104,6 +107,7 @@ impl Wanted {
             }
             self.presence -= usize::from(is_presence(source));
         }
+        self.in_cluster -= usize::from(taker.waits_in_cluster());
         self.asking_origin -= usize::from(statement.local_field().is_some());
     }
 }
@@ -158,6 +162,11 @@ impl Interests {
     /// Whether any flow wants to know the connection of a message.
     pub fn ask_origin(&self) -> bool {
         self.current.load().asking_origin > 0
+    }
+
+    /// Whether any flow has the guarantee `cluster`.
+    pub fn include_cluster(&self) -> bool {
+        self.current.load().in_cluster > 0
     }
 
     /// Calls `f` with each flow that takes messages on this topic, or events of this name; perhaps twice with the same.

@@ -5,13 +5,14 @@
 
 mod arrival;
 mod backlog;
+mod backoff;
 mod counters;
 mod definition;
+pub mod envelope;
 mod flow;
 mod folders;
 mod inflow;
 mod interests;
-mod lane;
 mod manager;
 mod plan;
 mod publish;
@@ -26,7 +27,7 @@ mod tests;
 mod worker;
 
 pub use arrival::{Arrival, CLIENT_PREFIX, Id, Waiting};
-pub use backlog::{Backlog, Cluster};
+pub use backlog::{Amount, Backlog, Cluster, Routing};
 pub use definition::{BadFlow, Checked, Definition, Destination, Guarantee, check_name};
 pub use inflow::Claim;
 pub use manager::{Flows, Parts};

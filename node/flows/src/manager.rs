@@ -1,11 +1,13 @@
 //! All flows of a node: starts, changes and ends them as the cluster's settings say.
 
+mod check;
 mod losses;
 
 use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
@@ -20,12 +22,12 @@ use util::env;
 use super::counters::Counters;
 use super::flow::{Flow, Taker};
 use super::folders::{self, Folders, folder_of};
-use super::inflow::Inflow;
+use super::inflow::{Inflow, Inlet};
 use super::interests::Interests;
-use super::plan::{Plan, Remote, Surroundings};
+use super::plan::{Plan, Surroundings};
 use super::queue::{Keeper, Limits, Origin, Queue, Reader};
 use super::tap::{FlowTap, Intake, Sorter};
-use super::worker::Worker;
+use super::worker::{Services, Worker};
 use super::{Backlog, Cluster, FlowStatus, Guarantee, Publish};
 
 /// How long [`Flows::stop`] lets batches that are under way finish.
@@ -59,8 +61,7 @@ pub struct Parts {
 pub struct Flows {
     around: Surroundings,
     folder: PathBuf,
-    publish: Arc<dyn Publish>,
-    cluster: Arc<dyn Cluster>,
+    services: Arc<Services>,
     interests: Arc<Interests>,
     intake: Arc<Intake>,
     keeper: Arc<Keeper>,
@@ -89,13 +90,16 @@ struct Running {
     flow: Arc<Flow>,
     /// Workers end with it.
     plan: watch::Sender<Arc<Plan>>,
+    /// For the queue on this node.
     worker: JoinHandle<()>,
+    /// For the queue in the cluster, from when it is first needed.
+    cluster_worker: Option<JoinHandle<()>>,
     consumer: Option<Consumer>,
 }
 
-/// Reads messages that do not wait on this node.
+/// Reads the messages of another system.
 struct Consumer {
-    remote: Remote,
+    inlet: Inlet,
     plan: watch::Sender<Arc<Plan>>,
     worker: JoinHandle<()>,
 }
@@ -130,8 +134,7 @@ impl Flows {
         let flows = Arc::new(Self {
             around: Surroundings { node, cluster, secrets, reach, files },
             folder,
-            publish: parts.publish,
-            cluster: parts.cluster,
+            services: Services::new(parts.publish, parts.cluster, limits.memory_bytes),
             interests,
             intake,
             keeper: Keeper::new(origin, limits, free_bytes),
@@ -146,7 +149,7 @@ impl Flows {
             sorter,
             manager: env::spawn(flows.clone().manage()),
             letters: env::spawn(flows.clone().tell_of_drops()),
-            losses: env::spawn(flows.clone().count_losses()),
+            losses: env::spawn(flows.clone().watch_cluster()),
             keeper: env::spawn(flows.keeper.clone().run()),
         };
         *flows.tasks.lock() = Some(tasks);
@@ -155,7 +158,15 @@ impl Flows {
 
     /// What the broker has to tell.
     pub fn tap(&self) -> Arc<dyn Tap> {
-        Arc::new(FlowTap { interests: self.interests.clone(), intake: self.intake.clone() })
+        let cluster = self.services.cluster.clone();
+        Arc::new(FlowTap { interests: self.interests.clone(), intake: self.intake.clone(), cluster })
+    }
+
+    /// While the node is leaving, what waits here is handed over to the flows' queues in the cluster.
+    pub fn set_leaving(&self, is_leaving: bool) {
+        if self.services.is_leaving.swap(is_leaving, Ordering::Relaxed) != is_leaving {
+            self.running.read().values().for_each(|running| running.plan.send_modify(|_| {}));
+        }
     }
 
     /// Sets all flows: their names, and their definitions as JSON. Returns at once. The first call removes what waits for
@@ -197,7 +208,7 @@ impl Flows {
             .is_ok_and(|done| done.is_some())
     }
 
-    /// `None`: there is no such flow, or it has not been started yet.
+    /// Without what waits in the cluster. `None`: there is no such flow, or it has not been started yet.
     pub fn status(&self, name: &str) -> Option<FlowStatus> {
         self.running.read().get(name).map(|running| running.flow.status())
     }
@@ -223,8 +234,9 @@ impl Flows {
         self.carried_out.send_replace(None);
         let running = std::mem::take(&mut *self.running.write());
         let mut workers = Vec::new();
-        for (_, Running { worker, consumer, .. }) in running {
+        for (_, Running { worker, cluster_worker, consumer, .. }) in running {
             workers.push(worker);
+            workers.extend(cluster_worker);
             workers.extend(consumer.map(|consumer| consumer.worker));
         }
         let sorted = env::blocking(move || tasks.sorter.join());
@@ -325,8 +337,10 @@ impl Flows {
         let queue = Queue::new(self.folder.join(folder), has_files, self.keeper.clone(), counters.clone());
         let flow = Flow::new(name.clone(), counters, queue.clone());
         let (plan, plans) = watch::channel(plan.clone());
-        let worker = self.spawn_worker(&flow, Box::new(Reader(queue)), false, plans);
-        self.running.write().insert(name, Running { flow: flow.clone(), plan, worker, consumer: None });
+        let worker = self.spawn_worker(&flow, Box::new(Reader::new(queue)), true, plans);
+        self.running
+            .write()
+            .insert(name, Running { flow: flow.clone(), plan, worker, cluster_worker: None, consumer: None });
         flow
     }
 
@@ -334,15 +348,26 @@ impl Flows {
         &self,
         flow: &Arc<Flow>,
         backlog: Box<dyn Backlog>,
-        counts: bool,
+        is_local: bool,
         plan: watch::Receiver<Arc<Plan>>,
     ) -> JoinHandle<()> {
-        let (flow, publish) = (flow.clone(), self.publish.clone());
-        env::spawn(Worker { flow, backlog, counts, plan, publish }.run())
+        let (flow, services) = (flow.clone(), self.services.clone());
+        env::spawn(Worker { flow, backlog, is_local, plan, services }.run())
+    }
+
+    fn read_cluster_queue(&self, running: &mut Running) {
+        if running.cluster_worker.is_none() {
+            let backlog = self.services.cluster.open(&running.flow.name);
+            running.cluster_worker =
+                Some(self.spawn_worker(&running.flow, backlog, false, running.plan.subscribe()));
+        }
     }
 
     /// Gives the workers of a flow its plan. Those of unchanged ones notice nothing.
     fn change(&self, name: &Arc<str>, plan: &Arc<Plan>) {
+        if let Some(routing) = plan.routing() {
+            self.services.cluster.route(name, routing);
+        }
         let mut all = self.running.write();
         let Some(running) = all.get_mut(name) else { return };
         running.plan.send_if_modified(|old| {
@@ -350,46 +375,33 @@ impl Flows {
             *old = plan.clone();
             is_new
         });
-        match (plan.remote(), &mut running.consumer) {
-            (Some(remote), Some(consumer)) if consumer.remote == remote => {
-                consumer.plan.send_replace(plan.clone());
-            }
-            (Some(remote), consumer) => {
-                let old = consumer.take().map(|old| old.remote);
-                let backlog: Box<dyn Backlog> = match &remote {
-                    Remote::Queue(filters) => self.cluster.open(name, filters.clone()),
-                    Remote::System(inlet) => {
-                        if matches!(old, Some(Remote::Queue(_))) {
-                            self.cluster.close(name);
-                        }
-                        let (flow, context) = (running.flow.clone(), plan.context.clone());
-                        Box::new(Inflow::new(flow, inlet.clone(), context, self.cluster.claim(name)))
-                    }
-                };
+        if plan.guarantee == Some(Guarantee::Cluster) {
+            self.read_cluster_queue(running);
+        }
+        match (&plan.inlet, &mut running.consumer) {
+            (Some(inlet), consumer) if consumer.as_ref().is_none_or(|old| old.inlet != *inlet) => {
+                let (flow, claim) = (running.flow.clone(), self.services.cluster.claim(name));
+                let inflow = Box::new(Inflow::new(flow, inlet.clone(), plan.context.clone(), claim));
                 let (plan, plans) = watch::channel(plan.clone());
-                let worker = self.spawn_worker(&running.flow, backlog, true, plans);
-                *consumer = Some(Consumer { remote, plan, worker });
+                let worker = self.spawn_worker(&running.flow, inflow, false, plans);
+                *consumer = Some(Consumer { inlet: inlet.clone(), plan, worker });
             }
-            (None, consumer) if plan.guarantee == Some(Guarantee::Node) => {
-                if consumer.take().is_some() {
-                    self.cluster.close(name);
-                }
-            }
-            // This node cannot read the definition. What waits elsewhere stays there.
-            (None, Some(consumer)) => {
-                consumer.plan.send_replace(plan.clone());
-            }
-            (None, None) => {}
+            (None, consumer) if plan.guarantee.is_some() => *consumer = None,
+            // The same source, or a definition that this node cannot read.
+            (_, Some(consumer)) => drop(consumer.plan.send_replace(plan.clone())),
+            (_, None) => {}
         }
     }
 
     /// Ends a flow, and forgets its messages.
     fn remove(&self, name: &str) -> Option<Arc<Queue>> {
         let running = self.running.write().remove(name)?;
-        running.flow.queue.remove();
-        if running.consumer.is_some() {
-            self.cluster.close(name);
+        self.services.cluster.close(name);
+        let discarded = running.flow.queue.amount().messages;
+        if discarded > 0 {
+            tracing::warn!(flow = %name, discarded, "a flow was removed with messages waiting on this node");
         }
+        running.flow.queue.remove();
         Some(running.flow.queue.clone())
     }
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use connectors::{Context, Reach, Secrets};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use sql::{Source, Statement};
+use sql::Statement;
 
+use super::definition::filters;
 use super::inflow::Inlet;
-use super::{Checked, Definition, Guarantee};
+use super::{Checked, Definition, Guarantee, Routing};
 
 /// What all flows of a node have in common.
 #[derive(Debug, Default)]
@@ -25,17 +26,11 @@ pub(crate) struct Surroundings {
 pub(crate) struct Plan {
     /// `None`: this node does not know, or the messages come from another system.
     pub guarantee: Option<Guarantee>,
-    inlet: Option<Inlet>,
+    pub inlet: Option<Inlet>,
     pub context: Arc<Context>,
+    /// Of the text of the statement.
+    pub checksum: u32,
     work: Work,
-}
-
-/// Messages that do not wait on this node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Remote {
-    /// In the cluster, for a flow with these topic filters.
-    Queue(Vec<Box<str>>),
-    System(Inlet),
 }
 
 enum Work {
@@ -79,16 +74,16 @@ impl Plan {
                 let core: Option<Core> = serde_json::from_str(text).ok();
                 let guarantee = core.as_ref().filter(|core| core.from.is_none()).map(|core| core.guarantee);
                 let statement = core.and_then(|core| Statement::parse(&core.sql).ok());
-                Self { guarantee, inlet: None, context, work: Work::Wait { why, statement } }
+                Self { guarantee, inlet: None, context, checksum: 0, work: Work::Wait { why, statement } }
             }
         }
     }
 
     pub fn new(definition: &Definition, checked: Checked, context: Arc<Context>) -> Self {
         let inlet = definition.inlet(&checked.statement);
-        let guarantee = inlet.is_none().then_some(definition.guarantee);
+        let guarantee = inlet.is_none().then(|| checked.guarantee(definition));
         let work = if definition.paused { Work::Pause(checked) } else { Work::Send(checked) };
-        Self { guarantee, inlet, context, work }
+        Self { guarantee, inlet, context, checksum: crc32c::crc32c(definition.sql.as_bytes()), work }
     }
 
     /// What to do with messages; `None`: they wait.
@@ -116,23 +111,25 @@ impl Plan {
     }
 
     pub fn dead_letters(&self) -> String {
+        self.checked()
+            .map_or_else(|| dead_letters(&self.context.flow), |checked| checked.dead_letters.clone())
+    }
+
+    pub fn checked(&self) -> Option<&Checked> {
         match &self.work {
-            Work::Send(checked) | Work::Pause(checked) => checked.dead_letters.clone(),
-            Work::Wait { .. } => dead_letters(&self.context.flow),
+            Work::Send(checked) | Work::Pause(checked) => Some(checked),
+            Work::Wait { .. } => None,
         }
     }
 
-    /// Where its messages wait, if that is not this node.
-    pub fn remote(&self) -> Option<Remote> {
-        if let Some(inlet) = &self.inlet {
-            return Some(Remote::System(inlet.clone()));
-        }
-        let statement = self.statement().filter(|_| self.guarantee == Some(Guarantee::Cluster))?;
-        let filters = statement.sources().iter().filter_map(|source| match source {
-            Source::Messages(filter) => Some(filter.clone()),
-            Source::Event(_) => None,
-        });
-        Some(Remote::Queue(filters.collect()))
+    /// `None`: this node does not know which messages the flow takes, so the cluster goes on as before.
+    pub fn routing(&self) -> Option<Routing> {
+        let statement = self.statement().filter(|_| self.guarantee.is_some() || self.inlet.is_some())?;
+        let filters =
+            if self.guarantee == Some(Guarantee::Cluster) { filters(statement) } else { Vec::new() };
+        let of_source =
+            self.inlet.as_ref().and_then(|inlet| inlet.open(&self.context).ok()?.sole_connection());
+        Some(Routing { filters, affinity: of_source.or_else(|| self.checked()?.sole_connection()) })
     }
 }
 

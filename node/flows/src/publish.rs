@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use connectors::{Item, Rejected, Sent, Unavailable};
+use connectors::{Item, Report};
 use futures::future::{BoxFuture, join_all};
 use mqtt::{Message, QoS};
 use serde_json::json;
-use sql::Row;
 
 use super::arrival::HOPS_MAX;
+use super::flow::Flow;
 use super::republish::properties;
+use super::worker::Failure;
 use super::{Republish, Waiting};
 
 const TOO_MANY_HOPS: &str =
@@ -53,13 +54,13 @@ fn message(client_id: &str, topic: &str, payload: Vec<u8>, hops: u32) -> Message
 
 impl Republish {
     /// Publishes a message for each row. `hops`: of the messages that the rows were made from.
-    pub(crate) async fn send(
+    pub(crate) async fn deliver(
         &self,
         publish: &dyn Publish,
         client_id: &str,
         items: &[Item],
         hops: &[u32],
-    ) -> Sent {
+    ) -> Report {
         let all = items.iter().zip(hops).map(|(item, hops)| {
             let message = next_hop(*hops).map_err(str::to_owned);
             let message = message.and_then(|hops| self.message(client_id, item, hops));
@@ -71,34 +72,31 @@ impl Republish {
                 }
             }
         });
-        let mut rejected = Vec::new();
-        for (index, result) in join_all(all).await.into_iter().enumerate() {
+        let mut report = Report::new(items.len());
+        for (row, result) in join_all(all).await.into_iter().enumerate() {
             match result {
-                Ok(()) => {}
-                Err(NotPublished::Never(why)) => rejected.push(Rejected { index, why }),
-                Err(NotPublished::Later(why)) => {
-                    return Err(Unavailable { taken: index, rejected, why, retry_after: None });
-                }
+                Ok(()) => report.deliver(row..row + 1),
+                Err(NotPublished::Never(why)) => report.reject(row, why),
+                Err(NotPublished::Later(why)) => report = report.unavailable(why, None),
             }
         }
-        Ok(rejected)
+        report
     }
 }
 
-/// Tells of a message that the target refuses for good. A message at the hop limit gets a dead letter too; that one
+/// The published form of a dead letter. A message at the hop limit gets a dead letter too; that one
 /// gets none, so loops of dead letters end.
 pub(crate) fn dead_letter(
-    flow: &str,
-    client_id: &str,
+    flow: &Flow,
     topic: &str,
-    why: &str,
     waiting: &Waiting,
-    row: Option<&Row>,
+    Failure { row, why, .. }: &Failure,
+    with_payload: bool,
 ) -> Result<Arc<Message>, &'static str> {
-    let Waiting { id, arrival } = waiting;
+    let Waiting { id, arrival, .. } = waiting;
     let original = &*arrival.message;
     let mut letter = json!({
-        "flow": flow,
+        "flow": flow.name,
         "reason": why,
         "id": id.to_string(),
         "clientid": original.publisher,
@@ -107,10 +105,11 @@ pub(crate) fn dead_letter(
     });
     if let Some(fields) = &arrival.event {
         letter["event"] = serde_json::from_str(fields).unwrap_or_default();
-    } else if let Ok(text) = std::str::from_utf8(&original.payload) {
-        letter["payload"] = text.into();
-    } else {
-        letter["payload_base64"] = STANDARD.encode(&original.payload).into();
+    } else if with_payload {
+        match std::str::from_utf8(&original.payload) {
+            Ok(text) => letter["payload"] = text.into(),
+            Err(_) => letter["payload_base64"] = STANDARD.encode(&original.payload).into(),
+        }
     }
     let mut text = letter.to_string();
     if let Some(row) = row {
@@ -124,7 +123,7 @@ pub(crate) fn dead_letter(
     if hops > HOPS_MAX {
         return Err(TOO_MANY_HOPS);
     }
-    let mut letter = message(client_id, topic, text.into_bytes(), hops + 1);
+    let mut letter = message(&flow.client_id, topic, text.into_bytes(), hops + 1);
     if hops == HOPS_MAX {
         // Other clusters cap the count. The user properties record the bridges passed, which ends a loop there.
         letter.properties = properties(&original.properties, false, hops + 1).into();

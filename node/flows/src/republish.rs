@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use connectors::Item;
+use connectors::{Item, TopicLevels, TopicTemplate};
 use mqtt::{Message, Properties, Property, QoS, encode, topic};
 use sql::Template;
 
@@ -13,7 +13,7 @@ use super::arrival::HOPS;
 /// A message for each row.
 pub struct Republish {
     /// `None`: the topic of the message, after `prefix`.
-    topic: Option<Template>,
+    topic: Option<TopicTemplate>,
     prefix: String,
     /// `None`: the row as JSON, or the payload as it came if nothing else was selected.
     payload: Option<Template>,
@@ -31,7 +31,11 @@ impl Republish {
         template: &impl Fn(&str, &str) -> Result<Template, BadFlow>,
     ) -> Result<Self, BadFlow> {
         let topic = Some(topic).filter(|topic| !topic.is_empty());
+        let levels = options.get(TopicLevels::OPTION).map(|text| text.parse()).transpose();
+        let levels =
+            levels.map_err(|what: &str| BadFlow::new(&format!("with.{}", TopicLevels::OPTION), what))?;
         let topic = topic.map(|topic| template("to", topic)).transpose()?;
+        let topic = topic.map(|topic| TopicTemplate::new(topic, levels.unwrap_or_default()));
         // Without a topic of its own, the message stays as it is.
         let (qos, retain) =
             if topic.is_some() { (Some(QoS::AtLeastOnce), Some(false)) } else { (None, None) };
@@ -58,7 +62,13 @@ impl Republish {
                 ("retain", "false") => made.retain = Some(false),
                 ("retain", "message") => made.retain = None,
                 ("retain", _) => return Err(BadFlow::new(&field, "expected true, false or message")),
-                _ => return Err(BadFlow::new(&field, "a topic has payload, prefix, qos and retain")),
+                (TopicLevels::OPTION, _) => {}
+                _ => {
+                    return Err(BadFlow::new(
+                        &field,
+                        "a topic has payload, prefix, qos, retain and topic_levels",
+                    ));
+                }
             }
         }
         if made.topic.is_none() && made.prefix.is_empty() && !is_foreign {
@@ -68,11 +78,14 @@ impl Republish {
         Ok(made)
     }
 
-    fn topic(&self, item: &Item) -> String {
-        match &self.topic {
-            Some(topic) => topic.render(&item.row),
-            None => format!("{}{}", self.prefix, item.topic),
-        }
+    fn topic(&self, item: &Item) -> Result<String, String> {
+        let Some(template) = &self.topic else {
+            let name = format!("{}{}", self.prefix, item.topic);
+            topic::valid_new_name(&name, usize::MAX)
+                .map_err(|error| format!("cannot publish to {name:?}: {error}"))?;
+            return Ok(name);
+        };
+        template.render(item)
     }
 
     /// The payload, and whether it is the message's own.
@@ -85,14 +98,15 @@ impl Republish {
     }
 
     pub(crate) fn preview(&self, item: &Item) -> String {
-        format!("{} {}", self.topic(item), String::from_utf8_lossy(&self.payload(item).0))
+        match self.topic(item) {
+            Ok(topic) => format!("{topic} {}", String::from_utf8_lossy(&self.payload(item).0)),
+            Err(why) => format!("refused: {why}"),
+        }
     }
 
     /// `hops`: how many flows have passed the message on, after this one.
     pub(crate) fn message(&self, client_id: &str, item: &Item, hops: u32) -> Result<Arc<Message>, String> {
-        let topic = self.topic(item);
-        topic::valid_new_name(&topic, usize::MAX)
-            .map_err(|error| format!("cannot publish to {topic:?}: {error}"))?;
+        let topic = self.topic(item)?;
         let (payload, is_unchanged) = self.payload(item);
         Ok(Arc::new(Message {
             topic: topic.into(),

@@ -8,15 +8,21 @@ use mqtt::{Message, Publication, QoS};
 use parking_lot::{Condvar, Mutex};
 use serde_json::Value as Json;
 use session::Conn;
+use sql::Input;
 use util::env;
 
 use super::flow::Taker;
 use super::interests::Interests;
 use super::queue::Origin;
-use super::{Arrival, Id, Waiting};
+use super::{Arrival, Cluster, Id, Waiting};
 
 /// What waits to be looked at, bytes.
 const INTAKE_MAX_BYTES: usize = 16 << 20;
+/// Conditions that are evaluated for one publish on its event loop. Further flows store the message, and filter it later.
+const CONDITIONS_PER_PUBLISH: usize = 16;
+/// After an expensive condition, so many messages of its flow are left to the worker. This bounds the flow's share of the
+/// thread that all flows need.
+const DEFERRED_AFTER_EXPENSIVE: u32 = 32;
 const TOO_BUSY: &str = "the node is too busy to look at all messages for flows";
 
 /// Messages and events that the thread `flows` has not looked at yet.
@@ -26,9 +32,12 @@ pub(crate) struct Intake {
     some: Condvar,
 }
 
+/// An arrival, and the queues in the cluster of flows that must not take it here.
+type Offer = (Arrival, Vec<Arc<str>>);
+
 #[derive(Default)]
 struct Inner {
-    arrivals: Vec<Arrival>,
+    arrivals: Vec<Offer>,
     bytes: usize,
     is_waited_for: bool,
     is_over: bool,
@@ -36,13 +45,13 @@ struct Inner {
 
 impl Intake {
     /// Returns false if there is no room.
-    fn push(&self, arrival: Arrival) -> bool {
+    fn push(&self, offer: Offer) -> bool {
         let mut inner = self.inner.lock();
         if inner.bytes >= INTAKE_MAX_BYTES || inner.is_over {
             return inner.is_over;
         }
-        inner.bytes += arrival.size_bytes();
-        inner.arrivals.push(arrival);
+        inner.bytes += offer.0.size_bytes();
+        inner.arrivals.push(offer);
         let is_waited_for = std::mem::take(&mut inner.is_waited_for);
         drop(inner);
         if is_waited_for {
@@ -52,7 +61,7 @@ impl Intake {
     }
 
     /// Everything that has come; `None`: nothing more will.
-    fn take(&self) -> Option<Vec<Arrival>> {
+    fn take(&self) -> Option<Vec<Offer>> {
         let mut inner = self.inner.lock();
         while inner.arrivals.is_empty() {
             if inner.is_over {
@@ -76,10 +85,33 @@ impl Intake {
 pub(crate) struct FlowTap {
     pub interests: Arc<Interests>,
     pub intake: Arc<Intake>,
+    pub cluster: Arc<dyn Cluster>,
 }
 
 impl FlowTap {
-    fn take(&self, message: Arc<Message>, from: Option<&Conn>, fields: Option<Json>) {
+    /// Counts a message for the flows whose queues in the cluster have dealt with it, and returns these queues. `None`: no
+    /// other flow wants it.
+    ///
+    /// The log decides which flows these are, not the definitions here. So a message is taken exactly once while a
+    /// guarantee is being changed.
+    fn count_routed(&self, message: &Publication<'_>, routed: &[Arc<str>]) -> Option<Vec<Arc<str>>> {
+        let (has_queues, mut handled, mut is_wanted) = (self.cluster.has_queues(), Vec::new(), false);
+        self.interests.each(message.topic, false, |taker| {
+            let flow = &taker.flow;
+            let is_in_session = taker.waits_in_cluster() && !has_queues;
+            if *message.publisher == *flow.client_id || handled.contains(&flow.cluster_queue) {
+                // Its own message, or one that matches several of its filters.
+            } else if is_in_session || routed.contains(&flow.cluster_queue) {
+                flow.counters.received(1);
+                handled.push(flow.cluster_queue.clone());
+            } else {
+                is_wanted = true;
+            }
+        });
+        is_wanted.then_some(handled)
+    }
+
+    fn take(&self, message: Arc<Message>, from: Option<&Conn>, fields: Option<Json>, handled: Vec<Arc<str>>) {
         // The address is a system call.
         let from = from.filter(|_| self.interests.ask_origin());
         let username = from.and_then(Conn::principal).map(|who| Box::from(&*who.name));
@@ -87,8 +119,12 @@ impl FlowTap {
         let event = fields.map(|fields| fields.to_string().into());
         let is_event = event.is_some();
         let arrival = Arrival { at_ms: env::wall_ms(), message: message.clone(), username, address, event };
-        if !self.intake.push(arrival) {
-            self.interests.each(&message.topic, is_event, |taker| taker.flow.counters.dropped(1, TOO_BUSY));
+        if !self.intake.push((arrival, handled.clone())) {
+            self.interests.each(&message.topic, is_event, |taker| {
+                if !handled.contains(&taker.flow.cluster_queue) {
+                    taker.flow.counters.dropped(1, TOO_BUSY);
+                }
+            });
         }
     }
 }
@@ -102,8 +138,47 @@ impl Tap for FlowTap {
         self.interests.include_presence()
     }
 
-    fn published(&self, message: &Publication<'_>, from: Option<&Conn>) {
-        self.take(message.to_message(), from, None);
+    fn rejecting(&self, message: &Publication<'_>) -> Vec<Arc<str>> {
+        let (mut rejecting, mut left) = (Vec::new(), CONDITIONS_PER_PUBLISH);
+        if !self.interests.include_cluster() || !self.cluster.has_queues() {
+            return rejecting;
+        }
+        let Publication { topic, payload, properties, qos, retain, publisher: client_id, .. } = *message;
+        // A portable condition uses none of the other fields.
+        let (id, node, at_ms, username, address, event) = ("", "", 0, None, None, None);
+        let input = Input {
+            id,
+            topic,
+            payload,
+            qos,
+            retain,
+            properties,
+            client_id,
+            username,
+            address,
+            node,
+            at_ms,
+            event,
+        };
+        self.interests.each(topic, false, |taker| {
+            let Some(statement) = taker.plan.statement() else { return };
+            if left > 0 && taker.waits_in_cluster() && statement.has_portable_filter() {
+                left -= 1;
+                if statement.try_matches(&input) == Some(Ok(false)) {
+                    rejecting.push(taker.flow.cluster_queue.clone());
+                }
+            }
+        });
+        rejecting
+    }
+
+    fn published(&self, message: &Publication<'_>, from: Option<&Conn>, routed: &[Arc<str>]) {
+        let is_all_local = routed.is_empty() && !self.interests.include_cluster();
+        if let Some(handled) =
+            if is_all_local { Some(Vec::new()) } else { self.count_routed(message, routed) }
+        {
+            self.take(message.to_message(), from, None, handled);
+        }
     }
 
     fn event(&self, name: &'static str, conn: &Conn, fields: Json) {
@@ -116,7 +191,7 @@ impl Tap for FlowTap {
             expires_at_ms: 0,
             publisher: conn.client(),
         };
-        self.take(event.to_message(), Some(conn), Some(fields));
+        self.take(event.to_message(), Some(conn), Some(fields), Vec::new());
     }
 }
 
@@ -136,34 +211,47 @@ impl Sorter {
     /// Until the intake ends.
     pub fn run(mut self) {
         while let Some(arrivals) = self.intake.take() {
-            arrivals.into_iter().for_each(|arrival| self.sort(arrival));
+            arrivals.into_iter().for_each(|offer| self.sort(offer));
         }
     }
 
-    fn sort(&mut self, arrival: Arrival) {
+    fn sort(&mut self, (arrival, handled): Offer) {
         let Self { interests, node, origin, next, seen, .. } = self;
         *seen += 1;
         let (fields, arrival) = (arrival.fields(), Arc::new(arrival));
         let name = |index| Id { node: origin.node, epoch: origin.epoch, index };
         let mut id = name(*next).to_string();
         interests.each(&arrival.message.topic, fields.is_some(), |taker| {
-            let Taker { flow, plan, offered } = &**taker;
+            let Taker { flow, plan, offered, deferred } = &**taker;
             let is_own = *arrival.message.publisher == *flow.client_id && fields.is_none();
-            if is_own || offered.swap(*seen, Ordering::Relaxed) == *seen {
+            if is_own
+                || handled.contains(&flow.cluster_queue)
+                || offered.swap(*seen, Ordering::Relaxed) == *seen
+            {
                 return;
             }
             let Some(statement) = plan.statement() else { return };
             flow.counters.received(1);
-            match statement.matches(&arrival.input(&id, node, fields.as_ref())) {
-                Ok(false) => {}
-                Ok(true) => {
-                    flow.counters.matched(1);
-                    flow.queue.push(Waiting { id: name(*next), arrival: arrival.clone() });
-                    *next += 1;
-                    id = name(*next).to_string();
+            let index = if deferred.load(Ordering::Relaxed) > 0 {
+                deferred.fetch_sub(1, Ordering::Relaxed);
+                *next | Id::UNFILTERED
+            } else {
+                match statement.try_matches(&arrival.input(&id, node, fields.as_ref())) {
+                    Some(Ok(true)) => {
+                        flow.counters.matched(1);
+                        *next
+                    }
+                    Some(Ok(false)) => return,
+                    Some(Err(failed)) => return flow.counters.failed(&failed.to_string()),
+                    None => {
+                        deferred.store(DEFERRED_AFTER_EXPENSIVE, Ordering::Relaxed);
+                        *next | Id::UNFILTERED
+                    }
                 }
-                Err(failed) => flow.counters.failed(&failed.to_string()),
-            }
+            };
+            flow.queue.push(Waiting::local(name(index), arrival.clone()));
+            *next += 1;
+            id = name(*next).to_string();
         });
     }
 }

@@ -2,20 +2,21 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use connectors::{Action, Batching, Connector, Context, Item, Rejected, Sent, Unavailable};
-use futures::future::BoxFuture;
+use connectors::{Action, Batching, Connector, Context, Item, Outcome, Report};
+use futures::future::{BoxFuture, pending, ready};
 use mqtt::{Message, QoS};
 use parking_lot::Mutex;
+use state::{FlowLetter, FlowState};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::counters::Counters;
 use crate::queue::{Keeper, Limits, Origin, Queue};
-use crate::{Arrival, Id, NotPublished, Publish, Waiting};
+use crate::{Arrival, Backlog, Claim, Cluster, Id, NotPublished, Publish, Routing, Waiting};
 
 pub const LIMITS: Limits = Limits { memory_bytes: 64 << 20, disk_bytes: 1 << 30 };
 
@@ -39,7 +40,7 @@ pub fn arrival(message: Message) -> Arrival {
 pub fn waiting(origin: Origin, index: u64, client: &str) -> Waiting {
     let message = Message { publisher: client.into(), ..message("t", &index.to_string()) };
     let id = Id { node: origin.node, epoch: origin.epoch, index };
-    Waiting { id, arrival: Arc::new(arrival(message)) }
+    Waiting::matched(id, Arc::new(arrival(message)))
 }
 
 pub fn keeper(epoch: u64, limits: Limits) -> Arc<Keeper> {
@@ -65,6 +66,8 @@ pub enum Answer {
     TakeSome(usize),
     /// Takes all, refusing those with this payload.
     Refuse(&'static str),
+    /// Answers every request with an unknown error.
+    Fail,
     /// Takes the batch, and does not tell.
     TakeAndHang,
     Hang,
@@ -80,6 +83,9 @@ pub struct Target {
     pub rows: usize,
     /// How long it takes for a batch.
     pub time: Duration,
+    /// A request with a row whose column `n` is among these fails as a whole.
+    pub poison: Mutex<Vec<String>>,
+    pub requests: AtomicU64,
     pub opened: Mutex<Vec<Arc<()>>>,
 }
 
@@ -141,34 +147,119 @@ impl Connector for ScriptedConnector {
 }
 
 impl Action for ScriptedAction {
-    fn send<'a>(&'a mut self, items: &'a [Item]) -> Pin<Box<dyn Future<Output = Sent> + Send + 'a>> {
+    fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
         Box::pin(async move {
             let target = &*self.target;
             sleep(target.time).await;
-            let answer = target.script.lock().pop_front().unwrap_or(Answer::Take);
-            match answer {
-                Answer::Take => target.take(items),
+            target.requests.fetch_add(1, Ordering::Relaxed);
+            let is_poisoned = items.iter().any(|item| target.poison.lock().contains(&number(item)));
+            let answer = target.script.lock().pop_front();
+            let mut report = Report::new(items.len());
+            match answer.unwrap_or(if is_poisoned { Answer::Fail } else { Answer::Take }) {
+                Answer::Take => report.deliver(0..items.len()),
                 Answer::TakeSome(taken) => {
-                    target.take(&items[..taken.min(items.len())]);
-                    return Err(Unavailable { taken, ..Unavailable::new("away") });
+                    report.deliver(0..taken.min(items.len()));
+                    report = report.unavailable("away", None);
                 }
                 Answer::Refuse(payload) => {
-                    let (bad, good): (Vec<_>, Vec<_>) =
-                        items.iter().cloned().enumerate().partition(|(_, item)| number(item) == payload);
-                    target.take(&good.into_iter().map(|(_, item)| item).collect::<Vec<_>>());
-                    return Ok(bad
-                        .into_iter()
-                        .map(|(index, _)| Rejected { index, why: "bad".into() })
-                        .collect());
+                    report.deliver(0..items.len());
+                    let bad = items.iter().enumerate().filter(|(_, item)| number(item) == payload);
+                    bad.for_each(|(row, _)| report.reject(row, "bad"));
                 }
+                Answer::Fail => report.fail(0..items.len(), "500"),
                 Answer::TakeAndHang => {
                     target.take(items);
-                    std::future::pending::<()>().await;
+                    pending::<()>().await;
                 }
-                Answer::Hang => std::future::pending::<()>().await,
+                Answer::Hang => pending::<()>().await,
             }
-            Ok(Vec::new())
+            let taken =
+                items.iter().zip(&report.outcomes).filter(|(_, outcome)| **outcome == Outcome::Delivered);
+            target.take(&taken.map(|(item, _)| item.clone()).collect::<Vec<_>>());
+            report
         })
+    }
+}
+
+/// Notes what flows ask of it. Its queues give no messages.
+#[derive(Default)]
+pub struct ScriptedCluster {
+    pub calls: Mutex<Vec<String>>,
+    pub dropped: AtomicU64,
+    pub enqueued: Mutex<Vec<Arc<Message>>>,
+    pub buried: Mutex<Vec<FlowLetter>>,
+}
+
+struct Never;
+
+impl Backlog for Never {
+    fn next(&mut self, _: usize, _: usize) -> BoxFuture<'_, Option<Vec<Waiting>>> {
+        Box::pin(pending())
+    }
+
+    fn done(&mut self, _: usize) -> BoxFuture<'_, ()> {
+        Box::pin(ready(()))
+    }
+}
+
+impl Claim for Never {
+    fn own(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(pending())
+    }
+
+    fn lost(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(pending())
+    }
+
+    fn remembered(&self) -> FlowState {
+        FlowState::default()
+    }
+
+    fn remember(&self, _: String) {}
+}
+
+impl Cluster for ScriptedCluster {
+    fn route(&self, flow: &str, routing: Routing) {
+        self.calls.lock().push(format!("route {flow} [{}]", routing.filters.join(" ")));
+    }
+
+    fn open(&self, flow: &str) -> Box<dyn Backlog> {
+        self.calls.lock().push(format!("open {flow}"));
+        Box::new(Never)
+    }
+
+    fn has_backlog(&self, _: &str) -> bool {
+        false
+    }
+
+    fn dropped(&self, _: &str) -> u64 {
+        self.dropped.swap(0, Ordering::Relaxed)
+    }
+
+    fn claim(&self, _: &str) -> Box<dyn Claim> {
+        Box::new(Never)
+    }
+
+    fn close(&self, flow: &str) {
+        self.calls.lock().push(format!("close {flow}"));
+    }
+
+    fn has_queues(&self) -> bool {
+        true
+    }
+
+    fn enqueue(&self, _: &str, messages: Vec<Arc<Message>>) -> BoxFuture<'static, Result<(), String>> {
+        self.enqueued.lock().extend(messages);
+        Box::pin(ready(Ok(())))
+    }
+
+    fn bury(&self, _: &str, letters: Vec<FlowLetter>) -> BoxFuture<'static, Result<u64, String>> {
+        self.buried.lock().extend(letters);
+        Box::pin(ready(Ok(0)))
     }
 }
 

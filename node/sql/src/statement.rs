@@ -67,6 +67,12 @@ impl Statement {
         self.0.local
     }
 
+    /// Whether FROM names the message's topic, or the event. Evaluation does not check that: a message that was queued
+    /// must give its rows even if FROM has changed since.
+    pub fn takes(&self, input: &Input<'_>) -> bool {
+        self.0.sources.iter().any(|source| eval::takes(source, input))
+    }
+
     /// Whether a message gives any row, without making one.
     ///
     /// # Errors

@@ -13,8 +13,8 @@ use crate::limits::NodeLimits;
 use crate::routing::shared::Sharing;
 use crate::{
     Advance, Assignment, Change, ClockReport, DateReport, DelayedChange, DelayedId, DelayedLimit, Drain,
-    Dropped, Epoch, FeedId, Incarnation, LogIndex, Login, NodeId, Pressure, QueueSeq, Record, Replay, Start,
-    StreamCommand, Unchanged, Will, WillFate, WorkCommand,
+    Dropped, Epoch, FeedId, FlowCommand, Incarnation, LogIndex, Login, NodeId, Pressure, QueueSeq, Record,
+    Replay, Start, StreamCommand, Unchanged, Will, WillFate, WorkCommand,
 };
 
 /// The commands that one node put into one log entry. An origin's packs are applied once each, in the order
@@ -271,6 +271,54 @@ pub enum Command {
     },
     Stream(StreamCommand),
     WorkQueue(WorkCommand),
+    /// Since [`FLOW_QUEUES_LEVEL`](crate::FLOW_QUEUES_LEVEL), as is the following.
+    FilteredPublish(Box<FilteredPublish>),
+    Flow(FlowCommand),
+}
+
+/// A [`Command::Publish`] or [`Command::Retain`] that some flows reject. The origin evaluates their conditions, because
+/// `apply` must not depend on the release of a language.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FilteredPublish {
+    pub message: Arc<Message>,
+    pub exactly_once: Option<(Incarnation, u16)>,
+    /// Set for what would be a `Retain`.
+    pub incarnation: Option<Incarnation>,
+    pub or_refuse: bool,
+    /// The queues of those flows.
+    pub skipped: Vec<Arc<str>>,
+}
+
+impl Command {
+    /// Keeps a `Publish` or `Retain` out of these queues of flows. Any other command stays as it is.
+    #[inline]
+    #[must_use]
+    pub fn skipping(self, queues: &[Arc<str>]) -> Self {
+        let (message, exactly_once, incarnation, or_refuse) = match self {
+            _ if queues.is_empty() => return self,
+            Self::Publish { message, exactly_once, or_refuse } => (message, exactly_once, None, or_refuse),
+            Self::Retain { message, incarnation, or_refuse } => (message, None, Some(incarnation), or_refuse),
+            other => return other,
+        };
+        let skipped = queues.to_vec();
+        Self::FilteredPublish(Box::new(FilteredPublish {
+            message,
+            exactly_once,
+            incarnation,
+            or_refuse,
+            skipped,
+        }))
+    }
+
+    /// The message of a publish.
+    #[inline]
+    pub fn published(&self) -> Option<&Arc<Message>> {
+        match self {
+            Self::Publish { message, .. } | Self::Retain { message, .. } => Some(message),
+            Self::FilteredPublish(publish) => Some(&publish.message),
+            _ => None,
+        }
+    }
 }
 
 /// A connection's claim of a client id.
@@ -444,6 +492,8 @@ pub enum Effect {
     /// 0x8E Session taken over.
     /// `by`: the log-in that has replaced it; `None`: a claim without a name.
     TakenOver { client: Arc<str>, node: NodeId, epoch: Epoch, incarnation: Incarnation, by: Option<Conflict> },
+    /// The queues of flows whose filters match the message of the next `Deliver`, whether they took it or not.
+    Routed { queues: Vec<Arc<str>> },
     /// A message that went through the log, for this node's clean subscribers and for those of
     /// `online` that are connected to it.
     Deliver { message: Arc<Message>, online: Vec<AtQos0> },

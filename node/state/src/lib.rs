@@ -50,8 +50,8 @@ pub use cluster::clock::ClockReport;
 pub use cluster::drain::Drain;
 pub use cluster::features::{
     API_KEYS_LEVEL, CLOCK_LEVEL, DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL,
-    FLOWS_LEVEL, LOGINS_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, STORE_LEVEL, STREAMS_LEVEL,
-    VERIFIERS_LEVEL,
+    FLOW_QUEUES_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL,
+    STORE_LEVEL, STREAMS_LEVEL, VERIFIERS_LEVEL,
 };
 pub use cluster::nodes::NodeStatus;
 pub use cluster::settings::flows::Flow;
@@ -84,6 +84,7 @@ pub use streams::syntax::{
 pub use streams::{Stream, StreamCommand, StreamConfig, Streams};
 pub use sweep::{Due, SweepCursor};
 pub use work_queues::dead::{DeadLetters, Failure, FailureReason};
+pub use work_queues::flows::{FlowAction, FlowCommand, FlowLetter, FlowState, flow_of_queue, flow_queue};
 pub use work_queues::queue::{JobTotals, WorkQueue};
 pub use work_queues::{Assignment, JobId, JobResult, Lease, WorkCommand, WorkQueueConfig, WorkQueues};
 

@@ -177,6 +177,11 @@ pub const FLOW_BYTES_MAX: usize = 32 << 10;
 /// Names and definitions of all flows.
 pub const FLOWS_BYTES_MAX: usize = 64 << 20;
 
+/// The checkpoint of a flow's source.
+pub const FLOW_CHECKPOINT_BYTES_MAX: usize = 128 << 10;
+/// Dead letters may take this fraction of a flow's queue, so that they cannot crowd out its backlog.
+pub const FLOW_DEAD_SHARE: u64 = 4;
+
 /// Kinds of devices of one user that are told apart.
 pub const DEVICES_MAX: usize = 64;
 

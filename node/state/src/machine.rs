@@ -19,8 +19,9 @@ use crate::sessions::subscribe::SubscriptionHandler;
 use crate::streams::handler::StreamHandler;
 use crate::work_queues::handler::WorkHandler;
 use crate::{
-    Cluster, Command, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError, QueueMemory, RetainedView,
-    RoutingView, SessionsView, Settings, Start, Streams, WorkQueues,
+    Change, Cluster, Command, DelayedMessages, Effect, FLOW_QUEUES_LEVEL, FilteredPublish, LogIndex, Outcome,
+    Pack, PackError, QueueMemory, RetainedView, RoutingView, SessionsView, Settings, Start, Streams,
+    WorkQueues,
 };
 
 /// Everything the cluster agrees on.
@@ -229,8 +230,12 @@ impl State {
             Command::NodeDown { node, epoch, .. } => cluster.node_down(*node, Some(*epoch), &mut cx.effects),
             Command::Farewell => cluster.node_down(cx.origin, None, &mut cx.effects),
             Command::Raise { level } => {
+                let had_flow_queues = cluster.feature_level >= FLOW_QUEUES_LEVEL;
                 cluster.raise(*level);
                 self.queues.set_clock(cluster);
+                if !had_flow_queues && cluster.feature_level >= FLOW_QUEUES_LEVEL {
+                    self.adopt_flows(cx);
+                }
             }
             Command::Pressure(pressure) => {
                 if cluster.has_store() {
@@ -258,6 +263,9 @@ impl State {
                 Ok(changed) => {
                     cx.effects.extend(changed.then(|| Effect::Settings(change.clone())));
                     follow_groups(cluster, routing, &mut self.sessions, &mut self.queues, cx);
+                    if let Change::RemoveFlow { name } = change {
+                        self.remove_flow_queue(name, cx);
+                    }
                 }
                 Err(why) => return Outcome::Unchanged(why),
             },
@@ -327,6 +335,14 @@ impl State {
             Command::Retain { message, incarnation, or_refuse } => {
                 return self.publish_handler(cx).retain(message, *incarnation, *or_refuse);
             }
+            Command::FilteredPublish(publish) => {
+                let FilteredPublish { message, exactly_once, incarnation, or_refuse, skipped } = &**publish;
+                let mut handler = PublishHandler { skipped, ..self.publish_handler(cx) };
+                return match incarnation {
+                    Some(incarnation) => handler.retain(message, *incarnation, *or_refuse),
+                    None => handler.logged_publish(message, *exactly_once, *or_refuse),
+                };
+            }
             Command::Forget { client, incarnation, packet_id } => {
                 return self.sessions.forget_received(client, *incarnation, *packet_id);
             }
@@ -347,10 +363,11 @@ impl State {
             Command::WorkQueue(command) => {
                 return WorkHandler { cluster, routing, feeds: &mut self.queues.feeds, cx }.apply(command);
             }
+            Command::Flow(command) => return self.flow_command(command, cx),
 
             Command::Delayed(change) => {
                 let Self { cluster, routing, sessions, queues, delayed, seen } = self;
-                let publisher = PublishHandler { cluster, routing, sessions, queues, cx };
+                let publisher = PublishHandler { cluster, routing, sessions, queues, cx, skipped: &[] };
                 return DelayedHandler { delayed, seen, publisher }.change(change);
             }
         }
@@ -373,14 +390,14 @@ impl State {
         ClaimHandler { cluster, routing, sessions, queues, seen, cx }
     }
 
-    fn subscription_handler<'a>(&'a mut self, cx: &'a mut Context) -> SubscriptionHandler<'a> {
+    pub(crate) fn subscription_handler<'a>(&'a mut self, cx: &'a mut Context) -> SubscriptionHandler<'a> {
         let Self { cluster, routing, sessions, queues, .. } = self;
         SubscriptionHandler { cluster, routing, sessions, queues, cx }
     }
 
     fn publish_handler<'a>(&'a mut self, cx: &'a mut Context) -> PublishHandler<'a> {
         let Self { cluster, routing, sessions, queues, .. } = self;
-        PublishHandler { cluster, routing, sessions, queues, cx }
+        PublishHandler { cluster, routing, sessions, queues, cx, skipped: &[] }
     }
 
     fn dispatcher<'a>(&'a mut self, cx: &'a mut Context) -> Dispatcher<'a> {

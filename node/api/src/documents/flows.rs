@@ -32,9 +32,10 @@ pub struct FlowDetails {
     pub definition: Definition,
     /// The counters of all nodes together, and the latest error; `null`: it runs nowhere.
     pub status: Option<FlowStatus>,
-    /// The nodes that run it, sorted by name.
+    /// The nodes that run it, sorted by name. What waits in the cluster counts only in `status`.
     pub nodes: Vec<FlowOnNode>,
-    /// What in the statement works, but hardly as it was meant, such as a field that no message has.
+    /// What in the statement works, but hardly as it was meant, such as a field that no message has. The answer to a PUT
+    /// also names a target or a source that the node cannot connect to.
     #[serde(default)]
     pub warnings: Vec<String>,
     /// Names of the nodes that did not answer.

@@ -142,10 +142,14 @@ pub struct DeadLetterInfo {
     /// Size of the payload.
     pub bytes: u64,
     pub attempts: u32,
-    /// Why the last attempt failed: `rejected`, `ack_timeout`, `disconnected`, `too_large` or `expired`.
+    /// Why the last attempt failed: `rejected`, `ack_timeout`, `disconnected`, `too_large` or `expired`; for a flow,
+    /// `flow_failed`.
     pub reason: String,
     /// With `rejected`, the reason code of the worker's PUBACK.
     pub reason_code: Option<u8>,
+    /// With `flow_failed`, the error of the target or the statement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
     /// When the job was enqueued, as Unix time in milliseconds.
     pub enqueued_ms: u64,
     /// When it became a dead letter, as Unix time in milliseconds.

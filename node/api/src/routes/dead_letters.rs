@@ -67,6 +67,9 @@ fn info(letter: &broker::DeadLetter) -> DeadLetterInfo {
         attempts: failure.attempts,
         reason: failure.reason.name().to_owned(),
         reason_code: if let FailureReason::Rejected(code) = failure.reason { Some(code) } else { None },
+        detail: flows::envelope::reason(&letter.message)
+            .filter(|_| failure.reason == FailureReason::Flow)
+            .map(str::to_owned),
         enqueued_ms: failure.enqueued_ms,
         failed_ms: letter.failed_ms,
     }

@@ -10,8 +10,9 @@ use broker::{ChangeFailed, audit};
 use cluster::raft::Change;
 use server::{Ended, Member, Node};
 use state::{Drain, NodeId, Unchanged};
-use util::env;
+use util::env::{self, Instant};
 
+use super::flows::counters;
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::inquiry::{Question, ask};
@@ -27,6 +28,10 @@ use crate::{ErrorKind, MemberState, Role};
 const TIMEOUT_S: RangeInclusive<u64> = 0..=86_400;
 /// How often to check whether a node has drained.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The time for handing over the backlogs of flows, even if the clients have used up the timeout.
+const HAND_OVER_MIN: Duration = Duration::from_secs(5);
+/// How long `leave` waits for that. It is below the command line's request timeout.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub async fn nodes(State(node): State<Arc<Node>>) -> Reply<NodeList> {
     Ok(Json(NodeList { nodes: node_infos(&node, &*member_of(&node)?, |_| true).await }))
@@ -157,7 +162,7 @@ pub async fn decommission(
 }
 
 async fn drain_and_remove(
-    node: &Node,
+    node: &Arc<Node>,
     wanted: &str,
     drain: Drain,
     timeout: Duration,
@@ -170,7 +175,9 @@ async fn drain_and_remove(
     // A node that is down has no clients.
     if is_up() {
         propose_drain(&member, id, &name, Some(drain)).await?;
+        let deadline = env::now() + timeout;
         wait_until_drained(&member, id, &name, timeout).await?;
+        wait_until_handed_over(node, &member, id, &name, deadline.max(env::now() + HAND_OVER_MIN)).await?;
     }
     let removed = member.raft.change(Change::Remove(id)).await.map_err(ApiError::from);
     if let Err(error) = &removed
@@ -215,6 +222,56 @@ async fn wait_until_drained(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Waits until a node that drains for good has moved the backlogs of its flows to the cluster, or sent them.
+async fn wait_until_handed_over(
+    node: &Arc<Node>,
+    member: &Member,
+    id: NodeId,
+    name: &str,
+    deadline: Instant,
+) -> Result<(), ApiError> {
+    let mut was_empty = false;
+    loop {
+        let waiting = counters::waiting_on(node, member, id).await;
+        // Twice, because the last messages of its clients take a moment to reach the queues.
+        if std::mem::replace(&mut was_empty, waiting == Some(0)) && was_empty {
+            return Ok(());
+        }
+        if env::now() >= deadline && !was_empty {
+            let count = waiting.map_or_else(|| "an unknown number of".to_owned(), |count| count.to_string());
+            let message = format!(
+                "{count} messages of flows still wait on {name}, and would be lost with it; `rookery flow ls` shows \
+                 which. Repeat the request, after repairing the target if the flow reports an error"
+            );
+            return Err(ApiError::new(ErrorKind::Unsafe, message));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Removes this node from the cluster. If there are flows, it first disconnects its clients and hands over what waits for
+/// the flows; if that fails, it serves clients again.
+pub(super) async fn leave(node: &Arc<Node>, member: &Member) -> Result<(), ApiError> {
+    let (id, name) = (node.id(), &node.info().name);
+    if member.broker.state().settings().flows(None, 1).is_empty() {
+        return Ok(member.raft.leave().await?);
+    }
+    member.raft.change(Change::CheckRemoval(id)).await?;
+    let before = member.broker.state().cluster().draining(id);
+    propose_drain(member, id, name, Some(Drain { rate_per_s: *Drain::RATES.end(), for_good: true })).await?;
+    let left = async {
+        let deadline = env::now() + LEAVE_TIMEOUT;
+        wait_until_drained(member, id, name, LEAVE_TIMEOUT).await?;
+        wait_until_handed_over(node, member, id, name, deadline).await?;
+        Ok(member.raft.leave().await?)
+    };
+    let left = left.await;
+    if left.is_err() {
+        propose_drain(member, id, name, before).await?;
+    }
+    left
 }
 
 /// The listeners for clients on all live nodes.

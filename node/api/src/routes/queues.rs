@@ -9,10 +9,11 @@ use broker::audit;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::{Member, Node};
-use state::{WorkQueue, WorkQueueConfig};
+use state::{WorkQueue, WorkQueueConfig, flow_of_queue};
 use util::env;
 
 use super::sinks::{Limit, Ranked, Sink, Top, declared_name, until_supported};
+use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::inquiry::Question;
@@ -20,6 +21,8 @@ use crate::members::member_of;
 use crate::messages::Purged;
 use crate::queues::{QueueInfo, QueueList, QueueRequest, WorkerInfo, WorkerList};
 use crate::request::{Body, Path, Query, Reply, page_limit, run_to_completion};
+
+const NEARLY_FULL: f64 = 0.8;
 
 pub async fn list(State(node): State<Arc<Node>>) -> Reply<QueueList> {
     let member = member_of(&node)?;
@@ -29,7 +32,12 @@ pub async fn list(State(node): State<Arc<Node>>) -> Reply<QueueList> {
 /// Its cost grows with the jobs in flight: do not call it on an event loop.
 pub(super) fn all(member: &Member) -> Vec<QueueInfo> {
     let queues = member.broker.state().work_queues().clone();
-    queues.iter().map(|(name, queue)| info(member, name, queue)).collect()
+    let all = queues.iter().map(|(name, queue)| info(member, name, queue));
+    // There may be thousands of flows, which show their backlogs themselves.
+    all.filter(|queue| {
+        flow_of_queue(&queue.name).is_none() || queue.dead_letters > 0 || is_nearly_full(queue)
+    })
+    .collect()
 }
 
 pub async fn show(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Reply<QueueInfo> {
@@ -72,6 +80,10 @@ fn info(member: &Member, name: &str, queue: &WorkQueue) -> QueueInfo {
 pub(super) fn usage_ratio(queue: &QueueInfo) -> f64 {
     let ratio = |used: u64, max: Option<u64>| max.map_or(0.0, |max| used as f64 / max as f64);
     ratio(queue.jobs, queue.max_messages).max(ratio(queue.bytes, queue.max_bytes))
+}
+
+pub(super) fn is_nearly_full(queue: &QueueInfo) -> bool {
+    usage_ratio(queue) >= NEARLY_FULL
 }
 
 pub async fn add(
@@ -135,6 +147,11 @@ pub async fn remove(
     Query(Removal { force }): Query<Removal>,
 ) -> Reply<Purged> {
     let (member, force) = (member_of(&node)?, force.unwrap_or(false));
+    if let Some(flow) = flow_of_queue(&name) {
+        let what =
+            format!("the queue {name:?} is removed with its flow: purge it, or use `rookery flow rm {flow}`");
+        return Err(ApiError::new(ErrorKind::Conflict, what));
+    }
     run_to_completion(async move {
         let removed = Sink::Queue(&name).commit(member.broker.work_queues.remove(&name, force)).await;
         audit::noted(&caller.name, "queue_removed", &(&name, force), removed).map(|purged| Purged { purged })

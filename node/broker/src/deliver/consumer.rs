@@ -1,5 +1,6 @@
-//! Sessions that this node reads itself: the queues of flows with the guarantee of the cluster. They are persistent
-//! sessions like those of clients, with a claim, subscriptions and a queue, but there is no connection.
+//! Sessions that this node reads itself, for flows. They are persistent sessions like those of clients, with a claim,
+//! subscriptions and a queue, but there is no connection. The claim fences the reader of a source; the queue has a flow's
+//! backlog below [`state::FLOW_QUEUES_LEVEL`].
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -97,14 +98,14 @@ impl Consumers {
     }
 
     /// Takes over the session `client` with subscriptions to exactly these filters, and reads its queue. When it
-    /// returns, every live node routes matching messages to the session.
+    /// returns, every live node routes matching messages to the session. `None` leaves the subscriptions as they are.
     ///
     /// # Errors
     /// See [`ConsumeError`].
     pub async fn consume(
         self: &Arc<Self>,
         client: &str,
-        filters: &[Box<str>],
+        filters: Option<&[Box<str>]>,
     ) -> Result<Consumer, ConsumeError> {
         let client: Arc<str> = client.into();
         let claim = Claim {
@@ -133,7 +134,9 @@ impl Consumers {
             consumer.link.end();
             return Err(Ended.into());
         }
-        consumer.origin = self.subscribe_consumer(&consumer, filters).await?;
+        if let Some(filters) = filters {
+            consumer.origin = self.subscribe_consumer(&consumer, filters).await?;
+        }
         Ok(consumer)
     }
 
@@ -302,7 +305,8 @@ impl Consumer {
             let now_ms = node.clock.now_ms();
             taken.extend(page.items.into_iter().map(|item| Consumed {
                 seq: Some(item.seq),
-                origin,
+                // It outlives the subscriptions.
+                origin: item.subscription_ids.first().copied().unwrap_or(origin),
                 message: item.message,
                 retain: item.retain,
                 age_ms: Some(now_ms.saturating_sub(item.received_ms)).filter(|ms| *ms >= 1_000).unwrap_or(0),

@@ -1,5 +1,7 @@
 //! What happens on this node, for programs inside of it: flows.
 
+use std::sync::Arc;
+
 use mqtt::Publication;
 use serde_json::Value;
 use session::Conn;
@@ -25,8 +27,15 @@ pub trait Tap: Send + Sync {
         false
     }
 
-    /// A message that was accepted. `from`: the connection that sent it, if it is still there.
-    fn published(&self, message: &Publication<'_>, from: Option<&Conn>);
+    /// The queues of flows whose condition is known to reject a message that is about to be published. The work for it
+    /// is bounded.
+    fn rejecting(&self, _message: &Publication<'_>) -> Vec<Arc<str>> {
+        Vec::new()
+    }
+
+    /// A message that was accepted. `from`: the connection that sent it, if it is still there. `routed`: the queues of
+    /// flows for which the cluster has taken care of it.
+    fn published(&self, message: &Publication<'_>, from: Option<&Conn>, routed: &[Arc<str>]);
 
     /// An event of a client, such as `$events/connected`, with the fields that not every event has.
     fn event(&self, name: &'static str, conn: &Conn, fields: Value);

@@ -123,7 +123,8 @@ impl Publisher {
         }
         let refused = pending.as_ref().is_some_and(|pending| pending.failed.load(Ordering::Relaxed));
         if let Some(tap) = self.observers.tap_for(publication.topic).filter(|_| !refused) {
-            tap.published(publication, Some(conn));
+            tap.published(publication, Some(conn), &plan.skipped);
+            taken = true;
         }
         let Some(open) = ticket else { return made };
         let Some(pending) = pending.filter(|pending| pending.remaining.load(Ordering::Acquire) > 1) else {

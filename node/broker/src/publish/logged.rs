@@ -12,7 +12,12 @@ use super::{Order, Publisher, Request, refuse};
 use crate::lease::NO_QUORUM;
 
 impl Publisher {
-    pub(crate) fn send_logged(self: &Arc<Self>, request: &Request<'_>, order: &mut Order) {
+    pub(crate) fn send_logged(
+        self: &Arc<Self>,
+        request: &Request<'_>,
+        order: &mut Order,
+        skipped: &[Arc<str>],
+    ) {
         let Request { conn, publication, ticket, packet_id } = *request;
         let congested = self.node.is_congested();
         // A 3.x client can be refused only by closing its connection. So its message is taken, and the client
@@ -28,7 +33,9 @@ impl Publisher {
             return refuse(conn, ticket, PublishRefusal::LogFull);
         }
         // It would be acknowledged before `apply` could refuse it.
-        if conn.durability() != Durability::Quorum && self.node.state().refuses(publication, self.node.me) {
+        if conn.durability() != Durability::Quorum
+            && self.node.state().refuses(publication, skipped, self.node.me)
+        {
             return refuse(conn, ticket, PublishRefusal::Limit);
         }
         let bytes = publication.size_bytes();
@@ -66,6 +73,7 @@ impl Publisher {
                 (Arc::clone(&message), Command::Publish { message, exactly_once, or_refuse })
             }),
         };
+        let command = command.skipping(skipped);
         let (this, publisher) = (self.clone(), conn.clone());
         let done = Box::new(move |result: Result<Applied, Abandoned>| {
             // If it was abandoned, this epoch has ended, and the connection with it. Return before locking: the
@@ -132,8 +140,11 @@ impl Publisher {
     }
 
     /// Whether a logged message has subscribers that do not get it from a queue. Also true if a persistent session
-    /// matches by now: then the others are not searched.
+    /// matches by now: then the others are not searched. A flow counts as a subscriber.
     pub(super) fn has_unqueued_subscribers(&self, message: &Message) -> bool {
+        if self.observers.tap_for(&message.topic).is_some() {
+            return true;
+        }
         let found = self.node.state().routing().match_publish(
             &message.topic,
             &message.publisher,

@@ -58,13 +58,15 @@ struct Plan {
     online: Online,
     /// The length of the search in the topic index.
     steps: usize,
+    /// The queues of flows that reject it.
+    skipped: Vec<Arc<str>>,
 }
 
 impl Plan {
     /// Of a publish that goes through the log, regardless of its subscribers.
     fn logged() -> Self {
         let (nodes, shared) = (SmallVec::new(), SmallVec::new());
-        Self { path: Path::Log, nodes, shared, online: Online::default(), steps: 0 }
+        Self { path: Path::Log, nodes, shared, online: Online::default(), steps: 0, skipped: Vec::new() }
     }
 }
 
@@ -229,7 +231,8 @@ impl Publisher {
         }
         let me = self.node.me;
         let Publication { topic, publisher, qos, .. } = *publication;
-        let found = self.node.state().routing().match_own_publish(topic, publisher, qos, me);
+        let skipped = self.rejecting_flows(publication);
+        let found = self.node.state().routing().match_own_publish(topic, publisher, qos, &skipped, me);
         let at_least_once = qos != QoS::AtMostOnce;
         let exactly_once = qos == QoS::ExactlyOnce && conn.is_persistent();
         let mut shared = SmallVec::new();
@@ -243,7 +246,13 @@ impl Publisher {
         let unreachable = at_least_once && targets.any(|node| !self.node.forwarder.has_room(*node));
         let logged = publication.retain || found.must_log || exactly_once || unreachable;
         let path = if logged { Path::Log } else { Path::Direct };
-        Plan { path, nodes: found.nodes, shared, online: found.online, steps: found.steps }
+        Plan { path, nodes: found.nodes, shared, online: found.online, steps: found.steps, skipped }
+    }
+
+    /// The queues of flows that need not store a message. If nobody else does, it does not go through the log.
+    #[inline]
+    fn rejecting_flows(&self, publication: &Publication<'_>) -> Vec<Arc<str>> {
+        self.observers.tap_for(publication.topic).map(|tap| tap.rejecting(publication)).unwrap_or_default()
     }
 
     /// Checks the lease before a publish at QoS 1 or 2. `bytes`: its size; 0 if it is held already.
@@ -281,7 +290,7 @@ impl Publisher {
     fn send(self: &Arc<Self>, request: &Request<'_>, order: &mut Order, plan: &Plan) -> usize {
         match plan.path {
             Path::Log => {
-                self.send_logged(request, order);
+                self.send_logged(request, order, &plan.skipped);
                 0
             }
             Path::Direct => self.send_direct(request, order, plan),

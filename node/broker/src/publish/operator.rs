@@ -66,7 +66,7 @@ impl Publisher {
                     (message, command)
                 });
             self.node.log.propose(
-                command,
+                command.skipping(&self.rejecting_flows(&message.borrow())),
                 Box::new(move |result| {
                     let applied = match result {
                         Ok(applied) => applied,

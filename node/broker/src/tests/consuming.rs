@@ -14,7 +14,7 @@ const FLOW: &str = "$flow/f";
 async fn consume(bench: &mut Bench, node: NodeId, filters: &[&str]) -> Result<Consumer, ConsumeError> {
     let (broker, filters) =
         (bench.broker(node).clone(), filters.iter().map(|f| (*f).into()).collect::<Vec<_>>());
-    let mut taken = tokio::spawn(async move { broker.consumers.consume(FLOW, &filters).await });
+    let mut taken = tokio::spawn(async move { broker.consumers.consume(FLOW, Some(&filters)).await });
     loop {
         bench.settle().await;
         tokio::select! {
@@ -116,7 +116,7 @@ impl Tap for Log {
         topic != "unwanted"
     }
 
-    fn published(&self, message: &Publication<'_>, from: Option<&Conn>) {
+    fn published(&self, message: &Publication<'_>, from: Option<&Conn>, _: &[Arc<str>]) {
         let from = from.map_or("nobody", Conn::client);
         self.0.lock().push(format!(
             "{} {} of {from}",

@@ -134,7 +134,7 @@ impl Tap for Log {
         true
     }
 
-    fn published(&self, message: &Publication<'_>, _: Option<&Conn>) {
+    fn published(&self, message: &Publication<'_>, _: Option<&Conn>, _: &[Arc<str>]) {
         self.0.lock().push(message.topic.to_owned());
     }
 

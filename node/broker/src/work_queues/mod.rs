@@ -4,10 +4,12 @@
 //! dispatch  the task that hands jobs to workers
 //! pool      the workers of one queue
 //! dead      dead letters
+//! flows     the queues of flows
 //! ```
 
 mod dead;
 mod dispatch;
+mod flows;
 mod pool;
 
 use std::sync::Arc;
@@ -24,6 +26,7 @@ use util::rate_limit::RateLimit;
 
 pub use self::dead::DeadLetter;
 use self::dispatch::{Dispatch, Event};
+pub use self::flows::FlowQueues;
 use crate::SinkError;
 use crate::access::Acl;
 use crate::backlog::Backlogs;

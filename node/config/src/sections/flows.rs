@@ -17,10 +17,10 @@ section! {
         /// The folder in which flows may write files (targets file:NAME). Empty: they may not.
         files_dir: Option<PathBuf> = None;
         /// Most bytes of messages that wait on this node's disk for the targets of all its flows, in flows/ in
-        /// node.data_dir. Beyond that, the oldest are dropped. Flows with the guarantee cluster have the limits of
-        /// persistent sessions instead.
+        /// node.data_dir. Beyond that, the oldest are dropped. It is also the limit of each flow's queue in the cluster,
+        /// which refuses publishes when it is full.
         buffer_bytes: u64 = 1_073_741_824, range(1_048_576..=1_125_899_906_842_624);
-        /// Most bytes of them that are also in memory.
+        /// Most bytes of them that are also in memory. The same again is allowed for messages and rows that are being sent.
         buffer_memory_bytes: u64 = 67_108_864, range(1_048_576..=1_125_899_906_842_624);
     }
 }

@@ -68,7 +68,7 @@ impl Batch {
         let mut report = Report::new(rows.len());
         for (outcome, row) in report.outcomes.iter_mut().zip(&rows) {
             if row.draft.has_returned {
-                *outcome = Outcome::Delivered;
+                *outcome = Outcome::Skipped;
             } else if let Some(fault) = &row.draft.fault {
                 *outcome = Outcome::Rejected(fault.clone());
             }

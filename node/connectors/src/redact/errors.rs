@@ -1,8 +1,6 @@
 //! Redacts the errors of every connector and source in one place, so that no protocol can forget to. Databases, for
 //! example, echo the user name, which may be a secret.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -12,7 +10,7 @@ use super::Redactor;
 use crate::context::secret_names;
 use crate::sources::{Done, Next};
 use crate::{
-    Action, BadTarget, Batching, Connector, Context, Item, Loss, Report, Sent, Source, SourceError, Target,
+    Action, BadTarget, Batching, Connector, Context, Item, Loss, Report, Source, SourceError, Target,
 };
 
 pub fn redacting_connector(inner: Box<dyn Connector>, target: &Target) -> Box<dyn Connector> {
@@ -125,19 +123,6 @@ impl Action for Redacting<Box<dyn Action>> {
             let mut checked = self.inner.check().await;
             self.secrets.redact(checked.as_mut().err().into_iter().collect()).await;
             checked
-        })
-    }
-
-    fn send<'a>(&'a mut self, items: &'a [Item]) -> Pin<Box<dyn Future<Output = Sent> + Send + 'a>> {
-        Box::pin(async move {
-            let mut sent = self.inner.send(items).await;
-            let (rejected, why) = match &mut sent {
-                Ok(rejected) => (rejected, None),
-                Err(unavailable) => (&mut unavailable.rejected, Some(&mut unavailable.why)),
-            };
-            let errors = rejected.iter_mut().map(|row| &mut row.why).chain(why).collect();
-            self.secrets.redact(errors).await;
-            sent
         })
     }
 }

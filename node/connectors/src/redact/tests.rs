@@ -65,8 +65,8 @@ async fn a_webhook_that_echoes_its_url_reveals_no_secret() {
     let server = Server::start(|_, seen| Reply::Answer(400, "", format!("Cannot {}", seen.line))).await;
     let (_folder, node) = context(&[("key", "made-up/Value42==")]);
     let hook = connector(&format!("http://127.0.0.1:{}/?key=${{secret.key}}", server.port), &[]);
-    let rejected = hook.expect("a target").open(&node).send(&items(["{}"])).await.expect("an answer");
-    assert!(rejected[0].why.ends_with("Cannot POST /?key=***"), "{}", rejected[0].why);
+    let report = hook.expect("a target").open(&node).deliver(&items(["{}"])).await;
+    assert!(report.rejected().any(|(_, why)| why.ends_with("Cannot POST /?key=***")), "{report:?}");
 }
 
 #[tokio::test]

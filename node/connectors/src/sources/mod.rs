@@ -10,7 +10,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use ::mqtt::{ForwardProperties, QoS, encode};
-use futures::future::ready;
 
 use super::redact::redacting_source;
 use super::{BadTarget, Context, Options, Target};
@@ -77,24 +76,18 @@ pub trait Source: Send {
     fn done(&mut self, upto: u64) -> Done<'_>;
 
     /// Connects and logs in, and changes nothing in the other system.
-    fn check(&mut self) -> Done<'_> {
-        Box::pin(ready(Ok(())))
-    }
+    fn check(&mut self) -> Done<'_>;
 
     /// Where the flow stands, in a form of the source's own and at most 64 KiB; `None`: it has not connected yet. The
     /// cluster stores it, possibly some seconds late, so that a position that the other system has lost is not mistaken
     /// for a new flow.
-    fn checkpoint(&self) -> Option<String> {
-        None
-    }
+    fn checkpoint(&self) -> Option<String>;
 
     /// Takes the stored checkpoint, before the first `next`. Not called for a flow that has never read.
-    fn resume(&mut self, _checkpoint: &str) {}
+    fn resume(&mut self, checkpoint: &str);
 
     /// What was lost since the last call.
-    fn take_loss(&mut self) -> Option<Loss> {
-        None
-    }
+    fn take_loss(&mut self) -> Option<Loss>;
 
     /// See [`Connector::sole_connection`](crate::Connector::sole_connection).
     fn sole_connection(&self) -> Option<String> {

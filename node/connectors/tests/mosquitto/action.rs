@@ -58,7 +58,7 @@ async fn another_broker_passes_on_where_a_message_has_been() {
     // It comes back to this cluster, and does not go out again.
     returned[0].properties = message.properties.into();
     returned.extend(items(2..3));
-    deliver(&mut *lane, &returned).await;
+    assert_eq!(lane.deliver(&returned).await.outcomes, [Outcome::Skipped, Outcome::Delivered]);
     assert_eq!(numbers(&mut subscriber, 2).await, [2]);
 }
 

@@ -1,4 +1,4 @@
-//! Messages that flows have lost because there was no room: they are counted, and dead letters tell of them.
+//! Watches the flows' queues in the cluster, and reports the messages that flows have lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,33 +7,35 @@ use tokio::time::sleep;
 use util::env;
 use util::rate_limit::RateLimit;
 
-use super::{Consumer, Flows, Remote, Running};
+use super::{Flows, Running};
 use crate::publish::letter_of_loss;
 
 /// A flow that drops messages tells of it this often.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 /// The log hears of dropped messages less often, since many flows may drop some.
 const LOG_EVERY_MS: u64 = 10_000;
-/// How often to check what queues in the cluster have lost.
-const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const QUEUE_FULL: &str = "the queue in the cluster is full";
 
 impl Flows {
-    /// Counts what queues in the cluster lose. Their workers cannot: they wait while a target is away, and that is when
-    /// queues become full.
-    pub(super) async fn count_losses(self: Arc<Self>) {
-        let waits_in_cluster =
-            |running: &&Running| matches!(running.consumer, Some(Consumer { remote: Remote::Queue(_), .. }));
+    /// Starts a worker for each queue that has messages: redriven or handed over, or of an earlier guarantee. Also counts
+    /// what queues lose. Their workers cannot: they wait while a target is down, which is when queues become full.
+    pub(super) async fn watch_cluster(self: Arc<Self>) {
         loop {
-            sleep(LOSS_CHECK_INTERVAL).await;
-            let running = self.running.read();
-            let flows: Vec<_> =
-                running.values().filter(waits_in_cluster).map(|running| running.flow.clone()).collect();
-            drop(running);
-            for flow in flows {
-                let dropped = self.cluster.dropped(&flow.name);
-                if dropped > 0 {
-                    flow.counters.dropped(dropped, QUEUE_FULL);
+            sleep(WATCH_INTERVAL).await;
+            let of = |running: &Running| (running.flow.clone(), running.cluster_worker.is_some());
+            let flows: Vec<_> = self.running.read().values().map(of).collect();
+            let cluster = &self.services.cluster;
+            for (flow, is_read) in flows {
+                if is_read {
+                    let dropped = cluster.dropped(&flow.name);
+                    if dropped > 0 {
+                        flow.counters.dropped(dropped, QUEUE_FULL);
+                    }
+                } else if cluster.has_backlog(&flow.name)
+                    && let Some(running) = self.running.write().get_mut(&flow.name)
+                {
+                    self.read_cluster_queue(running);
                 }
             }
         }
@@ -53,9 +55,9 @@ impl Flows {
                 if let Some(suppressed) = lines.permit() {
                     tracing::warn!(flow = %flow.name, dropped, %why, suppressed, "a flow has dropped messages");
                 }
-                let letter = letter_of_loss(&flow.name, &flow.client_id, &topic, why, dropped);
+                let letter = letter_of_loss(&flow.name, &flow.client_id, &topic, &why, dropped);
                 // Not awaited: other flows have dropped messages too.
-                drop(env::spawn(self.publish.publish(letter)));
+                drop(env::spawn(self.services.publish.publish(letter)));
             }
             sleep(TELL_EVERY).await;
         }

@@ -25,7 +25,7 @@ pub(crate) use keeper::{Keeper, Unsynced};
 pub(crate) use record::Origin;
 
 use super::counters::Counters;
-use super::{Backlog, Waiting};
+use super::{Amount, Backlog, Waiting};
 use index::{Next, QueueIndex};
 
 /// Why messages are dropped.
@@ -61,14 +61,6 @@ pub(crate) struct Queue {
     /// The folder of a removed flow is gone.
     is_gone: AtomicBool,
     gone: Notify,
-}
-
-/// How much waits.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Amount {
-    pub messages: u64,
-    pub bytes: u64,
-    pub oldest_at_ms: Option<u64>,
 }
 
 impl Queue {
@@ -295,15 +287,32 @@ impl Queue {
 }
 
 /// The worker's end of a queue.
-pub(crate) struct Reader(pub Arc<Queue>);
+pub(crate) struct Reader {
+    queue: Arc<Queue>,
+    /// Survives the worker's interruptions, each of which would otherwise waste a read of a file.
+    taking: Option<BoxFuture<'static, Vec<Waiting>>>,
+}
+
+impl Reader {
+    pub fn new(queue: Arc<Queue>) -> Self {
+        Self { queue, taking: None }
+    }
+}
 
 impl Backlog for Reader {
-    fn next(&mut self, max: usize) -> BoxFuture<'_, Vec<Waiting>> {
-        Box::pin(self.0.take(max))
+    /// The keeper bounds the bytes.
+    fn next(&mut self, max: usize, _: usize) -> BoxFuture<'_, Option<Vec<Waiting>>> {
+        Box::pin(async move {
+            let queue = self.queue.clone();
+            let messages =
+                self.taking.get_or_insert_with(|| Box::pin(async move { queue.take(max).await })).await;
+            self.taking = None;
+            Some(messages)
+        })
     }
 
     fn done(&mut self, count: usize) -> BoxFuture<'_, ()> {
-        self.0.finish(count);
+        self.queue.finish(count);
         Box::pin(std::future::ready(()))
     }
 }

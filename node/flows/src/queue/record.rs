@@ -99,7 +99,7 @@ struct Record<'a> {
 ///
 /// # Errors
 /// The message is longer than 4 GiB.
-pub fn write(Waiting { id, arrival }: &Waiting, to: &mut Vec<u8>) -> io::Result<()> {
+pub fn write(Waiting { id, arrival, .. }: &Waiting, to: &mut Vec<u8>) -> io::Result<()> {
     let message = &*arrival.message;
     let record = Record {
         index: id.index,
@@ -149,5 +149,5 @@ pub fn read(origin: Origin, message: &[u8]) -> io::Result<Waiting> {
         event: record.event.map(Into::into),
     };
     let id = Id { node: origin.node, epoch: origin.epoch, index: record.index };
-    Ok(Waiting { id, arrival: Arc::new(arrival) })
+    Ok(Waiting::local(id, Arc::new(arrival)))
 }

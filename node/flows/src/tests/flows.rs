@@ -2,74 +2,27 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use connectors::{Reach, Secrets};
 use mqtt::{Message, Version};
-use parking_lot::Mutex;
 use serde_json::json;
 use session::testing::Harness;
 use tokio::time::{sleep, timeout};
 
-use crate::testing::{LIMITS, Published, message};
-use crate::{Backlog, Claim, Cluster, Flows, NotPublished, Parts, Waiting};
-
-/// Notes what is opened and closed. Its queues are empty.
-#[derive(Default)]
-struct NoMessages(Mutex<Vec<String>>, AtomicU64);
-
-struct Never;
-
-impl Backlog for Never {
-    fn next(&mut self, _: usize) -> futures::future::BoxFuture<'_, Vec<Waiting>> {
-        Box::pin(std::future::pending())
-    }
-
-    fn done(&mut self, _: usize) -> futures::future::BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
-}
-
-impl Claim for Never {
-    fn own(&mut self) -> futures::future::BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
-
-    fn lost(&mut self) -> futures::future::BoxFuture<'_, ()> {
-        Box::pin(std::future::pending())
-    }
-}
-
-impl Cluster for NoMessages {
-    fn open(&self, flow: &str, filters: Vec<Box<str>>) -> Box<dyn Backlog> {
-        self.0.lock().push(format!("open {flow} {}", filters.join(" ")));
-        Box::new(Never)
-    }
-
-    fn dropped(&self, _: &str) -> u64 {
-        self.1.swap(0, Ordering::Relaxed)
-    }
-
-    fn claim(&self, flow: &str) -> Box<dyn Claim> {
-        self.0.lock().push(format!("claim {flow}"));
-        Box::new(Never)
-    }
-
-    fn close(&self, flow: &str) {
-        self.0.lock().push(format!("close {flow}"));
-    }
-}
+use crate::testing::{LIMITS, Published, ScriptedCluster, message};
+use crate::{Flows, NotPublished, Parts};
 
 struct Node {
     flows: Arc<Flows>,
     published: Arc<Published>,
-    cluster: Arc<NoMessages>,
+    cluster: Arc<ScriptedCluster>,
 }
 
 impl Node {
     fn start(folder: &Path, epoch: u64) -> Self {
-        let (published, cluster) = (Arc::<Published>::default(), Arc::<NoMessages>::default());
+        let (published, cluster) = (Arc::<Published>::default(), Arc::<ScriptedCluster>::default());
         let flows = Flows::start(Parts {
             node: "n1".into(),
             cluster_id: "c".into(),
@@ -107,7 +60,7 @@ impl Node {
     fn publish(&self, message: &Message) {
         let tap = self.flows.tap();
         if tap.wants(&message.topic) {
-            tap.published(&message.borrow(), None);
+            tap.published(&message.borrow(), None, &[]);
         }
     }
 }
@@ -248,9 +201,46 @@ async fn the_cluster_keeps_messages_for_those_that_ask_for_it() {
         (r#""a/+""#, "node"),
     ] {
         node.set_texts(&[("f", text(from, guarantee))]).await;
-        assert_eq!(node.flows.tap().wants("a/1"), guarantee == "node");
     }
-    assert_eq!(*node.cluster.0.lock(), ["open f a/+", "open f a/+ c", "close f"]);
+    assert_eq!(*node.cluster.calls.lock(), ["route f [a/+]", "open f", "route f [a/+ c]", "route f []"]);
+    node.flows.stop().await;
+}
+
+/// While a guarantee changes, the routes in the log and the definition on a node disagree.
+#[tokio::test]
+async fn a_message_is_taken_either_by_the_cluster_or_by_its_node() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let node = Node::start(dir.path(), 1);
+    let text = |guarantee: &str| json!({ "sql": r#"SELECT payload FROM "a", "+" WHERE payload > 0"#, "to": "topic:b/c", "guarantee": guarantee });
+    node.set_texts(&["node", "cluster"].map(|name| (name, text(name).to_string()))).await;
+    let (tap, both) = (node.flows.tap(), ["flow:node".into(), "flow:cluster".into()]);
+    assert_eq!(tap.rejecting(&message("a", "0").borrow()).first(), Some(&both[1]));
+    assert!(tap.rejecting(&message("a", "1").borrow()).is_empty());
+    tap.published(&message("a", "1").borrow(), None, &both);
+    tap.published(&message("a", "2").borrow(), None, &[]);
+    assert_eq!(node.published.wait_for(1).await, [("b/c".to_owned(), "2".to_owned())]);
+    until(|| !node.cluster.enqueued.lock().is_empty()).await;
+    node.flows.stop().await;
+    let payloads: Vec<_> =
+        node.cluster.enqueued.lock().iter().map(|message| message.payload.to_vec()).collect();
+    assert_eq!((payloads, node.published.messages.lock().len()), (vec![b"2".to_vec()], 1));
+}
+
+#[tokio::test]
+async fn an_expensive_condition_is_left_to_the_worker() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let node = Node::start(dir.path(), 1);
+    node.set(&[("f", r#"SELECT topic FROM "+" WHERE regex_match(payload, 'a+b$')"#, "topic:x/y")]).await;
+    let long = "a".repeat(100_000);
+    for (topic, payload) in
+        [("1", long.clone()), ("2", format!("{long}b")), ("3", "c".to_owned()), ("4", "ab".to_owned())]
+    {
+        node.publish(&message(topic, &payload));
+    }
+    let rows: Vec<_> = node.published.wait_for(2).await.into_iter().map(|(_, row)| row).collect();
+    assert_eq!(rows, [r#"{"topic":"2"}"#, r#"{"topic":"4"}"#]);
+    let status = node.flows.status("f").expect("there");
+    assert_eq!((status.received, status.matched), (4, 2));
     node.flows.stop().await;
 }
 
@@ -260,7 +250,7 @@ async fn what_the_queue_in_the_cluster_drops_is_counted_and_told() {
     let node = Node::start(dir.path(), 1);
     let text = json!({ "sql": r#"SELECT payload FROM "a""#, "to": "topic:b", "guarantee": "cluster" });
     node.set_texts(&[("f", text.to_string())]).await;
-    node.cluster.1.store(7, Ordering::Relaxed);
+    node.cluster.dropped.store(7, Ordering::Relaxed);
     let letters = node.published.wait_for(1).await;
     assert_eq!(letters[0].0, "$flows/f/dead");
     assert!(letters[0].1.contains(r#""dropped":7"#), "{letters:?}");

@@ -5,18 +5,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{Record, Source, SourceError};
+use connectors::{Loss, Record, Source, SourceError};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use state::FlowState;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::worker::plan;
+use super::worker::{plan, services};
 use crate::Claim;
 use crate::flow::Flow;
 use crate::inflow::Inflow;
-use crate::testing::{Answer, LIMITS, Published, Target, keeper, number, queue};
+use crate::testing::{Answer, LIMITS, Target, keeper, number, queue};
 use crate::worker::Worker;
 
 /// Another system with one topic, whose records are numbers.
@@ -27,6 +28,11 @@ struct Elsewhere {
     position: Mutex<u64>,
     /// Each third call fails.
     calls: Mutex<u64>,
+    loss: Mutex<Option<Loss>>,
+    /// What the cluster remembers.
+    checkpoint: Mutex<Option<Arc<str>>>,
+    /// What sources were told of that.
+    resumed: Mutex<Vec<String>>,
 }
 
 impl Elsewhere {
@@ -51,6 +57,22 @@ struct Topic {
 }
 
 impl Source for Topic {
+    fn check(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn take_loss(&mut self) -> Option<Loss> {
+        self.system.loss.lock().take()
+    }
+
+    fn checkpoint(&self) -> Option<String> {
+        Some(self.system.position.lock().to_string())
+    }
+
+    fn resume(&mut self, checkpoint: &str) {
+        self.system.resumed.lock().push(checkpoint.to_owned());
+    }
+
     fn next(&mut self, max: usize) -> BoxFuture<'_, Result<Vec<Record>, SourceError>> {
         Box::pin(async move {
             sleep(Duration::from_millis(5)).await;
@@ -82,7 +104,7 @@ impl Source for Topic {
 }
 
 /// The node with this number may read.
-struct Office(usize, watch::Receiver<usize>);
+struct Office(usize, watch::Receiver<usize>, Arc<Elsewhere>);
 
 impl Claim for Office {
     fn own(&mut self) -> BoxFuture<'_, ()> {
@@ -96,6 +118,14 @@ impl Claim for Office {
             let _ = self.1.wait_for(|owner| *owner != self.0).await;
         })
     }
+
+    fn remembered(&self) -> FlowState {
+        FlowState { checkpoint: self.2.checkpoint.lock().clone(), ..FlowState::default() }
+    }
+
+    fn remember(&self, checkpoint: String) {
+        *self.2.checkpoint.lock() = Some(checkpoint.into());
+    }
 }
 
 fn start(
@@ -107,22 +137,16 @@ fn start(
     // Nothing waits on the node.
     let (queue, counters) = queue(Path::new("nowhere"), &keeper(1, LIMITS));
     let flow = Flow::new("in".into(), counters, queue);
+    let claim = Box::new(Office(node, owner.subscribe(), system.clone()));
     let system = system.clone();
-    let open = move || {
+    let open = move |_| {
         let begin = *system.position.lock();
         Ok(Box::new(Topic { system: system.clone(), begin, next: begin }) as Box<dyn Source>)
     };
-    let claim = Box::new(Office(node, owner.subscribe()));
     let backlog = Box::new(Inflow::reading(flow.clone(), "h".into(), Box::new(open), claim));
     let plan = plan(target, |_, _| {});
     let (running, plans) = watch::channel(plan);
-    let worker = Worker {
-        flow: flow.clone(),
-        backlog,
-        counts: true,
-        plan: plans,
-        publish: Arc::new(Published::default()),
-    };
+    let worker = Worker { flow: flow.clone(), backlog, is_local: false, plan: plans, services: services() };
     let worker = tokio::spawn(async move {
         worker.run().await;
         drop(running);
@@ -132,7 +156,11 @@ fn start(
 
 #[tokio::test(start_paused = true)]
 async fn the_position_moves_when_the_target_has_taken_the_messages() {
-    let system = Arc::new(Elsewhere { records: 200, ..Elsewhere::default() });
+    let system = Arc::new(Elsewhere {
+        records: 200,
+        loss: Some(Loss { records: 3, why: "trimmed".into() }).into(),
+        ..Elsewhere::default()
+    });
     // The target is away at first.
     let target = Target::new(1, 10, std::iter::repeat_n(Answer::TakeSome(0), 8));
     let (owner, _) = watch::channel(1);
@@ -147,7 +175,7 @@ async fn the_position_moves_when_the_target_has_taken_the_messages() {
         (0..200).filter(|number| number % 10 != 9).map(|number| number.to_string()).collect();
     assert_eq!(target.taken.lock().iter().map(number).collect::<Vec<_>>(), expected);
     let status = flow.status();
-    assert_eq!((status.received, status.matched, status.sent), (200, 180, 180));
+    assert_eq!((status.received, status.matched, status.sent, status.dropped), (200, 180, 180, 3));
     worker.abort();
 }
 
@@ -170,5 +198,8 @@ async fn the_next_owner_goes_on_without_a_gap() {
         assert_eq!(*ids.entry(item.id.clone()).or_insert_with(|| number(item)), number(item));
     }
     assert_eq!(ids.len(), 4_500, "each message has arrived, and has one id");
+    let resumed: Vec<u64> =
+        system.resumed.lock().iter().map(|text| text.parse().expect("a position")).collect();
+    assert!(resumed.is_sorted() && resumed.last() > Some(&0), "later owners get the checkpoint: {resumed:?}");
     nodes.iter().for_each(|(_, worker)| worker.abort());
 }

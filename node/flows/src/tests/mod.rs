@@ -1,4 +1,5 @@
 mod flows;
 mod inflow;
 mod interests;
+mod policy;
 mod worker;

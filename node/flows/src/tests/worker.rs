@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use connectors::{Context, Item};
@@ -19,9 +20,10 @@ use crate::flow::Flow;
 use crate::plan::Plan;
 use crate::queue::{Keeper, Origin, Reader};
 use crate::testing::{
-    Answer, LIMITS, Published, ScriptedConnector, Target, arrival, keeper, message, number, queue, waiting,
+    Answer, LIMITS, Published, ScriptedCluster, ScriptedConnector, Target, arrival, keeper, message, number,
+    queue, waiting,
 };
-use crate::worker::Worker;
+use crate::worker::{Services, Worker};
 use crate::{Backlog, Checked, Definition, Destination, NotPublished, Waiting};
 
 const CLIENTS: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -32,41 +34,49 @@ pub(super) fn plan(target: &Arc<Target>, change: impl FnOnce(&mut Definition, &m
         destination: Destination::Outside(Box::new(ScriptedConnector(target.clone()))),
         order_by: None,
         dead_letters: "dead".to_owned(),
+        templates: Vec::new(),
     };
     let mut definition = Definition::default();
     change(&mut definition, &mut checked);
     Arc::new(Plan::new(&definition, checked, Arc::new(Context::default())))
 }
 
+pub(super) fn services() -> Arc<Services> {
+    Services::new(Arc::<Published>::default(), Arc::<ScriptedCluster>::default(), LIMITS.memory_bytes)
+}
+
 /// A flow as one process runs it.
-struct Process {
-    keeper: Arc<Keeper>,
-    flow: Arc<Flow>,
-    plan: watch::Sender<Arc<Plan>>,
+pub(super) struct Process {
+    pub keeper: Arc<Keeper>,
+    pub flow: Arc<Flow>,
+    pub plan: watch::Sender<Arc<Plan>>,
     published: Arc<Published>,
+    pub cluster: Arc<ScriptedCluster>,
+    pub services: Arc<Services>,
     tasks: [JoinHandle<()>; 2],
 }
 
 impl Process {
-    fn start(folder: &Path, epoch: u64, plan: Arc<Plan>) -> Self {
+    pub fn start(folder: &Path, epoch: u64, plan: Arc<Plan>) -> Self {
         let keeper = keeper(epoch, LIMITS);
         let (queue, counters) = queue(folder, &keeper);
         let flow = Flow::new("f".into(), counters, queue.clone());
         let (plan, plans) = watch::channel(plan);
-        let published = Arc::new(Published::default());
+        let (published, cluster) = (Arc::<Published>::default(), Arc::<ScriptedCluster>::default());
+        let services = Services::new(published.clone(), cluster.clone(), LIMITS.memory_bytes);
         let worker = Worker {
             flow: flow.clone(),
-            backlog: Box::new(Reader(queue)),
-            counts: false,
+            backlog: Box::new(Reader::new(queue)),
+            is_local: true,
             plan: plans,
-            publish: published.clone(),
+            services: services.clone(),
         };
         let tasks = [tokio::spawn(worker.run()), tokio::spawn(keeper.clone().run())];
-        Self { keeper, flow, plan, published, tasks }
+        Self { keeper, flow, plan, published, cluster, services, tasks }
     }
 
     /// Messages of all clients in turn, numbered from `from`.
-    fn push(&self, from: u64, count: u64) {
+    pub fn push(&self, from: u64, count: u64) {
         for index in from..from + count {
             let client = CLIENTS[index as usize % CLIENTS.len()];
             self.flow.queue.push(waiting(self.keeper.origin(), index, client));
@@ -80,21 +90,21 @@ impl Process {
         let message =
             Message { publisher: publisher.into(), properties: properties.into(), ..message("t", hops) };
         let id = waiting(self.keeper.origin(), index, publisher).id;
-        self.flow.queue.push(Waiting { id, arrival: Arc::new(arrival(message)) });
+        self.flow.queue.push(Waiting::matched(id, Arc::new(arrival(message))));
     }
 
-    fn die(self) {
+    pub fn die(self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
 
-    async fn wait_until_all_is_done(&self) {
+    pub async fn wait_until_all_is_done(&self) {
         while self.flow.status().waiting > 0 {
             sleep(Duration::from_millis(10)).await;
         }
     }
 }
 
-fn by_client(items: &[Item]) -> BTreeMap<String, Vec<u64>> {
+pub(super) fn by_client(items: &[Item]) -> BTreeMap<String, Vec<u64>> {
     let mut clients = BTreeMap::<_, Vec<_>>::new();
     for item in items {
         clients.entry(item.client_id.to_string()).or_default().push(number(item).parse().expect("a number"));
@@ -256,19 +266,24 @@ async fn idle_connections_are_closed() {
 struct Shared {
     rounds: Mutex<Vec<Vec<Waiting>>>,
     done: Mutex<Vec<usize>>,
+    has_round: AtomicBool,
     taken_over: Notify,
 }
 
 struct SharedBacklog(Arc<Shared>);
 
 impl Backlog for SharedBacklog {
-    fn next(&mut self, _: usize) -> BoxFuture<'_, Vec<Waiting>> {
-        let next = self.0.rounds.lock().pop();
+    fn next(&mut self, _: usize, _: usize) -> BoxFuture<'_, Option<Vec<Waiting>>> {
         Box::pin(async move {
-            match next {
-                Some(round) => round,
-                None => std::future::pending().await,
+            if !self.0.has_round.load(Ordering::Relaxed) {
+                let round = self.0.rounds.lock().pop();
+                if round.is_some() {
+                    self.0.has_round.store(true, Ordering::Relaxed);
+                    return round;
+                }
             }
+            self.lost().await;
+            None
         })
     }
 
@@ -278,7 +293,10 @@ impl Backlog for SharedBacklog {
     }
 
     fn lost(&mut self) -> BoxFuture<'_, ()> {
-        Box::pin(self.0.taken_over.notified())
+        Box::pin(async move {
+            self.0.taken_over.notified().await;
+            self.0.has_round.store(false, Ordering::Relaxed);
+        })
     }
 }
 
@@ -295,9 +313,9 @@ async fn a_worker_forgets_what_belongs_to_another_node() {
     let worker = Worker {
         flow: flow.clone(),
         backlog: Box::new(SharedBacklog(shared.clone())),
-        counts: true,
+        is_local: false,
         plan: plans,
-        publish: Arc::new(Published::default()),
+        services: services(),
     };
     let worker = tokio::spawn(worker.run());
     target.wait_for(1).await;
@@ -310,9 +328,8 @@ async fn a_worker_forgets_what_belongs_to_another_node() {
     drop(plan);
     timeout(Duration::from_secs(10), worker).await.expect("in time").expect("no panic");
     assert!(before.elapsed() < Duration::from_secs(2));
-    assert_eq!(*shared.done.lock(), [3]);
-    let status = flow.status();
-    assert_eq!((status.received, status.matched, status.sent), (6, 6, 4));
+    assert_eq!(*shared.done.lock(), [1, 3]);
+    assert_eq!(flow.status().sent, 4);
 }
 
 #[tokio::test(start_paused = true)]
@@ -349,7 +366,7 @@ async fn a_message_at_the_hop_limit_gets_one_dead_letter() {
 
         let id = waiting(process.keeper.origin(), 3, "").id;
         let letter = Message { topic: "t".into(), ..Message::clone(&letters[0]) };
-        process.flow.queue.push(Waiting { id, arrival: Arc::new(arrival(letter)) });
+        process.flow.queue.push(Waiting::matched(id, Arc::new(arrival(letter))));
         process.wait_until_all_is_done().await;
         assert_eq!((process.flow.status().failed, process.published.messages.lock().len()), (4, 3), "{to}");
         process.die();

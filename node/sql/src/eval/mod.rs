@@ -55,12 +55,7 @@ type OnRow<'f> = dyn FnMut(&Context<'_>, &Frame<'_>) -> Result<ControlFlow<()>, 
 
 /// Calls `found` with each row that the statement gives, until it breaks.
 fn run(plan: &Plan, input: &Input<'_>, budget: &Budget, found: &mut OnRow<'_>) -> Result<(), Failed> {
-    budget.spend(
-        plan.sources.len() * (20 + input.topic.len()) + 10 * (plan.bound.len() + plan.columns.len()),
-    )?;
-    if !plan.sources.iter().any(|source| takes(source, input)) {
-        return Ok(());
-    }
+    budget.spend(10 * (plan.bound.len() + plan.columns.len()))?;
     let context = Context {
         plan,
         input,
@@ -101,7 +96,7 @@ pub fn rows(plan: &Plan, input: &Input<'_>, budget: &Budget) -> Result<Vec<Row>,
     Ok(rows)
 }
 
-fn takes(source: &Source, input: &Input<'_>) -> bool {
+pub fn takes(source: &Source, input: &Input<'_>) -> bool {
     match source {
         Source::Messages(filter) => input.event.is_none() && topic::matches(filter, input.topic),
         Source::Event(name) => {

@@ -55,16 +55,13 @@ fn an_event_gives_its_fields() {
         })]
     );
     for other in ["#", "$events/connected", "+/disconnected"] {
-        assert_eq!(
-            rows(&format!("SELECT clientid FROM \"{other}\"")),
-            [] as [serde_json::Value; 0],
-            "{other}"
-        );
+        let statement = Statement::parse(&format!("SELECT clientid FROM \"{other}\"")).expect(other);
+        assert!(!statement.takes(&input), "{other}");
     }
     // A message is no event, whatever its topic is.
     let message = Input { event: None, ..input };
     let statement = Statement::parse("SELECT clientid FROM \"$events/disconnected\"").expect("a statement");
-    assert_eq!(statement.rows(&message), Ok(Vec::new()));
+    assert!(!statement.takes(&message));
 }
 
 #[test]

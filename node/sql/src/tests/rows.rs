@@ -223,7 +223,8 @@ fn what_others_ask_of_a_statement() {
             Source::Event("$events/disconnected"),
         ]
     );
-    assert!(!statement.matches(&sample(b"")).expect("another topic"));
+    let elsewhere = Input { address: Some("::1"), ..sample(b"{}") };
+    assert!(!statement.takes(&elsewhere) && statement.matches(&elsewhere) == Ok(true));
     let renamed = "SELECT payload.u AS username FROM \"#\" WHERE username = 'ann'";
     assert_eq!(Statement::parse(renamed).expect(renamed).local_field(), None);
     let input = Input { topic: "s/1", address: Some("::1"), ..sample(b"{}") };

@@ -30,7 +30,10 @@ fn check(rule: &Json) -> Result<(), String> {
         ..Input::default()
     };
     let statement = Statement::parse(&sql).map_err(|error| error.to_string());
-    let found = statement.and_then(|statement| statement.rows(&input).map_err(|error| error.to_string()));
+    let found = statement.and_then(|statement| match statement.takes(&input) {
+        true => statement.rows(&input).map_err(|error| error.to_string()),
+        false => Ok(Vec::new()),
+    });
     let is_known = match &found {
         Ok(rows) => {
             let rows: Json = rows.iter().map(json).collect();

@@ -1,5 +1,7 @@
 //! Whether a publish has to be refused so that nothing acknowledged is dropped.
 
+use std::sync::Arc;
+
 use mqtt::{Publication, QoS};
 
 use super::subscribers::Sub;
@@ -11,21 +13,21 @@ use crate::{NodeId, RoutingView, Size, State};
 
 impl State {
     /// Whether a publish on the node `origin` would be refused now. For publishes that are acknowledged before they are
-    /// applied.
-    pub fn refuses(&self, publication: &Publication<'_>, origin: NodeId) -> bool {
+    /// applied. `skipped`: the queues of flows that reject it.
+    pub fn refuses(&self, publication: &Publication<'_>, skipped: &[Arc<str>], origin: NodeId) -> bool {
         let limits: NodeLimits = self.cluster.nodes.limits(origin);
         let cx = Context { limits, when_full: self.cluster.when_full(), ..Context::default() };
-        self.routing().refuses(publication, &QueueContext::new(&self.cluster, &self.queues, &cx))
+        self.routing().refuses(publication, skipped, &QueueContext::new(&self.cluster, &self.queues, &cx))
     }
 }
 
 impl RoutingView<'_> {
     /// Whether a work queue or any consumer's queue is at its limits, or the message would have to be stored while a node's disk budget
     /// is exhausted.
-    pub(super) fn refuses(self, message: &Publication<'_>, qcx: &QueueContext) -> bool {
+    pub(super) fn refuses(self, message: &Publication<'_>, skipped: &[Arc<str>], qcx: &QueueContext) -> bool {
         if self.routing.has_sinks() && message.qos > QoS::AtMostOnce {
-            let found = self.routing.index.search(message.topic);
-            if self.routing.is_any_sink_full(&found, message.size_bytes(), self.cluster) {
+            let sinks = self.routing.index.search(message.topic).sinks_taking(message.publisher, skipped);
+            if sinks.iter().any(|sink| self.routing.is_full(sink, message.size_bytes(), self.cluster)) {
                 return true;
             }
         }
@@ -42,7 +44,7 @@ impl RoutingView<'_> {
                 queue.is_following() || !is_connected || !queue.fits_in_memory(bytes, in_memory, qcx);
             (is_disk_full && is_stored) || (has_limits && queue.is_full(bytes, self.feeds, qcx))
         };
-        let session_of = |(client, sub): (&std::sync::Arc<str>, &Sub)| {
+        let session_of = |(client, sub): (&Arc<str>, &Sub)| {
             let gets_it = sub.is_durable() && !sub.excludes(client, message.publisher);
             gets_it.then(|| self.sessions.session(client)).flatten()
         };

@@ -260,9 +260,14 @@ impl<'a> Matches<'a> {
         sinks
     }
 
+    /// Those of [`Self::sinks`] that take `publisher`'s message.
+    pub(crate) fn sinks_taking(&self, publisher: &str, skipped: &[Arc<str>]) -> SmallVec<[Sink; 2]> {
+        self.sinks().into_iter().filter(|sink| sink.takes(publisher, skipped)).collect()
+    }
+
     #[inline]
-    pub(crate) fn has_sinks(&self) -> bool {
-        self.entries.iter().any(|entry| !entry.sinks().is_empty())
+    pub(crate) fn has_sinks(&self, publisher: &str, skipped: &[Arc<str>]) -> bool {
+        self.entries.iter().any(|entry| entry.sinks().iter().any(|sink| sink.takes(publisher, skipped)))
     }
 
     /// One page of hits: at most `max`, ordered by client id, starting after `client`.

@@ -45,6 +45,8 @@ pub(crate) struct PublishHandler<'a> {
     pub sessions: &'a mut Sessions,
     pub queues: &'a mut Queues,
     pub cx: &'a mut Context,
+    /// The queues of flows that reject the message.
+    pub skipped: &'a [Arc<str>],
 }
 
 impl PublishHandler<'_> {
@@ -62,9 +64,9 @@ impl PublishHandler<'_> {
             return Outcome::Refused;
         }
         if or_refuse && (self.cx.when_full == WhenFull::Refuse || self.routing.has_sinks()) {
-            let Self { cluster, routing, sessions, queues, cx } = self;
+            let Self { cluster, routing, sessions, queues, cx, skipped } = self;
             let view = RoutingView { cluster, routing, sessions, feeds: &queues.feeds };
-            if view.refuses(&message.borrow(), &QueueContext::new(cluster, queues, cx)) {
+            if view.refuses(&message.borrow(), skipped, &QueueContext::new(cluster, queues, cx)) {
                 return Outcome::Refused;
             }
         }
@@ -95,6 +97,9 @@ impl PublishHandler<'_> {
     pub(crate) fn publish(&mut self, message: &Arc<Message>) -> Reach {
         if message.retain {
             self.routing.retained.publish(message, &self.cx.limits);
+        }
+        if self.routing.has_sinks() {
+            self.name_flow_queues(message);
         }
         let (mut reach, groups) = self.deliver_to_subscribers(message);
         if !groups.is_empty() {
@@ -133,7 +138,7 @@ impl PublishHandler<'_> {
     /// it at QoS 0. Returns the shared subscriptions that match as well.
     fn deliver_to_subscribers(&mut self, message: &Arc<Message>) -> (Reach, Vec<Arc<str>>) {
         let mut qcx = QueueContext::new(self.cluster, self.queues, self.cx);
-        let Self { cluster, routing, sessions, queues, cx } = self;
+        let Self { cluster, routing, sessions, queues, cx, .. } = self;
         let (nodes, size_bytes) = (&cluster.nodes, message.size_bytes());
         let (queued_message, mut overflowed) = (OnceCell::new(), Vec::new());
         let (mut reach, mut online, mut wakes) = (Reach::default(), Vec::new(), Vec::new());

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use mqtt::{Message, QoS};
 
+use super::Routing;
 use super::publish::PublishHandler;
-use super::{Routing, index::Matches};
 use crate::limits::WhenFull;
-use crate::{Cluster, ConsumerId, DropReason, Dropped, Effect};
+use crate::{CONSUMER_PREFIX, Cluster, ConsumerId, DropReason, Dropped, Effect, flow_of_queue};
 
 /// Takes every message that matches one of its filters, at any QoS and without a subscriber.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,18 +16,31 @@ pub(crate) enum Sink {
     Queue(Arc<str>),
 }
 
+impl Sink {
+    /// The name of the queue, if it is a flow's.
+    fn flow_queue(&self) -> Option<&Arc<str>> {
+        match self {
+            Self::Queue(name) => flow_of_queue(name).map(|_| name),
+            Self::Stream(_) => None,
+        }
+    }
+
+    /// A flow takes neither its own messages nor those that its condition rejects.
+    pub(super) fn takes(&self, publisher: &str, skipped: &[Arc<str>]) -> bool {
+        self.flow_queue().is_none_or(|name| {
+            flow_of_queue(name) != publisher.strip_prefix(CONSUMER_PREFIX) && !skipped.contains(name)
+        })
+    }
+}
+
 impl Routing {
     #[inline]
     pub(crate) fn has_sinks(&self) -> bool {
         !self.streams.is_empty() || !self.work_queues.is_empty()
     }
 
-    /// Whether one of the sinks has no room for a message.
-    pub(super) fn is_any_sink_full(&self, found: &Matches<'_>, size_bytes: usize, cluster: &Cluster) -> bool {
-        found.sinks().iter().any(|sink| self.is_full(sink, size_bytes, cluster))
-    }
-
-    fn is_full(&self, sink: &Sink, size_bytes: usize, cluster: &Cluster) -> bool {
+    /// Whether a sink has no room for a message.
+    pub(super) fn is_full(&self, sink: &Sink, size_bytes: usize, cluster: &Cluster) -> bool {
         let is_disk_full = cluster.pressure().disk;
         match sink {
             Sink::Stream(_) => is_disk_full && cluster.when_full() == WhenFull::Refuse,
@@ -39,15 +52,27 @@ impl Routing {
 }
 
 impl PublishHandler<'_> {
+    /// Tells the origin which flows it must not queue the message for on its own disk.
+    pub(super) fn name_flow_queues(&mut self, message: &Message) {
+        let sinks = self.routing.index.search(&message.topic).sinks();
+        let queues: Vec<_> = sinks.iter().filter_map(Sink::flow_queue).cloned().collect();
+        if !queues.is_empty() {
+            self.cx.effects.push(Effect::Routed { queues });
+        }
+    }
+
     /// Appends the message to its sinks, and returns how many have taken it.
     ///
     /// What could be refused has been. Of the rest, a full sink takes wills and other messages that have been
     /// acknowledged, and drops those at QoS 0.
     pub(super) fn append_to_sinks(&mut self, message: &Message) -> u32 {
-        let Self { cluster, routing, queues, cx, .. } = self;
+        let Self { cluster, routing, queues, cx, skipped, .. } = self;
         let (size_bytes, mut taken) = (message.size_bytes(), 0);
-        for sink in routing.index.search(&message.topic).sinks() {
+        for sink in routing.index.search(&message.topic).sinks_taking(&message.publisher, skipped) {
             if message.qos == QoS::AtMostOnce && routing.is_full(&sink, size_bytes, cluster) {
+                if let Some(queue) = sink.flow_queue().and_then(|name| routing.work_queues.get_mut(name)) {
+                    queue.flow.dropped += 1;
+                }
                 let (reason, topic) = (DropReason::QueueFull, Some(message.topic.clone()));
                 cx.effects.push(Effect::Dropped(Dropped { consumer: sink.into(), reason, count: 1, topic }));
                 continue;

@@ -88,23 +88,39 @@ impl<'a> RoutingView<'a> {
     /// How `publisher`'s message on `topic` has to be published by the node `me`. (A retained message, or QoS 2
     /// of a persistent publisher, goes through the log whatever this says.)
     pub fn match_publish(self, topic: &str, publisher: &str, qos: QoS, me: NodeId) -> PublishMatch {
-        self.matching(topic, publisher, qos, me, true)
+        self.matching(topic, publisher, qos, &[], me, true)
     }
 
     /// As [`Self::match_publish`], but `me` is not among the nodes. A node knows its clean subscribers by itself, so the
-    /// only live node need not search the routes.
+    /// only live node need not search the routes. `skipped`: the queues of flows that reject the message.
     #[inline]
-    pub fn match_own_publish(self, topic: &str, publisher: &str, qos: QoS, me: NodeId) -> PublishMatch {
-        let mut out = self.matching(topic, publisher, qos, me, self.cluster.nodes.has_up_besides(me));
+    pub fn match_own_publish(
+        self,
+        topic: &str,
+        publisher: &str,
+        qos: QoS,
+        skipped: &[Arc<str>],
+        me: NodeId,
+    ) -> PublishMatch {
+        let mut out =
+            self.matching(topic, publisher, qos, skipped, me, self.cluster.nodes.has_up_besides(me));
         out.nodes.retain(|node| *node != me);
         out
     }
 
     #[inline]
-    fn matching(self, topic: &str, publisher: &str, qos: QoS, me: NodeId, routes: bool) -> PublishMatch {
+    fn matching(
+        self,
+        topic: &str,
+        publisher: &str,
+        qos: QoS,
+        skipped: &[Arc<str>],
+        me: NodeId,
+        routes: bool,
+    ) -> PublishMatch {
         let found = self.routing.index.search(topic);
         let mut out = PublishMatch { steps: found.steps, ..PublishMatch::default() };
-        if (qos > QoS::AtMostOnce && found.is_durable_for(publisher)) || found.has_sinks() {
+        if (qos > QoS::AtMostOnce && found.is_durable_for(publisher)) || found.has_sinks(publisher, skipped) {
             out.must_log = true;
             return out;
         }
@@ -197,7 +213,7 @@ impl<'a> RoutingView<'a> {
             });
         }
         found.shared.extend(matching.groups().map(|group| Arc::clone(&group.full)));
-        found.sinks.extend(matching.sinks().into_iter().map(ConsumerId::from));
+        found.sinks.extend(matching.sinks_taking(publisher, &[]).into_iter().map(ConsumerId::from));
         found.nodes.extend(self.routing.routed(&self.cluster.nodes, topic, &matching));
         found.nodes.sort_unstable();
         found.nodes.dedup();

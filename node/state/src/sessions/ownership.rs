@@ -360,7 +360,7 @@ impl ClaimHandler<'_> {
 
     pub(super) fn publisher(&mut self) -> PublishHandler<'_> {
         let Self { cluster, routing, sessions, queues, cx, .. } = self;
-        PublishHandler { cluster, routing, sessions, queues, cx }
+        PublishHandler { cluster, routing, sessions, queues, cx, skipped: &[] }
     }
 
     fn subscriptions(&mut self) -> SubscriptionHandler<'_> {

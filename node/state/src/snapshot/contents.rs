@@ -103,7 +103,7 @@ impl Contents {
                         contents.count(kind, &mut rest, sinks)?;
                     }
                 }
-                kind::META..=kind::BEHIND_GROUPS | kind::OUTAGE..=kind::PLACE => {}
+                kind::META..=kind::BEHIND_GROUPS | kind::OUTAGE..=kind::PLACE | kind::FLOW_STATE => {}
                 other => return Err(unknown(other)),
             }
         }
@@ -157,8 +157,8 @@ impl Contents {
                 sinks.insert(stream.feed);
             }
             kind::WORK_QUEUE => {
-                let (_, queue): (Arc<str>, WorkQueue) = take(bytes)?;
-                self.work_queues += 1;
+                let (name, queue): (Arc<str>, WorkQueue) = take(bytes)?;
+                self.work_queues += u64::from(crate::flow_of_queue(&name).is_none());
                 self.jobs += queue.size().messages;
                 self.dead_letters += queue.dead.size().messages;
                 sinks.extend([queue.feed, queue.dead.feed]);

@@ -69,6 +69,8 @@ mod kind {
     pub const STREAM: u8 = 39;
     pub const PLACE: u8 = 40;
     pub const WORK_QUEUE: u8 = 41;
+    // Since `FLOW_QUEUES_LEVEL`. Follows the flow's `WORK_QUEUE`.
+    pub const FLOW_STATE: u8 = 42;
     pub const END: u8 = 255;
 }
 

@@ -235,6 +235,11 @@ impl Loader {
                 routing.index.add_sink(&queue.config.filters, &Sink::Queue(Arc::clone(&name)));
                 routing.work_queues.insert(name, queue);
             }
+            kind::FLOW_STATE => {
+                let (name, flow): (Arc<str>, _) = take(bytes)?;
+                let queue = routing.work_queues.get_mut(&name);
+                queue.ok_or_else(|| damaged("the state of a flow lacks its queue"))?.flow = flow;
+            }
             kind::END => {
                 let end: End = take(bytes)?;
                 if end.items != self.items {

@@ -20,7 +20,9 @@ use crate::routing::routes::EpochIds;
 use crate::routing::shared::{GroupCursor, MemberCounts};
 use crate::sessions::Claimed;
 use crate::sessions::session::Session;
-use crate::{Cluster, Delayed, FrozenBacklogs, Incarnation, Needed, Places, State, Streams, WorkQueues};
+use crate::{
+    Cluster, Delayed, FlowState, FrozenBacklogs, Incarnation, Needed, Places, State, Streams, WorkQueues,
+};
 
 /// Bans that are read at a time.
 const BANS_PER_PAGE: usize = 1024;
@@ -209,6 +211,9 @@ impl Frozen {
         self.streams.iter().try_for_each(|stream| records.item(kind::STREAM, &stream))?;
         self.places.iter().try_for_each(|place| records.item(kind::PLACE, &place))?;
         self.work_queues.iter().try_for_each(|queue| records.item(kind::WORK_QUEUE, &queue))?;
+        for (name, queue) in self.work_queues.iter().filter(|(_, queue)| queue.flow != FlowState::default()) {
+            records.item(kind::FLOW_STATE, &(name, &queue.flow))?;
+        }
         let items = records.items;
         records.item(kind::END, &End { items })?;
         records.flush()

@@ -500,3 +500,29 @@ fn streams_and_work_queues_are_read_as_they_were_first_written() {
         (3, 1, 1, 1)
     );
 }
+
+#[test]
+fn the_queues_of_flows_are_read_as_they_were_first_written() {
+    use super::flow_queues::{before_queues, command, letter, publish, reading, route};
+
+    let (mut rig, mut now) = (before_queues(), Vec::new());
+    rig.run(1, Command::Raise { level: FLOW_QUEUES_LEVEL });
+    for (name, command) in [
+        ("route", route()),
+        ("filtered", publish(reading(1)).skipping(&[flow_queue("other")])),
+        ("enqueue", command(FlowAction::Enqueue { messages: vec![reading(0)] })),
+        ("retained", command(FlowAction::EnqueueRetained { messages: vec![reading(0)] })),
+        ("advance", command(FlowAction::Advance { feed: 1, to: Size { messages: 1, bytes: 10 } })),
+        ("bury", command(FlowAction::Bury { letters: vec![letter()] })),
+        ("checkpoint", command(FlowAction::Checkpoint { checkpoint: "at 5".into() })),
+    ] {
+        now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        rig.run(1, command);
+    }
+    now.push(("state".to_owned(), bytes(&rig.state)));
+    let (_, state) = first_format("flow-queues.hex", &now).pop().expect("the state");
+    let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
+    let queue = read.work_queues().get("flow:f").expect("the queue");
+    let checkpoint = queue.flow.checkpoint.as_deref();
+    assert_eq!((queue.size().messages, queue.dead.size().messages, checkpoint), (1, 1, Some("at 5")));
+}

@@ -14,6 +14,7 @@ mod evicting;
 mod features;
 mod fencing;
 mod fixtures;
+mod flow_queues;
 mod listing;
 mod logins;
 mod memory;

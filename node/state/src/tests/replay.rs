@@ -227,7 +227,7 @@ fn derived(state: &State) -> String {
         for qos in QOS {
             let out = state.routing().match_publish(topic, "c1", qos, 1);
             seen += &format!("{:?} {:?} {:?} {:?};", out.must_log, out.nodes, out.shared, out.online);
-            let own = state.routing().match_own_publish(topic, "c1", qos, 1);
+            let own = state.routing().match_own_publish(topic, "c1", qos, &[], 1);
             assert!(own.nodes.iter().eq(out.nodes.iter().filter(|node| **node != 1)), "{own:?} {out:?}");
         }
     }

@@ -23,6 +23,8 @@ pub enum FailureReason {
     TooLarge,
     /// Its Message Expiry Interval passed. There is no further attempt.
     Expired,
+    /// A flow could not evaluate it or deliver its rows. The message has the details.
+    Flow,
 }
 
 impl FailureReason {
@@ -34,6 +36,7 @@ impl FailureReason {
             Self::Disconnected => "disconnected",
             Self::TooLarge => "too_large",
             Self::Expired => "expired",
+            Self::Flow => "flow_failed",
         }
     }
 }

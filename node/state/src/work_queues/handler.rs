@@ -5,6 +5,7 @@ use std::sync::Arc;
 use mqtt::Message;
 
 use super::dead::Failure;
+use super::flows::flow_of_queue;
 use super::queue::WorkQueue;
 use super::{JobId, JobResult, Lease, WorkCommand, WorkQueueConfig};
 use crate::backlog::feeds::Feeds;
@@ -52,7 +53,8 @@ impl WorkHandler<'_> {
 
     fn declare(&mut self, name: &Arc<str>, config: &Arc<WorkQueueConfig>, replace: bool) -> Moved {
         let Routing { work_queues, index, .. } = self.routing;
-        let (sink, is_full) = (Sink::Queue(Arc::clone(name)), work_queues.len() >= WORK_QUEUES_MAX);
+        let declared = work_queues.iter().filter(|(name, _)| flow_of_queue(name).is_none()).count();
+        let (sink, is_full) = (Sink::Queue(Arc::clone(name)), declared >= WORK_QUEUES_MAX);
         match work_queues.get_mut(name) {
             Some(_) if !replace => return Err(Unchanged::Exists),
             Some(queue) => {

@@ -7,10 +7,12 @@
 //! ```text
 //! queue    one queue: its cursor, the jobs that are under way, and the nodes' credit
 //! dead     dead letters
+//! flows    the queues of flows
 //! handler  applies a `WorkCommand`
 //! ```
 
 pub(crate) mod dead;
+pub(crate) mod flows;
 pub(crate) mod handler;
 pub(crate) mod queue;
 
@@ -154,7 +156,7 @@ impl WorkQueues {
     pub fn named_by(&self, filter: &str) -> Option<(&Arc<str>, &WorkQueue)> {
         let rest = filter.strip_prefix(QUEUE_PREFIX)?;
         let (name, own) = rest.split_once('/').map_or((rest, None), |(name, own)| (name, Some(own)));
-        let (name, queue) = self.0.get_key_value(name)?;
+        let (name, queue) = self.0.get_key_value(name).filter(|_| flows::flow_of_queue(name).is_none())?;
         own.is_none_or(|own| queue.config.filters.iter().any(|filter| **filter == *own))
             .then_some((name, queue))
     }

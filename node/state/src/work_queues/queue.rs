@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::dead::{DeadLetters, FailureReason};
+use super::flows::FlowState;
 use super::{Assignment, JobId, JobResult, Lease, WorkQueueConfig};
 use crate::backlog::feeds::Feeds;
 use crate::limits::{HANDED_OUT_MAX, JOB_BACKOFF_MAX_MS, JOB_DEADLINE_SLACK_MS, JOBS_UNDER_WAY_MAX};
@@ -56,6 +57,9 @@ pub struct WorkQueue {
     pub feed: FeedId,
     pub dead: DeadLetters,
     pub totals: JobTotals,
+    /// A snapshot has it as an item of its own.
+    #[serde(skip)]
+    pub flow: FlowState,
     tail: Size,
     /// The first job that was never leased.
     next: JobId,
@@ -78,6 +82,7 @@ impl WorkQueue {
             feed: feeds.next_id(),
             dead: DeadLetters::new(feeds.next_id()),
             totals: JobTotals::default(),
+            flow: FlowState::default(),
             tail: Size::default(),
             next: 0,
             bytes: 0,
@@ -146,6 +151,17 @@ impl WorkQueue {
     pub(crate) fn append(&mut self, size_bytes: usize, feeds: &mut Feeds) {
         feeds.append_dated(self.feed, &mut self.tail, size_bytes);
         self.bytes += size_bytes as u64;
+    }
+
+    /// Finishes the jobs before a place, for a reader that takes them in order and without leases. False if the place
+    /// is not ahead.
+    pub(super) fn advance(&mut self, to: Size) -> bool {
+        let is_ahead = to.messages > self.next && !to.exceeds(self.tail);
+        if is_ahead {
+            self.totals.acknowledged += to.messages - self.next;
+            (self.next, self.bytes) = (to.messages, self.tail.bytes - to.bytes);
+        }
+        is_ahead
     }
 
     /// The jobs in a stage with their times, the earliest first.

@@ -137,7 +137,7 @@ pub async fn leave(State(node): State<Arc<Node>>, Extension(caller): Extension<C
         let left = async {
             let member = member_of(&node)?;
             check_copies(&member, node.id())?;
-            Ok::<_, ApiError>(member.raft.leave().await?)
+            super::nodes::leave(&node, &member).await
         };
         audit::noted(&caller.name, "cluster_leave", &node.info().name, left.await)?;
         node.end_membership(Ended::Left).await;

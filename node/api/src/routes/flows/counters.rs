@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use flows::FlowStatus;
 use server::{Member, Node};
+use state::NodeId;
 
 use crate::flows::FlowOnNode;
 use crate::inquiry::{Question, ask};
 use crate::members::Names;
+
+const FLOWS_PER_QUESTION: usize = 1_000;
 
 /// The counters of some flows.
 pub struct Counters {
@@ -33,7 +36,20 @@ impl Counters {
 
 /// The counters of flows on this node.
 pub fn here(node: &Node, flows: &[String]) -> Vec<Option<FlowStatus>> {
-    flows.iter().map(|flow| node.flows().status(flow)).collect()
+    flows.iter().map(|flow| node.flows().local_status(flow)).collect()
+}
+
+/// How many messages wait on a node's own disk, for all flows; `None`: it does not answer.
+pub async fn waiting_on(node: &Arc<Node>, member: &Member, other: NodeId) -> Option<u64> {
+    let all = member.broker.state().settings().flows(None, usize::MAX);
+    let flows: Vec<String> = all.iter().map(|(name, _)| name.to_string()).collect();
+    let mut waiting = 0;
+    for flows in flows.chunks(FLOWS_PER_QUESTION) {
+        let question = Question::Flows { flows: flows.to_vec() };
+        let (mut answers, _) = ask::<Vec<Option<FlowStatus>>>(node, member, [other], &question).await;
+        waiting += answers.pop()?.1.iter().flatten().map(|status| status.waiting).sum::<u64>();
+    }
+    Some(waiting)
 }
 
 /// The counters of the first flow that was asked for, on the nodes that run it.
@@ -57,6 +73,7 @@ pub fn sum<'a>(nodes: impl Iterator<Item = &'a FlowStatus>) -> Option<FlowStatus
             waiting: sum.waiting + node.waiting,
             waiting_bytes: sum.waiting_bytes + node.waiting_bytes,
             oldest_ms: sum.oldest_ms.max(node.oldest_ms),
+            dead_letters: sum.dead_letters + node.dead_letters,
             last_error: last.last_error.clone(),
             last_error_at_ms: last.last_error_at_ms,
         }

@@ -16,7 +16,7 @@ use server::Node;
 use state::{Change, FLOWS_LEVEL, Flow};
 use util::env;
 
-use super::{checked, in_force, read, store};
+use super::{Changed, checked, in_force, read, store};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::flows::FlowsImported;
@@ -97,8 +97,12 @@ pub async fn import(
         }
         until_understood(&node, FLOWS_LEVEL, "flows").await?;
         let (node, caller) = (&node, &caller);
-        let new: Vec<(String, Definition)> =
-            changed.iter().map(|(name, (definition, _))| (name.clone(), definition.clone())).collect();
+        let new = changed.iter().map(|(name, (definition, _))| Changed {
+            name: name.clone(),
+            definition: definition.clone(),
+            is_new: !before.contains_key(&**name),
+        });
+        let new: Vec<Changed> = new.collect();
         let sets = stream::iter(changed).map(async |(name, (definition, text))| {
             let stored = store(node, caller, "flow_set", &name, &definition, text, None).await;
             stored.map_err(|error| of_flow(&name, &error))

@@ -10,10 +10,11 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::{Extension, Json};
 use flows::{Definition, FlowStatus, check_name};
+use futures::future::join;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::Node;
-use server::flows::is_subscribed;
+use server::flows::wait_until_routed;
 use sql::Statement;
 use state::limits::FLOW_BYTES_MAX;
 use state::{Change, FLOWS_LEVEL, Flow};
@@ -41,7 +42,8 @@ pub async fn list(
     let Counters { nodes, unanswered } = Counters::of(&node, &member, names).await;
     let flows = page.into_iter().enumerate().map(|(at, (name, Flow { text, .. }))| {
         let status = counters::sum(nodes.iter().filter_map(|(_, flows)| flows.get(at)?.as_ref()));
-        let status = status.map(|status| FlowStatus { last_error: None, ..status });
+        let status =
+            status.map(|status| FlowStatus { last_error: None, ..node.flows().with_queue(&name, status) });
         FlowInfo { name: name.to_string(), paused: is_paused(&text), status }
     });
     Ok(Json(FlowPage { flows: flows.collect(), next, unanswered }))
@@ -65,7 +67,8 @@ async fn details(node: &Arc<Node>, name: &str) -> Result<FlowDetails, ApiError> 
     let (definition, revision) = find(node, name)?;
     let Counters { nodes, unanswered } = Counters::of(node, &*member_of(node)?, vec![name.to_owned()]).await;
     let nodes = counters::of_each_node(nodes);
-    let status = counters::sum(nodes.iter().map(|on| &on.status));
+    let status =
+        counters::sum(nodes.iter().map(|on| &on.status)).map(|sum| node.flows().with_queue(name, sum));
     let warnings =
         Statement::parse(&definition.sql).map(|statement| warnings(&statement)).unwrap_or_default();
     Ok(FlowDetails { name: name.to_owned(), revision, definition, status, nodes, warnings, unanswered })
@@ -100,7 +103,8 @@ pub struct Expected {
     revision: Option<u64>,
 }
 
-/// Adds or replaces a flow. Messages that wait are then sent by the new definition.
+/// Adds or replaces a flow. Messages that wait are then sent by the new definition. A target or a source that cannot be
+/// reached is a warning.
 pub async fn set(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
@@ -111,11 +115,15 @@ pub async fn set(
     run_to_completion(async move {
         let text = checked(&name, &definition)?;
         until_understood(&node, FLOWS_LEVEL, "flows").await?;
-        store(&node, &caller, "flow_set", &name, &definition, text, revision).await?;
-        let new = [(name, definition)];
-        in_force(&node, &new).await?;
-        let [(name, _)] = new;
-        details(&node, &name).await
+        let is_new = stored(&node, &name).is_err();
+        store(&node, &caller, "flow_set", &name, &definition, text.clone(), revision).await?;
+        let changed = [Changed { name: name.clone(), definition, is_new }];
+        let (in_force, warnings) =
+            join(in_force(&node, &changed), node.flows().check_connections(&name, &text)).await;
+        in_force?;
+        let mut details = details(&node, &name).await?;
+        details.warnings.extend(warnings);
+        Ok(details)
     })
     .await
 }
@@ -187,8 +195,16 @@ async fn store(
     change_shown(node, caller, action, set, &Shown { name, definition }).await
 }
 
-/// Waits until every live node runs these flows, so that they get all messages that are published from now on.
-async fn in_force(node: &Arc<Node>, flows: &[(String, Definition)]) -> Result<(), ApiError> {
+/// A flow that was just stored.
+struct Changed {
+    name: String,
+    definition: Definition,
+    is_new: bool,
+}
+
+/// Waits until every live node runs these flows, so that they get all messages that are published from now on. New
+/// bridges then get the retained messages from before.
+async fn in_force(node: &Arc<Node>, flows: &[Changed]) -> Result<(), ApiError> {
     let member = member_of(node)?;
     let late = || ApiError::new(ErrorKind::Timeout, "the flow is stored, but not yet in force on all nodes");
     let (live, revision) = {
@@ -202,10 +218,13 @@ async fn in_force(node: &Arc<Node>, flows: &[(String, Definition)]) -> Result<()
     if answers.iter().any(|(_, reached)| !reached) {
         return Err(late());
     }
-    for (name, definition) in flows {
-        let filters = definition.check(name)?.cluster_filters(definition);
-        if !is_subscribed(&member.broker, name, &filters).await {
+    for Changed { name, definition, is_new } in flows {
+        let checked = definition.check(name)?;
+        if !wait_until_routed(&member.broker, name, &checked.cluster_filters(definition)).await {
             return Err(late());
+        }
+        if *is_new {
+            node.flows().send_retained(name, checked.mirrored_filters(definition));
         }
     }
     Ok(())

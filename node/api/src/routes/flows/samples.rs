@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
@@ -14,6 +15,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use server::Node;
 use sql::{Input, Source, Statement};
+use tokio::sync::Semaphore;
 use util::env;
 
 use super::{find, warnings};
@@ -23,6 +25,11 @@ use crate::request::{Body, Path, Reply};
 
 /// Samples of one request.
 const SAMPLES: RangeInclusive<usize> = 1..=1_000;
+/// The rows and previews of one request, and the time for it. Each sample is bounded by the language.
+const RESULT_MAX_BYTES: usize = 16 << 20;
+const TIME_MAX: Duration = Duration::from_secs(10);
+/// Requests that are evaluated at the same time.
+static RUNNING: Semaphore = Semaphore::const_new(2);
 /// Names of events begin with it.
 const EVENTS: &str = "$events/";
 /// The name under which a definition is tested that has none yet.
@@ -60,10 +67,17 @@ pub async fn test(
         _ => return Err(ApiError::invalid("set one of flow, definition and sql")),
     };
     // Functions of the statement may take long.
+    let permit = RUNNING.acquire().await;
     let tested = env::blocking(move || {
-        let checked = definition.check(&name)?;
+        let (_permit, checked) = (permit, definition.check(&name)?);
+        let (deadline, mut room) = (env::now() + TIME_MAX, RESULT_MAX_BYTES);
         let tested = samples.iter().zip(1..).map(|(sample, number): (_, usize)| {
-            let result = result(&checked, has_target, &node.info().name, sample, number);
+            let result = match env::now() < deadline {
+                true => result(&checked, has_target, &node.info().name, sample, number, &mut room),
+                false => {
+                    Err(format!("the test has taken more than {} s: use fewer samples", TIME_MAX.as_secs()))
+                }
+            };
             result.map_err(|what| ApiError::invalid(format!("sample {number}: {what}")))
         });
         let results = tested.collect::<Result<_, ApiError>>()?;
@@ -72,12 +86,14 @@ pub async fn test(
     Ok(Json(tested.await?))
 }
 
+/// `room`: the bytes that the results may still take.
 fn result(
     checked: &Checked,
     has_target: bool,
     node: &str,
     sample: &FlowSample,
     number: usize,
+    room: &mut usize,
 ) -> Result<FlowResult, String> {
     let (payload, event) = (payload_of(sample)?, event_of(sample)?);
     let properties = properties_of(sample)?;
@@ -100,7 +116,7 @@ fn result(
         at_ms: env::wall_ms(),
         event: event.as_ref().map(|(_, fields)| fields),
     };
-    if !checked.takes(&input) {
+    if !checked.statement.takes(&input) {
         return Ok(nothing(format!("FROM does not name {topic}")));
     }
     Ok(match checked.items(&input) {
@@ -108,12 +124,20 @@ fn result(
         Ok(items) if items.is_empty() => {
             nothing("the condition is not true, or there is nothing in the array".to_owned())
         }
-        Ok(items) => FlowResult {
-            rows: items.iter().map(|item| item.row.to_json()).collect(),
-            sent: if has_target { checked.preview(&items) } else { Vec::new() },
-            why: None,
-        },
+        Ok(items) => {
+            spend(room, items.iter().map(|item| item.row.size_bytes()).sum())?;
+            let sent = if has_target { checked.preview(&items) } else { Vec::new() };
+            spend(room, sent.iter().map(String::len).sum())?;
+            FlowResult { rows: items.iter().map(|item| item.row.to_json()).collect(), sent, why: None }
+        }
     })
+}
+
+fn spend(room: &mut usize, bytes: usize) -> Result<(), String> {
+    let too_large =
+        || format!("the results exceed {} MiB: use fewer or smaller samples", RESULT_MAX_BYTES >> 20);
+    *room = room.checked_sub(bytes).ok_or_else(too_large)?;
+    Ok(())
 }
 
 fn nothing(why: String) -> FlowResult {

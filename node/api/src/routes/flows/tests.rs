@@ -161,12 +161,13 @@ async fn client_operations_leave_the_queue_of_a_flow_alone() {
     let here = Here::serving().await;
     let flow = json!({ "sql": "SELECT payload FROM \"s\"", "to": "topic:a", "guarantee": "cluster", "paused": true });
     assert_eq!(call("PUT", "/api/v1/flows/hot").json(&flow).status(&here).await, 200);
-    while call("GET", QUEUE).send(&here).await.1["subscriptions"] != 1 {
-        tokio::task::yield_now().await;
-    }
     let message = json!({ "topic": "s", "payload": "x", "qos": 1 });
     assert_eq!(call("POST", "/api/v1/publish").json(&message).status(&here).await, 200);
 
+    let (status, answer) = call("DELETE", "/api/v1/queues/flow:hot?force=true").text(&here).await;
+    assert!(status == 409 && answer.contains("rookery flow rm hot"), "{status} {answer}");
+    let replace = call("PUT", "/api/v1/queues/flow:hot").json(&json!({ "filters": ["other"] }));
+    assert_eq!(replace.status(&here).await, 400);
     for request in [
         call("DELETE", QUEUE),
         call("DELETE", format!("{QUEUE}?keep_session=true")),
@@ -182,5 +183,18 @@ async fn client_operations_leave_the_queue_of_a_flow_alone() {
         assert_eq!(kicked["clients"], json!([]), "{kicked}");
     }
     assert_eq!(call("GET", "/api/v1/clients").send(&here).await.1["clients"], json!([]));
-    assert_has(&call("GET", QUEUE).send(&here).await.1, &json!({ "subscriptions": 1, "queued": 1 }));
+    assert_has(
+        &call("GET", "/api/v1/queues/flow:hot").send(&here).await.1,
+        &json!({ "filters": ["s"], "jobs": 1 }),
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_results_of_a_test_are_bounded() {
+    let here = Here::serving().await;
+    let sql = "FOREACH [1..500] AS n DO n, payload FROM \"s\"";
+    let samples = vec![json!({ "topic": "s", "payload": "x".repeat(8_000) }); 20];
+    let test = call("POST", "/api/v1/flows/test").json(&json!({ "sql": sql, "samples": samples }));
+    let (status, answer) = test.text(&here).await;
+    assert!(status == 400 && answer.contains("use fewer or smaller samples"), "{status} {answer:.200}");
 }

@@ -5,14 +5,14 @@ use std::fmt::Display;
 use broker::BacklogStats;
 use server::{Member, Node};
 use session::overload::Level;
-use state::DropReason;
+use state::{DropReason, flow_of_queue};
 use util::env;
 
 use super::track::Track;
 use super::vitals::Totals;
 use crate::live::{Alarm, Severity};
 use crate::queues::QueueInfo;
-use crate::routes::queues::usage_ratio;
+use crate::routes::queues::{is_nearly_full, usage_ratio};
 
 /// With less than this many times `node.disk_free_min_bytes`, a disk counts as nearly full.
 const DISK_LOW: u64 = 16;
@@ -20,7 +20,6 @@ const DISK_LOW: u64 = 16;
 const MEMORY_HIGH: f64 = 0.85;
 const CONNECTIONS_HIGH: f64 = 0.9;
 const BACKLOG_HIGH: f64 = 0.8;
-const QUEUE_HIGH: f64 = 0.8;
 /// Certificates that end within this time are reported, seconds.
 const CERTIFICATE_S: i64 = 14 * 24 * 3600;
 /// A node counts as cut off after this time without a lease, milliseconds.
@@ -259,15 +258,24 @@ pub fn of_queues(queues: &[QueueInfo]) -> Vec<Alarm> {
 
 fn queue_full(queue: &QueueInfo) -> Option<Alarm> {
     let (name, ratio) = (&queue.name, usage_ratio(queue));
-    (ratio >= QUEUE_HIGH).then(|| {
+    is_nearly_full(queue).then(|| {
         let text = format!("the work queue {name} is {:.0} % full", ratio * 100.0);
-        let help = "a full queue refuses publishes: add workers, purge its dead letters, or raise its limits";
+        let help = match flow_of_queue(name) {
+            Some(_) => {
+                "a full queue refuses publishes: repair the flow's target, or raise flows.buffer_bytes"
+            }
+            None => {
+                "a full queue refuses publishes: add workers, purge its dead letters, or raise its limits"
+            }
+        };
         warning("queue_full", text, help).about(name).at(ratio * 100.0)
     })
 }
 
 fn queue_stalled(queue: &QueueInfo) -> Option<Alarm> {
-    let age_ms = queue.oldest_age_ms.filter(|age_ms| *age_ms > QUEUE_STALLED_MS.max(queue.ack_timeout_ms))?;
+    // A flow's queue has no workers, and the flow has an alarm of its own.
+    let age_ms = queue.oldest_age_ms.filter(|_| flow_of_queue(&queue.name).is_none());
+    let age_ms = age_ms.filter(|age_ms| *age_ms > QUEUE_STALLED_MS.max(queue.ack_timeout_ms))?;
     let (name, seconds) = (&queue.name, age_ms / 1_000);
     let text = format!("the oldest job of the work queue {name} has waited {}", lasting(seconds));
     let help = format!(
@@ -279,10 +287,13 @@ fn queue_stalled(queue: &QueueInfo) -> Option<Alarm> {
 fn queue_dead_letters(queue: &QueueInfo) -> Option<Alarm> {
     let (name, count) = (&queue.name, queue.dead_letters);
     (count > 0).then(|| {
-        let text =
-            format!("the work queue {name} has {count} dead letter{}", if count == 1 { "" } else { "s" });
+        let (code, kind, owner) = match flow_of_queue(name) {
+            Some(flow) => ("flow_dead_letters", "flow", flow),
+            None => ("queue_dead_letters", "work queue", &**name),
+        };
+        let text = format!("the {kind} {owner} has {count} dead letter{}", if count == 1 { "" } else { "s" });
         let help = format!("inspect them with `rookery queue dead ls {name}`, then redrive or purge them");
-        warning("queue_dead_letters", text, help).about(name).at(count as f64)
+        warning(code, text, help).about(owner).at(count as f64)
     })
 }
 

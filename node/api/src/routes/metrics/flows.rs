@@ -16,11 +16,8 @@ pub(super) struct Flows(Vec<(Arc<str>, FlowStatus)>);
 
 impl Flows {
     pub fn of(node: &Node) -> Self {
-        let Some(member) = node.member() else { return Self(Vec::new()) };
-        let names =
-            member.broker.state().settings().flows(None, usize::MAX).into_iter().map(|(name, _)| name);
-        let mut flows: Vec<_> =
-            names.filter_map(|name| Some((name.clone(), node.flows().status(&name)?))).collect();
+        let mut flows = node.flows().statuses();
+        flows.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         let others = flows.split_off(flows.len().min(NAMED_MAX));
         flows.extend(sum(others.iter().map(|(_, status)| status)).map(|all| ("".into(), all)));
         Self(flows)

@@ -17,8 +17,9 @@ pub(super) type WorkerCounts = Vec<(Arc<str>, usize)>;
 
 pub(super) async fn count_workers(node: &Node) -> WorkerCounts {
     let Some(member) = node.member() else { return Vec::new() };
-    let feeds: Vec<_> =
-        member.broker.state().work_queues().iter().map(|(name, queue)| (name.clone(), queue.feed)).collect();
+    let all = member.broker.state().work_queues().clone();
+    let declared = all.iter().filter(|(name, _)| state::flow_of_queue(name).is_none());
+    let feeds: Vec<_> = declared.map(|(name, queue)| (name.clone(), queue.feed)).collect();
     let queues = &member.broker.work_queues;
     let counts =
         feeds.into_iter().map(|(name, feed)| async move { (name, queues.local_workers(feed).await.len()) });

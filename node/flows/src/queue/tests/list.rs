@@ -125,7 +125,7 @@ proptest! {
                     }
                 }
                 prop_assert_eq!(queue.amount().messages as usize, list.len());
-                prop_assert_eq!(counters.status(queue.amount()).dropped, 0);
+                prop_assert_eq!(counters.status().with(queue.amount()).dropped, 0);
             }
             Ok(())
         })?;

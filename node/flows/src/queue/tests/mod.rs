@@ -124,7 +124,7 @@ async fn a_target_that_is_away_for_long_needs_little_memory() {
         taken.extend(some);
     }
     assert!(taken == ids, "all of them, in order");
-    assert_eq!(counters.status(queue.amount()).dropped, 0);
+    assert_eq!(counters.status().with(queue.amount()).dropped, 0);
 }
 
 #[tokio::test]
@@ -144,8 +144,8 @@ async fn the_flow_that_has_most_loses_its_oldest_file() {
         })
         .collect();
     assert_eq!(take_all(&small, 100).await, few);
-    assert_eq!(small_counters.status(small.amount()).dropped, 0);
-    let status = large_counters.status(large.amount());
+    assert_eq!(small_counters.status().with(small.amount()).dropped, 0);
+    let status = large_counters.status().with(large.amount());
     assert!(status.dropped > 0 && status.dropped + status.waiting == 40_000, "{status:?}");
     assert!(status.last_error.is_some_and(|error| error.contains("disk")));
     let kept = status.waiting as usize;
@@ -184,7 +184,7 @@ fn many_targets_that_are_away_share_the_memory() {
         }
         keeper.look_after_all(false);
     }
-    let statuses = queues.iter().map(|(queue, counters)| counters.status(queue.amount()));
+    let statuses = queues.iter().map(|(queue, counters)| counters.status().with(queue.amount()));
     assert!(statuses.into_iter().all(|status| (status.waiting, status.dropped) == (200, 0)));
 }
 
@@ -200,7 +200,7 @@ fn without_room_in_memory_new_messages_are_dropped() {
         push(&queue, &keeper, round * 10..(round + 1) * 10);
         keeper.look_after_all(false);
     }
-    let status = counters.status(queue.amount());
+    let status = counters.status().with(queue.amount());
     assert!(status.dropped > 0 && status.waiting > 0 && status.dropped + status.waiting == 1_000);
     assert!(keeper.used_bytes().0 < 17 << 10);
     let rounds = std::iter::repeat_with(|| take(&queue, 1_000)).take_while(|round| !round.is_empty());
@@ -274,7 +274,7 @@ async fn a_file_that_breaks_while_it_is_read_is_skipped() {
     let ids = take_all(&new, 55).await;
     let (old, newer): (Vec<Id>, Vec<Id>) = ids.iter().copied().partition(|id| id.epoch == 1);
     assert!(old.len() < 55 && newer[0].index == 0, "{ids:?}");
-    let status = counters.status(new.amount());
+    let status = counters.status().with(new.amount());
     assert_eq!(status.dropped as usize + old.len(), 100);
 }
 
@@ -318,5 +318,5 @@ async fn the_folder_of_a_removed_flow_goes() {
     assert!(!folder.exists());
     push(&queue, &keeper, 10..11);
     assert_eq!((queue.amount().messages, keeper.used_bytes()), (0, (0, 0)));
-    assert_eq!(counters.status(queue.amount()).dropped, 0);
+    assert_eq!(counters.status().with(queue.amount()).dropped, 0);
 }

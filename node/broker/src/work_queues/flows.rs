@@ -1,0 +1,77 @@
+//! The queues of flows, for the node that reads or writes one.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use state::{Command, FeedId, FlowCommand, Outcome, Record, RecordSource as _};
+use tokio::sync::Notify;
+
+use crate::ChangeFailed;
+use crate::backlog::Backlogs;
+use crate::node::LocalNode;
+
+pub struct FlowQueues {
+    node: Arc<LocalNode>,
+    backlogs: Arc<Backlogs>,
+    readers: Mutex<BTreeMap<FeedId, Weak<Notify>>>,
+}
+
+impl FlowQueues {
+    pub(crate) fn new(node: &Arc<LocalNode>, backlogs: &Arc<Backlogs>) -> Arc<Self> {
+        Arc::new(Self { node: node.clone(), backlogs: backlogs.clone(), readers: Mutex::default() })
+    }
+
+    /// Proposes a command and waits until it is applied here. Returns what it has counted. The cluster must have reached
+    /// [`state::FLOW_QUEUES_LEVEL`].
+    ///
+    /// # Errors
+    /// `NotFound`: the flow was removed. `Full`: the queue has no room.
+    pub async fn apply(&self, command: FlowCommand) -> Result<u64, ChangeFailed> {
+        self.node.report_date();
+        match self.node.log.propose_and_wait(Command::Flow(command)).await?.outcome {
+            Outcome::Unchanged(why) => Err(why.into()),
+            Outcome::Stale => Err(cluster::raft::Abandoned.into()),
+            Outcome::Counted(count) => Ok(count),
+            _ => Ok(0),
+        }
+    }
+
+    /// Consecutive records from `positions.start` on: at least one, and more while they fit in `max_bytes`.
+    ///
+    /// # Errors
+    /// The first one is missing or damaged. The store then repairs itself from other nodes.
+    pub async fn read(
+        &self,
+        feed: FeedId,
+        positions: Range<u64>,
+        max_bytes: usize,
+    ) -> io::Result<Vec<Arc<Record>>> {
+        self.backlogs.read(move |backlogs| backlogs.store().read(feed, positions, max_bytes)).await
+    }
+
+    /// Notifies of each record that is appended to the feed, until it is dropped.
+    pub fn watch(&self, feed: FeedId) -> Arc<Notify> {
+        let appended = Arc::new(Notify::new());
+        self.readers.lock().insert(feed, Arc::downgrade(&appended));
+        appended
+    }
+
+    pub(crate) fn appended(&self, record: &Record) {
+        if record.annotation.is_none() {
+            return;
+        }
+        for target in &record.targets {
+            let reader = self.readers.lock().get(&target.feed).and_then(Weak::upgrade);
+            if let Some(reader) = reader {
+                reader.notify_one();
+            }
+        }
+    }
+
+    pub(crate) fn removed(&self, feed: FeedId) {
+        self.readers.lock().remove(&feed);
+    }
+}

@@ -1,0 +1,170 @@
+//! A waiting message as a message of the flow's queue in the cluster: a dead letter, or one that a node has handed over.
+//!
+//! The envelope keeps the topic, payload and properties, and puts what a publish does not have into leading user
+//! properties. Its publisher is the flow. No client can have that id, and the queue takes none of the flow's own publishes,
+//! so an envelope cannot be forged.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use mqtt::{Message, Properties, Property, encode};
+
+use super::arrival::Delivered;
+use super::{Arrival, Id, Waiting};
+
+const REASON: &str = "flow-reason";
+const CLIENT_ID: &str = "flow-clientid";
+const USERNAME: &str = "flow-username";
+const ADDRESS: &str = "flow-peerhost";
+const TIMESTAMP: &str = "flow-timestamp";
+/// The payload has the fields of an event.
+const EVENT: &str = "flow-event";
+/// `STATEMENT:FIRST-LAST,FIRST-LAST`; see [`Delivered`].
+const DELIVERED: &str = "flow-delivered";
+/// Always the last one: what follows belongs to the message.
+const ID: &str = "flow-id";
+
+const REASON_BYTES_MAX: usize = 1_024;
+
+/// `client_id`: the flow's. `reason`: why it is a dead letter.
+pub fn seal(client_id: &str, waiting: &Waiting, reason: Option<&str>) -> Arc<Message> {
+    let Waiting { id, arrival, delivered, .. } = waiting;
+    let Arrival { at_ms, message, username, address, event } = &**arrival;
+    let reason =
+        reason.map(|text| text[..text.floor_char_boundary(REASON_BYTES_MAX)].replace(char::is_control, " "));
+    let mut properties = Vec::new();
+    for (name, value) in [
+        (REASON, reason.as_deref()),
+        (CLIENT_ID, Some(&message.publisher)),
+        (USERNAME, username.as_deref()),
+        (ADDRESS, address.as_deref()),
+        (TIMESTAMP, Some(&at_ms.to_string())),
+        (EVENT, event.as_ref().map(|_| "true")),
+        (DELIVERED, delivered.as_deref().map(write_delivered).as_deref()),
+        (ID, Some(&id.to_string())),
+    ] {
+        let mut one = Vec::new();
+        // Only a list of thousands of scattered rows, or a huge Kafka key, is too long. Those rows are then sent again.
+        if value.is_some_and(|value| encode::user_property(&mut one, name, value).is_ok()) {
+            properties.append(&mut one);
+        }
+    }
+    properties.extend_from_slice(&message.properties);
+    Arc::new(Message {
+        topic: message.topic.clone(),
+        payload: event.as_ref().map_or_else(|| message.payload.clone(), |fields| fields.as_bytes().into()),
+        properties: properties.into(),
+        qos: message.qos,
+        retain: message.retain,
+        expires_at_ms: 0,
+        publisher: client_id.into(),
+    })
+}
+
+/// Reads a message of the queue of the flow `client_id`. `id` and `at_ms` apply unless it is an envelope.
+pub fn open(client_id: &str, id: Id, at_ms: u64, message: Arc<Message>) -> Waiting {
+    let sealed = (*message.publisher == *client_id).then(|| unseal(&message)).flatten();
+    sealed.unwrap_or_else(|| Waiting::unfiltered(id, Arc::new(Arrival::new(at_ms, message))))
+}
+
+/// Why a flow has made this message a dead letter.
+pub fn reason(letter: &Message) -> Option<&str> {
+    match Properties::new(&letter.properties).next()? {
+        Property::UserProperty(REASON, why) => Some(why),
+        _ => None,
+    }
+}
+
+fn unseal(envelope: &Message) -> Option<Waiting> {
+    let (mut publisher, mut username, mut address) = ("", None, None);
+    let (mut at_ms, mut is_event, mut delivered) = (0, false, None);
+    let mut all = Properties::new(&envelope.properties);
+    let id = loop {
+        let Property::UserProperty(name, value) = all.next()? else { return None };
+        match name {
+            CLIENT_ID => publisher = value,
+            USERNAME => username = Some(value.into()),
+            ADDRESS => address = Some(value.into()),
+            TIMESTAMP => at_ms = value.parse().ok()?,
+            EVENT => is_event = true,
+            DELIVERED => delivered = read_delivered(value).map(Box::new),
+            ID => break Id::parse(value)?,
+            _ => {}
+        }
+    };
+    let mut properties = Vec::new();
+    all.try_for_each(|property| encode::property(&mut properties, property)).ok()?;
+    let message = Message {
+        topic: envelope.topic.clone(),
+        payload: if is_event { Box::default() } else { envelope.payload.clone() },
+        properties: properties.into(),
+        publisher: publisher.into(),
+        ..*envelope
+    };
+    let event = is_event.then(|| String::from_utf8_lossy(&envelope.payload).into());
+    let arrival = Arrival { at_ms, message: Arc::new(message), username, address, event };
+    Some(Waiting { delivered, ..Waiting::matched(id, Arc::new(arrival)) })
+}
+
+fn write_delivered(Delivered { statement, rows }: &Delivered) -> String {
+    let rows: Vec<u32> = rows.iter().copied().collect();
+    let mut text = format!("{statement:x}:");
+    for run in rows.chunk_by(|row, next| row + 1 == *next) {
+        let _ = write!(text, "{}-{},", run[0], run[run.len() - 1]);
+    }
+    text.pop();
+    text
+}
+
+fn read_delivered(text: &str) -> Option<Delivered> {
+    let (statement, runs) = text.split_once(':')?;
+    let mut delivered =
+        Delivered { statement: u32::from_str_radix(statement, 16).ok()?, ..Delivered::default() };
+    for run in runs.split(',') {
+        let (first, last) = run.split_once('-')?;
+        delivered.rows.extend(first.parse::<u32>().ok()?..=last.parse().ok()?);
+    }
+    Some(delivered)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{arrival, message};
+
+    const FLOW: &str = "$flow/f";
+    const ID_OF_RECORD: Id = Id { node: 9, epoch: 9, index: 9 };
+
+    #[test]
+    fn an_envelope_keeps_everything() {
+        // Properties that look like those of an envelope.
+        let mut properties = Vec::new();
+        for (name, value) in [(DELIVERED, "0:0-9"), (ID, "7-7-7")] {
+            encode::user_property(&mut properties, name, value).expect("short");
+        }
+        let publish = arrival(Message { properties: properties.into(), retain: true, ..message("t", "p") });
+        let event = Arrival {
+            username: Some("ann".into()),
+            address: Some("192.0.2.1".into()),
+            event: Some(r#"{"reason":"lost"}"#.into()),
+            ..arrival(message("$events/disconnected", ""))
+        };
+        let some = Delivered { statement: 0xabc, rows: [0, 1, 2, 5, 9, 10].into() };
+        for (arrival, delivered) in [(publish, None), (event, Some(Box::new(some)))] {
+            let id = Id { node: u64::MAX, epoch: 2, index: 3 };
+            let waiting = Waiting { delivered, ..Waiting::matched(id, Arc::new(arrival)) };
+            let letter = seal(FLOW, &waiting, Some("bad\0row"));
+            assert_eq!(reason(&letter), Some("bad row"));
+            assert_eq!(open(FLOW, ID_OF_RECORD, 5, letter), waiting);
+        }
+    }
+
+    #[test]
+    fn a_client_cannot_forge_one() {
+        let waiting = Waiting::matched(Id::default(), Arc::new(arrival(message("t", "p"))));
+        let forged =
+            Arc::new(Message { publisher: "c2".into(), ..Message::clone(&seal(FLOW, &waiting, None)) });
+        let opened = open(FLOW, ID_OF_RECORD, 5, forged.clone());
+        assert_eq!(opened, Waiting::unfiltered(ID_OF_RECORD, Arc::new(Arrival::new(5, forged))));
+    }
+}

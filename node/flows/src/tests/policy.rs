@@ -1,0 +1,175 @@
+//! The error policy, and what a worker does with the messages that it cannot deliver. In virtual time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use mqtt::Message;
+use sql::{Statement, Template};
+use tempfile::TempDir;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::worker::{Process, by_client, plan};
+use crate::testing::{Answer, Target, arrival, message, number, waiting};
+use crate::{Checked, Definition, Id, Waiting, envelope};
+
+/// The worker, and its folder.
+fn start(target: &Arc<Target>, change: impl FnOnce(&mut Definition, &mut Checked)) -> (Process, TempDir) {
+    let dir = tempfile::tempdir().expect("a folder");
+    (Process::start(&dir.path().join("f"), 1, plan(target, change)), dir)
+}
+
+fn one_key(_: &mut Definition, checked: &mut Checked) {
+    checked.order_by = Template::parse("all").ok();
+}
+
+fn poison(target: &Target, numbers: impl IntoIterator<Item = u64>) {
+    *target.poison.lock() = numbers.into_iter().map(|number| number.to_string()).collect();
+}
+
+fn buried(process: &Process) -> BTreeSet<u64> {
+    let payload = |message: &Message| String::from_utf8_lossy(&message.payload).parse().expect("a number");
+    process.cluster.buried.lock().iter().map(|letter| payload(&letter.message)).collect()
+}
+
+/// Waits until nothing waits, and checks that all messages but `dead` were delivered once and in order.
+async fn finish(process: Process, target: &Target, count: u64, dead: &[u64], within_s: u64) {
+    let done = timeout(Duration::from_secs(within_s), process.wait_until_all_is_done()).await;
+    assert!(done.is_ok(), "{:?}", process.flow.status());
+    assert_eq!(buried(&process), dead.iter().copied().collect());
+    let taken = target.taken.lock();
+    assert_eq!(taken.len() as u64, count - dead.len() as u64);
+    assert!(by_client(&taken).values().all(|numbers| numbers.is_sorted_by(|a, b| a < b)));
+    process.die();
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_keys_do_not_wait_for_a_failing_row() {
+    for (lanes, rows) in [(1, 1), (1, 500), (8, 32)] {
+        let target = Target::new(lanes, rows, []);
+        poison(&target, [5]);
+        let (process, _dir) = start(&target, |_, _| {});
+        let began = Instant::now();
+        process.push(0, 1_000);
+        // Row 5 has the key of every fifth row, and row 0 precedes it.
+        target.wait_for(801).await;
+        assert!(began.elapsed() < Duration::from_millis(200), "{:?}", began.elapsed());
+        finish(process, &target, 1_000, &[5], 15).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_row_does_not_stop_a_backlog_larger_than_the_window() {
+    let target = Target::new(1, 500, []);
+    poison(&target, [0, 30_001]);
+    let (process, _dir) = start(&target, |_, _| {});
+    process.push(0, 60_000);
+    finish(process, &target, 60_000, &[0, 30_001], 15).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_with_only_bad_rows_builds_up_no_backlog() {
+    let target = Target::new(1, 50, []);
+    let bad: Vec<u64> = (0..1_000).step_by(5).collect();
+    poison(&target, bad.iter().copied());
+    let (process, _dir) = start(&target, |_, _| {});
+    process.push(0, 1_000);
+    finish(process, &target, 1_000, &bad, 30).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_one_key_the_successors_of_a_failing_row_are_probed() {
+    let target = Target::new(1, 10, []);
+    poison(&target, [3, 4, 5]);
+    let (process, _dir) = start(&target, one_key);
+    process.push(0, 20);
+    finish(process, &target, 20, &[3, 4, 5], 120).await;
+}
+
+/// The outage begins in the middle of the traffic, and its error could be that of a bad row.
+#[tokio::test(start_paused = true)]
+async fn no_row_is_blamed_for_an_outage() {
+    for (lanes, rows, has_one_key) in [(1, 1, false), (1, 500, false), (8, 32, false), (4, 10, true)] {
+        let target = Target::new(lanes, rows, []);
+        let (process, _dir) = start(&target, |definition, checked| {
+            if has_one_key {
+                one_key(definition, checked);
+            }
+        });
+        process.push(0, 100);
+        target.wait_for(50).await;
+        target.script.lock().extend(std::iter::repeat_n(Answer::Fail, 100_000));
+        process.push(100, 900);
+        sleep(Duration::from_secs(3_600)).await;
+        let requests = target.requests.load(Ordering::Relaxed);
+        assert!(requests < 4_000, "{requests} requests in an hour");
+        target.script.lock().clear();
+        finish(process, &target, 1_000, &[], 40).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flaky_target_costs_only_the_bad_row() {
+    // Every other request fails, in an order without a short period.
+    let script = (0..1_500u32).map(|n| if n.count_ones() % 2 == 0 { Answer::Fail } else { Answer::Take });
+    let target = Target::new(2, 4, script);
+    let (process, _dir) = start(&target, |_, _| {});
+    process.push(0, 4_000);
+    poison(&target, [3_900]);
+    finish(process, &target, 4_000, &[3_900], 600).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redriven_message_sends_only_the_rows_that_failed() {
+    let target = Target::new(1, 10, [Answer::Refuse("8")]);
+    let (process, _dir) = start(&target, |_, checked| {
+        checked.statement = Statement::parse(r#"FOREACH payload.all AS n DO n FROM "t""#).expect("correct");
+    });
+    let id = waiting(process.keeper.origin(), 0, "").id;
+    process.flow.queue.push(Waiting::matched(id, Arc::new(arrival(message("t", r#"{"all": [7, 8, 9]}"#)))));
+    process.wait_until_all_is_done().await;
+    let letter = process.cluster.buried.lock().pop().expect("a dead letter");
+    assert_eq!((envelope::reason(&letter.message), letter.timestamp_ms), (Some("bad"), 1_000));
+
+    process.flow.queue.push(envelope::open(&process.flow.client_id, Id::default(), 0, letter.message));
+    process.wait_until_all_is_done().await;
+    let taken: Vec<_> =
+        target.taken.lock().iter().map(|item| format!("{} {}", item.id, number(item))).collect();
+    assert_eq!(taken, ["1-1-0 7", "1-1-0.2 9", "1-1-0.1 8"]);
+    process.die();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leaving_node_hands_over_what_it_has_not_delivered() {
+    let target = Target::new(1, 10, [Answer::TakeSome(4), Answer::Hang]);
+    let (process, _dir) = start(&target, |_, _| {});
+    process.push(0, 20_000);
+    target.wait_for(4).await;
+    process.services.is_leaving.store(true, Ordering::Relaxed);
+    process.plan.send_modify(|_| {});
+    process.wait_until_all_is_done().await;
+    let enqueued = process.cluster.enqueued.lock().clone().into_iter();
+    let indexes =
+        enqueued.map(|sealed| envelope::open(&process.flow.client_id, Id::default(), 0, sealed).id.index);
+    assert!(indexes.eq(4..20_000));
+    process.die();
+}
+
+/// Each message expands to more than a megabyte of rows.
+#[tokio::test(start_paused = true)]
+async fn rows_are_made_only_while_there_is_room_for_them() {
+    let target = Target::new(1, 10, [Answer::Hang]);
+    let (process, _dir) = start(&target, |_, checked| {
+        checked.statement =
+            Statement::parse(r#"FOREACH [1..200] AS n DO n, payload FROM "t""#).expect("correct");
+    });
+    for index in 0..100 {
+        let id = waiting(process.keeper.origin(), index, "").id;
+        process.flow.queue.push(Waiting::unfiltered(id, Arc::new(arrival(message("t", &"x".repeat(8_000))))));
+    }
+    sleep(Duration::from_secs(10)).await;
+    let evaluated = process.flow.status().matched;
+    assert!((1..10).contains(&evaluated), "{evaluated}");
+    process.die();
+}

@@ -1,0 +1,78 @@
+//! Stores and publishes the dead letters of a flow.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use mqtt::Message;
+use state::FlowLetter;
+use tokio::time::sleep;
+
+use super::Services;
+use super::window::Failed;
+use crate::backoff::Backoff;
+use crate::envelope;
+use crate::flow::Flow;
+use crate::publish::{NotPublished, dead_letter};
+
+/// Dead letters in one command, and those that are published at the same time.
+pub(super) const BATCH_BYTES: usize = 512 << 10;
+/// Each failed row has a published letter. Only the first of a message repeat its payload, or one message could
+/// multiply into gigabytes.
+const LETTERS_WITH_PAYLOAD: usize = 16;
+const STORE_FULL: &str = "the dead letters of the flow have reached their limit: redrive or purge them";
+
+/// Returns when the cluster has stored one letter for each message, and published one for each row.
+pub(super) async fn record(flow: &Flow, services: &Services, topic: &str, failed: &[Failed]) {
+    store(flow, services, failed).await;
+    let (mut letters, mut bytes) = (Vec::new(), 0);
+    for Failed { waiting, failures, .. } in failed {
+        for (at, failure) in failures.iter().enumerate() {
+            flow.counters.failed(&failure.why);
+            match dead_letter(flow, topic, waiting, failure, at < LETTERS_WITH_PAYLOAD) {
+                Ok(letter) => {
+                    bytes += letter.size_bytes();
+                    letters.push(letter);
+                }
+                Err(why) => flow.counters.trouble(why),
+            }
+            if bytes >= BATCH_BYTES {
+                join_all(letters.drain(..).map(|letter| publish(flow, services, letter))).await;
+                bytes = 0;
+            }
+        }
+    }
+    join_all(letters.into_iter().map(|letter| publish(flow, services, letter))).await;
+}
+
+async fn store(flow: &Flow, services: &Services, failed: &[Failed]) {
+    let letters = failed.iter().filter_map(|Failed { waiting, failures, .. }| {
+        let first = failures.first()?;
+        let message = envelope::seal(&flow.client_id, waiting, Some(&first.why));
+        Some(FlowLetter { message, timestamp_ms: waiting.arrival.at_ms, attempts: first.attempts })
+    });
+    let (letters, mut backoff): (Vec<_>, _) = (letters.collect(), Backoff::default());
+    loop {
+        match services.cluster.bury(&flow.name, letters.clone()).await {
+            Ok(0) => return,
+            Ok(without_room) => return flow.counters.dropped(without_room, STORE_FULL),
+            Err(why) => flow.counters.trouble(&format!("cannot store a dead letter yet: {why}")),
+        }
+        sleep(backoff.next(None)).await;
+    }
+}
+
+async fn publish(flow: &Flow, services: &Services, letter: Arc<Message>) {
+    let mut backoff = Backoff::default();
+    loop {
+        match services.publish.publish(letter.clone()).await {
+            Ok(()) => return,
+            Err(NotPublished::Never(why)) => {
+                return flow.counters.trouble(&format!("a dead letter was refused: {why}"));
+            }
+            Err(NotPublished::Later(why)) => {
+                flow.counters.trouble(&format!("cannot publish a dead letter yet: {why}"))
+            }
+        }
+        sleep(backoff.next(None)).await;
+    }
+}

@@ -1,0 +1,127 @@
+//! Makes the rows of a message. Cheap statements run inline; others run on a blocking thread, a few at a time.
+
+use std::sync::Arc;
+
+use connectors::Item;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use util::env;
+
+use crate::plan::Plan;
+use crate::publish::next_hop;
+use crate::republish::properties;
+use crate::{Checked, Waiting};
+
+/// Expensive evaluations of a node at the same time. The language bounds the memory of each.
+const EVALUATIONS: usize = 2;
+/// Rows of one message beyond this size need a permit for as long as they are held.
+const OVERSIZED_BYTES: usize = 8 << 20;
+const OVERSIZED_MESSAGES: usize = 2;
+/// What a row takes besides its values and its key.
+const ROW_OVERHEAD_BYTES: usize = 256;
+
+pub(super) enum Evaluated {
+    /// Those that are not delivered yet, each with its index and size.
+    Rows(Vec<(Item, u32, usize)>),
+    Unmatched,
+    /// The condition cannot be evaluated, so nobody knows whether the message is for this flow.
+    ConditionFailed(String),
+    Failed(String),
+}
+
+impl Evaluated {
+    pub fn bytes(&self) -> usize {
+        if let Self::Rows(rows) = self { rows.iter().map(|(.., bytes)| bytes).sum() } else { 0 }
+    }
+}
+
+/// Shared by the flows of a node.
+pub(crate) struct Evaluator {
+    running: Arc<Semaphore>,
+    oversized: Arc<Semaphore>,
+}
+
+impl Default for Evaluator {
+    fn default() -> Self {
+        Self {
+            running: Semaphore::new(EVALUATIONS).into(),
+            oversized: Semaphore::new(OVERSIZED_MESSAGES).into(),
+        }
+    }
+}
+
+impl Evaluator {
+    /// For a message that is too expensive for [`inline`].
+    pub(super) async fn offload(
+        &self,
+        plan: &Arc<Plan>,
+        waiting: &Waiting,
+    ) -> (Evaluated, Option<OwnedSemaphorePermit>) {
+        let evaluated = self.run(plan, waiting).await;
+        if evaluated.bytes() <= OVERSIZED_BYTES {
+            return (evaluated, None);
+        }
+        if let Ok(permit) = self.oversized.clone().try_acquire_owned() {
+            return (evaluated, Some(permit));
+        }
+        // Otherwise each flow that waits here would hold its rows.
+        drop(evaluated);
+        let permit = self.oversized.clone().acquire_owned().await.ok();
+        (self.run(plan, waiting).await, permit)
+    }
+
+    async fn run(&self, plan: &Arc<Plan>, waiting: &Waiting) -> Evaluated {
+        // The semaphore is fair, so a flow with many expensive messages takes turns with the others.
+        let permit = self.running.clone().acquire_owned().await;
+        let (plan, waiting) = (plan.clone(), waiting.clone());
+        env::blocking(move || {
+            let _permit = permit;
+            let evaluated = plan.sending().and_then(|checked| evaluate(&plan, checked, &waiting, false));
+            evaluated.expect("a plan that sends, and no inline budget")
+        })
+        .await
+    }
+}
+
+/// `None`: too expensive for the async runtime.
+pub(super) fn inline(plan: &Plan, checked: &Checked, waiting: &Waiting) -> Option<Evaluated> {
+    evaluate(plan, checked, waiting, true)
+}
+
+fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) -> Option<Evaluated> {
+    let (statement, arrival) = (&checked.statement, &waiting.arrival);
+    let (id, fields) = (waiting.id.to_string(), arrival.fields());
+    let input = arrival.input(&id, &plan.context.node, fields.as_ref());
+    let rows = match if is_inline { statement.try_rows(&input)? } else { statement.rows(&input) } {
+        Ok(rows) if rows.is_empty() => return Some(Evaluated::Unmatched),
+        Ok(rows) => rows,
+        Err(failed) if waiting.is_matched => return Some(Evaluated::Failed(failed.to_string())),
+        Err(failed) => {
+            let matches = if is_inline { statement.try_matches(&input)? } else { statement.matches(&input) };
+            let why = failed.to_string();
+            return Some(if matches.is_ok() {
+                Evaluated::Failed(why)
+            } else {
+                Evaluated::ConditionFailed(why)
+            });
+        }
+    };
+    let mut items = match checked.items_of(&input, rows) {
+        Ok(items) => items,
+        Err(failed) => return Some(Evaluated::Failed(failed.to_string())),
+    };
+    let hops = arrival.hops();
+    // Other systems may send it back.
+    if hops > 0 && checked.can_loop() {
+        let properties: Arc<[u8]> = match next_hop(hops) {
+            Ok(hops) => properties(&arrival.message.properties, true, hops).into(),
+            Err(why) => return Some(Evaluated::Failed(why.to_owned())),
+        };
+        items.iter_mut().for_each(|item| item.properties = properties.clone());
+    }
+    let undelivered = (0..).zip(items).filter(|(index, _)| !waiting.was_delivered(plan.checksum, *index));
+    let sized = undelivered.map(|(index, item)| {
+        let bytes = item.row.size_bytes() + item.key.len() + ROW_OVERHEAD_BYTES;
+        (item, index, bytes)
+    });
+    Some(Evaluated::Rows(sized.collect()))
+}

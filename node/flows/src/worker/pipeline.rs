@@ -1,0 +1,268 @@
+//! Sends the window of a worker under one definition. A feeder, the lanes and the dead letters run concurrently, in one task.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connectors::{Action, Report};
+use futures::future::{join, join_all, pending};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::task::yield_now;
+use tokio::time::{sleep, timeout};
+use util::env::{self, Instant};
+
+use super::evaluate::{self, Evaluated};
+use super::scheduler::{Batch, Next, Scheduler, Ticket};
+use super::window::Window;
+use super::{GRACE, Services, dead_letters, read};
+use crate::flow::Flow;
+use crate::plan::Plan;
+use crate::{Backlog, Checked, Destination, Waiting};
+
+/// Connections are closed when there was nothing to send for so long.
+const IDLE: Duration = Duration::from_secs(60);
+/// Other tasks have their turn after so many inline evaluations.
+const YIELD_EVERY: usize = 64;
+
+struct State<'a> {
+    window: &'a mut Window,
+    scheduler: Scheduler,
+    /// No further batch begins.
+    is_stopping: bool,
+}
+
+impl State<'_> {
+    fn limit(&self) -> usize {
+        self.window.limit(self.scheduler.has_parked_keys())
+    }
+}
+
+pub(super) struct Pipeline<'a> {
+    flow: &'a Flow,
+    plan: &'a Arc<Plan>,
+    checked: &'a Checked,
+    services: &'a Services,
+    state: Mutex<State<'a>>,
+    /// Wakes the feeder, the lanes and the dead letters after a change of `state`.
+    changed: Notify,
+}
+
+impl<'a> Pipeline<'a> {
+    pub fn new(
+        flow: &'a Flow,
+        plan: &'a Arc<Plan>,
+        checked: &'a Checked,
+        services: &'a Services,
+        window: &'a mut Window,
+    ) -> Self {
+        let state = State { window, scheduler: Scheduler::new(checked.batching()), is_stopping: false };
+        Self { flow, plan, checked, services, state: Mutex::new(state), changed: Notify::new() }
+    }
+
+    /// Runs until the definition changes, the flow is idle, or the messages belong to another node.
+    pub async fn run(self, backlog: &mut dyn Backlog, mut plans: watch::Receiver<Arc<Plan>>) {
+        let lanes = (0..self.checked.batching().lanes).map(|lane| self.lane(lane));
+        let mut sending = pin!(join(join_all(lanes), self.dead_letters()));
+        tokio::select! {
+            biased;
+            // An error is a change too: the worker ends.
+            _ = plans.changed() => {}
+            () = self.feed(backlog) => return self.state.lock().window.clear(),
+            _ = &mut sending => return,
+        }
+        self.state.lock().is_stopping = true;
+        self.changed.notify_waiters();
+        // Batches that take longer are sent again.
+        let _ = timeout(GRACE, sending).await;
+    }
+
+    /// Acknowledges, evaluates and reads messages. Returns when there is nothing left for this node to do.
+    async fn feed(&self, backlog: &mut dyn Backlog) {
+        loop {
+            let done = self.state.lock().window.pop_done();
+            if done > 0 {
+                backlog.done(done).await;
+            }
+            self.evaluate().await;
+            let (limit, has_room, is_empty) = self.update_pressure();
+            if !has_room {
+                let changed = self.changed.notified();
+                if !self.state.lock().window.has_done() {
+                    tokio::select! {
+                        biased;
+                        () = backlog.lost() => return,
+                        () = changed => {}
+                    }
+                }
+                continue;
+            }
+            tokio::select! {
+                biased;
+                messages = read(backlog, self.checked, limit) => match messages {
+                    Some(messages) => self.state.lock().window.extend(messages),
+                    None => return,
+                },
+                () = self.until_done() => {}
+                () = sleep(IDLE), if is_empty => return,
+            }
+        }
+    }
+
+    /// Returns the window's limit, whether it has room, and whether it is empty.
+    fn update_pressure(&self) -> (usize, bool, bool) {
+        let mut state = self.state.lock();
+        let limit = state.limit();
+        let (has_room, is_empty) = (state.window.has_room_for_messages(limit), state.window.is_empty());
+        if std::mem::replace(&mut state.scheduler.is_hurried, !has_room) == has_room {
+            self.changed.notify_waiters();
+        }
+        (limit, has_room, is_empty)
+    }
+
+    async fn until_done(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.state.lock().window.has_done() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Makes rows while there is room for them. Lanes are woken afterwards, so that their batches are full.
+    async fn evaluate(&self) {
+        let mut count = 0;
+        while let Some((number, waiting)) = self.unevaluated() {
+            let (evaluated, permit) = match evaluate::inline(self.plan, self.checked, &waiting) {
+                Some(evaluated) => (evaluated, None),
+                None => {
+                    self.changed.notify_waiters();
+                    self.services.evaluator.offload(self.plan, &waiting).await
+                }
+            };
+            self.count(&waiting, &evaluated);
+            {
+                let (bytes, hops) = (evaluated.bytes(), waiting.arrival.hops());
+                let State { window, scheduler, .. } = &mut *self.state.lock();
+                match evaluated {
+                    Evaluated::Rows(rows) => {
+                        window.evaluated(rows.len(), bytes, permit);
+                        for (item, index, bytes) in rows {
+                            scheduler.push(item, Ticket::new(number, index, bytes, hops));
+                        }
+                    }
+                    Evaluated::Unmatched | Evaluated::ConditionFailed(_) => window.evaluated(0, 0, None),
+                    Evaluated::Failed(why) => window.evaluation_failed(why),
+                }
+            }
+            count += 1;
+            if count % YIELD_EVERY == 0 {
+                yield_now().await;
+            }
+        }
+        if count > 0 {
+            self.changed.notify_waiters();
+        }
+    }
+
+    fn unevaluated(&self) -> Option<(u64, Waiting)> {
+        let mut state = self.state.lock();
+        let limit = state.limit();
+        state.window.unevaluated(limit)
+    }
+
+    fn count(&self, waiting: &Waiting, evaluated: &Evaluated) {
+        match evaluated {
+            Evaluated::Rows(_) | Evaluated::Failed(_) if !waiting.is_matched => self.flow.counters.matched(1),
+            // No dead letter: a topic that also has other payloads would fill the store.
+            Evaluated::ConditionFailed(why) => self.flow.counters.failed(why),
+            _ => {}
+        }
+    }
+
+    async fn lane(&self, lane: usize) {
+        let mut action = None;
+        loop {
+            let changed = self.changed.notified();
+            let next = match &mut *self.state.lock() {
+                State { is_stopping: true, .. } => return,
+                State { scheduler, .. } => scheduler.next(lane, env::now()),
+            };
+            match next {
+                Next::Send(batch) => {
+                    let report = self.deliver(&mut action, &batch).await;
+                    self.settle(lane, batch, report);
+                    // A target that answers at once must not keep the other lanes from running.
+                    yield_now().await;
+                }
+                Next::Wait(until) => tokio::select! {
+                    biased;
+                    () = changed => {}
+                    () = sleep_until(until) => {}
+                },
+            }
+        }
+    }
+
+    async fn deliver(&self, action: &mut Option<Box<dyn Action>>, batch: &Batch) -> Report {
+        match &self.checked.destination {
+            Destination::Outside(connector) => {
+                action.get_or_insert_with(|| connector.open(&self.plan.context)).deliver(&batch.items).await
+            }
+            Destination::Topic(republish) => {
+                let hops: Vec<u32> = batch.tickets.iter().map(|ticket| ticket.hops).collect();
+                republish.deliver(&*self.services.publish, &self.flow.client_id, &batch.items, &hops).await
+            }
+        }
+    }
+
+    fn settle(&self, lane: usize, batch: Batch, report: Report) {
+        let (counters, flow) = (&self.flow.counters, &self.flow.name);
+        match (report.error(), &report.outage) {
+            (Some(why), Some(_)) if counters.set_away(true) => {
+                tracing::warn!(%flow, %why, "the target is unavailable: messages wait");
+            }
+            (Some(why), None) if self.services.warnings.permit().is_some() => {
+                tracing::warn!(%flow, %why, "the target fails rows: they are retried");
+            }
+            (None, _) if counters.set_away(false) => tracing::info!(%flow, "the target is available again"),
+            _ => {}
+        }
+        if let Some(why) = report.error() {
+            counters.trouble(why);
+        }
+        let mut state = self.state.lock();
+        let settled = state.scheduler.report(lane, batch, report, env::now());
+        counters.sent(settled.iter().filter(|(_, result)| result.is_ok()).count() as u64);
+        state.window.settle(settled, self.plan.checksum);
+        drop(state);
+        self.changed.notify_waiters();
+    }
+
+    async fn dead_letters(&self) {
+        loop {
+            let changed = self.changed.notified();
+            let (failed, is_stopping) = {
+                let mut state = self.state.lock();
+                (state.window.take_failed(dead_letters::BATCH_BYTES), state.is_stopping)
+            };
+            if !failed.is_empty() {
+                dead_letters::record(self.flow, self.services, &self.checked.dead_letters, &failed).await;
+                failed.iter().for_each(|message| self.state.lock().window.finish(message.number));
+                self.changed.notify_waiters();
+            } else if is_stopping {
+                return;
+            } else {
+                changed.await;
+            }
+        }
+    }
+}
+
+async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep(deadline.saturating_duration_since(env::now())).await,
+        None => pending().await,
+    }
+}

@@ -1,0 +1,250 @@
+//! The messages that a worker has read and not acknowledged yet. They finish in any order, and leave in order.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::scheduler::{Failure, Settled};
+use crate::Waiting;
+
+/// What a window may hold however many flows are stuck, so that it can still get past a bad row.
+const SHARE_MIN_BYTES: usize = 64 << 10;
+/// A window may hold this fraction of what is left of the budget.
+const SHARE_OF_REST: usize = 8;
+
+/// The memory of all windows of a node. Each can always hold one message.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    limit: usize,
+    used: AtomicUsize,
+}
+
+impl Budget {
+    pub fn new(limit: usize) -> Arc<Self> {
+        Arc::new(Self { limit, used: AtomicUsize::new(0) })
+    }
+
+    fn share(&self) -> usize {
+        (self.limit.saturating_sub(self.used.load(Relaxed)) / SHARE_OF_REST).max(SHARE_MIN_BYTES)
+    }
+}
+
+struct Slot {
+    waiting: Waiting,
+    is_done: bool,
+    /// Its rows that are not settled.
+    open: usize,
+    /// It has several rows, so those that were delivered must be remembered.
+    has_several_rows: bool,
+    failures: Vec<Failure>,
+    /// Of its open and failed rows.
+    row_bytes: usize,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Slot {
+    fn new(waiting: Waiting, is_done: bool) -> Self {
+        Self {
+            waiting,
+            is_done,
+            open: 0,
+            has_several_rows: false,
+            failures: Vec::new(),
+            row_bytes: 0,
+            permit: None,
+        }
+    }
+}
+
+/// A message whose rows are all settled, and not all delivered.
+pub(super) struct Failed {
+    pub number: u64,
+    pub waiting: Waiting,
+    pub failures: Vec<Failure>,
+}
+
+pub(super) struct Window {
+    slots: VecDeque<Slot>,
+    /// The number of the first slot.
+    first: u64,
+    /// Messages before this one have been evaluated.
+    evaluated: u64,
+    /// Messages that wait for their dead letter.
+    failed: VecDeque<u64>,
+    message_bytes: usize,
+    row_bytes: usize,
+    /// What the budget knows of these.
+    charged: usize,
+    budget: Arc<Budget>,
+}
+
+impl Window {
+    pub fn new(budget: &Arc<Budget>) -> Self {
+        let (slots, failed, budget) = (VecDeque::new(), VecDeque::new(), budget.clone());
+        Self { slots, first: 0, evaluated: 0, failed, message_bytes: 0, row_bytes: 0, charged: 0, budget }
+    }
+
+    fn charge(&mut self) {
+        let bytes = self.message_bytes + self.row_bytes;
+        // Wraps around to subtract.
+        self.budget.used.fetch_add(bytes.wrapping_sub(self.charged), Relaxed);
+        self.charged = bytes;
+    }
+
+    fn slot(&mut self, number: u64) -> &mut Slot {
+        &mut self.slots[(number - self.first) as usize]
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// The bytes that it may hold. With parked keys it is twice as much, so that other keys can show whether the target
+    /// works even if the window was full.
+    pub fn limit(&self, has_parked_keys: bool) -> usize {
+        self.budget.share() << usize::from(has_parked_keys)
+    }
+
+    pub fn has_room_for_messages(&self, limit: usize) -> bool {
+        self.charged < limit && self.evaluated == self.first + self.slots.len() as u64
+    }
+
+    pub fn extend(&mut self, messages: Vec<Waiting>) {
+        self.message_bytes += messages.iter().map(|waiting| waiting.arrival.size_bytes()).sum::<usize>();
+        self.slots.extend(messages.into_iter().map(|waiting| Slot::new(waiting, false)));
+        self.charge();
+    }
+
+    /// The next message to make rows of, with its number, if there is room for rows.
+    pub fn unevaluated(&mut self, limit: usize) -> Option<(u64, Waiting)> {
+        while self.slots.get((self.evaluated - self.first) as usize)?.is_done {
+            self.evaluated += 1;
+        }
+        (self.row_bytes < limit).then(|| (self.evaluated, self.slot(self.evaluated).waiting.clone()))
+    }
+
+    /// The message that [`Self::unevaluated`] returned has so many rows to send. `permit` is held until it is done.
+    pub fn evaluated(&mut self, rows: usize, bytes: usize, permit: Option<OwnedSemaphorePermit>) {
+        let slot = self.slot(self.evaluated);
+        slot.waiting.is_matched = true;
+        (slot.open, slot.row_bytes, slot.permit) = (rows, bytes, permit);
+        (slot.is_done, slot.has_several_rows) = (rows == 0, rows > 1);
+        self.row_bytes += bytes;
+        self.evaluated += 1;
+        self.charge();
+    }
+
+    /// The message that [`Self::unevaluated`] returned cannot be made into rows.
+    pub fn evaluation_failed(&mut self, why: String) {
+        let slot = self.slot(self.evaluated);
+        slot.waiting.is_matched = true;
+        slot.failures.push(Failure { row: None, why, attempts: 1 });
+        self.failed.push_back(self.evaluated);
+        self.evaluated += 1;
+    }
+
+    /// `statement`: the checksum of the one that has made the rows.
+    pub fn settle(&mut self, rows: Vec<Settled>, statement: u32) {
+        for (ticket, result) in rows {
+            let slot = self.slot(ticket.message);
+            slot.open -= 1;
+            let freed = match result {
+                Ok(()) if slot.has_several_rows => {
+                    slot.waiting.note_delivered(statement, ticket.index);
+                    ticket.bytes
+                }
+                Ok(()) => ticket.bytes,
+                Err(failure) => {
+                    slot.failures.push(failure);
+                    0
+                }
+            };
+            slot.row_bytes -= freed;
+            let (is_settled, has_failed) = (slot.open == 0, !slot.failures.is_empty());
+            self.row_bytes -= freed;
+            match (is_settled, has_failed) {
+                (true, true) => self.failed.push_back(ticket.message),
+                (true, false) => self.finish(ticket.message),
+                (false, _) => {}
+            }
+        }
+        self.charge();
+    }
+
+    /// Messages that need a dead letter, up to about `max_bytes`. [`Self::finish`] must follow.
+    pub fn take_failed(&mut self, max_bytes: usize) -> Vec<Failed> {
+        let (mut all, mut bytes) = (Vec::new(), 0);
+        while let Some(number) = self.failed.pop_front_if(|_| bytes < max_bytes) {
+            let slot = self.slot(number);
+            bytes += slot.waiting.arrival.size_bytes();
+            all.push(Failed {
+                number,
+                waiting: slot.waiting.clone(),
+                failures: std::mem::take(&mut slot.failures),
+            });
+        }
+        all
+    }
+
+    /// The oldest messages that are not done, up to about `max_bytes`.
+    pub fn unfinished(&self, max_bytes: usize) -> Vec<(u64, Waiting)> {
+        let mut bytes = 0;
+        let open = (self.first..).zip(&self.slots).filter(|(_, slot)| !slot.is_done);
+        let some = open.take_while(|(_, slot)| {
+            let fits = bytes < max_bytes;
+            bytes += slot.waiting.arrival.size_bytes();
+            fits
+        });
+        some.map(|(number, slot)| (number, slot.waiting.clone())).collect()
+    }
+
+    pub fn finish(&mut self, number: u64) {
+        let slot = self.slot(number);
+        (slot.is_done, slot.permit, slot.waiting.delivered) = (true, None, None);
+        let freed = std::mem::take(&mut slot.row_bytes);
+        self.row_bytes -= freed;
+        self.charge();
+    }
+
+    pub fn has_done(&self) -> bool {
+        self.slots.front().is_some_and(|slot| slot.is_done)
+    }
+
+    /// Removes the oldest messages as far as they are done, and returns how many.
+    pub fn pop_done(&mut self) -> usize {
+        let mut count = 0;
+        while let Some(slot) = self.slots.pop_front_if(|slot| slot.is_done) {
+            self.message_bytes -= slot.waiting.arrival.size_bytes();
+            count += 1;
+        }
+        self.first += count as u64;
+        self.evaluated = self.evaluated.max(self.first);
+        self.charge();
+        count
+    }
+
+    /// Forgets all rows. What is not done is evaluated again.
+    pub fn rewind(&mut self) {
+        let slots = std::mem::take(&mut self.slots).into_iter();
+        self.slots = slots.map(|slot| Slot::new(slot.waiting, slot.is_done)).collect();
+        self.slots.shrink_to_fit();
+        self.failed.clear();
+        (self.evaluated, self.row_bytes) = (self.first, 0);
+        self.charge();
+    }
+
+    /// Forgets all messages.
+    pub fn clear(&mut self) {
+        self.slots.clear();
+        self.message_bytes = 0;
+        self.rewind();
+    }
+}
+
+impl Drop for Window {
+    fn drop(&mut self) {
+        self.budget.used.fetch_sub(self.charged, Relaxed);
+    }
+}

@@ -1,0 +1,274 @@
+//! The queues of flows in the cluster: which node reads one, what is routed to it, and the commands that change it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use broker::{Broker, CONSUMER_PREFIX, ChangeFailed};
+use flows::{Amount, Backlog, Claim, Cluster, Routing};
+use futures::future::{BoxFuture, join_all, ready};
+use mqtt::Message;
+use parking_lot::Mutex;
+use state::{FLOW_QUEUES_LEVEL, FlowAction, FlowCommand, FlowLetter, State, Unchanged, flow_queue};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+use tracing::warn;
+use util::env;
+
+use super::reader::QueueReader;
+use super::session::{Session, SourceClaim};
+
+/// How often the routes are checked until all have moved from sessions to queues. A new feature level is no event.
+const MIGRATION_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) fn client_of(flow: &str) -> Arc<str> {
+    format!("{CONSUMER_PREFIX}{flow}").into()
+}
+
+pub(super) fn has_level(state: &State) -> bool {
+    state.cluster().feature_level() >= FLOW_QUEUES_LEVEL
+}
+
+/// Whether exactly the publishes that match `filters` are stored for a flow.
+pub(super) fn is_routed(state: &State, flow: &str, filters: &[Box<str>]) -> bool {
+    let (sessions, client) = (state.sessions(), client_of(flow));
+    if !has_level(state) {
+        return filters.iter().all(|filter| sessions.is_subscribed(&client, filter));
+    }
+    let routed = state.work_queues().get(&flow_queue(flow)).map_or(&[][..], |queue| &queue.config.filters);
+    routed == filters && sessions.client(&client).is_none_or(|session| session.subscriptions == 0)
+}
+
+/// One node's access to the queues. Clones share it.
+#[derive(Clone)]
+pub struct Queues(pub(super) Arc<Shared>);
+
+pub(super) struct Shared {
+    pub broker: Arc<Broker>,
+    /// The limit of each queue.
+    max_bytes: u64,
+    routings: Mutex<BTreeMap<Arc<str>, Routing>>,
+    /// Tells [`Queues::reconcile`] of a change of `routings`,
+    rerouted: Notify,
+    /// and this the readers, but only of changes to a flow that they may be reading.
+    pub moved: watch::Sender<()>,
+    has_queues: AtomicBool,
+    /// Sessions that are being ended. One that is opened again waits for that.
+    closing: Mutex<BTreeMap<Arc<str>, JoinHandle<()>>>,
+    /// How many messages each flow had dropped when they were counted last.
+    counted: Mutex<BTreeMap<Arc<str>, u64>>,
+}
+
+impl Queues {
+    pub fn new(broker: &Arc<Broker>, max_bytes: u64) -> Self {
+        Self(Arc::new(Shared {
+            broker: broker.clone(),
+            max_bytes,
+            routings: Mutex::default(),
+            rerouted: Notify::new(),
+            moved: watch::Sender::default(),
+            has_queues: AtomicBool::new(false),
+            closing: Mutex::default(),
+            counted: Mutex::default(),
+        }))
+    }
+
+    /// Keeps the routes in the cluster equal to those of the definitions. Never returns.
+    pub async fn reconcile(self) {
+        let Shared { broker, rerouted, has_queues, .. } = &*self.0;
+        let mut changes = broker.node.changes();
+        loop {
+            changes.mark_unchanged();
+            if has_level(&broker.state()) {
+                // A command that is abandoned has ended this epoch, and the next one is a change.
+                join_all(
+                    self.outdated_routes()
+                        .into_iter()
+                        .map(|(flow, filters)| self.apply(&flow, FlowAction::Route { filters })),
+                )
+                .await;
+                if !self.has_queues() && !self.has_subscribed_sessions() {
+                    has_queues.store(true, Ordering::Release);
+                }
+            }
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = rerouted.notified() => {}
+                () = tokio::time::sleep(MIGRATION_INTERVAL), if !self.has_queues() => {}
+            }
+        }
+    }
+
+    /// The flows that this node reads and whose routes differ from their definitions, with the filters of these.
+    fn outdated_routes(&self) -> Vec<(Arc<str>, Vec<Box<str>>)> {
+        let all = self.0.routings.lock().clone().into_iter();
+        let outdated = all.filter(|(flow, Routing { filters, .. })| {
+            let state = self.0.broker.state();
+            // Only the limit that a migration leaves: nodes may be configured with different ones.
+            let lacks_limit = |queue: &state::WorkQueue| queue.config.max_bytes == Some(u64::MAX);
+            state.settings().flow(flow).is_some()
+                && (!is_routed(&state, flow, filters)
+                    || state.work_queues().get(&flow_queue(flow)).is_some_and(lacks_limit))
+        });
+        outdated
+            .filter(|(flow, _)| self.is_reader(flow))
+            .map(|(flow, routing)| (flow, routing.filters))
+            .collect()
+    }
+
+    fn has_subscribed_sessions(&self) -> bool {
+        let flows = self.0.broker.state().settings().flows(None, usize::MAX);
+        flows.iter().any(|(flow, _)| {
+            self.0
+                .broker
+                .state()
+                .sessions()
+                .client(&client_of(flow))
+                .is_some_and(|session| session.subscriptions > 0)
+        })
+    }
+
+    /// Whether this node is the one that reads for a flow.
+    pub(super) fn is_reader(&self, flow: &str) -> bool {
+        let affinity = self.0.routings.lock().get(flow).and_then(|routing| routing.affinity.clone());
+        // Older releases know no affinity, and two nodes that disagree would take the session from each other.
+        let affinity = affinity.filter(|_| has_level(&self.0.broker.state()));
+        self.0.broker.node.is_chosen_for(affinity.as_deref().unwrap_or(&client_of(flow)))
+    }
+
+    /// What the flow's session has to subscribe to. `None`: its subscriptions are [`FlowAction::Route`]'s business.
+    pub(super) fn session_filters(&self, flow: &str) -> Option<Vec<Box<str>>> {
+        let filters = self.0.routings.lock().get(flow).map(|routing| routing.filters.clone());
+        filters.filter(|_| !has_level(&self.0.broker.state()))
+    }
+
+    /// Whether the flow's session has messages, or gets some. They are older than those of the queue.
+    pub(super) fn uses_session(&self, flow: &str) -> bool {
+        let session = self.0.broker.state().sessions().client(&client_of(flow));
+        session.is_some_and(|session| session.queued > 0 || session.subscriptions > 0)
+            || self.session_filters(flow).is_some_and(|filters| !filters.is_empty())
+    }
+
+    /// What waits in the cluster for a flow, and how many dead letters it has. All nodes know.
+    pub(super) fn amount(&self, flow: &str) -> (Amount, u64) {
+        let state = self.0.broker.state();
+        let (session, queue) =
+            (state.sessions().client(&client_of(flow)), state.work_queues().freeze(&flow_queue(flow)));
+        drop(state);
+        let (messages, bytes) =
+            session.map_or((0, 0), |session| (session.queued as u64, session.queued_bytes as u64));
+        let Some(queue) = queue else { return (Amount { messages, bytes, oldest_at_ms: None }, 0) };
+        let age_ms = self.0.broker.work_queues.oldest_age_ms(&queue);
+        let amount = Amount {
+            messages: messages + queue.size().messages,
+            bytes: bytes + queue.size().bytes,
+            oldest_at_ms: age_ms.map(|age_ms| env::wall_ms().saturating_sub(age_ms)),
+        };
+        (amount, queue.dead.size().messages)
+    }
+
+    pub(super) fn apply(
+        &self,
+        flow: &str,
+        action: FlowAction,
+    ) -> BoxFuture<'static, Result<u64, ChangeFailed>> {
+        let queues = self.0.broker.flow_queues.clone();
+        let command = FlowCommand { flow: flow.into(), max_bytes: self.0.max_bytes, action };
+        Box::pin(async move { queues.apply(command).await })
+    }
+
+    /// Applies a command that appends messages.
+    pub(super) fn append(&self, flow: &str, action: FlowAction) -> BoxFuture<'static, Result<(), String>> {
+        let applied = self.apply(flow, action);
+        Box::pin(async move {
+            applied.await.map(drop).map_err(|error| match error {
+                ChangeFailed::Unchanged(Unchanged::Full) => {
+                    "the flow's queue is full: repair the target, or raise flows.buffer_bytes".to_owned()
+                }
+                other => other.to_string(),
+            })
+        })
+    }
+
+    fn session(&self, flow: &str) -> Session {
+        Session::new(self.clone(), flow, self.0.closing.lock().remove(flow))
+    }
+
+    fn dropped_ever(&self, flow: &str) -> u64 {
+        let state = self.0.broker.state();
+        state.sessions().client(&client_of(flow)).map_or(0, |session| session.dropped)
+            + state.work_queues().get(&flow_queue(flow)).map_or(0, |queue| queue.flow.dropped)
+    }
+}
+
+impl Cluster for Queues {
+    fn route(&self, flow: &str, routing: Routing) {
+        let old = self.0.routings.lock().insert(flow.into(), routing.clone());
+        if old.is_some_and(|old| old != routing) {
+            self.0.moved.send_replace(());
+        }
+        self.0.rerouted.notify_one();
+    }
+
+    fn open(&self, flow: &str) -> Box<dyn Backlog> {
+        // Those before this start of the node were counted then.
+        let before = self.dropped_ever(flow);
+        self.0.counted.lock().entry(flow.into()).or_insert(before);
+        Box::new(QueueReader::new(self.session(flow)))
+    }
+
+    fn has_backlog(&self, flow: &str) -> bool {
+        self.uses_session(flow) || self.amount(flow).0.messages > 0
+    }
+
+    fn dropped(&self, flow: &str) -> u64 {
+        let now = self.dropped_ever(flow);
+        let before =
+            self.0.counted.lock().get_mut(flow).map_or(now, |counted| std::mem::replace(counted, now));
+        let unqueued = self.0.broker.consumers.take_dropped(&client_of(flow)).unwrap_or(0);
+        unqueued + if now > before && self.is_reader(flow) { now - before } else { 0 }
+    }
+
+    fn claim(&self, flow: &str) -> Box<dyn Claim> {
+        Box::new(SourceClaim(self.session(flow)))
+    }
+
+    fn close(&self, flow: &str) {
+        self.0.routings.lock().remove(flow);
+        self.0.counted.lock().remove(flow);
+        let (broker, client) = (self.0.broker.clone(), client_of(flow));
+        if !broker.state().sessions().has_session(&client) {
+            return;
+        }
+        let closing = env::spawn(async move {
+            // One node does it. If that dies now, the session stays until the flow is set and removed again.
+            if broker.node.is_chosen_for(&client)
+                && let Err(error) = broker.disconnect.end_session(&client).await
+            {
+                warn!(%error, %client, "the session of a removed flow may still be there");
+            }
+        });
+        let mut all = self.0.closing.lock();
+        all.retain(|_, closing| !closing.is_finished());
+        all.insert(flow.into(), closing);
+    }
+
+    fn has_queues(&self) -> bool {
+        self.0.has_queues.load(Ordering::Acquire)
+    }
+
+    fn enqueue(&self, flow: &str, messages: Vec<Arc<Message>>) -> BoxFuture<'static, Result<(), String>> {
+        self.append(flow, FlowAction::Enqueue { messages })
+    }
+
+    fn bury(&self, flow: &str, letters: Vec<FlowLetter>) -> BoxFuture<'static, Result<u64, String>> {
+        if !has_level(&self.0.broker.state()) {
+            return Box::pin(ready(Ok(0)));
+        }
+        let count = letters.len() as u64;
+        let buried = self.apply(flow, FlowAction::Bury { letters });
+        Box::pin(async move { buried.await.map(|kept| count - kept).map_err(|error| error.to_string()) })
+    }
+}

@@ -1,0 +1,271 @@
+//! Reads a flow's backlog in the cluster: first what an older release has left in its session, then its queue.
+//!
+//! The queue needs no claim. All nodes derive its reader from the log, and a late acknowledgement is still true.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker::Consumed;
+use flows::{Arrival, Backlog, Cluster as _, Id, Waiting, envelope};
+use futures::future::{BoxFuture, pending};
+use state::shared::key_of;
+use state::{FeedId, FlowAction, QueueSeq, Record, Size, flow_queue};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+use util::env;
+use util::rate_limit::RateLimit;
+
+use super::session::{CHECK_INTERVAL, Session};
+
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A reader that is cut off for longer gives its messages up. An election alone must not make it send them twice.
+const CUT_OFF_MS: u64 = 5_000;
+const WARNING_INTERVAL_MS: u64 = 10_000;
+
+type Reading = BoxFuture<'static, io::Result<Vec<Arc<Record>>>>;
+
+/// The queue, while this node reads it.
+struct Cursor {
+    feed: FeedId,
+    next: u64,
+    appended: Arc<Notify>,
+    /// The place behind each message that is not done.
+    open: VecDeque<Size>,
+    /// Survives the worker's interruptions.
+    reading: Option<Reading>,
+}
+
+pub(super) struct QueueReader {
+    session: Session,
+    queue: Arc<str>,
+    cursor: Option<Cursor>,
+    /// The positions in the session of messages that are not done. Those at QoS 0 have none.
+    open_in_session: VecDeque<Option<QueueSeq>>,
+    /// Counts the session's messages at QoS 0.
+    passed: u64,
+    warnings: RateLimit,
+}
+
+/// What one attempt to read gives.
+enum Step {
+    Messages(Vec<Waiting>),
+    Again,
+    Lost,
+}
+
+impl QueueReader {
+    pub fn new(session: Session) -> Self {
+        let (queue, warnings) = (flow_queue(&session.flow), RateLimit::new(WARNING_INTERVAL_MS));
+        Self { session, queue, cursor: None, open_in_session: VecDeque::new(), passed: 0, warnings }
+    }
+
+    /// Another node reads now, and gets what is not done.
+    fn forget(&mut self) {
+        (self.session.consumer, self.cursor) = (None, None);
+        self.open_in_session.clear();
+    }
+
+    /// Whether this node has to stop reading the feed.
+    fn has_lost(&self, feed: FeedId) -> bool {
+        let broker = self.session.broker();
+        let is_removed = broker.state().work_queues().get(&self.queue).is_none_or(|queue| queue.feed != feed);
+        is_removed
+            || !self.session.queues.is_reader(&self.session.flow)
+            || (!broker.node.may_acknowledge() && broker.gate.without_lease_ms() > CUT_OFF_MS)
+    }
+
+    async fn read_session(&mut self, max: usize) -> Step {
+        if self.session.is_outdated() && self.session.consumer.is_some() {
+            return Step::Lost;
+        }
+        let Some(consumer) = &mut self.session.consumer else {
+            self.session.try_claim().await;
+            return Step::Again;
+        };
+        match timeout(CHECK_INTERVAL, consumer.next(max)).await {
+            Ok(Ok(messages)) => {
+                Step::Messages(messages.into_iter().map(|one| self.of_session(one)).collect())
+            }
+            Ok(Err(_)) => Step::Lost,
+            Err(_)
+                if self.open_in_session.is_empty()
+                    && !self.session.queues.uses_session(&self.session.flow) =>
+            {
+                Step::Lost
+            }
+            Err(_) => Step::Again,
+        }
+    }
+
+    fn of_session(&mut self, consumed: Consumed) -> Waiting {
+        let now_ms = env::wall_ms();
+        self.open_in_session.push_back(consumed.seq);
+        let index = consumed.seq.unwrap_or_else(|| {
+            self.passed += 1;
+            // Far above all positions, and different after each start.
+            (1 << 63) | (now_ms << 20) | (self.passed & 0xf_ffff)
+        });
+        let id = Id { node: key_of(&self.session.client), epoch: consumed.origin.into(), index };
+        Waiting::unfiltered(
+            id,
+            Arc::new(Arrival::new(now_ms.saturating_sub(consumed.age_ms), consumed.message)),
+        )
+    }
+
+    async fn read_queue(&mut self, max: usize, max_bytes: usize) -> Step {
+        if self.cursor.as_ref().is_some_and(|cursor| self.has_lost(cursor.feed)) {
+            return Step::Lost;
+        }
+        let broker = self.session.broker().clone();
+        let extent = broker
+            .state()
+            .work_queues()
+            .get(&self.queue)
+            .map(|queue| (queue.feed, queue.oldest().unwrap_or(queue.enqueued())..queue.enqueued()));
+        let is_reader = self.cursor.is_some() || self.session.queues.is_reader(&self.session.flow);
+        let Some((feed, positions)) = extent.filter(|_| is_reader) else {
+            match self.session.queues.has_queues() {
+                true => self.session.changed().await,
+                // The session may come into use.
+                false => drop(timeout(CHECK_INTERVAL, self.session.changed()).await),
+            }
+            return Step::Again;
+        };
+        if !broker.node.may_acknowledge() {
+            // Another node may be the reader by now.
+            sleep(LEASE_POLL_INTERVAL).await;
+            return Step::Again;
+        }
+        let Some(cursor) = &mut self.cursor else {
+            let appended = broker.flow_queues.watch(feed);
+            self.cursor = Some(Cursor { feed, next: 0, appended, open: VecDeque::new(), reading: None });
+            // What was appended before the watch began is not in `positions`.
+            return Step::Again;
+        };
+        // A purge, or the last acknowledgement of the previous reader, may have moved the head.
+        let from = cursor.next.max(positions.start);
+        if cursor.reading.is_none() && from >= positions.end {
+            let has_open = !cursor.open.is_empty();
+            tokio::select! {
+                biased;
+                () = cursor.appended.notified() => {}
+                () = self.session.changed() => {}
+                () = sleep(CHECK_INTERVAL), if has_open => {}
+            }
+            return Step::Again;
+        }
+        let positions = from..positions.end.min(from + max as u64);
+        let read = || -> Reading {
+            Box::pin(async move { broker.flow_queues.read(feed, positions, max_bytes).await })
+        };
+        let records = cursor.reading.get_or_insert_with(read).await;
+        cursor.reading = None;
+        match records {
+            Ok(records) => Step::Messages(cursor.take(&self.session.client, &records)),
+            Err(error) => {
+                if self.warnings.permit().is_some() {
+                    warn!(flow = %self.session.flow, %error, "cannot read the queue of a flow until it is repaired");
+                }
+                sleep(CHECK_INTERVAL).await;
+                Step::Again
+            }
+        }
+    }
+}
+
+impl Cursor {
+    fn take(&mut self, client: &str, records: &[Arc<Record>]) -> Vec<Waiting> {
+        let messages = records.iter().filter_map(|record| {
+            let (at, at_ms) = (record.target(self.feed)?.at, record.timestamp_ms());
+            self.open.push_back(at + Size::of(record.message.size_bytes()));
+            self.next = at.messages + 1;
+            // Positions start over in a new flow of the same name, and go back after a restore. The timestamp does not.
+            let id = Id { node: key_of(client), epoch: at_ms, index: at.messages };
+            Some(envelope::open(client, id, at_ms, record.message.clone()))
+        });
+        messages.collect()
+    }
+}
+
+impl Backlog for QueueReader {
+    fn begin(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (queues, flow) = (self.session.queues.clone(), self.session.flow.clone());
+            loop {
+                let is_needed = queues.uses_session(&flow);
+                if self.open_in_session.is_empty() && (!is_needed || self.session.is_outdated()) {
+                    self.session.consumer = None;
+                }
+                if is_needed && self.session.consumer.is_none() {
+                    self.session.try_claim().await;
+                } else if is_needed {
+                    sleep(CHECK_INTERVAL).await;
+                } else {
+                    return;
+                }
+            }
+        })
+    }
+
+    fn next(&mut self, max: usize, max_bytes: usize) -> BoxFuture<'_, Option<Vec<Waiting>>> {
+        Box::pin(async move {
+            loop {
+                let is_in_session = self.session.consumer.is_some()
+                    || (self.cursor.is_none() && self.session.queues.uses_session(&self.session.flow));
+                match if is_in_session {
+                    self.read_session(max).await
+                } else {
+                    self.read_queue(max, max_bytes).await
+                } {
+                    Step::Messages(messages) => return Some(messages),
+                    Step::Again => {}
+                    Step::Lost => {
+                        self.forget();
+                        return None;
+                    }
+                }
+            }
+        })
+    }
+
+    fn done(&mut self, count: usize) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            // After a failure this node is no longer the reader, which `next` and `lost` find out.
+            if let Some(Cursor { feed, open, .. }) = &mut self.cursor {
+                if let Some(to) = open.drain(..count.min(open.len())).next_back() {
+                    let _ = self
+                        .session
+                        .queues
+                        .apply(&self.session.flow, FlowAction::Advance { feed: *feed, to })
+                        .await;
+                }
+            } else if let Some(consumer) = &self.session.consumer {
+                let open = &mut self.open_in_session;
+                let _ =
+                    consumer.done(&open.drain(..count.min(open.len())).flatten().collect::<Vec<_>>()).await;
+            }
+        })
+    }
+
+    fn lost(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            match (&self.session.consumer, self.cursor.as_ref().map(|cursor| cursor.feed)) {
+                (Some(consumer), _) => {
+                    while !self.session.is_outdated()
+                        && timeout(CHECK_INTERVAL, consumer.ended()).await.is_err()
+                    {}
+                }
+                (None, Some(feed)) => {
+                    while !self.has_lost(feed) {
+                        let _ = timeout(CHECK_INTERVAL, self.session.changed()).await;
+                    }
+                }
+                (None, None) => pending().await,
+            }
+            self.forget();
+        })
+    }
+}

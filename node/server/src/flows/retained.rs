@@ -1,0 +1,56 @@
+//! Sends the retained messages that exist already through a new bridge.
+
+use std::sync::Arc;
+
+use flows::{Arrival, Id, Waiting, envelope};
+use mqtt::Message;
+use state::FlowAction;
+use state::shared::key_of;
+use tracing::{info, warn};
+use util::env;
+
+use super::queues::{Queues, client_of, has_level};
+
+/// Messages of one command.
+const PAGE_BYTES: usize = 512 << 10;
+
+/// Appends the retained messages that match `filters` to the flow's queue.
+pub(super) async fn enqueue(queues: Queues, flow: String, filters: Vec<Box<str>>) {
+    if !has_level(&queues.0.broker.state()) {
+        return warn!(%flow, "earlier retained messages are not sent until all nodes are upgraded");
+    }
+    let (client, now_ms, mut count) = (client_of(&flow), env::wall_ms(), 0);
+    for (at, filter) in filters.iter().enumerate() {
+        let mut from = Some(Box::<str>::default());
+        while let Some(topic) = from {
+            let (mut page, mut bytes) = (Vec::<Arc<Message>>::new(), 0);
+            from = queues.0.broker.state().retained().list(filter, &topic, |message| {
+                let has_room = bytes < PAGE_BYTES;
+                let is_taken =
+                    || filters[..at].iter().any(|earlier| mqtt::topic::matches(earlier, &message.topic));
+                if has_room && *message.publisher != *client && !is_taken() {
+                    bytes += message.size_bytes();
+                    page.push(message.clone());
+                }
+                has_room
+            });
+            let sealed = page.into_iter().map(|message| {
+                count += 1;
+                // Far above the positions in the queue, which the ids of other messages have here.
+                let id = Id { node: key_of(&client), epoch: now_ms, index: (1 << 63) | count };
+                envelope::seal(
+                    &client,
+                    &Waiting::unfiltered(id, Arc::new(Arrival::new(now_ms, message))),
+                    None,
+                )
+            });
+            let messages: Vec<_> = sealed.collect();
+            if messages.is_empty() {
+                tokio::task::yield_now().await;
+            } else if let Err(why) = queues.append(&flow, FlowAction::EnqueueRetained { messages }).await {
+                return warn!(%flow, %why, "not all earlier retained messages are sent");
+            }
+        }
+    }
+    info!(%flow, count, "earlier retained messages are queued");
+}

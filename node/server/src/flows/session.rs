@@ -1,0 +1,138 @@
+//! The session `$flow/NAME`. Its claim fences the reader of a source, and older releases kept the flow's backlog in it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker::{Broker, Consumer};
+use flows::Claim;
+use futures::future::BoxFuture;
+use state::{FlowAction, FlowState, flow_queue};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+use util::env;
+
+use super::queues::{Queues, client_of, has_level};
+
+/// How often a node checks what is no event, such as its lease.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a node checks whether it may still read another system. Another one may do so 0.3 s after it may not.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Pause after the session could not be claimed.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) struct Session {
+    pub queues: Queues,
+    pub flow: Arc<str>,
+    pub client: Arc<str>,
+    /// While this node owns the session.
+    pub consumer: Option<Consumer>,
+    /// What it has subscribed to; see [`Queues::session_filters`].
+    filters: Option<Vec<Box<str>>>,
+    closing: Option<JoinHandle<()>>,
+    changes: watch::Receiver<u64>,
+    moves: watch::Receiver<()>,
+}
+
+impl Session {
+    pub fn new(queues: Queues, flow: &str, closing: Option<JoinHandle<()>>) -> Self {
+        let (changes, moves) = (queues.0.broker.node.changes(), queues.0.moved.subscribe());
+        let (flow, client) = (flow.into(), client_of(flow));
+        Self { queues, flow, client, consumer: None, filters: None, closing, changes, moves }
+    }
+
+    pub fn broker(&self) -> &Arc<Broker> {
+        &self.queues.0.broker
+    }
+
+    /// Completes when another node may have become the flow's reader, or its queue may have come or gone.
+    pub async fn changed(&mut self) {
+        // The channels live as long as the broker and the queues.
+        tokio::select! {
+            biased;
+            _ = self.changes.changed() => {}
+            _ = self.moves.changed() => {}
+        }
+    }
+
+    /// Claims the session if this node is the flow's reader, or else waits for a moment.
+    pub async fn try_claim(&mut self) {
+        if let Some(closing) = &mut self.closing {
+            // It does not panic, and nobody cancels it.
+            let _ = closing.await;
+            self.closing = None;
+        }
+        if !self.broker().node.may_acknowledge() || !self.queues.is_reader(&self.flow) {
+            let _ = timeout(CHECK_INTERVAL, self.changed()).await;
+            return;
+        }
+        self.filters = self.queues.session_filters(&self.flow);
+        match self.broker().consumers.consume(&self.client, self.filters.as_deref()).await {
+            Ok(consumer) => {
+                info!(client = %self.client, "this node reads for the flow");
+                self.consumer = Some(consumer);
+            }
+            Err(error) => {
+                warn!(client = %self.client, %error, "cannot read for a flow yet");
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// Whether it has to be claimed again, with other subscriptions.
+    pub fn is_outdated(&self) -> bool {
+        self.queues.session_filters(&self.flow).is_some_and(|wanted| self.filters != Some(wanted))
+    }
+}
+
+/// The session has no subscriptions then. Only its owner reads the source.
+pub(super) struct SourceClaim(pub Session);
+
+impl Claim for SourceClaim {
+    fn own(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Self(session) = self;
+            while session.consumer.is_none() {
+                if session.queues.uses_session(&session.flow) {
+                    // The flow had no source before, and the reader of its backlog needs the session.
+                    sleep(CHECK_INTERVAL).await;
+                } else {
+                    session.try_claim().await;
+                }
+            }
+        })
+    }
+
+    fn lost(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Self(session) = self;
+            if let Some(consumer) = &session.consumer {
+                let cut_off = async {
+                    while session.broker().node.may_acknowledge() {
+                        sleep(LEASE_POLL_INTERVAL).await;
+                    }
+                };
+                tokio::select! {
+                    biased;
+                    () = consumer.ended() => {}
+                    () = cut_off => {}
+                }
+            }
+            session.consumer = None;
+        })
+    }
+
+    fn remembered(&self) -> FlowState {
+        let state = self.0.broker().state();
+        let stored = state.work_queues().get(&flow_queue(&self.0.flow)).map(|queue| queue.flow.clone());
+        stored.unwrap_or_else(|| FlowState { predates_queues: !has_level(&state), ..FlowState::default() })
+    }
+
+    fn remember(&self, checkpoint: String) {
+        if has_level(&self.0.broker().state()) {
+            let action = FlowAction::Checkpoint { checkpoint: checkpoint.into() };
+            drop(env::spawn(self.0.queues.apply(&self.0.flow, action)));
+        }
+    }
+}

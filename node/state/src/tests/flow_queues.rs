@@ -1,0 +1,132 @@
+//! A flow's queue takes what the flow wants, once, and goes with the flow.
+
+use super::store::restored;
+use super::*;
+
+const SESSION: &str = "$flow/f";
+/// Room for ten of the messages here.
+const MAX_BYTES: u64 = 100;
+
+pub(super) fn command(action: FlowAction) -> Command {
+    Command::Flow(FlowCommand { flow: "f".into(), max_bytes: MAX_BYTES, action })
+}
+
+pub(super) fn route() -> Command {
+    command(FlowAction::Route { filters: vec!["t/+".into()] })
+}
+
+/// Has the flow `f`, below the level.
+pub(super) fn before_queues() -> Rig {
+    let mut rig = Rig::default();
+    rig.up_as(
+        1,
+        NodeInfo { feature_level: FLOW_QUEUES_LEVEL, limits: first_limits(), ..NodeInfo::default() },
+    );
+    rig.run(1, Command::Raise { level: FLOW_QUEUES_LEVEL - 1 });
+    rig.run(1, Command::Settings(Change::SetFlow { name: "f".into(), text: "{}".into(), expected: None }));
+    rig
+}
+
+fn routed() -> Rig {
+    let mut rig = before_queues();
+    rig.run(1, Command::Raise { level: FLOW_QUEUES_LEVEL });
+    rig.run(1, route());
+    rig
+}
+
+fn queue(state: &State) -> &WorkQueue {
+    state.work_queues().get("flow:f").expect("the queue")
+}
+
+/// Of ten bytes.
+pub(super) fn reading(qos: usize) -> Arc<Message> {
+    Arc::new(Message { publisher: "c1".into(), ..message("t/1", "21.50", qos) })
+}
+
+pub(super) fn publish(message: Arc<Message>) -> Command {
+    Command::Publish { message, exactly_once: None, or_refuse: true }
+}
+
+pub(super) fn letter() -> FlowLetter {
+    FlowLetter { message: reading(1), timestamp_ms: 7, attempts: 9 }
+}
+
+#[test]
+fn it_takes_any_qos_but_not_what_the_flow_rejects_or_has_published() {
+    let mut rig = routed();
+    let (own, skipped) = (Message { publisher: SESSION.into(), ..message("t/1", "x", 1) }, [flow_queue("f")]);
+    for (command, size) in [
+        (publish(reading(0)), 1),
+        (publish(reading(1)), 2),
+        (publish(reading(1)).skipping(&skipped), 2),
+        (publish(Arc::new(own)), 2),
+    ] {
+        rig.run(1, command);
+        assert_eq!(queue(&rig.state).size().messages, size);
+        assert_eq!(rig.effects.first(), Some(&Effect::Routed { queues: skipped.to_vec() }));
+    }
+    let must_log =
+        |skipped| rig.state.routing().match_own_publish("t/1", "c1", QoS::AtMostOnce, skipped, 1).must_log;
+    assert!(must_log(&[]) && !must_log(&skipped));
+    assert!(rig.state.work_queues().named_by("$queue/flow:f").is_none(), "no client can be its worker");
+}
+
+#[test]
+fn a_full_queue_refuses_only_what_it_would_take_and_still_drains() {
+    let mut rig = routed();
+    (0..10).for_each(|_| assert_ne!(rig.run(1, publish(reading(1))), Outcome::Refused));
+    assert_eq!(rig.run(1, publish(reading(1))), Outcome::Refused);
+    assert_ne!(rig.run(1, publish(reading(1)).skipping(&[flow_queue("f")])), Outcome::Refused);
+    rig.run(1, publish(reading(0)));
+    assert_eq!(queue(&rig.state).flow.dropped, 1);
+    let enqueue = || command(FlowAction::Enqueue { messages: vec![reading(1)] });
+    assert_eq!(rig.run(1, enqueue()), Outcome::Unchanged(Unchanged::Full));
+    // Dead letters are accepted until they have a quarter.
+    assert_eq!(rig.run(1, command(FlowAction::Bury { letters: vec![letter(); 5] })), Outcome::Counted(3));
+
+    let feed = queue(&rig.state).feed;
+    for (messages, left) in [(6, 4), (2, 4), (11, 4)] {
+        rig.run(1, command(FlowAction::Advance { feed, to: Size { messages, bytes: 10 * messages } }));
+        assert_eq!(queue(&rig.state).size(), Size { messages: left, bytes: 10 * left });
+    }
+    assert_eq!(rig.run(1, enqueue()), Outcome::Ok);
+}
+
+#[test]
+fn each_publish_of_an_upgraded_flow_is_in_its_session_or_in_its_queue() {
+    let mut rig = before_queues();
+    let (incarnation, _) = rig.claim(1, persistent(SESSION));
+    rig.subscribe(1, SESSION, incarnation, &[sub("t/+", 1)]);
+    for step in [Command::Raise { level: FLOW_QUEUES_LEVEL }, route(), route()] {
+        rig.run(1, step);
+        rig.run(1, publish(reading(1)));
+    }
+    assert_eq!((rig.stored(SESSION).len(), queue(&rig.state).size().messages), (1, 2));
+    rig.run(1, command(FlowAction::Checkpoint { checkpoint: "at 5".into() }));
+    let expected = FlowState { checkpoint: Some("at 5".into()), predates_queues: true, dropped: 0 };
+    assert_eq!(queue(&restored(&rig.state)).flow, expected);
+    assert_eq!(Contents::read(&mut bytes(&rig.state).as_slice()).expect("a snapshot").jobs, 2);
+}
+
+#[test]
+fn a_retained_message_that_was_replaced_is_not_enqueued() {
+    let mut rig = routed();
+    for topic in ["a", "b"] {
+        rig.publish(1, retained(topic, "new", 1));
+    }
+    let messages = vec![Arc::new(retained("a", "old", 1)), Arc::new(retained("b", "new", 1))];
+    rig.run(1, command(FlowAction::EnqueueRetained { messages }));
+    assert_eq!(queue(&rig.state).size().messages, 1);
+}
+
+#[test]
+fn it_is_removed_with_its_flow_and_its_messages_are_counted() {
+    let mut rig = routed();
+    rig.run(1, publish(reading(1)));
+    rig.run(1, command(FlowAction::Bury { letters: vec![letter()] }));
+    rig.run(1, Command::Settings(Change::RemoveFlow { name: "f".into() }));
+    assert!(rig.effects.iter().any(|effect| matches!(effect, Effect::Dropped(Dropped { count: 2, .. }))));
+    // From a node that has not applied the removal yet.
+    assert_eq!(rig.run(1, route()), Outcome::Unchanged(Unchanged::NotFound));
+    assert!(rig.state.work_queues().is_empty() && !matched(&rig.state, "t/1", 1).must_log);
+}
