@@ -47,5 +47,5 @@
 </Page>
 
 <Dialog bind:open={removing} title={t.removeTitle(name)} confirm={t.remove} danger action={remove}>
-  <p>{t.removeText(number(flow.value?.status?.waiting ?? 0))}</p>
+  <p>{t.removeText(number((flow.value?.status?.waiting ?? 0) + (flow.value?.status?.dead_letters ?? 0)))}</p>
 </Dialog>

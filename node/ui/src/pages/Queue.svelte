@@ -18,6 +18,8 @@
   const shared = $derived(language.texts.streams);
   const name = route.parts[1] ?? '';
   const queue = load((signal) => api.get<QueueInfo>(path`queues/${name}`, {}, signal), 2000);
+  /** The queue of a flow is configured and removed with its flow. */
+  const isDeclared = !name.startsWith('flow:');
   const showsDead = $derived(session.may('operator') && route.query.get('tab') === 'dead-letters');
   const tabs = $derived([
     { title: shared.status, href: href(['queues', name]), current: !showsDead },
@@ -50,14 +52,16 @@
   {#snippet actions()}
     {#if queue.value && session.may('operator')}
       {@const { jobs, dead_letters } = queue.value}
-      {#if session.may('admin')}<Button onclick={() => (editing = true)}>{shared.edit}…</Button>{/if}
+      {#if isDeclared && session.may('admin')}<Button onclick={() => (editing = true)}>
+          {shared.edit}…
+        </Button>{/if}
       <Confirm
         label={t.purge}
         title={shared.purgeTitle(name)}
         text={t.purgeText(number(jobs))}
         action={purge}
       />
-      {#if session.may('admin')}
+      {#if isDeclared && session.may('admin')}
         <Confirm
           label={shared.remove}
           title={shared.removeTitle(name)}

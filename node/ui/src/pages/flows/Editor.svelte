@@ -89,7 +89,7 @@
       draft = copy(base.definition);
       reload?.();
       if (!details) route.go(['flows', base.name]);
-      return t.saved(base.name);
+      return [t.saved(base.name), ...(base.warnings ?? [])].join(' ');
     });
   }
   function discard() {

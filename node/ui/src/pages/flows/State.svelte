@@ -1,5 +1,6 @@
 <script lang="ts">
   import { number } from '../../lib/format';
+  import { href } from '../../lib/href';
   import { language } from '../../lib/i18n/index.svelte';
   import { Badge, Panel, Table, Words } from '../../lib/ui';
   import type { Details } from './definition';
@@ -20,6 +21,13 @@
       {@const { status } = details}
       <p>{t.counts(number(status.received), number(status.matched), number(status.sent))}</p>
       {#each troubles(status) as trouble (trouble)}<p>{trouble}</p>{/each}
+      {#if status.dead_letters}
+        <p>
+          <a href={href(['queues', `flow:${details.name}`], { tab: 'dead-letters' })}>
+            {t.deadLettersKept(number(status.dead_letters))}
+          </a>
+        </p>
+      {/if}
       {#if status.last_error}<p class="error"><Words text={lastError(status)} /></p>{/if}
     {/if}
     {#if paused}<p>{t.pausedText}</p>{/if}

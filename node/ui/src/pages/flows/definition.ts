@@ -21,6 +21,7 @@ export interface Status {
   waiting: number;
   waiting_bytes: number;
   oldest_ms: number;
+  dead_letters?: number;
   last_error?: string;
   /** 0: nothing went wrong. */
   last_error_at_ms: number;
@@ -34,6 +35,7 @@ export interface Info {
 }
 
 export interface Details {
+  warnings?: string[];
   name: string;
   revision: number;
   definition: Definition;

@@ -55,8 +55,8 @@
     inspecting = false;
     purging = true;
   }
-  const reason = ({ reason, reason_code }: DeadLetter) =>
-    (t.reasons[reason] ?? reason) + (reason_code === null ? '' : `: ${reasonText(reason_code)}`);
+  const reason = ({ reason, reason_code, detail }: DeadLetter) =>
+    detail ?? (t.reasons[reason] ?? reason) + (reason_code === null ? '' : `: ${reasonText(reason_code)}`);
 </script>
 
 <Panel title={t.deadCount(number(count))} flush>
@@ -95,7 +95,7 @@
       >
         {#snippet row(letter: DeadLetter)}
           <td class="mono" title={visible(letter.topic)}>{short(letter.topic)}</td>
-          <td>{t.reasons[letter.reason] ?? letter.reason}</td>
+          <td>{letter.detail ?? t.reasons[letter.reason] ?? letter.reason}</td>
           <td class="number wide">{number(letter.attempts)}</td>
           <td class="number wide">{time(letter.failed_ms)}</td>
           <td class="number wide">{letter.id}</td>

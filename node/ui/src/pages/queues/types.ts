@@ -35,7 +35,8 @@ export interface DeadLetter {
   topic: string;
   bytes: number;
   attempts: number;
-  reason: 'rejected' | 'ack_timeout' | 'disconnected' | 'too_large' | 'expired';
+  reason: 'rejected' | 'ack_timeout' | 'disconnected' | 'too_large' | 'expired' | 'flow_failed';
+  detail?: string;
   reason_code: number | null;
   enqueued_ms: number;
   failed_ms: number;

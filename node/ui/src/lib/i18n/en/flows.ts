@@ -26,8 +26,8 @@ export default {
     `Received messages: ${received}. Those that match: ${matched}. Rows sent: ${sent}.`,
   waits: (count: string, size: string, time: string) =>
     `Waiting for the target: ${count} (${size}), the oldest for ${time}.`,
-  failed: (count: string) =>
-    `Refused by the target, or not fit for the statement: ${count}. They are not sent again.`,
+  failed: (count: string) => `Refused by the target, or not fit for the statement: ${count}.`,
+  deadLettersKept: (count: string) => `Dead letters to inspect or redrive: ${count}`,
   dropped: (count: string) => `Lost because there was no room for them: ${count}.`,
   lastError: (at: string, why: string) => `Last error, ${at}: ${why}`,
   pausedText: 'The flow is paused. It takes messages, and they wait.',
@@ -38,7 +38,7 @@ export default {
   nowResumed: 'The flow goes on.',
   remove: 'Remove',
   removeTitle: (name: string) => `Remove the flow ${name}`,
-  removeText: (waiting: string) => `Messages that wait for its target are lost: ${waiting}.`,
+  removeText: (waiting: string) => `Its waiting messages and dead letters are discarded: ${waiting}.`,
   removed: (name: string) => `The flow ${name} is removed.`,
 
   add: 'New flow',
@@ -175,7 +175,7 @@ export default {
   guarantees: { node: 'messages wait on their node', cluster: 'messages wait on several nodes' },
   guaranteeHints: {
     node: 'Fast. If a node dies, what it had not sent in the last moment can be lost; with its disk, all that waits there.',
-    cluster: 'Nothing that was acknowledged at QoS 1 or 2 is lost when a node dies. It costs more.',
+    cluster: 'Nothing that was acknowledged is lost when a node dies. It costs more.',
   },
   orderBy: 'Keep the order by',
   orderByHint: 'Rows with the same text keep their order. Empty: those of one client do.',

@@ -44,6 +44,7 @@ export default {
     disconnected: 'Worker disconnected',
     too_large: 'Too large for the worker',
     expired: 'Expired',
+    flow_failed: 'Flow failed',
   },
   attempts: 'Attempts',
   jobId: 'Job ID',

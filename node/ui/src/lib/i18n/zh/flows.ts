@@ -26,7 +26,8 @@ const texts: typeof en = {
   counts: (received, matched, sent) =>
     `已接收 ${received} 条消息，其中 ${matched} 条符合条件，已发送 ${sent} 行。`,
   waits: (count, size, time) => `${count} 条消息（${size}）在等待目标，最早的已等待 ${time}。`,
-  failed: (count) => `${count} 条被目标拒绝，或语句无法处理。它们不会重新发送。`,
+  failed: (count) => `${count} 条被目标拒绝，或语句无法处理。`,
+  deadLettersKept: (count) => `可查看或重新入队的死信：${count} 条`,
   dropped: (count) => `${count} 条消息因空间不足而丢失。`,
   lastError: (at, why) => `最近的错误（${at}）：${why}`,
   pausedText: '数据流已暂停：它仍接收消息，但消息会等待。',
@@ -37,7 +38,7 @@ const texts: typeof en = {
   nowResumed: '数据流已恢复。',
   remove: '移除',
   removeTitle: (name) => `移除数据流 ${name}`,
-  removeText: (waiting) => `等待发送的消息将会丢失：${waiting} 条。`,
+  removeText: (waiting) => `等待发送的消息和死信将被丢弃：${waiting} 条。`,
   removed: (name) => `数据流 ${name} 已移除。`,
 
   add: '新建数据流',
@@ -151,7 +152,7 @@ const texts: typeof en = {
   guarantees: { node: '消息在所在节点等待', cluster: '消息在多个节点等待' },
   guaranteeHints: {
     node: '速度快。节点故障时，最后一刻尚未发送的消息可能丢失；磁盘损坏时，在其上等待的消息全部丢失。',
-    cluster: '节点故障时，QoS 1 和 2 已确认的消息不会丢失，但开销更大。',
+    cluster: '节点故障时，已确认的消息不会丢失，但开销更大。',
   },
   orderBy: '保持顺序的依据',
   orderByHint: '此文本相同的行保持顺序。留空：同一客户端的消息保持顺序。',

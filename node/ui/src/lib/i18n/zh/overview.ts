@@ -84,6 +84,10 @@ const texts: typeof en = {
       `${node} 上的数据流因积压过多，每秒丢失 ${value} 条消息`,
       '用 `rookery flow ls` 查看；如果磁盘有空间，请调高 flows.buffer_bytes',
     ],
+    flow_dead_letters: ({ subject, value }) => [
+      `数据流 ${subject} 有 ${value} 条死信`,
+      `用 \`rookery queue dead ls flow:${subject}\` 查看原因，然后将其重新入队或清除`,
+    ],
     queue_dead_letters: ({ subject, value }) => [
       `工作队列 ${subject} 有 ${value} 条死信`,
       `用 \`rookery queue dead ls ${subject}\` 查看原因，然后将其重新入队或清除`,

@@ -44,6 +44,7 @@ const texts: typeof en = {
     disconnected: '消费者断开连接',
     too_large: '超过消费者的最大报文长度',
     expired: '已过期',
+    flow_failed: '数据流处理失败',
   },
   attempts: '尝试次数',
   jobId: '任务 ID',
