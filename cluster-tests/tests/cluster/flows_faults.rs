@@ -6,13 +6,16 @@ use std::time::Duration;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::faults::Callers;
 use cluster_tests::fresh;
-use cluster_tests::servers::Postgres;
-use cluster_tests::traffic::{Arrivals, Traffic};
+use cluster_tests::servers::{Kafka, Postgres};
+use cluster_tests::traffic::{Acked, Arrivals, Traffic};
 use cluster_tests::wait::{eventually, pass, within};
 
 use crate::flows::{ARRIVES, Secrets, flow};
 
 const PER_SECOND: u32 = 1000;
+
+/// `place` is the order of arrival.
+const TABLE: &str = "CREATE TABLE readings (place bigserial, id text PRIMARY KEY, topic text, number text)";
 
 /// Between two looks at the table, which cost the machine more than the rows do.
 const LOOK: Duration = Duration::from_millis(200);
@@ -75,10 +78,22 @@ fn cause(fault: Fault, away: Duration, cluster: &mut Cluster, database: &mut Pos
     }
 }
 
+/// Waits for all that was acknowledged, and checks its order. Also returns how many messages that is.
+fn arrivals(database: &Postgres, acked: &Acked) -> (Arrivals, usize) {
+    let total: usize = acked.values().map(Vec::len).sum();
+    while count(database) < total && more_arrive(database) {}
+    let mut arrivals = Arrivals::default();
+    for row in database.query("SELECT topic, number FROM readings ORDER BY place") {
+        let (topic, number) = row.split_once('|').expect("two columns");
+        arrivals.add(topic.to_owned(), number.parse().expect("a number"));
+    }
+    arrivals.check(acked);
+    (arrivals, total)
+}
+
 fn nothing_acknowledged_is_lost(faults: &[Fault], away: Duration) {
     let Some(mut database) = Postgres::start() else { return };
-    // `place` is the order of arrival.
-    database.query("CREATE TABLE readings (place bigserial, id text PRIMARY KEY, topic text, number text)");
+    database.query(TABLE);
     let secrets = Secrets::new();
     let mut cluster = Cluster::start_with(3, &secrets.config());
     let prefix = fresh("load");
@@ -91,15 +106,7 @@ fn nothing_acknowledged_is_lost(faults: &[Fault], away: Duration) {
         assert!(more_arrive(&database), "nothing arrives after {fault:?}");
     }
     let (acked, resent) = traffic.finish();
-    let total: usize = acked.values().map(Vec::len).sum();
-    while count(&database) < total && more_arrive(&database) {}
-
-    let mut arrivals = Arrivals::default();
-    for row in database.query("SELECT topic, number FROM readings ORDER BY place") {
-        let (topic, number) = row.split_once('|').expect("two columns");
-        arrivals.add(topic.to_owned(), number.parse().expect("a number"));
-    }
-    arrivals.check(&acked);
+    let (arrivals, total) = arrivals(&database, &acked);
     for (topic, numbers) in arrivals.repeated() {
         let twice: Vec<u64> = numbers.into_iter().filter(|number| !resent[&topic].contains(number)).collect();
         assert!(twice.is_empty(), "{topic}: published once and in the table twice: {twice:?}");
@@ -129,4 +136,37 @@ fn the_database_hangs_for_a_minute() {
 #[ignore = "release: takes minutes"]
 fn the_sending_node_is_dead_for_a_minute() {
     nothing_acknowledged_is_lost(&[Fault::SenderDies], Duration::from_secs(60));
+}
+
+/// One flow writes to Kafka, and another reads that back and writes it to a table.
+#[test]
+#[ignore = "release: starts a JVM twice"]
+fn kafka_restarts_and_the_nodes_of_its_action_and_its_source_die() {
+    let (Some(mut kafka), Some(database)) = (Kafka::start(), Postgres::start()) else { return };
+    kafka.create_topic("readings", 3);
+    database.query(TABLE);
+    let secrets = Secrets::new();
+    let mut cluster = Cluster::start_with(3, &secrets.config());
+    let (api, prefix, url) = (cluster.api(1), fresh("load"), kafka.url());
+    let sql = format!("SELECT topic, payload AS number FROM \"{prefix}/+\"");
+    flow(api, &["add", "out", &sql, "--to", &format!("{url}/readings"), "--guarantee", "cluster"]);
+    let sql = r#"SELECT payload.topic AS topic, payload.number AS number FROM "readings""#;
+    flow(
+        api,
+        &["add", "readings", sql, "--from", &url, "--from-with", "start=earliest", "--to", &database.url()],
+    );
+    let traffic = Traffic::at_rate(&prefix, &cluster.mqtt_all(), 4, PER_SECOND / 4);
+    assert!(more_arrive(&database), "nothing arrives");
+    kafka.server.kill();
+    kafka.server.restart();
+    assert!(more_arrive(&database), "nothing arrives after the restart");
+    // Each flow is read by one of them.
+    for node in 1..=3 {
+        cluster.kill9(node);
+        cluster.wait_up(node, false);
+        assert!(more_arrive(&database), "nothing arrives without n{node}");
+        cluster.restart(node);
+    }
+    let (acked, _) = traffic.finish();
+    println!("{} acknowledged, none lost", arrivals(&database, &acked).1);
 }

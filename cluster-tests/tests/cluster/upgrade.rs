@@ -11,9 +11,12 @@ use cluster_tests::backlog::{Backlog, MIB, connect, short_log, stored_bytes};
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, Setup, binary};
 use cluster_tests::failover::Load;
 use cluster_tests::mqtt::{Client, Options, Version, Will};
-use cluster_tests::traffic::{Collector, Traffic};
+use cluster_tests::servers::{Answer, Hook};
+use cluster_tests::traffic::{Arrivals, Collector, Traffic};
 use cluster_tests::{fresh, http, wait};
 use state::FEATURE_LEVEL;
+
+use crate::flows::{flow, status};
 
 /// Time for everything acknowledged to reach a subscriber that has reconnected.
 const DRAIN: Duration = Duration::from_secs(60);
@@ -126,12 +129,15 @@ struct Rollout {
     backlog: Backlog,
     /// The offline consumers of `backlog`: a session and a member of a shared subscription.
     consumers: [Options; 2],
+    /// The target of a flow with the guarantee `cluster`. It is down until the end, so all of `traffic` waits for it.
+    hook: Hook,
     cluster: Cluster,
 }
 
 impl Rollout {
     fn start(release: &Path) -> Self {
-        let setup = Setup { toml: short_log(""), binary: Some(release.into()), ..Setup::default() };
+        let toml = format!("{}\n[flows]\nallowed_networks = [\"127.0.0.1\"]\n", short_log(""));
+        let setup = Setup { toml, binary: Some(release.into()), ..Setup::default() };
         let cluster = Cluster::set_up(3, setup).expect("plain processes work on every machine");
         let offline = Options::v5("offline").persistent();
         let mut client = connect(cluster.mqtt(1), &offline);
@@ -141,6 +147,13 @@ impl Rollout {
         let consumers = [backlog.session(cluster.mqtt(1)), backlog.shared_session(cluster.mqtt(2))];
         backlog.publish(cluster.mqtt(1), 3 * MIB);
         let collector = Collector::subscribe(cluster.mqtt(1), "load");
+        let hook = Hook::start();
+        hook.answer(Answer::Status(429));
+        let (sql, to) = (r#"SELECT topic, int(payload) AS number FROM "load/+""#, hook.url("rows"));
+        flow(
+            cluster.api(1),
+            &["add", "f", sql, "--to", &to, "--guarantee", "cluster", "--with", "batch=500"],
+        );
         let traffic = Traffic::at_rate("load", &cluster.mqtt_all(), 3, 100);
         let failover_test = Load::start(&["--rate", "80", "--api", &cluster.api(1).to_string()]);
         let mut rollout = Self {
@@ -151,6 +164,7 @@ impl Rollout {
             retained: Vec::new(),
             backlog,
             consumers,
+            hook,
             cluster,
         };
         rollout.exercise(1);
@@ -214,6 +228,21 @@ impl Rollout {
     fn verify(mut self) -> Cluster {
         let acked = self.traffic.stop();
         self.collector.expect_all(&acked, &self.cluster.mqtt_all(), DRAIN);
+
+        self.hook.answer(Answer::Status(204));
+        wait::eventually("the flow drains", DRAIN, || {
+            (status(self.cluster.api(1), "f")["waiting"] == 0).then_some(())
+        });
+        let mut rows = Arrivals::default();
+        for request in self.hook.requests().iter().filter(|request| request.is_taken()) {
+            for row in serde_json::from_str::<Vec<serde_json::Value>>(&request.body).expect("rows") {
+                rows.add(
+                    row["topic"].as_str().expect("text").to_owned(),
+                    row["number"].as_u64().expect("a number"),
+                );
+            }
+        }
+        rows.check(&acked);
 
         let (code, report, said) = self.failover_test.stop();
         assert_eq!(code, Some(0), "{report} {said}");
