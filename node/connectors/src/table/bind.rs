@@ -102,7 +102,7 @@ impl<'a> Binding<'a> {
         {
             let Some(place) = self.places.get(name).copied().flatten() else {
                 if rows.extends(self.layout) {
-                    self.dialect.name(name)?;
+                    self.dialect.new_column(name)?;
                 }
                 continue;
             };

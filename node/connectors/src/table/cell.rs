@@ -50,6 +50,8 @@ pub enum Misfit {
     Order,
     /// The column would ignore the time zone.
     Zone,
+    /// A time zone abbreviation that has several meanings.
+    Abbreviation,
 }
 
 impl Misfit {
@@ -63,6 +65,7 @@ impl Misfit {
                 ": it is not clearly seconds, milliseconds, microseconds or nanoseconds since 1970; convert it to \
                  RFC 3339 in the SELECT"
             }
+            Self::Abbreviation => ": its time zone abbreviation is ambiguous; send an offset, such as +08:00",
             Self::Order => {
                 ": the order of day, month and year is ambiguous; convert it to RFC 3339 in the SELECT"
             }

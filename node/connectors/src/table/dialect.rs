@@ -72,6 +72,20 @@ impl Dialect {
         })
     }
 
+    /// The name of a column that is to be created.
+    ///
+    /// # Errors
+    /// No column can have it.
+    pub fn new_column(self, name: &str) -> Result<String, String> {
+        let name = self.name(name)?;
+        if matches!(self, Self::Postgres)
+            && ["cmax", "cmin", "ctid", "tableoid", "xmax", "xmin"].contains(&&*name)
+        {
+            return Err(format!("{name} is a system column in PostgreSQL: select it under another name"));
+        }
+        Ok(name)
+    }
+
     fn check(self, name: String) -> Result<String, String> {
         // PostgreSQL cuts longer ones.
         let longest = 63;

@@ -37,6 +37,8 @@ const KNOWN: [&str; 8] = ["table", "create", "id", "type.COLUMN", "sql", "batch"
 
 /// The column for a member of `payload.*` that has the name of the id column.
 const PAYLOAD_ID: &str = "payload_id";
+/// The same for the time column.
+const PAYLOAD_TIME: &str = "payload_received_at";
 
 /// What a target says, checked.
 #[derive(Debug)]
@@ -208,13 +210,18 @@ impl Rows {
         self.create && layout.is_ours
     }
 
-    /// The values of a row with the names of their columns. Only `*` and `payload.*` can collide with the id column.
+    /// The values of a row with the names of their columns. Only `*` and `payload.*` can collide with the id and time columns.
     fn members<'a>(
         &self,
         item: &'a Item,
         layout: Option<&Layout>,
     ) -> impl Iterator<Item = (&'a str, &'a Value)> {
+        let time = layout.filter(|layout| self.columns.is_none() && self.extends(layout));
+        let time = time.and_then(|layout| layout.time.as_ref());
         item.row.0.iter().filter_map(move |(name, value)| {
+            if time.is_some_and(|time| time.eq_ignore_ascii_case(name)) {
+                return Some((PAYLOAD_TIME, value));
+            }
             let Some(id) = self.id.as_ref().filter(|id| id.eq_ignore_ascii_case(name)) else {
                 return Some((&**name, value));
             };

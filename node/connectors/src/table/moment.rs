@@ -1,6 +1,7 @@
 //! Dates and times. The servers guess the order of day and month and drop time zones, so they only get text that has
 //! one reading.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use sql::Value;
@@ -16,6 +17,8 @@ const MILLISECONDS: Range<i128> = 100_000_000_000..10_000_000_000_000;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 const MONTHS: [&str; 12] =
     ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
+/// Each names several time zones, such as China's and Chicago's.
+const AMBIGUOUS_ZONES: [&str; 7] = ["ast", "bst", "cdt", "cst", "gst", "ist", "sst"];
 
 enum Reading {
     /// In UTC.
@@ -68,9 +71,27 @@ fn read(value: &Value) -> Result<Reading, Misfit> {
     match value {
         Value::Int(number) => epoch(&number.to_string()).map(Reading::Instant),
         Value::Float(number) => epoch(&number.to_string()).map(Reading::Instant),
-        Value::Text(text) | Value::Document(text) => read_text(text.trim()),
+        Value::Text(text) | Value::Document(text) => match read_text(&with_plain_offset(text.trim()))? {
+            Reading::Text(text) if words(&text).any(|word| AMBIGUOUS_ZONES.contains(&&*word)) => {
+                Err(Misfit::Abbreviation)
+            }
+            reading => Ok(reading),
+        },
         _ => Err(Misfit::Type),
     }
+}
+
+/// Turns `GMT+0100 (CET)`, as JavaScript writes it, into `+0100`. PostgreSQL would read a POSIX zone, with the opposite sign.
+fn with_plain_offset(text: &str) -> Cow<'_, str> {
+    let upper = text.to_ascii_uppercase();
+    let at = ["GMT+", "GMT-", "UTC+", "UTC-"].iter().find_map(|prefix| upper.find(prefix));
+    // `Etc/GMT+1` is a zone's name.
+    let Some((before, zone)) = at.map(|at| text.split_at(at)).filter(|(before, _)| !before.ends_with('/'))
+    else {
+        return Cow::Borrowed(text);
+    };
+    let offset = zone[3..].split('(').next().unwrap_or_default();
+    Cow::Owned(format!("{} {}", before.trim_end(), offset.trim_end()))
 }
 
 /// A decimal number of seconds, milliseconds, microseconds or nanoseconds since 1970. Its magnitude tells which.
@@ -277,6 +298,10 @@ mod tests {
             ("20260304T110000+01", ten),
             ("20260304100000", ten),
             ("Wed, 04 Mar 2026 11:00:00 +0100", ten),
+            ("2026-03-04 11:00:00 GMT+01:00", ten),
+            ("2026-03-04 18:00:00 UTC+8", ten),
+            ("2026-03-04 05:00gmt-5", ten),
+            ("2026-03-04 10:00:00 CST", Err(Misfit::Abbreviation)),
             ("20260304", Ok("2026-03-04")),
             ("25.03.2026", Ok("2026-03-25")),
             ("03/25/2026", Ok("2026-03-25")),
@@ -298,6 +323,8 @@ mod tests {
             assert_eq!(timestamp(&text(given), false), expected.map(str::to_owned), "{given}");
         }
         assert!(timestamp(&text("2026-03-04 10:00 Europe/Berlin"), true).is_ok());
+        let javascript = text("Wed Mar 04 2026 11:00:00 GMT+0100 (Central European Standard Time)");
+        assert_eq!(timestamp(&javascript, true).as_deref(), Ok("Wed Mar 04 2026 11:00:00 +0100"));
     }
 
     proptest! {

@@ -11,6 +11,8 @@ use crate::Item;
 
 /// The name of the time column of a generated table.
 const TIME: &str = "received_at";
+/// With `*`, one message could otherwise use up the columns that the server allows a table.
+const COLUMNS_MAX: usize = 500;
 
 /// The statement that the table needs before it can take these rows; `None`: it needs none.
 ///
@@ -28,6 +30,12 @@ pub fn change(
     }
     let lacking = lacking(dialect, rows, layout, items);
     let table = dialect.quote_table(&rows.table);
+    let width = layout.map_or(0, |layout| layout.columns.len()) + lacking.len();
+    if rows.columns.is_none() && !lacking.is_empty() && width > COLUMNS_MAX {
+        let why =
+            format!("table {table} would have more than {COLUMNS_MAX} columns: select the members by name");
+        return Err(Refusal::Failed(why));
+    }
     let Some(layout) = layout else {
         let definition =
             dialect.create(&rows.table, rows.id.as_deref(), &lacking, &time_name(rows, &lacking));
@@ -95,7 +103,7 @@ fn lacking(dialect: Dialect, rows: &Rows, layout: Option<&Layout>, items: &[&Ite
         let kind =
             declared.or_else(|| (*sample != Value::Null).then(|| dialect.type_for(sample).to_owned()))?;
         // A row with an impossible name is rejected when it is bound.
-        Some((dialect.name(name).ok()?, kind))
+        Some((dialect.new_column(name).ok()?, kind))
     });
     columns.collect()
 }

@@ -63,6 +63,17 @@ async fn members_become_columns(server: &Server) {
         server.query("SELECT id, payload_id, temp FROM members ORDER BY id").await,
         ["0|device|1", "1|NULL|2"]
     );
+
+    let mut action = flow.open();
+    let reserved = [item(4, &[("received_at", text("gateway"))]), item(5, &[("xmin", Value::Int(1))])];
+    let rejected = action.attempt(&reserved).await.expect("answered");
+    assert_eq!(rejected.len().to_string(), per(server, "1", "0"), "{rejected:?}");
+    let timed = "SELECT payload_received_at FROM members WHERE id = '4' AND received_at IS NOT NULL";
+    assert_eq!(server.query(timed).await, ["gateway"]);
+    let names: Vec<String> = (0..500).map(|n| format!("c{n}")).collect();
+    let wide: Vec<_> = names.iter().map(|name| (name.as_str(), Value::Int(1))).collect();
+    let refused = action.attempt(&[item(6, &wide)]).await;
+    assert!(format!("{refused:?}").contains("more than 500 columns"), "{refused:?}");
 }
 
 async fn changes_are_noticed(server: &Server, sql: Option<&str>) {
