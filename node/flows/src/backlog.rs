@@ -72,6 +72,6 @@ pub trait Cluster: Send + Sync {
     /// Appends all of these messages to the queue, or none.
     fn enqueue(&self, flow: &str, messages: Vec<Arc<Message>>) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Stores dead letters, and returns for how many there was no room.
+    /// Stores dead letters, in order, and returns for how many of the last there was no room.
     fn bury(&self, flow: &str, letters: Vec<FlowLetter>) -> BoxFuture<'static, Result<u64, String>>;
 }

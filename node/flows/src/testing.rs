@@ -192,6 +192,7 @@ pub struct ScriptedCluster {
     pub dropped: AtomicU64,
     pub enqueued: Mutex<Vec<Arc<Message>>>,
     pub buried: Mutex<Vec<FlowLetter>>,
+    pub buried_max: Mutex<Option<usize>>,
 }
 
 struct Never;
@@ -258,8 +259,11 @@ impl Cluster for ScriptedCluster {
     }
 
     fn bury(&self, _: &str, letters: Vec<FlowLetter>) -> BoxFuture<'static, Result<u64, String>> {
-        self.buried.lock().extend(letters);
-        Box::pin(ready(Ok(0)))
+        let mut buried = self.buried.lock();
+        let room = self.buried_max.lock().map_or(usize::MAX, |max| max.saturating_sub(buried.len()));
+        let without_room = letters.len().saturating_sub(room);
+        buried.extend(letters.into_iter().take(room));
+        Box::pin(ready(Ok(without_room as u64)))
     }
 }
 

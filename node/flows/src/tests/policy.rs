@@ -87,6 +87,47 @@ async fn with_one_key_the_successors_of_a_failing_row_are_probed() {
     finish(process, &target, 20, &[3, 4, 5], 120).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn probes_get_past_a_run_of_bad_rows_of_any_length() {
+    for (length, within_s) in [(12, 90), (16, 90), (17, 150), (100, 400)] {
+        let target = Target::new(1, 10, []);
+        let bad: Vec<u64> = (3..3 + length).collect();
+        poison(&target, bad.iter().copied());
+        let (process, _dir) = start(&target, one_key);
+        process.push(0, 4 + length);
+        finish(process, &target, 4 + length, &bad, within_s).await;
+    }
+}
+
+/// One row of another key gets through after the outage has begun.
+#[tokio::test(start_paused = true)]
+async fn one_success_condemns_at_most_one_row_of_a_key() {
+    let target = Target::new(1, 1, []);
+    poison(&target, 0..1_000);
+    target.poison.lock().retain(|number| number != "1");
+    let (process, _dir) = start(&target, |_, _| {});
+    process.push(0, 2);
+    (1..200).for_each(|index| process.push(5 * index, 1));
+    sleep(Duration::from_secs(600)).await;
+    poison(&target, []);
+    finish(process, &target, 201, &[0], 40).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_letters_wait_for_room_in_the_store() {
+    let target = Target::new(1, 10, []);
+    poison(&target, [0, 5, 10]);
+    let (process, _dir) = start(&target, |_, _| {});
+    *process.cluster.buried_max.lock() = Some(1);
+    process.push(0, 20);
+    sleep(Duration::from_secs(600)).await;
+    let status = process.flow.status();
+    assert!(status.dropped == 0 && status.waiting > 0, "{status:?}");
+    assert!(status.last_error.is_some_and(|error| error.contains("redrive or purge")));
+    *process.cluster.buried_max.lock() = None;
+    finish(process, &target, 20, &[0, 5, 10], 40).await;
+}
+
 /// The outage begins in the middle of the traffic, and its error could be that of a bad row.
 #[tokio::test(start_paused = true)]
 async fn no_row_is_blamed_for_an_outage() {

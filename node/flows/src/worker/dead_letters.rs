@@ -50,11 +50,15 @@ async fn store(flow: &Flow, services: &Services, failed: &[Failed]) {
         let message = envelope::seal(&flow.client_id, waiting, Some(&first.why));
         Some(FlowLetter { message, timestamp_ms: waiting.arrival.at_ms, attempts: first.attempts })
     });
-    let (letters, mut backoff): (Vec<_>, _) = (letters.collect(), Backoff::default());
+    let (mut letters, mut backoff): (Vec<_>, _) = (letters.collect(), Backoff::default());
     loop {
         match services.cluster.bury(&flow.name, letters.clone()).await {
             Ok(0) => return,
-            Ok(without_room) => return flow.counters.dropped(without_room, STORE_FULL),
+            // They wait, and in the end the flow with them: some may be good rows that an outage has condemned.
+            Ok(without_room) => {
+                letters.drain(..letters.len().saturating_sub(without_room as usize));
+                flow.counters.trouble(STORE_FULL);
+            }
             Err(why) => flow.counters.trouble(&format!("cannot store a dead letter yet: {why}")),
         }
         sleep(backoff.next(None)).await;

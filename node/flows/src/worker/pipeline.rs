@@ -114,7 +114,7 @@ impl<'a> Pipeline<'a> {
         let mut state = self.state.lock();
         let limit = state.limit();
         let (has_room, is_empty) = (state.window.has_room_for_messages(limit), state.window.is_empty());
-        if std::mem::replace(&mut state.scheduler.is_hurried, !has_room) == has_room {
+        if state.scheduler.set_hurried(!has_room) {
             self.changed.notify_waiters();
         }
         (limit, has_room, is_empty)

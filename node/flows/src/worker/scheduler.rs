@@ -109,18 +109,13 @@ impl Lane {
     }
 
     /// A row of a parked key that is due, with its place; or else when the first one will be.
-    fn retry(
-        &mut self,
-        evidence: &Evidence,
-        is_hurried: bool,
-        now: Instant,
-    ) -> Result<(Row, usize), Option<Instant>> {
+    fn retry(&mut self, evidence: &Evidence, now: Instant) -> Result<(Row, usize), Option<Instant>> {
         let mut earliest: Option<Instant> = None;
         for _ in 0..self.turns.len() {
             self.turns.rotate_left(1);
             let Some(parked) = self.turns.back().and_then(|key| self.parked.get_mut(key)) else { continue };
             parked.acquit(evidence);
-            let due = parked.due(evidence, is_hurried);
+            let due = parked.due(evidence);
             if due <= now
                 && let Some(row) = parked.rows.remove(parked.probe)
             {
@@ -151,14 +146,17 @@ pub(crate) struct Scheduler {
     lanes: Vec<Lane>,
     batch_rows: usize,
     evidence: Evidence,
-    /// Messages wait because the window is full.
-    pub is_hurried: bool,
 }
 
 impl Scheduler {
     pub fn new(Batching { rows, lanes }: Batching) -> Self {
         let lanes = std::iter::repeat_with(Lane::default).take(lanes).collect();
-        Self { lanes, batch_rows: rows, evidence: Evidence::default(), is_hurried: false }
+        Self { lanes, batch_rows: rows, evidence: Evidence::default() }
+    }
+
+    /// Says whether messages wait because the window is full. Returns whether that is news.
+    pub fn set_hurried(&mut self, is_hurried: bool) -> bool {
+        std::mem::replace(&mut self.evidence.is_hurried, is_hurried) != is_hurried
     }
 
     pub fn push(&mut self, item: Item, ticket: Ticket) {
@@ -172,18 +170,14 @@ impl Scheduler {
 
     /// What a lane sends next. It has one batch at a time.
     pub fn next(&mut self, lane: usize, now: Instant) -> Next {
-        let Self { lanes, batch_rows, evidence, is_hurried } = self;
+        let Self { lanes, batch_rows, evidence } = self;
         let lane = &mut lanes[lane];
         if let Some(until) = lane.paused_until.filter(|until| *until > now) {
             return Next::Wait(Some(until));
         }
         let has_new_rows = lane.front().is_some();
         // After a failure, only another row can tell whether the target works.
-        let retry = if has_new_rows && lane.prefers_new_rows {
-            Err(None)
-        } else {
-            lane.retry(evidence, *is_hurried, now)
-        };
+        let retry = if has_new_rows && lane.prefers_new_rows { Err(None) } else { lane.retry(evidence, now) };
         let (rows, retry) = match retry {
             Ok((row, place)) => (vec![row], Some(place)),
             Err(_) if has_new_rows => (lane.new_rows(*batch_rows), None),
@@ -221,7 +215,7 @@ impl Scheduler {
             (lane.failed_requests, lane.backoff) = (0, Backoff::default());
         }
         if let Some(Outage { retry_after, .. }) = outage {
-            self.evidence.target_at_fault_until = self.evidence.next_serial();
+            self.evidence.blame_target();
             lane.pause(now, retry_after);
         } else if !is_progress && !is_strike {
             lane.failed_requests += 1;
@@ -236,8 +230,9 @@ impl Scheduler {
     fn delivered(&mut self, serial: u64, ticket: Ticket) -> Settled {
         let evidence = &mut self.evidence;
         (evidence.last_success, evidence.parked_since_success) = (evidence.last_success.max(serial), 0);
+        evidence.delivered_rows += 1;
         if ticket.failures > 0 {
-            evidence.target_at_fault_until = evidence.next_serial();
+            evidence.blame_target();
         }
         (ticket, Ok(()))
     }
@@ -264,7 +259,7 @@ impl Scheduler {
                     let is_overtaken = last_delivered.is_some_and(|last| last > at);
                     let key = item.key.clone();
                     let since = if is_overtaken { serial } else { self.evidence.next_serial() };
-                    let parked = Parked::new((item, failed(ticket, why)), since, now);
+                    let parked = Parked::new((item, failed(ticket, why)), since, &self.evidence, now);
                     self.evidence.parked_since_success += 1;
                     self.lanes[lane].parked.insert(key.clone(), parked);
                     self.lanes[lane].turns.push_back(key);
@@ -304,10 +299,11 @@ impl Scheduler {
         match outcome {
             Outcome::Pending => parked.rows.insert(place, (item, ticket)),
             Outcome::Delivered => {
-                // Sending the rows that it has overtaken would break the order.
-                retried.settled.extend(parked.rows.drain(..place).map(dead));
+                if let Some(overtaken) = parked.take_overtaken(place) {
+                    retried.settled.extend(overtaken.into_iter().map(dead));
+                    self.lanes[lane].unpark(&key);
+                }
                 retried.settled.push(self.delivered(batch.serial, ticket));
-                self.lanes[lane].unpark(&key);
             }
             Outcome::Skipped | Outcome::Rejected(_) => {
                 retried.settled.push(match outcome {
@@ -322,7 +318,7 @@ impl Scheduler {
                 parked.rows.insert(place, (item, failed(ticket, why)));
                 if place == 0 {
                     retried.is_strike = parked.count_failure(&self.evidence);
-                    retried.settled.extend(parked.take_exhausted().map(dead));
+                    retried.settled.extend(parked.take_exhausted(&self.evidence).map(dead));
                 }
                 retried.is_probing = may_probe && parked.probe_after(place, &self.evidence);
                 if parked.rows.is_empty() {

@@ -101,10 +101,10 @@ impl Window {
         self.slots.is_empty()
     }
 
-    /// The bytes that it may hold. With parked keys it is twice as much, so that other keys can show whether the target
+    /// The bytes that it may hold. With parked keys it is four times as much, so that other keys can show whether the target
     /// works even if the window was full.
     pub fn limit(&self, has_parked_keys: bool) -> usize {
-        self.budget.share() << usize::from(has_parked_keys)
+        self.budget.share() * if has_parked_keys { 4 } else { 1 }
     }
 
     pub fn has_room_for_messages(&self, limit: usize) -> bool {
