@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use cluster_tests::cluster::{Cluster, cli};
 use cluster_tests::fresh;
 use cluster_tests::mqtt::{Client, Options, Props, Publish};
-use cluster_tests::servers::{Answer, Hook, Postgres};
+use cluster_tests::servers::{Answer, Hook, Postgres, Redis};
 use cluster_tests::wait::{eventually, pass};
 use serde_json::Value;
 
@@ -115,6 +115,46 @@ fn a_change_of_the_guarantee_or_of_from_keeps_the_backlog() {
     flow(api, &["set", "f", &sql(&new), "--guarantee", "node"]);
     publish(mqtt, &new, 1_200..1_300, 1);
     assert_eq!(numbers(&drain(api, "f", &hook)), Vec::from_iter(0..1_300));
+}
+
+#[test]
+fn the_backlog_of_a_source_is_not_abandoned() {
+    let Some(redis) = Redis::start() else { return };
+    let (secrets, hook) = (Secrets::new(), Hook::start());
+    let cluster = Cluster::start_with(1, &secrets.config());
+    let (api, from) = (cluster.api(1), format!("redis://{}", redis.server.address));
+    let sql = |stream: &str| format!("SELECT payload.n AS n FROM \"{stream}\"");
+    hook.answer(Answer::Status(429));
+    flow(api, &["add", "f", &sql("old"), "--from", &from, "--to", &hook.url("f"), "--with", "batch=100"]);
+    eventually("the backlog has an age", ARRIVES, || {
+        redis.run(&["XADD", "old", "*", "payload", r#"{"n": 1}"#]);
+        (status(api, "f")["oldest_ms"].as_u64() > Some(500)).then_some(())
+    });
+    for change in [&[&*sql("new")][..], &["--from", &format!("{from}/1")]] {
+        let said = cli::run_json(api, &[&["flow", "set", "f"], change].concat(), "");
+        assert!(said.code != Some(0) && format!("{said:?}").contains("would abandon them"), "{said:?}");
+    }
+    assert!(!drain(api, "f", &hook).is_empty());
+    eventually("FROM can be changed", ARRIVES, || {
+        (cli::run_json(api, &["flow", "set", "f", &sql("new")], "").code == Some(0)).then_some(())
+    });
+}
+
+#[test]
+fn a_purge_also_discards_what_is_being_retried() {
+    let secrets = Secrets::new();
+    let cluster = Cluster::start_with(1, &secrets.config());
+    let (api, topic) = (cluster.api(1), fresh("t"));
+    let hook = flow_to_dead_hook(api, "f", &format!("SELECT payload.n AS n FROM \"{topic}\""), "cluster");
+    publish(cluster.mqtt(1), &topic, 0..10, 1);
+    eventually("a first attempt", ARRIVES, || (!hook.requests().is_empty()).then_some(()));
+    let said = cli::run_json(api, &["queue", "purge", "flow:f", "--yes"], "");
+    assert_eq!(said.code, Some(0), "{said:?}");
+    publish(cluster.mqtt(1), &topic, 10..20, 1);
+    eventually("an attempt that begins with a new row", ARRIVES, || {
+        hook.requests().last().filter(|request| request.body.starts_with(r#"[{"n":10}"#)).map(drop)
+    });
+    assert_eq!(numbers(&drain(api, "f", &hook)), Vec::from_iter(10..20));
 }
 
 #[test]

@@ -89,6 +89,13 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
                     let message = failure.message.lines().map(|line| format!("{}: {line}", file.display()));
                     Failure { message: message.collect::<Vec<_>>().join("\n"), ..failure }
                 })?;
+            if imported.discarded > 0 {
+                let verb = if dry_run { "would discard" } else { "discarded" };
+                warn(&[format!(
+                    "{verb} {} waiting messages and dead letters of removed flows",
+                    imported.discarded
+                )]);
+            }
             out::show(format, &imported, changes)
         }
     }

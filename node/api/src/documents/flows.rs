@@ -122,4 +122,7 @@ pub struct FlowsImported {
     pub unchanged: u64,
     /// Names of those that the file does not have.
     pub removed: Vec<String>,
+    /// Their waiting messages and dead letters, which go with them.
+    #[serde(default)]
+    pub discarded: u64,
 }

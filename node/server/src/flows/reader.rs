@@ -68,10 +68,13 @@ impl QueueReader {
         self.open_in_session.clear();
     }
 
-    /// Whether this node has to stop reading the feed.
-    fn has_lost(&self, feed: FeedId) -> bool {
+    /// Whether this node has to give up what it has read: the queue is removed or purged, or has another reader.
+    fn has_lost(&self, cursor: &Cursor) -> bool {
         let broker = self.session.broker();
-        let is_removed = broker.state().work_queues().get(&self.queue).is_none_or(|queue| queue.feed != feed);
+        let is_removed = broker.state().work_queues().get(&self.queue).is_none_or(|queue| {
+            let head = queue.oldest().unwrap_or(queue.enqueued());
+            queue.feed != cursor.feed || cursor.open.front().is_some_and(|behind| behind.messages <= head)
+        });
         is_removed
             || !self.session.queues.is_reader(&self.session.flow)
             || (!broker.node.may_acknowledge() && broker.gate.without_lease_ms() > CUT_OFF_MS)
@@ -116,7 +119,7 @@ impl QueueReader {
     }
 
     async fn read_queue(&mut self, max: usize, max_bytes: usize) -> Step {
-        if self.cursor.as_ref().is_some_and(|cursor| self.has_lost(cursor.feed)) {
+        if self.cursor.as_ref().is_some_and(|cursor| self.has_lost(cursor)) {
             return Step::Lost;
         }
         let broker = self.session.broker().clone();
@@ -252,18 +255,18 @@ impl Backlog for QueueReader {
 
     fn lost(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            match (&self.session.consumer, self.cursor.as_ref().map(|cursor| cursor.feed)) {
+            match (&self.session.consumer, self.cursor.is_some()) {
                 (Some(consumer), _) => {
                     while !self.session.is_outdated()
                         && timeout(CHECK_INTERVAL, consumer.ended()).await.is_err()
                     {}
                 }
-                (None, Some(feed)) => {
-                    while !self.has_lost(feed) {
+                (None, true) => {
+                    while self.cursor.as_ref().is_some_and(|cursor| !self.has_lost(cursor)) {
                         let _ = timeout(CHECK_INTERVAL, self.session.changed()).await;
                     }
                 }
-                (None, None) => pending().await,
+                (None, false) => pending().await,
             }
             self.forget();
         })

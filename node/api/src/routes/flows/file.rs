@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
-use flows::Definition;
+use flows::{Definition, FlowStatus};
 use futures::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -16,7 +16,8 @@ use server::Node;
 use state::{Change, FLOWS_LEVEL, Flow};
 use util::env;
 
-use super::{Changed, checked, in_force, read, store};
+use super::counters::Counters;
+use super::{Changed, checked, in_force, read, source_backlog, store};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::flows::FlowsImported;
@@ -87,10 +88,14 @@ pub async fn import(
         let removed: Vec<String> = gone.map(ToString::to_string).collect();
         let count = wanted.len();
         let changed: Vec<_> = wanted.into_iter().filter(|(name, (_, text))| !is_same(name, text)).collect();
+        for (name, (definition, _)) in &changed {
+            source_backlog::check(&node, name, definition).await?;
+        }
         let imported = FlowsImported {
             set: changed.iter().map(|(name, _)| name.clone()).collect(),
             unchanged: (count - changed.len()) as u64,
             removed: removed.clone(),
+            discarded: held_by(&node, &removed).await?,
         };
         if dry_run {
             return Ok(imported);
@@ -123,6 +128,14 @@ pub async fn import(
         Ok(imported)
     })
     .await
+}
+
+/// The waiting messages and dead letters of these flows.
+async fn held_by(node: &Arc<Node>, flows: &[String]) -> Result<u64, ApiError> {
+    let Counters { nodes, .. } = Counters::of(node, &*member_of(node)?, flows.to_vec()).await;
+    let on_nodes = nodes.into_iter().flat_map(|(_, statuses)| statuses).flatten();
+    let in_cluster = flows.iter().map(|flow| node.flows().with_queue(flow, FlowStatus::default()));
+    Ok(on_nodes.chain(in_cluster).map(|status| status.waiting + status.dead_letters).sum())
 }
 
 fn of_flow(name: &str, error: &ApiError) -> ApiError {

@@ -3,6 +3,7 @@
 pub mod counters;
 pub mod file;
 pub mod samples;
+mod source_backlog;
 
 use std::fmt;
 use std::sync::Arc;
@@ -115,6 +116,7 @@ pub async fn set(
     run_to_completion(async move {
         let text = checked(&name, &definition)?;
         until_understood(&node, FLOWS_LEVEL, "flows").await?;
+        source_backlog::check(&node, &name, &definition).await?;
         let is_new = stored(&node, &name).is_err();
         store(&node, &caller, "flow_set", &name, &definition, text.clone(), revision).await?;
         let changed = [Changed { name: name.clone(), definition, is_new }];
