@@ -283,7 +283,8 @@ async fn messages_do_not_go_round_in_circles() {
             encode::puback(out, Version::V5, publish.packet_id, ReasonCode::Success);
         })
         .await;
-    assert_eq!(sending.await.expect("no panic").1, Report::delivered(3));
+    let outcomes = vec![Outcome::Skipped, Outcome::Delivered, Outcome::Skipped];
+    assert_eq!(sending.await.expect("no panic").1, Report { outcomes, outage: None });
     assert!(!broker.has_more());
 }
 
