@@ -285,8 +285,9 @@ mod tests {
         assert_eq!(of_password, Ok(renewed));
         // A remembered password needs no slow hash, but the verifier is renewed all the same.
         passwords.set_iterations(5_500);
-        assert_eq!(judge(&passwords, &login("old", "secret")), "allow old");
         while iterations("old") == Some(5_000) {
+            // A login is passed over while the previous renewal is still being committed.
+            assert_eq!(judge(&passwords, &login("old", "secret")), "allow old");
             std::thread::yield_now();
         }
         assert_eq!(iterations("old"), Some(5_500));
