@@ -265,6 +265,11 @@ fn a_backup_keeps_messages_offsets_places_jobs_and_dead_letters() {
     cli::join(new.api(2), new.node(1).peer(), &cli::token(new.api(1)));
     (1..=2).for_each(|i| new.node(i).wait_ready());
     let api = new.api(2);
+    // A node that has joined is ready before it has fetched the stored messages.
+    eventually("the new node has the messages", SOON, || {
+        let is_read = |command: &[&str]| run_json(api, command, "").code == Some(0);
+        (is_read(&["stream", "read", "s"]) && is_read(&["queue", "dead", "ls", "q"])).then_some(())
+    });
     assert_eq!(saved(api), before);
     assert_eq!(columns(&run(api, "stream show s")["readers"], &["offset", "lag"]), json!([[5, 3]]));
     publish(&new, "s", 8..9);
