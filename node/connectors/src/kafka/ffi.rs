@@ -180,7 +180,7 @@ pub fn topic_id(client: &Native, topic: &str, broker: i32, timeout: Duration) ->
     }
 }
 
-/// The headers of a record, without those whose name is not UTF-8: rdkafka's own accessor panics on these.
+/// Returns the record's headers, skipping non-UTF-8 keys, on which rdkafka's `Headers` API panics.
 pub fn headers(message: &BorrowedMessage<'_>) -> Vec<(String, Vec<u8>)> {
     let (mut all, mut list) = (Vec::new(), ptr::null_mut());
     // SAFETY: the list, its names (C strings) and its values (null, or `size` bytes) belong to the borrowed message.

@@ -72,7 +72,7 @@ pub enum FlowAction {
     Enqueue {
         messages: Vec<Arc<Message>>,
     },
-    /// As `Enqueue`, but skips those whose topic has another retained payload by now.
+    /// Like `Enqueue`, but skips retained messages that have since been replaced or deleted.
     EnqueueRetained {
         messages: Vec<Arc<Message>>,
     },
