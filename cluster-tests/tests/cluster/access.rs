@@ -21,6 +21,9 @@ const ADMINISTRATIVE: u8 = 0x98;
 pub const CHEAP: &str =
     "$argon2id$v=19$m=256,t=2,p=2$c29tZXNhbHQ$bQk8UB/VmZZF4Oo79iDXuL5/0ttZwg2f/5U52iv1cDc";
 
+/// The hash of "secret", by libxcrypt.
+pub const BCRYPT: &str = "$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
+
 #[track_caller]
 fn done(said: &CommandOutput) -> Value {
     assert_eq!(said.code, Some(0), "{said:?}");
@@ -105,6 +108,28 @@ fn passwords_over_every_transport_and_version() {
     scram.expect("connects").disconnect().expect("disconnects");
     let wrong = Client::connect_user(cluster.mqtt(1), &Options::v5(&fresh("c")), "ann", "wrong horse");
     refused(wrong, NOT_AUTHORIZED);
+}
+
+#[test]
+fn users_log_in_with_imported_hashes() {
+    let mut cluster = closed(1, "");
+    let hashes = [
+        BCRYPT,
+        "pbkdf2_sha256$1000$pepper$lA3VSxFxZ6ip2/1vc7AjRermsSZvpp1iOlL1BD2eHIU=",
+        "$salted-sha256$prefix$cGVwcGVy$dEqRAfcYKmrg2XgSH/dOM8rI0oMlecBjfBw36bu2wGU",
+    ];
+    for (n, hash) in hashes.iter().enumerate() {
+        put(cluster.api(1), &format!("/api/v1/users/u{n}"), &json!({ "password_hash": hash }));
+    }
+    cluster.kill9(1);
+    cluster.restart(1);
+    for n in 0..hashes.len() {
+        let log_in = |password| {
+            connect(cluster.mqtt(1), &as_user(Version::V5, &fresh("c"), &format!("u{n}"), password))
+        };
+        log_in("secret").expect("connects");
+        refused(log_in("Secret"), BAD_PASSWORD);
+    }
 }
 
 /// Adding the first user takes rights from all clients that no rule allows. The command warns about that and shows how

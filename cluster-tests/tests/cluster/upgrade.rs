@@ -304,6 +304,12 @@ fn a_rolling_upgrade_from_the_previous_release_loses_nothing() {
     // A new leader with an old follower.
     rollout.crash(last);
     expect_feature_level(&rollout.cluster, old_level);
+    if old_level < state::PASSWORD_HASHES_LEVEL.into() {
+        let user = format!(r#"{{"password_hash": "{}"}}"#, crate::access::BCRYPT);
+        let (status, answer) =
+            http::put(rollout.cluster.api(first), "/api/v1/users/ann", &user).expect("an answer");
+        assert_eq!(status, 409, "the old node could not decode this hash: {answer}");
+    }
 
     rollout.switch(last, &current);
     expect_feature_level(&rollout.cluster, FEATURE_LEVEL.into());

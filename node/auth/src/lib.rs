@@ -48,7 +48,9 @@ pub use directory::{Directory, User};
 pub use exchange::{Exchange, Failure, Mechanism, NONCE_BYTES, Nonce, Outcome, Reply};
 pub use guesses::{FailureHistory, Guess, LoginFailures, LoginThrottle, TOO_MANY};
 pub use network::Network;
-pub use passwords::{BadHash, PasswordHash, Passwords, SALT_BYTES};
+pub use passwords::{
+    BadHash, Digest, HashScheme, PasswordHash, Passwords, SALT_BYTES, SaltPosition, UnknownScheme,
+};
 pub use prepare::{NotPrepared, canonical, is_same_name, prepare};
 pub use role::Role;
 pub use rules::{

@@ -30,7 +30,7 @@ pub struct UserInfo {
 pub struct UserRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
-    /// `$argon2id$…`, or a `$7$…` or `$6$…` hash of mosquitto.
+    /// An Argon2id, bcrypt, PBKDF2 or salted SHA hash, or a `$7$…` or `$6$…` hash of mosquitto.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_hash: Option<String>,
     /// A verifier, `SCRAM-SHA-256$…`.

@@ -1,14 +1,17 @@
 //! Slow hashes of passwords that clients send in plain text.
 
 use std::fmt;
-use std::num::NonZeroU32;
 use std::str::FromStr;
 
 use argon2::{Algorithm, Argon2, Params, Version};
-use aws_lc_rs::{constant_time, digest, pbkdf2};
+use aws_lc_rs::digest::Context;
+use aws_lc_rs::{constant_time, pbkdf2};
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD as BASE64, STANDARD_NO_PAD as BASE64_NO_PAD};
+use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64_NO_PAD;
 use serde::{Deserialize, Serialize};
+
+use super::format::{Parsed, parse};
+use super::{HashScheme, SaltPosition};
 
 /// Memory for one hash, KiB: the first choice of OWASP's list for Argon2id.
 pub const MEMORY_KIB: u32 = 19_456;
@@ -17,19 +20,9 @@ pub const PASSES: u32 = 2;
 /// Salt of a new hash, bytes.
 pub const SALT_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
-/// Most memory that an imported hash may need, KiB.
-const MEMORY_MAX_KIB: u32 = 256 << 10;
-/// Most passes and lanes of an imported hash.
-const PASSES_MAX: u32 = 16;
-/// Most PBKDF2 iterations of an imported hash.
-const ITERATIONS_MAX: u32 = 10_000_000;
-/// Length of imported salts and hashes, bytes.
-const BYTES: std::ops::RangeInclusive<usize> = 8..=256;
-/// Longest hash as text, bytes.
-const TEXT_MAX_BYTES: usize = 1024;
 
-/// A password's hash as text: `$argon2id$v=19$…` in the PHC form, or what mosquitto writes: `$7$…`
-/// (PBKDF2-SHA512) and `$6$…` (SHA-512 with a salt).
+/// A password's hash, as text that names its algorithm and parameters: Argon2id, bcrypt, PBKDF2 or salted SHA.
+/// `format.rs` has the formats.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct PasswordHash(Box<str>);
@@ -37,23 +30,12 @@ pub struct PasswordHash(Box<str>);
 /// What is wrong with the text of a hash. Never contains the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadHash {
-    #[error("is not a known password hash: $argon2id$v=19$…, or $7$… or $6$… of mosquitto")]
+    #[error(
+        "is not a known password hash: Argon2id, bcrypt, PBKDF2, salted SHA, or $7$… or $6$… of mosquitto"
+    )]
     Form,
     #[error("needs more memory or time than is allowed")]
     TooMuch,
-}
-
-/// The algorithm of a hash.
-enum Scheme {
-    Argon2id(Params),
-    Pbkdf2Sha512(NonZeroU32),
-    Sha512,
-}
-
-struct Parsed {
-    scheme: Scheme,
-    salt: Vec<u8>,
-    hash: Vec<u8>,
 }
 
 impl PasswordHash {
@@ -66,35 +48,72 @@ impl PasswordHash {
         Self(format!("$argon2id$v=19$m={MEMORY_KIB},t={PASSES},p=1${salt}${hash}").into())
     }
 
+    /// A hash whose salt and parameters were stored separately.
+    ///
+    /// # Errors
+    /// The hash has the wrong length for the scheme, or the scheme is too expensive.
+    pub fn from_parts(scheme: HashScheme, salt: &[u8], hash: &[u8]) -> Result<Self, BadHash> {
+        let head = match scheme {
+            HashScheme::Salted(digest, position) => format!("salted-{}${}", digest.name(), position.name()),
+            HashScheme::Pbkdf2(digest, iterations) => format!("{}$i={iterations}", digest.pbkdf2_name()),
+        };
+        format!("${head}${}${}", BASE64_NO_PAD.encode(salt), BASE64_NO_PAD.encode(hash)).parse()
+    }
+
+    /// A hash as EMQX stores it: in hex, or as a text that describes itself, which needs neither `scheme` nor `salt`.
+    ///
+    /// # Errors
+    /// It is neither, or as for [`Self::from_parts`].
+    pub fn from_columns(scheme: HashScheme, salt: &[u8], hash: &str) -> Result<Self, BadHash> {
+        if hash.contains('$') {
+            return hash.parse();
+        }
+        let digit = |byte: &u8| char::from(*byte).to_digit(16);
+        let byte = |pair: &[u8]| u8::try_from((digit(&pair[0])? << 4) | digit(pair.get(1)?)?).ok();
+        let bytes: Option<Vec<u8>> = hash.as_bytes().chunks(2).map(byte).collect();
+        Self::from_parts(scheme, salt, &bytes.ok_or(BadHash::Form)?)
+    }
+
     /// Checks a password. Slow, and equally slow if the password is wrong.
     pub fn verifies(&self, password: &[u8]) -> bool {
-        let Ok(Parsed { scheme, salt, hash }) = parse(&self.0) else { return false };
-        match scheme {
-            Scheme::Pbkdf2Sha512(iterations) => {
-                pbkdf2::verify(pbkdf2::PBKDF2_HMAC_SHA512, iterations, &salt, password, &hash).is_ok()
-            }
-            Scheme::Argon2id(params) => {
+        match parse(&self.0) {
+            Ok(Parsed::Argon2id { params, salt, hash }) => {
                 let mut tried = vec![0; hash.len()];
                 argon2id(params, password, &salt, &mut tried)
                     && constant_time::verify_slices_are_equal(&tried, &hash).is_ok()
             }
-            Scheme::Sha512 => {
-                let mut tried = digest::Context::new(&digest::SHA512);
-                tried.update(password);
-                tried.update(&salt);
+            Ok(Parsed::Bcrypt) => bcrypt::verify(password, &self.0).unwrap_or(false),
+            Ok(Parsed::Pbkdf2 { digest, iterations, salts, hash }) => salts
+                .iter()
+                .any(|salt| pbkdf2::verify(digest.pbkdf2(), iterations, salt, password, &hash).is_ok()),
+            Ok(Parsed::Salted { digest, position, salt, hash }) => {
+                let (first, second) = match position {
+                    SaltPosition::Prefix => (&salt[..], password),
+                    SaltPosition::Suffix => (password, &salt[..]),
+                };
+                let mut tried = Context::new(digest.algorithm());
+                tried.update(first);
+                tried.update(second);
                 constant_time::verify_slices_are_equal(tried.finish().as_ref(), &hash).is_ok()
             }
+            Err(_) => false,
         }
     }
 
     /// The name of its algorithm, for people.
     pub fn scheme(&self) -> &'static str {
-        match parse(&self.0).map(|parsed| parsed.scheme) {
-            Ok(Scheme::Argon2id(_)) => "argon2id",
-            Ok(Scheme::Pbkdf2Sha512(_)) => "pbkdf2-sha512",
-            Ok(Scheme::Sha512) => "sha512",
+        match parse(&self.0) {
+            Ok(Parsed::Argon2id { .. }) => "argon2id",
+            Ok(Parsed::Bcrypt) => "bcrypt",
+            Ok(Parsed::Pbkdf2 { digest, .. }) => digest.pbkdf2_name(),
+            Ok(Parsed::Salted { digest, .. }) => digest.name(),
             Err(_) => "unknown",
         }
+    }
+
+    /// Whether every release can read it. A node fails to decode a log entry with a hash that it cannot parse.
+    pub fn is_original_format(&self) -> bool {
+        ["$argon2id$", "$7$", "$6$"].iter().any(|prefix| self.0.starts_with(prefix))
     }
 
     /// Only for storing it: with the hash, passwords can be guessed.
@@ -106,50 +125,6 @@ impl PasswordHash {
 /// Returns false, and leaves `hash` as it was, if the parameters are invalid.
 fn argon2id(params: Params, password: &[u8], salt: &[u8], hash: &mut [u8]) -> bool {
     Argon2::new(Algorithm::Argon2id, Version::V0x13, params).hash_password_into(password, salt, hash).is_ok()
-}
-
-fn parse(text: &str) -> Result<Parsed, BadHash> {
-    if text.len() > TEXT_MAX_BYTES {
-        return Err(BadHash::Form);
-    }
-    let parts: Vec<&str> = text.split('$').collect();
-    let bytes = |engine: &base64::engine::GeneralPurpose, text: &str| {
-        engine.decode(text).ok().filter(|bytes| BYTES.contains(&bytes.len())).ok_or(BadHash::Form)
-    };
-    match parts[..] {
-        ["", "argon2id", "v=19", params, salt, hash] => {
-            let hash = bytes(&BASE64_NO_PAD, hash)?;
-            let scheme = Scheme::Argon2id(argon2_params(params, hash.len())?);
-            Ok(Parsed { scheme, salt: bytes(&BASE64_NO_PAD, salt)?, hash })
-        }
-        ["", "7", iterations, salt, hash] => {
-            let iterations: NonZeroU32 = iterations.parse().map_err(|_| BadHash::Form)?;
-            if iterations.get() > ITERATIONS_MAX {
-                return Err(BadHash::TooMuch);
-            }
-            let scheme = Scheme::Pbkdf2Sha512(iterations);
-            Ok(Parsed { scheme, salt: bytes(&BASE64, salt)?, hash: bytes(&BASE64, hash)? })
-        }
-        ["", "6", salt, hash] => {
-            Ok(Parsed { scheme: Scheme::Sha512, salt: bytes(&BASE64, salt)?, hash: bytes(&BASE64, hash)? })
-        }
-        _ => Err(BadHash::Form),
-    }
-}
-
-fn argon2_params(text: &str, hash_bytes: usize) -> Result<Params, BadHash> {
-    let mut numbers = text.split(',').zip(["m=", "t=", "p="]).map(|(part, name)| {
-        part.strip_prefix(name).and_then(|number| number.parse::<u32>().ok()).ok_or(BadHash::Form)
-    });
-    let mut next = || numbers.next().unwrap_or(Err(BadHash::Form));
-    let (memory_kib, passes, lanes) = (next()?, next()?, next()?);
-    if text.split(',').count() != 3 {
-        return Err(BadHash::Form);
-    }
-    if memory_kib > MEMORY_MAX_KIB || passes > PASSES_MAX || lanes > PASSES_MAX {
-        return Err(BadHash::TooMuch);
-    }
-    Params::new(memory_kib, passes, lanes, Some(hash_bytes)).map_err(|_| BadHash::Form)
 }
 
 impl FromStr for PasswordHash {
@@ -191,6 +166,7 @@ mod tests {
         assert!(hash.verifies(b"secret") && !hash.verifies(b"Secret") && !hash.verifies(b""));
         assert_eq!(hash.expose().parse::<PasswordHash>().as_ref(), Ok(&hash));
         assert_eq!(format!("{hash:?}"), "PasswordHash(argon2id, …)");
+        assert!(hash.is_original_format());
         assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&hash).unwrap()), Ok(hash));
     }
 
@@ -212,6 +188,70 @@ mod tests {
         }
     }
 
+    /// Of the password `secret`, by libxcrypt and by Python's hashlib.
+    const BCRYPT: &str = "$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
+    const SALT: &str = "++++LXNhbHQtc2FsdA";
+    const PBKDF2_SHA256: &str = "Kzsvlrx4/alAWpve0x3NGRjSbd0F5oQc0sz54mf1nX4";
+
+    #[test]
+    fn formats_of_other_systems() {
+        let sha512 = "9Ot2IUcqjh7tOUs3KhWxMOGRy/AAvMXjBwbl5ix9sIS2xR8LD7JmU6mYQ9S/WKam/Im4Q0vgWG9FFFweJj8WDw";
+        let sha384 = "DS0idvqk7XMuDWQQJh5n8gbNqda7a928ywBfHHnCCEzQ8fT6TW36TXuuTo7ZR3ZT";
+        let passlib_salt = SALT.replace('+', ".");
+        for (text, scheme) in [
+            (BCRYPT, "bcrypt"),
+            (&BCRYPT.replace("$2b$", "$2a$"), "bcrypt"),
+            (&BCRYPT.replace("$2b$", "$2y$"), "bcrypt"),
+            (&format!("$pbkdf2-sha256$i=1000${SALT}${PBKDF2_SHA256}"), "pbkdf2-sha256"),
+            (&format!("$pbkdf2-sha384$i=1000${SALT}${sha384}"), "pbkdf2-sha384"),
+            (&format!("$pbkdf2-sha512$i=1000,l=64${SALT}${sha512}"), "pbkdf2-sha512"),
+            (&format!("$pbkdf2-sha256$1000${passlib_salt}${PBKDF2_SHA256}"), "pbkdf2-sha256"),
+            (&format!("$pbkdf2$1000${passlib_salt}$ceIY0kTev4J5RUZmUQ33PL2Ds3k"), "pbkdf2-sha1"),
+            ("pbkdf2_sha256$1000$pepper$lA3VSxFxZ6ip2/1vc7AjRermsSZvpp1iOlL1BD2eHIU=", "pbkdf2-sha256"),
+            ("pbkdf2_sha1$1000$pepper$HepKTvekKhu6PTxG3SkyOmmRtVo=", "pbkdf2-sha1"),
+            (&format!("PBKDF2$sha512$1000${SALT}==${sha512}=="), "pbkdf2-sha512"),
+            // The salt looks like base64, but was used literally.
+            ("PBKDF2$sha256$1000$c2FsdHNhbHQ=$X3EQ76hombn4VcfuvqE/N4pCNc+LfDWe78scPAhr7mQ=", "pbkdf2-sha256"),
+        ] {
+            let hash: PasswordHash = text.parse().expect(text);
+            assert!(hash.verifies(b"secret") && !hash.verifies(b"Secret") && !hash.verifies(b""), "{text}");
+            assert_eq!((hash.scheme(), hash.is_original_format()), (scheme, false), "{text}");
+        }
+    }
+
+    #[test]
+    fn bcrypt_uses_the_first_72_bytes() {
+        let hash: PasswordHash =
+            "$2b$04$abcdefghijklmnopqrstuubzadhGtS2zEF.gu0yd0opP6cVzb.e0i".parse().unwrap();
+        assert!(hash.verifies(&[b'x'; 80]) && hash.verifies(&[b'x'; 72]) && !hash.verifies(&[b'x'; 71]));
+    }
+
+    #[test]
+    fn hashes_with_a_separate_salt() {
+        let read = |scheme: &str, salt: &str, hash: &str| {
+            PasswordHash::from_columns(scheme.parse().expect(scheme), salt.as_bytes(), hash)
+        };
+        let prefixed = "744a9101f7182a6ae0d978121ff74e33cac8d2832579c0637c1c37e9bbb6c065";
+        for (scheme, salt, text) in [
+            ("sha256:prefix", "pepper", prefixed),
+            ("sha256:prefix", "pepper", &prefixed.to_uppercase()),
+            ("sha256:suffix", "pepper", "37ed63206cdbaf3f6675549dadf40ba61f411d59ec57ec7c12e439a317d5d39b"),
+            ("sha256:suffix", "", "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b"),
+            ("pbkdf2-sha256:1000", "pepper", "940dd54b117167a8a9dbfd6f73b02345eae6b126"),
+            ("sha256:prefix", "ignored", BCRYPT),
+        ] {
+            let hash = read(scheme, salt, text).expect(text);
+            assert!(hash.verifies(b"secret") && !hash.verifies(b"Secret"), "{scheme} {text}");
+            assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&hash).unwrap()), Ok(hash));
+        }
+        assert!(!read("sha256:suffix", "pepper", prefixed).unwrap().verifies(b"secret"));
+        for text in ["", "secret", "é", &prefixed[1..], &prefixed[2..], &prefixed.replace("74", "+4")] {
+            assert_eq!(read("sha256:prefix", "pepper", text), Err(BadHash::Form), "{text}");
+        }
+        assert_eq!(read("pbkdf2-sha256:1000", "pepper", ""), Err(BadHash::Form));
+        assert_eq!(read("pbkdf2-sha256:4000000000", "pepper", prefixed), Err(BadHash::TooMuch));
+    }
+
     #[test]
     fn texts_that_are_not_hashes() {
         let good = PasswordHash::derive(b"secret", &[7; SALT_BYTES]).expose().to_owned();
@@ -228,6 +268,15 @@ mod tests {
             ("$7$99999999$c2FsdHNhbHQ=$aGFzaGhhc2g=".to_owned(), BadHash::TooMuch),
             ("$7$0$c2FsdHNhbHQ=$aGFzaGhhc2g=".to_owned(), BadHash::Form),
             ("$6$c2FsdA==$aGFzaGhhc2g=".to_owned(), BadHash::Form),
+            (BCRYPT.replace("$04$", "$17$"), BadHash::TooMuch),
+            (BCRYPT.replace("$04$", "$03$"), BadHash::Form),
+            (BCRYPT.replace("$2b$", "$2x$"), BadHash::Form),
+            (BCRYPT[..59].to_owned(), BadHash::Form),
+            (format!("$pbkdf2-sha256$i=1000,l=16${SALT}${PBKDF2_SHA256}"), BadHash::Form),
+            (format!("$pbkdf2-md5$i=1000${SALT}${PBKDF2_SHA256}"), BadHash::Form),
+            (format!("$pbkdf2-sha256$i=1000${SALT}$"), BadHash::Form),
+            // Two blocks of SHA-1, each with all the iterations.
+            (format!("$pbkdf2-sha1$i=6000000${SALT}${PBKDF2_SHA256}"), BadHash::TooMuch),
         ] {
             assert_eq!(text.parse::<PasswordHash>(), Err(error), "{text}");
         }

@@ -1,9 +1,11 @@
 //! Authenticates the cluster's users by their password.
 
+mod format;
 mod hash;
 mod hasher;
 mod known;
 mod renewal;
+mod scheme;
 
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use parking_lot::Mutex;
 pub use hash::{BadHash, PasswordHash, SALT_BYTES};
 pub use hasher::Hasher;
 use mqtt::ReasonCode;
+pub use scheme::{Digest, HashScheme, SaltPosition, UnknownScheme};
 
 use super::guesses::TOO_MANY;
 use super::recent::Recent;

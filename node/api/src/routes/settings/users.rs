@@ -8,10 +8,10 @@ use auth::{PasswordHash, User, prepare};
 use axum::extract::State;
 use axum::{Extension, Json};
 use server::Node;
-use state::{Change, VERIFIERS_LEVEL};
+use state::{Change, PASSWORD_HASHES_LEVEL, VERIFIERS_LEVEL};
 use util::env;
 
-use super::{NAME_MAX_BYTES, change};
+use super::{NAME_MAX_BYTES, change, until_understood};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -54,6 +54,11 @@ pub async fn set(
         };
         let verifiers = Verifiers { iterations: node.config().auth.scram_iterations, renewable };
         let wanted = env::blocking(move || change_of(name, user, before.as_ref(), verifiers)).await?;
+        if let Change::SetUser { user: User { password: Some(hash), .. }, .. } = &wanted
+            && !hash.is_original_format()
+        {
+            until_understood(&node, PASSWORD_HASHES_LEVEL, "this format of password hash").await?;
+        }
         change(&node, &caller, "user_set", wanted).await
     })
     .await
