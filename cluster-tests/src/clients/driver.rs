@@ -12,6 +12,8 @@
 //! | `next` | | the next message, once one arrives: `topic`, `payload`, `qos`, `retain`, `properties` |
 //! | `disconnect` | | once DISCONNECT is sent |
 //!
+//! The Java and Go drivers also take `fallback` with `connect`: a URL that the library reconnects to by itself.
+//!
 //! `CA_FILE` in its environment is the only authority to trust, `SCRATCH_DIR` a directory that is removed afterwards.
 //! Lines that are not JSON objects are skipped.
 

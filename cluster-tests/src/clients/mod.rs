@@ -2,6 +2,8 @@
 //! of MQTT over each transport.
 
 mod driver;
+mod failover;
+mod message;
 mod scenario;
 mod table;
 
@@ -12,6 +14,7 @@ use crate::cluster::Cluster;
 use crate::tools;
 
 pub use driver::Driver;
+pub use failover::failover;
 pub use table::{Row, table};
 
 /// How a client reaches a node.
@@ -80,17 +83,17 @@ pub enum MissingFeature {
 pub struct Client {
     pub name: &'static str,
     program: fn() -> Command,
-    /// Prints the version of the client.
-    version: fn() -> Command,
+    /// Prints the version of the library that implements this version of MQTT.
+    version: fn(Version) -> Command,
     lacks: &'static [(MissingFeature, &'static str)],
 }
 
 /// The rows of the table.
-pub const CLIENTS: [Client; 9] = [
+pub const CLIENTS: [Client; 12] = [
     Client {
         name: "mosquitto_pub, mosquitto_sub",
         program: || python("mosquitto"),
-        version: || package_of("mosquitto-clients"),
+        version: |_| package_of("mosquitto-clients"),
         lacks: &[
             (MissingFeature::Transport(Transport::Ws), NO_WS_MOSQUITTO),
             (MissingFeature::Transport(Transport::Wss), NO_WS_MOSQUITTO),
@@ -99,25 +102,25 @@ pub const CLIENTS: [Client; 9] = [
     Client {
         name: "Paho C",
         program: || Command::new(tools::tools_dir().join("paho-c-driver")),
-        version: || package_of("libpaho-mqtt-dev"),
+        version: |_| package_of("libpaho-mqtt-dev"),
         lacks: &[],
     },
     Client {
         name: "paho-mqtt (Python)",
         program: || python("paho-mqtt"),
-        version: || pip_version("paho-mqtt"),
+        version: |_| pip_version("paho-mqtt"),
         lacks: &[],
     },
     Client {
         name: "aiomqtt (Python)",
         program: || python("aiomqtt"),
-        version: || pip_version("aiomqtt"),
+        version: |_| pip_version("aiomqtt"),
         lacks: &[],
     },
     Client {
         name: "gmqtt (Python)",
         program: || python("gmqtt"),
-        version: || pip_version("gmqtt"),
+        version: |_| pip_version("gmqtt"),
         lacks: &[
             (MissingFeature::Transport(Transport::Ws), NO_WS_GMQTT),
             (MissingFeature::Transport(Transport::Wss), NO_WS_GMQTT),
@@ -126,13 +129,13 @@ pub const CLIENTS: [Client; 9] = [
     Client {
         name: "MQTT.js (Node.js)",
         program: || node("mqttjs"),
-        version: || npm_version("mqtt"),
+        version: |_| npm_version("mqtt"),
         lacks: &[],
     },
     Client {
         name: "MQTT.js (Chromium)",
         program: chromium,
-        version: || package_of("chromium"),
+        version: |_| package_of("chromium"),
         lacks: &[
             (MissingFeature::Transport(Transport::Tcp), NO_TCP_BROWSER),
             (MissingFeature::Transport(Transport::Tls), NO_TCP_BROWSER),
@@ -141,13 +144,37 @@ pub const CLIENTS: [Client; 9] = [
     Client {
         name: "Node-RED",
         program: node_red,
-        version: || npm_version("node-red"),
+        version: |_| npm_version("node-red"),
         lacks: &[
             (MissingFeature::Identifiers, NO_IDENTIFIERS_NODE_RED),
             (MissingFeature::Missed, NO_MISSED_NODE_RED),
         ],
     },
-    Client { name: "rumqttc (Rust)", program: rumqttc, version: rumqttc_version, lacks: &[] },
+    Client { name: "rumqttc (Rust)", program: rumqttc, version: |_| rumqttc_version(), lacks: &[] },
+    Client {
+        name: "HiveMQ MQTT Client (Java)",
+        program: || java("hivemq"),
+        version: |_| jar_version("hivemq-mqtt-client"),
+        lacks: &[(MissingFeature::Identifiers, NO_IDENTIFIERS_HIVEMQ)],
+    },
+    Client {
+        name: "Paho Java",
+        program: || java("paho"),
+        version: |mqtt| match mqtt {
+            Version::V311 => jar_version("org.eclipse.paho.client.mqttv3"),
+            Version::V5 => jar_version("org.eclipse.paho.mqttv5.client"),
+        },
+        lacks: &[],
+    },
+    Client {
+        name: "Paho Go",
+        program: paho_go,
+        version: |mqtt| match mqtt {
+            Version::V311 => go_module_version("github.com/eclipse/paho.mqtt.golang"),
+            Version::V5 => go_module_version("github.com/eclipse/paho.golang"),
+        },
+        lacks: &[],
+    },
 ];
 
 const NO_WS_MOSQUITTO: &str = "the mosquitto clients of this version have no WebSocket";
@@ -155,6 +182,8 @@ const NO_WS_GMQTT: &str = "gmqtt has no WebSocket";
 const NO_TCP_BROWSER: &str = "a page in a browser can open WebSockets only";
 const NO_IDENTIFIERS_NODE_RED: &str =
     "Node-RED numbers its subscriptions itself and does not show the identifiers of a message";
+const NO_IDENTIFIERS_HIVEMQ: &str =
+    "HiveMQ's client assigns subscription identifiers itself and does not expose them";
 /// MQTT.js reports the connection in a later turn of the event loop than the one that reads CONNACK, and Node-RED
 /// listens for messages only after that.
 const NO_MISSED_NODE_RED: &str =
@@ -185,8 +214,8 @@ impl Client {
     }
 
     /// The version according to its package.
-    pub fn version(&self) -> String {
-        let output = (self.version)().output().ok();
+    pub fn version(&self, mqtt: Version) -> String {
+        let output = (self.version)(mqtt).output().ok();
         let text = output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
         text.filter(|text| !text.is_empty()).unwrap_or_else(|| "not installed".into())
     }
@@ -257,6 +286,33 @@ fn rumqttc() -> Command {
 fn rumqttc_version() -> Command {
     let mut command = rumqttc();
     command.arg("--version");
+    command
+}
+
+fn java(library: &str) -> Command {
+    let classes = tools::tools_dir().join("java-clients");
+    let mut command = Command::new("java");
+    // The JVM lives for seconds, so the optimizing compiler would only take CPU time from the nodes.
+    command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"]);
+    command.arg("-cp").arg(format!("{0}:{0}/*", classes.display())).args(["Driver", library]);
+    command
+}
+
+/// Maven names a jar `ARTIFACT-VERSION.jar`.
+fn jar_version(artifact: &str) -> Command {
+    let mut command = Command::new("sh");
+    command.current_dir(tools::tools_dir().join("java-clients"));
+    command.args(["-c", r#"jar=$(ls "$0"-*.jar) && basename "${jar#"$0"-}" .jar"#, artifact]);
+    command
+}
+
+fn paho_go() -> Command {
+    Command::new(tools::tools_dir().join("paho-go-driver"))
+}
+
+fn go_module_version(module: &str) -> Command {
+    let mut command = paho_go();
+    command.args(["--version", module]);
     command
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::message::{Message, binary, check, hex};
 use super::{Client, Driver, MissingFeature, Transport, Version};
 use crate::cluster::Cluster;
 use crate::{fresh, http, wait};
@@ -69,33 +70,6 @@ fn n(i: usize) -> String {
     format!("n{i}")
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Every byte value, followed by a tag that identifies the payload.
-fn binary(tag: &str) -> String {
-    hex(&[&(0..=255).collect::<Vec<u8>>(), tag.as_bytes()].concat())
-}
-
-/// A message to publish or to expect.
-#[derive(Clone)]
-struct Message {
-    topic: String,
-    payload: String,
-    qos: usize,
-    retain: bool,
-}
-
-impl Message {
-    fn command(&self, what: &str, client: &str) -> Value {
-        json!({
-            "do": what, "client": client, "topic": self.topic, "payload": self.payload,
-            "qos": self.qos, "retain": self.retain,
-        })
-    }
-}
-
 impl Scene<'_> {
     fn topic(&self, name: &str) -> String {
         format!("{}/{name}", self.prefix)
@@ -137,12 +111,7 @@ impl Scene<'_> {
 
     /// Checks that the next message is `want`, and returns its properties.
     fn expect(&mut self, client: &str, want: &Message) -> Result<Value, String> {
-        let mut got = self.driver.ask(&json!({ "do": "next", "client": client }))?;
-        check("topic", &got["topic"], &json!(want.topic))?;
-        check("payload", &got["payload"], &json!(want.payload))?;
-        check("qos", &got["qos"], &json!(want.qos))?;
-        check("retain", &got["retain"], &json!(want.retain))?;
-        Ok(got["properties"].take())
+        Ok(want.expect(&mut self.driver, client)?["properties"].take())
     }
 
     /// Publishes from each node to each node, including itself.
@@ -281,8 +250,4 @@ impl Scene<'_> {
         }
         Ok(())
     }
-}
-
-fn check(what: &str, got: &Value, want: &Value) -> Outcome {
-    if got == want { Ok(()) } else { Err(format!("{what}: {got} instead of {want}")) }
 }

@@ -44,7 +44,7 @@ pub fn table(rows: &[Row]) -> String {
     let _ = writeln!(text, "\n|{}", "---|".repeat(3 + TRANSPORTS.len()));
     for row in rows {
         let client = Client::named(row.client);
-        let _ = write!(text, "| {} | {} | {} |", row.client, client.version(), row.version);
+        let _ = write!(text, "| {} | {} | {} |", row.client, client.version(row.version), row.version);
         let left_out: Vec<String> =
             client.left_out(row.version).map(|why| format!(" ({})", number(why))).collect();
         for cell in &row.cells {

@@ -1,7 +1,7 @@
 //! Third-party clients, unmodified, in both versions over every transport that they support: see
 //! `cluster_tests::clients`. `scripts/test clients` prints the results as a table.
 
-use cluster_tests::clients::{Cell, Client};
+use cluster_tests::clients::{Cell, Client, failover};
 use cluster_tests::cluster::Cluster;
 
 fn all_cells(name: &str) {
@@ -64,4 +64,29 @@ fn node_red() {
 #[ignore = "release: a third-party client"]
 fn rumqttc() {
     all_cells("rumqttc (Rust)");
+}
+
+#[test]
+#[ignore = "release: a third-party client"]
+fn hivemq() {
+    all_cells("HiveMQ MQTT Client (Java)");
+}
+
+#[test]
+#[ignore = "release: a third-party client"]
+fn paho_java() {
+    all_cells("Paho Java");
+}
+
+#[test]
+#[ignore = "release: a third-party client"]
+fn paho_go() {
+    all_cells("Paho Go");
+}
+
+#[test]
+#[ignore = "release: third-party clients"]
+fn java_and_go_clients_fail_over_when_their_node_is_killed() {
+    let clients = ["HiveMQ MQTT Client (Java)", "Paho Java", "Paho Go"].map(Client::named);
+    failover(&mut Cluster::start(3), &clients).unwrap_or_else(|error| panic!("{error}"));
 }
