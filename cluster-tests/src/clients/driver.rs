@@ -12,6 +12,7 @@
 //! | `next` | | the next message, once one arrives: `topic`, `payload`, `qos`, `retain`, `properties` |
 //! | `disconnect` | | once DISCONNECT is sent |
 //!
+//! Node-RED has two `mqtt in` nodes per client: `identifier` selects one, and `next` reports it as `node`.
 //! The Java and Go drivers also take `fallback` with `connect`: a URL that the library reconnects to by itself.
 //!
 //! `CA_FILE` in its environment is the only authority to trust, `SCRATCH_DIR` a directory that is removed afterwards.

@@ -77,6 +77,8 @@ pub enum MissingFeature {
     Identifiers,
     /// It may drop messages that arrive together with CONNACK.
     Missed,
+    /// It cannot tell which of two overlapping subscriptions a message is for.
+    Overlap,
 }
 
 /// A client and how its driver is started.
@@ -97,6 +99,7 @@ pub const CLIENTS: [Client; 12] = [
         lacks: &[
             (MissingFeature::Transport(Transport::Ws), NO_WS_MOSQUITTO),
             (MissingFeature::Transport(Transport::Wss), NO_WS_MOSQUITTO),
+            (MissingFeature::Overlap, NO_OVERLAP_MOSQUITTO),
         ],
     },
     Client {
@@ -155,7 +158,10 @@ pub const CLIENTS: [Client; 12] = [
         name: "HiveMQ MQTT Client (Java)",
         program: || java("hivemq"),
         version: |_| jar_version("hivemq-mqtt-client"),
-        lacks: &[(MissingFeature::Identifiers, NO_IDENTIFIERS_HIVEMQ)],
+        lacks: &[
+            (MissingFeature::Identifiers, NO_IDENTIFIERS_HIVEMQ),
+            (MissingFeature::Overlap, NO_OVERLAP_HIVEMQ),
+        ],
     },
     Client {
         name: "Paho Java",
@@ -178,12 +184,15 @@ pub const CLIENTS: [Client; 12] = [
 ];
 
 const NO_WS_MOSQUITTO: &str = "the mosquitto clients of this version have no WebSocket";
+const NO_OVERLAP_MOSQUITTO: &str = "mosquitto_sub gives all its subscriptions the same identifier";
 const NO_WS_GMQTT: &str = "gmqtt has no WebSocket";
 const NO_TCP_BROWSER: &str = "a page in a browser can open WebSockets only";
 const NO_IDENTIFIERS_NODE_RED: &str =
     "Node-RED numbers its subscriptions itself and does not show the identifiers of a message";
 const NO_IDENTIFIERS_HIVEMQ: &str =
     "HiveMQ's client assigns subscription identifiers itself and does not expose them";
+const NO_OVERLAP_HIVEMQ: &str =
+    "HiveMQ's client passes every copy of a message to every matching subscription";
 /// MQTT.js reports the connection in a later turn of the event loop than the one that reads CONNACK, and Node-RED
 /// listens for messages only after that.
 const NO_MISSED_NODE_RED: &str =
@@ -207,7 +216,7 @@ impl Client {
     fn left_out(&self, version: Version) -> impl Iterator<Item = &'static str> {
         let left_out = move |lack| match lack {
             MissingFeature::Transport(_) => false,
-            MissingFeature::Identifiers => version == Version::V5,
+            MissingFeature::Identifiers | MissingFeature::Overlap => version == Version::V5,
             MissingFeature::Missed => true,
         };
         self.lacks.iter().filter(move |(lack, _)| left_out(*lack)).map(|(_, why)| *why)

@@ -21,7 +21,7 @@ const IDENTIFIER: u64 = 7;
 type Outcome = Result<(), String>;
 
 /// Tests delivery between all nodes at every QoS, retained messages, wills and persistent sessions; with 5.0, also
-/// properties and aliases. `turn` selects the node to start on.
+/// properties, aliases and overlapping subscriptions. `turn` selects the node to start on.
 ///
 /// # Errors
 /// The first step that failed.
@@ -47,6 +47,10 @@ pub fn play(
     if version == Version::V5 {
         in_step("properties", scene.properties(from, to))?;
         in_step("alias", scene.alias(from, to))?;
+        if client.lacks(MissingFeature::Overlap).is_none() {
+            in_step("overlap, clean session", scene.overlap(true, from, to, third))?;
+            in_step("overlap, persistent session", scene.overlap(false, from, to, third))?;
+        }
     }
     in_step("end", scene.end())
 }
@@ -238,6 +242,55 @@ impl Scene<'_> {
         self.driver.ask(&message.command("publish_alias", &n(from)))?;
         self.expect(&n(to), &message)?;
         self.expect(&n(to), &message).map(|_| ())
+    }
+
+    /// Checks that each of two overlapping subscriptions gets each message once. A persistent session first moves to
+    /// another node.
+    fn overlap(&mut self, clean: bool, from: usize, to: usize, third: usize) -> Outcome {
+        let client = if clean { "overlap-clean" } else { "overlap-persistent" };
+        let (id, lamp) = (fresh(client), format!("{client}/lamp"));
+        self.driver.ask(&self.connect(client, to, &id, clean, None))?;
+        self.subscribe(client, &self.topic(&lamp), 2, Some(1))?;
+        self.subscribe(client, &self.topic(&format!("{client}/#")), 2, Some(2))?;
+        if !clean {
+            self.disconnect(client)?;
+            let mut missed = vec![self.message(&lamp, 1), self.message(&lamp, 2)];
+            if self.client.lacks(MissingFeature::Missed).is_some() {
+                missed.clear();
+            }
+            for message in &missed {
+                self.publish(&n(from), message, None)?;
+            }
+            self.driver.ask(&self.connect(client, third, &id, false, None))?;
+            for message in &missed {
+                self.expect_copies(client, message, &[1, 2])?;
+            }
+        }
+        for qos in 0..=2 {
+            let message = self.message(&lamp, qos);
+            self.publish(&n(from), &message, None)?;
+            self.expect_copies(client, &message, &[1, 2])?;
+        }
+        // Only the wildcard matches this one. A duplicate would arrive before it.
+        let last = self.message(&format!("{client}/last"), 2);
+        self.publish(&n(from), &last, None)?;
+        self.expect_copies(client, &last, &[2])?;
+        self.disconnect(client)
+    }
+
+    /// Checks that the next messages are one copy of `want` for each of these subscription identifiers.
+    fn expect_copies(&mut self, client: &str, want: &Message, identifiers: &[u64]) -> Outcome {
+        let mut received = Vec::new();
+        for _ in identifiers {
+            let got = want.expect(&mut self.driver, client)?;
+            // Node-RED shows which subscription matched by the node that emits the message.
+            let matched = got
+                .get("node")
+                .map_or_else(|| got["properties"]["identifiers"].clone(), |node| json!([node]));
+            received.push(matched);
+        }
+        received.sort_by_key(|matched| matched[0].as_u64());
+        check("subscriptions", &json!(received), &identifiers.iter().map(|id| json!([id])).collect())
     }
 
     /// Publishes a last message to each client: it must arrive next, so nothing arrived twice.

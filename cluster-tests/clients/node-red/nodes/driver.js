@@ -6,6 +6,9 @@ const { createInterface } = require('node:readline')
 const ANSWER_MS = 20000
 const SESSION_EXPIRY_S = 3600
 const ALIAS = 1
+// The driver's outputs for one client: two `mqtt in` nodes and an `mqtt out` node that share a connection.
+const [IN, OUT, SECOND_IN] = [0, 1, 2]
+const PORTS = 3
 
 module.exports = function (RED) {
   // The flow has broker nodes for several clients. Each client name gets the next one.
@@ -19,10 +22,10 @@ module.exports = function (RED) {
       Object.assign(this, { node, slot, messages: [], waiting: [] })
     }
 
-    // Resolves when the receiving node reports completion: `port` 0 is the client's `mqtt in`, 1 its `mqtt out`.
+    // Resolves when the receiving node reports completion.
     send (port, message) {
       const outputs = []
-      outputs[2 * (this.slot - 1) + port] = { ...message, number: ++sent }
+      outputs[PORTS * (this.slot - 1) + port] = { ...message, number: ++sent }
       return new Promise((resolve, reject) => {
         pending.set(sent, { resolve, reject })
         this.node.send(outputs)
@@ -31,10 +34,10 @@ module.exports = function (RED) {
 
     async connect ({ url, version, id, clean, will }) {
       // The node remembers its subscriptions and would subscribe again.
-      if (clean) await this.send(0, { action: 'unsubscribe', topic: true })
+      for (const port of clean ? [IN, SECOND_IN] : []) await this.send(port, { action: 'unsubscribe', topic: true })
       this.messages = []
       const v5 = version === '5.0'
-      await this.send(1, {
+      await this.send(OUT, {
         action: 'connect',
         broker: {
           broker: url,
@@ -49,7 +52,7 @@ module.exports = function (RED) {
       return { session_present: null }
     }
 
-    async subscribe ({ topic, qos }) {
+    async subscribe ({ topic, qos, identifier }) {
       // The node does not report the SUBACK, so read it from the client below.
       const suback = new Promise((resolve) => {
         const { client } = RED.nodes.getNode(`broker-${this.slot}`)
@@ -59,12 +62,13 @@ module.exports = function (RED) {
           resolve({ granted: packet.granted[0] })
         })
       })
-      await this.send(0, { action: 'subscribe', topic: { topic, qos, rap: false, datatype: 'buffer' } })
+      const port = identifier === 2 ? SECOND_IN : IN
+      await this.send(port, { action: 'subscribe', topic: { topic, qos, rap: false, datatype: 'buffer' } })
       return suback
     }
 
     async publish ({ topic, payload, qos, retain, properties: p }) {
-      await this.send(1, {
+      await this.send(OUT, {
         topic,
         payload: Buffer.from(payload, 'hex'),
         qos,
@@ -82,7 +86,7 @@ module.exports = function (RED) {
     // The node omits the topic once the alias is known.
     async publish_alias ({ topic, payload, qos, retain }) {
       for (let i = 0; i < 2; i++) {
-        await this.send(1, { topic, payload: Buffer.from(payload, 'hex'), qos, retain, topicAlias: ALIAS })
+        await this.send(OUT, { topic, payload: Buffer.from(payload, 'hex'), qos, retain, topicAlias: ALIAS })
       }
     }
 
@@ -97,12 +101,13 @@ module.exports = function (RED) {
     }
 
     disconnect () {
-      return this.send(1, { action: 'disconnect' })
+      return this.send(OUT, { action: 'disconnect' })
     }
   }
 
   function told (msg) {
     return {
+      node: msg.node ?? 1,
       topic: msg.topic,
       payload: msg.payload.toString('hex'),
       qos: msg.qos,
