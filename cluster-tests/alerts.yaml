@@ -242,6 +242,14 @@ tests:
         values: 0+100x80
       - series: rookery_auth_http_failures_total{job="a", instance="n2"}
         values: 0+1x80
+      - series: rookery_auth_database_requests_total{job="a", instance="n1"}
+        values: 0+100x80
+      - series: rookery_auth_database_failures_total{job="a", instance="n1"}
+        values: 0+50x80
+      - series: rookery_auth_database_requests_total{job="a", instance="n2"}
+        values: 0+100x80
+      - series: rookery_auth_database_failures_total{job="a", instance="n2"}
+        values: 0+1x80
       - series: rookery_auth_jwks_failures_total{job="a", instance="n1"}
         values: 0+1x80
       - series: rookery_auth_jwks_failures_total{job="a", instance="n2"}
@@ -253,6 +261,12 @@ tests:
           - exp_labels: {job: a, instance: n1, severity: critical}
             exp_annotations:
               summary: "The service of auth.http fails 50% of the requests from n1, and these clients are refused. The node's log says what is wrong with the responses."
+      - eval_time: 16m
+        alertname: RookeryAuthenticationDatabaseFails
+        exp_alerts:
+          - exp_labels: {job: a, instance: n1, severity: critical}
+            exp_annotations:
+              summary: "50% of the lookups of n1 in auth.database fail, and these clients are refused. The node's log has the error."
       - eval_time: 16m
         alertname: RookeryTokenKeysNotRead
         exp_alerts:

@@ -208,6 +208,13 @@ groups:
           severity: critical
         annotations:
           summary: "The service of auth.http fails {{ $value | humanizePercentage }} of the requests from {{ $labels.instance }}, and these clients are refused. The node's log says what is wrong with the responses."
+      - alert: RookeryAuthenticationDatabaseFails
+        expr: sum by (job, instance) (rate(rookery_auth_database_failures_total[5m])) / sum by (job, instance) (rate(rookery_auth_database_requests_total[5m])) > 0.1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the lookups of {{ $labels.instance }} in auth.database fail, and these clients are refused. The node's log has the error."
       - alert: RookeryTokenKeysNotRead
         expr: sum by (job, instance) (rate(rookery_auth_jwks_failures_total[5m])) > 0
         for: 10m

@@ -117,6 +117,10 @@ fn no_key_of_the_configuration_shows_a_secret() {
         match key.rsplit_once('.') {
             Some(("auth.http", "ca_file")) => environment.push(good("auth.http.url", "https://127.0.0.1:1/")),
             Some(("auth.http", _)) => environment.push(good("auth.http.url", "http://127.0.0.1:1/")),
+            Some(("auth.database", _)) => environment.extend([
+                good("auth.database.url", "rediss://127.0.0.1:1"),
+                good("auth.database.user_query", "GET ${username}"),
+            ]),
             Some(("auth.jwt", "ca_file")) => {
                 environment.push(good("auth.jwt.jwks_url", "https://127.0.0.1:1/"))
             }
@@ -155,9 +159,14 @@ fn no_key_of_the_configuration_shows_a_secret() {
         assert!(refused || key == "cluster.token_file", "{key} was never refused");
         tried.push(key);
     }
-    for key in
-        ["listeners.tls.key_file", "api.token", "auth.jwt.secret", "auth.http.header", "cluster.join_secret"]
-    {
+    for key in [
+        "listeners.tls.key_file",
+        "api.token",
+        "auth.jwt.secret",
+        "auth.http.header",
+        "auth.database.password",
+        "cluster.join_secret",
+    ] {
         assert!(tried.iter().any(|tried| tried == key), "{key} is not among {tried:?}");
     }
 }

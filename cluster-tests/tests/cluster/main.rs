@@ -23,6 +23,7 @@ mod connecting;
 mod copies;
 mod cut_off;
 mod dashboard;
+mod database_auth;
 mod delayed;
 mod disk_full;
 mod drain;

@@ -133,6 +133,16 @@ pub enum Count {
     HttpJoined,
     /// Log-ins refused because too many waited for the service.
     HttpBusy,
+    /// Logins that were looked up in the database.
+    DatabaseRequests,
+    /// Lookups without a usable result.
+    DatabaseFailures,
+    /// Logins decided by a cached result.
+    DatabaseCached,
+    /// Logins that shared the lookup of another.
+    DatabaseJoined,
+    /// Logins refused because too many waited for the database or for a password check.
+    DatabaseBusy,
     /// Refreshes of the keys for tokens.
     KeyRefreshes,
     /// Refreshes that failed.

@@ -1,5 +1,5 @@
-//! Authenticates and authorizes clients: users, certificates, JSON Web Tokens, HTTP callbacks, enhanced
-//! authentication [MQTT-4.12], rules and bans. Authenticators answer through a callback ([`Reply`],
+//! Authenticates and authorizes clients: users, certificates, JSON Web Tokens, HTTP callbacks, databases,
+//! enhanced authentication [MQTT-4.12], rules and bans. Authenticators answer through a callback ([`Reply`],
 //! [`Judge`]), so that they can ask another server or compute on another thread. `DESIGN.md` has the
 //! decisions.
 
@@ -14,6 +14,7 @@ mod certificate;
 mod certified;
 mod chain;
 mod concurrency_limit;
+pub mod database;
 mod device;
 mod directory;
 mod exchange;
@@ -25,6 +26,7 @@ mod network;
 mod passwords;
 mod prepare;
 mod recent;
+mod remote;
 mod role;
 mod rules;
 pub mod scram;
@@ -58,7 +60,7 @@ pub use rules::{
 };
 pub use secret::SecretHash;
 pub use setting::{BadSetting, Stamp, read_secret, stamp};
-pub use settings::{AllowedAlgorithm, HttpAuthConfig, JwtConfig};
+pub use settings::{AllowedAlgorithm, DatabaseConfig, HttpAuthConfig, JwtConfig};
 pub use subscriptions::{
     Claim, SUBSCRIPTIONS_MAX, SubscriptionError, SubscriptionTemplate, TemplateValues, read_subscriptions,
 };

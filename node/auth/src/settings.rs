@@ -1,4 +1,4 @@
-//! The sections `auth.jwt` and `auth.http` of the configuration.
+//! The sections `auth.jwt`, `auth.http` and `auth.database` of the configuration.
 
 use std::path::PathBuf;
 
@@ -9,9 +9,10 @@ use util::settings::{
 };
 use util::text;
 
+use super::database::DatabaseUrl;
 use super::http::Url;
 use super::jwt::{Requirement, TokenField, algorithm_of};
-use super::{CertificateName, ClientIds, Denied, Network, Password};
+use super::{CertificateName, ClientIds, Denied, HashScheme, Network, Password};
 
 section! {
     /// `auth.jwt.*`
@@ -138,6 +139,71 @@ section! {
     }
 }
 
+section! {
+    /// `auth.database.*`
+    DatabaseConfig {
+        /// The database with the users, without a password: postgres://USER@HOST/DATABASE,
+        /// mysql://USER@HOST/DATABASE, redis://HOST or rediss://HOST. Empty: none.
+        #[applies(NewConnections)]
+        url: Option<DatabaseUrl> = None;
+        /// A file with the password for the database.
+        #[applies(NewConnections)]
+        password_file: Option<PathBuf> = None;
+        /// That password itself, for the environment: ROOKERY__AUTH__DATABASE__PASSWORD.
+        #[applies(NewConnections)]
+        password: Option<Password> = None;
+        /// PEM file with the CAs that the server's certificate is verified against. Empty: those that this
+        /// machine trusts, if the URL asks for verification.
+        #[applies(NewConnections)]
+        ca_file: Option<PathBuf> = None;
+        /// PEM file with a client certificate for the database.
+        #[applies(NewConnections)]
+        cert_file: Option<PathBuf> = None;
+        /// PEM file with the key of that certificate.
+        #[applies(NewConnections)]
+        key_file: Option<PathBuf> = None;
+        /// For Redis Sentinel: the name of the master. The URL then lists the sentinels.
+        #[applies(NewConnections)]
+        sentinel_master: Option<String> = None;
+        /// The SELECT or Redis command that returns a user's password_hash, and optionally salt, is_superuser
+        /// and username. ${username}, ${clientid}, ${peerhost} and ${cert_common_name} are bound parameters.
+        #[applies(NewConnections)]
+        user_query: Option<String> = None;
+        /// A query whose only value is true or 1 for a user who may do everything. Empty: only the column
+        /// is_superuser counts.
+        #[applies(NewConnections)]
+        superuser_query: Option<String> = None;
+        /// A query for the user's ACL, which comes before the cluster's rules: topic, action, and optionally
+        /// permission, qos and retain. Empty: only the cluster's rules apply.
+        #[applies(NewConnections)]
+        acl_query: Option<String> = None;
+        /// How hashes in hex were computed: sha256:prefix or sha256:suffix, by the position of the salt, or
+        /// pbkdf2-sha256:ITERATIONS; likewise with sha1, sha384 and sha512. bcrypt and other hashes that name
+        /// their algorithm do not need it.
+        #[applies(NewConnections)]
+        hash: Option<HashScheme> = None;
+        /// Timeout for all queries of a login, including connecting, and for its wait in the queue before
+        /// that, milliseconds. On a timeout the client is refused.
+        #[applies(NewConnections)]
+        timeout_ms: u32 = 3_000, range(100..=60_000);
+        /// Most concurrent queries, and so most connections, of this node.
+        #[applies(NewConnections)]
+        concurrency_max: u32 = 8, range(1..=1_024);
+        /// Most logins that wait for a connection; those beyond are refused.
+        #[applies(NewConnections)]
+        queue_max: u32 = 16_384, range(0..=1_000_000);
+        /// How long a successful login and its ACL are cached, seconds. 0: not at all.
+        #[applies(NewConnections)]
+        cache_ttl_s: u32 = 60, range(0..=86_400);
+        /// How long a wrong password or an unknown user is cached, seconds. 0: not at all.
+        #[applies(NewConnections)]
+        deny_cache_ttl_s: u32 = 5, range(0..=3_600);
+        /// Most logins in the cache.
+        #[applies(NewConnections)]
+        cache_max: u32 = 50_000, range(0..=10_000_000);
+    }
+}
+
 fn not_empty(name: &str) -> Result<(), SettingError> {
     if name.is_empty() { Err(SettingError::Empty) } else { Ok(()) }
 }
@@ -152,6 +218,7 @@ word_setting!(Denied { Ignore = "ignore", Disconnect = "disconnect" });
 word_setting!(ClientIds { Any = "any", User = "user", UserPrefix = "user_prefix" });
 word_setting!(TokenField { Password = "password", Username = "username" });
 written_setting!(Network = "an address or a network", Url = "a URL", Requirement = "FIELD=CLAIM",);
+written_setting!(DatabaseUrl = "a URL", HashScheme = "a hash scheme");
 
 impl Setting for Password {
     const SECRET: bool = true;

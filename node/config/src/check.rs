@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use auth::database::DatabaseAuthenticator;
 use auth::http::HttpCallback;
 use auth::jwt::Jwt;
 use auth::{BadSetting, UserTable};
@@ -154,11 +155,15 @@ fn check_users(config: &Config, problems: &mut Vec<Problem>) {
     }
 }
 
-/// The settings of JWT and HTTP authentication must be usable.
+/// The settings of JWT, HTTP and database authentication must be usable.
 fn check_authenticators(config: &Config, problems: &mut Vec<Problem>) {
     let jwt = config.auth_jwt.is_set().then(|| ("auth.jwt", Jwt::check(&config.auth_jwt)));
     let http = config.auth_http.url.is_some().then(|| ("auth.http", HttpCallback::check(&config.auth_http)));
-    for (section, checked) in jwt.into_iter().chain(http) {
+    let database = config.auth_database.url.is_some().then(|| {
+        let database = connectors::account_database(&config.auth_database);
+        ("auth.database", database.and_then(|database| DatabaseAuthenticator::check(&*database)))
+    });
+    for (section, checked) in jwt.into_iter().chain(http).chain(database) {
         if let Err(BadSetting { key, what }) = checked {
             problems.push(Problem::new(Location::KeyOf { section, key }, what));
         }
@@ -171,6 +176,7 @@ fn check_chain(config: &Config, problems: &mut Vec<Problem>) {
     for (method, name, is_set, section) in [
         (AuthMethod::Jwt, "jwt", config.auth_jwt.is_set(), "[auth.jwt] has no key"),
         (AuthMethod::Http, "http", config.auth_http.url.is_some(), "[auth.http] has no url"),
+        (AuthMethod::Database, "database", config.auth_database.url.is_some(), "[auth.database] has no url"),
     ] {
         let is_asked = config.auth.chain.contains(&method);
         let what = match (is_asked, is_set) {

@@ -38,7 +38,7 @@ pub use sections::{
 pub use token::load_token;
 pub use value::{AuthMethod, LogFormat};
 
-use auth::{HttpAuthConfig, JwtConfig};
+use auth::{DatabaseConfig, HttpAuthConfig, JwtConfig};
 use cluster::store::DataDir;
 use net::Kind;
 use util::settings::{Applies, HostPort, Section};
@@ -60,6 +60,8 @@ pub struct Config {
     pub auth_jwt: JwtConfig,
     /// `auth.http.*`
     pub auth_http: HttpAuthConfig,
+    /// `auth.database.*`
+    pub auth_database: DatabaseConfig,
     pub clients: ClientsConfig,
     pub mqtt: MqttConfig,
     pub shared: SharedConfig,
@@ -104,6 +106,7 @@ sections! {
     "auth" = auth,
     "auth.jwt" = auth_jwt,
     "auth.http" = auth_http,
+    "auth.database" = auth_database,
     "clients" = clients,
     "mqtt" = mqtt,
     "shared" = shared,

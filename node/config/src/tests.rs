@@ -387,9 +387,13 @@ fn authenticators_that_cannot_work_are_named_with_their_key() {
         ("[auth.jwt]\nusername_claim = \"\"", "must not be empty"),
         ("[auth.jwt]\njwks_url = \"ftp://a/\"", "expected a URL"),
         ("[auth.http]\nurl = \"https://u:p@a/\"", "must not hold a user or a password"),
+        ("[auth.database]\nurl = \"postgres://u:hunter2/?@a/d\"", "must not contain a password"),
+        ("[auth.database]\nurl = \"postgres://u@a/d?password=hunter2\"", "must not contain a password"),
+        ("[auth.database]\nurl = \"mongodb://u:hunter2@a/d\"", "begins with postgres://"),
+        ("[auth.database]\nhash = \"sha256\"", "expected sha256:prefix"),
     ] {
         let (line, text) = problem(lines);
-        assert!(line == 2 && text.contains(what), "{line} {text}");
+        assert!(line == 2 && text.contains(what) && !text.contains("hunter2"), "{line} {text}");
     }
     let config = load(
         "[auth.http]\nurl = \"http://localhost/\"\n",
@@ -463,6 +467,12 @@ fn the_chain_must_match_the_configured_methods() {
     let text = load("", &[], &["auth.http.url=http://127.0.0.1:1/x"]).expect_err("refused").to_string();
     assert!(text.contains("does not name http"), "{text}");
     load("", &[], &["auth.http.url=http://127.0.0.1:1/x", "auth.chain=users,http"]).expect("in the chain");
+    let database = ["auth.database.url=redis://127.0.0.1:1", "auth.database.user_query=GET ${username}"];
+    let text = load("", &[], &database).expect_err("refused").to_string();
+    assert!(text.contains("does not name database"), "{text}");
+    load("", &[], &[database[0], database[1], "auth.chain=database"]).expect("in the chain");
+    let text = load("", &[], &[database[0], "auth.chain=database"]).expect_err("refused").to_string();
+    assert!(text.starts_with("auth.database.user_query: is required"), "{text}");
     let text = load("", &[], &["auth.chain=users,users"]).expect_err("refused").to_string();
     assert!(text.contains("twice"), "{text}");
     let text =

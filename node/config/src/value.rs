@@ -13,6 +13,8 @@ pub enum AuthMethod {
     Jwt,
     /// An HTTP service of the operator.
     Http,
+    /// A database of the operator.
+    Database,
 }
 
 /// How log lines are written.
@@ -25,4 +27,4 @@ pub enum LogFormat {
 }
 
 word_setting!(LogFormat { Text = "text", Json = "json" });
-word_setting!(AuthMethod { Certificate = "certificate", Users = "users", Jwt = "jwt", Http = "http" });
+word_setting!(AuthMethod { Certificate = "certificate", Users = "users", Jwt = "jwt", Http = "http", Database = "database" });

@@ -1,11 +1,12 @@
 //! What a node allows its connectors: the secrets that it keeps, and the addresses that they may reach.
 
+use std::collections::BTreeMap;
 use std::env;
 use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use auth::Network;
+use auth::{Network, Password};
 use util::text;
 use zeroize::Zeroizing;
 
@@ -33,10 +34,21 @@ pub struct Context {
 /// The secrets of a node: the variable `ROOKERY_SECRET_NAME`, or the file `NAME` in a folder.
 #[derive(Clone, Debug, Default)]
 pub struct Secrets {
-    pub folder: Option<PathBuf>,
+    folder: Option<PathBuf>,
+    /// Replaces the variables and the folder.
+    fixed: Option<Arc<BTreeMap<&'static str, Password>>>,
 }
 
 impl Secrets {
+    pub fn new(folder: Option<PathBuf>) -> Self {
+        Self { folder, fixed: None }
+    }
+
+    /// These secrets, and none of the node's.
+    pub(crate) fn only(secrets: BTreeMap<&'static str, Password>) -> Self {
+        Self { folder: None, fixed: Some(Arc::new(secrets)) }
+    }
+
     /// Reads a secret. Blocks.
     ///
     /// # Errors
@@ -44,7 +56,11 @@ impl Secrets {
     pub(crate) fn read(&self, name: &str) -> Result<Zeroizing<String>, String> {
         check_name(name)?;
         let variable = format!("ROOKERY_SECRET_{}", name.to_ascii_uppercase().replace(['-', '.'], "_"));
-        let bytes = if let Some(value) = env::var_os(&variable) {
+        let bytes = if let Some(fixed) = &self.fixed {
+            Zeroizing::new(
+                fixed.get(name).ok_or_else(|| format!("there is no secret {name}"))?.expose().to_vec(),
+            )
+        } else if let Some(value) = env::var_os(&variable) {
             Zeroizing::new(value.into_encoded_bytes())
         } else if let Some(path) = self.folder.as_ref().map(|folder| folder.join(name)) {
             let shown = path.display();
@@ -132,6 +148,10 @@ const METADATA: [&str; 8] = [
 ];
 
 impl Reach {
+    pub(crate) fn anywhere() -> Self {
+        Self { allowed: ["0.0.0.0/0", "::/0"].iter().filter_map(|network| network.parse().ok()).collect() }
+    }
+
     /// # Errors
     /// The address is inside this machine or belongs to a metadata service, and the configuration does not allow it.
     pub(crate) fn check(&self, address: IpAddr) -> Result<(), String> {
@@ -215,7 +235,7 @@ mod tests {
     fn secrets_are_filled_in_by_name() {
         let folder = tempfile::tempdir().expect("a folder");
         std::fs::write(folder.path().join("pg-1"), "s3 cret\n").expect("written");
-        let secrets = Secrets { folder: Some(folder.path().to_owned()) };
+        let secrets = Secrets::new(Some(folder.path().to_owned()));
         let fill =
             |text| secrets.fill(text, |secret| secret.replace(' ', "%20")).map(|text| text.to_string());
         assert_eq!(fill("postgres://a:${secret.pg-1}@b/c"), Ok("postgres://a:s3%20cret@b/c".to_owned()));

@@ -48,7 +48,7 @@ mod tests {
         for (name, value) in [("a", "p\"w d"), ("b", "p")] {
             std::fs::write(folder.path().join(name), value).expect("written");
         }
-        let secrets = Secrets { folder: Some(folder.path().to_owned()) };
+        let secrets = Secrets::new(Some(folder.path().to_owned()));
         let mut keys = Keys::read(["a", "b", "a"], &secrets).expect("there");
         keys.redactor.add("cDp3");
         assert_eq!(keys.get("a"), Some("p\"w d"));

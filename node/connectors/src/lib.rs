@@ -6,6 +6,7 @@
 // Unit tests run in real time and order their own tasks.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
+mod accounts;
 mod context;
 mod dial;
 mod file;
@@ -39,6 +40,7 @@ use ::mqtt::{Properties, Property, QoS};
 use futures::future::BoxFuture;
 use sql::Row;
 
+pub use accounts::account_database;
 pub use context::{Context, Reach, Secrets};
 pub use dial::dial;
 pub use options::{BadTarget, Options};

@@ -110,7 +110,7 @@ mod tests {
     fn a_login_has_its_secrets() {
         let folder = tempfile::tempdir().expect("a folder");
         std::fs::write(folder.path().join("r"), "50%41@:/").expect("written");
-        let secrets = Secrets { folder: Some(folder.path().to_owned()) };
+        let secrets = Secrets::new(Some(folder.path().to_owned()));
         for (url, expected) in [
             ("redis://a", None),
             ("redis://:${secret.r}@a", Some(("", "50%41@:/"))),

@@ -213,7 +213,7 @@ pub fn context(secrets: &[(&str, &str)]) -> (tempfile::TempDir, Arc<Context>) {
         std::fs::write(folder.path().join(name), value).expect("written");
     }
     let context = Context {
-        secrets: Secrets { folder: Some(folder.path().to_owned()) },
+        secrets: Secrets::new(Some(folder.path().to_owned())),
         reach: Reach { allowed: vec!["127.0.0.1".parse().expect("a network")] },
         ..Context::default()
     };

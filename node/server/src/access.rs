@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use auth::database::DatabaseAuthenticator;
 use auth::http::HttpCallback;
 use auth::jwt::Jwt;
 use auth::scram::{Decoys, Scram};
 use auth::{
-    Access, Authenticator, BadSetting, CertificateAuthenticator, Chain, FileAndClusterUsers, HttpAuthConfig,
-    JwtConfig, Passwords, Stamp, SubscriptionTemplate, UserTable, stamp,
+    Access, Authenticator, BadSetting, CertificateAuthenticator, Chain, DatabaseConfig, FileAndClusterUsers,
+    HttpAuthConfig, JwtConfig, Passwords, Stamp, SubscriptionTemplate, UserTable, stamp,
 };
 use broker::{Broker, NoticeTemplate};
 use config::{AuthMethod, Config};
@@ -24,6 +25,7 @@ pub(super) struct Authenticators {
     passwords: Option<Arc<Passwords>>,
     jwt: Option<Made<JwtSettings, Jwt>>,
     http: Option<Made<HttpAuthConfig, HttpCallback>>,
+    database: Option<Made<DatabaseConfig, DatabaseAuthenticator>>,
 }
 
 /// The section, and the claims that subscriptions name.
@@ -113,6 +115,16 @@ pub(super) async fn access(
                 let make = |_: Option<&HttpCallback>| HttpCallback::new(http, &node, runtime);
                 let http = keep_or_make(before.http.as_ref(), http, &files, make)?;
                 chain.push(Box::new(now.http.insert(http).authenticator.clone()));
+            }
+            AuthMethod::Database => {
+                let database = &config.auth_database;
+                let files =
+                    [&database.password_file, &database.ca_file, &database.cert_file, &database.key_file];
+                let make = |_: Option<&DatabaseAuthenticator>| {
+                    DatabaseAuthenticator::new(database, connectors::account_database(database)?, runtime)
+                };
+                let database = keep_or_make(before.database.as_ref(), database, &files, make)?;
+                chain.push(Box::new(now.database.insert(database).authenticator.clone()));
             }
         }
     }

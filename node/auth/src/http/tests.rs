@@ -1,6 +1,7 @@
 //! The callback with all kinds of services.
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::http::HeaderMap;
 use parking_lot::Mutex as Lock;
@@ -11,6 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::*;
 use crate::Password;
+use crate::remote::BUSY;
 use crate::testing::{Server, allowed, begin, denied, file, json as answer, judged, login};
 
 const UNANSWERED: (ReasonCode, &str) = (ReasonCode::ServerUnavailable, UNAVAILABLE.what);
@@ -91,7 +93,7 @@ async fn answers_are_cached() {
     assert_eq!(server.requests(), 2);
     allowed(judged(&http, login("c2", "ann", "secret")).await);
     assert_eq!(server.requests(), 3);
-    assert_eq!(http.counts(), HttpCounts { requests: 3, cached: 19, ..HttpCounts::default() });
+    assert_eq!(http.counts(), Counts { requests: 3, cached: 19, ..Counts::default() });
     let forgetful = callback(&HttpAuthConfig { cache_ttl_s: 0, deny_cache_ttl_s: 0, ..config(&server) });
     for _ in 0..3 {
         allowed(judged(&forgetful, login("c1", "ann", "secret")).await);
@@ -134,9 +136,8 @@ async fn equal_log_ins_share_a_request() {
         allowed(verdict.await.expect("a verdict"));
     }
     assert_eq!(server.requests(), 1);
-    assert_eq!(http.counts(), HttpCounts { requests: 1, joined: 99, ..HttpCounts::default() });
-    let state = http.shared.state.lock();
-    assert_eq!((state.flights.len(), state.joined), (0, 0));
+    assert_eq!(http.counts(), Counts { requests: 1, joined: 99, ..Counts::default() });
+    assert!(http.shared.dispatcher.is_idle());
 }
 
 #[tokio::test]
@@ -256,7 +257,7 @@ fn nobody_waits_for_a_lost_request() {
     }
     let late = begin(&http, login("c1", "ann", "secret"));
     assert_eq!(denied(late.blocking_recv().expect("a verdict")), UNANSWERED);
-    assert_eq!(http.shared.state.lock().flights.len(), 0);
+    assert!(http.shared.dispatcher.is_idle());
 }
 
 /// A listener that speaks TLS.

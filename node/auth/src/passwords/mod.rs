@@ -1,5 +1,6 @@
 //! Authenticates the cluster's users by their password.
 
+mod checker;
 mod format;
 mod hash;
 mod hasher;
@@ -9,33 +10,17 @@ mod scheme;
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
+pub(crate) use checker::{PasswordChecker, WRONG};
 pub use hash::{BadHash, PasswordHash, SALT_BYTES};
-pub use hasher::Hasher;
-use mqtt::ReasonCode;
 pub use scheme::{Digest, HashScheme, SaltPosition, UnknownScheme};
 
-use super::guesses::TOO_MANY;
-use super::recent::Recent;
-use super::{Authenticator, Directory, Failure, FailureHistory, Judge, Login, Principal, Verdict, prepare};
-use known::CorrectPasswords;
+use super::{Authenticator, Directory, Judge, Login, Principal, Verdict, prepare};
 use renewal::Renewal;
 
-const WRONG: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "a wrong user name or password");
-const BUSY: Failure = Failure::new(ReasonCode::ServerBusy, "too many passwords are being checked");
-
-/// Checks user names and passwords against the cluster's users. Slow hashes run on separate threads; a client
-/// that returns with the same password is accepted at once.
+/// Checks user names and passwords against the cluster's users.
 pub struct Passwords {
     directory: Arc<dyn Directory>,
-    hasher: Hasher,
-    known: Arc<CorrectPasswords>,
-    /// Wrong passwords, each with its user and the hash it was checked against; and those users. A device
-    /// with an old password keeps trying it.
-    wrong: Arc<Mutex<Recent>>,
-    /// Checked for unknown users, so that the time does not tell whether a user exists.
-    decoy: Arc<PasswordHash>,
+    checker: PasswordChecker,
     renewal: Arc<Renewal>,
 }
 
@@ -48,12 +33,8 @@ impl Passwords {
     /// # Errors
     /// The system gives no random numbers or no threads.
     pub fn new(directory: Arc<dyn Directory>, iterations: u32) -> std::io::Result<Self> {
-        let mut random = [0; SALT_BYTES];
-        aws_lc_rs::rand::fill(&mut random).map_err(|_| no_randomness())?;
-        let decoy = Arc::new(PasswordHash::derive(&random, &random));
-        let (known, wrong) = (Arc::new(CorrectPasswords::new()?), Arc::default());
         let renewal = Arc::new(Renewal::start(directory.clone(), iterations)?);
-        Ok(Self { directory, hasher: Hasher::start()?, known, wrong, decoy, renewal })
+        Ok(Self { directory, checker: PasswordChecker::start()?, renewal })
     }
 
     /// A user whose SCRAM verifier has fewer iterations gets a new one when it sends its password.
@@ -84,71 +65,20 @@ impl Authenticator for Passwords {
         let renewal =
             user.as_ref().is_some_and(|user| self.renewal.is_due(user)).then(|| self.renewal.clone());
         let hash = user.and_then(|user| user.password.map(Arc::new));
-        let allowed = Verdict::Allow(Principal::new(name.clone(), Self::NAME));
-        let password = login.password.as_ref().map_or(&[][..], |password| password.expose());
-        if let Some(hash) = hash.as_ref().filter(|hash| self.known.contains(&name, password, hash)) {
-            if let Some(renewal) = renewal {
-                renewal.begin(&name, login, hash);
+        let principal = Principal::new(name.clone(), Self::NAME);
+        let judge = match renewal.zip(hash.clone()) {
+            None => judge,
+            Some((renewal, hash)) => {
+                let login = login.clone();
+                Box::new(move |verdict: Verdict| {
+                    if matches!(verdict, Verdict::Allow(_)) {
+                        renewal.begin(&name, &login, &hash);
+                    }
+                    judge(verdict);
+                })
             }
-            return judge(allowed);
-        }
-        // Another authenticator may know the name.
-        let wrong = if hash.is_some() { Verdict::Deny(WRONG) } else { Verdict::Pass };
-        let (tried, user, is_wrong, guessed) = {
-            let seen = self.wrong.lock();
-            let tried = seen.tag((&*name, password, hash.as_ref().map(|hash| hash.expose())));
-            let user = seen.tag(&*name);
-            (tried, user, seen.contains(tried), seen.contains(user))
         };
-        if is_wrong {
-            return judge(wrong);
-        }
-        let FailureHistory { throttled, crowd, hidden } = login.failure_history;
-        if throttled {
-            return judge(Verdict::Deny(TOO_MANY));
-        }
-        if hash.is_none() && crowd > 0 && hidden {
-            // Many log-ins from this address have failed: do not hash for unknown names.
-            return judge(wrong);
-        }
-        let (login, known, decoy, seen) =
-            (login.clone(), self.known.clone(), self.decoy.clone(), self.wrong.clone());
-        let busy = self.hasher.run(judge, guessed, move |judge| {
-            let password = login.password.as_ref().map_or(&[][..], |password| password.expose());
-            // Many devices may send the same password at once: an earlier check may have decided this one.
-            if hash.as_ref().is_some_and(|hash| known.contains(&name, password, hash)) {
-                return judge(allowed);
-            }
-            if seen.lock().contains(tried) {
-                return judge(wrong);
-            }
-            let remember = || {
-                let mut seen = seen.lock();
-                seen.insert(tried);
-                seen.insert(user);
-            };
-            let Some(hash) = hash else {
-                decoy.verifies(password);
-                remember();
-                return judge(wrong);
-            };
-            if !hash.verifies(password) {
-                remember();
-                // An imported hash is faster to check than ours. The time must not tell that the user exists.
-                if hash.scheme() != decoy.scheme() {
-                    decoy.verifies(password);
-                }
-                return judge(wrong);
-            }
-            if let Some(renewal) = renewal {
-                renewal.begin(&name, &login, &hash);
-            }
-            known.add(name, password, hash);
-            judge(allowed);
-        });
-        if let Err(judge) = busy {
-            judge(Verdict::Deny(BUSY));
-        }
+        self.checker.check(login, principal, hash, judge);
     }
 }
 
@@ -161,7 +91,7 @@ mod tests {
 
     use super::*;
     use crate::scram::{Shapes, Verifier, iterations_of};
-    use crate::{Password, User};
+    use crate::{FailureHistory, Password, User};
 
     #[derive(Default)]
     struct Book(Mutex<HashMap<String, User>>);

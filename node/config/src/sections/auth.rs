@@ -34,7 +34,8 @@ section! {
         /// Authentication methods, tried in this order until one recognises the client. certificate: it
         /// has one that a listener's ca_file verifies. users: it has the user name and password of a user
         /// of the cluster (`rookery users add`). jwt: it has a JSON Web Token, see [auth.jwt]. http: a
-        /// service of yours recognises it, see [auth.http].
+        /// service of yours recognises it, see [auth.http]. database: it has the name and password of a user in
+        /// your PostgreSQL, MySQL or Redis, see [auth.database].
         #[applies(NewConnections)]
         chain: Vec<AuthMethod> = vec![AuthMethod::Certificate, AuthMethod::Users];
         /// Which name in a client's certificate is its user name: common_name, or the first
@@ -82,7 +83,8 @@ impl From<&Config> for Permissions {
         let asks = auth.required
             || auth.scram_users_file.is_some()
             || config.auth_jwt.is_set()
-            || config.auth_http.url.is_some();
+            || config.auth_http.url.is_some()
+            || config.auth_database.url.is_some();
         Self { no_match: auth.no_match, asks }
     }
 }

@@ -95,7 +95,7 @@ async fn a_row_is_taken_when_it_is_acknowledged() {
     let listener = listener().await;
     let folder = tempfile::tempdir().expect("a folder");
     std::fs::write(folder.path().join("pw"), "p%41@:/").expect("written");
-    let secrets = Secrets { folder: Some(folder.path().to_owned()) };
+    let secrets = Secrets::new(Some(folder.path().to_owned()));
     let url = format!("mqtt://u%40x:${{secret.pw}}@{}", listener.local_addr().expect("bound"));
     let connector = connector(&url, &[("client_id", "c-${node}")]).expect("a target");
     let context = Arc::new(Context { secrets, ..context() });

@@ -1,6 +1,7 @@
 //! Connections to MySQL and MariaDB, with `sslmode` as their own programs have it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{ClientIdentity, Conn, DriverError, Error, IoError, OptsBuilder, SslOpts};
@@ -12,28 +13,32 @@ use util::env;
 use super::errors::told;
 use super::within;
 use crate::dial::resolve;
-use crate::table::{Encryption, Host, Plan, Server};
+use crate::table::{Encryption, Host, Server};
 use crate::{Context, Secrets};
 
 /// Returns the connection, and a warning if it is unexpectedly not encrypted.
 ///
 /// # Errors
 /// Says why there is no connection, and what to do.
-pub async fn open(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<(Conn, Option<String>), String> {
-    let Host { name: host, port, .. } = &plan.server.hosts[0];
+pub async fn open(
+    server: &Server,
+    limit: Duration,
+    context: &Arc<Context>,
+) -> Result<(Conn, Option<String>), String> {
+    let Host { name: host, port, .. } = &server.hosts[0];
     let options = {
-        let (plan, context) = (plan.clone(), context.clone());
-        env::blocking(move || settings(&plan.server, &context.secrets)).await?
+        let (server, context) = (server.clone(), context.clone());
+        env::blocking(move || settings(&server, &context.secrets)).await?
     };
     let opening = async {
         let addresses = resolve(&context.reach, host, *port).await.map_err(|error| error.to_string())?;
         // The name stays, for the certificate. The server's socket is none of the addresses that may be reached.
         let addresses = addresses.iter().map(|address| address.ip()).collect::<Vec<_>>();
-        let plaintext_warning = addresses.iter().find_map(|address| plan.server.plaintext_warning(*address));
+        let plaintext_warning = addresses.iter().find_map(|address| server.plaintext_warning(*address));
         let options = options.resolved_ips(Some(addresses)).prefer_socket(false);
         let warning = match Conn::new(options.clone()).await {
             Ok(conn) => return Ok((conn, None)),
-            Err(error) if plan.server.encryption != Encryption::Preferred => return Err(told(&error)),
+            Err(error) if server.encryption != Encryption::Preferred => return Err(told(&error)),
             Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) => plaintext_warning,
             // Older servers have only protocol versions or certificates that the client cannot use.
             Err(error @ Error::Io(IoError::Tls(_) | IoError::Io(_))) => Some(format!(
@@ -45,16 +50,16 @@ pub async fn open(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<(Conn, Opt
         };
         Conn::new(options.ssl_opts(None)).await.map(|conn| (conn, warning)).map_err(|error| told(&error))
     };
-    let opened = timeout(plan.timeout, opening).await;
+    let opened = timeout(limit, opening).await;
     let (mut conn, warning) =
-        opened.map_err(|_| format!("no answer to a new connection in {} ms", plan.timeout.as_millis()))??;
+        opened.map_err(|_| format!("no answer to a new connection in {} ms", limit.as_millis()))??;
     // A statement that nobody waits for any more must not wait for a lock.
-    let seconds = plan.timeout.as_secs().max(1);
+    let seconds = limit.as_secs().max(1);
     let strict = format!(
         "SET SESSION sql_mode = concat(@@sql_mode, ',STRICT_ALL_TABLES'), time_zone = '+00:00', \
          lock_wait_timeout = {seconds}, innodb_lock_wait_timeout = {seconds}"
     );
-    within(plan, conn.query_drop(strict)).await?.map_err(|error| told(&error))?;
+    within(limit, conn.query_drop(strict)).await?.map_err(|error| told(&error))?;
     Ok((conn, warning))
 }
 

@@ -2,16 +2,19 @@
 
 mod connect;
 mod errors;
+mod lookup;
 
 use std::collections::HashSet;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Params, Row, Value};
 use tokio::time::timeout;
 
 use self::errors::{refusal, told};
+pub use self::lookup::Lookup;
 use super::table::{
     Cell, Column, Database, Destination, Dialect, Insert, Kind, Layout, MADE, Own, Plan, RECEIVED, Ready,
     Refusal, Table, connector as table,
@@ -54,7 +57,7 @@ impl MySql {
     async fn rows(&mut self, sql: &str, parameters: &[&str]) -> Result<Vec<Row>, String> {
         let parameters = parameters.iter().map(|text| Value::from(*text)).collect();
         let rows = self.conn.exec(sql, Params::Positional(parameters));
-        within(&self.plan, rows).await?.map_err(|error| told(&error))
+        within(self.plan.timeout, rows).await?.map_err(|error| told(&error))
     }
 
     /// Whether so large a request would be cut off.
@@ -85,10 +88,10 @@ impl MySql {
 
 /// An exchange that ends in time.
 async fn within<T>(
-    plan: &Plan,
+    limit: Duration,
     exchange: impl Future<Output = mysql_async::Result<T>>,
 ) -> Result<mysql_async::Result<T>, String> {
-    timeout(plan.timeout, exchange).await.map_err(|_| format!("no answer in {} ms", plan.timeout.as_millis()))
+    timeout(limit, exchange).await.map_err(|_| format!("no answer in {} ms", limit.as_millis()))
 }
 
 impl Database for MySql {
@@ -96,9 +99,10 @@ impl Database for MySql {
     const PARAMETERS_MAX: usize = u16::MAX as usize;
 
     async fn connect(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Self, String> {
-        let (mut conn, warning) = connect::open(plan, context).await?;
+        let (mut conn, warning) = connect::open(&plan.server, plan.timeout, context).await?;
         let about =
-            within(plan, conn.query_first::<Row, _>("SELECT version(), @@max_allowed_packet")).await?;
+            within(plan.timeout, conn.query_first::<Row, _>("SELECT version(), @@max_allowed_packet"))
+                .await?;
         let about = about.map_err(|error| told(&error))?.ok_or("the server does not tell its version")?;
         Ok(Self {
             conn,
@@ -151,7 +155,7 @@ impl Database for MySql {
     }
 
     async fn define(&mut self, sql: &str) -> Result<(), Refusal> {
-        let done = within(&self.plan, self.conn.query_drop(sql)).await;
+        let done = within(self.plan.timeout, self.conn.query_drop(sql)).await;
         done.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |_| false))
     }
 
@@ -165,7 +169,7 @@ impl Database for MySql {
             sql.push_str(&format!(" ON DUPLICATE KEY UPDATE {id} = {id}"));
         }
         let parameters = values(Insert::parameters(rows));
-        let inserted = within(&self.plan, self.conn.exec_drop(sql, parameters)).await;
+        let inserted = within(self.plan.timeout, self.conn.exec_drop(sql, parameters)).await;
         inserted.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |name| into.has(name)))?;
 
         let Some(id) = id.filter(|_| self.conn.affected_rows() < rows.len() as u64) else {
@@ -175,7 +179,7 @@ impl Database for MySql {
         let (table, marks) = (Dialect::MySql.quote_table(into.table), vec!["?"; rows.len()].join(", "));
         let sql = format!("SELECT {id} FROM {table} WHERE {id} IN ({marks})");
         let ids = values(rows.iter().map(|row| &row.cells[0]));
-        let stored = within(&self.plan, self.conn.exec::<Row, _, _>(sql, ids)).await;
+        let stored = within(self.plan.timeout, self.conn.exec::<Row, _, _>(sql, ids)).await;
         let stored =
             stored.and_then(|stored| stored.map_err(|error| told(&error))).map_err(Refusal::Unanswered)?;
         let stored: HashSet<String> = stored.iter().map(|row| text(row, 0)).collect();
@@ -185,7 +189,8 @@ impl Database for MySql {
     }
 
     async fn describe(&mut self, own: &Own) -> Result<Vec<(Kind, String)>, String> {
-        let statement = within(&self.plan, self.conn.prep(&*own.sql)).await?.map_err(|error| told(&error))?;
+        let statement =
+            within(self.plan.timeout, self.conn.prep(&*own.sql)).await?.map_err(|error| told(&error))?;
         let destination = Destination::of(&own.sql);
         let layout = match &destination {
             Some(destination) => self.layout(&destination.table, None).await?.unwrap_or_default(),
@@ -204,12 +209,11 @@ impl Database for MySql {
 
     async fn run(&mut self, own: &Own, rows: &[Ready<'_>]) -> Result<(), Refusal> {
         self.check(rows)?;
-        let plan = self.plan.clone();
-        let done = within(&plan, self.run_each(&own.sql, rows)).await;
+        let done = within(self.plan.timeout, self.run_each(&own.sql, rows)).await;
         let Err(error) = done.map_err(Refusal::Unanswered)? else { return Ok(()) };
         let refusal = refusal(&error, |_| false);
         if rows.len() > 1 && matches!(refusal, Refusal::Rows(_) | Refusal::Failed(_)) {
-            let back = within(&plan, self.conn.query_drop("ROLLBACK")).await;
+            let back = within(self.plan.timeout, self.conn.query_drop("ROLLBACK")).await;
             back.and_then(|back| back.map_err(|error| told(&error))).map_err(Refusal::Unanswered)?;
         }
         Err(refusal)

@@ -15,7 +15,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use util::env;
 
 use super::errors::told;
-use crate::table::{Encryption, Host, Libpq, Plan, Server};
+use crate::table::{Encryption, Host, Libpq, Server};
 use crate::{Context, dial};
 
 /// How long a request to cancel a statement may take.
@@ -41,20 +41,21 @@ impl Drop for Connection {
 }
 
 impl Connection {
+    /// `limit`: the timeout for each host, unless the URL sets one.
+    ///
     /// # Errors
     /// Says for each host why there is no connection, and what to do.
-    pub async fn open(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Self, String> {
+    pub async fn open(server: &Server, limit: Duration, context: &Arc<Context>) -> Result<Self, String> {
         let (config, tls) = {
-            let (plan, context) = (plan.clone(), context.clone());
-            env::blocking(move || settings(&plan.server, &context)).await?
+            let (server, context) = (server.clone(), context.clone());
+            env::blocking(move || settings(&server, &context)).await?
         };
-        let server = &plan.server;
         let mut hosts: Vec<&Host> = server.hosts.iter().collect();
         if server.libpq.shuffles_hosts {
             hosts.sort_by_cached_key(|_| env::random_u64());
         }
         let has_several = hosts.len() > 1;
-        let default = if has_several { plan.timeout.min(FAILOVER) } else { plan.timeout };
+        let default = if has_several { limit.min(FAILOVER) } else { limit };
         let limit = server.libpq.connect_timeout.unwrap_or(default);
         let mut errors = Vec::new();
         for host in hosts {

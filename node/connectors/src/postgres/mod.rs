@@ -7,6 +7,7 @@ mod arrays;
 mod catalog;
 mod connect;
 mod errors;
+mod lookup;
 mod tls;
 
 use std::borrow::Cow;
@@ -23,6 +24,7 @@ use tokio_postgres::{Client, Error};
 
 use self::connect::Connection;
 use self::errors::{refusal, told};
+pub use self::lookup::Lookup;
 use super::table::{
     Cell, Database, Dialect, Insert, Kind, Layout, Own, Plan, Ready, Refusal, Table, connector as table,
 };
@@ -70,7 +72,7 @@ impl Database for Postgres {
     const PARAMETERS_MAX: usize = i16::MAX as usize;
 
     async fn connect(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Self, String> {
-        let connection = Connection::open(plan, context).await?;
+        let connection = Connection::open(&plan.server, plan.timeout, context).await?;
         Ok(Self { connection, plan: plan.clone(), context: context.clone() })
     }
 

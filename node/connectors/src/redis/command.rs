@@ -136,7 +136,7 @@ fn template(text: &str, columns: Option<&[&str]>) -> Result<Template, String> {
 }
 
 /// Splits a command at its blanks. Quotes keep blanks in an argument.
-fn words(text: &str) -> Result<Vec<String>, String> {
+pub fn words(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;

@@ -10,6 +10,7 @@ mod discovery;
 mod endpoint;
 mod error;
 mod lane;
+mod lookup;
 mod meter;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ pub use endpoint::Endpoint;
 use error::Scope;
 pub use error::{Cause, Error};
 use lane::Lane;
+pub use lookup::Lookup;
 
 /// Entries that a stream keeps by default, about.
 const MAXLEN: usize = 1_000_000;

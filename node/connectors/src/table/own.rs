@@ -28,6 +28,19 @@ impl Own {
     /// # Errors
     /// It names a column that the SELECT does not have, or has one where no parameter can be.
     pub fn parse(text: &str, dialect: Dialect, columns: Option<&[&str]>) -> Result<Self, String> {
+        Self::parse_with(text, dialect, columns, &|number| dialect.parameter(number))
+    }
+
+    /// `marker` writes the parameter with this number, from 1.
+    ///
+    /// # Errors
+    /// See [`Self::parse`].
+    pub fn parse_with(
+        text: &str,
+        dialect: Dialect,
+        columns: Option<&[&str]>,
+        marker: &dyn Fn(usize) -> String,
+    ) -> Result<Self, String> {
         let mut own = Self { sql: String::with_capacity(text.len()), columns: Vec::new() };
         let mut rest = text.trim().trim_end_matches(';');
         while let Some(at) = rest.find(['$', '?', '\'', '"', '`', '-', '/', '#']) {
@@ -35,7 +48,7 @@ impl Own {
             rest = &rest[at..];
             if rest.starts_with("${") {
                 let end = rest.find('}').ok_or("${COLUMN} needs a closing brace")?;
-                own.column(&rest[..=end], dialect, columns)?;
+                own.column(&rest[..=end], marker, columns)?;
                 rest = &rest[end + 1..];
                 continue;
             }
@@ -50,7 +63,7 @@ impl Own {
             let inside = part.strip_prefix('\'').and_then(|text| text.strip_suffix('\''));
             match inside.filter(|text| text.starts_with("${") && text.find('}') == Some(text.len() - 1)) {
                 // People put quotation marks around values, as where text is pasted into statements.
-                Some(name) => own.column(name, dialect, columns)?,
+                Some(name) => own.column(name, marker, columns)?,
                 None if is_text && part.contains("${") => {
                     return Err(format!(
                         "{part}: columns within text are not replaced; join them with concat()"
@@ -92,10 +105,15 @@ impl Own {
         Ok(Layout { columns: columns.collect(), ..Layout::default() })
     }
 
-    fn column(&mut self, name: &str, dialect: Dialect, columns: Option<&[&str]>) -> Result<(), String> {
+    fn column(
+        &mut self,
+        name: &str,
+        marker: &dyn Fn(usize) -> String,
+        columns: Option<&[&str]>,
+    ) -> Result<(), String> {
         let template = Template::checked(name, columns).map_err(|error| error.to_string())?;
         self.columns.push(Placeholder { name: name.to_owned(), template });
-        self.sql.push_str(&dialect.parameter(self.columns.len()));
+        self.sql.push_str(&marker(self.columns.len()));
         Ok(())
     }
 }

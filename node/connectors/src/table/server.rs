@@ -360,7 +360,7 @@ mod tests {
     fn secrets_are_read_as_they_are() {
         let folder = tempfile::tempdir().expect("a folder");
         std::fs::write(folder.path().join("pg"), "a%20b/@:?").expect("written");
-        let secrets = Secrets { folder: Some(folder.path().to_owned()) };
+        let secrets = Secrets::new(Some(folder.path().to_owned()));
         let login = server("postgres://u%40x:${secret.pg}@h/d", &[]).expect("a server").login(&secrets);
         let login = login.expect("the secret is there");
         assert_eq!(login.user.as_str(), "u@x");

@@ -113,7 +113,7 @@ impl<'a> Flow<'a> {
     }
 
     fn open_with(&self, reach: Reach) -> Box<dyn Action> {
-        let secrets = Secrets { folder: Some(self.server.secrets.path().to_owned()) };
+        let secrets = Secrets::new(Some(self.server.secrets.path().to_owned()));
         let context = Context { flow: self.name.into(), secrets, reach, ..Context::default() };
         let connector = connector(&self.target(), self.name, self.columns).expect("a target");
         connector.open(&Arc::new(context))

@@ -41,7 +41,7 @@ impl Node {
     }
 
     fn context(&self, flow: &str) -> Arc<Context> {
-        let secrets = Secrets { folder: Some(self.secrets.path().to_owned()) };
+        let secrets = Secrets::new(Some(self.secrets.path().to_owned()));
         let reach = Reach { allowed: vec![self.allowed.parse().expect("a network")] };
         Arc::new(Context { flow: flow.into(), secrets, reach, ..Context::default() })
     }

@@ -171,7 +171,7 @@ async fn a_wrong_password_and_a_revoked_subscription_are_errors_until_repaired()
     administer(&mosquitto, r#"{"command": "createClient", "username": "site", "password": "new-pw"}"#).await;
     let folder = tempfile::tempdir().expect("a folder");
     std::fs::write(folder.path().join("pw"), "old-pw").expect("written");
-    let secrets = Secrets { folder: Some(folder.path().to_owned()) };
+    let secrets = Secrets::new(Some(folder.path().to_owned()));
     let context = Arc::new(Context { secrets, ..Arc::into_inner(context("there")).expect("not shared") });
     let mut target = mosquitto.target(&[]);
     target.url = target.url.replace("://", "://site:${secret.pw}@");

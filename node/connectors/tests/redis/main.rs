@@ -38,7 +38,7 @@ impl Node {
 
     fn within(reach: Reach) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let secrets = Secrets { folder: Some(folder.path().to_owned()) };
+        let secrets = Secrets::new(Some(folder.path().to_owned()));
         Self { context: Arc::new(Context { secrets, reach, ..Context::default() }), secrets: folder }
     }
 

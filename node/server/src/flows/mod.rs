@@ -52,7 +52,7 @@ impl FlowRunner {
                 memory_bytes: config.flows.buffer_memory_bytes,
             },
             free_bytes: Box::new(move || watched.disk().free_bytes()),
-            secrets: Secrets { folder: config.flows.secrets_dir.clone() },
+            secrets: Secrets::new(config.flows.secrets_dir.clone()),
             reach: Reach { allowed: config.flows.allowed_networks.clone() },
             files: config.flows.files_dir.clone(),
             publish: Arc::new(Publisher(broker.clone())),

@@ -359,6 +359,14 @@ pub fn of_track(name: &str, track: &Track) -> Vec<Alarm> {
         let help = "these clients are refused; the node's log says what is wrong with the answers";
         alarms.push(critical("auth_service", text, help).on(name).at(percent));
     }
+    let (lookups, failed) =
+        (rate(|totals| totals.database_requests), rate(|totals| totals.database_failures));
+    if failed > 0.1 * lookups {
+        let percent = 100.0 * failed / lookups.max(failed);
+        let text = format!("{percent:.0} % of the lookups of {name} in auth.database fail");
+        let help = "these clients are refused; the node's log has the error";
+        alarms.push(critical("auth_database", text, help).on(name).at(percent));
+    }
     let slowest_us = track.quantile_us(|vitals| &vitals.log_writes, 0.99, 60_000).unwrap_or(0);
     if slowest_us > WRITE_SLOW_US {
         let text = format!("the disk of {name} takes {} ms for a write", slowest_us / 1_000);
@@ -438,6 +446,8 @@ mod tests {
                 connects: n,
                 auth_requests: n,
                 auth_failures: n,
+                database_requests: n,
+                database_failures: n,
                 ..Totals::default()
             };
             vitals.log_writes = vec![(250_000, 0), (500_000, n), (u64::MAX, n)];
@@ -445,7 +455,10 @@ mod tests {
         }
         let alarms = of_track("n1", &track);
         assert_eq!(alarms[0].text, "n1 drops 100 messages a second for clients that are too slow");
-        assert_eq!(codes(alarms), ["messages_dropped", "reconnects", "auth_service", "disk_slow"]);
+        assert_eq!(
+            codes(alarms),
+            ["messages_dropped", "reconnects", "auth_service", "auth_database", "disk_slow"]
+        );
     }
 
     #[test]

@@ -64,6 +64,8 @@ pub struct Totals {
     pub failed_logins: u64,
     pub auth_requests: u64,
     pub auth_failures: u64,
+    pub database_requests: u64,
+    pub database_failures: u64,
     pub key_failures: u64,
     pub forwards_refused: u64,
 }
@@ -121,6 +123,8 @@ impl Totals {
             match of {
                 Count::HttpRequests => totals.auth_requests = n,
                 Count::HttpFailures => totals.auth_failures = n,
+                Count::DatabaseRequests => totals.database_requests = n,
+                Count::DatabaseFailures => totals.database_failures = n,
                 Count::KeyFailures => totals.key_failures = n,
                 _ => {}
             }

@@ -150,6 +150,31 @@ pub(super) const FAMILIES: &[Entry] = &[
         "Log-ins refused because too many waited for the HTTP authentication service",
         |node, to| counted(node, Count::HttpBusy, to),
     ),
+    Entry::counter(
+        "rookery_auth_database_requests_total",
+        "Logins looked up in the authentication database",
+        |node, to| counted(node, Count::DatabaseRequests, to),
+    ),
+    Entry::counter(
+        "rookery_auth_database_failures_total",
+        "Lookups in the authentication database that failed or returned unusable rows",
+        |node, to| counted(node, Count::DatabaseFailures, to),
+    ),
+    Entry::counter(
+        "rookery_auth_database_cached_total",
+        "Logins decided by a cached database lookup",
+        |node, to| counted(node, Count::DatabaseCached, to),
+    ),
+    Entry::counter(
+        "rookery_auth_database_joined_total",
+        "Logins that shared the database lookup of another login",
+        |node, to| counted(node, Count::DatabaseJoined, to),
+    ),
+    Entry::counter(
+        "rookery_auth_database_busy_total",
+        "Logins refused because too many waited for the authentication database or for a password check",
+        |node, to| counted(node, Count::DatabaseBusy, to),
+    ),
     Entry::counter("rookery_auth_jwks_refreshes_total", "Times that the JWKS was fetched", |node, to| {
         counted(node, Count::KeyRefreshes, to);
     }),

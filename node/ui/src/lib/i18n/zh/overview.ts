@@ -128,6 +128,10 @@ const texts: typeof en = {
       `auth.http 的服务使 ${node} 的 ${Math.round(value ?? 0)}% 的请求失败`,
       '相关客户端会被拒绝；节点的日志说明了应答的问题',
     ],
+    auth_database: ({ node, value }) => [
+      `${node} 对 auth.database 的查询有 ${Math.round(value ?? 0)}% 失败`,
+      '相关客户端会被拒绝；错误见节点的日志',
+    ],
     token_keys: ({ node }) => [
       `${node} 无法读取令牌的密钥（auth.jwt）`,
       '原因见其日志；使用新密钥令牌的客户端会被拒绝',

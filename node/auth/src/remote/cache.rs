@@ -1,4 +1,4 @@
-//! Caches verdicts of the callback.
+//! Caches verdicts that came from another server.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -17,6 +17,13 @@ pub struct Bounds {
     pub max: usize,
     pub allow_ttl: Duration,
     pub other_ttl: Duration,
+}
+
+impl Bounds {
+    pub fn new(max: u32, allow_ttl_s: u32, other_ttl_s: u32) -> Self {
+        let seconds = |seconds: u32| Duration::from_secs(seconds.into());
+        Self { max: max as usize, allow_ttl: seconds(allow_ttl_s), other_ttl: seconds(other_ttl_s) }
+    }
 }
 
 /// Verdicts that let a client in are kept apart from the others, so that guesses only evict guesses.

@@ -1,0 +1,289 @@
+//! Authenticates clients against the operator's database, which also supplies their ACLs. The drivers are behind
+//! [`Database`], in a later crate.
+
+mod parameters;
+mod records;
+#[cfg(test)]
+mod tests;
+mod url;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqtt::ReasonCode;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use util::env::{self, Instant};
+use util::rate_limit::RateLimit;
+
+pub use parameters::{Parameters, Placeholder};
+pub use records::{RECORDS_MAX, Record};
+pub use url::{DatabaseUrl, DatabaseUrlError};
+
+use crate::concurrency_limit::RunPermit;
+use crate::passwords::{PasswordChecker, WRONG};
+use crate::remote::{Bounds, Counts, Dispatcher, FAILURE_LOG_INTERVAL_MS, Limits};
+use crate::{
+    Authenticator, BadSetting, Count, DatabaseConfig, Failure, HashScheme, Judge, Login, Password,
+    PasswordHash, Principal, Rules, Verdict,
+};
+use records::{BadRecord, UserRecord};
+
+const NAME: &str = "database";
+/// A server's error may quote a client's user name, which can have 64 KiB.
+const ERROR_MAX_CHARS: usize = 500;
+
+const UNAVAILABLE: Failure =
+    Failure::new(ReasonCode::ServerUnavailable, "the authentication database is unavailable");
+
+/// The queries of `auth.database`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Query {
+    User,
+    Superuser,
+    Acl,
+}
+
+impl Query {
+    /// Its key in the configuration.
+    pub fn key(self) -> &'static str {
+        match self {
+            Self::User => "user_query",
+            Self::Superuser => "superuser_query",
+            Self::Acl => "acl_query",
+        }
+    }
+}
+
+/// Why a query has no result, for the log. Contains no secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct QueryError(pub String);
+
+pub type QueryFuture<'a> = Pin<Box<dyn Future<Output = Result<Vec<Record>, QueryError>> + Send + 'a>>;
+
+/// A database with the configured queries.
+pub trait Database: Send + Sync + 'static {
+    /// Whether the query has this placeholder.
+    fn binds(&self, query: Query, placeholder: Placeholder) -> bool;
+
+    /// Runs a query, and fails if it has not finished by `deadline`. A query that is not configured has no records.
+    /// Reading may stop after [`RECORDS_MAX`] of them.
+    fn query<'a>(&'a self, query: Query, parameters: &'a Parameters, deadline: Instant) -> QueryFuture<'a>;
+}
+
+/// The method `database` of `auth.chain`.
+pub struct DatabaseAuthenticator(Arc<Shared>);
+
+struct Shared {
+    database: Box<dyn Database>,
+    /// The placeholders of all queries: with the password, what a verdict depends on.
+    placeholders: Vec<Placeholder>,
+    /// What the user query identifies a client by. CONNECT's user name proves nothing unless the query looks at it.
+    identity: Placeholder,
+    scheme: Option<HashScheme>,
+    timeout: Duration,
+    dispatcher: Arc<Dispatcher>,
+    checker: PasswordChecker,
+    log: RateLimit,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum LookupError {
+    #[error("{}: {}", .0.key(), .1)]
+    Query(Query, QueryError),
+    #[error("{} for {:?}: {}", .0.key(), .1, .2)]
+    Record(Query, Arc<str>, BadRecord),
+}
+
+/// What the database has about a client whose password is still to be checked.
+struct Account {
+    name: Arc<str>,
+    user: UserRecord,
+    acl: Vec<Record>,
+}
+
+impl DatabaseAuthenticator {
+    /// Does not connect yet.
+    ///
+    /// # Errors
+    /// See [`Self::check`]; or the system gives no threads or random numbers.
+    pub fn new(
+        config: &DatabaseConfig,
+        database: Box<dyn Database>,
+        runtime: &Handle,
+    ) -> Result<Self, BadSetting> {
+        let timeout = Duration::from_millis(config.timeout_ms.into());
+        let limits = Limits {
+            concurrency_max: config.concurrency_max as usize,
+            queue_max: config.queue_max as usize,
+            queue_timeout: timeout,
+            cache: Bounds::new(config.cache_max, config.cache_ttl_s, config.deny_cache_ttl_s),
+        };
+        let is_bound = |placeholder: &Placeholder| {
+            [Query::User, Query::Superuser, Query::Acl]
+                .iter()
+                .any(|query| database.binds(*query, *placeholder))
+        };
+        let unusable = |error| BadSetting::new("url", format!("cannot be used: {error}"));
+        Ok(Self(Arc::new(Shared {
+            placeholders: Placeholder::ALL.into_iter().filter(is_bound).collect(),
+            identity: identity(&*database)?,
+            database,
+            scheme: config.hash,
+            timeout,
+            dispatcher: Dispatcher::new(limits, UNAVAILABLE, runtime).map_err(unusable)?,
+            checker: PasswordChecker::start().map_err(unusable)?,
+            log: RateLimit::new(FAILURE_LOG_INTERVAL_MS),
+        })))
+    }
+
+    /// # Errors
+    /// The user query does not depend on who the client is.
+    pub fn check(database: &dyn Database) -> Result<(), BadSetting> {
+        identity(database).map(drop)
+    }
+}
+
+fn identity(database: &dyn Database) -> Result<Placeholder, BadSetting> {
+    let mut candidates = [Placeholder::Username, Placeholder::ClientId, Placeholder::CommonName].into_iter();
+    candidates.find(|placeholder| database.binds(Query::User, *placeholder)).ok_or_else(|| {
+        BadSetting::new(
+            Query::User.key(),
+            "has to select the user by ${username}, ${clientid} or ${cert_common_name}",
+        )
+    })
+}
+
+impl Authenticator for DatabaseAuthenticator {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn metrics(&self) -> Vec<(Count, u64)> {
+        let Counts { requests, failures, cached, joined, busy } = self.0.dispatcher.counts();
+        vec![
+            (Count::DatabaseRequests, requests),
+            (Count::DatabaseFailures, failures),
+            (Count::DatabaseCached, cached),
+            (Count::DatabaseJoined, joined),
+            (Count::DatabaseBusy, busy),
+        ]
+    }
+
+    fn judge(&self, login: &Arc<Login>, judge: Judge) {
+        let parameters = Parameters::of(login);
+        let Some(claimed) = parameters.get(self.0.identity).map(Arc::<str>::from) else {
+            return judge(Verdict::Pass);
+        };
+        let bound = self.0.placeholders.iter().map(|placeholder| parameters.get(*placeholder));
+        // The common name becomes part of the principal, even if no query has it.
+        let names = bound.chain([login.common_name()]).map(|name| name.map(str::as_bytes));
+        let tag = self.0.dispatcher.tag(names.chain([login.password.as_ref().map(Password::expose)]));
+        let (shared, login) = (self.0.clone(), login.clone());
+        self.0.dispatcher.judge(tag, login.failure_history, judge, move |permit| async move {
+            shared
+                .decide(&login, claimed, parameters, permit)
+                .await
+                .inspect_err(|error| shared.warn(error))
+                .ok()
+        });
+    }
+}
+
+impl Shared {
+    async fn decide(
+        &self,
+        login: &Arc<Login>,
+        claimed: Arc<str>,
+        parameters: Parameters,
+        permit: RunPermit,
+    ) -> Result<Verdict, LookupError> {
+        let account = self.look_up(&claimed, parameters).await?;
+        // Hashing has its own limit, and must not keep other logins from the database.
+        drop(permit);
+        let Some(Account { name, user, acl }) = account else {
+            return Ok(match login.password {
+                Some(_) => self.check(login, Principal::new(claimed, NAME), None).await,
+                None => Verdict::Pass,
+            });
+        };
+        let (Some(hash), Some(_)) = (user.hash, &login.password) else { return Ok(Verdict::Deny(WRONG)) };
+        let verdict = self.check(login, Principal::new(name.clone(), NAME), Some(Arc::new(hash))).await;
+        if !matches!(verdict, Verdict::Allow(_)) {
+            return Ok(verdict);
+        }
+        // Parsed only now, so that a wrong password counts as one whatever the user's ACL is.
+        let rules: Rules = if user.is_superuser {
+            records::superuser_rules()
+        } else {
+            records::rules(&acl).map_err(|error| LookupError::Record(Query::Acl, name.clone(), error))?
+        };
+        let common_name = login.common_name().map(Into::into);
+        Ok(Verdict::Allow(Arc::new(Principal {
+            name,
+            method: NAME,
+            common_name,
+            rules,
+            ..Principal::default()
+        })))
+    }
+
+    /// Runs the queries. `None`: there is no such user.
+    async fn look_up(
+        &self,
+        claimed: &Arc<str>,
+        parameters: Parameters,
+    ) -> Result<Option<Account>, LookupError> {
+        self.dispatcher.count_request();
+        let deadline = env::now() + self.timeout;
+        let found = self.run(Query::User, &parameters, deadline).await?;
+        let user = records::user(&found, self.scheme);
+        let Some(mut user) =
+            user.map_err(|error| LookupError::Record(Query::User, claimed.clone(), error))?
+        else {
+            return Ok(None);
+        };
+        let name = user.name.take().unwrap_or_else(|| claimed.clone());
+        // Rights belong to the name that the password proves, not to the one in CONNECT.
+        let parameters = Parameters { username: Some(name.clone()), ..parameters };
+        if !user.is_superuser {
+            user.is_superuser =
+                records::is_superuser(&self.run(Query::Superuser, &parameters, deadline).await?);
+        }
+        let acl =
+            if user.is_superuser { Vec::new() } else { self.run(Query::Acl, &parameters, deadline).await? };
+        Ok(Some(Account { name, user, acl }))
+    }
+
+    async fn run(
+        &self,
+        query: Query,
+        parameters: &Parameters,
+        deadline: Instant,
+    ) -> Result<Vec<Record>, LookupError> {
+        self.database
+            .query(query, parameters, deadline)
+            .await
+            .map_err(|error| LookupError::Query(query, error))
+    }
+
+    async fn check(
+        &self,
+        login: &Arc<Login>,
+        principal: Arc<Principal>,
+        hash: Option<Arc<PasswordHash>>,
+    ) -> Verdict {
+        let (sender, verdict) = oneshot::channel();
+        self.checker.check(login, principal, hash, Box::new(move |verdict| drop(sender.send(verdict))));
+        verdict.await.unwrap_or(Verdict::Deny(UNAVAILABLE))
+    }
+
+    fn warn(&self, error: &LookupError) {
+        if let Some(more) = self.log.permit() {
+            let what: String = error.to_string().chars().take(ERROR_MAX_CHARS).collect();
+            tracing::warn!(what, more, "the authentication database cannot be used; clients are refused");
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Decisions that do not depend on the driver. The cluster tests log in against real servers.
+
+use mqtt::QoS;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use super::*;
+use crate::testing::{allowed, begin, denied, judged, login};
+use crate::{Ask, Effect, Subject};
+
+/// Of the password `secret`.
+const BCRYPT: &str = "$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
+
+fn rows(rows: &Value) -> Vec<Record> {
+    serde_json::from_value(rows.clone()).expect("a list of objects")
+}
+
+/// Gives every client the same results.
+struct Fixed {
+    identity: Placeholder,
+    user: Value,
+    acl: Value,
+    /// A user query takes one permit.
+    gate: Semaphore,
+    /// The user names that ACL queries were run for.
+    acl_of: Mutex<Vec<String>>,
+}
+
+impl Database for Arc<Fixed> {
+    fn binds(&self, query: Query, placeholder: Placeholder) -> bool {
+        placeholder == if query == Query::User { self.identity } else { Placeholder::Username }
+    }
+
+    fn query<'a>(&'a self, query: Query, parameters: &'a Parameters, _: Instant) -> QueryFuture<'a> {
+        Box::pin(async move {
+            match query {
+                Query::User => {
+                    self.gate.acquire().await.map_err(|_| QueryError("down".into()))?.forget();
+                    Ok(rows(&self.user))
+                }
+                Query::Superuser => Ok(Vec::new()),
+                Query::Acl => {
+                    self.acl_of.lock().extend(parameters.get(Placeholder::Username).map(str::to_owned));
+                    Ok(rows(&self.acl))
+                }
+            }
+        })
+    }
+}
+
+fn fixed(user: Value, acl: Value) -> Fixed {
+    Fixed { identity: Placeholder::Username, user, acl, gate: Semaphore::new(100), acl_of: Mutex::default() }
+}
+
+fn start(database: Fixed, config: &DatabaseConfig) -> (DatabaseAuthenticator, Arc<Fixed>) {
+    let database = Arc::new(database);
+    (DatabaseAuthenticator::new(config, Box::new(database.clone()), &Handle::current()).unwrap(), database)
+}
+
+#[tokio::test]
+async fn the_principal_is_the_name_that_was_verified() {
+    for (identity, user, name) in [
+        (Placeholder::Username, json!({ "password_hash": BCRYPT }), "ADMIN"),
+        (Placeholder::Username, json!({ "password_hash": BCRYPT, "username": "admin" }), "admin"),
+        (Placeholder::ClientId, json!({ "password_hash": BCRYPT }), "sensor"),
+    ] {
+        let (authenticator, database) =
+            start(Fixed { identity, ..fixed(json!([user]), json!([])) }, &DatabaseConfig::default());
+        assert_eq!(&*allowed(judged(&authenticator, login("sensor", "ADMIN", "secret")).await).name, name);
+        assert_eq!(*database.acl_of.lock(), [name]);
+    }
+}
+
+#[tokio::test]
+async fn only_an_unknown_user_is_left_to_the_next_method() {
+    let config = DatabaseConfig::default();
+    let (empty, _) = start(fixed(json!([]), json!([])), &config);
+    assert!(matches!(judged(&empty, login("c", "ann", "secret")).await, Verdict::Pass));
+    let (good, bad_acl) = (json!([{ "password": BCRYPT }]), json!([{ "topic": "a" }]));
+    for (user, acl, password, reason) in [
+        (good.clone(), json!([]), Some("wrong"), ReasonCode::BadUserNameOrPassword),
+        (good.clone(), json!([]), None, ReasonCode::BadUserNameOrPassword),
+        (json!([{ "password": null }]), json!([]), Some(""), ReasonCode::BadUserNameOrPassword),
+        (json!([{ "password": "" }]), json!([]), Some(""), ReasonCode::BadUserNameOrPassword),
+        (good.clone(), bad_acl.clone(), Some("wrong"), ReasonCode::BadUserNameOrPassword),
+        (good, bad_acl, Some("secret"), ReasonCode::ServerUnavailable),
+        (json!([{ "password": "secret" }]), json!([]), Some("secret"), ReasonCode::ServerUnavailable),
+        (json!([{ "a": BCRYPT, "b": 1 }]), json!([]), Some("secret"), ReasonCode::ServerUnavailable),
+        (json!([{ "a": BCRYPT }, { "a": BCRYPT }]), json!([]), Some("secret"), ReasonCode::ServerUnavailable),
+    ] {
+        let (authenticator, _) = start(fixed(user.clone(), acl), &config);
+        let password = password.map(|password| Password::new(password.as_bytes()));
+        let verdict = judged(&authenticator, Login { password, ..login("c", "ann", "") }).await;
+        assert_eq!(denied(verdict).0, reason, "{user}");
+    }
+}
+
+#[tokio::test]
+async fn lookups_are_shared_cached_and_bounded() {
+    let config =
+        DatabaseConfig { concurrency_max: 1, queue_max: 1, timeout_ms: 60_000, ..Default::default() };
+    let database = Fixed { gate: Semaphore::new(0), ..fixed(json!([{ "password": BCRYPT }]), json!([])) };
+    let (authenticator, database) = start(database, &config);
+    // No query has the client id, so it does not keep the first two apart.
+    let waiting = [("c1", "ann"), ("c2", "ann"), ("c3", "bob")];
+    let waiting = waiting.map(|(client, user)| begin(&authenticator, login(client, user, "secret")));
+    assert_eq!(denied(judged(&authenticator, login("c4", "eve", "secret")).await).0, ReasonCode::ServerBusy);
+    database.gate.add_permits(2);
+    for verdict in waiting {
+        allowed(verdict.await.expect("a verdict"));
+    }
+    database.gate.close();
+    allowed(judged(&authenticator, login("c5", "ann", "secret")).await);
+    // The same bytes, split differently.
+    assert_eq!(
+        denied(judged(&authenticator, login("c5", "anns", "ecret")).await).0,
+        ReasonCode::ServerUnavailable
+    );
+    assert_eq!(
+        denied(judged(&authenticator, login("c5", "ann", "other")).await).0,
+        ReasonCode::ServerUnavailable
+    );
+    assert_eq!(
+        authenticator.0.dispatcher.counts(),
+        Counts { requests: 4, failures: 2, cached: 1, joined: 1, busy: 1 }
+    );
+}
+
+#[test]
+fn acl_rows_of_each_schema() {
+    for (row, rule) in [
+        (
+            json!({ "permission": "allow", "action": "publish", "topic": "t/${clientid}", "qos": 1, "retain": null }),
+            Some("allow publish,retain qos=1 t/${clientid}"),
+        ),
+        (json!({ "permission": "DENY ", "action": "all", "topic": "t" }), Some("deny publish,subscribe t")),
+        (json!({ "allow": 0, "access": 1, "topic": "t" }), Some("deny subscribe t")),
+        (json!({ "allow": true, "access": "3", "topic": "%u/#" }), Some("allow any %u/#")),
+        (json!({ "rw": 2, "topic": "t" }), Some("allow publish,retain t")),
+        (json!({ "rw": 5, "topic": "t" }), Some("allow subscribe t")),
+        (json!({ "rw": 4, "topic": "t" }), None),
+    ] {
+        let rules = records::rules(&rows(&json!([row]))).expect("understood");
+        assert_eq!(rules.0.first().map(ToString::to_string).as_deref(), rule, "{row}");
+    }
+}
+
+#[test]
+fn one_bad_acl_row_voids_all() {
+    let everything = json!({ "action": "all", "topic": "#" });
+    for row in [
+        json!({ "topic": "t" }),
+        json!({ "action": "all" }),
+        json!({ "action": "all", "topic": null }),
+        json!({ "action": null, "topic": "t" }),
+        json!({ "action": "read", "topic": "t" }),
+        json!({ "access": 4, "topic": "t" }),
+        json!({ "rw": 17, "topic": "t" }),
+        json!({ "rw": 4, "topic": "t", "permission": "deny" }),
+        json!({ "action": "all", "topic": "t", "permission": null }),
+        json!({ "action": "all", "topic": "t", "permission": "forbid" }),
+        json!({ "action": "all", "topic": "t", "permission": "allow", "allow": 0 }),
+        json!({ "action": "all", "topic": "t", "ipaddr": "192.0.2.1" }),
+        json!({ "action": "all", "topic": "t", "qos": 3 }),
+        json!({ "action": "all", "topic": "t", "retain": "perhaps" }),
+        json!({ "action": "all", "topic": "a/#/b" }),
+        json!({ "action": "all", "topic": "${zone}/t" }),
+    ] {
+        assert!(records::rules(&rows(&json!([row, everything]))).is_err(), "{row}");
+    }
+    let too_many = rows(&Value::Array(vec![everything; RECORDS_MAX]));
+    assert_eq!(records::rules(&too_many), Err(BadRecord::TooManyRules));
+}
+
+#[test]
+fn only_a_clear_yes_makes_a_superuser() {
+    for (result, expected) in [
+        (json!([{ "count": 1 }]), true),
+        (json!([{ "value": "true" }]), true),
+        (json!([{ "admin": true }]), true),
+        (json!([{ "count": 0 }]), false),
+        (json!([{ "admin": "false" }]), false),
+        (json!([{ "admin": null }]), false),
+        (json!([{ "a": 1, "admin": false }]), false),
+        (json!([]), false),
+    ] {
+        assert_eq!(records::is_superuser(&rows(&result)), expected, "{result}");
+    }
+    let ask = Ask::Subscribe { filter: "$SYS/#", qos: QoS::default() };
+    assert_eq!(records::superuser_rules().decide(&Subject::default(), ask), Some(Effect::Allow));
+}

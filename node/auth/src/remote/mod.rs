@@ -1,0 +1,238 @@
+//! What authenticators that ask another server have in common: verdicts are cached, identical concurrent logins share
+//! one request, and requests are bounded. A login without an answer is refused.
+
+mod cache;
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use aws_lc_rs::{hmac, rand};
+use mqtt::ReasonCode;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use util::env;
+
+use super::concurrency_limit::{ConcurrencyLimit, QueuePlace, RunPermit};
+use super::{Failure, FailureHistory, Judge, TOO_MANY, Verdict};
+pub use cache::Bounds;
+use cache::{Cache, Tag};
+
+/// A failing server is logged once in this time.
+pub const FAILURE_LOG_INTERVAL_MS: u64 = 10_000;
+/// From this [`FailureHistory::crowd`] on, the server is not asked about logins from the address.
+const CROWD_MAX: u32 = 10;
+
+pub const BUSY: Failure = Failure::new(ReasonCode::ServerBusy, "too many clients are being authenticated");
+
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub concurrency_max: usize,
+    pub queue_max: usize,
+    /// How long a login waits for its turn.
+    pub queue_timeout: Duration,
+    pub cache: Bounds,
+}
+
+/// Counts of requests and logins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Requests that were sent.
+    pub requests: u64,
+    /// Requests without a valid answer.
+    pub failures: u64,
+    /// Logins that were answered from the cache.
+    pub cached: u64,
+    /// Logins that shared the request of another one.
+    pub joined: u64,
+    /// Logins turned away because too many waited.
+    pub busy: u64,
+}
+
+#[derive(Default)]
+struct Counters {
+    requests: AtomicU64,
+    failures: AtomicU64,
+    cached: AtomicU64,
+    joined: AtomicU64,
+    busy: AtomicU64,
+}
+
+/// Decides which logins cause a request, and hands its verdict to all that wait for it.
+pub struct Dispatcher {
+    gate: ConcurrencyLimit,
+    limits: Limits,
+    unavailable: Failure,
+    /// Known to this process alone, so that cached hashes reveal no passwords.
+    key: hmac::Key,
+    state: Mutex<State>,
+    counters: Counters,
+    runtime: Handle,
+}
+
+struct State {
+    cache: Cache,
+    /// Requests in progress, with the logins that wait for them.
+    flights: HashMap<Tag, Vec<Judge>>,
+    /// Logins that wait for the request of another one.
+    joined: usize,
+}
+
+/// How a login continues.
+enum Lookup {
+    Known(Verdict, Judge),
+    Joined,
+    /// The server has to be asked.
+    First(QueuePlace),
+}
+
+fn increment(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
+}
+
+impl Dispatcher {
+    /// `unavailable`: the refusal of logins that get no answer.
+    ///
+    /// # Errors
+    /// The system gives no random numbers.
+    pub fn new(limits: Limits, unavailable: Failure, runtime: &Handle) -> io::Result<Arc<Self>> {
+        let mut secret = [0; 32];
+        rand::fill(&mut secret).map_err(|_| io::Error::other("the system gives no random numbers"))?;
+        Ok(Arc::new(Self {
+            gate: ConcurrencyLimit::new(limits.concurrency_max, limits.queue_max),
+            limits,
+            unavailable,
+            key: hmac::Key::new(hmac::HMAC_SHA256, &secret),
+            state: Mutex::new(State { cache: Cache::new(limits.cache), flights: HashMap::new(), joined: 0 }),
+            counters: Counters::default(),
+            runtime: runtime.clone(),
+        }))
+    }
+
+    /// The cache key of a login. `fields`: everything that its verdict depends on.
+    pub fn tag<'a>(&self, fields: impl IntoIterator<Item = Option<&'a [u8]>>) -> Tag {
+        let mut context = hmac::Context::with_key(&self.key);
+        for field in fields {
+            // With the lengths, no bytes can move from one field to the next.
+            context.update(&field.map_or(u64::MAX, |bytes| bytes.len() as u64).to_le_bytes());
+            context.update(field.unwrap_or_default());
+        }
+        let mut tag = Tag::default();
+        tag.copy_from_slice(context.sign().as_ref());
+        tag
+    }
+
+    /// Calls `judge` with a cached verdict, or with that of `request`, which returns `None` if it has failed. A request
+    /// counts towards the concurrency limit until it drops its permit.
+    pub fn judge<F>(
+        self: &Arc<Self>,
+        tag: Tag,
+        history: FailureHistory,
+        judge: Judge,
+        request: impl FnOnce(RunPermit) -> F + Send + 'static,
+    ) where
+        F: Future<Output = Option<Verdict>> + Send + 'static,
+    {
+        match self.look_up(tag, history.throttled || history.crowd >= CROWD_MAX, judge) {
+            Lookup::Known(verdict, judge) => judge(verdict),
+            Lookup::Joined => {}
+            Lookup::First(place) => {
+                let mut flight = PendingRequest { dispatcher: self.clone(), tag, verdict: None };
+                self.runtime.spawn(async move { flight.run(place, request).await });
+            }
+        }
+    }
+
+    /// Left to the caller, because one login may take several requests.
+    pub fn count_request(&self) {
+        increment(&self.counters.requests);
+    }
+
+    pub fn counts(&self) -> Counts {
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        Counts {
+            requests: read(&self.counters.requests),
+            failures: read(&self.counters.failures),
+            cached: read(&self.counters.cached),
+            joined: read(&self.counters.joined),
+            busy: read(&self.counters.busy),
+        }
+    }
+
+    /// Whether no login waits.
+    #[cfg(test)]
+    pub fn is_idle(&self) -> bool {
+        let state = self.state.lock();
+        state.flights.is_empty() && state.joined == 0
+    }
+
+    /// `throttled`: only the cache may answer.
+    fn look_up(&self, tag: Tag, throttled: bool, judge: Judge) -> Lookup {
+        let (now, now_ms) = (env::now(), env::wall_ms());
+        let mut state = self.state.lock();
+        if let Some(verdict) = state.cache.get(&tag, now, now_ms) {
+            increment(&self.counters.cached);
+            return Lookup::Known(verdict, judge);
+        }
+        if throttled {
+            return Lookup::Known(Verdict::Deny(TOO_MANY), judge);
+        }
+        let room = state.joined < self.limits.queue_max;
+        if let Some(waiting) = state.flights.get_mut(&tag) {
+            if room {
+                waiting.push(judge);
+                state.joined += 1;
+                increment(&self.counters.joined);
+                return Lookup::Joined;
+            }
+        } else if let Some(place) = self.gate.try_enqueue() {
+            state.flights.insert(tag, vec![judge]);
+            return Lookup::First(place);
+        }
+        increment(&self.counters.busy);
+        Lookup::Known(Verdict::Deny(BUSY), judge)
+    }
+}
+
+/// A request in progress. When it is dropped, all logins that wait for it are answered, so that none waits for a lost
+/// one.
+struct PendingRequest {
+    dispatcher: Arc<Dispatcher>,
+    tag: Tag,
+    verdict: Option<Verdict>,
+}
+
+impl PendingRequest {
+    async fn run<F>(&mut self, place: QueuePlace, request: impl FnOnce(RunPermit) -> F)
+    where
+        F: Future<Output = Option<Verdict>>,
+    {
+        let Dispatcher { limits, counters, state, .. } = &*self.dispatcher;
+        self.verdict = match place.acquire(limits.queue_timeout).await {
+            Some(permit) => request(permit).await,
+            None => Some(Verdict::Deny(BUSY)),
+        };
+        match &self.verdict {
+            None => increment(&counters.failures),
+            Some(Verdict::Deny(failure)) if !failure.is_verdict() => increment(&counters.busy),
+            Some(verdict) => state.lock().cache.put(self.tag, verdict.clone(), env::now()),
+        }
+    }
+}
+
+impl Drop for PendingRequest {
+    fn drop(&mut self) {
+        let judges = {
+            let mut state = self.dispatcher.state.lock();
+            let judges = state.flights.remove(&self.tag).unwrap_or_default();
+            state.joined -= judges.len().saturating_sub(1);
+            judges
+        };
+        let verdict = self.verdict.take().unwrap_or(Verdict::Deny(self.dispatcher.unavailable));
+        for judge in judges {
+            judge(verdict.clone());
+        }
+    }
+}

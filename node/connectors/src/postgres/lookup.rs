@@ -1,0 +1,81 @@
+//! The queries of `auth.database` against PostgreSQL.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::database::{Parameters, Placeholder, Query, RECORDS_MAX, Record};
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Error, Row};
+
+use super::connect::Connection;
+use super::errors::{refusal, told};
+use super::{INFERRED, Parameter};
+use crate::accounts::{Driver, Failed, Statement};
+use crate::table::{Dialect, Refusal, Server};
+use crate::{BadTarget, Context, Options};
+
+pub struct Lookup(Connection);
+
+impl Driver for Lookup {
+    /// With the connect timeout of each host.
+    type Endpoint = (Server, Duration);
+    type Query = Statement;
+
+    fn endpoint(options: &mut Options, timeout: Duration) -> Result<Self::Endpoint, BadTarget> {
+        let mut server = Server::take(options, Dialect::Postgres)?;
+        server.libpq.application_name.get_or_insert_with(|| "rookery auth".to_owned());
+        // A standby can answer these queries.
+        server.libpq.needs_writable.get_or_insert(false);
+        let share = timeout.div_f64(server.hosts.len() as f64);
+        Ok((server, share))
+    }
+
+    fn parse(text: &str, _: Query) -> Result<(Statement, Vec<Placeholder>), String> {
+        let Statement { sql, placeholders } =
+            Statement::parse(text, Dialect::Postgres, &|number| Dialect::Postgres.parameter(number))?;
+        // As JSON, enums and other custom types need no catalog lookup, whose prepared statements a pooler would lose.
+        // The line break ends a trailing comment.
+        let sql = format!(
+            "SELECT row_to_json(rookery_row)::text FROM ({sql}\n) AS rookery_row LIMIT {RECORDS_MAX}"
+        );
+        Ok((Statement { sql, placeholders: placeholders.clone() }, placeholders))
+    }
+
+    async fn connect((server, timeout): &Self::Endpoint, context: &Arc<Context>) -> Result<Self, String> {
+        Connection::open(server, *timeout, context).await.map(Self)
+    }
+
+    fn is_plaintext_fallback(&self) -> bool {
+        self.0.warning.is_some()
+    }
+
+    async fn query(&mut self, statement: &Statement, parameters: &Parameters) -> Result<Vec<Record>, Failed> {
+        let values = statement.values(parameters);
+        let values: Vec<_> = values.into_iter().map(|value| Parameter(value.map(Cow::Borrowed))).collect();
+        let mut typed: Vec<(&(dyn ToSql + Sync), Type)> = Vec::with_capacity(values.len());
+        for value in &values {
+            typed.push((value, INFERRED.clone()));
+        }
+        let rows = self.0.client.query_typed(&statement.sql, &typed).await.map_err(|error| failed(&error))?;
+        rows.iter().map(record).collect()
+    }
+
+    /// The server may be waiting for a lock, and would do so with one more process for each login.
+    fn abort(self, context: &Arc<Context>) {
+        self.0.cancel(context);
+    }
+}
+
+fn failed(error: &Error) -> Failed {
+    match refusal(error, |_| false) {
+        Refusal::Unanswered(why) | Refusal::Unavailable(why) => Failed::Connection(why),
+        Refusal::Rows(_) | Refusal::Failed(_) => Failed::Query(told(error)),
+    }
+}
+
+fn record(row: &Row) -> Result<Record, Failed> {
+    let json: &str = row.try_get(0).map_err(|error| Failed::Query(told(&error)))?;
+    let record: Record = serde_json::from_str(json).map_err(|error| Failed::Query(error.to_string()))?;
+    Ok(record.into_iter().map(|(column, value)| (column.to_ascii_lowercase(), value)).collect())
+}
