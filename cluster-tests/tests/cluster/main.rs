@@ -44,6 +44,7 @@ mod growth;
 mod harness;
 mod identities;
 mod limits;
+mod listeners;
 mod listings;
 mod membership;
 mod minority;

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, Response, StatusCode, header};
 use axum::response::IntoResponse as _;
 use config::Config;
 use hyper_util::rt::TokioIo;
-use net::{AllowedOrigin, Metric, OriginPolicy, Piped, serve_websocket, websocket};
+use net::{AllowedOrigin, Kind, Metric, OriginPolicy, Piped, serve_websocket, websocket};
 use server::Node;
 use session::Context;
 use tokio::sync::Semaphore;
@@ -65,8 +65,8 @@ pub(super) fn check_origin(
 
 /// Whether the configuration admits a page under a host name that the node does not know as its own.
 fn admits_origin(config: &Config, is_local: bool, origin: &str, host: &str) -> bool {
-    let allowed =
-        [&config.listeners.ws.allowed_origins[..], &config.listeners.wss.allowed_origins[..]].concat();
+    let allowed: Vec<_> =
+        config.listeners.all().flat_map(|listener| listener.allowed_origins).cloned().collect();
     // Without a list, remote callers are treated as by the listeners, and local ones as by the rest of the API.
     if allowed.is_empty() { !is_local } else { OriginPolicy(allowed).admits(origin, host) }
 }
@@ -137,13 +137,13 @@ fn upgrade(
 /// Whether clients on other machines may use MQTT over WebSocket by the configuration of the listeners. The API may be
 /// open for other reasons, and must not let in whom they keep out.
 fn is_open_to_others(config: &Config) -> bool {
-    let (ws, wss) = (&config.listeners.ws, &config.listeners.wss);
-    let is_reachable = |bind: Option<std::net::SocketAddr>| {
-        bind.is_some_and(|address| !address.ip().to_canonical().is_loopback())
-    };
-    let by_ws = is_reachable(ws.bind) && !ws.proxy_protocol;
-    let by_wss = is_reachable(wss.bind) && !wss.proxy_protocol && !wss.require_client_cert;
-    by_ws || (by_wss && config.api.tls_files().is_some())
+    config.listeners.enabled().any(|(address, listener)| {
+        listener.kind == Kind::WebSocket
+            && !address.ip().to_canonical().is_loopback()
+            && !listener.proxy_protocol
+            && !listener.requires_client_cert()
+            && (listener.tls.is_none() || config.api.tls_files().is_some())
+    })
 }
 
 fn is_full(context: &Context) -> bool {
@@ -247,5 +247,9 @@ mod tests {
         assert!(is_open_to_others(&config));
         config.listeners.ws.proxy_protocol = true;
         assert!(!is_open_to_others(&config));
+        for (key, is_open) in [("listeners.ws.app.bind", true), ("listeners.tcp.app.bind", false)] {
+            let named = Config::read(None, std::iter::empty(), &[format!("{key}=0.0.0.0:1")]).expect("valid");
+            assert_eq!(is_open_to_others(named.config()), is_open, "{key}");
+        }
     }
 }

@@ -12,7 +12,7 @@ use cluster::peer::lease::{LeaseTimes, SWEEP_MS};
 use net::{Acceptor, Kind, TlsFileError};
 
 use super::error::{Location, Problem};
-use super::{AuthMethod, ClusterConfig, Config, ListenersConfig, TlsConfig, load_token};
+use super::{AuthMethod, ClusterConfig, Config, load_token};
 
 /// Least difference between the longest and the shortest election timeout, milliseconds.
 const SPREAD_MS: u64 = 10;
@@ -101,29 +101,27 @@ fn check_exposure(config: &Config, problems: &mut Vec<Problem>) {
     const OR_REQUIRE_AUTH: &str = ", or set auth.required = true to accept only clients that authenticate, such as users \
                        added by `rookery users add`";
     // Required client certificates are authentication.
-    let open = |tls: &TlsConfig| tls.bind.filter(|_| !tls.require_client_cert);
-    let (tcp, ws) = (&config.listeners.tcp, &config.listeners.ws);
-    let (tls, wss) = (&config.listeners.tls, &config.listeners.wss);
-    let listeners = [
-        ("listeners.tcp.bind", tcp.bind, tcp.proxy_protocol),
-        ("listeners.ws.bind", ws.bind, ws.proxy_protocol),
-        ("listeners.tls.bind", open(tls), tls.proxy_protocol),
-        ("listeners.wss.bind", open(wss), wss.proxy_protocol),
-    ];
-    for (key, bind, proxied) in listeners {
-        let Some(bind) = bind.filter(|b| proxied || !b.ip().to_canonical().is_loopback()) else { continue };
+    for (bind, listener) in
+        config.listeners.enabled().filter(|(_, listener)| !listener.requires_client_cert())
+    {
+        let (section, proxied) = (listener.section, listener.proxy_protocol);
+        if !proxied && bind.ip().to_canonical().is_loopback() {
+            continue;
+        }
         if !config.auth.allow_anonymous && !config.auth.required {
             let here = if bind.is_ipv4() { "127.0.0.1" } else { "[::1]" };
             let keep = match proxied {
-                true => format!("remove {}", key.replace("bind", "proxy_protocol")),
-                false => format!("set {key} = \"{here}:{}\" to keep it on this machine", bind.port()),
+                true => format!("remove {section}.proxy_protocol"),
+                false => {
+                    format!("set {section}.bind = \"{here}:{}\" to keep it on this machine", bind.port())
+                }
             };
             let by = if proxied { " through a proxy" } else { "" };
             let what = format!(
                 "{bind} can be reached from other machines{by} and there is no authentication. Either \
                  {keep}{OR_REQUIRE_AUTH}, or set auth.allow_anonymous = true to accept anyone who can reach it"
             );
-            problems.push(Problem::new(Location::Key(key), what));
+            problems.push(Problem::new(Location::KeyOf { section, key: "bind" }, what));
         }
     }
 }
@@ -172,7 +170,7 @@ fn check_authenticators(config: &Config, problems: &mut Vec<Problem>) {
 
 /// auth.chain must name exactly the methods that are configured.
 fn check_chain(config: &Config, problems: &mut Vec<Problem>) {
-    let has_client_ca = config.listeners.encrypted().any(|(.., tls)| tls.ca_file.is_some());
+    let has_client_ca = config.listeners.tls_files().any(|files| files.ca_file.is_some());
     for (method, name, is_set, section) in [
         (AuthMethod::Jwt, "jwt", config.auth_jwt.is_set(), "[auth.jwt] has no key"),
         (AuthMethod::Http, "http", config.auth_http.url.is_some(), "[auth.http] has no url"),
@@ -252,30 +250,25 @@ fn check_timing(config: &Config, problems: &mut Vec<Problem>) {
 
 fn check_ports(config: &Config, problems: &mut Vec<Problem>) {
     let mut taken: Vec<(&'static str, SocketAddr)> = Vec::new();
-    let all = [
-        ("listeners.tcp.bind", config.listeners.tcp.bind),
-        ("listeners.ws.bind", config.listeners.ws.bind),
-        ("listeners.tls.bind", config.listeners.tls.bind),
-        ("listeners.wss.bind", config.listeners.wss.bind),
-        ("api.bind", Some(config.api.bind)),
-        ("cluster.bind", Some(config.cluster.bind)),
-    ];
-    for (key, bind) in all.into_iter().filter_map(|(key, bind)| bind.map(|b| (key, b))) {
+    let listeners = config.listeners.enabled().map(|(bind, listener)| (listener.section, bind));
+    for (section, bind) in listeners.chain([("api", config.api.bind), ("cluster", config.cluster.bind)]) {
         let clash = taken.iter().find(|(_, other)| {
             let overlap =
                 other.ip() == bind.ip() || other.ip().is_unspecified() || bind.ip().is_unspecified();
             bind.port() != 0 && other.port() == bind.port() && overlap
         });
         if let Some((other, _)) = clash {
-            problems.push(Problem::new(Location::Key(key), format!("has the same port as {other}: {bind}")));
+            let what = format!("has the same port as {other}.bind: {bind}");
+            problems.push(Problem::new(Location::KeyOf { section, key: "bind" }, what));
         }
-        taken.push((key, bind));
+        taken.push((section, bind));
     }
 }
 
 /// Certificates must be usable.
 fn check_certificates(config: &Config, problems: &mut Vec<Problem>) {
-    let listeners = config.listeners.encrypted().map(|(_, section, _, kind, tls)| (tls.files(section), kind));
+    let listeners =
+        config.listeners.enabled().filter_map(|(_, listener)| Some((listener.tls_files()?, listener.kind)));
     let api = config.api.tls_files().map(|files| (files, Kind::WebSocket));
     for (files, kind) in listeners.chain(api) {
         if let Err(TlsFileError { section, key, what }) = Acceptor::load(files, kind) {
@@ -286,16 +279,10 @@ fn check_certificates(config: &Config, problems: &mut Vec<Problem>) {
 
 /// A listener that takes clients' addresses from proxies must know which proxies to trust.
 fn check_proxies(config: &Config, problems: &mut Vec<Problem>) {
-    let ListenersConfig { tcp, ws, tls, wss } = &config.listeners;
-    for (key, used, trusted) in [
-        ("listeners.tcp.proxy_trusted", tcp.proxy_protocol, &tcp.proxy_trusted),
-        ("listeners.ws.proxy_trusted", ws.proxy_protocol, &ws.proxy_trusted),
-        ("listeners.tls.proxy_trusted", tls.proxy_protocol, &tls.proxy_trusted),
-        ("listeners.wss.proxy_trusted", wss.proxy_protocol, &wss.proxy_trusted),
-    ] {
-        if used && trusted.is_empty() {
+    for listener in config.listeners.all() {
+        if listener.proxy_protocol && listener.proxy_trusted.is_empty() {
             problems.push(Problem::new(
-                Location::Key(key),
+                Location::KeyOf { section: listener.section, key: "proxy_trusted" },
                 "is needed by proxy_protocol, or anyone could claim any address: list the addresses or networks of \
                  your proxies, such as [\"10.0.0.7\", \"fd00::/8\"]",
             ));
@@ -304,10 +291,12 @@ fn check_proxies(config: &Config, problems: &mut Vec<Problem>) {
 }
 
 fn check_origins(config: &Config, problems: &mut Vec<Problem>) {
-    if !config.listeners.tls.allowed_origins.is_empty() {
-        problems.push(Problem::new(
-            Location::Key("listeners.tls.allowed_origins"),
-            "has no effect: browsers speak MQTT over WebSocket alone; set listeners.wss.allowed_origins",
-        ));
+    for listener in config.listeners.all().filter(|listener| listener.kind == Kind::Tcp) {
+        if !listener.allowed_origins.is_empty() {
+            problems.push(Problem::new(
+                Location::KeyOf { section: listener.section, key: "allowed_origins" },
+                "has no effect: browsers speak MQTT over WebSocket alone; set listeners.wss.allowed_origins",
+            ));
+        }
     }
 }

@@ -3,21 +3,21 @@
 /// Declares all sections: their names, in the order of the example file, and their fields.
 macro_rules! sections {
     ($( $name:literal = $($field:ident).+ ),+ $(,)?) => {
-        /// Every section, in the order of the example file.
+        /// Every section but those of named listeners, in the order of the example file.
         const SECTIONS: &[&str] = &[$($name),+];
 
         impl Config {
             fn section(&self, name: &str) -> Option<&dyn Section> {
                 Some(match name {
                     $( $name => &self.$($field).+, )+
-                    _ => return None,
+                    _ => return self.listeners.named.section(name),
                 })
             }
 
             fn section_mut(&mut self, name: &str) -> Option<&mut dyn Section> {
                 Some(match name {
                     $( $name => &mut self.$($field).+, )+
-                    _ => return None,
+                    _ => return self.listeners.named.section_mut(name),
                 })
             }
 
@@ -27,6 +27,7 @@ macro_rules! sections {
                 $( paths.extend(
                     self.$($field).+.changed(&new.$($field).+).into_iter().map(|key| format!("{}.{key}", $name)),
                 ); )+
+                paths.extend(self.listeners.named.changed(&new.listeners.named));
                 paths
             }
 
@@ -34,6 +35,7 @@ macro_rules! sections {
             pub fn reloaded(&self, new: &Self) -> Self {
                 let mut next = self.clone();
                 $( next.$($field).+ = self.$($field).+.reloaded(&new.$($field).+); )+
+                next.listeners.named = self.listeners.named.reloaded(&new.listeners.named);
                 next
             }
         }

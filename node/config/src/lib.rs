@@ -8,6 +8,7 @@
 mod check;
 mod collection;
 mod error;
+mod listeners;
 mod memory_budget;
 mod origin;
 #[cfg(test)]
@@ -28,6 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use error::{ConfigError, Location, Problem};
+pub use listeners::{ListenerConfig, ListenersConfig};
 pub use memory_budget::MemoryBudget;
 pub use origin::{Effective, EffectiveKey, Sources};
 pub use sections::log_level;
@@ -40,7 +42,6 @@ pub use value::{AuthMethod, LogFormat};
 
 use auth::{DatabaseConfig, HttpAuthConfig, JwtConfig};
 use cluster::store::DataDir;
-use net::Kind;
 use util::settings::{Applies, HostPort, Section};
 use util::text;
 
@@ -69,29 +70,6 @@ pub struct Config {
     pub limits: LimitsConfig,
     pub log: LogConfig,
     pub telemetry: TelemetryConfig,
-}
-
-/// `listeners.*`
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ListenersConfig {
-    pub tcp: TcpConfig,
-    pub ws: WsConfig,
-    pub tls: TlsConfig,
-    pub wss: TlsConfig,
-}
-
-impl ListenersConfig {
-    /// The enabled listeners with TLS: address, section, the address's key, kind and settings.
-    pub fn encrypted(
-        &self,
-    ) -> impl Iterator<Item = (SocketAddr, &'static str, &'static str, Kind, &TlsConfig)> {
-        [
-            ("listeners.tls", "listeners.tls.bind", Kind::Tcp, &self.tls),
-            ("listeners.wss", "listeners.wss.bind", Kind::WebSocket, &self.wss),
-        ]
-        .into_iter()
-        .filter_map(|(section, key, kind, config)| Some((config.bind?, section, key, kind, config)))
-    }
 }
 
 sections! {
@@ -155,6 +133,7 @@ impl Config {
         }
         reader.environment(environment);
         reader.assignments(assignments);
+        reader.require_addresses();
         let Reader { config, origins, problems } = reader;
         match problems.is_empty() {
             true => Ok(Effective { config: Arc::new(config), origins }),
@@ -171,7 +150,10 @@ impl Config {
              # file.\n\
              #\n\
              # Changes of keys marked with 'Reload' apply after `rookery config reload` or `systemctl reload\n\
-             # rookery`. The others need a restart.\n",
+             # rookery`. The others need a restart.\n\
+             #\n\
+             # For more listeners of a kind, add sections such as [listeners.tls.devices]. They take the keys of\n\
+             # their kind, need a bind, and inherit nothing.\n",
         );
         for &name in SECTIONS {
             let _ = write!(text, "\n[{name}]\n");
@@ -242,10 +224,14 @@ impl Config {
         2 * self.cluster.election_max_ms + self.heartbeat_ms().min(50)
     }
 
+    /// The dotted paths of all sections. Named listeners come last.
+    fn section_paths(&self) -> impl Iterator<Item = &'static str> {
+        SECTIONS.iter().copied().chain(self.listeners.named.sections())
+    }
+
     /// The dotted paths of all keys.
     fn key_paths(&self) -> Vec<String> {
-        SECTIONS
-            .iter()
+        self.section_paths()
             .flat_map(|name| {
                 let keys = self.section(name).map(Section::keys).unwrap_or_default();
                 keys.into_iter().map(move |key| format!("{name}.{}", key.name))

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use util::settings::{Applies, Section};
 
+use super::Config;
 use super::check::check;
 use super::error::{ConfigError, Location, Problem};
-use super::{Config, SECTIONS};
 
 /// Where each key was last set, by dotted path; absent keys have their defaults.
 pub(super) type Origins = BTreeMap<String, Location>;
@@ -140,10 +140,19 @@ impl Effective {
         Self { config: Arc::new(config), origins }
     }
 
+    /// This configuration with a disabled listener for each named one that only `other` has. Two configurations that
+    /// are padded for each other have the same [keys](Self::keys), in the same order.
+    #[must_use]
+    pub fn padded(&self, other: &Self) -> Self {
+        let mut config = Config::clone(&self.config);
+        config.listeners.named = config.listeners.named.padded(&other.config.listeners.named);
+        Self { config: Arc::new(config), origins: self.origins.clone() }
+    }
+
     /// Every key, in the order of the example file.
     pub fn keys(&self) -> Vec<EffectiveKey<'_>> {
         let mut keys = Vec::new();
-        for &section in SECTIONS {
+        for section in self.config.section_paths() {
             for key in self.config.section(section).map(Section::keys).unwrap_or_default() {
                 let origin = self.origins.get(&format!("{section}.{}", key.name));
                 // An empty secret need not be hidden.

@@ -17,6 +17,10 @@ A node reads its file (TOML), then the environment, then `--set KEY=VALUE`; late
 has its name in capitals, with two underscores for each dot: `limits.max_connections` is `ROOKERY__LIMITS__MAX_CONNECTIONS`.
 Lists are written there with commas. An empty text resets what was set before.
 
+**Named listeners.** `[listeners.KIND.NAME]`, such as `[listeners.tls.devices]`, adds a listener with all keys of
+`[listeners.KIND]`. It inherits nothing from that section, and `bind` is required. See
+[Several listeners of one kind](../how-to/configuration.md#several-listeners-of-one-kind).
+
 **A change takes** a restart of the node; or a reload (`rookery config reload`, SIGHUP, `systemctl reload rookery`),
 after which it applies at once; or a reload after which it applies to new connections, while connected clients keep the
 old value.

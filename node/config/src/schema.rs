@@ -3,6 +3,7 @@
 use serde_json::{Map, Value, json};
 use util::settings::{Applies, Key, Section};
 
+use super::listeners::{DEFAULT_SECTIONS, NAME_PATTERN};
 use super::{Config, SECTIONS};
 
 /// What a change of a key takes, in words.
@@ -27,6 +28,20 @@ fn table() -> Value {
     json!({ "type": "object", "additionalProperties": false, "properties": {} })
 }
 
+/// A named listener has the `keys` of the default listener in `section`, but no default address.
+fn named_listener(section: &str, keys: &Map<String, Value>) -> Value {
+    let parent = format!("#/properties/{}/properties", section.replace('.', "/properties/"));
+    let mut listener = table();
+    listener["description"] = "A named listener of this kind.".into();
+    for (name, key) in keys {
+        listener["properties"][name] = match name.as_str() {
+            "bind" => json!({ "type": key["type"], "description": key["description"] }),
+            _ => json!({ "$ref": format!("{parent}/{name}") }),
+        };
+    }
+    listener
+}
+
 impl Config {
     /// JSON Schema, draft 7, of the configuration file.
     pub fn schema() -> Value {
@@ -45,6 +60,10 @@ impl Config {
             }
             let keys = config.section(name).map(Section::keys).unwrap_or_default();
             let keys: Map<_, _> = keys.iter().map(|key| (key.name.to_owned(), schema(key))).collect();
+            if DEFAULT_SECTIONS.contains(&name) {
+                section["propertyNames"] = json!({ "pattern": NAME_PATTERN });
+                section["additionalProperties"] = named_listener(name, &keys);
+            }
             if let Value::Object(properties) = &mut section["properties"] {
                 properties.extend(keys);
             }

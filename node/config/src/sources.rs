@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use util::settings::{Input, Section, SettingError};
 
@@ -63,6 +64,21 @@ impl Reader {
         }
     }
 
+    /// Refuses named listeners whose `bind` no source sets. Otherwise a misspelt name would declare another listener,
+    /// and its keys would silently have no effect.
+    pub fn require_addresses(&mut self) {
+        // An invalid `bind` has been reported already.
+        if !self.problems.is_empty() {
+            return;
+        }
+        for section in self.config.listeners.named.sections() {
+            if !self.origins.contains_key(&format!("{section}.bind")) {
+                let what = "is not set: check the listener's name, or give it an IP address and port (\"\" disables it)";
+                self.problems.push(Problem::new(Location::KeyOf { section, key: "bind" }, what));
+            }
+        }
+    }
+
     fn set_text(&mut self, path: &str, value: &str, place: Location, spell: impl Fn(&str) -> String) {
         let what = match self.set(path, &Input::Text(value), || place.clone()) {
             Some(Ok(())) => return,
@@ -80,6 +96,9 @@ impl Reader {
         place: impl FnOnce() -> Location,
     ) -> Option<Result<(), SettingError>> {
         let (section, key) = path.rsplit_once('.')?;
+        if let Err(error) = self.config.listeners.named.declare(section) {
+            return Some(Err(SettingError::invalid(error)));
+        }
         let result = self.config.section_mut(section)?.set(key, input)?;
         if result.is_ok() {
             self.origins.insert(path.to_owned(), place());
@@ -95,7 +114,7 @@ fn is_secret(config: &Config, path: &str) -> bool {
 }
 
 fn unknown(config: &Config, path: &str, spell: impl Fn(&str) -> String) -> String {
-    if SECTIONS.contains(&path) || path_of_sections(path) {
+    if config.section(path).is_some() || path_of_sections(path) {
         return format!("{path} is a section of keys, not a key");
     }
     let keys = config.key_paths();
@@ -130,23 +149,36 @@ impl Walk<'_> {
                     self.table(&path, inner);
                     None
                 }
-                other => {
-                    let (file, line) = (self.path, line_of(self.text, value.span().start));
-                    let place = || Location::File { path: file.to_owned(), line };
-                    match self.reader.set(&path, &Input::Toml(other), place) {
-                        Some(Ok(())) => None,
-                        Some(Err(what)) => Some((value.span().start, format!("{path}: {what}"))),
-                        None => {
-                            let what = unknown(&self.reader.config, &path, str::to_owned);
-                            Some((key.span().start, what))
-                        }
+                DeValue::Table(inner) => match self.reader.config.listeners.named.declare(&path) {
+                    Ok(true) => {
+                        self.table(&path, inner);
+                        None
                     }
-                }
+                    Ok(false) => self.value(&path, key.span().start, value),
+                    Err(error) => Some((key.span().start, format!("{path}: {error}"))),
+                },
+                _ => self.value(&path, key.span().start, value),
             };
             if let Some((offset, what)) = problem {
                 let line = line_of(self.text, offset);
                 self.reader.problems.push(Problem::in_file(self.path, line, what));
             }
+        }
+    }
+
+    /// Sets the key at `key_offset`. Returns the problem, if any, with its offset in the file.
+    fn value(
+        &mut self,
+        path: &str,
+        key_offset: usize,
+        value: &Spanned<DeValue<'_>>,
+    ) -> Option<(usize, String)> {
+        let (file, line) = (self.path, line_of(self.text, value.span().start));
+        let place = || Location::File { path: file.to_owned(), line };
+        match self.reader.set(path, &Input::Toml(value.get_ref()), place) {
+            Some(Ok(())) => None,
+            Some(Err(what)) => Some((value.span().start, format!("{path}: {what}"))),
+            None => Some((key_offset, unknown(&self.reader.config, path, str::to_owned))),
         }
     }
 }

@@ -90,19 +90,121 @@ fn certificate() -> (tempfile::TempDir, String) {
 
 #[test]
 fn encrypted_listeners_are_off_until_they_have_an_address() {
-    assert_eq!(Config::default().listeners.encrypted().count(), 0);
+    assert_eq!(Config::default().listeners.tls_files().count(), 0);
     // Their files are not read then.
     load("[listeners.tls]\ncert_file = \"/nonexistent\"\n", &[], &[]).expect("not offered");
     let (_dir, lines) = certificate();
     let file = format!("[listeners.tls]\nbind = \"127.0.0.1:8883\"\n{lines}[listeners.wss]\n{lines}");
     let environment = [("ROOKERY__LISTENERS__WSS__BIND", "127.0.0.1:8084")];
     let config = load(&file, &environment, &[]).expect("good");
-    let offered: Vec<_> =
-        config.listeners.encrypted().map(|(address, section, ..)| (address.port(), section)).collect();
+    let offered: Vec<_> = config
+        .listeners
+        .enabled()
+        .filter_map(|(address, listener)| Some((address.port(), listener.tls_files()?.section)))
+        .collect();
     assert_eq!(offered, [(8883, "listeners.tls"), (8084, "listeners.wss")]);
     load(&file, &environment, &["listeners.wss.bind=127.0.0.1:8883"]).expect_err("the same port");
     let config = load(&file, &environment, &["listeners.tls.bind="]).expect("reset");
-    assert_eq!(config.listeners.encrypted().count(), 1);
+    assert_eq!(config.listeners.tls_files().count(), 1);
+}
+
+fn read(text: &str) -> Effective {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(file.path(), text).expect("written");
+    Config::read(Some(file.path()), std::iter::empty(), &[]).expect("valid")
+}
+
+#[test]
+fn named_listeners_come_from_every_source_and_inherit_nothing() {
+    let (_dir, lines) = certificate();
+    let file = format!(
+        "[listeners.tcp]\nmax_connections = 5\n[listeners.tls.devices]\nbind = \"127.0.0.1:1\"\n{lines}\
+         [listeners.wss.off]\nbind = \"\"\n"
+    );
+    let environment = [
+        ("ROOKERY__LISTENERS__TCP__BACK_END__BIND", "127.0.0.1:2"),
+        ("ROOKERY__LISTENERS__TLS__DEVICES__MAX_CONNECTIONS", "7"),
+    ];
+    let config = load(&file, &environment, &["listeners.ws.app-1.bind=127.0.0.1:3"]).expect("valid");
+    let enabled = config.listeners.enabled();
+    let enabled = enabled.map(|(bind, it)| (it.name(), bind.port(), it.max_connections, it.tls.is_some()));
+    assert_eq!(
+        enabled.collect::<Vec<_>>(),
+        [
+            ("tcp", 1883, 5, false),
+            ("ws", 8083, 0, false),
+            ("tcp.back_end", 2, 0, false),
+            ("tls.devices", 1, 7, true),
+            ("ws.app-1", 3, 0, false),
+        ]
+    );
+}
+
+#[test]
+fn named_listeners_are_validated_like_the_default_ones() {
+    let many: String = (0..65).map(|n| format!("[listeners.tcp.n{n}]\nbind = \"\"\n")).collect();
+    for (text, expected) in [
+        ("[listeners.tcp.a]", "listeners.tcp.a.bind: is not set"),
+        ("[listeners.tls.a]\nrequire_client_cert = true", "listeners.tls.a.bind: is not set"),
+        ("[listeners.tcp.a]\nbind = 1", ":2: listeners.tcp.a.bind: expected an IP address"),
+        ("[listeners.tcp.a]\nbnd = ''", "did you mean listeners.tcp.a.bind?"),
+        ("[listeners.tcp.a]\ncert_file = 'x'", "unknown key listeners.tcp.a.cert_file"),
+        ("[listeners.tcp.Upper]\nbind = ''", "\"Upper\" is not a valid listener name"),
+        ("[listeners.tcp.'a.b']\nbind = ''", "\"a.b\" is not a valid listener name"),
+        ("[listeners.tcp.bind]\nbind = ''", "listeners.tcp.bind: expected an IP address"),
+        ("[listeners.quic.a]\nbind = ''", "unknown key listeners.quic"),
+        (&many, "at most 64 named listeners"),
+        (
+            "[listeners.ws.a]\nbind = '127.0.0.1:1883'",
+            "listeners.ws.a.bind: has the same port as listeners.tcp.bind",
+        ),
+        (
+            "[listeners.tcp.a]\nbind = '0.0.0.0:1'",
+            "listeners.tcp.a.bind: 0.0.0.0:1 can be reached from other",
+        ),
+        ("[listeners.wss.a]\nbind = '127.0.0.1:1'", "listeners.wss.a.cert_file: is needed"),
+        ("[listeners.tcp.a]\nbind = ''\nproxy_protocol = true", "listeners.tcp.a.proxy_trusted: is needed"),
+        (
+            "[listeners.tls.a]\nbind = ''\nallowed_origins = ['*']",
+            "listeners.tls.a.allowed_origins: has no effect",
+        ),
+    ] {
+        let error = from_file(text).expect_err(text);
+        assert!(error.problems.len() == 1 && error.to_string().contains(expected), "{text}: {error}");
+    }
+}
+
+#[test]
+fn a_reload_neither_opens_nor_weakens_a_named_listener() {
+    let kept = "[listeners.tcp.kept]\nbind = '127.0.0.1:1'\n";
+    let old =
+        read(&format!("{kept}[listeners.tls.removed]\nbind = '127.0.0.1:2'\nrequire_client_cert = true"));
+    let new = read(&format!("{kept}max_connections = 9\n[listeners.ws.added]\nbind = '127.0.0.1:3'"));
+    let next = old.reloaded(&new);
+    assert_eq!(old.config().changed(next.config()), ["listeners.tcp.kept.max_connections"]);
+    assert_eq!(
+        next.config().changed(new.config()),
+        [
+            "listeners.tls.removed.bind",
+            "listeners.tls.removed.require_client_cert",
+            "listeners.ws.added.bind"
+        ]
+    );
+    let paths = |effective: Effective| effective.keys().iter().map(EffectiveKey::path).collect::<Vec<_>>();
+    assert_eq!(paths(old.padded(&new)), paths(new.padded(&old)));
+}
+
+#[test]
+fn the_schema_gives_named_listeners_every_key_of_their_kind() {
+    let schema = Config::schema();
+    for kind in ["tcp", "ws", "tls", "wss"] {
+        let default = &schema["properties"]["listeners"]["properties"][kind];
+        for (name, key) in default["properties"].as_object().expect("keys") {
+            let named = &default["additionalProperties"]["properties"][name];
+            let target = named["$ref"].as_str().and_then(|target| schema.pointer(&target[1..]));
+            assert_eq!(target.unwrap_or(named)["description"], key["description"], "{kind}.{name}");
+        }
+    }
 }
 
 #[test]

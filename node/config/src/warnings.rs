@@ -16,7 +16,7 @@ impl Effective {
     pub fn warnings(&self) -> Vec<String> {
         let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
         let config = self.config();
-        let files = config.listeners.encrypted().map(|(_, section, .., tls)| tls.files(section));
+        let files = config.listeners.tls_files();
         let certificates = files.chain(config.api.tls_files()).filter_map(|files| {
             let path = files.cert_file?;
             let now_s = i64::try_from(env::wall_ms() / 1_000).unwrap_or(i64::MAX);

@@ -40,13 +40,15 @@ pub enum Kind {
 pub struct BindError {
     pub address: SocketAddr,
     /// The configuration key that names the address.
-    pub key: &'static str,
+    pub key: String,
     pub source: io::Error,
 }
 
 /// How the clients of a listener are served.
 #[derive(Clone, Debug)]
 pub struct ListenerOptions {
+    /// `None`: it is named after its kind.
+    pub name: Option<&'static str>,
     pub kind: Kind,
     /// TLS for all its connections; `None`: none.
     pub acceptor: Option<Arc<Acceptor>>,
@@ -64,12 +66,13 @@ pub struct ListenerOptions {
 impl ListenerOptions {
     /// The section of `[listeners]` where it is configured.
     pub fn name(&self) -> &'static str {
-        listener_name(self.kind == Kind::WebSocket, self.acceptor.is_some())
+        self.name.unwrap_or_else(|| listener_name(self.kind == Kind::WebSocket, self.acceptor.is_some()))
     }
 
     /// Not encrypted, and otherwise with the defaults.
     pub fn new(kind: Kind) -> Self {
         Self {
+            name: None,
             kind,
             acceptor: None,
             durability: Durability::default(),
@@ -100,10 +103,10 @@ impl Bound {
     pub fn new(
         address: SocketAddr,
         options: ListenerOptions,
-        key: &'static str,
+        key: &str,
         loops: usize,
     ) -> Result<Self, BindError> {
-        let fail = |source| BindError { address, key, source };
+        let fail = |source| BindError { address, key: key.to_owned(), source };
         // Sockets that share a port also share it with those of other processes. So bind it alone first: that
         // fails if another process has the port.
         let probe = socket(address, false).map_err(fail)?;

@@ -21,6 +21,7 @@ pub(super) struct Entrance {
     limits: Arc<Limits>,
     share: Arc<ListenerLimits>,
     durability: Durability,
+    listener: Option<&'static str>,
 }
 
 /// The entrances of a loop that are in use.
@@ -44,6 +45,7 @@ impl Entrances {
             limits: Arc::clone(&limits),
             share: options.share.clone(),
             durability: options.durability,
+            listener: options.name,
         });
         self.0.retain(|entrance| Arc::strong_count(entrance) > 1);
         self.0.push(new.clone());
@@ -134,6 +136,10 @@ impl Transport for TcpTransport {
 
     fn durability(&self) -> Durability {
         self.entrance.durability
+    }
+
+    fn listener(&self) -> Option<&'static str> {
+        self.entrance.listener
     }
 
     fn is_full(&self) -> bool {

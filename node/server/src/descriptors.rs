@@ -8,6 +8,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Descriptors reserved for the log, the other nodes and the API: a quarter of all, within these bounds.
 const RESERVED_MIN: u64 = 64;
 const RESERVED_MAX: u64 = 1_024;
+/// The socket, its duplicate for a successor node, and a spare. The reserve covers only the default listeners.
+const PER_LISTENER_AND_LOOP: usize = 3;
 
 /// Connections accepted beyond the clients' limit, only to be told that there is no room: this part of the limit,
 /// within these bounds.
@@ -36,10 +38,10 @@ pub fn raise_limit() -> u64 {
 
 /// Raises the process's limit of descriptors as far as the system allows, and returns [`room`]. Warns if that is less
 /// than `wanted`.
-pub fn room_for_clients(wanted: u32) -> u32 {
+pub fn room_for_clients(wanted: u32, named_listeners: usize) -> u32 {
     let descriptors = raise_limit();
     size_table(descriptors.min(TABLE_MAX));
-    let room = room(wanted);
+    let room = room(wanted, named_listeners);
     if room < wanted {
         tracing::warn!(
             "limits.max_connections is {wanted}, but with {descriptors} descriptors there is room for {room} \
@@ -51,12 +53,14 @@ pub fn room_for_clients(wanted: u32) -> u32 {
 
 /// How many client connections the process has room for, at most `wanted`, in addition to their [`surplus`]. If clients
 /// could take the descriptors of the log and the peers, too many clients would cut the node off from its cluster.
-pub fn room(wanted: u32) -> u32 {
+pub fn room(wanted: u32, named_listeners: usize) -> u32 {
     if cfg!(feature = "in-memory") {
         // Such clients have no descriptors.
         return wanted;
     }
-    let room = without_reserve(raise_limit());
+    let loops = std::thread::available_parallelism().map_or(1, usize::from);
+    let listening = (named_listeners * loops * PER_LISTENER_AND_LOOP) as u64;
+    let room = without_reserve(raise_limit().saturating_sub(listening));
     wanted.min(room.saturating_sub(surplus(room)).max(1))
 }
 
@@ -90,7 +94,7 @@ mod tests {
         {
             assert_eq!(without_reserve(descriptors), room, "{descriptors}");
         }
-        assert_eq!(room_for_clients(1), 1);
+        assert_eq!(room_for_clients(1, 0), 1);
         #[cfg(target_os = "linux")]
         {
             let size = of_table();

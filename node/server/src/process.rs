@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
 use util::env;
 
-use super::listeners::offered;
+use super::listeners::configured;
 use super::node::{self, Ended, Node};
 use super::{Configuration, Frontend, StartError, reload, service_manager};
 
@@ -248,22 +248,18 @@ fn duplicate((mqtt, peer): &Sockets) -> io::Result<Sockets> {
 /// Binds every address, so that one in use is reported before anything else happens.
 async fn bind(config: &Config, loops: usize) -> Result<Listeners, StartError> {
     let mut mqtt = Vec::new();
-    let plain = [
-        (config.listeners.tcp.bind, "listeners.tcp.bind", Kind::Tcp),
-        (config.listeners.ws.bind, "listeners.ws.bind", Kind::WebSocket),
-    ];
-    for (address, key, kind) in plain {
-        let Some(address) = address else { continue };
-        let options = offered(&config.listeners, &ListenerOptions::new(kind));
-        mqtt.push(Bound::new(address, options, key, loops)?);
-    }
-    for (address, section, key, kind, tls) in config.listeners.encrypted() {
-        let files = tls.files(section);
-        let acceptor = Some(env::blocking(move || Acceptor::load(files, kind)).await?);
-        let options = ListenerOptions { acceptor, ..ListenerOptions::new(kind) };
-        let options = offered(&config.listeners, &options);
-        let bound = Bound::new(address, options, key, loops)?;
-        info!(address = %bound.address(), "{section} is open");
+    for (address, listener) in config.listeners.enabled() {
+        let (section, kind) = (listener.section, listener.kind);
+        let acceptor = match listener.tls_files() {
+            Some(files) => Some(env::blocking(move || Acceptor::load(files, kind)).await?),
+            None => None,
+        };
+        let options = configured(&listener, &ListenerOptions { acceptor, ..ListenerOptions::new(kind) });
+        let bound = Bound::new(address, options, &format!("{section}.bind"), loops)?;
+        // The line "starting" has the addresses of these two.
+        if !matches!(listener.name(), "tcp" | "ws") {
+            info!(address = %bound.address(), "{section} is open");
+        }
         mqtt.push(bound);
     }
     let tcp = async |address, key| {

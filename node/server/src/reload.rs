@@ -104,7 +104,7 @@ async fn try_reload(node: &Node) -> Result<Reload, ReloadError> {
         *authenticators = made;
     }
     if before.limits.max_connections != config.limits.max_connections {
-        descriptors::room_for_clients(config.limits.max_connections);
+        descriptors::room_for_clients(config.limits.max_connections, config.listeners.named_count());
     }
     if let Some(server) = node.mqtt().server() {
         server.set_limits(session_limits(&config));
@@ -123,8 +123,7 @@ async fn prepare_certificates(
     acceptors: &[Arc<Acceptor>],
     config: &Config,
 ) -> Result<Vec<(Arc<Acceptor>, Loaded)>, TlsFileError> {
-    let files = config.listeners.encrypted().map(|(_, section, .., tls)| tls.files(section));
-    let files: Vec<_> = files.chain(config.api.tls_files()).collect();
+    let files: Vec<_> = config.listeners.tls_files().chain(config.api.tls_files()).collect();
     let with_files = |acceptor: &Arc<Acceptor>| {
         let files = files.iter().find(|files| files.section == acceptor.section())?;
         Some((acceptor.clone(), files.clone()))

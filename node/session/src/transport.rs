@@ -109,7 +109,7 @@ pub trait Transport: Send + Sync + 'static {
         false
     }
 
-    /// The name of the client's listener, if it is none of `[listeners]`.
+    /// The name of the client's listener. `None`: it is named after its kind.
     fn listener(&self) -> Option<&'static str> {
         None
     }

@@ -62,7 +62,7 @@ pub struct ListenerList {
 pub struct ListenerInfo {
     /// Name of the node.
     pub node: String,
-    /// Name of the listener: its section of `[listeners]`.
+    /// Name of the listener: its section of `[listeners]`, such as `tls` or `tls.devices`.
     pub name: String,
     /// IP:PORT.
     pub address: String,

@@ -15,7 +15,7 @@ use crate::request::{Reply, run_to_completion};
 pub async fn show(State(node): State<Arc<Node>>) -> Reply<RunningConfig> {
     let loaded = node.configuration().loaded();
     let waiting = loaded.in_force.config().changed(loaded.read.config());
-    let both = ConfigKey::all(&loaded.in_force).into_iter().zip(ConfigKey::all(&loaded.read));
+    let both = paired(&loaded.in_force, &loaded.read);
     let keys = both.map(|(key, read)| {
         let pending =
             waiting.contains(&key.key).then_some(Pending { value: read.value, origin: read.origin });
@@ -44,10 +44,15 @@ pub async fn reload(State(node): State<Arc<Node>>, Extension(caller): Extension<
     .await
 }
 
+/// Each key in both configurations, which may have different named listeners.
+fn paired(one: &Effective, other: &Effective) -> impl Iterator<Item = (ConfigKey, ConfigKey)> {
+    ConfigKey::all(&one.padded(other)).into_iter().zip(ConfigKey::all(&other.padded(one)))
+}
+
 fn changes(before: &Effective, after: &Effective) -> Vec<ChangedKey> {
     let changed = before.config().changed(after.config());
-    let both = ConfigKey::all(before).into_iter().zip(ConfigKey::all(after));
-    both.filter(|(key, _)| changed.contains(&key.key))
+    paired(before, after)
+        .filter(|(key, _)| changed.contains(&key.key))
         .map(|(before, after)| ChangedKey {
             key: before.key,
             before: before.value,

@@ -73,6 +73,10 @@ impl Transport for ProxiedTransport {
         self.below.is_encrypted()
     }
 
+    fn listener(&self) -> Option<&'static str> {
+        self.below.listener()
+    }
+
     fn is_full(&self) -> bool {
         self.below.is_full()
     }

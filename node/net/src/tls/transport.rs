@@ -203,6 +203,10 @@ impl Transport for TlsTransport {
         true
     }
 
+    fn listener(&self) -> Option<&'static str> {
+        self.tcp.listener()
+    }
+
     fn is_full(&self) -> bool {
         self.tcp.is_full()
     }

@@ -72,11 +72,15 @@ pub fn describe(
         limits: memory_budget(&config.limits).node,
         sharing: (&config.shared).into(),
         server_reference: config.node.server_reference.clone(),
-        connections_max: descriptors::room_for_clients(config.limits.max_connections),
+        connections_max: descriptors::room_for_clients(
+            config.limits.max_connections,
+            config.listeners.named_count(),
+        ),
         ..NodeInfo::default()
     };
     info.limits.queue.when_full = config.mqtt.session_queue_full;
-    for bound in mqtt.iter().filter(|bound| bound.options().acceptor.is_none()) {
+    // In reverse, so that the first listener of each kind wins: the default one, unless it is disabled.
+    for bound in mqtt.iter().rev().filter(|bound| bound.options().acceptor.is_none()) {
         match bound.options().kind {
             Kind::Tcp => info.mqtt_addr = shown(bound.address()),
             Kind::WebSocket => info.ws_addr = shown(bound.address()),
@@ -94,7 +98,7 @@ pub fn describe(
 pub(super) fn session_limits(config: &Config) -> session::Limits {
     let mut limits = session::Limits::from(&config.limits);
     limits.check_payload_format = config.mqtt.check_payload_format;
-    limits.connections_max = descriptors::room(config.limits.max_connections);
+    limits.connections_max = descriptors::room(config.limits.max_connections, config.listeners.named_count());
     limits.surplus_max = descriptors::surplus(limits.connections_max);
     limits
 }
