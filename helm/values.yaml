@@ -140,9 +140,13 @@ service:
   nodePorts: {}
 
 ingress:
-  # An ingress for web pages, over WebSocket; needs listeners.ws. Delays after failed log-ins and bans depend on the
-  # address, and all these clients have that of the ingress.
+  # An ingress for web pages, over WebSocket; needs listeners.ws.
   enabled: false
+  # Addresses or networks of the ingress controller's pods, and of HTTP proxies in front of it. Anything in them can claim
+  # any client address. Empty: all these clients have the address of the ingress, also for bans and failed log-ins.
+  trustedProxies: []
+  # The header in which the controller reports the client address: x-forwarded-for or forwarded.
+  forwardedHeader: x-forwarded-for
   className: ""
   # Most controllers close an idle connection after a minute: raise their timeout here above the clients' keep-alive.
   annotations: {}

@@ -78,6 +78,7 @@ ENV = f"{POD} containers rookery env"
 DRAIN = f"{POD} containers rookery lifecycle preStop exec command"
 DASHBOARD = "Ingress rookery-dashboard"
 PROXY = {"proxyProtocol": {"enabled": True, "trusted": ["10.0.0.0/8"]}}
+FORWARDED = {"ingress": {"enabled": True, "trustedProxies": ["10.1.0.0/24", "fd00::/8"]}}
 SECRET = "{apiVersion: v1, kind: Secret, metadata: {name: '{{ .Release.Name }}-more'}, stringData: {a: b}}"
 RULES = ['allow user "rookery" any #', "deny any x"]
 BACKUPS = {"schedules": {"night": "30 2 * * *"}}
@@ -152,6 +153,9 @@ MEANINGS: list[tuple[dict | str, str, object]] = [
     (PROXY, f"{ENV} ROOKERY__LISTENERS__WS__PROXY_PROTOCOL value", "true"),
     (PROXY | {"ingress": {"enabled": True}}, f"{ENV} ROOKERY__LISTENERS__WS__PROXY_PROTOCOL", None),
     (PROXY | {"ingress": {"enabled": True}}, f"{ENV} ROOKERY__LISTENERS__TCP__PROXY_PROTOCOL value", "true"),
+    ({"ingress": {"enabled": True}}, f"{ENV} ROOKERY__LISTENERS__WS__FORWARDED_HEADER", None),
+    (FORWARDED, f"{ENV} ROOKERY__LISTENERS__WS__FORWARDED_HEADER value", "x-forwarded-for"),
+    (FORWARDED, f"{ENV} ROOKERY__LISTENERS__WS__FORWARDED_TRUSTED value", "10.1.0.0/24,fd00::/8"),
 ]
 
 

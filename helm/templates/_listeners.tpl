@@ -44,6 +44,12 @@
 {{- end }}
 {{- /* An ingress sends HTTP first, where the PROXY header would have to be. */}}
 {{- $isIngress := and $.Values.ingress.enabled (eq $port.section "WS") }}
+{{- if and $isIngress $.Values.ingress.trustedProxies }}
+- name: {{ $section }}__FORWARDED_HEADER
+  value: {{ $.Values.ingress.forwardedHeader | default "x-forwarded-for" | quote }}
+- name: {{ $section }}__FORWARDED_TRUSTED
+  value: {{ join "," $.Values.ingress.trustedProxies | quote }}
+{{- end }}
 {{- if and $.Values.proxyProtocol.enabled (not $isIngress) }}
 - name: {{ $section }}__PROXY_PROTOCOL
   value: "true"

@@ -57,7 +57,11 @@ pub struct RawSocket {
 impl RawSocket {
     /// Connects without sending anything.
     pub fn dial(address: SocketAddr) -> Self {
-        let tcp = TcpStream::connect(address).expect("the listener accepts");
+        RawSocket::over(TcpStream::connect(address).expect("the listener accepts"))
+    }
+
+    /// Like [`dial`](Self::dial), over an existing TCP connection.
+    pub fn over(tcp: TcpStream) -> Self {
         tcp.set_nodelay(true).expect("an option");
         tcp.set_write_timeout(Some(ANSWER)).expect("an option");
         tcp.set_read_timeout(Some(ANSWER)).expect("an option");

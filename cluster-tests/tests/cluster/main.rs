@@ -40,6 +40,7 @@ mod flows_policy;
 mod flows_sources;
 mod flows_targets;
 mod formation;
+mod forwarded;
 mod growth;
 mod harness;
 mod identities;

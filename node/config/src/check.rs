@@ -104,14 +104,15 @@ fn check_exposure(config: &Config, problems: &mut Vec<Problem>) {
     for (bind, listener) in
         config.listeners.enabled().filter(|(_, listener)| !listener.requires_client_cert())
     {
-        let (section, proxied) = (listener.section, listener.proxy_protocol);
+        let (section, proxied) = (listener.section, listener.proxy_protocol || listener.has_http_proxies());
         if !proxied && bind.ip().to_canonical().is_loopback() {
             continue;
         }
         if !config.auth.allow_anonymous && !config.auth.required {
             let here = if bind.is_ipv4() { "127.0.0.1" } else { "[::1]" };
             let keep = match proxied {
-                true => format!("remove {section}.proxy_protocol"),
+                true if listener.proxy_protocol => format!("remove {section}.proxy_protocol"),
+                true => format!("remove {section}.forwarded_header"),
                 false => {
                     format!("set {section}.bind = \"{here}:{}\" to keep it on this machine", bind.port())
                 }
@@ -280,12 +281,23 @@ fn check_certificates(config: &Config, problems: &mut Vec<Problem>) {
 /// A listener that takes clients' addresses from proxies must know which proxies to trust.
 fn check_proxies(config: &Config, problems: &mut Vec<Problem>) {
     for listener in config.listeners.all() {
+        let mut refuse = |key, what: String| {
+            problems.push(Problem::new(Location::KeyOf { section: listener.section, key }, what));
+        };
+        let needed_by = |key: &str| {
+            format!(
+                "is needed by {key}, or anyone could claim any address: list the addresses or networks of your \
+                 proxies, such as [\"10.0.0.7\", \"fd00::/8\"]"
+            )
+        };
         if listener.proxy_protocol && listener.proxy_trusted.is_empty() {
-            problems.push(Problem::new(
-                Location::KeyOf { section: listener.section, key: "proxy_trusted" },
-                "is needed by proxy_protocol, or anyone could claim any address: list the addresses or networks of \
-                 your proxies, such as [\"10.0.0.7\", \"fd00::/8\"]",
-            ));
+            refuse("proxy_trusted", needed_by("proxy_protocol"));
+        }
+        if listener.has_http_proxies() && listener.kind == Kind::Tcp {
+            let what = "has no effect: only WebSocket has HTTP headers; use proxy_protocol";
+            refuse("forwarded_header", what.to_owned());
+        } else if listener.has_http_proxies() && listener.forwarded_trusted.is_empty() {
+            refuse("forwarded_trusted", needed_by("forwarded_header"));
         }
     }
 }

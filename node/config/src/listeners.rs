@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use auth::Network;
-use net::{AllowedOrigin, Kind, TlsFiles};
+use net::{AllowedOrigin, ForwardedHeader, Kind, TlsFiles};
 use parking_lot::Mutex;
 use session::Durability;
 use util::settings::Section;
@@ -45,6 +45,8 @@ pub struct ListenerConfig<'a> {
     pub proxy_protocol: bool,
     pub proxy_trusted: &'a [Network],
     pub allowed_origins: &'a [AllowedOrigin],
+    pub forwarded_header: ForwardedHeader,
+    pub forwarded_trusted: &'a [Network],
     /// `None`: it is not encrypted.
     pub tls: Option<&'a TlsConfig>,
 }
@@ -57,6 +59,11 @@ impl ListenerConfig<'_> {
 
     pub fn tls_files(&self) -> Option<TlsFiles> {
         self.tls.map(|tls| tls.files(self.section))
+    }
+
+    /// Whether HTTP proxies report the addresses of its clients.
+    pub fn has_http_proxies(&self) -> bool {
+        self.forwarded_header != ForwardedHeader::None
     }
 
     pub fn requires_client_cert(&self) -> bool {
@@ -77,6 +84,8 @@ macro_rules! common_keys {
             proxy_protocol: $config.proxy_protocol,
             proxy_trusted: &$config.proxy_trusted,
             allowed_origins: &[],
+            forwarded_header: ForwardedHeader::None,
+            forwarded_trusted: &[],
             tls: None,
         }
     };
@@ -89,6 +98,8 @@ fn tcp<'a>(section: &'static str, config: &'a TcpConfig) -> ListenerConfig<'a> {
 fn ws<'a>(section: &'static str, config: &'a WsConfig) -> ListenerConfig<'a> {
     ListenerConfig {
         allowed_origins: &config.allowed_origins,
+        forwarded_header: config.forwarded_header,
+        forwarded_trusted: &config.forwarded_trusted,
         ..common_keys!(config, section, Kind::WebSocket)
     }
 }
@@ -96,6 +107,8 @@ fn ws<'a>(section: &'static str, config: &'a WsConfig) -> ListenerConfig<'a> {
 fn tls<'a>(section: &'static str, config: &'a TlsConfig, kind: Kind) -> ListenerConfig<'a> {
     ListenerConfig {
         allowed_origins: &config.allowed_origins,
+        forwarded_header: config.forwarded_header,
+        forwarded_trusted: &config.forwarded_trusted,
         tls: Some(config),
         ..common_keys!(config, section, kind)
     }

@@ -175,6 +175,21 @@ fn named_listeners_are_validated_like_the_default_ones() {
 }
 
 #[test]
+fn a_forwarded_header_needs_websocket_trusted_proxies_and_authentication() {
+    let (header, trusted) = ("forwarded_header = 'forwarded'\n", "forwarded_trusted = ['10.0.0.1']\n");
+    let auth = "[auth]\nrequired = true\n";
+    for (text, expected) in [
+        (format!("{auth}[listeners.ws]\n{header}"), "listeners.ws.forwarded_trusted: is needed"),
+        (format!("[listeners.tls]\n{header}{trusted}"), "listeners.tls.forwarded_header: has no effect"),
+        (format!("[listeners.ws]\n{header}{trusted}"), "remove listeners.ws.forwarded_header"),
+    ] {
+        let error = from_file(&text).expect_err(&text);
+        assert!(error.problems.len() == 1 && error.to_string().contains(expected), "{text}: {error}");
+    }
+    from_file(&format!("{auth}[listeners.ws]\n{header}{trusted}")).expect("valid");
+}
+
+#[test]
 fn a_reload_neither_opens_nor_weakens_a_named_listener() {
     let kept = "[listeners.tcp.kept]\nbind = '127.0.0.1:1'\n";
     let old =

@@ -25,7 +25,12 @@ impl Effective {
         let certificates = certificates.flat_map(|(section, outdated)| {
             outdated.into_iter().map(move |what| format!("{section}.cert_file: {what}"))
         });
-        misnamed(config, names).into_iter().chain(certificates).chain(any_audience(config)).collect()
+        misnamed(config, names)
+            .into_iter()
+            .chain(certificates)
+            .chain(forwarding(config))
+            .chain(any_audience(config))
+            .collect()
     }
 }
 
@@ -43,6 +48,21 @@ fn misnamed(config: &Config, names: impl Iterator<Item = String>) -> Vec<String>
         .collect();
     warnings.sort();
     warnings
+}
+
+/// Lists of HTTP proxies that are unused, or that include every client.
+fn forwarding(config: &Config) -> impl Iterator<Item = String> {
+    config.listeners.enabled().filter_map(|(_, listener)| {
+        let trusted = listener.forwarded_trusted;
+        let what = if !listener.has_http_proxies() {
+            (!trusted.is_empty()).then_some("has no effect without forwarded_header")
+        } else {
+            let trusts_all = trusted.iter().any(|network| network.prefix_bits() == 0);
+            trusts_all
+                .then_some("includes every address, so clients can forge theirs: list only your proxies")
+        };
+        Some(format!("{}.forwarded_trusted {}", listener.section, what?))
+    })
 }
 
 /// Without an audience, tokens made for other services are accepted.
@@ -87,6 +107,20 @@ mod tests {
         let [warning] = &warnings[..] else { panic!("{warnings:?}") };
         assert!(warning.contains("ROOKERY_LOG_LEVEL has no effect"), "{warning}");
         assert!(warning.contains("ROOKERY__LOG__LEVEL"), "{warning}");
+    }
+
+    #[test]
+    fn unused_and_unbounded_lists_of_http_proxies_are_named() {
+        use net::ForwardedHeader::{Forwarded, None};
+        for (header, trusted, expected) in
+            [(Forwarded, "10.0.0.0/8", ""), (Forwarded, "::/0", "every address"), (None, "::1", "no effect")]
+        {
+            let mut config = Config::default();
+            config.listeners.ws.forwarded_header = header;
+            config.listeners.ws.forwarded_trusted = vec![trusted.parse().expect("a network")];
+            let warnings: String = forwarding(&config).collect();
+            assert!(warnings.contains(expected) && warnings.is_empty() == expected.is_empty(), "{warnings}");
+        }
     }
 
     #[test]

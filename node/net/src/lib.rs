@@ -33,7 +33,7 @@ use mio::net as sockets;
 pub use listener::{BindError, Bound, Kind, ListenerOptions};
 pub use listener_limits::ListenerLimits;
 pub use pipe::{Piped, serve, serve_websocket};
-pub use proxy::ProxySources;
+pub use proxy::{ForwardedHeader, ForwardedPolicy, ProxySources};
 pub use server::Server;
 pub use tls::{Acceptor, Loaded, RECORD_BYTES, TlsFileError, TlsFiles, hello};
 pub use websocket::{AllowedOrigin, OriginPolicy};

@@ -11,7 +11,7 @@ use session::{Durability, listener_name};
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
 use super::listener_limits::ListenerLimits;
-use super::proxy::ProxySources;
+use super::proxy::{ForwardedPolicy, ProxySources};
 use super::sockets::{TcpListener, TcpStream};
 use super::tcp::canonical;
 use super::tls::Acceptor;
@@ -57,6 +57,8 @@ pub struct ListenerOptions {
     /// The proxies that may connect, which must send a PROXY protocol header. `None`: anybody may, without
     /// one.
     pub proxies: Option<ProxySources>,
+    /// The HTTP proxies that report the addresses of WebSocket clients. `None`: there are none.
+    pub forwarded: Option<Arc<ForwardedPolicy>>,
     /// The web pages that may open a WebSocket.
     pub origins: Arc<OriginPolicy>,
     /// The connection limit and the accept rate.
@@ -77,6 +79,7 @@ impl ListenerOptions {
             acceptor: None,
             durability: Durability::default(),
             proxies: None,
+            forwarded: None,
             origins: Arc::default(),
             share: Arc::default(),
         }

@@ -387,8 +387,7 @@ impl Loop {
         let Some(slot) = self.slot(token) else { return };
         let address = slot.conn.peer();
         self.count_refusal(&address, refused);
-        if matches!(refused, Refused::Origin(_)) {
-            // A browser is told why.
+        if refused.has_response() {
             self.linger(token);
             return;
         }

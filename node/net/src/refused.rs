@@ -4,7 +4,7 @@ use std::fmt::{self, Display};
 
 use session::Metric;
 
-use super::proxy::Malformed;
+use super::proxy::{InvalidHop, Malformed};
 
 /// Why a connection is refused.
 #[derive(Clone, Debug, PartialEq)]
@@ -16,6 +16,9 @@ pub(super) enum Refused {
     ProxyHeader(Malformed),
     /// [`Service::admits_address`](session::Service::admits_address) refuses the address.
     Address,
+    ForwardedHeader(InvalidHop),
+    /// As `Address`, for a client behind an HTTP proxy.
+    ForwardedAddress,
     /// The web page must not connect. The browser reported this origin.
     Origin(String),
 }
@@ -29,12 +32,17 @@ impl Refused {
         concerns_certificate.then(|| Self::Tls(error.clone()))
     }
 
+    /// Whether the client gets an HTTP response that says why.
+    pub fn has_response(&self) -> bool {
+        matches!(self, Self::Origin(_) | Self::ForwardedHeader(_) | Self::ForwardedAddress)
+    }
+
     pub fn metric(&self) -> Metric {
         match self {
             Self::Tls(_) => Metric::TlsFailures,
             Self::ProxySource => Metric::ProxySourcesRefused,
-            Self::ProxyHeader(_) => Metric::ProxyHeadersRefused,
-            Self::Address => Metric::AddressesRefused,
+            Self::ProxyHeader(_) | Self::ForwardedHeader(_) => Metric::ProxyHeadersRefused,
+            Self::Address | Self::ForwardedAddress => Metric::AddressesRefused,
             Self::Origin(_) => Metric::OriginsRefused,
         }
     }
@@ -43,8 +51,8 @@ impl Refused {
     pub fn event(&self) -> &'static str {
         match self {
             Self::Tls(_) => "tls_refused",
-            Self::ProxySource | Self::ProxyHeader(_) => "proxy_refused",
-            Self::Address => "address_refused",
+            Self::ProxySource | Self::ProxyHeader(_) | Self::ForwardedHeader(_) => "proxy_refused",
+            Self::Address | Self::ForwardedAddress => "address_refused",
             Self::Origin(_) => "origin_refused",
         }
     }
@@ -56,7 +64,8 @@ impl Display for Refused {
             Self::Tls(error) => error.fmt(f),
             Self::ProxySource => f.write_str("it is not in proxy_trusted of the listener"),
             Self::ProxyHeader(malformed) => malformed.fmt(f),
-            Self::Address => f.write_str("its address is not admitted"),
+            Self::ForwardedHeader(invalid) => invalid.fmt(f),
+            Self::Address | Self::ForwardedAddress => f.write_str("its address is not admitted"),
             Self::Origin(origin) => write!(f, "its page is from {origin}"),
         }
     }

@@ -226,8 +226,8 @@ impl Slot {
             None => inbound.feed(conn, bytes, now_ms),
             Some(websocket) => {
                 let flow = websocket.feed(conn, inbound, bytes, now_ms);
-                if let Some(origin) = websocket.take_unwelcome() {
-                    return Progress::Refused(Refused::Origin(origin));
+                if let Some(refused) = websocket.take_refused() {
+                    return Progress::Refused(refused);
                 }
                 flow
             }
@@ -256,7 +256,10 @@ impl Slot {
         }
         self.layers = self.layers.take().filter(|layers| !layers.is_bare());
         let service = &self.conn.context().service;
-        if self.conn.address().is_some_and(|address| !service.admits_address(address.ip())) {
+        let websocket = self.layers.as_ref().and_then(|layers| layers.websocket.as_ref());
+        let is_http_proxy = |peer| websocket.is_some_and(|websocket| websocket.trusts(peer));
+        if self.conn.address().is_some_and(|peer| !is_http_proxy(peer) && !service.admits_address(peer.ip()))
+        {
             return Err(Progress::Refused(Refused::Address));
         }
         match &mut bytes[length..] {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use config::{ListenerConfig, ListenersConfig};
-use net::{ListenerOptions, OriginPolicy, ProxySources};
+use net::{ForwardedPolicy, ListenerOptions, OriginPolicy, ProxySources};
 use session::Limits;
 use session::overload::Rate;
 
@@ -15,6 +15,10 @@ pub(super) fn configured(listener: &ListenerConfig<'_>, options: &ListenerOption
         name: Some(listener.name()),
         durability: listener.durability,
         proxies: listener.proxy_protocol.then(|| ProxySources(listener.proxy_trusted.to_vec())),
+        forwarded: listener.has_http_proxies().then(|| {
+            let trusted = ProxySources(listener.forwarded_trusted.to_vec());
+            Arc::new(ForwardedPolicy { header: listener.forwarded_header, trusted })
+        }),
         origins: Arc::new(OriginPolicy(listener.allowed_origins.to_vec())),
         ..options.clone()
     }

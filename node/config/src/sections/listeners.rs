@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use auth::Network;
-use net::{AllowedOrigin, RECORD_BYTES, TlsFiles};
+use net::{AllowedOrigin, ForwardedHeader, RECORD_BYTES, TlsFiles};
 use session::Durability;
 use util::settings::{range, section};
 
@@ -70,6 +70,14 @@ section! {
         /// Other clients than browsers send no origin, and are accepted.
         #[applies(NewConnections)]
         allowed_origins: Vec<AllowedOrigin> = Vec::new();
+        /// The header in which HTTP proxies report the client address. Name the one that your proxy
+        /// sets: clients can forge the other. none: the client is the peer of the connection.
+        #[applies(NewConnections)]
+        forwarded_header: ForwardedHeader = ForwardedHeader::None;
+        /// The addresses or networks of these HTTP proxies, such as ["10.0.0.7", "fd00::/8"]; needed by
+        /// forwarded_header. Other peers may connect too, and their header is ignored.
+        #[applies(NewConnections)]
+        forwarded_trusted: Vec<Network> = Vec::new();
     }
 }
 
@@ -130,6 +138,14 @@ section! {
         /// Other clients than browsers send no origin, and are accepted.
         #[applies(NewConnections)]
         allowed_origins: Vec<AllowedOrigin> = Vec::new();
+        /// listeners.wss only: the header in which HTTP proxies report the client address. Name the one that your proxy
+        /// sets: clients can forge the other. none: the client is the peer of the connection.
+        #[applies(NewConnections)]
+        forwarded_header: ForwardedHeader = ForwardedHeader::None;
+        /// listeners.wss only: the addresses or networks of these HTTP proxies, such as ["10.0.0.7", "fd00::/8"]; needed by
+        /// forwarded_header. Other peers may connect too, and their header is ignored.
+        #[applies(NewConnections)]
+        forwarded_trusted: Vec<Network> = Vec::new();
     }
 }
 

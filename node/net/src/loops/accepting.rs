@@ -8,7 +8,7 @@ use session::{Conn, Inbound, Metric, Transport};
 
 use super::{Loop, slot_of, token_of};
 use crate::listener::{Accepted, Kind, ListenerOptions};
-use crate::proxy::{Proxied, ProxiedTransport};
+use crate::proxy::{Forwarding, Proxied, ProxiedTransport};
 use crate::refused::Refused;
 use crate::slot::{Layers, Reading, Slot};
 use crate::slots::Slots;
@@ -68,10 +68,11 @@ impl Loop {
     }
 
     /// Why a socket from `address` is closed before anything is read from it. Clients behind a proxy are
-    /// checked when the PROXY header has been read.
+    /// checked when the PROXY header or the opening request has been read.
     fn refusal_for(&self, options: &ListenerOptions, address: IpAddr) -> Option<Refused> {
         let admitted = match &options.proxies {
             Some(proxies) => return (!proxies.trusts(address)).then_some(Refused::ProxySource),
+            None if options.forwarded.as_ref().is_some_and(|policy| policy.trusted.trusts(address)) => true,
             None => self.mailbox.context.service.admits_address(address),
         };
         (!admitted).then_some(Refused::Address)
@@ -132,15 +133,19 @@ impl Loop {
             Some(tls) => tls.clone(),
             None => transport.clone(),
         };
-        let proxied = options.proxies.as_ref().map(|_| {
-            let transport = ProxiedTransport::new(writes.clone());
+        let (mut proxied, mut forwarding) = (None, None);
+        if options.proxies.is_some() || options.forwarded.is_some() {
+            let transport = ProxiedTransport::new(writes);
             writes = transport.clone();
-            Proxied::new(transport)
-        });
+            proxied = options.proxies.as_ref().map(|_| Proxied::new(transport.clone()));
+            forwarding = options.forwarded.clone().map(|policy| Forwarding { policy, transport });
+        }
         let conn = Conn::new(writes);
         let websocket = match options.kind {
             Kind::Tcp => None,
-            Kind::WebSocket => Some(WebSocket::new(conn.limits(), options.origins.clone())),
+            Kind::WebSocket => {
+                Some(WebSocket::new(conn.limits(), options.origins.clone()).behind(forwarding))
+            }
         };
         self.slots.insert(Slot {
             conn,

@@ -1,6 +1,8 @@
 //! The PROXY protocol, versions 1 and 2: what a proxy reports about a client, before the client's own bytes
-//! [The PROXY protocol, versions 1 and 2, haproxy.org]. Parsing does no I/O.
+//! [The PROXY protocol, versions 1 and 2, haproxy.org]. `forwarded.rs` has the same for HTTP proxies.
+//! Parsing does no I/O.
 
+mod forwarded;
 mod header;
 mod sources;
 #[cfg(test)]
@@ -9,6 +11,8 @@ mod transport;
 mod v1;
 mod v2;
 
+pub(super) use forwarded::InvalidHop;
+pub use forwarded::{ForwardedHeader, ForwardedPolicy};
 pub use header::{Header, HeaderReader, Malformed, parse};
 pub use sources::ProxySources;
-pub(super) use transport::{Proxied, ProxiedTransport};
+pub(super) use transport::{Forwarding, Proxied, ProxiedTransport};

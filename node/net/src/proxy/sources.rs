@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use auth::Network;
 
-/// The networks that may connect to a listener that expects the PROXY protocol.
+/// The networks of the proxies whose reports of client addresses a listener trusts.
 #[derive(Clone, Debug)]
 pub struct ProxySources(pub Vec<Network>);
 

@@ -5,14 +5,18 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use auth::Certificate;
+use http::HeaderMap;
 use session::{Context, Durability, Limits, Transport};
 
-use super::{Header, HeaderReader, Malformed};
+use super::{ForwardedPolicy, Header, HeaderReader, Malformed};
+use crate::refused::Refused;
 
 /// Passes everything on, but says who the client is.
 pub(crate) struct ProxiedTransport {
     below: Arc<dyn Transport>,
     header: OnceLock<Header>,
+    /// The client according to an HTTP proxy.
+    forwarded: OnceLock<SocketAddr>,
 }
 
 /// A connection whose PROXY header is incomplete.
@@ -38,9 +42,41 @@ impl Proxied {
     }
 }
 
+/// A WebSocket connection whose opening request may name the client.
+pub(crate) struct Forwarding {
+    pub policy: Arc<ForwardedPolicy>,
+    pub transport: Arc<ProxiedTransport>,
+}
+
+impl Forwarding {
+    /// Whether `peer` is an HTTP proxy. Bans then apply to its clients, in [`Self::resolve`], instead of to it.
+    pub fn trusts(&self, peer: SocketAddr) -> bool {
+        self.policy.trusted.trusts(peer.ip())
+    }
+
+    /// Gives the transport the client address in the headers of the opening request.
+    ///
+    /// # Errors
+    /// The proxy's header is malformed, or the address is not admitted.
+    pub fn resolve(&self, headers: &HeaderMap) -> Result<(), Refused> {
+        // A socket without a peer has failed, and its ban has not been checked.
+        let peer = self.transport.address().ok_or(Refused::ForwardedAddress)?;
+        let client = self.policy.client(peer, headers).map_err(Refused::ForwardedHeader)?;
+        self.transport.forwarded.get_or_init(|| client);
+        let is_admitted = self.transport.context().service.admits_address(client.ip());
+        if is_admitted { Ok(()) } else { Err(Refused::ForwardedAddress) }
+    }
+}
+
+impl std::fmt::Debug for Forwarding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Forwarding").field("policy", &self.policy).finish_non_exhaustive()
+    }
+}
+
 impl ProxiedTransport {
     pub fn new(below: Arc<dyn Transport>) -> Arc<Self> {
-        Arc::new(Self { below, header: OnceLock::new() })
+        Arc::new(Self { below, header: OnceLock::new(), forwarded: OnceLock::new() })
     }
 }
 
@@ -82,7 +118,8 @@ impl Transport for ProxiedTransport {
     }
 
     fn address(&self) -> Option<SocketAddr> {
-        self.header.get().and_then(|header| header.source).or_else(|| self.below.address())
+        let proxied = || self.header.get().and_then(|header| header.source);
+        self.forwarded.get().copied().or_else(proxied).or_else(|| self.below.address())
     }
 
     /// A certificate that this node has verified takes precedence over one that the proxy has.

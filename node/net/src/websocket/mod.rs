@@ -8,6 +8,7 @@ mod upgrade;
 #[cfg(test)]
 mod tests;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub use frame::{Control, Event, FrameReader};
@@ -16,6 +17,9 @@ pub use upgrade::{Refusal, answer};
 
 use mqtt::{DecodeError, ReasonCode};
 use session::{Conn, Flow, Inbound, Limits, pool};
+
+use crate::proxy::Forwarding;
+use crate::refused::Refused;
 
 /// A message may exceed the largest packet by this much, because it may hold several.
 const MESSAGE_SLACK_BYTES: u32 = 64 << 10;
@@ -55,13 +59,14 @@ pub struct WebSocket {
 
 #[derive(Debug)]
 enum State {
-    /// The part of the opening request that has arrived, and the pages that may send one.
-    Opening(Vec<u8>, Arc<OriginPolicy>),
+    /// The part of the opening request that has arrived, the pages that may send one, and the proxies that may name
+    /// its client.
+    Opening(Vec<u8>, Arc<OriginPolicy>, Option<Box<Forwarding>>),
     Open(FrameReader),
     /// The client closed or broke the protocol while packets before that could not be processed yet.
     Leaving(Last),
-    /// The page must not connect. Its origin, until it is taken.
-    Unwelcome(String),
+    /// The client must not connect. The reason, until it is taken.
+    Refused(Box<Refused>),
     Over,
 }
 
@@ -70,7 +75,20 @@ type Last = Result<Option<u16>, Violation>;
 impl WebSocket {
     pub fn new(limits: &Limits, origins: Arc<OriginPolicy>) -> Self {
         let message_max = limits.packet_max_bytes.saturating_add(MESSAGE_SLACK_BYTES);
-        Self { state: State::Opening(Vec::new(), origins), message_max }
+        Self { state: State::Opening(Vec::new(), origins, None), message_max }
+    }
+
+    /// The same WebSocket, on a listener that may have HTTP proxies.
+    pub(crate) fn behind(mut self, proxies: Option<Forwarding>) -> Self {
+        if let State::Opening(.., forwarding) = &mut self.state {
+            *forwarding = proxies.map(Box::new);
+        }
+        self
+    }
+
+    /// Whether the opening request from `peer` may name another client.
+    pub(crate) fn trusts(&self, peer: SocketAddr) -> bool {
+        matches!(&self.state, State::Opening(.., Some(forwarding)) if forwarding.trusts(peer))
     }
 
     /// A WebSocket whose opening request was answered elsewhere.
@@ -80,12 +98,12 @@ impl WebSocket {
         websocket
     }
 
-    /// Takes the origin of the page that was refused.
-    pub fn take_unwelcome(&mut self) -> Option<String> {
-        let State::Unwelcome(origin) = &mut self.state else { return None };
-        let origin = std::mem::take(origin);
+    /// Takes the reason for which the client was refused.
+    pub(crate) fn take_refused(&mut self) -> Option<Refused> {
+        let State::Refused(refused) = &self.state else { return None };
+        let refused = Refused::clone(refused);
         self.state = State::Over;
-        Some(origin)
+        Some(refused)
     }
 
     /// Takes bytes from the socket. MQTT goes to `inbound`; what WebSocket itself answers goes to the outbox.
@@ -161,13 +179,14 @@ impl WebSocket {
 
     /// Answers the opening request once it is complete, and removes it from `bytes`.
     fn open(&mut self, conn: &Arc<Conn>, bytes: &mut &mut [u8]) {
-        let State::Opening(request, origins) = &mut self.state else { return };
+        let State::Opening(request, origins, forwarding) = &mut self.state else { return };
         if request.capacity() == 0 {
             *request = pool::take();
         }
         let had = request.len();
         let taken = bytes.len().min(upgrade::REQUEST_MAX_BYTES - had);
         request.extend_from_slice(&bytes[..taken]);
+        let mut refused = None;
         let answer = match upgrade::end_of(request, had) {
             // Refuse other protocols at once: their clients might wait for an answer. A request may follow an
             // empty line [RFC 9112, 2.2].
@@ -179,7 +198,14 @@ impl WebSocket {
             }
             Some(end) => {
                 *bytes = &mut std::mem::take(bytes)[end - had..];
-                answer(&request[..end], origins)
+                let request = &request[..end];
+                // The address comes first, so that later refusals are logged with it.
+                refused = forwarding.as_ref().and_then(|it| it.resolve(&upgrade::headers(request)?).err());
+                match refused {
+                    None => answer(request, origins),
+                    Some(Refused::ForwardedHeader(_)) => Err(Refusal::FORWARDED),
+                    Some(_) => Err(Refusal::BANNED),
+                }
             }
             None if request.len() == upgrade::REQUEST_MAX_BYTES => Err(Refusal::TOO_LARGE),
             None => return,
@@ -193,10 +219,10 @@ impl WebSocket {
             }
             Err(refusal) => {
                 conn.websocket().closed(refusal.response(&request).as_bytes());
-                self.state = match refusal {
-                    Refusal::ORIGIN => State::Unwelcome(upgrade::shown_origin(&request)),
-                    _ => State::Over,
-                };
+                if refusal == Refusal::ORIGIN {
+                    refused = Some(Refused::Origin(upgrade::shown_origin(&request)));
+                }
+                self.state = refused.map_or(State::Over, |refused| State::Refused(Box::new(refused)));
             }
         }
         pool::give(request);

@@ -50,6 +50,9 @@ impl Refusal {
          listed in listeners.ws.allowed_origins (over TLS, listeners.wss.allowed_origins). A proxy has to pass on \
          the Host that it was asked for: nginx does with \"proxy_set_header Host $host;\".",
     );
+    pub(super) const FORWARDED: Self =
+        Self::bad("The proxy's X-Forwarded-For or Forwarded header does not name a valid client address.");
+    pub(super) const BANNED: Self = Self::new("403 Forbidden", "This address is banned.");
     const METHOD: Self = Self {
         fields: "Allow: GET\r\n",
         ..Self::new("405 Method Not Allowed", "A WebSocket is opened by GET.")
@@ -143,10 +146,16 @@ pub fn answer(request: &[u8], origins: &OriginPolicy) -> Result<String, Refusal>
     ))
 }
 
+/// The header fields of a request; `None` if [`answer`] cannot parse it either.
+pub(super) fn headers(request: &[u8]) -> Option<HeaderMap> {
+    let (_, request) = Request::try_parse(request).ok()??;
+    Some(request.into_parts().0.headers)
+}
+
 /// The Origin of a request, for a log line.
 pub(super) fn shown_origin(request: &[u8]) -> String {
-    let Ok(Some((_, request))) = Request::try_parse(request) else { return String::new() };
-    let values = request.headers().get_all(ORIGIN).into_iter();
+    let headers = headers(request).unwrap_or_default();
+    let values = headers.get_all(ORIGIN).into_iter();
     let shown: Vec<_> = values.map(|value| value.as_bytes().escape_ascii().to_string()).collect();
     shown.join(" ").chars().take(SHOWN_ORIGIN_MAX).collect()
 }

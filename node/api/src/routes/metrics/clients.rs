@@ -53,7 +53,7 @@ pub(super) const FAMILIES: &[Entry] = &[
         "Sockets closed before their CONNECT. no_room: too many sockets; tls: the TLS handshake failed; \
          address: the address is not allowed; origin: a WebSocket from a web page that is not allowed; \
          proxy_source, proxy_header: a connection to a listener for proxies that came from another \
-         address, or without a PROXY header",
+         address, or without a valid PROXY, X-Forwarded-For or Forwarded header",
         |c, to| {
             let reasons = [
                 ("no_room", Metric::SocketsRefused),
