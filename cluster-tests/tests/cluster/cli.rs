@@ -385,7 +385,7 @@ fn every_command(form_: Form) {
     let printed = operator.run("apikey add", "root --role admin", "");
     operator.key = operator.word(&printed, "secret");
     operator.run("apikey ls", "", "");
-    operator.run("apikey add", "brief --role viewer --for 1h", "");
+    operator.run("apikey add", "brief --role publisher --topic chat/# --for 1h", "");
     operator.run("apikey rm", "brief", "");
     let key = std::mem::take(&mut operator.key);
     // `node ready` needs no key.

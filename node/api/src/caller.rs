@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use auth::{Role, SecretHash};
+use auth::{Role, SecretHash, TopicScope};
 use axum::http::{HeaderMap, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -48,6 +48,7 @@ pub(super) enum Admission {
     Key {
         name: String,
         role: Role,
+        scope: Option<TopicScope>,
         secret: SecretHash,
     },
 }
@@ -58,6 +59,14 @@ impl Admission {
             Self::Unauthenticated => None,
             Self::Socket | Self::Open | Self::Token { .. } => Some(Role::Admin),
             Self::Key { role, .. } => Some(*role),
+        }
+    }
+
+    /// The topics to which the caller is restricted. Every route that admits a service's role has to enforce it.
+    pub fn scope(&self) -> Option<&TopicScope> {
+        match self {
+            Self::Unauthenticated | Self::Socket | Self::Open | Self::Token { .. } => None,
+            Self::Key { scope, .. } => scope.as_ref(),
         }
     }
 

@@ -162,7 +162,7 @@ impl Guard {
             None if asks_who => Role::Viewer,
             None => return Ok(anonymous),
         };
-        if needed > Role::Viewer {
+        if needed != Role::Viewer {
             // A revoked key must not start a change, even if this node has not heard of the revocation yet.
             self.wait_for_keys().await?;
         }
@@ -177,7 +177,7 @@ impl Guard {
             return Err(ApiError::new(ErrorKind::Unauthenticated, WRONG_KEY));
         };
         let name = admission.key().unwrap_or_default();
-        if let Some(role) = admission.role().filter(|role| *role < needed) {
+        if let Some(role) = admission.role().filter(|role| !asks_who && !role.includes(needed)) {
             let message = format!("this needs the role {needed}, but the key {name} has the role {role}");
             self.refusals.note_request(from.ip(), Some(name), path, &message);
             return Err(forbidden(message));
@@ -236,7 +236,12 @@ impl Guard {
         let state = member.broker.state();
         let (name, key) = state.settings().find_api_key(secret)?;
         let is_it = !key.is_over(now_ms) && is_called(name);
-        is_it.then(|| Admission::Key { name: name.to_string(), role: key.role, secret: secret.clone() })
+        is_it.then(|| Admission::Key {
+            name: name.to_string(),
+            role: key.role,
+            scope: key.scope.clone(),
+            secret: secret.clone(),
+        })
     }
 
     /// Waits until the node knows which keys exist. Right after its start it may have missed a revocation. Without a

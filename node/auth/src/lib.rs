@@ -29,6 +29,7 @@ mod recent;
 mod remote;
 mod role;
 mod rules;
+mod scope;
 pub mod scram;
 mod secret;
 mod setting;
@@ -58,6 +59,7 @@ pub use role::Role;
 pub use rules::{
     Actions, Ask, Effect, Membership, Rule, RuleError, RuleSyntaxError, Rules, Subject, TopicPattern,
 };
+pub use scope::{GroupScope, OutOfScope, ScopeError, TopicScope};
 pub use secret::SecretHash;
 pub use setting::{BadSetting, Stamp, read_secret, stamp};
 pub use settings::{AllowedAlgorithm, DatabaseConfig, HttpAuthConfig, JwtConfig};

@@ -1,4 +1,4 @@
-//! The roles of the cluster's operators.
+//! The roles of API keys.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,8 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use util::settings::Unexpected;
 
-/// Each role includes the permissions of the previous ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+/// `admin` includes `operator`, which includes all other roles.
+// Stored by index: new variants go to the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// Looks at what is not private.
@@ -17,16 +18,36 @@ pub enum Role {
     Operator,
     /// Everything.
     Admin,
+    /// Only publishes.
+    Publisher,
+    /// Only manages groups of users.
+    Groups,
 }
 
 impl Role {
-    const ALL: [Self; 3] = [Self::Viewer, Self::Operator, Self::Admin];
+    const ALL: [Self; 5] = [Self::Viewer, Self::Operator, Self::Admin, Self::Publisher, Self::Groups];
+
+    /// Whether it allows everything that `other` does.
+    pub fn includes(self, other: Self) -> bool {
+        match self {
+            Self::Admin => true,
+            Self::Operator => other != Self::Admin,
+            Self::Viewer | Self::Publisher | Self::Groups => self == other,
+        }
+    }
+
+    /// Whether it is the role of a service. Only these can be restricted to a topic filter.
+    pub fn is_service(self) -> bool {
+        matches!(self, Self::Publisher | Self::Groups)
+    }
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
             Self::Operator => "operator",
             Self::Admin => "admin",
+            Self::Publisher => "publisher",
+            Self::Groups => "groups",
         }
     }
 }
@@ -42,6 +63,6 @@ impl FromStr for Role {
 
     fn from_str(text: &str) -> Result<Self, Unexpected> {
         let role = Self::ALL.into_iter().find(|role| role.name() == text);
-        role.ok_or_else(|| Unexpected::text("viewer, operator or admin", text))
+        role.ok_or_else(|| Unexpected::text("viewer, operator, admin, publisher or groups", text))
     }
 }

@@ -215,6 +215,29 @@ impl SubscriptionTemplate {
         Ok(filter.into())
     }
 
+    /// A filter for every topic that it can match for a member of `group`, without `$share/NAME/`. `None`: there is no
+    /// such filter, because a placeholder completes a level that begins with `$`.
+    pub(crate) fn widest(&self, group: &str) -> Option<String> {
+        // Neither a filter nor the name of a group contains it.
+        const ANY: &str = "\0";
+        let mut marked = String::new();
+        let filled = self.each(|text, found| {
+            marked.push_str(match found {
+                None => text,
+                Some(Placeholder::Group) => group,
+                Some(_) => ANY,
+            });
+            Ok(())
+        });
+        filled.ok()?;
+        let levels = inner(&marked).split('/').map(|level| match level.contains(ANY) {
+            true if level.starts_with('$') => None,
+            true => Some("+"),
+            false => Some(level),
+        });
+        Some(levels.collect::<Option<Vec<_>>>()?.join("/"))
+    }
+
     /// Calls `f` with each piece of plain text and each placeholder, in their order.
     fn each<'a>(
         &'a self,

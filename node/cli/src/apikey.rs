@@ -17,8 +17,8 @@ pub async fn run(command: ApiKeyCommand, format: Format) -> Result<(), Failure> 
             let keys = list(&Api::new(api.api)).await?;
             out::show(format, &keys, |keys| table(keys))
         }
-        ApiKeyCommand::Add { api, name, role, r#for } => {
-            let request = ApiKeyRequest { name, role, for_s: r#for.map(|time| time.as_secs().max(1)) };
+        ApiKeyCommand::Add { api, name, role, topic, r#for } => {
+            let request = ApiKeyRequest { name, role, topic, for_s: r#for.map(|time| time.as_secs().max(1)) };
             let made: NewApiKey = Api::new(api.api).post(PATH, &request).await?;
             out::say(&format!(
                 "added the API key {} with the role {role}; it is shown only this once:",
@@ -52,7 +52,7 @@ fn table(keys: &[ApiKeyInfo]) -> String {
             Some(0) => "expired".to_owned(),
             Some(s) => format!("in {s} s"),
         };
-        [key.name.clone(), key.role.to_string(), ends]
+        [key.name.clone(), key.role.to_string(), ends, key.topic.clone().unwrap_or_default()]
     });
-    out::table(["NAME", "ROLE", "ENDS"], rows)
+    out::table(["NAME", "ROLE", "ENDS", "TOPIC"], rows)
 }

@@ -51,10 +51,11 @@ pub use cluster::drain::Drain;
 pub use cluster::features::{
     API_KEYS_LEVEL, CLOCK_LEVEL, DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL,
     FLOW_QUEUES_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL, PASSWORD_HASHES_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL,
-    ROOM_LEVEL, STORE_LEVEL, STREAMS_LEVEL, VERIFIERS_LEVEL,
+    ROOM_LEVEL, SERVICE_KEYS_LEVEL, STORE_LEVEL, STREAMS_LEVEL, VERIFIERS_LEVEL,
 };
 pub use cluster::nodes::NodeStatus;
 pub use cluster::settings::flows::Flow;
+pub use cluster::settings::scoped::GroupChange;
 pub use cluster::settings::user_groups::UserGroup;
 pub use cluster::settings::{ApiKey, Ban, Change, Settings, Unchanged};
 pub use codec::PackError;

@@ -132,6 +132,16 @@ test('the first API key does not lock out the page that made it', async () => {
   assert.equal(await status({}), 401);
   assert.equal(await status({ authorization: `Bearer ${secret}` }), 200);
   await confirm(page, 'Close');
+  await page.getByRole('button', { name: 'New API key' }).click();
+  await page.getByLabel('Name', { exact: true }).fill('notifier');
+  await page.getByRole('radio', { name: /^publisher/ }).check();
+  await page.getByLabel('Topic filter').fill('chat/#');
+  await confirm(page, 'Make the key');
+  await confirm(page, 'Close');
+  await row(page, 'notifier').getByText('chat/#').waitFor();
+  await page.getByRole('button', { name: 'Remove notifier' }).click();
+  await confirm(page, 'Remove');
+  await row(page, 'notifier').waitFor({ state: 'detached' });
   await page.getByRole('button', { name: 'Remove me' }).click();
   await confirm(page, 'Remove');
   // Without keys, programs on the node's machine need none.

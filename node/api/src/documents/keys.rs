@@ -16,6 +16,8 @@ pub struct ApiKeyPage {
 pub struct ApiKeyInfo {
     pub name: String,
     pub role: Role,
+    /// The topic filter to which it is restricted; `null`: none.
+    pub topic: Option<String>,
     /// Seconds until it expires; 0: expired; `null`: it does not expire.
     pub ends_in_s: Option<u64>,
 }
@@ -27,6 +29,9 @@ pub struct ApiKeyRequest {
     /// Must not be in use by another key.
     pub name: String,
     pub role: Role,
+    /// Restricts a key with the role `publisher` or `groups` to this topic filter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
     /// Seconds until it expires; without it, the key does not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_s: Option<u64>,
@@ -51,6 +56,8 @@ pub struct Me {
     pub version: Option<String>,
     /// `null`: a stranger, who has to show an API key.
     pub role: Option<Role>,
+    /// The topic filter to which the key is restricted; `null`: none.
+    pub topic: Option<String>,
     /// Name of the API key; `null`: none was sent.
     pub key: Option<String>,
     /// The caller needs no key.

@@ -14,8 +14,9 @@ Path parameters are percent-encoded: the client `a/b` is `/api/v1/clients/a%2Fb`
 
 Send an API key as `Authorization: Bearer KEY`, or by HTTP Basic with the key's name as user and the key as password.
 Each route needs a role: a `viewer` reads what is not private, an `operator` also manages clients, messages and running
-nodes, an `admin` may do everything. Probes need no key. Neither does the Unix socket, nor, until the first key or token
-exists, a program on the node's machine.
+nodes, an `admin` may do everything. The service roles `publisher` and `groups` may use only the routes that name them,
+optionally within a topic filter; an `operator` may use those too. Probes need no key. Neither does the Unix socket, nor,
+until the first key or token exists, a program on the node's machine.
 
 ## Pages
 

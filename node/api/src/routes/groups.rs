@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use auth::{SubscriptionTemplate, prepare};
+use auth::{OutOfScope, Rules, SubscriptionTemplate, TopicScope, prepare};
 use axum::extract::State;
 use axum::{Extension, Json};
+use broker::audit;
 use server::{Member, Node};
-use state::{Change, Login, PRESUBSCRIPTION_LEVEL, UserGroup};
+use state::{Change, GroupChange, Login, PRESUBSCRIPTION_LEVEL, UserGroup};
 use util::env;
 
 use super::presubscriptions::{forbidden, templates, values};
@@ -26,16 +27,27 @@ const CLIENTS_JUDGED: usize = 16;
 
 pub async fn list(
     State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
     Query(Paging { cursor, limit }): Query<Paging>,
 ) -> Reply<GroupPage> {
     let limit = page_limit(limit);
-    let page = member_of(&node)?.broker.state().settings().user_groups(cursor.as_deref(), limit);
+    let member = member_of(&node)?;
+    let mut page = member.broker.state().settings().user_groups(cursor.as_deref(), limit);
     let next = next_cursor(&page, limit);
+    if let Some(scope) = caller.admission.scope() {
+        let rules = rules(&member);
+        let scope = scope.groups(&rules);
+        page.retain(|(name, group)| scope.check(name, &group.subscriptions).is_ok());
+    }
     Ok(Json(GroupPage { groups: page.iter().map(|(name, group)| info(name, group)).collect(), next }))
 }
 
-pub async fn show(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Reply<GroupInfo> {
-    find(&*member_of(&node)?, &name).map(|group| Json(info(&name, &group)))
+pub async fn show(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Reply<GroupInfo> {
+    find_for(&caller, &*member_of(&node)?, &name).map(|group| Json(info(&name, &group)))
 }
 
 pub async fn set(
@@ -57,6 +69,8 @@ pub async fn set(
     run_to_completion(async move {
         until_understood(&node, PRESUBSCRIPTION_LEVEL, "groups of users").await?;
         let member = member_of(&node)?;
+        let set = GroupChange::Set { subscriptions: subscriptions.clone() };
+        let wanted = authorize(&caller, &member, "group_set", &name, set)?;
         let members = member
             .broker
             .state()
@@ -65,7 +79,6 @@ pub async fn set(
             .map(|group| group.members.clone())
             .unwrap_or_default();
         refuse_forbidden(&member, &name, &subscriptions, members.iter().cloned().collect()).await?;
-        let wanted = Change::SetGroup { name: name.as_str().into(), subscriptions };
         change(&node, &caller, "group_set", wanted).await?;
         find(&member, &name).map(|group| info(&name, &group))
     })
@@ -79,18 +92,21 @@ pub async fn remove(
 ) -> Reply<()> {
     run_to_completion(async move {
         until_understood(&node, PRESUBSCRIPTION_LEVEL, "groups of users").await?;
-        find(&*member_of(&node)?, &name)?;
-        change(&node, &caller, "group_removed", Change::RemoveGroup { name: name.into() }).await
+        let member = member_of(&node)?;
+        find(&member, &name)?;
+        let wanted = authorize(&caller, &member, "group_removed", &name, GroupChange::Remove)?;
+        change(&node, &caller, "group_removed", wanted).await
     })
     .await
 }
 
 pub async fn members(
     State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     Query(Paging { cursor, limit }): Query<Paging>,
 ) -> Reply<MemberPage> {
-    let group = find(&*member_of(&node)?, &name)?;
+    let group = find_for(&caller, &*member_of(&node)?, &name)?;
     let (limit, after) = (page_limit(limit), cursor.unwrap_or_default());
     let behind = group.members.iter().filter(|user| ***user > *after).take(limit);
     let members: Vec<String> = behind.map(ToString::to_string).collect();
@@ -122,8 +138,9 @@ pub async fn change_members(
         let stored = |user: String| user_of_cluster(&member, &user).unwrap_or(user).into();
         let add: Vec<Arc<str>> = add.into_iter().map(stored).collect();
         let remove = in_all_forms(&group, &remove, &add);
-        refuse_forbidden(&member, &name, &group.subscriptions, add.clone()).await?;
-        let wanted = Change::SetMembers { group: name.as_str().into(), add, remove };
+        let members = GroupChange::Members { add: add.clone(), remove };
+        let wanted = authorize(&caller, &member, "group_members_changed", &name, members)?;
+        refuse_forbidden(&member, &name, &group.subscriptions, add).await?;
         change(&node, &caller, "group_members_changed", wanted).await?;
         find(&member, &name).map(|group| info(&name, &group))
     })
@@ -148,6 +165,43 @@ fn in_all_forms(group: &UserGroup, leaving: &[String], joining: &[Arc<str>]) -> 
 fn find(member: &Member, name: &str) -> Result<UserGroup, ApiError> {
     let group = member.broker.state().settings().user_group(name).cloned();
     group.ok_or_else(|| ApiError::new(ErrorKind::NotFound, format!("there is no group {name:?}")))
+}
+
+/// As [`find`], if the group is within the caller's scope.
+fn find_for(caller: &Caller, member: &Member, name: &str) -> Result<UserGroup, ApiError> {
+    let group = find(member, name)?;
+    if let Some(scope) = caller.admission.scope() {
+        let checked = scope.groups(&rules(member)).check(name, &group.subscriptions);
+        checked.map_err(|why| out_of_scope(name, scope, why))?;
+    }
+    Ok(group)
+}
+
+/// The change to propose, if it is within the caller's scope. A refusal is audited as `action`.
+fn authorize(
+    caller: &Caller,
+    member: &Member,
+    action: &'static str,
+    name: &str,
+    change: GroupChange,
+) -> Result<Change, ApiError> {
+    let scope = caller.admission.scope();
+    if let Some(scope) = scope {
+        let checked = change.check(name, scope, member.broker.state().settings());
+        if let Err(why) = checked {
+            return audit::noted(&caller.name, action, &name, Err(out_of_scope(name, scope, why)));
+        }
+    }
+    Ok(change.of(name.into(), scope.cloned()))
+}
+
+fn out_of_scope(name: &str, scope: &TopicScope, why: OutOfScope) -> ApiError {
+    let what = format!("this key is restricted to {scope}, and the group {name:?} is not: {why}");
+    ApiError::new(ErrorKind::Unauthorized, what)
+}
+
+fn rules(member: &Member) -> Rules {
+    member.broker.state().settings().rules().0.clone()
 }
 
 fn info(name: &str, group: &UserGroup) -> GroupInfo {

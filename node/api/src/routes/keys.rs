@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use auth::SecretHash;
+use auth::{Role, SecretHash, TopicScope};
 use axum::extract::State;
 use axum::{Extension, Json};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use server::Node;
-use state::{API_KEYS_LEVEL, ApiKey, Change};
+use state::{API_KEYS_LEVEL, ApiKey, Change, SERVICE_KEYS_LEVEL};
 
 use super::settings::{change, until_understood};
 use crate::ErrorKind;
@@ -33,6 +33,7 @@ pub async fn me(State(node): State<Arc<Node>>, Extension(caller): Extension<Call
         name: info.map(|info| info.name.clone()),
         version: info.map(|info| info.version.clone()),
         role,
+        topic: caller.admission.scope().map(ToString::to_string),
         key: key.map(str::to_owned),
         open: role.is_some() && key.is_none(),
     })
@@ -47,9 +48,10 @@ pub async fn list(
     let now_ms = member.broker.clock().now_ms();
     let page = member.broker.state().settings().api_keys(cursor.as_deref(), limit);
     let next = next_cursor(&page, limit);
-    let shown = |(name, ApiKey { role, until_ms, .. }): (Arc<str>, ApiKey)| ApiKeyInfo {
+    let shown = |(name, ApiKey { role, until_ms, scope, .. }): (Arc<str>, ApiKey)| ApiKeyInfo {
         name: name.to_string(),
         role,
+        topic: scope.map(|scope| scope.to_string()),
         ends_in_s: until_ms.map(|until_ms| until_ms.saturating_sub(now_ms).div_ceil(1_000)),
     };
     Ok(Json(ApiKeyPage { keys: page.into_iter().map(shown).collect(), next }))
@@ -58,17 +60,25 @@ pub async fn list(
 pub async fn add(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(ApiKeyRequest { name, role, for_s }): Body<ApiKeyRequest>,
+    Body(ApiKeyRequest { name, role, topic, for_s }): Body<ApiKeyRequest>,
 ) -> Reply<NewApiKey> {
     let name = name_of(name)?;
+    let scope = topic.as_deref().map(|filter| scope_of(role, filter)).transpose()?;
     run_to_completion(async move {
-        until_understood(&node, API_KEYS_LEVEL, "API keys").await?;
+        if role.is_service() {
+            until_understood(&node, SERVICE_KEYS_LEVEL, "API keys for services").await?;
+        } else {
+            until_understood(&node, API_KEYS_LEVEL, "API keys").await?;
+        }
         let secret = new_secret()?;
         let hash = SecretHash::of(secret.as_bytes());
         let for_ms = for_s.map(|for_s| for_s.saturating_mul(1_000));
-        let added = Change::AddApiKey { name: name.clone(), role, hash, for_ms };
+        let added = match scope {
+            None => Change::AddApiKey { name: name.clone(), role, hash, for_ms },
+            Some(scope) => Change::AddScopedApiKey { name: name.clone(), role, hash, for_ms, scope },
+        };
         change(&node, &caller, "api_key_added", added).await?;
-        Ok(NewApiKey { key: ApiKeyInfo { name: name.to_string(), role, ends_in_s: for_s }, secret })
+        Ok(NewApiKey { key: ApiKeyInfo { name: name.to_string(), role, topic, ends_in_s: for_s }, secret })
     })
     .await
 }
@@ -84,6 +94,14 @@ pub async fn remove(
         change(&node, &caller, "api_key_removed", Change::RemoveApiKey { name }).await
     })
     .await
+}
+
+fn scope_of(role: Role, filter: &str) -> Result<TopicScope, ApiError> {
+    if !role.is_service() {
+        let what = format!("topic: only the roles publisher and groups can be restricted, not {role}");
+        return Err(ApiError::invalid(what));
+    }
+    filter.parse().map_err(|error| ApiError::invalid(format!("topic: {error}")))
 }
 
 fn name_of(name: String) -> Result<Arc<str>, ApiError> {

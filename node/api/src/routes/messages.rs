@@ -20,6 +20,7 @@ use super::settings::until_understood;
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
+use crate::guard::forbidden;
 use crate::members::{member_of, wait_committed};
 use crate::messages::{
     Cleared, MessageProperties, PublishRequest, PublishedInfo, PublishedList, RetainedInfo, RetainedItem,
@@ -289,6 +290,12 @@ pub async fn publish(
             .map_err(|what| ApiError::invalid(format!("message {number}: {what}")))
     });
     let messages = all.collect::<Result<Vec<_>, _>>()?;
+    if let Some(scope) = caller.admission.scope()
+        && let Some(at) = messages.iter().position(|message| !scope.allows_publish(&message.topic))
+    {
+        let what = format!("message {}: this key may publish only to {scope}; nothing was published", at + 1);
+        return audit::noted(&caller.name, "publish", &messages[at].topic, Err(forbidden(what)));
+    }
     if messages.iter().any(|message| topic::is_delayed(&message.topic)) {
         until_understood(&node, DELAYED_LEVEL, "delayed messages").await?;
     }

@@ -53,6 +53,9 @@ const ANYBODY: Option<Role> = None;
 const VIEWER: Option<Role> = Some(Role::Viewer);
 const OPERATOR: Option<Role> = Some(Role::Operator);
 const ADMIN: Option<Role> = Some(Role::Admin);
+// The handlers of routes with these roles must enforce `Admission::scope`.
+const PUBLISHER: Option<Role> = Some(Role::Publisher);
+const GROUPS: Option<Role> = Some(Role::Groups);
 
 /// All routes, by section of the API documentation.
 pub(super) static ROUTES: LazyLock<[(&str, Vec<Route>); 11]> = LazyLock::new(|| {
@@ -185,18 +188,18 @@ fn clients() -> Vec<Route> {
         get(VIEWER, "/api/v1/topics/tree", topics::tree::show)
             .named("getTopicTree", "The next level below a topic, of retained messages and of subscriptions"),
         // Names of users are private.
-        get(OPERATOR, "/api/v1/groups", groups::list)
+        get(GROUPS, "/api/v1/groups", groups::list)
             .named("listGroups", "Groups of users, with their subscriptions"),
-        get(OPERATOR, "/api/v1/groups/{name}", groups::show).named("getGroup", "A group of users"),
-        put(OPERATOR, "/api/v1/groups/{name}", groups::set)
+        get(GROUPS, "/api/v1/groups/{name}", groups::show).named("getGroup", "A group of users"),
+        put(GROUPS, "/api/v1/groups/{name}", groups::set)
             .named("setGroup", "Adds a group of users, or replaces its subscriptions")
             .fails(&[Conflict, Timeout]),
-        delete(OPERATOR, "/api/v1/groups/{name}", groups::remove)
+        delete(GROUPS, "/api/v1/groups/{name}", groups::remove)
             .named("removeGroup", "Removes a group of users, and its subscriptions from their clients")
             .fails(&[Conflict, Timeout]),
-        get(OPERATOR, "/api/v1/groups/{name}/members", groups::members)
+        get(GROUPS, "/api/v1/groups/{name}/members", groups::members)
             .named("listMembers", "The users of a group"),
-        post(OPERATOR, "/api/v1/groups/{name}/members", groups::change_members)
+        post(GROUPS, "/api/v1/groups/{name}/members", groups::change_members)
             .named("changeMembers", "Lets users join and leave a group")
             .fails(&[Conflict, Timeout]),
     ]
@@ -205,7 +208,7 @@ fn clients() -> Vec<Route> {
 /// The content of messages is private.
 fn messages() -> Vec<Route> {
     vec![
-        post(OPERATOR, "/api/v1/publish", messages::publish)
+        post(PUBLISHER, "/api/v1/publish", messages::publish)
             .named("publish", "Publishes one or more messages, now or later")
             .fails(&[Conflict, Timeout])
             .max_body(MAX_PUBLISH_BYTES),
@@ -421,5 +424,7 @@ pub(super) fn needed(method: &Method, path: &str) -> Option<Role> {
     find(method, path).map_or(ADMIN, |route| route.role)
 }
 
+#[cfg(test)]
+mod service_key_tests;
 #[cfg(test)]
 mod tests;

@@ -23,7 +23,8 @@ fn unknown_routes_need_an_administrator() {
 #[test]
 fn viewers_cannot_read_or_change_streams_and_dead_letters() {
     let sections = ROUTES.iter().filter(|(section, _)| ["Streams", "Work queues"].contains(section));
-    let open = sections.flat_map(|(_, routes)| routes).filter(|route| route.role <= VIEWER);
+    let open =
+        sections.flat_map(|(_, routes)| routes).filter(|route| [ANYBODY, VIEWER].contains(&route.role));
     assert_eq!(
         open.map(|route| route.id).collect::<Vec<_>>(),
         ["listStreams", "getStream", "listStreamReaders", "listQueues", "getQueue", "listQueueWorkers"]

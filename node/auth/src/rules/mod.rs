@@ -81,6 +81,11 @@ impl Rules {
         self.0.iter().any(Rule::names_groups)
     }
 
+    /// The topic patterns that depend on the groups of the user.
+    pub(crate) fn group_patterns(&self) -> impl Iterator<Item = &TopicPattern> {
+        self.0.iter().flat_map(|rule| rule.topics.iter()).filter(|pattern| pattern.names_groups())
+    }
+
     /// The first rule that matches.
     ///
     /// A message with RETAIN must be allowed as `publish` and as `retain`.

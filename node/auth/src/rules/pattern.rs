@@ -152,6 +152,18 @@ impl TopicPattern {
         self.levels.contains(&Level::Group)
     }
 
+    /// A filter for every topic that it can match for a member of `group`. `None`: there is no such filter, because a
+    /// placeholder completes a level that begins with `$`.
+    pub(crate) fn widest(&self, group: &str) -> Option<String> {
+        let words = self.levels.iter().zip(self.text.split('/')).map(|(level, word)| match level {
+            Level::Group => Some(group),
+            Level::Parts(_) if word.starts_with('$') && !begins_placeholder(word) => None,
+            Level::Parts(_) => Some("+"),
+            Level::Text(_) | Level::One | Level::Rest | Level::Everything => Some(word),
+        });
+        Some(words.collect::<Option<Vec<_>>>()?.join("/"))
+    }
+
     /// Whether it matches every topic that the filter matches. A placeholder without a usable value matches
     /// nothing.
     pub(super) fn covers(&self, filter: &str, subject: &Subject<'_>) -> bool {

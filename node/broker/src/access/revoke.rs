@@ -39,6 +39,7 @@ impl Acl {
             Change::SetRules { .. }
             | Change::LiftBan { .. }
             | Change::AddApiKey { .. }
+            | Change::AddScopedApiKey { .. }
             | Change::RenewVerifier { .. }
             | Change::RemoveApiKey { .. }
             | Change::SetFlow { .. }
@@ -46,6 +47,7 @@ impl Acl {
             // The state and the clients' nodes follow groups.
             | Change::SetGroup { .. }
             | Change::RemoveGroup { .. }
+            | Change::ScopedGroup { .. }
             | Change::SetMembers { .. } => {}
         }
     }

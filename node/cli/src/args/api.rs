@@ -43,16 +43,21 @@ pub enum ApiKeyCommand {
     Ls(ApiArgs),
     /// Make a key and print it. It cannot be shown again: if it is lost, remove it and make another. Once there
     /// is a key, programs on the nodes' machines need one too, except on a node's socket.
-    #[command(after_long_help = "Example:\n  rookery apikey add dashboard --role viewer --for 90d")]
+    #[command(
+        after_long_help = "Example:\n  rookery apikey add dashboard --role viewer --for 90d\n  rookery apikey add notifier --role publisher --topic 'chat/#'"
+    )]
     Add {
         #[command(flatten)]
         api: ApiArgs,
         /// The key's name, which also appears in the audit log.
         name: String,
         /// viewer: see what is not private. operator: also see messages, and manage clients, messages and running
-        /// nodes. admin: everything.
+        /// nodes. admin: everything. publisher: only publish. groups: only manage groups of users.
         #[arg(long)]
         role: Role,
+        /// Restrict a key with the role publisher or groups to this topic filter.
+        #[arg(long, value_name = "FILTER")]
+        topic: Option<String>,
         /// For how long; without it, until the key is removed.
         #[arg(long, value_parser = duration)]
         r#for: Option<Duration>,

@@ -20,7 +20,7 @@ use crate::{Effect, NodeId, NodeInfo};
 /// a node can be asked to flush its commands, the clock catches up after an outage, delayed messages have quotas, and
 /// group members match in normalized form. 12: backlogs are in the message store. 13: streams and work queues, and a
 /// member of a shared subscription is assigned no more than its window. 14: flows have queues of their own.
-/// 15: users may have bcrypt, PBKDF2 and salted SHA hashes.
+/// 15: users may have bcrypt, PBKDF2 and salted SHA hashes, and API keys may be for services.
 pub const FEATURE_LEVEL: u32 = 15;
 /// Since this level there may be API keys.
 pub const API_KEYS_LEVEL: u32 = 2;
@@ -70,6 +70,8 @@ pub const STREAMS_LEVEL: u32 = 13;
 pub const FLOW_QUEUES_LEVEL: u32 = 14;
 /// Since this level a password hash need not be in an [original format](auth::PasswordHash::is_original_format).
 pub const PASSWORD_HASHES_LEVEL: u32 = 15;
+/// Since this level API keys may have the role of a service, and a topic scope.
+pub const SERVICE_KEYS_LEVEL: u32 = 15;
 
 impl Cluster {
     #[inline]

@@ -71,6 +71,8 @@ mod kind {
     pub const WORK_QUEUE: u8 = 41;
     // Since `FLOW_QUEUES_LEVEL`. Follows the flow's `WORK_QUEUE`.
     pub const FLOW_STATE: u8 = 42;
+    // Since `SERVICE_KEYS_LEVEL`. Replaces `API_KEY`, so that no reader can take the key without its scope.
+    pub const SCOPED_API_KEY: u8 = 50;
     pub const END: u8 = 255;
 }
 

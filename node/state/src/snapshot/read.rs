@@ -200,6 +200,10 @@ impl Loader {
                 let (name, key): (Arc<str>, ApiKey) = take(bytes)?;
                 cluster.settings.api_keys.insert(name, key);
             }
+            kind::SCOPED_API_KEY => {
+                let (name, key, scope): (Arc<str>, ApiKey, auth::TopicScope) = take(bytes)?;
+                cluster.settings.api_keys.insert(name, ApiKey { scope: Some(scope), ..key });
+            }
             kind::FLOWS => cluster.settings.flows.restore_revision(take(bytes)?),
             kind::FLOW => {
                 let (name, flow): (Arc<str>, Flow) = take(bytes)?;

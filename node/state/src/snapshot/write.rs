@@ -227,8 +227,11 @@ impl Frozen {
         if settings.rules().1 > 0 {
             records.item(kind::RULES, &settings.rules())?;
         }
-        for key in settings.api_keys.sorted() {
-            records.item(kind::API_KEY, &key)?;
+        for (name, key) in settings.api_keys.sorted() {
+            match &key.scope {
+                None => records.item(kind::API_KEY, &(name, key))?,
+                Some(scope) => records.item(kind::SCOPED_API_KEY, &(name, key, scope))?,
+            }
         }
         let flows = &settings.flows;
         if flows.revision() > 0 {

@@ -249,7 +249,47 @@ fn api_keys_are_read_as_they_were_first_written() {
     assert!(bytes(&read) == bytes(&rig.state));
     assert_eq!(read.settings().api_key_count(), 2);
     let (name, key) = read.settings().find_api_key(&hash).expect("a key");
-    assert!(["ci", "grafana"].contains(&&**name) && key.role < Role::Admin);
+    assert!(["ci", "grafana"].contains(&&**name) && key.role != Role::Admin);
+}
+
+/// Those came with feature level 15.
+#[test]
+fn service_keys_are_read_as_they_were_first_written() {
+    let scope: auth::TopicScope = "chat/#".parse().expect("a filter");
+    let (hash, other) = (SecretHash::of(b"secret"), SecretHash::of(b"other"));
+    let scoped = Change::AddScopedApiKey {
+        name: "chat".into(),
+        role: Role::Groups,
+        hash: hash.clone(),
+        for_ms: None,
+        scope: scope.clone(),
+    };
+    let group = |change: crate::GroupChange| change.of("42".into(), Some(scope.clone()));
+    let subscriptions = Arc::from(["chat/${group}".parse().expect("a subscription")]);
+    let changes = [
+        (
+            "publisher",
+            Change::AddApiKey { name: "p".into(), role: Role::Publisher, hash: other, for_ms: None },
+        ),
+        ("scoped", scoped),
+        ("set", group(crate::GroupChange::Set { subscriptions })),
+        ("members", group(crate::GroupChange::Members { add: vec!["ann".into()], remove: vec![] })),
+        ("remove", group(crate::GroupChange::Remove)),
+    ];
+    let mut rig = Rig::new(1);
+    let mut now = Vec::new();
+    for (name, change) in changes {
+        let command = Command::Settings(change);
+        now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        rig.run(1, command);
+    }
+    now.push(("state".to_owned(), bytes(&rig.state)));
+    let kept = first_format("service-keys.hex", &now);
+    assert_eq!(kept, now);
+    let (_, state) = kept.last().expect("the state");
+    let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
+    let (_, key) = read.settings().find_api_key(&hash).expect("a key");
+    assert_eq!((key.role, key.scope.as_ref()), (Role::Groups, Some(&scope)));
 }
 
 /// It came with feature level 6.

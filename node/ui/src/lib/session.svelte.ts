@@ -14,6 +14,9 @@ export interface Me {
 
 const ranks: Role[] = ['viewer', 'operator', 'admin'];
 
+/** Keys of services can be restricted to a topic filter, and cannot use the dashboard. */
+export const isService = (role: Role): boolean => !ranks.includes(role);
+
 /** Who uses the page. */
 class Session {
   me = $state.raw<Me | null>(null);
@@ -43,11 +46,12 @@ class Session {
     }
   }
 
-  /** Throws if the key is wrong. */
+  /** Throws if the key is wrong, or that of a service. */
   async signIn(key: string): Promise<void> {
     connection.key = key;
     const me = await api.get<Me>('me');
     if (me.role === null) throw new ApiError(401, 'unauthenticated', '');
+    if (isService(me.role)) throw new ApiError(403, 'unauthorized', '');
     secrets.set('key', key);
     this.me = me;
   }

@@ -1,6 +1,7 @@
 //! What operators set for the whole cluster: users, their groups, rules, bans, API keys and flows.
 
 pub(crate) mod flows;
+pub(crate) mod scoped;
 #[cfg(test)]
 mod tests;
 pub(crate) mod user_groups;
@@ -10,10 +11,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use auth::scram::{Shape, Shapes, Verifier};
-use auth::{Banned, Network, Role, Rules, SecretHash, SubscriptionTemplate, User};
+use auth::{Banned, Network, Role, Rules, SecretHash, SubscriptionTemplate, TopicScope, User};
 use serde::{Deserialize, Serialize};
 
 use self::flows::{Flow, Flows};
+use self::scoped::GroupChange;
 use self::user_groups::{UserGroup, UserGroups};
 use crate::Holding;
 use crate::cow::CowMap;
@@ -35,6 +37,9 @@ pub struct ApiKey {
     pub hash: SecretHash,
     /// By the replicated clock, milliseconds; `None`: until it is removed.
     pub until_ms: Option<u64>,
+    /// `None`: all topics. Snapshots have another kind of record for a key with a scope.
+    #[serde(skip)]
+    pub scope: Option<TopicScope>,
 }
 
 impl ApiKey {
@@ -109,6 +114,21 @@ pub enum Change {
         group: Arc<str>,
         add: Vec<Arc<str>>,
         remove: Vec<Arc<str>>,
+    },
+    /// Since [`SERVICE_KEYS_LEVEL`](crate::SERVICE_KEYS_LEVEL). As `AddApiKey`, restricted to `scope`.
+    AddScopedApiKey {
+        name: Arc<str>,
+        role: Role,
+        hash: SecretHash,
+        for_ms: Option<u64>,
+        scope: TopicScope,
+    },
+    /// Since [`SERVICE_KEYS_LEVEL`](crate::SERVICE_KEYS_LEVEL). Changes a group only if it is within `scope` when this
+    /// is applied: its subscriptions or the rules may have changed since the proposer checked them.
+    ScopedGroup {
+        name: Arc<str>,
+        scope: TopicScope,
+        change: GroupChange,
     },
 }
 
@@ -237,13 +257,14 @@ impl Settings {
                     return Err(Unchanged::NotFound);
                 }
             }
-            Change::AddApiKey { name, .. } if self.api_keys.get(name).is_some() => {
-                return Err(Unchanged::Exists);
-            }
-            Change::AddApiKey { .. } if self.api_keys.len() >= API_KEYS_MAX => return Err(Unchanged::Full),
-            Change::AddApiKey { name, role, hash, for_ms } => {
+            Change::AddApiKey { name, role, hash, for_ms }
+            | Change::AddScopedApiKey { name, role, hash, for_ms, .. } => {
                 let until_ms = for_ms.map(|for_ms| clock_ms.saturating_add(for_ms));
-                self.api_keys.insert(Arc::clone(name), ApiKey { role: *role, hash: hash.clone(), until_ms });
+                let scope = match change {
+                    Change::AddScopedApiKey { scope, .. } => Some(scope.clone()),
+                    _ => None,
+                };
+                self.add_api_key(name, ApiKey { role: *role, hash: hash.clone(), until_ms, scope })?;
             }
             Change::RemoveApiKey { name } => {
                 self.api_keys.remove(name).ok_or(Unchanged::NotFound)?;
@@ -253,8 +274,23 @@ impl Settings {
             Change::SetGroup { .. } | Change::RemoveGroup { .. } | Change::SetMembers { .. } => {
                 return self.groups.change(change);
             }
+            Change::ScopedGroup { name, scope, change } => {
+                change.check(name, scope, self).map_err(|_| Unchanged::Conflict)?;
+                return self.groups.change(&change.clone().of(Arc::clone(name), None));
+            }
         }
         Ok(true)
+    }
+
+    fn add_api_key(&mut self, name: &Arc<str>, key: ApiKey) -> Result<(), Unchanged> {
+        if self.api_keys.get(name).is_some() {
+            return Err(Unchanged::Exists);
+        }
+        if self.api_keys.len() >= API_KEYS_MAX {
+            return Err(Unchanged::Full);
+        }
+        self.api_keys.insert(Arc::clone(name), key);
+        Ok(())
     }
 
     pub(crate) fn set_user(&mut self, name: Arc<str>, user: User) {

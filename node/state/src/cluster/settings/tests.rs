@@ -125,6 +125,22 @@ fn a_key_is_added_once_and_stays_until_it_is_removed() {
 }
 
 #[test]
+fn a_scoped_change_is_void_if_the_group_has_left_the_scope_meanwhile() {
+    let mut settings = Settings::default();
+    let set = |filter: &str| GroupChange::Set { subscriptions: Arc::from([filter.parse().unwrap()]) };
+    let scoped = |change: GroupChange| change.of("g".into(), Some("chat/#".parse().unwrap()));
+    let join = GroupChange::Members { add: vec!["ann".into()], remove: vec![] };
+    assert_eq!(settings.change(&scoped(set("chat/a")), 0), Ok(true));
+    assert_eq!(settings.change(&scoped(set("other")), 0), Err(Unchanged::Conflict));
+    assert_eq!(settings.change(&set("other").of("g".into(), None), 0), Ok(true));
+    let before = settings.user_group("g").cloned();
+    for change in [join, set("chat/a"), GroupChange::Remove] {
+        assert_eq!(settings.change(&scoped(change), 0), Err(Unchanged::Conflict));
+    }
+    assert_eq!(settings.user_group("g").cloned(), before);
+}
+
+#[test]
 fn rules_are_replaced_only_at_the_expected_revision() {
     let mut settings = Settings::default();
     let rules = Rules(Arc::new(["allow any #".parse().unwrap()]));

@@ -10,7 +10,8 @@
   const t = $derived(language.texts.common);
   let key = $state('');
   const attempt = new Attempt();
-  const wrong = $derived(attempt.error instanceof ApiError && attempt.error.status === 401);
+  const status = $derived(attempt.error instanceof ApiError ? attempt.error.status : 0);
+  const wrong = $derived(status === 401 ? t.wrongKey : status === 403 ? t.serviceKey : undefined);
 
   function submit(event: SubmitEvent) {
     event.preventDefault();
@@ -27,7 +28,7 @@
     <Input
       label={t.apiKey}
       hint={t.signInHint}
-      error={wrong ? t.wrongKey : undefined}
+      error={wrong}
       type="password"
       autocomplete="current-password"
       required

@@ -3,12 +3,13 @@
   import { duration } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
   import { paged } from '../../lib/paged.svelte';
-  import { session } from '../../lib/session.svelte';
+  import { isService, session } from '../../lib/session.svelte';
   import { Badge, Button, Copy, Dialog, Empty, Field, Input, Listed, Panel, Table } from '../../lib/ui';
 
   interface Key {
     name: string;
     role: Role;
+    topic?: string | null;
     ends_in_s: number | null;
   }
   const t = $derived(language.texts.access);
@@ -20,6 +21,7 @@
   let adding = $state(false);
   let name = $state('');
   let role = $state<Role>('viewer');
+  let topic = $state('');
   let days = $state(0);
   let secret = $state('');
   let showing = $state(false);
@@ -37,7 +39,12 @@
     }
   }
   async function add() {
-    const wanted = { name, role: isFirst ? 'admin' : role, for_s: days === 0 ? undefined : days * 86_400 };
+    const wanted = {
+      name,
+      role: isFirst ? 'admin' : role,
+      topic: isService(role) && topic !== '' && !isFirst ? topic : undefined,
+      for_s: days === 0 ? undefined : days * 86_400,
+    };
     const signsIn = isFirst;
     await keepSignedIn(async () => {
       ({ secret } = await api.post<{ secret: string }>('apikeys', wanted));
@@ -60,6 +67,7 @@
   }
   function start() {
     name = '';
+    topic = '';
     days = 0;
     adding = true;
   }
@@ -84,6 +92,7 @@
           <td class="mono">{key.name}</td>
           <td>
             <Badge>{common.roles[key.role]}</Badge>
+            {#if key.topic}<span class="mono">{key.topic}</span>{/if}
             <span class="soft wide">{t.roles[key.role]}</span>
           </td>
           <td>
@@ -121,13 +130,16 @@
   {#if !isFirst}
     <fieldset>
       <legend>{t.may}</legend>
-      {#each ['viewer', 'operator', 'admin'] as const as name (name)}
+      {#each ['viewer', 'operator', 'admin', 'publisher', 'groups'] as const as name (name)}
         <label>
           <input type="radio" value={name} bind:group={role} />
           <span><strong>{common.roles[name]}</strong>: {t.roles[name]}</span>
         </label>
       {/each}
     </fieldset>
+    {#if isService(role)}
+      <Input label={t.keyTopic} hint={t.keyTopicHint} placeholder="chat/#" bind:value={topic} />
+    {/if}
   {/if}
   <Field label={t.validFor}>
     {#snippet children(field)}
