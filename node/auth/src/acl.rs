@@ -87,6 +87,9 @@ fn rule(item: &Value) -> Result<Rule, RuleError> {
         if !rule.is_for_everybody() {
             return Err(RuleError::ClientCondition(line.clone()));
         }
+        if rule.is_connect() {
+            return Err(RuleError::ConnectInClientAcl(line.clone()));
+        }
         return Ok(rule);
     }
     if !item.is_object() {
@@ -313,6 +316,7 @@ mod tests {
             json!({"pub": "a"}),
             json!({"pub": ["a"], "allow": ["b"]}),
             json!({"all": ["$share/g/a"]}),
+            json!(["deny connect"]),
             json!({"all": many}),
             json!(many),
         ] {

@@ -6,8 +6,8 @@ use util::settings::Unexpected;
 use super::pattern::{GROUP, known_placeholders};
 use crate::RULES_MAX;
 
-const FORM: &str = "allow|deny [user NAME] [client ID] [address NETWORK] [anonymous] \
-                    publish|subscribe|retain|any[,…] [qos=0,1,2] TOPIC…";
+const FORM: &str = "allow|deny [user NAME] [client ID] [address NETWORK] [anonymous] [share GROUP] \
+                    [exact] publish|subscribe|retain|any[,…] [qos=0,1,2] TOPIC…, or ends with connect";
 
 /// What is wrong with a rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,6 +33,8 @@ pub enum RuleError {
     TooMany(usize),
     #[error("{0:?} has a condition on the client, but it applies to this client alone")]
     ClientCondition(String),
+    #[error("{0:?} is about connecting, which only the cluster's rules decide")]
+    ConnectInClientAcl(String),
     #[error("a rule is a line or an object")]
     NotARule,
     /// The message of the JSON deserializer.
@@ -74,6 +76,10 @@ pub enum RuleSyntaxError {
     PartialGroupLevel(String),
     #[error("{0:?} is among the topics: it comes before them; a topic of that name is written in quotes")]
     KeywordAsTopic(String),
+    #[error("connect takes no topics, and neither share nor exact")]
+    ConnectWithTopics,
+    #[error("share needs subscribe as the only action")]
+    ShareWithoutSubscribe,
     #[error("no topic")]
     NoTopic,
 }

@@ -60,7 +60,7 @@ pub enum Ask<'a> {
     /// `topic` is a whole `$delayed/SECONDS/TOPIC`. Only rules that name `$delayed` match, so that a catch-all does not
     /// forbid delays. If none matches, the delay is allowed. `TOPIC` must be allowed as a `Publish` too.
     Delay { topic: &'a str, qos: QoS, retain: bool },
-    /// `filter` is a valid filter, `$share/group/…` included; the group is ignored.
+    /// `filter` is a valid filter, `$share/group/…` included; only a `share` condition looks at the group.
     Subscribe { filter: &'a str, qos: QoS },
     /// Whether any topic of the filter may be subscribed to. For a reader whose messages are then checked one by one.
     SubscribePart { filter: &'a str, qos: QoS },
@@ -74,6 +74,15 @@ impl Rules {
     /// The effect of the first rule that matches; `None` if none does.
     pub fn decide(&self, subject: &Subject<'_>, ask: Ask<'_>) -> Option<Effect> {
         self.deciding(subject, ask).map(|rule| rule.effect)
+    }
+
+    /// Whether the client may connect: yes, unless the first `connect` rule that matches denies it.
+    pub fn admits(&self, subject: &Subject<'_>) -> bool {
+        let names = Names::of(subject);
+        let mut rules = self.0.iter().filter(|rule| rule.is_connect());
+        rules
+            .find(|rule| rule.who.matches(&names, rule.effect))
+            .is_none_or(|rule| rule.effect == Effect::Allow)
     }
 
     /// Whether any of them depends on the groups of the user.
@@ -93,8 +102,10 @@ impl Rules {
         let subject = &Names::of(subject);
         match ask {
             Ask::Subscribe { filter, qos } => {
-                let filter = parse_share(filter).map_or(filter, |(_, filter)| filter);
-                self.first(subject, Actions::SUBSCRIBE, qos, None, filter)
+                let (group, filter) =
+                    parse_share(filter).map_or((None, filter), |(g, inner)| (Some(g), inner));
+                let mut rules = self.0.iter().filter(|rule| rule.matches_share(group));
+                rules.find(|rule| rule.matches(subject, Actions::SUBSCRIBE, qos, None, filter))
             }
             Ask::SubscribePart { filter, qos } => {
                 self.0.iter().find(|rule| rule.matches_part(subject, qos, filter))
@@ -271,6 +282,66 @@ mod tests {
         ] {
             assert_eq!(rules.decide(&ALICE, subscribe(filter)), decided, "{filter}");
         }
+    }
+
+    #[test]
+    fn an_exact_rule_matches_only_its_own_filter() {
+        let rules = rules(&["deny exact subscribe # a/%u", "allow exact subscribe $x/+", "allow any #"]);
+        for (filter, decided) in [
+            ("#", Some(Effect::Deny)),
+            ("$share/g/#", Some(Effect::Deny)),
+            ("a/%u", Some(Effect::Deny)),
+            ("a/alice", Some(Effect::Allow)),
+            ("a/#", Some(Effect::Allow)),
+            ("+/#", Some(Effect::Allow)),
+            ("$x/+", Some(Effect::Allow)),
+            ("$x/1", None),
+        ] {
+            assert_eq!(rules.decide(&ALICE, subscribe(filter)), decided, "{filter}");
+        }
+    }
+
+    #[test]
+    fn dollar_wildcards_match_what_plain_ones_leave_out() {
+        for (pattern, filter, covers, overlaps) in [
+            ("$#", "$SYS/#", true, true),
+            ("$#", "$x", true, true),
+            ("$#", "a", false, false),
+            ("$#", "#", false, false),
+            ("$+/a", "$x/a", true, true),
+            ("$+/a", "$x/+", false, true),
+            ("$+/a", "+/a", false, false),
+            ("$+/a", "$x/b", false, false),
+        ] {
+            let matches = |effect| {
+                rules(&[&format!("{effect} any {pattern}")]).decide(&ALICE, subscribe(filter)).is_some()
+            };
+            assert_eq!((matches("allow"), matches("deny")), (covers, overlaps), "{pattern} {filter}");
+        }
+    }
+
+    #[test]
+    fn a_share_condition_matches_only_shared_subscriptions() {
+        let rules = rules(&["allow share w* subscribe a/#", "deny share * subscribe #", "allow any #"]);
+        for (filter, decided) in [
+            ("$share/workers/a/1", Effect::Allow),
+            ("$share/workers/b", Effect::Deny),
+            ("$share/other/a/1", Effect::Deny),
+            ("b", Effect::Allow),
+        ] {
+            assert_eq!(rules.decide(&ALICE, subscribe(filter)), Some(decided), "{filter}");
+        }
+        let part = Ask::SubscribePart { filter: "b", qos: QoS::AtMostOnce };
+        assert_eq!(rules.decide(&ALICE, part), Some(Effect::Allow));
+    }
+
+    #[test]
+    fn only_connect_rules_decide_about_connecting() {
+        let rules =
+            rules(&["allow user alice client c1 connect", "deny user alice connect", "deny any # $#"]);
+        assert!(rules.admits(&ALICE) && rules.admits(&NOBODY));
+        assert!(!rules.admits(&Subject { client_id: "c2", ..ALICE }));
+        assert_eq!(rules.decide(&ALICE, publish("a")), Some(Effect::Deny));
     }
 
     #[test]

@@ -102,6 +102,7 @@ impl Level {
 
 /// A topic filter whose levels may contain placeholders: `%c` or `${clientid}`, `%u` or `${username}`,
 /// `${cert.cn}`. Their values never extend beyond the level. `${group}` is a level that any group of the user matches.
+/// As the first level, `$#` and `$+` match what `#` and `+` leave out: topics that begin with `$`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TopicPattern {
     text: Box<str>,
@@ -120,7 +121,7 @@ impl TopicPattern {
     ///
     /// # Errors
     /// It is not a topic filter.
-    pub(crate) fn exactly(filter: &str) -> Result<Self, RuleError> {
+    pub fn exactly(filter: &str) -> Result<Self, RuleError> {
         check(filter)?;
         Ok(Self { text: filter.into(), levels: Box::default() })
     }
@@ -137,6 +138,9 @@ impl TopicPattern {
 
     /// Checks every placeholder. Parsing checks only the first: stored rules may have others as plain text.
     pub(super) fn check_placeholders(&self) -> Result<(), RuleError> {
+        if self.is_exact() {
+            return Ok(());
+        }
         let mut words = self.text.split('/').filter(|word| *word != GROUP);
         let is_known = |word: &str| word.match_indices("${").all(|(at, _)| begins_placeholder(&word[at..]));
         if words.all(is_known) { Ok(()) } else { Err(RuleError::UnknownPlaceholder(self.as_str().into())) }
@@ -145,6 +149,15 @@ impl TopicPattern {
     /// As it is written.
     pub(super) fn as_str(&self) -> &str {
         &self.text
+    }
+
+    pub(super) fn is_exact(&self) -> bool {
+        self.levels.is_empty()
+    }
+
+    /// Whether its first level is `$#` or `$+`.
+    pub(super) fn has_dollar_wildcard(&self) -> bool {
+        self.begins_with_a_wildcard() && self.text.starts_with('$')
     }
 
     /// Whether it depends on the groups of the user.
@@ -167,10 +180,10 @@ impl TopicPattern {
     /// Whether it matches every topic that the filter matches. A placeholder without a usable value matches
     /// nothing.
     pub(super) fn covers(&self, filter: &str, subject: &Subject<'_>) -> bool {
-        if self.levels.is_empty() {
+        if self.is_exact() {
             return *self.text == *filter;
         }
-        if filter.starts_with('$') && self.begins_with_a_wildcard() {
+        if self.begins_with_a_wildcard() && filter.starts_with('$') != self.text.starts_with('$') {
             return false; // [MQTT-4.7.2-1]
         }
         let mut words = filter.split('/');
@@ -189,7 +202,7 @@ impl TopicPattern {
     /// Whether some topic matches both it and the filter. A placeholder without a usable value matches any
     /// level.
     pub(super) fn overlaps(&self, filter: &str, subject: &Subject<'_>) -> bool {
-        if self.levels.is_empty() {
+        if self.is_exact() {
             return *self.text == *filter;
         }
         let mine = self.levels.first();
@@ -197,7 +210,7 @@ impl TopicPattern {
         let wild = |theirs: Option<&str>| matches!(theirs, Some("+" | "#"));
         let servers_own = match mine {
             Some(Level::Text(text)) => text.starts_with('$') && wild(theirs),
-            Some(Level::One | Level::Rest) => filter.starts_with('$'),
+            Some(Level::One | Level::Rest) => filter.starts_with('$') != self.text.starts_with('$'),
             _ => false,
         };
         if servers_own {
@@ -284,7 +297,9 @@ impl FromStr for TopicPattern {
     type Err = RuleError;
 
     fn from_str(text: &str) -> Result<Self, RuleError> {
-        check(text)?;
+        // `$#` and `$+` are not valid filters, so no stored rule has them with another meaning.
+        let filter = text.strip_prefix('$').filter(|rest| rest.starts_with(['#', '+'])).unwrap_or(text);
+        valid_filter(filter, MAX_TOPIC_BYTES).map_err(|error| RuleError::BadFilter(text.into(), error))?;
         if text.starts_with("$share/") {
             return Err(RuleError::SharedFilter(text.into()));
         }
@@ -294,7 +309,7 @@ impl FromStr for TopicPattern {
         {
             return Err(RuleError::UnknownPlaceholder(text.into()));
         }
-        Ok(Self { text: text.into(), levels: text.split('/').map(level).collect() })
+        Ok(Self { text: text.into(), levels: filter.split('/').map(level).collect() })
     }
 }
 

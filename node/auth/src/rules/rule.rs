@@ -1,6 +1,7 @@
 //! One rule.
 
 use mqtt::QoS;
+use util::text::glob;
 
 use super::TopicPattern;
 use super::name::{NamePattern, Names};
@@ -23,6 +24,8 @@ impl Actions {
     /// Publish with RETAIN, which needs `PUBLISH` too.
     pub const RETAIN: Self = Self(4);
     pub const ANY: Self = Self(7);
+    /// Not part of `ANY`. A rule for it has no other action and no topics.
+    pub const CONNECT: Self = Self(8);
     pub(super) const NONE: Self = Self(0);
 
     pub(super) const NAMED: [(&'static str, Self); 3] =
@@ -33,7 +36,8 @@ impl Actions {
         Self(self.0 | more.0)
     }
 
-    pub(super) const fn has(self, one: Self) -> bool {
+    /// Whether the sets have an action in common.
+    pub const fn has(self, one: Self) -> bool {
         self.0 & one.0 != 0
     }
 }
@@ -52,7 +56,7 @@ pub(super) struct Who {
 
 impl Who {
     /// What is unknown counts against the client: it fails an allow rule, and matches a deny rule.
-    fn matches(&self, names: &Names<'_>, effect: Effect) -> bool {
+    pub fn matches(&self, names: &Names<'_>, effect: Effect) -> bool {
         let user = self.user.as_ref().is_none_or(|user| names.is_user(user, effect));
         let client = self.client.as_ref().is_none_or(|client| names.is_client(client, effect));
         let network = self.network.is_none_or(|network| match names.subject.address {
@@ -73,14 +77,24 @@ pub struct Rule {
     pub(super) qos: u8,
     /// Matches only messages with, or without, RETAIN. Has no text form.
     pub(super) retained: Option<bool>,
-    /// At least one.
+    /// Matches only shared subscriptions whose group matches this glob.
+    pub(super) share: Option<Box<str>>,
+    /// At least one, except in a rule for `connect`.
     pub(super) topics: Box<[TopicPattern]>,
 }
 
 impl Rule {
     /// A rule for everybody.
     pub fn new(effect: Effect, actions: Actions, topics: Vec<TopicPattern>) -> Self {
-        Self { effect, who: Who::default(), actions, qos: 0, retained: None, topics: topics.into() }
+        Self {
+            effect,
+            who: Who::default(),
+            actions,
+            qos: 0,
+            retained: None,
+            share: None,
+            topics: topics.into(),
+        }
     }
 
     /// The same rule for some QoS levels; an empty list means any.
@@ -109,6 +123,27 @@ impl Rule {
         self
     }
 
+    /// The same rule for one client id.
+    #[must_use]
+    pub fn for_client(mut self, client_id: &str) -> Self {
+        self.who.client = Some(client_id.into());
+        self
+    }
+
+    /// The same rule for the clients in a network.
+    #[must_use]
+    pub fn for_network(mut self, network: Network) -> Self {
+        self.who.network = Some(network);
+        self
+    }
+
+    /// The same rule for the shared subscriptions of a group.
+    #[must_use]
+    pub fn for_share(mut self, group: &str) -> Self {
+        self.share = Some(group.into());
+        self
+    }
+
     /// The same rule for anonymous clients.
     #[must_use]
     pub fn for_anonymous(mut self) -> Self {
@@ -124,6 +159,23 @@ impl Rule {
     /// Whether it depends on the groups of the user.
     pub fn names_groups(&self) -> bool {
         self.topics.iter().any(TopicPattern::names_groups)
+    }
+
+    /// Whether its action is `connect`.
+    pub fn is_connect(&self) -> bool {
+        self.actions == Actions::CONNECT
+    }
+
+    /// Whether it uses `connect`, `exact`, `share`, `$#` or `$+`, which older releases cannot parse.
+    pub fn uses_extensions(&self) -> bool {
+        self.is_connect()
+            || self.share.is_some()
+            || self.topics.iter().any(|topic| topic.is_exact() || topic.has_dollar_wildcard())
+    }
+
+    /// Whether its `share` condition holds. `group`: that of a shared subscription.
+    pub(super) fn matches_share(&self, group: Option<&str>) -> bool {
+        self.share.as_deref().is_none_or(|pattern| group.is_some_and(|group| glob(pattern, group)))
     }
 
     /// Whether one of its topics is below `$delayed`.
@@ -147,6 +199,7 @@ impl Rule {
             Effect::Deny => pattern.covers(filter, names.subject),
         };
         self.applies_to(Actions::SUBSCRIBE, qos)
+            && self.matches_share(None)
             && self.topics.iter().any(matches)
             && self.who.matches(names, self.effect)
     }

@@ -168,20 +168,28 @@ impl Rule {
             Some("deny") => Effect::Deny,
             other => return Err(wrong(Syntax::Effect(other.unwrap_or_default().into()))),
         };
-        let mut who = Who::default();
+        let (mut who, mut share, mut exact) = (Who::default(), None::<Box<str>>, false);
         let actions = loop {
             let Some(word) = words.next() else { return Err(wrong(Syntax::NoAction)) };
             if let Some(actions) = actions(word) {
                 break actions;
             }
+            if word == "connect" {
+                break Actions::CONNECT;
+            }
             if word == "anonymous" {
                 who.anonymous = true;
+                continue;
+            }
+            if word == "exact" {
+                exact = true;
                 continue;
             }
             let value = words.next().ok_or_else(|| wrong(Syntax::NoValue(word.into())))?;
             let twice = match word {
                 "user" => who.user.replace(value.into()).is_some(),
                 "client" => who.client.replace(value.into()).is_some(),
+                "share" => share.replace(value.into()).is_some(),
                 "address" => {
                     let network = value.parse().map_err(|error| wrong(Syntax::Address(error)))?;
                     who.network.replace(network).is_some()
@@ -194,6 +202,16 @@ impl Rule {
         };
         if who.anonymous && who.user.is_some() {
             return Err(wrong(Syntax::AnonymousUser));
+        }
+        if actions == Actions::CONNECT {
+            let has_topics = words.next().is_some_and(|word| !(commented && word.starts_with('#')));
+            if has_topics || exact || share.is_some() {
+                return Err(wrong(Syntax::ConnectWithTopics));
+            }
+            return Ok(Self { who, ..Self::new(effect, actions, Vec::new()) });
+        }
+        if share.is_some() && actions != Actions::SUBSCRIBE {
+            return Err(wrong(Syntax::ShareWithoutSubscribe));
         }
         let mut levels = 0;
         let list = words.next_if(|word| word.starts_with("qos="));
@@ -216,19 +234,19 @@ impl Rule {
                 return Err(wrong(Syntax::StrayComma(text.clone())));
             }
             // Stored rules may have it as plain text.
-            if at >= first && splits_group(text) {
+            if at >= first && !exact && splits_group(text) {
                 return Err(wrong(Syntax::PartialGroupLevel(text.clone())));
             }
             if at >= first && (is_keyword(text, actions) || list.is_none() && text.starts_with("qos=")) {
                 return Err(wrong(Syntax::KeywordAsTopic(text.clone())));
             }
         }
-        let topics: Box<[TopicPattern]> =
-            topics[..count].iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+        let pattern = |text: &&str| if exact { TopicPattern::exactly(text) } else { text.parse() };
+        let topics: Box<[TopicPattern]> = topics[..count].iter().map(pattern).collect::<Result<_, _>>()?;
         if topics.is_empty() {
             return Err(wrong(Syntax::NoTopic));
         }
-        Ok(Self { effect, who, actions, qos: levels, retained: None, topics })
+        Ok(Self { effect, who, actions, qos: levels, retained: None, share, topics })
     }
 }
 
@@ -249,6 +267,15 @@ impl fmt::Display for Rule {
         }
         if self.who.anonymous {
             f.write_str(" anonymous")?;
+        }
+        if self.is_connect() {
+            return f.write_str(" connect");
+        }
+        if let Some(group) = &self.share {
+            write!(f, " share {}", value(group))?;
+        }
+        if self.topics.iter().all(TopicPattern::is_exact) {
+            f.write_str(" exact")?;
         }
         if self.actions == Actions::ANY {
             f.write_str(" any")?;
@@ -301,6 +328,11 @@ mod tests {
             "deny anonymous publish,retain qos=1,2 \"with blank\"",
             "allow user \"a \\\"b\\\\\" any x",
             "allow user \"\" any x",
+            "deny exact subscribe #",
+            "allow user u share g* exact subscribe qos=1 a/${x} b/+",
+            "deny any # $# $+/a",
+            "allow user u client c connect",
+            "allow publish connect exact share",
         ] {
             let rule: Rule = line.parse().expect("a rule");
             assert_eq!(rule.to_string(), line);
@@ -318,6 +350,7 @@ mod tests {
             ("allow any # any user may do everything", "allow any #"),
             ("allow any $SYS/# # what nodes say", "allow any $SYS/#"),
             ("allow user any any a # b", "allow user any any a"),
+            ("deny anonymous connect # log in first", "deny anonymous connect"),
             // These are topics.
             ("allow any $SYS/# #", "allow any $SYS/# #"),
             ("allow any # $SYS/# $x # all", "allow any # $SYS/# $x"),
@@ -382,6 +415,12 @@ mod tests {
             ("allow publish,write #", "neither a condition nor an action"),
             ("allow address 10.0.0.0/33 any #", "10.0.0.0/33"),
             ("allow any", "no topic"),
+            ("deny connect a", "connect takes no topics"),
+            ("deny exact connect", "connect takes no topics"),
+            ("deny connect,publish a", "neither a condition nor an action"),
+            ("deny share g any a", "share needs subscribe"),
+            ("deny any a/$#", "is not a topic filter"),
+            ("deny exact any $#", "is not a topic filter"),
             ("allow any qos=3 #", "\"3\" is not a list of QoS levels"),
             ("allow any a/#/b", "is not a topic filter"),
             ("allow user \"a any #", "a quote is not closed"),

@@ -19,6 +19,7 @@ const UNKNOWN: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "a wron
 const EXPIRED: Failure = Failure::new(ReasonCode::NotAuthorized, "the authorization has expired");
 const NOT_ITS_ID: Failure =
     Failure::new(ReasonCode::ClientIdentifierNotValid, "a client id that the user may not have");
+const CONNECT_DENIED: Failure = Failure::new(ReasonCode::NotAuthorized, "a rule denies the connection");
 const WILL_DENIED: Failure = Failure::new(ReasonCode::NotAuthorized, "a will that no rule allows");
 
 /// Runs the configured authentication methods for connections.
@@ -187,6 +188,9 @@ impl Authentication {
             || request.client_id.starts_with(CONSUMER_PREFIX)
         {
             return Some(NOT_ITS_ID);
+        }
+        if !self.acl.permits_connect(conn, request.client_id) {
+            return Some(CONNECT_DENIED);
         }
         let will = request.will.as_ref()?;
         let ask = Ask::Publish { topic: will.topic, qos: will.qos, retain: will.retain };

@@ -72,6 +72,17 @@ impl Acl {
         }
     }
 
+    /// Whether the cluster's `connect` rules accept this client, which has passed authentication.
+    pub(crate) fn permits_connect(&self, conn: &Conn, client_id: &str) -> bool {
+        let policy = self.policy();
+        policy.rules.admits(&Subject {
+            client_id,
+            user: conn.principal().map(|principal| &*principal.name),
+            address: if policy.looks_at_addresses { conn.address().map(|a| a.ip()) } else { None },
+            ..Subject::default()
+        })
+    }
+
     /// What the rules deny of a publish on this topic: its delay, or the topic on which it will be published.
     pub(crate) fn publish_denial<'a>(
         &self,

@@ -72,6 +72,8 @@ pub const FLOW_QUEUES_LEVEL: u32 = 14;
 pub const PASSWORD_HASHES_LEVEL: u32 = 15;
 /// Since this level API keys may have the role of a service, and a topic scope.
 pub const SERVICE_KEYS_LEVEL: u32 = 15;
+/// Since this level rules may use [`connect`, `exact`, `share` and `$#`](auth::Rule::uses_extensions).
+pub const RULE_EXTENSIONS_LEVEL: u32 = 15;
 
 impl Cluster {
     #[inline]

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use mqtt::{QoS, topic};
 use server::Node;
-use state::{Change, PRESUBSCRIPTION_LEVEL};
+use state::{Change, PRESUBSCRIPTION_LEVEL, RULE_EXTENSIONS_LEVEL};
 
 use super::{change, until_understood, user_of_cluster};
 use crate::caller::Caller;
@@ -38,6 +38,9 @@ pub async fn set(
     run_to_completion(async move {
         if rules.names_groups() {
             until_understood(&node, PRESUBSCRIPTION_LEVEL, "${group} in rules").await?;
+        }
+        if rules.0.iter().any(Rule::uses_extensions) {
+            until_understood(&node, RULE_EXTENSIONS_LEVEL, "connect, exact, share and $# in rules").await?;
         }
         let wanted = Change::SetRules { rules, expected: revision };
         change(&node, &caller, "rules_set", wanted).await?;
