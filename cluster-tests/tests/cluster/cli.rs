@@ -221,6 +221,8 @@ fn settings(folder: &Path, operator: &mut Operator) {
     operator.run("rules import", &format!("{acl} --dry-run"), "");
     operator.run("rules import", &acl, "");
     operator.run("acl check", "--user ann publish home/ann/lamp", "");
+    operator.run("import", &format!("{users} {acl}"), "");
+    operator.run("import", &format!("{users} --apply"), "");
 
     operator.run("ban add", "client mallory --reason greedy --for 1h", "");
     operator.run("ban ls", "", "");

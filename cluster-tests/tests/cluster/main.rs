@@ -44,6 +44,7 @@ mod forwarded;
 mod growth;
 mod harness;
 mod identities;
+mod import;
 mod limits;
 mod listeners;
 mod listings;

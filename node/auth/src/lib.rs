@@ -21,7 +21,6 @@ mod exchange;
 mod guesses;
 pub mod http;
 pub mod jwt;
-pub mod mosquitto;
 mod network;
 mod passwords;
 mod prepare;

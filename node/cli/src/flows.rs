@@ -101,7 +101,7 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
     }
 }
 
-fn path(name: &str) -> String {
+pub(super) fn path(name: &str) -> String {
     format!("/api/v1/flows/{}", escape(name))
 }
 

@@ -20,6 +20,7 @@ mod exit;
 mod failover;
 mod flows;
 mod groups;
+mod import;
 mod input;
 mod listing;
 mod local;
@@ -84,6 +85,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Topics(command) => block_on(subscriptions::run_topics(command, format)),
         Command::Listeners(command) => block_on(subscriptions::run_listeners(command, format)),
         Command::Flow(command) => block_on(flows::run(command, format)),
+        Command::Import(args) => block_on(import::run(args, format)),
         Command::Log(command) => block_on(log::run(command, format)),
         Command::Trace(command) => block_on(trace::run(command, format)),
         Command::Delayed(command) => block_on(delayed::run(command, format)),

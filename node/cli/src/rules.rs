@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use api::settings::{CheckRequest, Checked, RuleList, RulesRequest};
-use auth::{Rule, mosquitto};
+use auth::Rule;
+use import::mosquitto;
 use schemars::JsonSchema;
 use serde::Serialize;
 use util::text;

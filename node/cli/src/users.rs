@@ -5,8 +5,9 @@ use std::path::Path;
 
 use api::presence::UserPresence;
 use api::settings::{CheckRequest, Checked, UserInfo, UserPage, UserRequest};
+use auth::UserTable;
 use auth::scram::{SALT_BYTES, Verifier};
-use auth::{UserTable, mosquitto};
+use import::mosquitto;
 use schemars::JsonSchema;
 use serde::Serialize;
 use util::env;
@@ -119,7 +120,7 @@ pub(super) fn text_password(file: &Path) -> Result<String, Failure> {
     if password.is_empty() { Err(usage("the password is empty")) } else { Ok(password) }
 }
 
-async fn list(api: &Api) -> Result<Vec<UserInfo>, Failure> {
+pub(super) async fn list(api: &Api) -> Result<Vec<UserInfo>, Failure> {
     let mut users = Vec::new();
     let mut cursor = String::new();
     loop {

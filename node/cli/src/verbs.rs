@@ -143,6 +143,7 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("flow resume", document::<FlowDetails>()),
     ("flow export", Prints::File("a file of flows")),
     ("flow import", document::<FlowsImported>()),
+    ("import", document::<super::import::Report>()),
     ("backup", document::<backup::Saved>()),
     ("backup check", document::<backup::Checked>()),
     ("backup ls", document::<Vec<backup::listing::Listed>>()),

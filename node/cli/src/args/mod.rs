@@ -10,6 +10,7 @@ mod cluster;
 mod delayed;
 mod failover;
 mod flows;
+mod import;
 mod log;
 mod mqtt;
 mod node;
@@ -40,6 +41,7 @@ pub use cluster::ClusterCommand;
 pub use delayed::DelayedCommand;
 pub use failover::{FailoverCommand, FailoverTestArgs};
 pub use flows::{FlowCommand, FlowOptions, FlowOrigin, Promise};
+pub use import::{ExistingUsers, ImportArgs, NoMatch};
 pub use log::LogCommand;
 pub use mqtt::{MqttArgs, MqttCommand, Protocol};
 pub use node::NodeCommand;
@@ -132,6 +134,10 @@ pub enum Command {
     /// Send messages and events to databases, services and other brokers.
     #[command(subcommand)]
     Flow(FlowCommand),
+    /// Import users, ACLs, bridges and settings from mosquitto or EMQX. Changes nothing without --apply.
+    #[command(after_long_help = "Examples:\n  rookery import /etc/mosquitto/mosquitto.conf\n  \
+        rookery import users.csv acl.conf --password-hash sha256:suffix --apply")]
+    Import(ImportArgs),
     /// Back up the cluster's state into a file, while it serves.
     Backup(BackupArgs),
     /// Show or change what a node logs.

@@ -2,9 +2,11 @@
 
 use std::collections::HashSet;
 
+use auth::{Actions, BadHash, Effect, PasswordHash, Rule, RuleError};
 use util::text;
 
-use super::{Actions, BadHash, Effect, PasswordHash, Rule, RuleError, TopicPattern};
+use crate::acl::{Entry, PUBLISH, Who};
+use crate::pattern::widen;
 
 /// A line's number, from 1, and why it is skipped or refused.
 pub type Line = (usize, LineError);
@@ -37,15 +39,27 @@ pub enum LineError {
          or id, as after \"pattern\" (%u, %c)"
     )]
     LiteralPlaceholder(String),
+    #[error(
+        "{0:?} is plain text to mosquitto, but has a placeholder of rules, so {1:?} is denied: edit the rule if \
+         that is too wide"
+    )]
+    WidenedDenial(String, String),
     #[error(transparent)]
     Topic(RuleError),
+}
+
+impl LineError {
+    /// Whether the line was carried over in a stricter form, and not skipped.
+    pub(super) fn is_widened(&self) -> bool {
+        matches!(self, Self::WidenedDenial(..))
+    }
 }
 
 /// The content of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Read<T> {
     pub found: Vec<T>,
-    /// Lines that are skipped, as mosquitto ignores them.
+    /// Lines that are skipped, or carried over in a stricter form.
     pub skipped: Vec<Line>,
 }
 
@@ -54,6 +68,12 @@ pub struct Read<T> {
 /// # Errors
 /// All lines that are wrong.
 pub fn users(text: &str) -> Result<Read<(String, PasswordHash)>, Vec<Line>> {
+    let Read { found, skipped } = numbered_users(text)?;
+    Ok(Read { found: found.into_iter().map(|(_, name, hash)| (name, hash)).collect(), skipped })
+}
+
+/// Like [`users`], with the number of each user's line.
+pub(super) fn numbered_users(text: &str) -> Result<Read<(usize, String, PasswordHash)>, Vec<Line>> {
     let (mut found, mut names) = (Vec::new(), HashSet::new());
     let (mut skipped, mut errors) = (Vec::new(), Vec::new());
     for (number, line) in text::lines(text) {
@@ -68,7 +88,7 @@ pub fn users(text: &str) -> Result<Read<(String, PasswordHash)>, Vec<Line>> {
             continue;
         }
         match hash.parse() {
-            Ok(hash) => found.push((name.to_owned(), hash)),
+            Ok(hash) => found.push((number, name.to_owned(), hash)),
             Err(error) => errors.push((number, LineError::Hash { name: name.into(), error })),
         }
     }
@@ -88,43 +108,65 @@ pub fn users(text: &str) -> Result<Read<(String, PasswordHash)>, Vec<Line>> {
 /// # Errors
 /// All lines that are wrong or that no rule can express.
 pub fn rules(text: &str) -> Result<Read<Rule>, Vec<Line>> {
-    let mut user: Option<&str> = None;
-    let mut rules: [Vec<Rule>; 4] = Default::default();
-    let (mut skipped, mut errors) = (Vec::new(), Vec::new());
-    for (number, line) in text::lines(text) {
-        let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
-        let rest = rest.trim();
-        let is_pattern = word == "pattern";
-        match word {
-            "user" | "topic" | "pattern" if rest.is_empty() => {
-                errors.push((number, LineError::NoValue(word.into())));
-            }
-            "user" if rest.contains('*') => {
-                errors.push((number, LineError::WildcardUser(rest.into())));
-            }
-            "user" => user = Some(rest),
-            "topic" | "pattern" => match access(rest) {
-                Ok((.., topic)) if is_literal(topic, is_pattern) => {
-                    skipped.push((number, LineError::LiteralPlaceholder(topic.into())));
+    let AclFile { topics, patterns, skipped } = AclFile::parse(text)?;
+    let rules = topics.iter().chain(&patterns).map(|(_, entry)| entry.rule().expect("checked by parse"));
+    Ok(Read { found: rules.collect(), skipped })
+}
+
+/// The entries of an ACL file with their line numbers, denials first.
+#[derive(Default)]
+pub(super) struct AclFile {
+    pub topics: Vec<(usize, Entry)>,
+    pub patterns: Vec<(usize, Entry)>,
+    pub skipped: Vec<Line>,
+}
+
+impl AclFile {
+    pub fn parse(text: &str) -> Result<Self, Vec<Line>> {
+        let (mut file, mut errors) = (Self::default(), Vec::new());
+        let mut who = Who::anonymous();
+        for (number, line) in text::lines(text) {
+            let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+            let rest = rest.trim();
+            let parsed = match word {
+                "user" | "topic" | "pattern" if rest.is_empty() => Err(LineError::NoValue(word.into())),
+                "user" if rest.contains('*') => Err(LineError::WildcardUser(rest.into())),
+                "user" => {
+                    who = Who::user(rest);
+                    Ok(())
                 }
-                Ok((effect, actions, topic)) => match topic.parse::<TopicPattern>() {
-                    Ok(topic) => {
-                        let rule = Rule::new(effect, actions, vec![topic]);
-                        let rule = match user {
-                            _ if is_pattern => rule,
-                            Some(user) => rule.for_user(user),
-                            None => rule.for_anonymous(),
-                        };
-                        rules[2 * usize::from(is_pattern) + usize::from(effect == Effect::Allow)].push(rule);
-                    }
-                    Err(error) => errors.push((number, LineError::Topic(error))),
-                },
-                Err(error) => errors.push((number, error)),
-            },
-            _ => errors.push((number, LineError::UnknownKeyword(word.into()))),
+                "topic" => file.add(number, rest, Some(&who)),
+                "pattern" => file.add(number, rest, None),
+                _ => Err(LineError::UnknownKeyword(word.into())),
+            };
+            errors.extend(parsed.err().map(|error| (number, error)));
         }
+        for entries in [&mut file.topics, &mut file.patterns] {
+            entries.sort_by_key(|(_, entry)| entry.effect == Effect::Allow);
+        }
+        if errors.is_empty() { Ok(file) } else { Err(errors) }
     }
-    if errors.is_empty() { Ok(Read { found: rules.concat(), skipped }) } else { Err(errors) }
+
+    /// `who`: `None` for a pattern.
+    fn add(&mut self, number: usize, rest: &str, who: Option<&Who>) -> Result<(), LineError> {
+        let (effect, actions, written) = access(rest)?;
+        // A rule would take `$#` for a wildcard.
+        mqtt::topic::valid_filter(written, usize::MAX)
+            .map_err(|error| LineError::Topic(RuleError::BadFilter(written.into(), error)))?;
+        let topic = widen(written, |level| is_literal(level, who.is_none()));
+        if topic != written {
+            if effect == Effect::Allow {
+                self.skipped.push((number, LineError::LiteralPlaceholder(written.into())));
+                return Ok(());
+            }
+            self.skipped.push((number, LineError::WidenedDenial(written.into(), topic.clone())));
+        }
+        let entry = Entry::new(effect, who.cloned().unwrap_or_default(), actions, &[topic]);
+        entry.rule().map_err(LineError::Topic)?;
+        let entries = if who.is_some() { &mut self.topics } else { &mut self.patterns };
+        entries.push((number, entry));
+        Ok(())
+    }
 }
 
 /// Whether the topic has a placeholder of our rules that is plain text to mosquitto.
@@ -140,7 +182,7 @@ fn access(rest: &str) -> Result<(Effect, Actions, &str), LineError> {
     };
     let (effect, actions) = match word {
         "read" => (Effect::Allow, Actions::SUBSCRIBE),
-        "write" => (Effect::Allow, Actions::PUBLISH.and(Actions::RETAIN)),
+        "write" => (Effect::Allow, PUBLISH),
         "readwrite" => (Effect::Allow, Actions::ANY),
         "deny" => (Effect::Deny, Actions::ANY),
         _ => return Err(LineError::UnknownAccess(word.into())),
@@ -216,6 +258,14 @@ mod tests {
             ["allow user ann any b", "allow any %c/d"]
         );
         assert_eq!(skipped.iter().map(|(line, _)| *line).collect::<Vec<_>>(), [2, 3, 5]);
+    }
+
+    #[test]
+    fn a_denial_with_such_text_is_widened() {
+        assert_eq!(
+            lines("user ann\ntopic a/#\ntopic deny a/%u/x\n"),
+            ["deny user ann any a/+/x", "allow user ann any a/#"]
+        );
     }
 
     #[test]

@@ -1,0 +1,155 @@
+//! `mosquitto.conf`. The decisions of ACLs are compared with a real mosquitto in the cluster tests.
+
+use super::*;
+
+fn conf(text: &str) -> Plan {
+    plan_of(
+        1,
+        &[("mosquitto.conf", text), ("passwd", ANN), ("acl", "user ann\ntopic a\n")],
+        &Options::default(),
+    )
+}
+
+fn config(plan: &Plan) -> toml::Table {
+    plan.config().parse().unwrap()
+}
+
+#[test]
+fn includes_listeners_and_limits() {
+    let files = [
+        (
+            "mosquitto.conf",
+            "persistence true\ninclude_dir /mosquitto/config/conf.d\nmax_queued_messages 50\n",
+        ),
+        ("conf.d/B.conf", "allow_anonymous false\nlistener 8883\ncertfile /c\nkeyfile /k\ncafile /ca\n"),
+        ("conf.d/a.conf", "allow_anonymous true\npassword_file \"passwd\"\nlistener 1883 127.0.0.1\n"),
+        ("conf.d/c.conf", "listener 8884\ncertfile /c\nkeyfile /k\ncafile /ca\nrequire_certificate true\n"),
+        ("conf.d/d.conf.bak", "allow_anonymous true\n"),
+        ("passwd", ANN),
+    ];
+    let plan = plan_of(1, &files, &Options::default());
+    let expected = toml::toml! {
+        auth = { required = true, chain = ["users"] }
+        limits = { max_session_queued_messages = 50 }
+        [listeners]
+        tcp = { bind = "127.0.0.1:1883" }
+        ws = { bind = "" }
+        [listeners.tls]
+        bind = "0.0.0.0:8883"
+        cert_file = "/c"
+        key_file = "/k"
+        [listeners.tls.listener-2]
+        bind = "0.0.0.0:8884"
+        cert_file = "/c"
+        key_file = "/k"
+        ca_file = "/ca"
+        require_client_cert = true
+    };
+    assert_eq!(config(&plan), expected);
+    assert_decisions(
+        &plan,
+        &["ann c connect", "ann c subscribe #", "ann c subscribe $SYS/#"],
+        &["- c connect"],
+    );
+    assert_note(&plan, NoteKind::Skipped, "mosquitto.conf:1", "persistence");
+    assert_note(&plan, NoteKind::Skipped, "B.conf:5", "cafile");
+}
+
+#[test]
+fn anonymous_access_follows_mosquittos_defaults() {
+    for (text, allowed) in [
+        ("persistence true", true),
+        ("allow_anonymous false", false),
+        ("listener 1883", false),
+        ("port 1884", false),
+        ("listener 1883\nallow_anonymous true", true),
+        ("allow_anonymous true\nlistener 1883\nlistener_allow_anonymous false", false),
+    ] {
+        assert_eq!(allows(&rules(&conf(text)), "- c connect"), allowed, "{text}");
+    }
+    assert_eq!(
+        config(&conf("persistence true"))["listeners"]["tcp"]["bind"].as_str(),
+        Some("127.0.0.1:1883")
+    );
+}
+
+#[test]
+fn listeners_with_different_access_are_never_merged() {
+    let text = "per_listener_settings true\nlistener 1883 localhost\nallow_anonymous true\n\
+                listener 1884\npassword_file passwd\nacl_file acl\n";
+    assert_note(&conf(text), NoteKind::Error, "mosquitto.conf:4", "--listener PORT (1883, 1884)");
+    let files = [("mosquitto.conf", text), ("passwd", ANN), ("acl", "user ann\ntopic a\n")];
+    let plan = plan_of(1, &files, &Options { listener: Some(1884), ..Options::default() });
+    assert_decisions(&plan, &["ann c publish a"], &["- c connect", "ann c publish b"]);
+    assert_note(&plan, NoteKind::Skipped, "mosquitto.conf:2", "other access settings");
+    assert!(!plan.config().contains("1883"));
+}
+
+#[test]
+fn a_listener_that_would_accept_more_clients_is_left_out() {
+    let tls = "certfile /c\nkeyfile /k\nrequire_certificate true";
+    for options in [
+        "bind_interface eth0".to_owned(),
+        "psk_hint x".to_owned(),
+        format!("{tls}\ncapath /ca"),
+        format!("{tls}\ncafile /ca\nuse_subject_as_username true"),
+        format!("{tls}\ncafile /ca\nlistener 2\n{tls}\ncafile /ca\nuse_identity_as_username true"),
+    ] {
+        let plan = conf(&format!("listener 4711\n{options}"));
+        assert_note(&plan, NoteKind::Skipped, "mosquitto.conf:1", "left out");
+        assert!(!plan.config().contains("4711"), "{options}");
+    }
+}
+
+#[test]
+fn restrictions_that_cannot_be_imported_stop_the_import() {
+    for (line, what) in [
+        ("acl_file missing", "cannot read"),
+        ("include_dir missing", "cannot read"),
+        ("acl_fiel acl", "not an option"),
+        ("plugin /usr/lib/go-auth.so", "may restrict access"),
+        ("plugin /usr/lib/mosquitto_dynamic_security.so", "plugin_opt_config_file"),
+        ("mount_point tenant/", "mount_point"),
+        ("allow_anonymous no", "true or false"),
+    ] {
+        assert_note(&conf(&format!("listener 1883\n{line}\n")), NoteKind::Error, "mosquitto.conf:2", what);
+    }
+}
+
+#[test]
+fn options_that_restrict_clients_become_rules() {
+    let plan = conf("listener 1883\npassword_file passwd\nclientid_prefixes dev-\nretain_available false");
+    assert_decisions(
+        &plan,
+        &["ann dev-1 connect", "ann c publish a"],
+        &["ann c connect", "- dev-1 connect", "ann c retain a"],
+    );
+    let files = [
+        ("mosquitto.conf", "listener 1\nuse_username_as_clientid true\nacl_file acl"),
+        ("acl", "pattern d/%c"),
+    ];
+    assert_decisions(
+        &plan_of(1, &files, &Options::default()),
+        &["ann c publish d/ann"],
+        &["ann bob publish d/bob"],
+    );
+}
+
+#[test]
+fn bridges_become_paused_flows_without_their_password() {
+    let plan = conf(
+        "connection hq\naddress hq.example:8883\nremote_username site@1\nremote_password s3cret\nbridge_cafile /ca\n\
+         topic a/# both 1\ntopic b out 0\ntopic # in 2 down/ site/1/\n",
+    );
+    let shown = |name: &str| {
+        let flow = &plan.flows[name];
+        assert!(flow.paused);
+        (&*flow.sql, &*flow.to, flow.from.as_deref())
+    };
+    let url = "mqtts://site%401:${secret.hq}@hq.example:8883";
+    assert_eq!(shown("hq-out"), (r#"SELECT payload FROM "a/#", "b""#, url, None));
+    assert_eq!(shown("hq-in"), (r#"SELECT payload FROM "a/#""#, "topic:", Some(url)));
+    let remapped = r#"SELECT payload, rm_prefix(topic, 'site/1/') AS rest FROM "site/1/#""#;
+    assert_eq!(shown("hq-in-2"), (remapped, "topic:down/${rest}", Some(url)));
+    assert!(!format!("{:?} {:?}", plan.flows, plan.notes).contains("s3cret"));
+}
