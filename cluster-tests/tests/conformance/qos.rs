@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_tests::conformance::{Case, Outcome, Site, case};
-use cluster_tests::mqtt::{
-    Ack, AckKind, Client, Error, Options, Packet, Prop, Props, Publish, prop, subscribe,
-};
+use cluster_tests::mqtt::{Ack, AckKind, Client, Error, Options, Packet, Prop, Props, Publish, prop};
 
 use crate::messages::{SOON, ack_with, both_sessions, expect_ack, message, next_publish, sent_so_far, texts};
 
@@ -16,7 +14,9 @@ pub const CASES: &[Case] = &[
         .v5(&["3.8.4-8", "4.3.1-1", "3.3.1-2", "2.2.1-2"]),
     case("overlapping subscriptions get one copy at their highest QoS", overlapping)
         .v3(&["3.3.5-1"])
-        .v5(&["3.3.4-2", "3.3.4-3", "3.3.4-4"]),
+        .v5(&["3.3.4-2"]),
+    case("overlapping subscriptions get one copy per subscription identifier", copy_per_identifier)
+        .v5(&["3.3.4-3", "3.3.4-4", "3.3.4-5"]),
     case("each delivery has a packet id that is not in use", packet_ids)
         .v3(&["2.3.1-4", "4.3.2-1", "4.3.3-1"])
         .v5(&["2.2.1-4", "4.3.2-1", "4.3.2-2", "4.3.3-1", "4.3.3-2"]),
@@ -77,17 +77,8 @@ fn overlapping(at: &Site) -> Outcome {
         let topic = at.topic();
         let mut subscriber = Client::connect(at.far(), &options)?;
         let filters = [(format!("{topic}/a"), 0), (format!("{topic}/+"), 2), (format!("{topic}/#"), 1)];
-        for (number, (filter, qos)) in filters.iter().enumerate() {
-            let id = subscriber.take_id();
-            let props = match number {
-                // The third subscription has no identifier.
-                0 | 1 if at.is_v5() => {
-                    Props::default().with(prop::SUBSCRIPTION_ID, Prop::Varint(number as u32 + 200))
-                }
-                _ => Props::default(),
-            };
-            subscriber.send(&subscribe(at.version, id, &[(filter, *qos)], &props))?;
-            assert_eq!(subscriber.await_suback(id)?, [*qos]);
+        for (filter, qos) in &filters {
+            assert_eq!(subscriber.subscribe(&[(filter, *qos)])?, [*qos]);
         }
         let mut publisher = at.client()?;
         for qos in 0..=2 {
@@ -95,9 +86,32 @@ fn overlapping(at: &Site) -> Outcome {
             let got = at.received(&mut publisher, &mut subscriber)?;
             assert_eq!(got.len(), 1, "copies at QoS {qos}");
             assert_eq!(got[0].qos, qos);
-            let mut ids = got[0].props.numbers(prop::SUBSCRIPTION_ID);
-            ids.sort_unstable();
-            assert_eq!(ids, if at.is_v5() { vec![200, 201] } else { vec![] });
+        }
+        at.forget(&options)?;
+    }
+    Ok(())
+}
+
+fn copy_per_identifier(at: &Site) -> Outcome {
+    for options in both_sessions(at) {
+        let topic = at.topic();
+        let mut subscriber = Client::connect(at.far(), &options)?;
+        // The level below the topic, the QoS and the identifier; 0: none.
+        for (rest, qos, id) in [("a", 0, 200), ("+", 2, 201), ("a/#", 1, 201), ("#", 1, 0)] {
+            let props = match id {
+                0 => Props::default(),
+                _ => Props::default().with(prop::SUBSCRIPTION_ID, Prop::Varint(id)),
+            };
+            assert_eq!(subscriber.subscribe_with(&[(&format!("{topic}/{rest}"), qos)], &props)?, [qos]);
+        }
+        let mut publisher = at.client()?;
+        for qos in 0..=2 {
+            publisher.publish(&format!("{topic}/a"), "x", qos)?;
+            let got = at.received(&mut publisher, &mut subscriber)?;
+            let mut copies: Vec<_> =
+                got.iter().map(|copy| (copy.props.numbers(prop::SUBSCRIPTION_ID), copy.qos)).collect();
+            copies.sort_unstable();
+            assert_eq!(copies, [(vec![], qos.min(1)), (vec![200], 0), (vec![201], qos)], "QoS {qos}");
         }
         at.forget(&options)?;
     }

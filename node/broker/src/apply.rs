@@ -16,6 +16,7 @@ use util::env;
 
 use crate::Broker;
 use crate::access::subscription_acl::SubscriptionAcl;
+use crate::observe::tap::event;
 use crate::subscribe::index::Matches;
 use crate::subscribe::subscribers::Recipients;
 
@@ -81,6 +82,7 @@ impl Replica for Applier {
         let mut matches = matches.into_iter();
         let is_ours = is_ours();
         let mut routed = Vec::new();
+        let queued_events = is_ours.then(|| observers.delivery_reporter(event::MESSAGE_QUEUED)).flatten();
         for mut effect in effects {
             match &mut effect {
                 Effect::Routed { queues } => routed = std::mem::take(queues),
@@ -93,6 +95,9 @@ impl Replica for Applier {
                         );
                     }
                     routed.clear();
+                    if let Some(reporter) = &queued_events {
+                        reporter.queued(node, message);
+                    }
                 }
                 _ => {}
             }

@@ -51,6 +51,7 @@ use crate::publish::delayed::DelayedMessages;
 use crate::shared::SharedSubscriptions;
 use crate::subscribe::Subscriptions;
 use crate::subscribe::index::{IndexLock, SubscriberIndex};
+use crate::subscribe::overlap::OverlapPolicy;
 use crate::subscribe::presubscribe::Presubscriptions;
 use crate::subscribe::sources::Sources;
 
@@ -69,11 +70,13 @@ pub use node::clients::Clients;
 pub use node::clock::ClusterClock;
 pub use node::log::ChangeFailed;
 pub use observe::client_log::{ClientEvent, ClientLog, Happened};
+pub use observe::deliveries::{DeliveryEvents, Recipient, delivery_event_name};
 pub use observe::drops::{DropStage, DropSummary, Drops};
 pub use observe::tap::Tap;
 pub use observe::{audit, telemetry, trace};
 pub use publish::delayed::{DelayPolicy, NotDelayed};
 pub use publish::operator::Published;
+pub use publish::stamps::{self, SenderStamps, StampFilter};
 pub use service::{FromPeers, Front};
 pub use sink_error::SinkError;
 pub use state::CONSUMER_PREFIX;
@@ -101,10 +104,12 @@ pub struct Broker {
     pub observers: Arc<Observers>,
     pub log_ins: Arc<LogInPolicy>,
     pub acl: Arc<Acl>,
+    pub stamps: Arc<SenderStamps>,
     pub gate: Arc<LeaseGate>,
     pub consumers: Arc<Consumers>,
     pub delayed: Arc<DelayedMessages>,
     pub publisher: Arc<Publisher>,
+    pub overlap: OverlapPolicy,
     pub subscriptions: Arc<Subscriptions>,
     pub presubscriptions: Arc<Presubscriptions>,
     pub disconnect: Arc<DisconnectHandler>,
@@ -127,7 +132,7 @@ impl Broker {
         let (store, peers) = (services.messages.clone(), services.peers.clone());
         let node = LocalNode::new(services);
         let backlogs = Backlogs::new(&node, store, peers, config.backlog);
-        let (observers, log_ins) = (Arc::default(), Arc::default());
+        let (observers, log_ins, stamps) = (Arc::default(), Arc::default(), Arc::default());
         let index = Arc::new(IndexLock::new(SubscriberIndex::default()));
         let acl = Acl::new(&node, &observers, config.permissions);
         let gate = LeaseGate::new(&node, config.lease_loss);
@@ -144,15 +149,26 @@ impl Broker {
         let presubscriptions = Presubscriptions::new(&node, &acl, &observers, &log_ins, &subscriptions);
         let events = ConnectionEvents::new(&node, &observers, &log_ins, &dispatcher, &shared);
         Arc::new(Self {
-            connect: ConnectHandler::new(&node, &gate, &acl, &log_ins, &presubscriptions, &queues, &events),
+            connect: ConnectHandler::new(
+                &node,
+                &gate,
+                &acl,
+                &stamps,
+                &log_ins,
+                &presubscriptions,
+                &queues,
+                &events,
+            ),
             disconnect: DisconnectHandler::new(&node, &log_ins, &subscriptions, &shared, &queues, &events),
             flow_queues: FlowQueues::new(&node, &backlogs),
+            overlap: OverlapPolicy::new(&node),
             drain: Drainer::new(&node),
             recovering: AtomicBool::new(true),
             node,
             observers,
             log_ins,
             acl,
+            stamps,
             gate,
             backlogs,
             streams,

@@ -6,17 +6,18 @@ use std::sync::Arc;
 
 use auth::Access;
 use cluster::peer::forward::{Delivering, Sink, ToGroup};
-use mqtt::{Connect, Publication, QoS, ReasonCode};
+use mqtt::{Ack, Connect, Publication, QoS, ReasonCode};
 use serde_json::json;
 use session::{
-    AckTicket, AuthStep, Conn, ConnectRequest, Ended, Event, JobTicket, LogIn, Metric, Service,
-    SubscribeItem, Unacknowledged,
+    AckTicket, AuthStep, Conn, ConnectRequest, DeliveryInterest, DeliveryStage, Ended, Event, JobTicket,
+    LogIn, Metric, SentMessage, Service, SubscribeItem, Unacknowledged,
 };
 use state::{DeliveryStep, DropReason, NodeId, QueueSeq};
 use util::env;
 
 use crate::Broker;
 use crate::access::authenticate::Authentication;
+use crate::observe::deliveries::delivery_event_name;
 use crate::observe::tap::event;
 use crate::publish::Request;
 use crate::trace::Tracer;
@@ -95,7 +96,11 @@ impl Service for Front {
                 self.broker.publisher.explain(conn, publication);
             }
         }
-        let request = Request { conn, publication, ticket, packet_id };
+        let stamped =
+            self.broker.stamps.apply(conn, conn.client(), publication.topic, publication.properties);
+        let stamped = stamped.as_deref().map(|properties| Publication { properties, ..*publication });
+        let request =
+            Request { conn, publication: stamped.as_ref().unwrap_or(publication), ticket, packet_id };
         self.broker.publisher.receive(request, expiry_s, || self.access().denied())
     }
 
@@ -108,7 +113,13 @@ impl Service for Front {
     }
 
     fn subscribe(&self, conn: &Arc<Conn>, packet_id: u16, subscription_id: u32, items: &[SubscribeItem<'_>]) {
-        self.broker.subscriptions.subscribe(conn, packet_id, subscription_id, items);
+        let marked = (subscription_id != 0).then(|| self.broker.overlap.mark(conn, items));
+        self.broker.subscriptions.subscribe(
+            conn,
+            packet_id,
+            subscription_id,
+            marked.as_deref().unwrap_or(items),
+        );
     }
 
     fn unsubscribe(&self, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]) {
@@ -163,6 +174,28 @@ impl Service for Front {
                 "reason": session::drop_reason(why),
             })
         });
+    }
+
+    fn delivery_interest(&self) -> Arc<DeliveryInterest> {
+        self.broker.observers.delivery_interest.clone()
+    }
+
+    fn delivered(&self, conn: &Conn, sent: SentMessage) {
+        if let Some(reporter) = self.broker.observers.delivery_reporter(event::MESSAGE_DELIVERED) {
+            reporter.sent(conn, sent, None);
+        }
+    }
+
+    fn delivery_acked(&self, conn: &Conn, sent: SentMessage, ack: &Ack<'_>) {
+        if let Some(reporter) = self.broker.observers.delivery_reporter(event::MESSAGE_ACKED) {
+            reporter.sent(conn, sent, Some(ack));
+        }
+    }
+
+    fn delivery_untracked(&self, stage: DeliveryStage) {
+        if let Some(reporter) = self.broker.observers.delivery_reporter(delivery_event_name(stage)) {
+            reporter.untracked();
+        }
     }
 
     fn publish_dropped(&self, conn: &Conn) {

@@ -46,7 +46,8 @@ impl fmt::Display for Id {
 pub struct Arrival {
     /// When a node took it, milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Of an event: the topic is its name, such as `$events/connected`, and the publisher is the client.
+    /// Of an event: the topic is its name, such as `$events/connected`, and the publisher is the client. A delivery event
+    /// has the publisher, payload and properties of its message instead.
     pub message: Arc<Message>,
     pub username: Option<Box<str>>,
     pub address: Option<Box<str>>,

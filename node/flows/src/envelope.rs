@@ -17,7 +17,7 @@ const CLIENT_ID: &str = "flow-clientid";
 const USERNAME: &str = "flow-username";
 const ADDRESS: &str = "flow-peerhost";
 const TIMESTAMP: &str = "flow-timestamp";
-/// The payload has the fields of an event.
+/// The payload has the fields of an event. A newline and the payload of its message may follow.
 const EVENT: &str = "flow-event";
 /// `STATEMENT:FIRST-LAST,FIRST-LAST`; see [`Delivered`].
 const DELIVERED: &str = "flow-delivered";
@@ -52,7 +52,11 @@ pub fn seal(client_id: &str, waiting: &Waiting, reason: Option<&str>) -> Arc<Mes
     properties.extend_from_slice(&message.properties);
     Arc::new(Message {
         topic: message.topic.clone(),
-        payload: event.as_ref().map_or_else(|| message.payload.clone(), |fields| fields.as_bytes().into()),
+        payload: match event {
+            None => message.payload.clone(),
+            Some(fields) if message.payload.is_empty() => fields.as_bytes().into(),
+            Some(fields) => [fields.as_bytes(), &message.payload].join(&b'\n').into(),
+        },
         properties: properties.into(),
         qos: message.qos,
         retain: message.retain,
@@ -94,14 +98,16 @@ fn unseal(envelope: &Message) -> Option<Waiting> {
     };
     let mut properties = Vec::new();
     all.try_for_each(|property| encode::property(&mut properties, property)).ok()?;
+    // Compact JSON has no newline.
+    let mut parts = envelope.payload.splitn(if is_event { 2 } else { 1 }, |byte| *byte == b'\n');
+    let event = is_event.then(|| String::from_utf8_lossy(parts.next().unwrap_or_default()).into());
     let message = Message {
         topic: envelope.topic.clone(),
-        payload: if is_event { Box::default() } else { envelope.payload.clone() },
+        payload: parts.next().unwrap_or_default().into(),
         properties: properties.into(),
         publisher: publisher.into(),
         ..*envelope
     };
-    let event = is_event.then(|| String::from_utf8_lossy(&envelope.payload).into());
     let arrival = Arrival { at_ms, message: Arc::new(message), username, address, event };
     Some(Waiting { delivered, ..Waiting::matched(id, Arc::new(arrival)) })
 }
@@ -149,8 +155,12 @@ mod tests {
             event: Some(r#"{"reason":"lost"}"#.into()),
             ..arrival(message("$events/disconnected", ""))
         };
+        let delivery = Arrival {
+            event: Some(r#"{"topic":"a\nb"}"#.into()),
+            ..arrival(message("$events/message_acked", "\ntwo\nlines"))
+        };
         let some = Delivered { statement: 0xabc, rows: [0, 1, 2, 5, 9, 10].into() };
-        for (arrival, delivered) in [(publish, None), (event, Some(Box::new(some)))] {
+        for (arrival, delivered) in [(publish, None), (delivery, None), (event, Some(Box::new(some)))] {
             let id = Id { node: u64::MAX, epoch: 2, index: 3 };
             let waiting = Waiting { delivered, ..Waiting::matched(id, Arc::new(arrival)) };
             let letter = seal(FLOW, &waiting, Some("bad\0row"));

@@ -269,7 +269,8 @@ impl Reader {
         let message = Message {
             topic: topic.into(),
             payload: payload.into(),
-            properties: properties.into(),
+            // Another system cannot vouch for a sender.
+            properties: broker::stamps::strip(&properties).unwrap_or(properties).into(),
             qos,
             retain,
             expires_at_ms: 0,

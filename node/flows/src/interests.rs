@@ -7,9 +7,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use broker::delivery_event_name;
 use mqtt::topic::{AnyOf, Index, is_reserved};
 use parking_lot::Mutex;
-use sql::Source;
+use session::{DeliveryInterest, DeliveryStage};
+use sql::{Source, Statement};
 
 use super::flow::Taker;
 
@@ -29,6 +31,8 @@ struct Writer {
     spare: Arc<Wanted>,
     /// What the spare copy does not have yet.
     missing: Vec<Change>,
+    /// Tells connections which delivery events are wanted, more cheaply than [`Interests::include`].
+    deliveries: Arc<DeliveryInterest>,
 }
 
 #[derive(Clone)]
@@ -56,6 +60,11 @@ fn is_presence(source: &Source) -> bool {
     matches!(source, Source::Messages(filter) if is_reserved(filter))
 }
 
+/// Whether a statement may use `username` or `peerhost`, which `SELECT *` includes.
+fn asks_origin(statement: &Statement) -> bool {
+    statement.local_field().is_some() || statement.columns().is_none()
+}
+
 impl Wanted {
     fn change(&mut self, Change { old, new }: &Change) {
         if let Some(old) = old {
@@ -80,7 +89,7 @@ impl Wanted {
             self.presence += usize::from(is_presence(source));
         }
         self.in_cluster += usize::from(taker.waits_in_cluster());
-        self.asking_origin += usize::from(statement.local_field().is_some());
+        self.asking_origin += usize::from(asks_origin(statement));
     }
 
     fn remove(&mut self, taker: &Arc<Taker>) {
@@ -108,7 +117,7 @@ impl Wanted {
             self.presence -= usize::from(is_presence(source));
         }
         self.in_cluster -= usize::from(taker.waits_in_cluster());
-        self.asking_origin -= usize::from(statement.local_field().is_some());
+        self.asking_origin -= usize::from(asks_origin(statement));
     }
 }
 
@@ -139,6 +148,20 @@ impl Interests {
         };
         writer.spare = self.current.swap(Arc::new(next));
         writer.missing = made;
+        self.update_deliveries(&writer);
+    }
+
+    /// Keeps `interest` up to date from now on.
+    pub fn control_deliveries(&self, interest: Arc<DeliveryInterest>) {
+        let mut writer = self.writer.lock();
+        writer.deliveries = interest;
+        self.update_deliveries(&writer);
+    }
+
+    fn update_deliveries(&self, writer: &Writer) {
+        let wanted = self.current.load();
+        let is_wanted = |stage: &DeliveryStage| wanted.events.contains_key(delivery_event_name(*stage));
+        writer.deliveries.set([DeliveryStage::Delivered, DeliveryStage::Acked].into_iter().filter(is_wanted));
     }
 
     /// Whether any flow takes messages on this topic, or events of this name. It may say so of a topic that none takes.

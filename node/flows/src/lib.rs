@@ -8,6 +8,7 @@ mod backlog;
 mod backoff;
 mod counters;
 mod definition;
+mod deliveries;
 pub mod envelope;
 mod flow;
 mod folders;

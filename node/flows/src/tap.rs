@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use broker::Tap;
+use broker::{DeliveryEvents, Tap};
 use mqtt::{Message, Publication, QoS};
 use parking_lot::{Condvar, Mutex};
 use serde_json::Value as Json;
-use session::Conn;
+use session::{Conn, DeliveryInterest};
 use sql::Input;
 use util::env;
 
+use super::deliveries::{Deliveries, RECIPIENT_BYTES};
 use super::flow::Taker;
 use super::interests::Interests;
 use super::queue::Origin;
@@ -32,8 +33,20 @@ pub(crate) struct Intake {
     some: Condvar,
 }
 
-/// An arrival, and the queues in the cluster of flows that must not take it here.
-type Offer = (Arrival, Vec<Arc<str>>);
+enum Offer {
+    /// An arrival, and the queues in the cluster of flows that must not take it here.
+    Arrival(Arrival, Vec<Arc<str>>),
+    Deliveries(Deliveries),
+}
+
+impl Offer {
+    fn size_bytes(&self) -> usize {
+        match self {
+            Self::Arrival(arrival, _) => arrival.size_bytes(),
+            Self::Deliveries(deliveries) => deliveries.size_bytes(),
+        }
+    }
+}
 
 #[derive(Default)]
 struct Inner {
@@ -46,11 +59,12 @@ struct Inner {
 impl Intake {
     /// Returns false if there is no room.
     fn push(&self, offer: Offer) -> bool {
+        let bytes = offer.size_bytes();
         let mut inner = self.inner.lock();
         if inner.bytes >= INTAKE_MAX_BYTES || inner.is_over {
             return inner.is_over;
         }
-        inner.bytes += offer.0.size_bytes();
+        inner.bytes += bytes;
         inner.arrivals.push(offer);
         let is_waited_for = std::mem::take(&mut inner.is_waited_for);
         drop(inner);
@@ -58,6 +72,10 @@ impl Intake {
             self.some.notify_one();
         }
         true
+    }
+
+    fn free_bytes(&self) -> usize {
+        INTAKE_MAX_BYTES.saturating_sub(self.inner.lock().bytes)
     }
 
     /// Everything that has come; `None`: nothing more will.
@@ -111,15 +129,20 @@ impl FlowTap {
         is_wanted.then_some(handled)
     }
 
+    /// A system call, so only if a flow needs it.
+    fn address_of(&self, conn: Option<&Conn>) -> Option<Box<str>> {
+        let address = conn.filter(|_| self.interests.ask_origin())?.address()?;
+        Some(address.ip().to_string().into())
+    }
+
     fn take(&self, message: Arc<Message>, from: Option<&Conn>, fields: Option<Json>, handled: Vec<Arc<str>>) {
-        // The address is a system call.
+        let address = self.address_of(from);
         let from = from.filter(|_| self.interests.ask_origin());
         let username = from.and_then(Conn::principal).map(|who| Box::from(&*who.name));
-        let address = from.and_then(Conn::address).map(|address| address.ip().to_string().into());
         let event = fields.map(|fields| fields.to_string().into());
         let is_event = event.is_some();
         let arrival = Arrival { at_ms: env::wall_ms(), message: message.clone(), username, address, event };
-        if !self.intake.push((arrival, handled.clone())) {
+        if !self.intake.push(Offer::Arrival(arrival, handled.clone())) {
             self.interests.each(&message.topic, is_event, |taker| {
                 if !handled.contains(&taker.flow.cluster_queue) {
                     taker.flow.counters.dropped(1, TOO_BUSY);
@@ -193,6 +216,26 @@ impl Tap for FlowTap {
         };
         self.take(event.to_message(), Some(conn), Some(fields), Vec::new());
     }
+
+    fn control_deliveries(&self, interest: Arc<DeliveryInterest>) {
+        self.interests.control_deliveries(interest);
+    }
+
+    fn deliveries(&self, events: DeliveryEvents, to: Option<&Conn>) {
+        let (name, count) = (events.name, events.recipients.len() as u64);
+        let deliveries = Deliveries { events, at_ms: env::wall_ms(), address: self.address_of(to) };
+        if !self.intake.push(Offer::Deliveries(deliveries)) {
+            self.events_lost(name, count, TOO_BUSY);
+        }
+    }
+
+    fn room_for_recipients(&self) -> usize {
+        self.intake.free_bytes() / RECIPIENT_BYTES
+    }
+
+    fn events_lost(&self, name: &'static str, count: u64, why: &'static str) {
+        self.interests.each(name, true, |taker| taker.flow.counters.dropped(count, why));
+    }
 }
 
 /// Puts messages into the queues of the flows that want them.
@@ -210,12 +253,17 @@ pub(crate) struct Sorter {
 impl Sorter {
     /// Until the intake ends.
     pub fn run(mut self) {
-        while let Some(arrivals) = self.intake.take() {
-            arrivals.into_iter().for_each(|offer| self.sort(offer));
+        while let Some(offers) = self.intake.take() {
+            for offer in offers {
+                match offer {
+                    Offer::Arrival(arrival, handled) => self.sort(arrival, &handled),
+                    Offer::Deliveries(all) => all.into_arrivals().for_each(|arrival| self.sort(arrival, &[])),
+                }
+            }
         }
     }
 
-    fn sort(&mut self, (arrival, handled): Offer) {
+    fn sort(&mut self, arrival: Arrival, handled: &[Arc<str>]) {
         let Self { interests, node, origin, next, seen, .. } = self;
         *seen += 1;
         let (fields, arrival) = (arrival.fields(), Arc::new(arrival));
@@ -223,8 +271,8 @@ impl Sorter {
         let mut id = name(*next).to_string();
         interests.each(&arrival.message.topic, fields.is_some(), |taker| {
             let Taker { flow, plan, offered, deferred } = &**taker;
-            let is_own = *arrival.message.publisher == *flow.client_id && fields.is_none();
-            if is_own
+            // A flow takes neither its own messages nor their delivery events.
+            if *arrival.message.publisher == *flow.client_id
                 || handled.contains(&flow.cluster_queue)
                 || offered.swap(*seen, Ordering::Relaxed) == *seen
             {

@@ -100,6 +100,8 @@ async fn try_reload(node: &Node) -> Result<Reload, ReloadError> {
         front.set_access(access);
         member.broker.acl.set_permissions((&*config).into());
         member.broker.log_ins.set_rules((&config.clients).into());
+        member.broker.overlap.set(config.mqtt.overlapping_subscriptions);
+        member.broker.stamps.set_filters(config.clients.sender_stamps.clone());
         member.broker.presubscriptions.set_templates(config.clients.subscriptions.clone());
         *authenticators = made;
     }

@@ -617,7 +617,7 @@ fn client_ack(
     });
     let wants_more = conn
         .deliveries()
-        .acknowledged(kind, ack.packet_id, ack.reason, &mut batch.steps)
+        .acknowledged(kind, ack, &mut batch.steps)
         .map_err(|reason| DecodeError::new(reason, "an acknowledgement that the delivery does not await"))?;
     batch.wants_more |= wants_more;
     Ok(())

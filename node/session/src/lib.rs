@@ -33,8 +33,9 @@ pub use closing::Reason;
 pub use conn::{Conn, listener_name};
 pub use counters::{Counters, Metric, PacketKind, PublishRefusal};
 pub use deliver::{
-    Backlog, Copies, Delivered, Deliveries, Delivery, GroupDelivery, JobNotSent, JobTicket, PacedDeliveries,
-    RetainedDeliveries, StoredDeliveries, Take, Unacknowledged, Unsettled, drop_reason, packet_id_of,
+    Backlog, Copies, Delivered, Deliveries, Delivery, DeliveryInterest, DeliveryStage, GroupDelivery,
+    JobNotSent, JobTicket, PacedDeliveries, RetainedDeliveries, SentMessage, StoredDeliveries, Take,
+    Unacknowledged, Unsettled, drop_reason, packet_id_of,
 };
 pub use durability::Durability;
 pub use event::{Direction, Event};

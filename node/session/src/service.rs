@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use mqtt::{Connect, Publication, QoS, ReasonCode, SubOptions, Version};
+use mqtt::{Ack, Connect, Publication, QoS, ReasonCode, SubOptions, Version};
 use state::{DeliveryStep, Incarnation, QueueSeq};
 
-use super::{AuthStep, Conn, Event, JobTicket, LogIn, Metric};
+use super::{AuthStep, Conn, DeliveryInterest, DeliveryStage, Event, JobTicket, LogIn, Metric, SentMessage};
 
 /// A CONNECT that passed the protocol checks, borrowed from the read buffer.
 #[derive(Clone, Debug)]
@@ -199,6 +199,20 @@ pub trait Service: Send + Sync + 'static {
 
     /// A delivery at `qos` was dropped. The connection may be locked.
     fn dropped(&self, _conn: &Conn, _message: &Publication<'_>, _qos: QoS, _why: Metric) {}
+
+    /// Decides whether the next three methods are called. Asked once; the broker may change it at any time.
+    fn delivery_interest(&self) -> Arc<DeliveryInterest> {
+        Arc::default()
+    }
+
+    /// A PUBLISH is about to be written to the client's socket. Called on any thread.
+    fn delivered(&self, _conn: &Conn, _sent: SentMessage) {}
+
+    /// The client has accepted a delivery with PUBACK or PUBREC.
+    fn delivery_acked(&self, _conn: &Conn, _sent: SentMessage, _ack: &Ack<'_>) {}
+
+    /// A stage of a delivery will not be reported, because too many messages wait for it. The connection is locked.
+    fn delivery_untracked(&self, _stage: DeliveryStage) {}
 
     /// A publish at QoS 0 was refused, which its client is not told.
     fn publish_dropped(&self, _conn: &Conn) {}

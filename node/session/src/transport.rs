@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::{ArcSwap, Guard};
 use auth::Certificate;
 
-use super::{Counters, Durability, Limits, Service};
+use super::{Counters, DeliveryInterest, Durability, Limits, Service};
 use crate::overload::{LiveRate, Pressure};
 
 /// What all connections of a process share.
@@ -21,6 +21,7 @@ pub struct Context {
     pub(super) publish_rate: LiveRate,
     pub(super) publish_bytes_rate: LiveRate,
     traced: AtomicBool,
+    pub(super) delivery_interest: Arc<DeliveryInterest>,
     pub counters: Counters,
     pub pressure: Pressure,
     pub service: Arc<dyn Service>,
@@ -33,6 +34,7 @@ impl Context {
             publish_bytes_rate: LiveRate::new(limits.publish_bytes_rate),
             limits: ArcSwap::from_pointee(limits),
             traced: AtomicBool::new(false),
+            delivery_interest: service.delivery_interest(),
             counters: Counters::default(),
             pressure: Pressure::default(),
             service,

@@ -105,7 +105,7 @@ impl Writer<'_> {
             return;
         }
         loop {
-            if out.is_empty() {
+            if out.is_empty() && !has_unreported(&out) {
                 out.recycle();
                 if out.is_closing() {
                     return self.finish(out);
@@ -125,7 +125,15 @@ impl Writer<'_> {
             }
             let (bytes, mut head) = out.take();
             out.status.set_write_state(WriteState::Writing);
-            let result = MutexGuard::unlocked(&mut out, || self.write_all(&bytes, &mut head));
+            let tracker = out.try_sending_mut().and_then(|sending| sending.tracker.as_mut());
+            let tracked = tracker.map(|tracker| tracker.take_unwritten());
+            let result = MutexGuard::unlocked(&mut out, || {
+                if let Some(tracked) = tracked {
+                    // Before the write, so that no acknowledgement is reported ahead of its delivery.
+                    tracked.into_iter().for_each(|sent| conn.context().service.delivered(conn, sent));
+                }
+                self.write_all(&bytes, &mut head)
+            });
             if out.status.write_state() == WriteState::Finished {
                 return pool::give(bytes);
             }
@@ -178,6 +186,14 @@ impl Writer<'_> {
             }
         }
     }
+}
+
+/// Whether deliveries wait to be reported. The retry under the lock may have written them already.
+#[inline]
+fn has_unreported(out: &Outbound) -> bool {
+    out.try_sending()
+        .and_then(|sending| sending.tracker.as_ref())
+        .is_some_and(|tracker| tracker.has_unwritten())
 }
 
 enum WriteError {

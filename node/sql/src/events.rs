@@ -12,15 +12,18 @@ pub struct Event {
     others: &'static [&'static str],
     /// Its field `event`.
     pub kind: &'static str,
+    /// It is a delivery event, which has the payload and the properties of its message.
+    pub has_message: bool,
     /// The fields that not every event has.
     pub fields: &'static [&'static str],
 }
 
-pub const EVENTS: [Event; 6] = [
+pub const EVENTS: [Event; 9] = [
     Event {
         name: "$events/connected",
         others: &["$events/client_connected", "$events/client/connected"],
         kind: "client.connected",
+        has_message: false,
         fields: &[
             "connected_at",
             "incarnation",
@@ -36,18 +39,21 @@ pub const EVENTS: [Event; 6] = [
         name: "$events/disconnected",
         others: &["$events/client_disconnected", "$events/client/disconnected"],
         kind: "client.disconnected",
+        has_message: false,
         fields: &["disconnected_at", "incarnation", "reason", "device"],
     },
     Event {
         name: "$events/subscribed",
         others: &["$events/session_subscribed", "$events/session/subscribed"],
         kind: "session.subscribed",
+        has_message: false,
         fields: &["topic", "qos"],
     },
     Event {
         name: "$events/unsubscribed",
         others: &["$events/session_unsubscribed", "$events/session/unsubscribed"],
         kind: "session.unsubscribed",
+        has_message: false,
         fields: &["topic"],
     },
     Event {
@@ -59,15 +65,43 @@ pub const EVENTS: [Event; 6] = [
             "$events/message/delivery_dropped",
         ],
         kind: "delivery.dropped",
+        has_message: false,
         fields: &["topic", "qos", "publisher", "reason"],
     },
     Event {
         name: "$events/expired",
         others: &["$events/delivery_dropped", "$events/message/delivery_dropped"],
         kind: "delivery.expired",
+        has_message: false,
         fields: &["topic", "qos", "publisher", "reason"],
     },
+    Event {
+        name: "$events/message_delivered",
+        others: &["$events/message/delivered"],
+        kind: "message.delivered",
+        has_message: true,
+        fields: &["from_username"],
+    },
+    Event {
+        name: "$events/message_acked",
+        others: &["$events/message/acked"],
+        kind: "message.acked",
+        has_message: true,
+        fields: &["from_username", "puback_props"],
+    },
+    Event {
+        name: "$events/message_queued",
+        others: &["$events/message/queued"],
+        kind: "message.queued",
+        has_message: true,
+        fields: &["from_username"],
+    },
 ];
+
+/// Whether this is a name of a delivery event.
+pub fn is_delivery_event(name: &str) -> bool {
+    EVENTS.iter().any(|event| event.has_message && event.is(name))
+}
 
 impl Event {
     /// Whether this is one of its names.
@@ -76,6 +110,10 @@ impl Event {
     }
 
     fn matches(&self, filter: &str) -> bool {
+        if self.has_message {
+            // There is one per delivery, which a flow on `$events/#` has not asked for.
+            return self.is(filter);
+        }
         topic::matches(filter, self.name) || self.others.iter().any(|name| topic::matches(filter, name))
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mqtt::{Properties, Property};
 
 use crate::budget::{Budget, Exceeded};
-use crate::events::EVENTS;
+use crate::events::{EVENTS, is_delivery_event};
 use crate::val::{Members, Val};
 use crate::{Input, Value};
 
@@ -76,7 +76,10 @@ impl Field {
     }
 
     /// Whether an event has it without saying so.
-    fn is_of_events(self) -> bool {
+    fn is_of_event(self, name: &str) -> bool {
+        if matches!(self, Self::Payload | Self::Properties | Self::UserProperties) {
+            return is_delivery_event(name);
+        }
         matches!(
             self,
             Self::Id
@@ -105,10 +108,11 @@ impl Field {
 
     fn read<'a>(self, input: &Input<'a>) -> Val<'a> {
         if let Some(Value::Map(event)) = input.event {
-            if let Some(value) = member(event, self.name()) {
+            let alias = || (self == Self::Publisher).then(|| member(event, "from_clientid"))?;
+            if let Some(value) = member(event, self.name()).or_else(alias) {
                 return value.into();
             }
-            if !self.is_of_events() {
+            if !self.is_of_event(input.topic) {
                 return Val::Null;
             }
         }
@@ -146,7 +150,7 @@ pub fn all(input: &Input<'_>, budget: &Budget) -> Result<Vec<(Arc<str>, Value)>,
     budget.allocate(ALL.len() * 100)?;
     let is_event = input.event.is_some();
     let mut row = Vec::with_capacity(ALL.len());
-    for (name, field) in ALL.iter().filter(|(_, field)| !is_event || field.is_of_events()) {
+    for (name, field) in ALL.iter().filter(|(_, field)| !is_event || field.is_of_event(input.topic)) {
         row.push((Arc::from(*name), budget.own(field.of(input, budget)?)?));
     }
     if let Some(Value::Map(event)) = input.event {

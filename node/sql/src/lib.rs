@@ -22,6 +22,7 @@ mod val;
 mod value;
 
 pub use error::{SyntaxError, Warning};
+pub use events::is_delivery_event;
 pub use input::Input;
 pub use statement::{Failed, Source, Statement};
 pub use template::{Template, TemplateError};

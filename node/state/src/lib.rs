@@ -49,9 +49,10 @@ pub use cluster::Cluster;
 pub use cluster::clock::ClockReport;
 pub use cluster::drain::Drain;
 pub use cluster::features::{
-    API_KEYS_LEVEL, CLOCK_LEVEL, DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL,
-    FLOW_QUEUES_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL, PASSWORD_HASHES_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL,
-    ROOM_LEVEL, RULE_EXTENSIONS_LEVEL, SERVICE_KEYS_LEVEL, STORE_LEVEL, STREAMS_LEVEL, VERIFIERS_LEVEL,
+    API_KEYS_LEVEL, CLOCK_LEVEL, COPY_PER_IDENTIFIER_LEVEL, DELAYED_LEVEL, DELAYED_QUOTA_LEVEL,
+    DELIVERY_EVENTS_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL, FLOW_QUEUES_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL,
+    PASSWORD_HASHES_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, RULE_EXTENSIONS_LEVEL,
+    SERVICE_KEYS_LEVEL, STORE_LEVEL, STREAMS_LEVEL, VERIFIERS_LEVEL,
 };
 pub use cluster::nodes::NodeStatus;
 pub use cluster::settings::flows::Flow;
@@ -67,10 +68,11 @@ pub use holdings::{Counts, Holding};
 pub use listing::{Listed, Span, Walked, rank, walk_clients, walk_routes};
 pub use machine::{Seen, State};
 pub use queues::{Loaded, Pending, QueueMemory, StoredPage};
+pub use routing::overlap::Overlap;
 pub use routing::retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};
 pub use routing::shared;
 pub use routing::view::{
-    NodeIds, Online, PublishMatch, ReachedSession, Recipients, RoutingView, SharedMatch,
+    NodeIds, OfflineRecipient, Online, PublishMatch, ReachedSession, Recipients, RoutingView, SharedMatch,
 };
 pub use sessions::logins::{ClientOfUser, Login};
 pub use sessions::presence::{CONSUMER_PREFIX, PRESENCE};

@@ -369,7 +369,7 @@ fn properties_of(request: &PublishRequest, levels_max: usize) -> Result<Vec<u8>,
     }
     // JSON allows characters that MQTT strings do not.
     ForwardProperties::from_wire(&wire).map_err(|e| e.to_string())?;
-    Ok(wire)
+    Ok(broker::stamps::strip(&wire).unwrap_or(wire))
 }
 
 async fn publish_all(member: &Member, messages: Vec<Arc<Message>>) -> Result<PublishedList, ApiError> {

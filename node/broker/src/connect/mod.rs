@@ -32,6 +32,7 @@ use crate::access::log_in::LogInPolicy;
 use crate::deliver::queue::SessionQueues;
 use crate::lease::{LeaseCheck, LeaseGate, refuse_without_lease};
 use crate::node::LocalNode;
+use crate::publish::stamps::SenderStamps;
 use crate::subscribe::presubscribe::Presubscriptions;
 
 /// Prefix of the client ids that the server assigns [MQTT-3.1.3-6].
@@ -71,6 +72,7 @@ pub(crate) struct ConnectHandler {
     node: Arc<LocalNode>,
     gate: Arc<LeaseGate>,
     acl: Arc<Acl>,
+    stamps: Arc<SenderStamps>,
     log_ins: Arc<LogInPolicy>,
     presubscriptions: Arc<Presubscriptions>,
     queues: Arc<SessionQueues>,
@@ -81,10 +83,12 @@ pub(crate) struct ConnectHandler {
 }
 
 impl ConnectHandler {
+    #[expect(clippy::too_many_arguments, reason = "a component names each of its dependencies")]
     pub(crate) fn new(
         node: &Arc<LocalNode>,
         gate: &Arc<LeaseGate>,
         acl: &Arc<Acl>,
+        stamps: &Arc<SenderStamps>,
         log_ins: &Arc<LogInPolicy>,
         presubscriptions: &Arc<Presubscriptions>,
         queues: &Arc<SessionQueues>,
@@ -94,6 +98,7 @@ impl ConnectHandler {
             node: node.clone(),
             gate: gate.clone(),
             acl: acl.clone(),
+            stamps: stamps.clone(),
             log_ins: log_ins.clone(),
             presubscriptions: presubscriptions.clone(),
             queues: queues.clone(),
@@ -145,7 +150,7 @@ impl ConnectHandler {
             client: client.clone(),
             clean_start: request.clean_start,
             expiry_s: request.expiry_s,
-            will: request.will.as_ref().map(|will| stored_will(will, &client)),
+            will: request.will.as_ref().map(|will| stored_will(will, conn, &client, &self.stamps)),
             claimant: Claimant::client(request.receive_maximum),
         };
         let log_in = LogIn {
@@ -335,12 +340,13 @@ fn size_of(claim: &Claim) -> usize {
     claim.client.len() + claim.will.as_ref().map_or(0, |will| will.message.payload.len())
 }
 
-fn stored_will(will: &WillRequest<'_>, client: &Arc<str>) -> Will {
+fn stored_will(will: &WillRequest<'_>, conn: &Conn, client: &Arc<str>, stamps: &SenderStamps) -> Will {
+    let stamped = stamps.apply(conn, client, will.topic, will.properties);
     Will {
         message: Arc::new(Message {
             topic: will.topic.into(),
             payload: will.payload.into(),
-            properties: will.properties.into(),
+            properties: stamped.map_or_else(|| will.properties.into(), Into::into),
             qos: will.qos,
             retain: will.retain,
             expires_at_ms: 0,

@@ -6,21 +6,12 @@ use std::sync::Arc;
 use mqtt::{Message, Publication, QoS};
 use session::{Conn, Copies, Delivered, Delivery, GroupDelivery, Metric};
 use smallvec::SmallVec;
-use state::AtQos0;
+use state::{AtQos0, Overlap};
 
 use super::Dispatcher;
 use crate::access::subscription_acl::SubscriptionAcl;
 use crate::subscribe::index::Matches;
 use crate::subscribe::subscribers::{Recipients, Subscriber};
-
-/// A publish's delivery to one connection with overlapping subscriptions: the highest QoS, and the
-/// identifiers of all of them [MQTT-3.3.4-2].
-struct Merged<'a> {
-    conn: &'a Arc<Conn>,
-    qos: QoS,
-    retain_as_published: bool,
-    ids: SmallVec<[u32; 2]>,
-}
 
 /// The subscription identifiers of one subscription.
 pub(crate) fn ids(id: &u32) -> &[u32] {
@@ -136,39 +127,16 @@ impl<'a> Fanout<'a> {
             return only.iter().filter(|s| self.deliver_to(s)).count();
         }
         let mut all: SmallVec<[&Subscriber; 16]> = matches.iter().flat_map(Recipients::iter).collect();
-        all.sort_by_key(|s| s.conn.id());
-        let mut merged: Option<Merged<'_>> = None;
-        let mut taken = 0;
-        for s in all {
-            let own = s.conn.client() == self.publication.publisher;
-            if s.options.no_local && own {
-                continue;
-            }
-            taken += 1;
-            match &mut merged {
-                Some(m) if m.conn.id() == s.conn.id() => {
-                    m.qos = m.qos.max(s.options.qos);
-                    m.retain_as_published |= s.options.retain_as_published;
-                    m.ids.extend((s.id != 0).then_some(s.id));
-                }
-                _ => {
-                    self.deliver_merged(merged.take());
-                    merged = Some(Merged {
-                        conn: &s.conn,
-                        qos: s.options.qos,
-                        retain_as_published: s.options.retain_as_published,
-                        ids: (s.id != 0).then_some(s.id).into_iter().collect(),
-                    });
-                }
-            }
+        all.retain(|s| !(s.options.no_local && s.conn.client() == self.publication.publisher));
+        let copy_of = |s: &&Subscriber| (s.conn.id(), Overlap::key(s.options, s.id));
+        all.sort_by_key(|s| (copy_of(s), s.id));
+        for same in all.chunk_by(|a, b| copy_of(a) == copy_of(b)) {
+            let qos = same.iter().map(|s| s.options.qos).max().unwrap_or_default();
+            let retain_as_published = same.iter().any(|s| s.options.retain_as_published);
+            let mut ids: SmallVec<[u32; 2]> = same.iter().map(|s| s.id).filter(|id| *id != 0).collect();
+            ids.dedup();
+            self.deliver(&same[0].conn, qos, retain_as_published, &ids);
         }
-        self.deliver_merged(merged);
-        taken
-    }
-
-    fn deliver_merged(&self, merged: Option<Merged<'_>>) {
-        if let Some(m) = merged {
-            self.deliver(m.conn, m.qos, m.retain_as_published, &m.ids);
-        }
+        all.len()
     }
 }

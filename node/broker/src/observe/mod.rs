@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod client_log;
+pub mod deliveries;
 pub mod drops;
 mod publish_timer;
 pub mod tap;
@@ -13,10 +14,11 @@ use std::sync::{Arc, OnceLock};
 
 use mqtt::SubOptions;
 use serde_json::{Value, json};
-use session::Conn;
+use session::{Conn, DeliveryInterest};
 
 use self::audit::{Refusal, Refusals};
 use self::client_log::ClientLog;
+use self::deliveries::DeliveryReporter;
 use self::publish_timer::PublishTimer;
 use self::tap::{Tap, event};
 
@@ -27,6 +29,7 @@ pub struct Observers {
     pub client_log: ClientLog,
     pub(crate) refusals: Refusals,
     pub(crate) publish_timer: PublishTimer,
+    pub(crate) delivery_interest: Arc<DeliveryInterest>,
     tap: OnceLock<Arc<dyn Tap>>,
 }
 
@@ -50,12 +53,18 @@ impl Observers {
 
     /// Sets the tap, once. Flows start after the broker, since they publish through it.
     pub fn set_tap(&self, tap: Arc<dyn Tap>) {
+        tap.control_deliveries(self.delivery_interest.clone());
         let _ = self.tap.set(tap);
     }
 
     /// The tap, if it wants messages on this topic, or events of this name.
     pub(crate) fn tap_for(&self, topic: &str) -> Option<&dyn Tap> {
         self.tap.get().map(|tap| &**tap).filter(|tap| tap.wants(topic))
+    }
+
+    /// `None`: delivery events of this name are not wanted.
+    pub(crate) fn delivery_reporter(&self, name: &'static str) -> Option<DeliveryReporter<'_>> {
+        self.tap_for(name).map(|tap| DeliveryReporter { tap, name })
     }
 
     pub(crate) fn taps_presence(&self) -> bool {

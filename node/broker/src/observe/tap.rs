@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use mqtt::Publication;
 use serde_json::Value;
-use session::Conn;
+use session::{Conn, DeliveryInterest};
+
+use super::deliveries::DeliveryEvents;
 
 /// Events of clients.
 pub(crate) mod event {
@@ -14,6 +16,9 @@ pub(crate) mod event {
     pub const UNSUBSCRIBED: &str = "$events/unsubscribed";
     pub const DROPPED: &str = "$events/dropped";
     pub const EXPIRED: &str = "$events/expired";
+    pub const MESSAGE_DELIVERED: &str = "$events/message_delivered";
+    pub const MESSAGE_ACKED: &str = "$events/message_acked";
+    pub const MESSAGE_QUEUED: &str = "$events/message_queued";
 }
 
 /// Sees each message that this node takes from its clients, from operators and from wills, once, and what happens to
@@ -39,4 +44,18 @@ pub trait Tap: Send + Sync {
 
     /// An event of a client, such as `$events/connected`, with the fields that not every event has.
     fn event(&self, name: &'static str, conn: &Conn, fields: Value);
+
+    /// Hands over the flags that make connections report their deliveries. The tap keeps them up to date.
+    fn control_deliveries(&self, _interest: Arc<DeliveryInterest>) {}
+
+    /// Delivery events. `to`: the connection of their only recipient, if it has one.
+    fn deliveries(&self, _events: DeliveryEvents, _to: Option<&Conn>) {}
+
+    /// How many recipients [`Self::deliveries`] can take now.
+    fn room_for_recipients(&self) -> usize {
+        0
+    }
+
+    /// Events of this name could not be reported.
+    fn events_lost(&self, _name: &'static str, _count: u64, _why: &'static str) {}
 }

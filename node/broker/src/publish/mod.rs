@@ -11,6 +11,7 @@ mod explain;
 mod logged;
 mod memory;
 pub mod operator;
+pub mod stamps;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

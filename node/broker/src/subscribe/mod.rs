@@ -10,6 +10,7 @@ mod clean;
 mod filters;
 pub mod index;
 mod initial_presence;
+pub mod overlap;
 pub mod presubscribe;
 pub mod sources;
 pub mod subscribers;

@@ -1,12 +1,14 @@
 //! What the cluster does for clients that connect.
 
 use auth::{DeviceRule, SUBSCRIPTIONS_MAX, SubscriptionTemplate};
-use broker::{DevicesPerUser, LogInRules, NoticeTemplate, OnConflict, ReplacedNotice};
+use broker::{DevicesPerUser, LogInRules, NoticeTemplate, OnConflict, ReplacedNotice, StampFilter};
 use state::ConflictPolicy;
 use util::settings::{SettingError, at_most, rule, section};
 
 /// Device rules are bounded, like subscriptions, because every CONNECT evaluates all of them.
 const DEVICE_RULES_MAX: usize = 256;
+/// Every publish is matched against all of them.
+const STAMP_FILTERS_MAX: usize = 64;
 
 section! {
     /// `clients.*`
@@ -41,6 +43,10 @@ section! {
         /// four bytes, the highest first); \xNN is any byte.
         #[applies(Reload)]
         replaced_payload: NoticeTemplate = NoticeTemplate::default();
+        /// Topic filters whose messages get the user properties rookery-username and rookery-clientid, which
+        /// name the authenticated publisher and cannot be forged. Use the same list on all nodes.
+        #[applies(Reload)]
+        sender_stamps: Vec<StampFilter> = Vec::new(), at_most(STAMP_FILTERS_MAX, "filters");
     }
 }
 

@@ -12,9 +12,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use ::auth::http::Url;
-use state::Drain;
 use state::limits::WhenFull;
 use state::shared::{GroupRule, Sharing, Strategy};
+use state::{Drain, Overlap};
 use util::settings::{SettingError, Unexpected, range, rule, section};
 
 use super::value::LogFormat;
@@ -79,6 +79,11 @@ section! {
         /// drop_oldest: the largest backlog, or that queue, loses its oldest messages. refuse: the publish is refused, with
         /// 0x97 Quota exceeded or by closing an MQTT 3 connection, and nothing acknowledged is dropped.
         session_queue_full: WhenFull = WhenFull::DropOldest;
+        /// How many copies of a message a client gets if several of its subscriptions match. per_identifier: one for each
+        /// Subscription Identifier, which Node-RED needs. merged: one with all identifiers, for clients that set identifiers
+        /// but dispatch by topic, such as HiveMQ's. A subscription keeps the setting under which it was made.
+        #[applies(Reload)]
+        overlapping_subscriptions: Overlap = Overlap::PerIdentifier;
         /// How often subscribers of $SYS get what has changed about the nodes, seconds. 0: there is no $SYS.
         sys_interval_s: u32 = 10, range(0..=86_400);
     }

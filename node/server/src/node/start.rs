@@ -204,6 +204,8 @@ impl Node {
         let (access, made) = access(&config, &member.broker, &seed, &self.runtime, &none).await?;
         *authenticators = made;
         member.broker.log_ins.set_rules((&config.clients).into());
+        member.broker.overlap.set(config.mqtt.overlapping_subscriptions);
+        member.broker.stamps.set_filters(config.clients.sender_stamps.clone());
         member.broker.presubscriptions.set_templates(config.clients.subscriptions.clone());
         let front =
             Arc::new(Front::new(member.broker.clone(), access).traced_by(self.monitors.tracer.clone()));

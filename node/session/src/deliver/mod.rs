@@ -8,11 +8,12 @@ mod retained;
 mod sender;
 mod sending;
 mod stored;
+mod tracker;
 mod window;
 
 use std::sync::Arc;
 
-use mqtt::{Message, Publication, QoS, ReasonCode};
+use mqtt::{Ack, Message, Publication, QoS, ReasonCode};
 use state::{DeliveryStep, QueueSeq};
 
 pub use self::copies::Copies;
@@ -23,6 +24,7 @@ use self::sending::Acked;
 pub use self::sending::{Backlog, Unsettled};
 pub(super) use self::sending::{ClientAck, Sending};
 pub use self::stored::StoredDeliveries;
+pub use self::tracker::{DeliveryInterest, DeliveryStage, SentMessage};
 pub use self::window::{Unacknowledged, packet_id_of};
 use super::{Conn, Event, Metric};
 
@@ -165,14 +167,17 @@ impl Deliveries<'_> {
     pub(super) fn acknowledged(
         self,
         ack: ClientAck,
-        packet_id: u16,
-        code: ReasonCode,
+        packet: &Ack<'_>,
         steps: &mut Vec<(QueueSeq, DeliveryStep)>,
     ) -> Result<bool, ReasonCode> {
-        let conn = self.conn;
+        let (conn, packet_id, code) = (self.conn, packet.packet_id, packet.reason);
+        let mut tracked = None;
         let (acked, wants_more) = conn.with_out(|out| {
             let Some(sending) = out.try_sending_mut() else { return Ok((Acked::UnknownPacketId, false)) };
             let acked = sending.acknowledge(ack, packet_id, code, steps)?;
+            if let Some(tracker) = &mut sending.tracker {
+                tracked = tracker.take_unacked(packet_id);
+            }
             match acked {
                 Acked::Received => Sender::new(conn, out).append_pubrel(packet_id, ReasonCode::Success),
                 Acked::Finished { .. } | Acked::Job(_) => {
@@ -183,6 +188,9 @@ impl Deliveries<'_> {
             }
             Ok::<_, ReasonCode>((acked, false))
         })?;
+        if let Some(sent) = tracked.filter(|_| !code.is_error()) {
+            conn.context().service.delivery_acked(conn, sent, packet);
+        }
         match acked {
             Acked::Finished { refused: Some(refused) } => conn.context().service.refused(conn, *refused),
             Acked::Job(ticket) => conn.context().service.job_acknowledged(conn, *ticket, code),

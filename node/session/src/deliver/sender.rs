@@ -6,7 +6,7 @@ use mqtt::{Message, Publication, PublishOut, QoS, ReasonCode, Version, encode};
 
 use super::sending::Queued;
 use super::window::{Awaits, Unacknowledged, packet_id_of};
-use super::{Copies, Delivered, Delivery, GroupDelivery, is_expired};
+use super::{Copies, Delivered, Delivery, DeliveryStage, GroupDelivery, SentMessage, is_expired};
 use crate::outbound::Outbound;
 use crate::{Conn, Event, Metric};
 
@@ -129,14 +129,34 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Calls the function `append_publish`, and traces the packet.
+    /// Calls the function `append_publish`, and reports the packet to traces and delivery events.
     #[inline]
     pub(super) fn append_publish(&mut self, outgoing: &Outgoing<'_>, copies: &Copies, now_ms: u64) -> bool {
         let fits = append_publish(self.out, self.conn.version(), outgoing, copies, now_ms);
         if fits {
-            self.conn.trace(|| outgoing.event());
+            let context = self.conn.context();
+            if context.is_traced() {
+                context.service.trace(self.conn, &outgoing.event());
+            }
+            if !context.delivery_interest.is_empty() {
+                self.track(outgoing, copies);
+            }
         }
         fits
+    }
+
+    #[cold]
+    fn track(&mut self, outgoing: &Outgoing<'_>, copies: &Copies) {
+        let Outgoing { publication, qos, retain, dup, packet_id, .. } = *outgoing;
+        let (context, max_bytes) = (self.conn.context(), self.conn.limits().queue_max_bytes as usize);
+        let acked = (qos != QoS::AtMostOnce).then_some(DeliveryStage::Acked);
+        let stages = std::iter::once(DeliveryStage::Delivered).chain(acked);
+        for stage in stages.filter(|stage| context.delivery_interest.contains(*stage)) {
+            let sent = SentMessage { message: copies.owned(publication), qos, retain, dup };
+            if !self.out.sending().tracker.get_or_insert_default().track(stage, packet_id, sent, max_bytes) {
+                context.service.delivery_untracked(stage);
+            }
+        }
     }
 
     pub(super) fn append_pubrel(&mut self, packet_id: u16, reason: ReasonCode) {

@@ -7,6 +7,7 @@ use mqtt::{Message, QoS, ReasonCode};
 use state::{DeliveryStep, QueueSeq};
 
 use super::aliases::Aliases;
+use super::tracker::DeliveryTracker;
 use super::window::{Awaits, Unacknowledged, Window};
 use super::{Copies, Delivery, GroupDelivery, JobTicket};
 use crate::outbound::Outbound;
@@ -94,6 +95,7 @@ pub(crate) struct Sending {
     queue: VecDeque<Queued>,
     queue_bytes: usize,
     pub(super) aliases: Option<Box<Aliases>>,
+    pub tracker: Option<Box<DeliveryTracker>>,
     /// Stored deliveries that were skipped, and are not reported yet.
     pub(super) skipped: Vec<QueueSeq>,
     /// The window's positions are those of the replicated queue.
@@ -115,7 +117,11 @@ impl Sending {
     }
 
     pub fn is_idle(&self) -> bool {
-        !self.stored && self.window.is_empty() && self.queue.is_empty() && self.aliases.is_none()
+        !self.stored
+            && self.window.is_empty()
+            && self.queue.is_empty()
+            && self.aliases.is_none()
+            && self.tracker.as_ref().is_none_or(|tracker| tracker.is_empty())
     }
 
     /// Queues a delivery, unless the queue is full. Returns whether it is the only one.

@@ -14,7 +14,7 @@ pub use compare::same;
 pub use row::slot;
 
 use crate::budget::{Budget, Exceeded};
-use crate::events::EVENTS;
+use crate::events::{EVENTS, is_delivery_event};
 use crate::fields::{Field, member};
 use crate::members::Found;
 use crate::parse::syntax::Span;
@@ -162,6 +162,11 @@ impl<'a> Context<'a> {
             let mark = budget.mark();
             let found = match self.input.event {
                 None => members.find(self.input.payload, budget).map_err(|error| error.to_string()),
+                Some(Value::Map(event))
+                    if is_delivery_event(self.input.topic) && member(event, "payload").is_none() =>
+                {
+                    members.find(self.input.payload, budget).map_err(|error| error.to_string())
+                }
                 Some(Value::Map(event)) => members
                     .find_in(member(event, "payload").unwrap_or(&Value::Null), budget)
                     .map_err(String::from),

@@ -16,7 +16,7 @@ const MISTAKES: &[(&str, &str)] = &[
     ("SELECT topic FROM ^", "quotation marks"),
     ("SELECT topic FROM ^sensors/+/data", "quotation marks"),
     ("SELECT topic FROM ^\"a/#/b\"", "topic filter"),
-    ("SELECT topic FROM ^\"$events/message_acked\"", "$events/connected, $events/disconnected"),
+    ("SELECT topic FROM ^\"$events/client_ping\"", "$events/connected, $events/disconnected"),
     ("SELECT topic FROM ^\"$share/g/a\"", "shared subscription"),
     ("SELECT topic FROM ^\"$stream/chat\"", "cannot read a stream"),
     ("SELECT topic FROM ^\"$queue/jobs\"", "or a work queue"),

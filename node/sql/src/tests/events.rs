@@ -15,6 +15,7 @@ fn events_are_known_by_all_their_names() {
         ("$events/session/+", "$events/subscribed $events/unsubscribed"),
         ("$events/message_dropped", "$events/dropped"),
         ("$events/delivery_dropped", "$events/dropped $events/expired"),
+        ("$events/message/acked", "$events/message_acked"),
         (
             "$events/#",
             "$events/connected $events/disconnected $events/subscribed $events/unsubscribed $events/dropped $events/expired",

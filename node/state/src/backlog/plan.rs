@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use mqtt::topic::{matches, parse_share};
 use mqtt::{Message, QoS, SubOptions};
+use smallvec::SmallVec;
 
 use super::cursors::Span;
 use super::feeds::Feeds;
@@ -22,7 +23,7 @@ pub struct Backlog {
     pub(super) spans: Vec<Span>,
     /// Where each span began.
     starts: Vec<Size>,
-    /// Subscriptions at QoS 0 that add their identifier or Retain As Published to a message of another one.
+    /// Subscriptions at QoS 0 that may add their identifier or Retain As Published to the copy of another one.
     unqueued: Vec<(Box<str>, Sub)>,
     /// The queue in memory.
     pub(super) in_memory: Size,
@@ -137,8 +138,8 @@ impl Backlog {
             && read.messages < max.messages
             && read.bytes < max.bytes
         {
-            // One delivery, however many subscriptions match [MQTT-3.3.4-2].
-            let (mut merged, mut size): (Option<Filled>, _) = (None, Size::default());
+            // Sorted by `Sub::copy_key`.
+            let (mut copies, mut size) = (SmallVec::<[(u32, Filled); 1]>::new(), Size::default());
             while let Some(&Reverse((next, index))) = heads.peek()
                 && next == offset
             {
@@ -146,10 +147,11 @@ impl Backlog {
                 let Some((filled, its_size, is_wanted)) = ahead[index].0.pop_front() else { continue };
                 size = its_size;
                 self.spans[index].next += size;
-                match &mut merged {
+                let key = self.spans[index].sub.copy_key();
+                match copies.binary_search_by_key(&key, |(key, _)| *key) {
                     _ if !is_wanted => {}
-                    Some(merged) => merge(merged, &filled),
-                    None => merged = Some(filled),
+                    Ok(at) => merge(&mut copies[at].1, &filled),
+                    Err(at) => copies.insert(at, (key, filled)),
                 }
                 if self.spans[index].pending().messages > 0 {
                     match self.head(index, &mut ahead[index], chunk, source) {
@@ -159,12 +161,12 @@ impl Backlog {
                     }
                 }
             }
-            read += size;
-            match merged {
-                Some(filled) if is_expired(filled.body.expires_at_ms(), self.clock_ms) => {
-                    self.advance.expired += 1;
-                }
-                filled => self.advance.entries.extend(filled),
+            let count = copies.len().max(1) as u64;
+            read += Size { messages: count, bytes: count * size.bytes };
+            if copies.first().is_some_and(|(_, copy)| is_expired(copy.body.expires_at_ms(), self.clock_ms)) {
+                self.advance.expired += 1;
+            } else {
+                self.advance.entries.extend(copies.into_iter().map(|(_, copy)| copy));
             }
         }
         Ok(())
@@ -213,7 +215,7 @@ impl Backlog {
         let (size_bytes, expires_at_ms) = (message.size_bytes() as u32, message.expires_at_ms);
         let body = Body::Stored { address: target.address(), size_bytes, expires_at_ms };
         let mut filled = by(sub, body.clone());
-        for (filter, sub) in &self.unqueued {
+        for (filter, sub) in self.unqueued.iter().filter(|(_, other)| other.copy_key() == sub.copy_key()) {
             if matches(filter, &message.topic) && !sub.excludes(client, &message.publisher) {
                 let mut other = by(*sub, body.clone());
                 other.ids.retain(|id| !filled.ids.contains(id));
@@ -304,7 +306,8 @@ impl QueueListing {
                 // Numbered from the end, so that the next page repeats nothing after expired or merged records.
                 let entries = std::mem::take(&mut backlog.advance.entries);
                 let positions = first + stored - backlog.pending().messages - entries.len() as u64..;
-                page.extend(positions.zip(entries).map(|(position, filled)| listed(position, filled)));
+                let listed = positions.zip(entries).map(|(position, filled)| listed(position, filled));
+                page.extend(listed.take(max - page.len()));
             }
         }
         let behind = self.queue.pending_behind(first + stored).filter(|pending| pending.position >= from);

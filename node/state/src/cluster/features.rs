@@ -20,7 +20,9 @@ use crate::{Effect, NodeId, NodeInfo};
 /// a node can be asked to flush its commands, the clock catches up after an outage, delayed messages have quotas, and
 /// group members match in normalized form. 12: backlogs are in the message store. 13: streams and work queues, and a
 /// member of a shared subscription is assigned no more than its window. 14: flows have queues of their own.
-/// 15: users may have bcrypt, PBKDF2 and salted SHA hashes, and API keys may be for services.
+/// 15: users may have bcrypt, PBKDF2 and salted SHA hashes, API keys may be for services, rules may use `connect`,
+/// `exact`, `share` and `$#`, a session gets one copy of a message per subscription identifier, and flows can read
+/// delivery events.
 pub const FEATURE_LEVEL: u32 = 15;
 /// Since this level there may be API keys.
 pub const API_KEYS_LEVEL: u32 = 2;
@@ -74,6 +76,10 @@ pub const PASSWORD_HASHES_LEVEL: u32 = 15;
 pub const SERVICE_KEYS_LEVEL: u32 = 15;
 /// Since this level rules may use [`connect`, `exact`, `share` and `$#`](auth::Rule::uses_extensions).
 pub const RULE_EXTENSIONS_LEVEL: u32 = 15;
+/// Since this level the subscription of a persistent session may have an [`Overlap`](crate::Overlap) other than `Merged`.
+pub const COPY_PER_IDENTIFIER_LEVEL: u32 = 15;
+/// Since this level flows may read delivery events.
+pub const DELIVERY_EVENTS_LEVEL: u32 = 15;
 
 impl Cluster {
     #[inline]

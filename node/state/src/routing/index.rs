@@ -237,7 +237,7 @@ impl<'a> Matches<'a> {
             || self.groups().any(Group::is_durable)
     }
 
-    /// The active sessions that get `publisher`'s message, ordered by client id; without shared subscriptions.
+    /// The copies of `publisher`'s message for active sessions, ordered by client id; without shared subscriptions.
     pub(crate) fn hits(&self, publisher: &str) -> Vec<Hit<'a>> {
         hits(self.sessions().map(Subscribers::active), publisher)
     }
@@ -270,12 +270,14 @@ impl<'a> Matches<'a> {
         self.entries.iter().any(|entry| entry.sinks().iter().any(|sink| sink.takes(publisher, skipped)))
     }
 
-    /// One page of hits: at most `max`, ordered by client id, starting after `client`.
+    /// One page of hits: the first `max` after `client`, and the remaining ones of the last client.
     pub(super) fn hits_after(&self, client: &str, publisher: &str, max: usize) -> Vec<Hit<'a>> {
         // Take one extra per filter, since No Local may exclude the publisher.
         let next = self.sessions().map(|sessions| sessions.after(client).take(max + 1));
         let mut hits = hits(next, publisher);
-        hits.truncate(max);
+        if let Some(last) = hits.get(max - 1).map(|hit| hit.client) {
+            hits.truncate(hits.partition_point(|hit| hit.client <= last));
+        }
         hits
     }
 

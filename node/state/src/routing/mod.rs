@@ -2,6 +2,7 @@
 
 mod admission;
 pub(crate) mod index;
+pub(crate) mod overlap;
 pub(crate) mod publish;
 pub(crate) mod retained;
 pub(crate) mod routes;

@@ -7,6 +7,7 @@ use mqtt::{Message, QoS};
 
 use super::Routing;
 use super::shared::dispatch::Dispatcher;
+use super::subscribers::Hit;
 use crate::backlog::handler::BacklogHandler;
 use crate::context::Context;
 use crate::limits::{SESSION_IN_MEMORY, WhenFull};
@@ -143,41 +144,48 @@ impl PublishHandler<'_> {
         let (queued_message, mut overflowed) = (OnceCell::new(), Vec::new());
         let (mut reach, mut online, mut wakes) = (Reach::default(), Vec::new(), Vec::new());
         let mut found = routing.index.search(&message.topic);
-        for hit in found.hits(&message.publisher) {
-            let qos = hit.qos.min(message.qos);
-            if qos == QoS::AtMostOnce {
-                let owner = sessions.session(hit.client).and_then(|session| session.owner);
+        let is_queued = |hit: &&Hit<'_>| hit.qos.min(message.qos) > QoS::AtMostOnce;
+        for copies in found.hits(&message.publisher).chunk_by(|a, b| a.client == b.client) {
+            let client = copies[0].client;
+            for hit in copies.iter().filter(|hit| !is_queued(hit)) {
+                let owner = sessions.session(client).and_then(|session| session.owner);
                 if owner.is_some_and(|owner| nodes.is_up(owner)) {
                     online.push(hit.into());
                 }
+            }
+            if !copies.iter().any(|hit| is_queued(&hit)) {
                 continue;
             }
-            let Some(session) = sessions.session_mut(hit.client) else {
-                debug_assert!(false, "{:?} is indexed without a session", hit.client);
+            let Some(session) = sessions.session_mut(client) else {
+                debug_assert!(false, "{client:?} is indexed without a session");
                 continue;
             };
-            let retain = message.retain && hit.retain_as_published;
             let owner = session.owner.and_then(|owner| nodes.up(owner));
-            session.queue_retained_of(message, &routing.retained, hit.client, queues, &mut qcx);
+            session.queue_retained_of(message, &routing.retained, client, queues, &mut qcx);
+            // All copies go the same way: the feeds would repeat one that is in memory already.
             if session.queue.is_following() {
                 // It gets the message from a feed.
             } else if qcx.has_store
                 && (owner.is_none() || !session.queue.fits_in_memory(size_bytes, SESSION_IN_MEMORY, &qcx))
             {
-                overflowed.push(Arc::clone(hit.client));
+                overflowed.push(Arc::clone(client));
             } else {
                 let queued_message = queued_message.get_or_init(|| queues.hold(message));
-                let entry = Entry::new(Arc::clone(queued_message), qos, retain, hit.ids);
-                let is_queued = session.queue.push(entry, &mut qcx);
-                *(if is_queued { &mut reach.queued } else { &mut reach.refused }) += 1;
-                if let Some((node, epoch)) = owner.filter(|_| is_queued)
+                let mut is_accepted = false;
+                for hit in copies.iter().filter(is_queued) {
+                    let (qos, retain) = (hit.qos.min(message.qos), message.retain && hit.retain_as_published);
+                    let entry = Entry::new(Arc::clone(queued_message), qos, retain, hit.ids.clone());
+                    is_accepted |= session.queue.push(entry, &mut qcx);
+                }
+                *(if is_accepted { &mut reach.queued } else { &mut reach.refused }) += 1;
+                if let Some((node, epoch)) = owner.filter(|_| is_accepted)
                     && session.queue.reserve(session.reserved_max(), &mut qcx)
                 {
                     let incarnation = session.incarnation();
-                    wakes.push(Effect::Wake { client: Arc::clone(hit.client), node, epoch, incarnation });
+                    wakes.push(Effect::Wake { client: Arc::clone(client), node, epoch, incarnation });
                 }
             }
-            qcx.report(|| ConsumerId::Session(Arc::clone(hit.client)), &mut cx.effects);
+            qcx.report(|| ConsumerId::Session(Arc::clone(client)), &mut cx.effects);
         }
         if !overflowed.is_empty() {
             drop(found);

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::retained::replay::Replayed;
-use crate::{AtQos0, Subscription, retain_handling};
+use crate::{AtQos0, Overlap, Subscription, retain_handling};
 
 /// What a subscription says besides its filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,12 @@ impl Sub {
 
     pub(crate) fn is_durable(&self) -> bool {
         self.options.qos > QoS::AtMostOnce
+    }
+
+    /// See [`Overlap::key`].
+    #[inline]
+    pub(crate) fn copy_key(&self) -> u32 {
+        Overlap::key(self.options, self.id)
     }
 
     /// Whether the retained messages go to a subscription [MQTT-3.3.1-9 to MQTT-3.3.1-11]: to a
@@ -182,29 +188,38 @@ impl Subscribers {
     }
 }
 
-/// A session that a message reaches. It gets one copy, however many of its subscriptions match: at the
-/// highest QoS of them, with all their identifiers [MQTT-3.3.4-2, MQTT-3.3.4-4].
+/// One copy of a message for a session; see [`Overlap`].
 #[derive(Debug)]
 pub(crate) struct Hit<'a> {
     pub client: &'a Arc<str>,
+    key: u32,
     /// The highest granted; the QoS of the message may be lower.
     pub qos: QoS,
     pub retain_as_published: bool,
     pub ids: SmallVec<[u32; 4]>,
 }
 
-impl From<Hit<'_>> for AtQos0 {
-    fn from(hit: Hit<'_>) -> Self {
+impl Hit<'_> {
+    fn absorb(&mut self, other: &mut Self) {
+        self.qos = self.qos.max(other.qos);
+        self.retain_as_published |= other.retain_as_published;
+        if self.key == 0 {
+            self.ids.append(&mut other.ids);
+        }
+    }
+}
+
+impl From<&Hit<'_>> for AtQos0 {
+    fn from(hit: &Hit<'_>) -> Self {
         Self {
             client: Arc::clone(hit.client),
-            subscription_ids: hit.ids,
+            subscription_ids: hit.ids.clone(),
             retain_as_published: hit.retain_as_published,
         }
     }
 }
 
-/// The sessions that `publisher`'s message reaches, by client id. `matching`: the subscribers of each filter
-/// that matches.
+/// The copies of `publisher`'s message, by client id. `matching`: the subscribers of each filter that matches.
 pub(crate) fn hits<'a>(
     matching: impl Iterator<Item = impl Iterator<Item = (&'a Arc<str>, &'a Sub)>>,
     publisher: &str,
@@ -216,6 +231,7 @@ pub(crate) fn hits<'a>(
         hits.extend(subscribers.filter(|(client, sub)| !sub.excludes(client, publisher)).map(
             |(client, sub)| Hit {
                 client,
+                key: sub.copy_key(),
                 qos: sub.options.qos,
                 retain_as_published: sub.options.retain_as_published,
                 ids: std::iter::once(sub.id).filter(|id| *id != 0).collect(),
@@ -223,13 +239,11 @@ pub(crate) fn hits<'a>(
         ));
     }
     if filters > 1 {
-        hits.sort_by(|a, b| a.client.cmp(b.client));
+        hits.sort_by_key(|hit| (hit.client, hit.key));
         hits.dedup_by(|next, kept| {
-            let same = next.client == kept.client;
+            let same = (next.client, next.key) == (kept.client, kept.key);
             if same {
-                kept.qos = kept.qos.max(next.qos);
-                kept.retain_as_published |= next.retain_as_published;
-                kept.ids.append(&mut next.ids);
+                kept.absorb(next);
             }
             same
         });
@@ -237,5 +251,17 @@ pub(crate) fn hits<'a>(
             hit.ids.sort_unstable();
         }
     }
+    hits
+}
+
+/// One hit per session, at the highest QoS of its copies.
+pub(crate) fn per_session(mut hits: Vec<Hit<'_>>) -> Vec<Hit<'_>> {
+    hits.dedup_by(|next, kept| {
+        let same = next.client == kept.client;
+        if same {
+            kept.absorb(next);
+        }
+        same
+    });
     hits
 }

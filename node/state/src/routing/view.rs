@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use mqtt::QoS;
+use mqtt::{Message, QoS};
 use smallvec::SmallVec;
 
 use super::Routing;
 use super::index::Matches;
-use super::subscribers::{Hit, Subscribers, hits};
+use super::subscribers::{Hit, Sub, Subscribers, hits, per_session};
 use crate::backlog::feeds::Feeds;
 use crate::limits::{ONLINE_MAX, ONLINE_PAGE};
 use crate::sessions::Sessions;
-use crate::{AtQos0, Cluster, ConsumerId, NodeId};
+use crate::{AtQos0, CONSUMER_PREFIX, Cluster, ConsumerId, NodeId};
 
 /// Few enough that a publish moves them cheaply.
 pub type NodeIds = SmallVec<[NodeId; 4]>;
@@ -61,6 +61,15 @@ pub struct ReachedSession {
     pub queued: usize,
     /// Messages lost to the queue's limits, ever.
     pub dropped: u64,
+}
+
+/// A persistent session without a connection that queues a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OfflineRecipient {
+    pub client: Arc<str>,
+    /// The lower of the published and the highest granted QoS.
+    pub qos: QoS,
+    pub retain: bool,
 }
 
 /// The recipients of a publish, for operators who ask why a client gets it or not.
@@ -160,11 +169,12 @@ impl<'a> RoutingView<'a> {
         if found.sessions().map(Subscribers::active_len).sum::<usize>() > ONLINE_MAX {
             return Online { sessions: Vec::new(), many: true };
         }
-        Online { sessions: self.at_qos0(found.hits(publisher), qos, wanted), many: false }
+        let hits = found.hits(publisher);
+        Online { sessions: self.at_qos0(&hits, qos, wanted), many: false }
     }
 
-    fn at_qos0(self, hits: Vec<Hit<'_>>, qos: QoS, mut wanted: impl FnMut(NodeId) -> bool) -> Vec<AtQos0> {
-        let hits = hits.into_iter().filter(|hit| hit.qos.min(qos) == QoS::AtMostOnce);
+    fn at_qos0(self, hits: &[Hit<'_>], qos: QoS, mut wanted: impl FnMut(NodeId) -> bool) -> Vec<AtQos0> {
+        let hits = hits.iter().filter(|hit| hit.qos.min(qos) == QoS::AtMostOnce);
         hits.filter(|hit| {
             self.sessions.owner(hit.client, &self.cluster.nodes).is_some_and(|(node, ..)| wanted(node))
         })
@@ -191,9 +201,10 @@ impl<'a> RoutingView<'a> {
         node: NodeId,
         client: &str,
     ) -> (Vec<AtQos0>, Option<Arc<str>>) {
-        let hits = self.routing.index.search(topic).hits_after(client, publisher, ONLINE_PAGE);
+        let found = self.routing.index.search(topic);
+        let hits = found.hits_after(client, publisher, ONLINE_PAGE);
         let last = hits.get(ONLINE_PAGE - 1).map(|hit| Arc::clone(hit.client));
-        (self.at_qos0(hits, qos, |on| on == node), last)
+        (self.at_qos0(&hits, qos, |on| on == node), last)
     }
 
     /// Who gets `publisher`'s message on `topic` now; at most `max` sessions.
@@ -202,7 +213,7 @@ impl<'a> RoutingView<'a> {
         let mut found = Recipients::default();
         // One more of each filter, since No Local may exclude the publisher.
         let first = matching.sessions().map(|sessions| sessions.iter().take(max.saturating_add(1)));
-        for hit in hits(first, publisher).into_iter().take(max) {
+        for hit in per_session(hits(first, publisher)).into_iter().take(max) {
             let Some(session) = self.sessions.session(hit.client) else { continue };
             found.sessions.push(ReachedSession {
                 client: Arc::clone(hit.client),
@@ -218,6 +229,29 @@ impl<'a> RoutingView<'a> {
         found.nodes.sort_unstable();
         found.nodes.dedup();
         found
+    }
+
+    /// Up to `max` offline sessions that queue this message, and an upper bound of how many were left out.
+    pub fn offline_recipients(self, message: &Message, max: usize) -> (Vec<OfflineRecipient>, usize) {
+        let matching = self.routing.index.search(&message.topic);
+        let queues_offline = |(client, sub): &(&Arc<str>, &Sub)| {
+            sub.is_durable()
+                && !sub.excludes(client, &message.publisher)
+                && !client.starts_with(CONSUMER_PREFIX)
+                && self.sessions.owner(client, &self.cluster.nodes).is_none()
+        };
+        let first = matching
+            .sessions()
+            .map(|sessions| sessions.iter().filter(queues_offline).take(max.saturating_add(1)));
+        let hits = per_session(hits(first, &message.publisher));
+        let omitted =
+            if hits.len() > max { matching.sessions().map(Subscribers::len).sum::<usize>() - max } else { 0 };
+        let recipients = hits.iter().take(max).map(|hit| OfflineRecipient {
+            client: Arc::clone(hit.client),
+            qos: hit.qos.min(message.qos),
+            retain: message.retain && hit.retain_as_published,
+        });
+        (recipients.collect(), omitted)
     }
 
     /// Live nodes with a clean subscriber of exactly this filter, shared ones included.

@@ -40,6 +40,7 @@ enum Act {
         qos: usize,
         no_local: bool,
         id: u32,
+        overlap: Overlap,
     },
     Unsubscribe {
         client: usize,
@@ -105,13 +106,14 @@ fn act() -> impl Strategy<Value = Act> {
         1 => Just(Plan::Enforce),
         1 => (0..20u64).prop_map(Plan::Cut),
     ];
+    let overlap = prop_oneof![Just(Overlap::PerIdentifier), Just(Overlap::Merged)];
     let count = prop_oneof![3 => 1..4usize, 1 => 30..50usize];
     prop_oneof![
         10 => (client(), 0..TOPICS.len(), 1..3usize, count, weighted(0.3)).prop_map(
             |(client, topic, qos, count, expires)| Act::Publish { client, topic, qos, count, expires }
         ),
-        6 => (client(), filter(), 0..3usize, weighted(0.2), 0..3u32).prop_map(
-            |(client, filter, qos, no_local, id)| Act::Subscribe { client, filter, qos, no_local, id }
+        6 => (client(), filter(), 0..3usize, weighted(0.2), 0..3u32, overlap).prop_map(
+            |(client, filter, qos, no_local, id, overlap)| Act::Subscribe { client, filter, qos, no_local, id, overlap }
         ),
         2 => (client(), filter()).prop_map(|(client, filter)| Act::Unsubscribe { client, filter }),
         5 => (client(), 1..3u64, weighted(0.1))
@@ -133,8 +135,8 @@ fn act() -> impl Strategy<Value = Act> {
 /// The messages of one consumer.
 #[derive(Debug, Default)]
 struct Account {
-    /// Accepted and not delivered, with the QoS and subscription identifiers of each.
-    owed: BTreeMap<u64, (QoS, BTreeSet<u32>)>,
+    /// Accepted and not delivered: the QoS and the subscription identifiers of each copy of a message.
+    owed: BTreeMap<u64, Vec<(QoS, BTreeSet<u32>)>>,
     last_delivered: u64,
     /// Messages that the owner found expired; it reports them itself.
     expired_at_owner: u64,
@@ -162,7 +164,14 @@ impl Model {
         let mut model = Self { setup, rig: start(setup.limits), subs, accounts, delayed, published: 0 };
         for client in 0..CLIENTS.len() {
             model.act(Act::Connect { client, node: 2, clean_start: false });
-            model.act(Act::Subscribe { client, filter: client % 3, qos: 2, no_local: false, id: 0 });
+            model.act(Act::Subscribe {
+                client,
+                filter: client % 3,
+                qos: 2,
+                no_local: false,
+                id: 0,
+                overlap: Overlap::Merged,
+            });
         }
         model
     }
@@ -177,12 +186,13 @@ impl Model {
             Act::Publish { client, topic, qos, count, expires } => {
                 (0..count).for_each(|_| self.publish(CLIENTS[client], TOPICS[topic], qos, expires));
             }
-            Act::Subscribe { client, filter, qos, no_local, id } => {
+            Act::Subscribe { client, filter, qos, no_local, id, overlap } => {
                 let Some((node, incarnation)) = self.owner(client) else { return };
                 let (filter, is_member) = (filter_of(client, filter), client >= SHARED);
                 let mut sub = sub(filter, qos.max(is_member.into()));
                 // A subscription at QoS 0 adds its identifier as of the read, not as of the publish.
                 (sub.id, sub.options.no_local) = (if qos == 0 { 0 } else { id }, no_local && !is_member);
+                sub.options = overlap.mark(sub.options);
                 self.rig.subscribe(node, CLIENTS[client], incarnation, std::slice::from_ref(&sub));
                 self.subs[client].insert(filter, sub);
             }
@@ -245,13 +255,17 @@ impl Model {
                 |sub: &&Subscription| sub.options.qos > QoS::AtMostOnce && matches(&sub.filter, topic);
             let all: Vec<_> = self.subs[client].values().filter(durable).collect();
             let wanted = all.iter().filter(|sub| !(sub.options.no_local && CLIENTS[client] == publisher));
-            let granted = wanted.clone().map(|sub| sub.options.qos).max();
-            let ids = wanted.map(|sub| sub.id).filter(|id| *id != 0).collect();
-            account.owed.extend(granted.map(|granted| (self.published, (granted.min(QOS[qos]), ids))));
-            account.overcount_max += all.len() as u64 - u64::from(granted.is_some());
+            let mut copies = BTreeMap::<u32, (QoS, BTreeSet<u32>)>::new();
+            for sub in wanted {
+                let (effective, ids) = copies.entry(Overlap::key(sub.options, sub.id)).or_default();
+                *effective = sub.options.qos.min(QOS[qos]).max(*effective);
+                ids.extend((sub.id != 0).then_some(sub.id));
+            }
+            account.overcount_max += (all.len() - copies.len()) as u64;
+            account.owed.insert(self.published, copies.into_values().collect());
         }
         if matches("a/+", topic) && self.subs[SHARED..].iter().any(|subs| !subs.is_empty()) {
-            self.accounts[SHARED].owed.insert(self.published, (QOS[qos], BTreeSet::new()));
+            self.accounts[SHARED].owed.insert(self.published, vec![(QOS[qos], BTreeSet::new())]);
         }
     }
 
@@ -262,10 +276,12 @@ impl Model {
         account.expired_at_owner += page.expired.len() as u64;
         for item in &page.items {
             let number: u64 = text(&item.message).parse().expect("a number");
-            let owed = account.owed.remove(&number).expect("delivered once, and only to subscribers");
+            let got = (item.qos, item.subscription_ids.iter().copied().collect());
+            let owed = account.owed.entry(number).or_default();
+            let at = owed.iter().position(|copy| client >= SHARED || *copy == got);
+            owed.remove(at.unwrap_or_else(|| panic!("{number} came as {got:?}, but {owed:?} is owed")));
             if client < SHARED {
-                assert!(number > account.last_delivered, "{number} follows {}", account.last_delivered);
-                assert_eq!((item.qos, item.subscription_ids.iter().copied().collect()), owed);
+                assert!(number >= account.last_delivered, "{number} follows {}", account.last_delivered);
                 account.last_delivered = number;
             }
         }
@@ -312,8 +328,10 @@ impl Model {
                 self.rig.dropped.iter().filter(|dropped| account_of(dropped) == index).collect();
             let reported = drops.iter().map(|dropped| dropped.count).sum::<u64>() + account.expired_at_owner;
             let is_exact = drops.iter().all(|dropped| dropped.reason == DropReason::MessageExpired);
-            let lost = account.owed.len() as u64;
-            let allowed = lost..=lost + if is_exact { 0 } else { account.overcount_max };
+            let lost = account.owed.values().map(Vec::len).sum::<usize>() as u64;
+            // Copies that are dropped together from the store count as one.
+            let messages = account.owed.values().filter(|copies| !copies.is_empty()).count() as u64;
+            let allowed = messages..=lost + if is_exact { 0 } else { account.overcount_max };
             assert!(
                 allowed.contains(&reported),
                 "account {index}: {lost} lost, {reported} reported: {drops:?}"

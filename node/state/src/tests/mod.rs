@@ -19,6 +19,7 @@ mod listing;
 mod logins;
 mod memory;
 mod model;
+mod overlapping;
 mod ownership;
 mod presence;
 mod presence_model;

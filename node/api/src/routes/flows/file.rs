@@ -13,18 +13,18 @@ use futures::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::Node;
-use state::{Change, FLOWS_LEVEL, Flow};
+use state::{Change, Flow};
 use util::env;
 
 use super::counters::Counters;
-use super::{Changed, checked, in_force, read, source_backlog, store};
+use super::{Changed, checked, in_force, read, source_backlog, store, until_all_nodes_run};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::flows::FlowsImported;
 use crate::members::member_of;
 use crate::reply::Text;
 use crate::request::{Query, Reply, TextBody, run_to_completion};
-use crate::routes::settings::{change_shown, until_understood};
+use crate::routes::settings::change_shown;
 
 const HEAD: &str = "# Flows of Rookery. `rookery flow import` reads this file.\n";
 /// Changes under way at the same time.
@@ -100,7 +100,8 @@ pub async fn import(
         if dry_run {
             return Ok(imported);
         }
-        until_understood(&node, FLOWS_LEVEL, "flows").await?;
+        let definitions: Vec<&Definition> = changed.iter().map(|(_, (definition, _))| definition).collect();
+        until_all_nodes_run(&node, definitions).await?;
         let (node, caller) = (&node, &caller);
         let new = changed.iter().map(|(name, (definition, _))| Changed {
             name: name.clone(),

@@ -16,9 +16,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use server::Node;
 use server::flows::wait_until_routed;
-use sql::Statement;
+use sql::{Source, Statement, is_delivery_event};
 use state::limits::FLOW_BYTES_MAX;
-use state::{Change, FLOWS_LEVEL, Flow};
+use state::{Change, DELIVERY_EVENTS_LEVEL, FLOWS_LEVEL, Flow};
 
 use super::settings::{change_shown, until_understood};
 use crate::ErrorKind;
@@ -115,7 +115,7 @@ pub async fn set(
 ) -> Reply<FlowDetails> {
     run_to_completion(async move {
         let text = checked(&name, &definition)?;
-        until_understood(&node, FLOWS_LEVEL, "flows").await?;
+        until_all_nodes_run(&node, [&definition]).await?;
         source_backlog::check(&node, &name, &definition).await?;
         let is_new = stored(&node, &name).is_err();
         store(&node, &caller, "flow_set", &name, &definition, text.clone(), revision).await?;
@@ -182,6 +182,22 @@ fn checked(name: &str, definition: &Definition) -> Result<String, ApiError> {
         return Err(ApiError::invalid(what));
     }
     Ok(text)
+}
+
+/// Waits until every member has a release that can run these flows.
+async fn until_all_nodes_run<'a>(
+    node: &Node,
+    definitions: impl IntoIterator<Item = &'a Definition>,
+) -> Result<(), ApiError> {
+    let is_delivery = |source: &Source| matches!(source, Source::Event(name) if is_delivery_event(name));
+    let reads_deliveries = definitions.into_iter().any(|definition| {
+        Statement::parse(&definition.sql).is_ok_and(|statement| statement.sources().iter().any(is_delivery))
+    });
+    until_understood(node, FLOWS_LEVEL, "flows").await?;
+    if reads_deliveries {
+        until_understood(node, DELIVERY_EVENTS_LEVEL, "delivery events").await?;
+    }
+    Ok(())
 }
 
 async fn store(

@@ -105,7 +105,8 @@ fn result(
     let input = Input {
         id: &format!("sample-{number}"),
         topic,
-        payload: &payload,
+        // The sample's payload has the fields of an event.
+        payload: if event.is_some() { &[] } else { &payload },
         qos: QoS::from_u8(sample.qos).ok_or("qos is 0, 1 or 2")?,
         retain: sample.retain,
         properties: &properties,
