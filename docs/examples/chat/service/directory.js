@@ -4,6 +4,7 @@ import { createHash, randomBytes, randomInt, scrypt, timingSafeEqual } from 'nod
 import { mkdir, readFile, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { LoginThrottle } from './throttle.js'
 
 /** @typedef {{ login: string, name: string, password: string }} Person `password`: what `hashed` makes of it */
 /** @typedef {{ name: string, members: string[] }} Group */
@@ -13,15 +14,11 @@ import { promisify } from 'node:util'
 const DEVICES_MAX = 10
 const GROUPS_MAX = 1_000
 const MEMBERS_MAX = 200
-/** Wrong passwords for a person, and for how long they count. */
-const FAILURES_MAX = 10
-const FAILURES_MS = 60_000
 
 const derive = /** @type {(password: string, salt: Buffer, length: number) => Promise<Buffer>} */ (promisify(scrypt))
 
 export class Directory {
-  /** @type {Map<string, number[]>} when somebody failed to log in as a person */
-  #failures = new Map()
+  #throttle = new LoginThrottle()
 
   /**
    * @param {string} file
@@ -66,22 +63,18 @@ export class Directory {
     const found = Object.entries(this.organisations)
       .flatMap(([org, { people }]) => Object.entries(people).map(([uid, person]) => ({ org, uid, person })))
       .find(({ person }) => person.login === login)
-    const name = String(login)
-    const now = Date.now()
-    const failures = (this.#failures.get(name) ?? []).filter((at) => now - at < FAILURES_MS)
-    if (failures.length >= FAILURES_MAX) return 'too many'
-    // An unknown name takes as long as a known one.
-    const isRight = await matches(String(password), found?.person.password ?? NOBODY)
-    if (!found || !isRight) {
-      if (found) this.#failures.set(name, [...failures, now])
-      return 'wrong'
-    }
+    // Unknown names take as long and are throttled alike, which prevents enumeration.
+    const check = () => matches(String(password), found?.person.password ?? NOBODY)
+    const result = await this.#throttle.attempt(String(login), check)
+    if (result === 'too many') return result
+    if (!found || !result) return 'wrong'
     const { org, uid } = found
     const kind = device === 'phone' || device === 'pc' ? device : 'web'
     const token = randomBytes(24).toString('base64url')
     const clientid = `${uid}:${kind}:${randomBytes(4).toString('hex')}`
     const own = Object.keys(this.devices).filter((key) => this.devices[key].uid === uid)
-    for (const key of own.slice(0, own.length + 1 - DEVICES_MAX)) delete this.devices[key]
+    // Evicting the same kind first keeps browser logins from logging the phone out.
+    if (own.length >= DEVICES_MAX) delete this.devices[own.find((key) => this.devices[key].device === kind) ?? own[0]]
     this.devices[hashOf(token)] = { uid, org, clientid, device: kind }
     await this.save()
     return { uid, org, clientid, device: kind, token }
