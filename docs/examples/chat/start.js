@@ -1,4 +1,4 @@
-// Starts a cluster with `rookery dev` and the chat's service beside it, and ends both.
+// Starts `rookery dev`, the chat service and the media server, and stops them together.
 
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
+import { MediaServer } from './media/server.js'
 import { Rookery } from './service/rookery.js'
 import { Service } from './service/server.js'
 
@@ -33,6 +34,7 @@ const service = await Service.start(join(folder, 'service'), secret, port, optio
   console.error(error.code === 'EADDRINUSE' ? `Something else has port ${port}: try --free-ports` : error.message)
   process.exit(1)
 })
+const media = await MediaServer.start(join(folder, 'service/files'), secret, service.http.url, 0, options.host)
 const broker = startBroker()
 let isEnding = false
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => void end(0))
@@ -55,7 +57,8 @@ for await (const line of createInterface({ input: broker.stdout })) {
   // A page takes the host that it came from in place of `localhost`.
   const sockets = nodes.map(({ ws }) => `ws://localhost:${ws.split(':').at(-1)}/mqtt`)
   try {
-    await service.use(sockets, rookery)
+    const publicMedia = `http://localhost:${new URL(media.http.url).port}`
+    await service.attach(rookery, { nodes: sockets, service: service.http.url, media: media.http.url, publicMedia })
     announce(nodes)
   } catch (error) {
     if (isEnding) break
@@ -66,9 +69,9 @@ for await (const line of createInterface({ input: broker.stdout })) {
 
 /** @param {Node[]} nodes */
 function announce(nodes) {
-  const url = service.url
+  const url = service.http.url
   if (options.json) {
-    console.log(JSON.stringify({ url, nodes }))
+    console.log(JSON.stringify({ url, media: media.http.url, nodes }))
     return
   }
   const isOpen = options.host === '0.0.0.0'
@@ -91,12 +94,13 @@ function startBroker() {
   const settings = {
     'auth.required': 'true',
     'auth.chain': '["http"]',
-    'auth.http.url': `${service.url}/broker/login`,
+    'auth.http.url': `${service.http.url}/broker/login`,
     // A device that logs out is out at once.
     'auth.http.cache_ttl_s': '0',
     'auth.http.deny_cache_ttl_s': '0',
-    // Client ids begin with the user's, so the history knows who has sent a message.
     'auth.client_ids': 'user_prefix',
+    // Receivers and the history trust only the sender that the broker stamps.
+    'clients.sender_stamps': '["/e/+/im/#", "/e/+/typing/#"]',
     // One browser, one phone and one PC for each person: a newer one logs the older one off, and says so.
     'clients.devices_per_user': 'one_per_kind',
     'clients.replaced_topic': `/e/\${claim.org}/notice/u/\${username}`,
@@ -124,13 +128,13 @@ function findRookery() {
 async function end(code) {
   if (isEnding) return
   isEnding = true
+  await Promise.all([service.stop(), media.http.stop()])
   const isRunning = broker.pid !== undefined && broker.exitCode === null && broker.signalCode === null
   if (isRunning) {
     const gone = new Promise((resolve) => broker.once('exit', resolve))
     broker.kill('SIGTERM')
     await gone
   }
-  await service.stop()
   if (!options.data) await rm(folder, { recursive: true, force: true })
   process.exit(code)
 }

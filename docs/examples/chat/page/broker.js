@@ -2,6 +2,7 @@
 // and sends again what has no acknowledgement.
 
 import { connect } from 'mqtt'
+import { endpoints } from './endpoints.js'
 
 /** How long the broker keeps what comes for a device that is away. Then the device reads the history. */
 const SESSION_SECONDS = 7 * 24 * 3600
@@ -23,22 +24,18 @@ const ENDED = new Map([
  */
 
 export class Broker {
+  /** @type {string[]} */
+  #watched = []
+
   /**
    * @param {string[]} nodes their addresses, the first one first
    * @param {{ uid: string, clientid: string, token: string }} login
    * @param {Listener} listener
    */
   constructor(nodes, login, listener) {
-    const urls = nodes.map((node) => new URL(node))
-    const protocol = urls[0].protocol === 'wss:' ? 'wss' : 'ws'
     /** @type {import('mqtt').IClientOptions} */
     const options = {
-      protocol,
-      servers: urls.map(({ hostname, port }) => ({
-        host: hostname,
-        port: Number(port || { ws: 80, wss: 443 }[protocol])
-      })),
-      path: urls[0].pathname,
+      ...endpoints(nodes),
       protocolVersion: 5,
       clientId: login.clientid,
       username: login.uid,
@@ -53,7 +50,11 @@ export class Broker {
       resubscribe: false
     }
     this.client = connect(options)
-    this.client.on('connect', ({ sessionPresent }) => listener.connected(!sessionPresent))
+    this.client.on('connect', ({ sessionPresent }) => {
+      // Subscribing again fetches the retained state.
+      this.#watched = []
+      listener.connected(!sessionPresent)
+    })
     this.client.on('close', () => listener.disconnected())
     this.client.on('message', (topic, payload, { properties }) => {
       listener.message(topic, payload, { ...properties?.userProperties })
@@ -97,17 +98,16 @@ export class Broker {
   }
 
   /**
-   * Tells at once, and whenever it changes, on which devices somebody is online. At QoS 0: nothing of it waits for this
-   * device while it is away.
-   * @param {string[]} uids
+   * Subscribes to exactly these topics, at QoS 0 so that nothing is queued while this device is offline.
+   * @param {string[]} topics
    */
-  watch(uids) {
-    if (uids.length && this.client.connected) {
-      this.client.subscribe(
-        uids.map((uid) => `$presence/users/${uid}`),
-        { qos: 0 }
-      )
-    }
+  watch(topics) {
+    if (!this.client.connected) return
+    const added = topics.filter((topic) => !this.#watched.includes(topic))
+    const removed = this.#watched.filter((topic) => !topics.includes(topic))
+    this.#watched = topics
+    if (added.length) this.client.subscribe(added, { qos: 0 })
+    if (removed.length) this.client.unsubscribe(removed)
   }
 
   /** The network is back: does not wait for the next try. */

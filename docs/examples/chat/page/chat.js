@@ -1,7 +1,7 @@
 // The chat without its looks: what comes over MQTT changes the conversations, and what somebody does here is published.
 
 import { Broker } from './broker.js'
-import { empty, insert, lastOfOthers, merge, raise, takeBack } from './conversation.js'
+import { empty, insert, lastOfOthers, merge, raise, recall } from './conversation.js'
 import * as formats from './formats.js'
 import { Refused, service } from './service.js'
 import { store } from './store.js'
@@ -15,9 +15,10 @@ import { store } from './store.js'
 const TYPING_MS = 6_000
 /** How often others hear that somebody is still typing. */
 const TYPING_EVERY_MS = 3_000
-/** Several messages that come together are acknowledged together. */
-const RECEIPT_AFTER_MS = 50
 const AGAIN_AFTER_MS = 1_000
+const HISTORY_BACKOFF_MS = 5_000
+
+const collator = new Intl.Collator()
 
 export class Chat {
   /** @type {Map<string, Conversation>} */
@@ -27,6 +28,8 @@ export class Chat {
   /** The kinds of device that each person is online with. @type {Record<string, string[]>} */
   online = {}
   isConnected = false
+  /** How often this device has connected. */
+  connections = 0
   /** Why this device is off: `replaced` by another one, or `logged out`. @type {string | undefined} */
   ended
   /** @type {Broker | undefined} */
@@ -37,8 +40,8 @@ export class Chat {
   #hasHistory = false
   /** @type {Set<string>} messages that MQTT.js has and that are not acknowledged yet */
   #underWay = new Set()
-  /** @type {Map<string, string>} the last message that came in each conversation, until its sender has a receipt */
-  #receipts = new Map()
+  /** @type {string[] | undefined} */
+  #others
 
   /**
    * @param {Login} login
@@ -68,7 +71,7 @@ export class Chat {
     this.#broker = new Broker(inOrder(this.seen.nodes), this.login, {
       connected: (isNew) => {
         this.isConnected = true
-        this.#broker?.watch(this.others)
+        this.connections++
         if (isNew || !this.#hasHistory) void this.#readHistory()
         this.changed()
       },
@@ -81,7 +84,7 @@ export class Chat {
       message: (topic, payload, properties) => this.#receive(topic, payload, properties)
     })
     for (const { key, messages } of this.conversations.values()) {
-      for (const message of messages) if (message.state === 'sending') void this.#post(key, message)
+      for (const message of messages) void this.#post(key, message)
     }
   }
 
@@ -91,9 +94,31 @@ export class Chat {
     store.login = undefined
   }
 
-  /** Everybody else in the organisation. */
+  /** Everybody else in the organisation, sorted by name. */
   get others() {
-    return Object.keys(this.seen.people).filter((uid) => uid !== this.login.uid)
+    const { people } = this.seen
+    this.#others ??= Object.keys(people)
+      .filter((uid) => uid !== this.login.uid)
+      .sort((a, b) => collator.compare(people[a], people[b]))
+    return this.#others
+  }
+
+  /** The media server's URL; empty: this origin. */
+  get media() {
+    return this.seen.media ? reachable(this.seen.media).replace(/\/$/, '') : ''
+  }
+
+  /**
+   * Follows the presence of these people only: an organisation may have thousands.
+   * @param {string[]} uids
+   */
+  watch(uids) {
+    this.#broker?.watch(uids.map((uid) => `/e/${this.login.org}/notice/p/${uid}`))
+  }
+
+  /** Whether the conversation is with a current contact or group. @param {string} key */
+  knows(key) {
+    return Object.hasOwn(key.startsWith('u/') ? this.seen.people : this.seen.groups, key.slice(2))
   }
 
   /** @param {string} key */
@@ -132,19 +157,19 @@ export class Chat {
    * @param {Message} message that was refused
    */
   sendAgain(key, message) {
-    message.state = 'sending'
+    message.state = message.items.length ? 'sending' : 'recalling'
     this.#keep(key)
     void this.#post(key, message)
   }
 
   /**
+   * Like a message, a recall is retried until the broker acknowledges it, also after a reload.
    * @param {string} key
-   * @param {string} id
+   * @param {Message} message
    */
-  takeBack(key, id) {
-    takeBack(this.conversation(key), id, this.login.uid)
-    this.#keep(key)
-    void this.#say(key, [{ kind: formats.TAKEN_BACK, co: id }])
+  recall(key, message) {
+    message.items = []
+    this.sendAgain(key, message)
   }
 
   /** The conversation is on the screen: its senders and the own other devices learn that. @param {string} key */
@@ -161,15 +186,21 @@ export class Chat {
   type(key) {
     if (Date.now() - this.#lastTyping < TYPING_EVERY_MS) return
     this.#lastTyping = Date.now()
-    this.#broker?.mention(this.#topic(key), this.#encode([{ kind: formats.TYPING, co: '' }]))
+    this.#broker?.mention(`/e/${this.login.org}/typing/${key}`, this.#encode([{ kind: formats.TYPING, co: '' }]))
+  }
+
+  /** Loads the latest page: the history of all conversations has only recent ones. @param {string} key */
+  async readLatest(key) {
+    merge(this.conversation(key), await service.page(key, ''))
+    if (this.conversation(key).messages.length) this.#keep(key)
+    else this.changed()
   }
 
   /** @param {string} key */
   async readOlder(key) {
     const conversation = this.conversation(key)
-    const [first] = conversation.messages
-    const past = await service.older(key, first?.id ?? '')
-    for (const message of past.messages) insert(conversation, message)
+    const past = await service.page(key, conversation.messages[0]?.id ?? '')
+    merge(conversation, past)
     conversation.more = past.more
     this.changed()
   }
@@ -180,34 +211,30 @@ export class Chat {
    * @param {Record<string, unknown>} properties
    */
   #receive(topic, payload, properties) {
-    const levels = topic.split('/')
-    if (levels[0] === '$presence') {
-      this.online[levels[2]] = JSON.parse(new TextDecoder().decode(payload)).devices
-      return this.changed()
-    }
-    const [, , , area, which, name] = levels
+    const [, , , area, which, name] = topic.split('/')
     if (area === 'notice') return this.#notice(payload)
-    const message = formats.decodeMessage(payload)
+    if (area === 'delivered') {
+      const { receiver, message } = JSON.parse(new TextDecoder().decode(payload))
+      raise(this.conversation(`u/${receiver}`).received, receiver, message)
+      return this.#keep(`u/${receiver}`)
+    }
+    const message = formats.decodeStamped(topic, payload, properties)
     if (!message) return
-    const isMine = message.from === this.login.uid
-    const other = isMine ? properties.to : message.from
-    if (which === 'u' && typeof other !== 'string') return
-    const key = which === 'g' ? `g/${name}` : `u/${other}`
+    const { at, from, items, copyTo } = message
+    const key = which === 'g' ? `g/${name}` : `u/${copyTo ?? from}`
     const conversation = this.conversation(key)
-    const [{ kind, co }] = message.items.length ? message.items : [{ kind: formats.TEXT, co: '' }]
-    if (kind === formats.TYPING) {
-      conversation.typing[message.from] = Date.now() + TYPING_MS
+    const [{ kind, co }] = items
+    if (kind === formats.TYPING || area === 'typing') {
+      if (from !== this.login.uid) conversation.typing[from] = Date.now() + TYPING_MS
       setTimeout(this.changed, TYPING_MS)
       return this.changed()
     }
-    if (kind === formats.RECEIVED) raise(conversation.received, message.from, co)
-    else if (kind === formats.READ) raise(conversation.read, message.from, co)
-    else if (kind === formats.TAKEN_BACK) takeBack(conversation, co, message.from)
+    if (kind === formats.RECEIVED) raise(conversation.received, from, co)
+    else if (kind === formats.READ) raise(conversation.read, from, co)
+    else if (kind === formats.RECALL) recall(conversation, co, from)
     else {
-      delete conversation.typing[message.from]
-      const id = formats.idOf(properties.id, payload)
-      const isNew = insert(conversation, { id, ...message })
-      if (isNew && !isMine && which === 'u') this.#acknowledge(key, id)
+      delete conversation.typing[from]
+      insert(conversation, { id: formats.idOf(properties.id, payload), at, from, items })
     }
     this.#keep(key)
   }
@@ -215,26 +242,20 @@ export class Chat {
   /** @param {Uint8Array} payload */
   #notice(payload) {
     const notice = formats.decodeNotice(payload)
-    if (notice?.type === formats.FORCED_OFF) this.#end('replaced')
-    else if (notice?.type === formats.JOINED_GROUP && notice.about.uid === this.login.uid) {
+    if (!notice) return
+    const { uid = '', name, removed, devices = [] } = notice.about
+    if (notice.type === formats.FORCED_OFF) this.#end('replaced')
+    else if (notice.type === formats.PRESENCE) this.online[uid] = devices.map((code) => formats.DEVICE_KINDS[code])
+    else if (notice.type === formats.CONTACTS_CHANGED && (name || removed)) {
+      // The whole organisation gets this notice, so it must not make every device reload the directory.
+      const people = { ...this.seen.people }
+      if (name) people[uid] = name
+      else delete people[uid]
+      this.#setSeen({ ...this.seen, people })
+    } else if (notice.type === formats.JOINED_GROUP && uid === this.login.uid) {
       void this.refresh().then(() => this.#readHistory())
     } else void this.refresh()
-  }
-
-  /**
-   * @param {string} key
-   * @param {string} id
-   */
-  #acknowledge(key, id) {
-    if (!this.#receipts.size) {
-      setTimeout(() => {
-        for (const [key, co] of this.#receipts) {
-          void this.#broker?.publish(this.#topic(key), this.#encode([{ kind: formats.RECEIVED, co }]))
-        }
-        this.#receipts.clear()
-      }, RECEIPT_AFTER_MS)
-    }
-    this.#receipts.set(key, id)
+    this.changed()
   }
 
   /**
@@ -242,9 +263,12 @@ export class Chat {
    * @param {Message} message
    */
   async #post(key, message) {
-    if (message.state !== 'sending' || this.#underWay.has(message.id)) return
+    const { state } = message
+    if ((state !== 'sending' && state !== 'recalling') || this.#underWay.has(message.id)) return
     this.#underWay.add(message.id)
-    const result = await this.#say(key, message.items, message)
+    const result = await (state === 'recalling'
+      ? this.#say(key, [{ kind: formats.RECALL, co: message.id }])
+      : this.#say(key, message.items, message))
     this.#underWay.delete(message.id)
     if (result === 'lost') {
       if (!this.ended) setTimeout(() => void this.#post(key, message), AGAIN_AFTER_MS)
@@ -279,11 +303,8 @@ export class Chat {
   async refresh() {
     try {
       const seen = await service.me()
-      const isKnown = new Set(this.others)
       this.#ahead = seen.now - Date.now()
-      this.seen = seen
-      store.seen = seen
-      this.#broker?.watch(this.others.filter((uid) => !isKnown.has(uid)))
+      this.#setSeen(seen)
       for (const key of this.conversations.keys()) {
         if (key.startsWith('g/') && !seen.groups[key.slice(2)]) {
           this.conversations.delete(key)
@@ -297,9 +318,17 @@ export class Chat {
     this.changed()
   }
 
+  /** @param {Seen} seen */
+  #setSeen(seen) {
+    this.seen = seen
+    this.#others = undefined
+    store.seen = seen
+  }
+
   async #readHistory() {
     const history = await service.history().catch(() => undefined)
     this.#hasHistory = Boolean(history)
+    if (!history && this.isConnected) setTimeout(() => this.#hasHistory || this.#readHistory(), HISTORY_BACKOFF_MS)
     for (const [key, past] of Object.entries(history ?? {})) {
       if (!past.messages.length) continue
       merge(this.conversation(key), past)
@@ -353,10 +382,15 @@ export class Chat {
 function inOrder(nodes) {
   const asked = Number(new URLSearchParams(location.search).get('node'))
   const first = asked ? (asked - 1) % nodes.length : Math.floor(Math.random() * nodes.length)
-  return [...nodes.slice(first), ...nodes.slice(0, first)].map((node) => {
-    const url = new URL(node)
-    // A cluster of `rookery dev` is on the machine that the page comes from.
-    if (url.hostname === 'localhost') url.hostname = location.hostname
-    return url.href
-  })
+  return [...nodes.slice(first), ...nodes.slice(0, first)].map(reachable)
+}
+
+/**
+ * `localhost` stands for the machine that served this page.
+ * @param {string} address
+ */
+function reachable(address) {
+  const url = new URL(address)
+  if (url.hostname === 'localhost') url.hostname = location.hostname
+  return url.href
 }

@@ -2,8 +2,8 @@
 
 /** @typedef {import('./formats.js').Item} Item */
 /**
- * `items` is empty if the message was taken back. Without a `state` it was sent.
- * @typedef {{ id: string, at: number, from: string, items: Item[], state?: 'sending' | 'refused' }} Message
+ * `items` is empty if the message was recalled. It has a `state` until the broker has acknowledged it, or its recall.
+ * @typedef {{ id: string, at: number, from: string, items: Item[], state?: 'sending' | 'recalling' | 'refused' }} Message
  */
 /** For each person the id of a message. @typedef {Record<string, string>} Marks */
 /**
@@ -23,30 +23,31 @@
 export const empty = (key) => ({ key, messages: [], received: {}, read: {}, more: false, typing: {} })
 
 /**
- * Puts a message in its place. One that is there already stays once, and one that was taken back stays so.
+ * Inserts a message in order. Duplicates are dropped, and a recalled message stays recalled.
  * @param {Conversation} conversation
  * @param {Message} message
- * @returns {boolean} whether it is new
  */
 export function insert({ messages }, message) {
-  const after = messages.findLastIndex(({ id }) => id <= message.id)
+  const after = messages.findLastIndex((other) => identity(other) <= identity(message))
   const known = messages[after]
-  if (known?.id !== message.id) {
-    messages.splice(after + 1, 0, message)
-    return true
-  }
-  if (known.from === message.from && (!message.items.length || known.state)) messages[after] = message
-  return false
+  if (!known || identity(known) !== identity(message)) messages.splice(after + 1, 0, message)
+  else if (!message.items.length) known.items = []
 }
+
+/**
+ * Senders choose ids, so an id identifies a message only together with its sender.
+ * @param {Message} message
+ */
+export const identity = ({ id, from }) => `${id} ${from}`
 
 /**
  * @param {Conversation} conversation
  * @param {string} id
- * @param {string} from who says so: only the sender can take a message back
+ * @param {string} from the sender of the recall, who must have sent the message too
  */
-export function takeBack({ messages }, id, from) {
-  const message = messages.find((message) => message.id === id)
-  if (message && message.from === from) message.items = []
+export function recall({ messages }, id, from) {
+  const message = messages.find((message) => message.id === id && message.from === from)
+  if (message) message.items = []
 }
 
 /**
@@ -59,7 +60,7 @@ export function merge(conversation, { messages, received, read, more }) {
   // This device was away for so long that messages between are missing: it begins with the new ones.
   const isGap = more && messages.length > 0 && sent.length > 0 && sent[sent.length - 1].id < messages[0].id
   if (isGap) conversation.messages = conversation.messages.filter(({ state }) => state)
-  if (isGap || !sent.length) conversation.more = more
+  if (isGap || !sent.length || messages[0]?.id <= sent[0].id) conversation.more = more
   for (const message of messages) insert(conversation, message)
   for (const [uid, id] of Object.entries(received)) raise(conversation.received, uid, id)
   for (const [uid, id] of Object.entries(read)) raise(conversation.read, uid, id)

@@ -10,18 +10,20 @@ export const DOCUMENT = 4
 export const SLIDES = 5
 /** Its sender is typing. */
 export const TYPING = 16
-/** The message with the id `co`, and all before it, have arrived. */
+/** A delivery receipt from an app that predates the broker's ticks: `co` and all before it have arrived. */
 export const RECEIVED = 17
 /** The message with the id `co`, and all before it, have been read. */
 export const READ = 18
-/** The message with the id `co` is taken back. */
-export const TAKEN_BACK = 19
+/** The sender recalls its message with the id `co`. */
+export const RECALL = 19
 
 // What a notice says. Only the service and the broker publish these.
 /** Another device of the same kind has logged in. */
 export const FORCED_OFF = 0x28
-/** People or groups have changed: `uid`. */
+/** The contact `uid` has the given `name`, has been `removed`, or has left the group `gid`. */
 export const CONTACTS_CHANGED = 0x30
+/** `uid` is online on `devices`, which are indexes into `DEVICE_KINDS`. */
+export const PRESENCE = 0x31
 /** `uid` has joined the group `gid`. */
 export const JOINED_GROUP = 0x37
 
@@ -30,9 +32,13 @@ export const JOINED_GROUP = 0x37
  * @typedef {{ kind: number, co: string, fn?: string, ml?: number }} Item
  */
 /** @typedef {{ at: number, items: Item[], from: string }} Message `at`: seconds since 1970 */
-/** @typedef {{ at: number, type: number, about: { uid?: string, gid?: string } }} Notice */
+/** @typedef {{ uid?: string, gid?: string, name?: string, removed?: boolean, devices?: number[] }} NoticeBody */
+/** @typedef {{ at?: number, type: number, about: NoticeBody }} Notice */
 
-const ITEMS_MAX = 7
+export const ITEMS_MAX = 7
+export const DEVICE_KINDS = ['pc', 'phone', 'web']
+/** The user property in which the broker stamps the authenticated publisher. */
+export const SENDER = 'rookery-username'
 
 /**
  * Time (4 bytes), type (1: the lower half is the number of items), then for each item its kind (1), the length of what
@@ -84,10 +90,31 @@ export function decodeMessage(bytes) {
 }
 
 /**
+ * Decodes a received message. Its sender is the broker's stamp, whatever the payload claims.
+ * @param {string} topic
+ * @param {Uint8Array} bytes
+ * @param {Record<string, unknown>} properties
+ * @returns {(Message & { copyTo?: string }) | undefined} undefined if it is malformed, empty or not stamped. `copyTo` is
+ *   the receiver, if this is the copy for the sender's other devices
+ */
+export function decodeStamped(topic, bytes, { [SENDER]: from, to }) {
+  const message = decodeMessage(bytes)
+  if (!message?.items.length || typeof from !== 'string') return undefined
+  const isCopy = typeof to === 'string' && topic.endsWith(`/u/${from}`)
+  return { ...message, from, ...(isCopy && { copyTo: to }) }
+}
+
+/**
+ * The id of the media server's file that an item refers to, if any.
+ * @param {Item} item
+ */
+export const fileId = ({ kind, co }) => (kind === TEXT ? undefined : /^\/files\/([0-9a-f]{32})\/[^/\\]+$/.exec(co)?.[1])
+
+/**
  * Time (4 bytes), type (1), JSON.
  * @param {Notice} notice
  */
-export function encodeNotice({ at, type, about }) {
+export function encodeNotice({ at = Math.floor(Date.now() / 1000), type, about }) {
   const json = utf8(JSON.stringify(about))
   const bytes = new Uint8Array(5 + json.length)
   const view = new DataView(bytes.buffer)

@@ -28,7 +28,9 @@ function Talks({ login, out }) {
   const [, changed] = useReducer((count) => count + 1, 0)
   const [chat] = useState(() => new Chat(login, () => changed(undefined)))
   const [key, open] = useAddress()
-  const count = [...chat.conversations.values()].reduce((sum, one) => sum + unread(one, login.uid), 0)
+  const count = [...chat.conversations.values()]
+    .filter(({ key }) => chat.knows(key))
+    .reduce((sum, one) => sum + unread(one, login.uid), 0)
 
   useEffect(() => void chat.start(), [chat])
   useEffect(() => {
@@ -47,7 +49,7 @@ function Talks({ login, out }) {
     return html`<${Off} title=${texts.replaced} why=${texts.replacedWhy} action=${texts.takeOver}
       act=${() => chat.start()} />`
   }
-  const isKnown = key && (key.startsWith('u/') ? chat.seen.people[key.slice(2)] : chat.seen.groups[key.slice(2)])
+  const isKnown = chat.knows(key)
   return html`
     <div class=${`frame ${isKnown ? 'talking' : ''}`}>
       <${List} chat=${chat} open=${key} choose=${open} logOut=${logOut} />

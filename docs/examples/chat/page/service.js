@@ -3,13 +3,14 @@
 import { store } from './store.js'
 
 /** @typedef {import('./store.js').Login} Login */
-/** @typedef {{ name: string, members: string[] }} Group */
+/** @typedef {{ name: string, members: string[], owner: string }} Group */
 /**
  * @typedef {object} Seen
  * @property {string} organisation
  * @property {Record<string, string>} people names by id
  * @property {Record<string, Group>} groups
  * @property {string[]} nodes
+ * @property {string} [media] the media server's URL; empty: this origin
  * @property {number} now
  */
 /** @typedef {import('./chat.js').Message} Message */
@@ -44,12 +45,12 @@ export const service = {
   history: () => call('GET', 'history'),
 
   /**
-   * What came before a message.
+   * A page of one conversation.
    * @param {string} key
-   * @param {string} before
+   * @param {string} before a message id; empty: the latest page
    * @returns {Promise<Past>}
    */
-  async older(key, before) {
+  async page(key, before) {
     return (await call('GET', `history?${new URLSearchParams({ of: key, before })}`))[key]
   },
 
@@ -67,21 +68,23 @@ export const service = {
   changeGroup: (gid, change) => call('POST', `groups/${gid}`, JSON.stringify(change)),
 
   /**
+   * @param {string} media the media server's URL
    * @param {File} file
    * @returns {Promise<{ url: string, size: number }>}
    */
-  upload: (file) => call('POST', `files?${new URLSearchParams({ name: file.name })}`, file)
+  upload: (media, file) => call('POST', `files?${new URLSearchParams({ name: file.name })}`, file, media || 'api')
 }
 
 /**
  * @param {string} method
  * @param {string} path
  * @param {BodyInit} [body]
+ * @param {string} [base]
  */
-async function call(method, path, body) {
+async function call(method, path, body, base = 'api') {
   const token = store.login?.token
   const headers = /** @type {Record<string, string>} */ (token ? { authorization: `Bearer ${token}` } : {})
-  const response = await fetch(`api/${path}`, { method, headers, body })
+  const response = await fetch(`${base}/${path}`, { method, headers, body })
   if (response.status === 204) return undefined
   const answer = await response.json()
   if (!response.ok) throw new Refused(answer.error, response.status)

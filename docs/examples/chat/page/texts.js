@@ -18,6 +18,7 @@ export const texts = {
   logIn: 'Log in',
   logOut: 'Log out',
   noService: 'The service does not answer. Try again in a moment.',
+  noMedia: 'The media server does not answer. Try again in a moment.',
 
   connecting: 'Connecting …',
   connected: 'Connected',
@@ -38,6 +39,8 @@ export const texts = {
   nothingSaid: 'No messages yet',
   older: 'Show older messages',
   members: 'Members',
+  owner: 'owner',
+  findPeople: 'Find people',
   groupName: 'Name of the group',
   create: 'Create',
   save: 'Save',
@@ -46,9 +49,9 @@ export const texts = {
 
   write: 'Write a message',
   send: 'Send',
-  attach: 'Send a file',
-  takeBack: 'Take back',
-  takenBack: 'This message was taken back.',
+  attach: 'Attach files',
+  recall: 'Recall',
+  recalled: 'This message was recalled.',
   again: 'Not sent. Try again',
   sending: 'Being sent',
   sent: 'Sent',
@@ -71,6 +74,10 @@ export const texts = {
   readBy: (names) => `Read by ${list.format(names)}`,
   /** @param {number} count */
   unread: (count) => `${count} unread`,
+  /** @param {number} count */
+  more: (count) => `${count.toLocaleString(LANGUAGE)} more: search by name`,
+  /** @param {string} name */
+  detach: (name) => `Remove ${name}`,
   /** @param {number} bytes */
   size: (bytes) => (bytes < 1e6 ? `${Math.ceil(bytes / 1e3)} kB` : `${(bytes / 1e6).toFixed(1)} MB`),
 

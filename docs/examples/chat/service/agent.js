@@ -1,103 +1,113 @@
-// Speaks with the broker for the directory: who may log in, what each client gets without asking, and who is in a group.
+// The work queue's worker. Jobs wait in the cluster while the service is down, and may run twice, so each is idempotent.
 
-import { CONTACTS_CHANGED, encodeNotice, JOINED_GROUP } from '../page/formats.js'
+import { connect } from 'mqtt'
+import { endpoints } from '../page/endpoints.js'
+import { CONTACTS_CHANGED, DEVICE_KINDS, decodeMessage, encodeNotice, fileId, PRESENCE } from '../page/formats.js'
+import { AGENT_USER } from './access.js'
+import { QUEUE } from './provision.js'
 
-/** @typedef {import('./directory.js').Directory} Directory */
-/** @typedef {import('./rookery.js').Rookery} Rookery */
+/** The PUBACK reason code that makes the broker retry a job. */
+const UNSPECIFIED_ERROR = 0x80
 
 export class Agent {
+  /** Jobs run one at a time, also across reconnects. */
+  #lastJob = Promise.resolve()
+
   /**
-   * @param {Directory} directory
-   * @param {Rookery} rookery
+   * @param {string[]} nodes WebSocket addresses
+   * @param {string} secret
+   * @param {import('./server.js').Backend} backend
    */
-  constructor(directory, rookery) {
-    this.directory = directory
-    this.rookery = rookery
+  constructor(nodes, secret, backend) {
+    this.backend = backend
+    this.client = connect({
+      ...endpoints(nodes),
+      protocolVersion: 5,
+      clientId: `${AGENT_USER}:${crypto.randomUUID()}`,
+      username: AGENT_USER,
+      password: secret,
+      connectTimeout: 5_000,
+      reconnectOnConnackError: true,
+      resubscribe: false,
+      customHandleAcks: (topic, payload, { properties }, acknowledge) => {
+        const { 'job-id': id, attempt } = properties?.userProperties ?? {}
+        const { stream } = this.client
+        this.#lastJob = this.#lastJob.then(async () => {
+          let code = 0
+          await this.#run(topic, payload, attempt !== '1').catch((error) => {
+            console.error(`Job ${id} on ${topic} failed in attempt ${attempt}: ${error.message}`)
+            code = UNSPECIFIED_ERROR
+          })
+          // On a newer connection, the packet id may belong to another job. The broker redelivers this one.
+          if (this.client.connected && this.client.stream === stream) acknowledge(code)
+        })
+      }
+    })
+    this.client.on('error', (error) => console.error(`The agent is reconnecting: ${error.message || error}`))
+    this.client.on('connect', () => {
+      this.client.subscribe(`$queue/${QUEUE}`, { qos: 1 }, (error) => {
+        if (error) console.error(`The agent cannot subscribe to ${QUEUE}: ${error.message}`)
+      })
+    })
   }
 
-  /** Tells the cluster of all groups. It may be new, or may have missed a change. */
-  async begin() {
-    await this.rookery.allowGroups()
-    for (const [org, { groups }] of Object.entries(this.directory.organisations)) {
-      for (const [gid, { members }] of Object.entries(groups)) await this.rookery.makeGroup(org, gid, members)
+  stop() {
+    this.client.end(true)
+  }
+
+  /**
+   * @param {string} topic
+   * @param {Buffer} payload
+   * @param {boolean} isRetry
+   */
+  async #run(topic, payload, isRetry) {
+    // The parser's own error would quote the payload, which may have a password.
+    const job = await new Response(payload.toString()).json().catch(() => undefined)
+    if (!job) throw new Error('the payload is not a JSON object')
+    if (topic === 'chat/jobs/person') await this.#updatePerson(job)
+    else if (topic === 'chat/jobs/presence') await this.#announcePresence(job, isRetry)
+    else if (topic === 'chat/jobs/recall') await this.#deleteFiles(job)
+    else throw new Error('unknown job: the topics are chat/jobs/person, chat/jobs/presence and chat/jobs/recall')
+  }
+
+  /** @param {import('./directory.js').PersonChange} change */
+  async #updatePerson(change) {
+    const { directory, groups, rookery } = this.backend
+    const { org, uid } = change
+    const { name, removed } = await directory.updatePerson(change)
+    if (removed) {
+      const { clients } = await rookery.call('GET', `users/${uid}/presence`)
+      for (const { clientid } of clients) await rookery.callIfFound('DELETE', `clients/${encodeURIComponent(clientid)}`)
+      for (const gid of Object.keys(directory.groupsOf(org, uid))) {
+        await groups.change(org, gid, uid, { add: [], remove: [uid] })
+      }
     }
+    const about = removed ? { uid, removed } : { uid, name }
+    await rookery.publish(`/e/${org}/notice/all`, encodeNotice({ type: CONTACTS_CHANGED, about }))
   }
 
   /**
-   * Answers `auth.http`: the token that a device got here is its password.
-   * @param {{ client_id?: string, password?: string }} login
+   * @param {{ uid: string, devices: string[] }} presence
+   * @param {boolean} isRetry
    */
-  letIn({ client_id, password }) {
-    const device = this.directory.device(password)
-    if (!device || device.clientid !== client_id) return { result: 'deny' }
-    const { org, uid } = device
-    const { people } = this.directory.seenBy(device)
-    // The broker knows who is in which group at each moment.
-    const group = `/e/${org}/im/g/\${group}`
-    const topics = [
-      `/e/${org}/im/u/${uid}`,
-      `/e/${org}/notice/u/${uid}`,
-      group,
-      `/e/${org}/notice/g/\${group}`,
-      ...Object.keys(people).map((uid) => `$presence/users/${uid}`)
-    ]
-    return {
-      result: 'allow',
-      username: uid,
-      device: device.device,
-      // For the notice to a device that another one replaces.
-      claims: { org },
-      acl: [`allow publish /e/${org}/im/u/+ ${group}`, `allow subscribe ${topics.join(' ')}`, 'deny any #'],
-      // The broker makes these, and those of the groups. The device itself has sent its own messages.
-      subscriptions: [{ filter: `/e/${org}/im/u/${uid}`, no_local: true }, `/e/${org}/notice/u/${uid}`]
-    }
+  async #announcePresence({ uid, devices }, isRetry) {
+    const { directory, rookery } = this.backend
+    const org = directory.organisationOf(uid)
+    if (!org) return
+    // Newer jobs may have overtaken a retry.
+    const kinds = isRetry ? (await rookery.call('GET', `users/${uid}/presence`)).devices : devices
+    const about = { uid, devices: DEVICE_KINDS.flatMap((kind, code) => (kinds.includes(kind) ? [code] : [])) }
+    await rookery.publish(`/e/${org}/notice/p/${uid}`, encodeNotice({ type: PRESENCE, about }), true)
   }
 
-  /**
-   * @param {string} org
-   * @param {string} name
-   * @param {string[]} members
-   */
-  async addGroup(org, name, members) {
-    const gid = await this.directory.addGroup(org, name, members)
-    const { groups } = this.directory.organisations[org]
-    await this.rookery.makeGroup(org, gid, groups[gid].members)
-    await this.#sayJoined(org, gid, groups[gid].members)
-    return gid
-  }
-
-  /**
-   * @param {string} org
-   * @param {string} gid
-   * @param {{ add: string[], remove: string[] }} change
-   */
-  async changeGroup(org, gid, change) {
-    const { groups } = this.directory.organisations[org]
-    const before = groups[gid].members
-    await this.directory.changeGroup(org, gid, change)
-    const after = groups[gid].members
-    const joined = after.filter((uid) => !before.includes(uid))
-    const left = before.filter((uid) => !after.includes(uid))
-    await this.rookery.changeGroup(gid, { add: joined, remove: left })
-    await this.#sayJoined(org, gid, joined)
-    for (const uid of left) {
-      const notice = encodeNotice({ at: now(), type: CONTACTS_CHANGED, about: { uid } })
-      await this.rookery.publish([`/e/${org}/notice/g/${gid}`, `/e/${org}/notice/u/${uid}`], notice)
-    }
-  }
-
-  /**
-   * Those who joined are told too, as they are subscribed by now.
-   * @param {string} org
-   * @param {string} gid
-   * @param {string[]} uids
-   */
-  async #sayJoined(org, gid, uids) {
-    for (const uid of uids) {
-      const notice = encodeNotice({ at: now(), type: JOINED_GROUP, about: { gid, uid } })
-      await this.rookery.publish([`/e/${org}/notice/g/${gid}`], notice)
-    }
+  /** @param {{ topic: string, sender?: string, message: string }} recall */
+  async #deleteFiles({ topic, sender, message }) {
+    const { history, media } = this.backend
+    const [, , org, , kind, name] = topic.split('/')
+    const id = decodeMessage(Buffer.from(message, 'base64'))?.items[0]?.co
+    const isCopy = kind === 'u' && name === sender
+    if (!sender || !id || isCopy || !/^[\w-]{1,64}$/.test(name)) return
+    const { items, isArchived } = await history.find(org, sender, `${kind}/${name}`, id)
+    for (const file of items.map(fileId)) if (file) await media.delete(file, sender, isArchived)
   }
 }
-
-const now = () => Math.floor(Date.now() / 1000)

@@ -1,165 +1,172 @@
-// Keeps what was said. Each conversation is a file with a line for each message, and for each thing that happened to it.
-// A device reads it when it is new or was away for long; everything else comes over MQTT.
+// Reads conversations from the stream. The API applies no ACL, so callers must check that the user is a participant.
 
-import { appendFile, mkdir, readFile, rename, stat, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
-import { decodeMessage, idOf, READ, RECEIVED, TAKEN_BACK, TYPING } from '../page/formats.js'
+import { decodeStamped, idOf, READ, RECALL, RECEIVED, TYPING } from '../page/formats.js'
 
-/** @typedef {import('../page/formats.js').Item} Item */
+/** @typedef {import('../page/conversation.js').Message} Message */
+/** @typedef {import('../page/conversation.js').Marks} Marks */
+/** @typedef {import('./rookery.js').StreamRecord} StreamRecord */
 /**
- * `items` is empty if the message was taken back.
- * @typedef {{ id: string, at: number, from: string, items: Item[] }} Entry
+ * A message, a recall of the message `gone`, or a receipt. The archive stores these as JSON.
+ * @typedef {Partial<Message> & { gone?: string, received?: Marks, read?: Marks }} Entry
  */
-/** The last message that each person has received or read. @typedef {Record<string, string>} Marks */
-/** @typedef {{ messages: Entry[], received: Marks, read: Marks, more: boolean }} Conversation */
-/** What the flow sends. @typedef {{ topic: string, clientid: string, id?: string, to?: string, payload: string }} Row */
 
-/** A file that is larger is written anew, with the last messages only. */
-const FILE_BYTES_MAX = 4 << 20
-const MESSAGES_MAX = 2_000
+const PAGE_SIZE = 50
+/** Records that the first read of a topic covers. */
+const WINDOW = 1_000
 
 export class History {
-  /** @type {Promise<unknown>} the last change, because only one is made at a time */
-  #last = Promise.resolve()
-
   /**
-   * @param {string} folder
-   * @param {(org: string, which: string, name: string) => boolean} exists whether there is such a person (`u`) or group (`g`)
+   * @param {Pick<import('./rookery.js').Rookery, 'readStream'>} rookery
+   * @param {import('./archive.js').Archive} archive
    */
-  constructor(folder, exists) {
-    this.folder = folder
-    this.exists = exists
+  constructor(rookery, archive) {
+    this.rookery = rookery
+    this.archive = archive
   }
 
   /**
-   * Returns when the disk has it. Rows may come twice: a message counts once, by its id.
-   * @param {Row[]} rows
-   */
-  async add(rows) {
-    /** @type {Map<string, string>} */
-    const lines = new Map()
-    for (const row of rows) {
-      const [, , org, , which, name] = row.topic.split('/')
-      const kept = this.exists(org, which, name) && readRow(row, org, which, name)
-      // Each line begins with its line end: a line that a crash cut short stays alone.
-      if (kept) lines.set(kept.file, `${lines.get(kept.file) ?? ''}\n${JSON.stringify(kept.line)}`)
-    }
-    const write = async () => {
-      for (const [name, text] of lines) await this.#append(join(this.folder, name), text)
-    }
-    const written = this.#last.then(write, write)
-    this.#last = written
-    await written
-  }
-
-  /**
-   * The last messages of a conversation, oldest first.
+   * The latest page of each group, and of each direct conversation that is recent in the user's inbox.
    * @param {string} org
-   * @param {string} uid who asks
-   * @param {string} key `u/UID` or `g/GID`
-   * @param {number} limit
-   * @param {string} [before] only older ones than the message with this id
-   * @returns {Promise<Conversation>}
+   * @param {string} uid
+   * @param {string[]} gids
    */
-  async read(org, uid, key, limit, before) {
-    const [which, other] = key.split('/')
-    const name = which === 'g' ? groupFile(org, other) : pairFile(org, uid, other)
-    const text = await readFile(join(this.folder, name), 'utf8').catch(() => '')
-    const all = fold(text)
-    const messages = before ? all.messages.filter(({ id }) => id < before) : all.messages
-    return { ...all, messages: messages.slice(-limit), more: messages.length > limit }
+  async recent(org, uid, gids) {
+    const inbox = await this.#tail(`/e/${org}/im/u/${uid}`, parse, () => true)
+    /** @type {Map<string, Entry[]>} */
+    const byPeer = new Map()
+    for (const peer of inbox.isComplete ? await this.archive.peers(org, uid) : []) {
+      byPeer.set(peer, await this.archive.read(org, uid, `u/${peer}`))
+    }
+    for (const { from, copyTo, entry } of inbox.found) {
+      const peer = copyTo ?? from
+      byPeer.set(peer, [...(byPeer.get(peer) ?? []), entry])
+    }
+    const pages = [...byPeer].map(([peer, entries]) => [`u/${peer}`, page(entries, undefined, inbox.isComplete)])
+    for (const gid of gids) pages.push([`g/${gid}`, await this.read(org, uid, `g/${gid}`)])
+    return Object.fromEntries(pages)
   }
 
   /**
-   * @param {string} file
-   * @param {string} text
+   * One page of a conversation, oldest first.
+   * @param {string} org
+   * @param {string} uid
+   * @param {string} key `u/UID` or `g/GID`
+   * @param {string} [before] a message id
    */
-  async #append(file, text) {
-    await mkdir(join(file, '..'), { recursive: true })
-    await appendFile(file, text, { flush: true })
-    if ((await stat(file)).size < FILE_BYTES_MAX) return
-    const { messages, received, read } = fold(await readFile(file, 'utf8'))
-    const lines = [...messages.slice(-MESSAGES_MAX), { received, read }]
-    await writeFile(`${file}.new`, lines.map((line) => JSON.stringify(line)).join('\n'), { flush: true })
-    await rename(`${file}.new`, file)
+  async read(org, uid, key, before) {
+    const isEnough = (/** @type {Entry[]} */ entries) => page(entries, before).more
+    const peer = key.startsWith('u/') ? key.slice(2) : undefined
+    // Each direction of a direct conversation is in its receiver's inbox.
+    const parts = await Promise.all([
+      this.archive.read(org, uid, key),
+      this.#entries(org, key, peer && uid, isEnough),
+      peer ? this.#entries(org, `u/${uid}`, peer, isEnough) : [],
+      peer ? this.#deliveries(org, uid, peer) : []
+    ])
+    return page(parts.flat(), before)
   }
-}
 
-/**
- * @param {Row} row
- * @param {string} org
- * @param {string} which
- * @param {string} name
- */
-function readRow({ clientid, id, to, payload }, org, which, name) {
-  const bytes = Buffer.from(payload, 'base64')
-  const message = decodeMessage(bytes)
-  // Copies for the sender's other devices say whom the message was for. The broker lets a client in only with an id that
-  // begins with its user: so nobody gets into the history under another name.
-  if (!message || to || clientid.split(':')[0] !== message.from) return undefined
-  const { at, from, items } = message
-  const file = which === 'g' ? groupFile(org, name) : pairFile(org, from, name)
-  const [{ kind, co }] = items.length ? items : [{ kind: TYPING, co: '' }]
-  if (kind === TYPING) return undefined
-  if (kind === RECEIVED) return { file, line: { received: { [from]: co } } }
-  if (kind === READ) return { file, line: { read: { [from]: co } } }
-  if (kind === TAKEN_BACK) return { file, line: { gone: co, from } }
-  return { file, line: { id: idOf(id, bytes), at, from, items } }
-}
+  /**
+   * A message of this sender as it was sent, even if it has been recalled.
+   * @param {string} org
+   * @param {string} from
+   * @param {string} key
+   * @param {string} id
+   */
+  async find(org, from, key, id) {
+    const isIt = (/** @type {Entry} */ entry) => entry.id === id && entry.from === from
+    const archived = (await this.archive.read(org, from, key)).find(isIt)
+    const entry = archived ?? (await this.#entries(org, key, from, (entries) => entries.some(isIt))).find(isIt)
+    return { items: entry?.items ?? [], isArchived: Boolean(archived) }
+  }
 
-/** What the lines of a file amount to. @param {string} text */
-function fold(text) {
-  /** @type {Map<string, Entry>} */
-  const messages = new Map()
-  /** @type {Marks} */
-  const received = {}
-  /** @type {Marks} */
-  const read = {}
-  for (const line of text.split('\n')) {
-    const entry = parsed(line)
-    if (entry.id) {
-      if (!messages.has(entry.id)) messages.set(entry.id, entry)
-    } else if (entry.gone) {
-      const message = messages.get(entry.gone)
-      if (message && message.from === entry.from) messages.set(message.id, { ...message, items: [] })
+  /**
+   * @param {string} org
+   * @param {string} key
+   * @param {string | undefined} sender undefined: any
+   * @param {(entries: Entry[]) => boolean} isEnough
+   */
+  async #entries(org, key, sender, isEnough) {
+    const select = (/** @type {StreamRecord} */ record) => {
+      const parsed = parse(record)
+      return parsed && !parsed.copyTo && (!sender || parsed.from === sender) ? parsed.entry : undefined
     }
-    for (const [uid, id] of Object.entries(entry.received ?? {})) raise(received, uid, id)
-    for (const [uid, id] of Object.entries(entry.read ?? {})) raise(read, uid, id)
+    return (await this.#tail(`/e/${org}/im/${key}`, select, isEnough)).found
   }
-  const sorted = [...messages.values()].sort((a, b) => (a.id < b.id ? -1 : 1))
-  return { messages: sorted, received, read }
-}
 
-/** @param {string} line */
-function parsed(line) {
-  try {
-    return JSON.parse(line)
-  } catch {
-    return {}
+  /**
+   * @param {string} org
+   * @param {string} uid
+   * @param {string} peer
+   */
+  async #deliveries(org, uid, peer) {
+    const select = (/** @type {StreamRecord} */ { payload }) => {
+      const { receiver, message } = JSON.parse(payload.toString())
+      return receiver === peer ? { received: { [peer]: String(message) } } : undefined
+    }
+    return (await this.#tail(`/e/${org}/delivered/${uid}`, select, () => true)).found
+  }
+
+  /**
+   * A stream is read forwards only, so this widens a window at the topic's end until it holds enough.
+   * @template T
+   * @param {string} topic
+   * @param {(record: StreamRecord) => T | undefined} select
+   * @param {(found: T[]) => boolean} isEnough
+   */
+  async #tail(topic, select, isEnough) {
+    for (let window = WINDOW; ; window *= 4) {
+      const found = []
+      let first = Infinity
+      for await (const record of this.rookery.readStream(topic, `last:${window}`)) {
+        first = Math.min(first, record.offset)
+        const selected = select(record)
+        if (selected) found.push(selected)
+      }
+      // A short window proves nothing: `last:N` counts expired messages without returning them.
+      const { value: oldest } = await this.rookery.readStream(topic, 'earliest', 1).next()
+      const isComplete = !oldest || first <= oldest.offset
+      if (isComplete || isEnough(found)) return { found, isComplete }
+    }
   }
 }
 
 /**
- * @param {Marks} marks
- * @param {string} uid
- * @param {string} id
+ * @param {Omit<StreamRecord, 'offset'>} record
+ * @returns {{ from: string, copyTo?: string, entry: Entry } | undefined}
  */
-function raise(marks, uid, id) {
-  if (!(marks[uid] > id)) marks[uid] = id
+export function parse({ topic, payload, properties }) {
+  const message = decodeStamped(topic, payload, properties)
+  if (!message || message.items[0].kind === TYPING) return undefined
+  const { at, from, items, copyTo } = message
+  const [{ kind, co }] = items
+  if (kind === RECEIVED) return { from, copyTo, entry: { received: { [from]: co } } }
+  if (kind === READ) return { from, copyTo, entry: { read: { [from]: co } } }
+  if (kind === RECALL) return { from, copyTo, entry: { gone: co, from } }
+  return { from, copyTo, entry: { id: idOf(properties.id, payload), at, from, items } }
 }
 
 /**
- * @param {string} org
- * @param {string} gid
+ * Deduplicates messages, and applies recalls and receipts.
+ * @param {Entry[]} entries
+ * @param {string} [before]
+ * @param {boolean} [isComplete] false: there may be older entries
  */
-const groupFile = (org, gid) => join(safe(org), `g-${safe(gid)}.jsonl`)
-
-/**
- * @param {string} org
- * @param {string} one
- * @param {string} other
- */
-const pairFile = (org, one, other) => join(safe(org), `u-${[one, other].map(safe).sort().join('-')}.jsonl`)
-
-/** @param {string} name a level of a topic, which may hold anything */
-const safe = (name) => encodeURIComponent(name).replaceAll('.', '%2E').replaceAll('-', '%2D')
+function page(entries, before, isComplete = true) {
+  const recalled = new Set(entries.filter(({ gone }) => gone).map(({ gone, from }) => `${gone} ${from}`))
+  /** @type {Map<string, Message>} */
+  const unique = new Map()
+  /** @type {{ received: Marks, read: Marks }} */
+  const marks = { received: {}, read: {} }
+  for (const { id, at = 0, from = '', items = [], ...receipts } of entries) {
+    // Senders choose ids, so an id identifies a message only together with its sender.
+    const key = `${id} ${from}`
+    const isWanted = id && !(before && id >= before) && !unique.has(key)
+    if (isWanted) unique.set(key, { id, at, from, items: recalled.has(key) ? [] : items })
+    for (const kind of /** @type {const} */ (['received', 'read'])) {
+      for (const [uid, id] of Object.entries(receipts[kind] ?? {})) if (!(marks[kind][uid] > id)) marks[kind][uid] = id
+    }
+  }
+  const messages = [...unique].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, message]) => message)
+  return { messages: messages.slice(-PAGE_SIZE), ...marks, more: unique.size > PAGE_SIZE || !isComplete }
+}

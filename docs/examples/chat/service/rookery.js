@@ -1,14 +1,17 @@
-// The HTTP API of the cluster: any node answers, and the next one when a node is gone.
+// A client of the cluster's HTTP API that fails over to the next node.
 
 import { setTimeout as pause } from 'node:timers/promises'
 
+/** @typedef {{ offset: number, topic: string, payload: Buffer, properties: Record<string, unknown> }} StreamRecord */
+
+export const STREAM = 'chat'
 const TIMEOUT_MS = 5_000
-const ROUNDS = 4
+const ROUNDS = 5
 
 export class Rookery {
   /**
-   * @param {string[]} nodes addresses of the nodes' APIs, such as `http://127.0.0.1:18083`
-   * @param {string} [key] of the API, with the role `admin`
+   * @param {string[]} nodes API addresses, such as `http://127.0.0.1:18083`
+   * @param {string} [key] an API key with the role `admin`
    */
   constructor(nodes, key) {
     this.nodes = nodes
@@ -16,62 +19,43 @@ export class Rookery {
   }
 
   /**
-   * Keeps every message of the chat in the history: a flow brings them, also those of a time when this service was away.
-   * @param {string} url where this service takes them
+   * The messages of one topic, up to the end of the stream.
+   * @param {string} topic
+   * @param {string} start
+   * @param {number} [pageSize]
+   * @returns {AsyncGenerator<StreamRecord, undefined>}
    */
-  async bringMessages(url) {
-    await this.call('PUT', 'flows/chat-history', {
-      sql:
-        'SELECT topic, clientid, user_properties.id AS id, user_properties.to AS "to", base64_encode(payload) AS payload ' +
-        'FROM "/e/+/im/#" WHERE qos > 0',
-      to: url,
-      guarantee: 'cluster',
-      with: { batch: 100, lanes: 1, 'header.Authorization': `Bearer \${secret.chat}` }
-    })
+  async *readStream(topic, start, pageSize = 1_000) {
+    for (let end = false; !end; ) {
+      const query = new URLSearchParams({ filter: topic, start, limit: String(pageSize) })
+      const page = await this.call('GET', `streams/${STREAM}/messages?${query}`)
+      for (const { offset, payload_base64, user_properties = [] } of page.messages) {
+        const payload = Buffer.from(payload_base64, 'base64')
+        yield { offset, topic, payload, properties: Object.fromEntries(user_properties) }
+      }
+      end = page.end
+      start = `offset:${page.next_offset}`
+    }
   }
 
   /**
-   * Lets groups have these topics. The cluster asks its own rules when somebody joins a group. What a device may subscribe
-   * to by itself is in the rules of its log-in, which come first.
-   */
-  async allowGroups() {
-    const rule = `allow user * subscribe /e/+/im/g/\${group} /e/+/notice/g/\${group}`
-    const { rules, revision } = await this.call('GET', 'rules')
-    if (!rules.includes(rule)) await this.call('PUT', 'rules', { rules: [...rules, rule], revision })
-  }
-
-  /**
-   * Everybody in the group gets its messages from now on, on all devices, without subscribing.
-   * @param {string} org
-   * @param {string} gid
-   * @param {string[]} uids
-   */
-  async makeGroup(org, gid, uids) {
-    await this.call('PUT', `groups/${gid}`, {
-      subscriptions: [{ filter: `/e/${org}/im/g/\${group}`, no_local: true }, `/e/${org}/notice/g/\${group}`]
-    })
-    await this.changeGroup(gid, { add: uids })
-  }
-
-  /**
-   * @param {string} gid
-   * @param {{ add?: string[], remove?: string[] }} change
-   */
-  async changeGroup(gid, change) {
-    await this.call('POST', `groups/${gid}/members`, change)
-  }
-
-  /**
-   * @param {string[]} topics
+   * @param {string} topic
    * @param {Uint8Array} payload
+   * @param {boolean} [retain]
    */
-  async publish(topics, payload) {
+  async publish(topic, payload, retain = false) {
     const payload_base64 = Buffer.from(payload).toString('base64')
-    await this.call(
-      'POST',
-      'publish',
-      topics.map((topic) => ({ topic, payload_base64, qos: 1 }))
-    )
+    const { results } = await this.call('POST', 'publish', [{ topic, payload_base64, qos: 1, retain }])
+    if (results[0].code >= 0x80) throw new Error(`the publish to ${topic} was refused: ${results[0].reason}`)
+  }
+
+  /**
+   * Like `call`, but 404 is not an error.
+   * @param {string} method
+   * @param {string} path
+   */
+  callIfFound(method, path) {
+    return this.call(method, path).catch((error) => (error.status === 404 ? undefined : Promise.reject(error)))
   }
 
   /**
@@ -83,23 +67,19 @@ export class Rookery {
     let reason = 'no node is known'
     for (let round = 0; round < ROUNDS; round++) {
       for (const node of this.nodes) {
-        try {
-          const signal = AbortSignal.timeout(TIMEOUT_MS)
-          const request = { method, headers: this.headers, body: JSON.stringify(body), signal }
-          const response = await fetch(`${node}/api/v1/${path}`, request)
-          const text = await response.text()
-          if (response.ok) return text ? JSON.parse(text) : undefined
-          reason = `${response.status} ${text}`
-          if (response.status < 500) throw new Refused(`${method} ${path}: ${reason}`)
-        } catch (error) {
-          if (error instanceof Refused) throw error
-          reason = error instanceof Error ? error.message : String(error)
-        }
+        const signal = AbortSignal.timeout(TIMEOUT_MS)
+        const request = { method, headers: this.headers, body: JSON.stringify(body), signal }
+        const { status, text } = await fetch(`${node}/api/v1/${path}`, request)
+          .then(async (response) => ({ status: response.status, text: await response.text() }))
+          .catch((error) => ({ status: 503, text: String(error) }))
+        if (status < 300) return text ? JSON.parse(text) : undefined
+        reason = `${status} ${text}`
+        if (status < 500) throw Object.assign(new Error(`${method} ${path}: ${reason}`), { status })
+        // Later calls should not wait for this node's timeout again.
+        this.nodes = [...this.nodes.filter((other) => other !== node), node]
       }
       await pause(250 * 2 ** round)
     }
-    throw new Error(`${method} ${path}: no node of the cluster does it: ${reason}`)
+    throw new Error(`${method} ${path} failed on all nodes: ${reason}`)
   }
 }
-
-class Refused extends Error {}

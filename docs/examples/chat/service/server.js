@@ -1,71 +1,52 @@
-// The service beside the broker: it serves the page, and is directory, agent and keeper of the history.
+// The chat's HTTP service: the page, the devices' API, and the broker's authentication callback.
 
-import { createHash, timingSafeEqual } from 'node:crypto'
-import { once } from 'node:events'
+import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import { createServer } from 'node:http'
 import { join, normalize } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { Agent } from './agent.js'
+import { authenticate } from './access.js'
+import { Archive } from './archive.js'
 import { Directory } from './directory.js'
-import { Files } from './files.js'
+import { Groups } from './groups.js'
 import { History } from './history.js'
-import { answer, bearer, Refusal, readJson, sendFile } from './http.js'
-import { Rookery } from './rookery.js'
+import { answer, bearer, HttpServer, isSecret, Refusal, readJson, sendFile } from './http.js'
+import { MediaClient } from './media.js'
+import { provision } from './provision.js'
 
 /** @typedef {import('./http.js').Request} Request */
 /** @typedef {import('./http.js').Response} Response */
+/** @typedef {import('./rookery.js').Rookery} Rookery */
+/** @typedef {{ directory: Directory, groups: Groups, history: History, media: MediaClient, rookery: Rookery }} Backend */
+/**
+ * In `nodes` and `publicMedia`, pages replace `localhost` with the host that they were loaded from.
+ * @typedef {object} Addresses
+ * @property {string[]} nodes the WebSocket listeners
+ * @property {string} service this service, as the nodes reach it
+ * @property {string} media the media server, as this service reaches it
+ * @property {string} publicMedia the media server, as pages reach it; empty: through this service
+ */
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
-/** Packages whose files the page loads as they are. */
+/** Packages that the page loads unbundled. */
 const PACKAGES = ['htm', 'mqtt', 'preact']
-/** Messages of each conversation that a device gets at once. */
-const RECENT = 50
-
-const importMap = /<script type="importmap">([\s\S]*?)<\/script>/.exec(
-  readFileSync(join(ROOT, 'page/index.html'), 'utf8')
-)
-const PAGE_HEADERS = {
-  'cache-control': 'no-cache',
-  'referrer-policy': 'no-referrer',
-  // MQTT.js keeps time in a worker, because browsers slow down the timers of pages in the background.
-  'content-security-policy': [
-    "default-src 'none'",
-    `script-src 'self' 'sha256-${createHash('sha256')
-      .update(importMap?.[1] ?? '')
-      .digest('base64')}'`,
-    "style-src 'self'",
-    "img-src 'self'",
-    "media-src 'self'",
-    "connect-src 'self' ws: wss:",
-    'worker-src blob:',
-    "manifest-src 'self'",
-    "base-uri 'none'",
-    "form-action 'none'",
-    "frame-ancestors 'none'"
-  ].join('; ')
-}
+const FLOW_BATCH_BYTES_MAX = 8 << 20
 
 export class Service {
+  http = new HttpServer((request, response, url) => this.#route(request, response, url))
+  /** @type {{ addresses: Addresses, backend: Backend } | undefined} */
+  #cluster
+  /** @type {import('./agent.js').Agent | undefined} */
+  #agent
+
   /**
-   * @param {string} folder for everything that it keeps
-   * @param {string} secret by which the broker proves itself
-   * @param {{ directory: Directory, files: Files }} parts
+   * @param {string} secret shared with the nodes and the media server
+   * @param {Directory} directory
+   * @param {Archive} archive
    */
-  constructor(folder, secret, { directory, files }) {
-    this.secret = digest(secret)
+  constructor(secret, directory, archive) {
+    this.secret = secret
     this.directory = directory
-    this.files = files
-    this.history = new History(join(folder, 'history'), (org, which, name) => {
-      const { people = {}, groups = {} } = Object.hasOwn(directory.organisations, org)
-        ? directory.organisations[org]
-        : {}
-      return Object.hasOwn(which === 'g' ? groups : people, name)
-    })
-    this.agent = new Agent(directory, new Rookery([]))
-    /** @type {string[]} where pages connect */
-    this.nodes = []
-    this.server = createServer((request, response) => void this.#serve(request, response))
+    this.archive = archive
   }
 
   /**
@@ -76,136 +57,149 @@ export class Service {
    */
   static async start(folder, secret, port, host) {
     const directory = await Directory.open(folder, new URL('../people.json', import.meta.url))
-    const service = new Service(folder, secret, { directory, files: await Files.open(join(folder, 'files')) })
-    service.server.listen(port, host)
-    await once(service.server, 'listening')
+    const service = new Service(secret, directory, new Archive(join(folder, 'history')))
+    await service.http.listen(port, host)
     return service
   }
 
-  /** Where this machine finds the service. */
-  get url() {
-    const address = this.server.address()
-    if (!address || typeof address === 'string') throw new Error('the service does not listen')
-    return `http://127.0.0.1:${address.port}`
-  }
-
   /**
-   * Begins to work with a cluster.
-   * @param {string[]} nodes WebSocket addresses for pages
+   * Provisions the cluster, and starts to serve devices.
    * @param {Rookery} rookery
-   * @param {string} [url] where the nodes find this service
+   * @param {Addresses} addresses
    */
-  async use(nodes, rookery, url = this.url) {
-    this.nodes = nodes
-    this.agent.rookery = rookery
-    await rookery.bringMessages(`${url}/broker/messages`)
-    await this.agent.begin()
+  async attach(rookery, addresses) {
+    const { directory, archive, secret } = this
+    const media = new MediaClient(addresses.media, secret)
+    const backend = {
+      directory,
+      rookery,
+      media,
+      groups: new Groups(directory, rookery),
+      history: new History(rookery, archive)
+    }
+    await provision(rookery)
+    await archive.drainFlow(rookery, media, `${addresses.service}/broker/messages`)
+    await backend.groups.sync()
+    this.#cluster = { addresses, backend }
+    // Only the agent needs a package. Without it, logins still work and jobs wait in the queue.
+    const module = await import('./agent.js').catch((error) => {
+      if (error.code !== 'ERR_MODULE_NOT_FOUND') throw error
+      console.error(`The agent is not running: run npm ci in ${ROOT} and restart. ${error.message}`)
+    })
+    if (module) this.#agent = new module.Agent(addresses.nodes, secret, backend)
   }
 
   async stop() {
-    this.server.close()
-    this.server.closeAllConnections()
-    await once(this.server, 'close')
+    this.#agent?.stop()
+    await this.http.stop()
   }
 
   /**
    * @param {Request} request
    * @param {Response} response
+   * @param {URL} url
    */
-  async #serve(request, response) {
-    try {
-      const url = new URL(request.url ?? '/', 'http://service')
-      const [, area, ...rest] = url.pathname.split('/').map(decodeURIComponent)
-      if (area === 'api') await this.#serveDevice(request, response, rest, url.searchParams)
-      else if (area === 'broker') await this.#serveBroker(request, response, rest[0])
-      else if (request.method !== 'GET') throw new Refusal(405, 'this can only be read')
-      else if (area === 'files') await this.files.send(response, rest[0], rest[1] ?? '')
-      else await sendFile(response, pageFile(url.pathname), PAGE_HEADERS)
-    } catch (error) {
-      const status = error instanceof Refusal ? error.status : error instanceof URIError ? 400 : 500
-      if (status === 500) console.error(`${request.method} ${request.url?.split('?')[0]} failed:`, error)
-      if (response.headersSent) response.destroy()
-      else answer(response, { error: status === 500 ? 'the service failed' : String(Object(error).message) }, status)
-    }
+  async #route(request, response, url) {
+    const [, area, name, id] = url.pathname.split('/').map(decodeURIComponent)
+    const route = `${request.method} ${name}`
+    if (area === 'broker') return answer(response, await this.#serveBroker(request, route))
+    if (!this.#cluster) throw new Refusal(503, 'the chat is starting: try again in a moment')
+    const { addresses, backend } = this.#cluster
+    if (area === 'api' && route === 'POST files') await backend.media.proxy(request, response, `/files${url.search}`)
+    else if (area === 'api')
+      answer(response, await this.#serveDevice(request, route, id, url.searchParams, this.#cluster))
+    else if (request.method !== 'GET') throw new Refusal(405, 'only GET is allowed')
+    else if (area === 'files') await backend.media.proxy(request, response, url.pathname)
+    else await sendFile(response, pageFile(url.pathname), pageHeaders(addresses.publicMedia))
   }
 
   /**
-   * What the broker asks and brings.
    * @param {Request} request
-   * @param {Response} response
-   * @param {string} what
+   * @param {string} route
    */
-  async #serveBroker(request, response, what) {
-    if (!timingSafeEqual(digest(bearer(request) ?? ''), this.secret)) throw new Refusal(401, 'this is for the broker')
-    const body = await readJson(request)
-    if (what === 'login') return answer(response, this.agent.letIn(body))
-    if (what !== 'messages') throw new Refusal(404, 'there is no such route')
-    await this.history.add([body].flat())
-    answer(response)
+  async #serveBroker(request, route) {
+    if (!isSecret(bearer(request), this.secret)) throw new Refusal(401, "this route needs the broker's secret")
+    if (route === 'POST login') return authenticate(this.directory, this.secret, await readJson(request))
+    if (route === 'POST messages') return this.archive.append([await readJson(request, FLOW_BATCH_BYTES_MAX)].flat())
+    throw new Refusal(404, 'there is no such route')
   }
 
   /**
-   * What pages and apps ask.
    * @param {Request} request
-   * @param {Response} response
-   * @param {string[]} path
+   * @param {string} route
+   * @param {string | undefined} gid
    * @param {URLSearchParams} query
+   * @param {{ addresses: Addresses, backend: Backend }} cluster
    */
-  async #serveDevice(request, response, path, query) {
-    const route = `${request.method} ${path[0]}`
+  async #serveDevice(request, route, gid, query, { addresses, backend: { directory, groups, history } }) {
+    const body = request.method === 'POST' && route !== 'POST logout' ? await readJson(request) : {}
     if (route === 'POST login') {
-      const device = await this.directory.logIn(await readJson(request))
+      const device = await directory.logIn(body)
       if (device === 'wrong') throw new Refusal(401, 'name or password is wrong')
-      if (device === 'too many') throw new Refusal(429, 'too many wrong passwords: wait a minute')
-      return answer(response, device)
+      if (device === 'too many') throw new Refusal(429, 'too many login attempts: wait a minute')
+      return device
     }
     const token = bearer(request) ?? ''
-    const device = this.directory.device(token)
+    const device = directory.device(token)
     if (!device) throw new Refusal(401, 'log in first')
     const { org, uid } = device
-    const seen = this.directory.seenBy(device)
+    const gids = Object.keys(directory.groupsOf(org, uid))
     switch (route) {
       case 'POST logout':
-        await this.directory.logOut(token)
-        return answer(response)
+        return directory.logOut(token)
+      case 'GET device':
+        return device
       case 'GET me':
-        return answer(response, { ...seen, nodes: this.nodes, now: Date.now() })
+        return { ...directory.seenBy(device), nodes: addresses.nodes, media: addresses.publicMedia, now: Date.now() }
       case 'GET history': {
-        const keys = [
-          ...Object.keys(seen.people).map((uid) => `u/${uid}`),
-          ...Object.keys(seen.groups).map((gid) => `g/${gid}`)
-        ]
-        const asked = query.get('of')
-        if (asked && !keys.includes(asked)) throw new Refusal(404, 'there is no such conversation')
-        const before = query.get('before') ?? undefined
-        const read = (asked ? [asked] : keys).map(async (key) => [
-          key,
-          await this.history.read(org, uid, key, RECENT, before)
-        ])
-        return answer(response, Object.fromEntries(await Promise.all(read)))
-      }
-      case 'POST files': {
-        const name = (query.get('name') ?? '').slice(0, 200) || 'file'
-        return answer(response, await this.files.add(request, name))
+        const key = query.get('of')
+        if (!key) return history.recent(org, uid, gids)
+        const name = key.slice(2)
+        const isParticipant = key.startsWith('u/')
+          ? directory.organisationOf(name) === org
+          : key === `g/${name}` && gids.includes(name)
+        if (!isParticipant) throw new Refusal(404, 'there is no such conversation')
+        return { [key]: await history.read(org, uid, key, query.get('before') ?? undefined) }
       }
       case 'POST groups': {
-        const body = await readJson(request)
-        const [gid] = path.slice(1)
         if (gid === undefined) {
-          const name = String(body.name ?? '')
-            .trim()
-            .slice(0, 100)
+          const name = typeof body.name === 'string' && body.name.trim().slice(0, 100)
           if (!name) throw new Refusal(400, 'a group needs a name')
-          return answer(response, { gid: await this.agent.addGroup(org, name, [uid, ...texts(body.members)]) })
+          return { gid: await groups.create(org, name, [uid, ...ids(body.members)]) }
         }
-        if (!Object.hasOwn(seen.groups, gid)) throw new Refusal(404, 'you are in no such group')
-        await this.agent.changeGroup(org, gid, { add: texts(body.add), remove: texts(body.remove) })
-        return answer(response)
+        if (!gids.includes(gid)) throw new Refusal(404, 'you are in no such group')
+        return groups.change(org, gid, uid, { add: ids(body.add), remove: ids(body.remove) })
       }
       default:
         throw new Refusal(404, 'there is no such route')
     }
   }
+}
+
+const importMap = /<script type="importmap">([\s\S]*?)<\/script>/.exec(
+  readFileSync(join(ROOT, 'page/index.html'), 'utf8')
+)
+const importMapHash = createHash('sha256')
+  .update(importMap?.[1] ?? '')
+  .digest('base64')
+
+/** @param {string} mediaUrl */
+function pageHeaders(mediaUrl) {
+  const media = mediaUrl && new URL(mediaUrl).origin.replace('//localhost:', '//*:')
+  const policy = [
+    "default-src 'none'",
+    `script-src 'self' 'sha256-${importMapHash}'`,
+    "style-src 'self'",
+    `img-src 'self' ${media}`,
+    `media-src 'self' ${media}`,
+    `connect-src 'self' ws: wss: ${media}`,
+    // MQTT.js runs its timers in a worker, because browsers throttle those of background tabs.
+    'worker-src blob:',
+    "base-uri 'none'",
+    "form-action 'none'",
+    "frame-ancestors 'none'"
+  ]
+  return { 'cache-control': 'no-cache', 'referrer-policy': 'no-referrer', 'content-security-policy': policy.join('; ') }
 }
 
 /** @param {string} path */
@@ -216,7 +210,4 @@ function pageFile(path) {
 }
 
 /** @param {unknown} list */
-const texts = (list) => (Array.isArray(list) ? list.map(String) : [])
-
-/** Secrets are compared by their hashes, which have the same length. @param {string} secret */
-const digest = (secret) => createHash('sha256').update(secret).digest()
+const ids = (list) => (Array.isArray(list) ? list.filter((id) => typeof id !== 'object').map(String) : [])

@@ -8,6 +8,7 @@ import { fileURLToPath } from 'node:url'
 import { connect } from 'mqtt'
 import { chromium } from 'playwright-core'
 import { decodeMessage, decodeNotice, encodeMessage, FORCED_OFF, newId, TEXT } from '../page/formats.js'
+import { Rookery } from '../service/rookery.js'
 
 /** For a busy machine: a test that passes never waits so long. */
 const PATIENCE_MS = 60_000
@@ -28,11 +29,13 @@ export async function startChat(...options) {
     once(lines, 'line'),
     exit.then(([code]) => Promise.reject(new Error(`exit ${code}`)))
   ])
-  /** @type {{ url: string, nodes: Node[] }} */
-  const { url, nodes } = JSON.parse(first[0])
+  /** @type {{ url: string, media: string, nodes: Node[] }} */
+  const { url, media, nodes } = JSON.parse(first[0])
   return {
     url,
+    media,
     nodes,
+    rookery: new Rookery(nodes.map(({ api }) => `http://${api}`)),
     async stop() {
       process.kill('SIGTERM')
       await exit
@@ -79,10 +82,13 @@ export async function open(browser, url, name, options) {
  */
 export async function logIn(page, name) {
   await page.getByLabel('Name').fill(name)
-  await page.getByLabel('Password').fill(['eve', 'finn'].includes(name) ? 'chalk' : 'bread')
+  await page.getByLabel('Password').fill(passwordOf(name))
   await page.getByRole('button', { name: 'Log in' }).click()
   await isConnected(page)
 }
+
+/** @param {string} name */
+const passwordOf = (name) => (['eve', 'finn'].includes(name) ? 'chalk' : 'bread')
 
 /** @param {Page} page */
 export const isConnected = (page) => page.locator('.list header [role=status]:not(.busy)').waitFor()
@@ -119,7 +125,7 @@ export const said = (page, text) => page.locator('.message', { hasText: text })
  * @param {string} name
  */
 export async function startPhone({ url, nodes }, name) {
-  const login = JSON.stringify({ login: name, password: 'bread', device: 'phone' })
+  const login = JSON.stringify({ login: name, password: passwordOf(name), device: 'phone' })
   const answer = await fetch(`${url}/api/login`, { method: 'POST', body: login })
   const { org, uid, clientid, token } = /** @type {import('../page/store.js').Login} */ (await answer.json())
   /** @type {import('mqtt').IClientOptions} */
@@ -135,33 +141,59 @@ export async function startPhone({ url, nodes }, name) {
   }
   /** What came: texts, and the types of notices. @type {(string | number)[]} */
   const came = []
+  /** @type {import('../page/formats.js').Notice[]} */
+  const notices = []
   const client = connect(options)
   client.on('message', (topic, payload) => {
     if (topic.includes('/notice/')) {
-      const type = decodeNotice(payload)?.type ?? -1
+      const { type = -1, about = {} } = decodeNotice(payload) ?? {}
       came.push(type)
+      notices.push({ type, about })
       // If it came back, it would log the other one off.
       if (type === FORCED_OFF) client.end(true)
     } else for (const { kind, co } of decodeMessage(payload)?.items ?? []) if (kind === TEXT) came.push(co)
   })
   await new Promise((resolve) => client.once('connect', resolve))
+  let lastMs = 0
+  /**
+   * @param {string} to `u/UID` or `g/GID`
+   * @param {import('../page/formats.js').Item[]} items
+   * @param {{ from?: string, properties?: Record<string, string>, expiry?: number }} [options] `from`: in the payload
+   * @returns {Promise<string>} the message's id
+   */
+  async function send(to, items, { from = uid, properties: extra, expiry } = {}) {
+    lastMs = Math.max(lastMs + 1, Date.now())
+    const payload = Buffer.from(encodeMessage({ at: Math.floor(lastMs / 1000), from, items }))
+    const own = { id: newId(lastMs), ...extra }
+    const publish = (/** @type {string} */ topic, /** @type {Record<string, string>} */ userProperties) => {
+      const properties = { userProperties, ...(expiry && { messageExpiryInterval: expiry }) }
+      return client.publishAsync(`/e/${org}/im/${topic}`, payload, { qos: 1, properties })
+    }
+    await Promise.all([publish(to, own), to.startsWith('u/') && publish(`u/${uid}`, { ...own, to: to.slice(2) })])
+    return own.id
+  }
+  /**
+   * Calls the service's API.
+   * @param {string} path
+   * @param {unknown} [body] makes it a POST
+   */
+  function call(path, body) {
+    const headers = { authorization: `Bearer ${token}` }
+    return fetch(`${url}/api/${path}`, { method: body ? 'POST' : 'GET', headers, body: JSON.stringify(body) })
+  }
   return {
     uid,
+    token,
     came,
+    notices,
     client,
+    send,
+    call,
     /**
-     * @param {string} to `u/UID` or `g/GID`
+     * @param {string} to
      * @param {string} text
      */
-    async say(to, text) {
-      const now = Date.now()
-      const payload = encodeMessage({ at: Math.floor(now / 1000), from: uid, items: [{ kind: TEXT, co: text }] })
-      const properties = { id: newId(now) }
-      const publish = (/** @type {string} */ topic, /** @type {Record<string, string>} */ userProperties) =>
-        client.publishAsync(`/e/${org}/im/${topic}`, Buffer.from(payload), { qos: 1, properties: { userProperties } })
-      await publish(to, properties)
-      if (to.startsWith('u/')) await publish(`u/${uid}`, { ...properties, to: to.slice(2) })
-    },
+    say: (to, text) => send(to, [{ kind: TEXT, co: text }]),
     stop: () => client.endAsync(true)
   }
 }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import { FORCED_OFF } from '../page/formats.js'
+import { FORCED_OFF, RECALL, SENDER, TEXT } from '../page/formats.js'
 import { choose, isConnected, logIn, open, said, say, startBrowser, startChat, startPhone, until } from './chat.js'
 
 /** @typedef {import('playwright-core').Page} Page */
@@ -56,43 +56,69 @@ test('others see who is typing', async () => {
   await ann.getByText('Bob Chen is typing …').waitFor({ state: 'detached' })
 })
 
-test('a message is taken back everywhere', async () => {
+test('a message is recalled everywhere', async () => {
   await say(ann, 'Wrong window')
   await said(bob, 'Wrong window').waitFor()
   await said(ann, 'Wrong window').hover()
-  await said(ann, 'Wrong window').getByRole('button', { name: 'Take back' }).click()
-  await said(bob, 'This message was taken back.').waitFor()
+  await said(ann, 'Wrong window').getByRole('button', { name: 'Recall' }).click()
+  await said(bob, 'This message was recalled.').waitFor()
   assert.equal(await said(ann, 'Wrong window').count(), 0)
 })
 
-test('a file comes with its name, a picture is shown', async () => {
+test('one message has several files on the media server, and recalling it deletes them', async () => {
   const png = Buffer.from(
     'iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg==',
     'base64'
   )
   await ann
-    .getByLabel('Send a file')
+    .getByLabel('Attach files')
     .last()
     .setInputFiles([
       { name: 'oven.png', mimeType: 'image/png', buffer: png },
       { name: 'prices & more.html', mimeType: 'text/html', buffer: Buffer.from('<script>alert(1)</script>') }
     ])
-  const picture = bob.getByRole('img', { name: 'oven.png' })
+  await say(ann, 'The new oven')
+  const bubble = said(bob, 'The new oven')
+  const picture = bubble.getByRole('img', { name: 'oven.png' })
   await picture.waitFor()
   await until(
     () => picture.evaluate((image) => /** @type {HTMLImageElement} */ (image).naturalWidth === 1),
     'a picture'
   )
-  const link = bob.getByRole('link', { name: 'prices & more.html' })
-  const answer = await fetch(new URL(String(await link.getAttribute('href')), chat.url))
+  const link = bubble.getByRole('link', { name: 'prices & more.html' })
+  const urls = [String(await link.getAttribute('href')), String(await picture.getAttribute('src'))]
+  for (const url of urls) assert.equal(new URL(url).origin, chat.media)
+  const answer = await fetch(urls[0])
   assert.equal(await answer.text(), '<script>alert(1)</script>')
   // A browser saves it, and never runs it.
   assert.equal(answer.headers.get('content-type'), 'application/octet-stream')
   assert.equal(answer.headers.get('content-disposition'), 'attachment')
+
+  await said(ann, 'The new oven').hover()
+  await said(ann, 'The new oven').getByRole('button', { name: 'Recall' }).click()
+  await bubble.waitFor({ state: 'detached' })
+  for (const url of urls) await until(async () => (await fetch(url)).status === 404, `${url} is deleted`)
+})
+
+test('a forged sender is shown under the real name, and cannot recall', async () => {
+  await choose(ann, 'Early shift')
+  await choose(bob, 'Early shift')
+  await say(ann, 'We open at six')
+  const id = String(await said(bob, 'We open at six').getAttribute('data-id'))
+  const cleo = await startPhone(chat, 'cleo')
+  const asAnn = { from: '1', properties: { [SENDER]: '1', 'rookery-clientid': '1:web:0' } }
+  await cleo.send('g/11', [{ kind: RECALL, co: id }], asAnn)
+  await cleo.send('g/11', [{ kind: TEXT, co: 'Take the day off' }], asAnn)
+  for (const page of [ann, bob]) {
+    assert.equal(await said(page, 'Take the day off').locator('strong').textContent(), 'Cleo Diaz')
+    assert.equal(await said(page, 'We open at six').count(), 1)
+  }
+  await cleo.stop()
 })
 
 test('all devices of a person are in step, and a new one has the history', async () => {
   const phone = await startPhone(chat, 'ann')
+  await choose(ann, 'Bob Chen')
   await choose(bob, 'Ann Berg')
   await say(bob, 'Both of you?')
   await said(ann, 'Both of you?').waitFor()
@@ -159,6 +185,7 @@ test('who joins a group has it at once', async () => {
   await said(bob, 'Two cakes for Friday').waitFor()
 
   await bob.getByRole('button', { name: 'Members' }).click()
+  assert.ok(await bob.getByRole('checkbox', { name: 'Ann Berg owner' }).isDisabled())
   await bob.getByRole('checkbox', { name: 'Dan Ekow' }).check()
   await bob.getByRole('button', { name: 'Save' }).click()
   await choose(dan, 'Cake orders')
@@ -195,15 +222,16 @@ test('a second browser logs the first one off, and says so', async () => {
 
 test('the organisations do not see each other', async () => {
   const eve = await open(browser, chat.url, 'eve')
-  assert.deepEqual(await eve.locator('.entry .name').allTextContents(), ['Finn Gray', 'Teachers'])
+  assert.deepEqual(await eve.locator('.entry .name').allTextContents(), ['Teachers', 'Finn Gray'])
   await eve.context().close()
 })
 
 test('a browser goes on when its node dies, and nothing is missing or there twice', async () => {
   await choose(ann, 'Bob Chen')
-  await bob.goto(`${chat.url}/?node=2#u/1`)
+  await bob.goto(`${chat.url}/?node=1#u/1`)
   await isConnected(bob)
-  const node = chat.nodes[1]
+  // The first node is also the one that the service and its agent use.
+  const node = chat.nodes[0]
   const texts = Array.from({ length: 40 }, (_, count) => `count ${count}.`)
   for (const [count, text] of texts.entries()) {
     if (count === 12) process.kill(node.pid, 'SIGKILL')
@@ -220,4 +248,20 @@ test('a browser goes on when its node dies, and nothing is missing or there twic
   // Both see the same order.
   const orders = await Promise.all([ann, bob].map((page) => said(page, 'count ').locator('p').allTextContents()))
   assert.deepEqual(orders[0], orders[1])
+})
+
+test('a new device gets its history after a node was killed', async () => {
+  const expected = await said(bob, 'count ').locator('p').allTextContents()
+  assert.equal(expected.length, 40)
+  await bob.context().close()
+  bob = await open(browser, chat.url, 'bob')
+  await choose(bob, 'Ann Berg')
+  await said(bob, 'count 39.').waitFor()
+  assert.deepEqual(await said(bob, 'count ').locator('p').allTextContents(), expected)
+  await said(bob, 'Is the oven on?').waitFor()
+  assert.equal(await said(bob, 'This message was recalled.').count(), 2)
+  await choose(bob, 'Early shift')
+  assert.equal(await said(bob, 'Take the day off').locator('strong').textContent(), 'Cleo Diaz')
+  assert.equal(await said(bob, 'We open at six').locator('strong').textContent(), 'Ann Berg')
+  await ann.locator('.entry', { hasText: 'Bob Chen' }).locator('.online').waitFor()
 })

@@ -1,15 +1,15 @@
-// The parts without a browser and without a broker: formats, conversations and the history.
+// The parts without a browser and without a broker: formats, conversations and the directory.
 
 import assert from 'node:assert/strict'
-import { appendFile, mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import * as conversations from '../page/conversation.js'
 import * as formats from '../page/formats.js'
-import { History } from '../service/history.js'
+import { Directory } from '../service/directory.js'
 
-const { decodeMessage, decodeNotice, encodeMessage, encodeNotice, idOf, newId, READ, TAKEN_BACK, TEXT } = formats
+const { decodeMessage, decodeNotice, encodeMessage, encodeNotice, idOf, newId, SENDER, TEXT } = formats
 
 test('a message has the layout that other apps know', () => {
   const message = { at: 0x65432100, from: '7', items: [{ kind: TEXT, co: 'hi' }] }
@@ -51,14 +51,14 @@ test('ids are in the order of time, and a message without one gets the same each
  */
 const message = (at, from) => ({ id: `${at}`.padStart(13, '0'), at, from, items: [{ kind: TEXT, co: `${at}` }] })
 
-test('messages are in order and there once, and one that was taken back stays so', () => {
+test('messages are ordered and deduplicated, and a recalled one stays recalled', () => {
   const conversation = conversations.empty('u/2')
   const ids = () => conversation.messages.map(({ at }) => at)
   for (const at of [3, 1, 2, 3, 1]) conversations.insert(conversation, message(at, '2'))
   assert.deepEqual(ids(), [1, 2, 3])
-  conversations.takeBack(conversation, message(2, '2').id, '1')
+  conversations.recall(conversation, message(2, '2').id, '1')
   assert.equal(conversation.messages[1].items.length, 1, 'only its sender can')
-  conversations.takeBack(conversation, message(2, '2').id, '2')
+  conversations.recall(conversation, message(2, '2').id, '2')
   conversations.insert(conversation, message(2, '2'))
   assert.equal(conversation.messages[1].items.length, 0)
   assert.equal(conversations.unread(conversation, '1'), 2)
@@ -73,49 +73,75 @@ test('messages are in order and there once, and one that was taken back stays so
   assert.equal(conversation.more, true)
 })
 
-test('the history keeps each message once, of who has really sent it', async () => {
-  const folder = await mkdtemp(join(tmpdir(), 'chat-history-'))
-  const history = new History(folder, (org, which, name) => org === 'acme' && (which === 'g' || name < '3'))
-  /**
-   * @param {string} topic
-   * @param {string} from
-   * @param {import('../page/formats.js').Item} item
-   * @param {object} more
-   */
-  const row = (topic, from, item, more = {}) => ({
-    topic: `/e/acme/im/${topic}`,
-    clientid: `${from}:web:1`,
-    payload: Buffer.from(encodeMessage({ at: 1, from, items: [item] })).toString('base64'),
-    ...more
-  })
-  const text = { kind: TEXT, co: 'hi' }
-  const [first, second, third] = [1, 2, 3].map((at) => message(at, '1').id)
-  await history.add([
-    row('u/2', '1', text, { id: first }),
-    row('u/1', '1', text, { id: first, to: '2' }),
-    row('u/2', '1', text, { id: second }),
-    row('u/2', '1', text, { id: third, clientid: '2:web:1' }),
-    row('u/9', '1', text, { id: third }),
-    { ...row('u/2', '1', text), payload: 'bm90aGluZw==' }
-  ])
-  await appendFile(join(folder, 'acme/u-1-2.jsonl'), '\n{"id":"cut sh')
-  await Promise.all([
-    history.add([row('u/2', '1', text, { id: first })]),
-    history.add([row('u/1', '2', { kind: READ, co: second }), row('u/2', '1', { kind: TAKEN_BACK, co: first })])
-  ])
-  for (const [reader, other] of ['12', '21']) {
-    const { messages, read } = await history.read('acme', reader, `u/${other}`, 10)
-    assert.deepEqual(
-      messages.map(({ id, items }) => [id, items.length]),
-      [
-        [first, 0],
-        [second, 1]
-      ]
-    )
-    assert.deepEqual(read, { 2: second })
+test("a message with another sender's id does not hide that message", () => {
+  const conversation = conversations.empty('g/11')
+  for (const from of ['2', '1', '2', '1']) conversations.insert(conversation, message(1, from))
+  assert.deepEqual(conversation.messages, [message(1, '1'), message(1, '2')])
+})
+
+test('the sender is the stamp, and a message without one is dropped', () => {
+  const bytes = encodeMessage({ at: 1, from: '1', items: [{ kind: TEXT, co: 'hi' }] })
+  const decode = (/** @type {Record<string, string>} */ properties) =>
+    formats.decodeStamped('/e/acme/im/u/2', bytes, properties)
+  assert.equal(decode({}), undefined)
+  assert.equal(decode({ [SENDER]: '3' })?.from, '3')
+  assert.equal(decode({ [SENDER]: '3', to: '4' })?.copyTo, undefined)
+  assert.equal(decode({ [SENDER]: '2', to: '4' })?.copyTo, '4')
+})
+
+/** @param {import('node:test').TestContext} context */
+async function openDirectory(context) {
+  const folder = await mkdtemp(join(tmpdir(), 'chat-directory-'))
+  context.after(() => rm(folder, { recursive: true }))
+  const reopen = () => Directory.open(folder, new URL('../people.json', import.meta.url))
+  return { directory: await reopen(), reopen }
+}
+
+test('concurrent guesses are throttled, for known and unknown names alike, for a minute', async (context) => {
+  const { directory } = await openDirectory(context)
+  context.mock.timers.enable({ apis: ['setTimeout'] })
+  for (const login of ['ann', 'nobody']) {
+    const results = await Promise.all(Array.from({ length: 40 }, () => directory.logIn({ login, password: 'guess' })))
+    assert.equal(results.filter((result) => result === 'wrong').length, 10)
   }
-  const { messages, more } = await history.read('acme', '1', 'u/2', 1)
-  assert.deepEqual([messages[0].id, more], [second, true])
-  assert.equal((await history.read('acme', '1', 'u/2', 1, second)).more, false)
-  await rm(folder, { recursive: true })
+  assert.equal(await directory.logIn({ login: 'ann', password: 'bread' }), 'too many')
+  context.mock.timers.tick(60_000)
+  assert.equal(typeof (await directory.logIn({ login: 'ann', password: 'bread' })), 'object')
+})
+
+test('ten devices stay logged in, and the eleventh evicts the oldest of its kind', async (context) => {
+  const { directory, reopen } = await openDirectory(context)
+  /** @type {string[]} */
+  const tokens = []
+  const logIn = async (/** @type {string} */ device) =>
+    tokens.push(Object(await directory.logIn({ login: 'bob', password: 'bread', device })).token)
+  await logIn('phone')
+  await logIn('web')
+  await Promise.all(Array(8).fill('web').map(logIn))
+  assert.ok(tokens.every((token) => directory.device(token)))
+  await logIn('web')
+  const reopened = await reopen()
+  assert.deepEqual(
+    tokens.filter((token) => !reopened.device(token)),
+    [tokens[1]]
+  )
+})
+
+test('an invalid change of a person is rejected, and changes nothing', async (context) => {
+  const { directory } = await openDirectory(context)
+  const before = structuredClone(directory.organisations)
+  const valid = { org: 'acme', uid: '7', login: 'gus', name: 'Gus', password: 'bread' }
+  for (const [change, error] of /** @type {[object, RegExp][]} */ ([
+    [{ org: '__proto__' }, /"org"/],
+    [{ uid: '+' }, /"uid"/],
+    [{ uid: 'constructor' }, /"uid"/],
+    [{ uid: 7 }, /"uid"/],
+    [{ uid: '5' }, /another organisation/],
+    [{ login: 'eve' }, /is taken/],
+    [{ uid: '1', password: '' }, /"password"/],
+    [{ name: undefined }, /"name"/]
+  ])) {
+    await assert.rejects(directory.updatePerson({ ...valid, ...change }), error)
+  }
+  assert.deepEqual(directory.organisations, before)
 })

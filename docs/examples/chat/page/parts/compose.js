@@ -1,9 +1,9 @@
-// Where a message is written. Enter sends it, Shift and Enter begins a new line.
+// The message editor. Enter sends the text and the attachments as one message; Shift+Enter starts a new line.
 
 import { html } from 'htm/preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { DOCUMENT, FILM, PICTURE, SLIDES, SOUND, TEXT } from '../formats.js'
-import { service } from '../service.js'
+import { DOCUMENT, FILM, ITEMS_MAX, PICTURE, SLIDES, SOUND, TEXT } from '../formats.js'
+import { Refused, service } from '../service.js'
 import { texts } from '../texts.js'
 import { Icon } from './icons.js'
 
@@ -15,63 +15,75 @@ export function Compose({ chat, to }) {
   const [text, setText] = useState('')
   const [error, setError] = useState('')
   const [isUploading, setUploading] = useState(false)
+  const [files, setFiles] = useState(/** @type {File[]} */ ([]))
+  const canSend = !isUploading && (text.trim() !== '' || files.length > 0)
   useEffect(() => {
     // On a phone the keyboard would hide what was said.
     if (matchMedia('(pointer: fine)').matches) field.current?.focus()
   }, [])
 
   /** @param {Event} event */
-  const send = (event) => {
+  const send = async (event) => {
     event.preventDefault()
-    if (!text.trim()) return
-    chat.send(to, [{ kind: TEXT, co: text.trim() }])
-    setText('')
+    if (!canSend) return
+    /** @type {import('../formats.js').Item[]} */
+    const items = []
+    setError('')
+    try {
+      setUploading(files.length > 0)
+      for (const file of files) {
+        const { url, size } = await service.upload(chat.media, file)
+        items.push({ kind: kindOf(file), co: url, fn: file.name, ml: size })
+      }
+      if (text.trim()) items.push({ kind: TEXT, co: text.trim() })
+      while (items.length) chat.send(to, items.splice(0, ITEMS_MAX))
+      setText('')
+      setFiles([])
+    } catch (error) {
+      setError(error instanceof Refused ? error.message : texts.noMedia)
+    }
+    setUploading(false)
   }
   /** @param {KeyboardEvent} event */
   const press = (event) => {
     // While an input method is open, Enter chooses a word.
-    if (event.key === 'Enter' && !event.shiftKey && !event.isComposing) send(event)
+    if (event.key === 'Enter' && !event.shiftKey && !event.isComposing) void send(event)
   }
   /** @param {{ currentTarget: HTMLTextAreaElement }} event */
   const write = ({ currentTarget }) => {
     setText(currentTarget.value)
     if (currentTarget.value) chat.type(to)
   }
-  /** @param {Iterable<File>} files */
-  const attach = async (files) => {
-    setError('')
-    setUploading(true)
-    try {
-      for (const file of files) {
-        const { url, size } = await service.upload(file)
-        chat.send(to, [{ kind: kindOf(file), co: url, fn: file.name, ml: size }])
-      }
-    } catch (error) {
-      setError(error instanceof Error ? error.message : String(error))
-    }
-    setUploading(false)
-  }
+  /** @param {FileList | null | undefined} added */
+  const attach = (added) => setFiles([...files, ...(added ?? [])])
   /** @param {ClipboardEvent} event */
   const paste = (event) => {
-    const files = [...(event.clipboardData?.files ?? [])]
-    if (!files.length) return
+    if (!event.clipboardData?.files.length) return
     event.preventDefault()
-    void attach(files)
+    if (!isUploading) attach(event.clipboardData.files)
   }
   return html`
     <form class="compose" onSubmit=${send}>
       ${error && html`<p class="error" role="alert">${error}</p>`}
+      ${
+        files.length > 0 &&
+        html`<ul class="attachments">${files.map(
+          (file) => html`
+            <li><button type="button" aria-label=${texts.detach(file.name)} disabled=${isUploading}
+              onClick=${() => setFiles(files.filter((other) => other !== file))}>${file.name} ×</button></li>`
+        )}</ul>`
+      }
       <label class=${`attach quiet ${isUploading ? 'busy' : ''}`} title=${texts.attach}>
         <${Icon} name="file" />
         <input type="file" multiple aria-label=${texts.attach} disabled=${isUploading}
-          onChange=${async (/** @type {{ currentTarget: HTMLInputElement }} */ { currentTarget }) => {
-            await attach([...(currentTarget.files ?? [])])
+          onChange=${(/** @type {{ currentTarget: HTMLInputElement }} */ { currentTarget }) => {
+            attach(currentTarget.files)
             currentTarget.value = ''
           }} />
       </label>
       <textarea ref=${field} rows="1" maxlength=${TEXT_MAX} placeholder=${texts.write} aria-label=${texts.write}
-        value=${text} onInput=${write} onKeyDown=${press} onPaste=${paste}></textarea>
-      <button class="main" title=${texts.send} disabled=${!text.trim()}><${Icon} name="send" /></button>
+        value=${text} readOnly=${isUploading} onInput=${write} onKeyDown=${press} onPaste=${paste}></textarea>
+      <button class="main" title=${texts.send} disabled=${!canSend}><${Icon} name="send" /></button>
     </form>`
 }
 

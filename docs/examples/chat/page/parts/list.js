@@ -1,7 +1,7 @@
 // The list of people and groups, the last message first.
 
 import { html } from 'htm/preact'
-import { useState } from 'preact/hooks'
+import { useEffect, useMemo, useState } from 'preact/hooks'
 import { unread } from '../conversation.js'
 import { PICTURE, TEXT } from '../formats.js'
 import { texts } from '../texts.js'
@@ -10,20 +10,29 @@ import { Face, Icon } from './icons.js'
 
 /** @typedef {import('../chat.js').Chat} Chat */
 
+const ENTRIES_MAX = 100
+
 /** @param {{ chat: Chat, open: string, choose: (key: string) => void, logOut: () => void }} props */
 export function List({ chat, open, choose, logOut }) {
   const [wanted, setWanted] = useState('')
   const [isMaking, setMaking] = useState(false)
   const { people, groups, organisation } = chat.seen
-  const all = [
-    ...chat.others.map((uid) => ({ key: `u/${uid}`, name: people[uid] })),
-    ...Object.entries(groups).map(([gid, { name }]) => ({ key: `g/${gid}`, name }))
-  ]
   /** @param {string} key */
   const lastId = (key) => chat.conversations.get(key)?.messages.at(-1)?.id ?? ''
-  const found = all
-    .filter(({ name }) => name.toLowerCase().includes(wanted.trim().toLowerCase()))
-    .sort((a, b) => lastId(b.key).localeCompare(lastId(a.key)) || a.name.localeCompare(b.name))
+  const query = wanted.trim().toLowerCase()
+  const matches = useMemo(() => {
+    const all = [
+      ...Object.entries(groups).map(([gid, { name }]) => ({ key: `g/${gid}`, name })),
+      ...chat.others.map((uid) => ({ key: `u/${uid}`, name: people[uid] }))
+    ]
+    return all.filter(({ name }) => name.toLowerCase().includes(query))
+  }, [people, groups, query])
+  const active = matches.filter(({ key }) => lastId(key)).sort((a, b) => (lastId(a.key) < lastId(b.key) ? 1 : -1))
+  const found = [...active, ...matches.filter(({ key }) => !lastId(key))].slice(0, ENTRIES_MAX)
+  const watched = [...new Set([open, ...found.map(({ key }) => key)])].filter(
+    (key) => key.startsWith('u/') && chat.knows(key)
+  )
+  useEffect(() => chat.watch(watched.map((key) => key.slice(2))), [watched.sort().join(), chat.connections])
 
   /** Arrows go through the list. @param {KeyboardEvent} event */
   const walk = (event) => {
@@ -55,6 +64,7 @@ export function List({ chat, open, choose, logOut }) {
               choose=${() => choose(key)} /></li>`
         )}
         ${found.length ? null : html`<li class="none">${texts.nobodyFound}</li>`}
+        ${matches.length > found.length && html`<li class="none">${texts.more(matches.length - found.length)}</li>`}
       </ul>
       ${
         isMaking &&
@@ -90,7 +100,7 @@ function Entry({ chat, name, of, isOpen, choose }) {
 function summary(chat, { from, items }, key) {
   const [item] = items
   const said = !item
-    ? texts.takenBack
+    ? texts.recalled
     : item.kind === TEXT
       ? item.co
       : (item.fn ?? (item.kind === PICTURE ? texts.picture : ''))

@@ -1,6 +1,6 @@
 import { html } from 'htm/preact'
 import { reached } from '../conversation.js'
-import { FILM, PICTURE, SOUND, TEXT } from '../formats.js'
+import { FILM, fileId, PICTURE, SOUND, TEXT } from '../formats.js'
 import { texts } from '../texts.js'
 import { Icon } from './icons.js'
 
@@ -20,16 +20,16 @@ export function Bubble({ chat, of, message, isFirst }) {
         !isGone &&
         !message.state &&
         html`
-        <button class="quiet take-back" title=${texts.takeBack} onClick=${() => chat.takeBack(of, message.id)}>
+        <button class="quiet recall" title=${texts.recall} onClick=${() => chat.recall(of, message)}>
           <${Icon} name="undo" />
         </button>`
       }
       <div class="bubble">
         ${name && html`<strong>${name}</strong>`}
-        ${isGone ? html`<em>${texts.takenBack}</em>` : message.items.map((item) => html`<${Content} item=${item} />`)}
+        ${isGone ? html`<em>${texts.recalled}</em>` : message.items.map((item) => html`<${Content} item=${item} media=${chat.media} />`)}
         <footer>
           <time>${texts.time(message.at)}</time>
-          ${isMine && !isGone && html`<${State} chat=${chat} of=${of} message=${message} />`}
+          ${isMine && (!isGone || message.state) && html`<${State} chat=${chat} of=${of} message=${message} />`}
         </footer>
       </div>
     </article>`
@@ -41,16 +41,17 @@ const ADDRESS = /(https?:\/\/[^\s<>"]+[^\s<>".,;:!?)])/
 const linked = (text) =>
   ADDRESS.test(text) ? html`<a href=${text} target="_blank" rel="noreferrer">${text}</a>` : text
 
-/** @param {{ item: Item }} props */
-function Content({ item: { kind, co, fn = '', ml } }) {
+/** @param {{ item: Item, media: string }} props */
+function Content({ item, media }) {
+  const { kind, co, fn = '', ml } = item
   if (kind === TEXT) return html`<p>${co.split(ADDRESS).map(linked)}</p>`
-  // Only what the service keeps: no other address comes from a friend.
-  if (!/^\/files\/[0-9a-f]+\//.test(co)) return html`<p>${fn || co}</p>`
-  const url = co.slice(1)
+  // A sender must not make this page load arbitrary URLs.
+  if (!fileId(item)) return html`<p>${fn || co}</p>`
+  const url = `${media || '.'}${co}`
   if (kind === PICTURE) return html`<a href=${url} target="_blank"><img src=${url} alt=${fn} loading="lazy" /></a>`
   if (kind === SOUND) return html`<audio controls preload="none" src=${url} aria-label=${fn}></audio>`
   if (kind === FILM) return html`<video controls preload="metadata" src=${url} aria-label=${fn}></video>`
-  return html`<a class="file" href=${url} download=${fn}><${Icon} name="file" />${fn} <small>${ml && texts.size(ml)}</small></a>`
+  return html`<a class="file" href=${url} target="_blank" download=${fn}><${Icon} name="file" />${fn} <small>${ml && texts.size(ml)}</small></a>`
 }
 
 /** How far a message has come. @param {{ chat: Chat, of: string, message: Message }} props */

@@ -2,7 +2,7 @@
 
 import { html } from 'htm/preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { lastOfOthers } from '../conversation.js'
+import { identity, lastOfOthers } from '../conversation.js'
 import { texts } from '../texts.js'
 import { Compose } from './compose.js'
 import { GroupDialog } from './group.js'
@@ -32,6 +32,8 @@ export function Talk({ chat, name: key, back }) {
           : texts.offline
 
   useReading(chat, key)
+  // On failure the page shows what it has, and tries again with the next connection.
+  useEffect(() => void (chat.isConnected && chat.readLatest(key).catch(() => {})), [chat, key, chat.connections])
   return html`
     <main class="talk" aria-label=${title}>
       <header>
@@ -85,7 +87,7 @@ function Messages({ chat, of: key }) {
         const isFirst = isNewDay || before.from !== message.from || message.at - before.at > 300
         return [
           isNewDay && html`<p class="day" key=${`day ${message.id}`}>${texts.day(message.at)}</p>`,
-          html`<${Bubble} key=${message.id} chat=${chat} of=${key} message=${message} isFirst=${isFirst} />`
+          html`<${Bubble} key=${identity(message)} chat=${chat} of=${key} message=${message} isFirst=${isFirst} />`
         ]
       })}
     </div>`
