@@ -110,21 +110,24 @@ fn every_kind_of_delivery_is_reported_once_and_a_refusal_is_not_an_ack() {
 }
 
 #[test]
-fn flows_that_feed_on_their_deliveries_come_to_an_end() {
+fn messages_made_from_delivery_events_cause_no_further_events() {
     let cluster = Cluster::start_with(1, PATIENT);
     let (api, mqtt) = (cluster.api(1), cluster.mqtt(1));
-    for name in ["ping", "pong"] {
-        let sql = r#"SELECT payload FROM "$events/message_delivered""#;
-        flow(api, &["add", name, sql, "--to", &format!("topic:echo/{name}")]);
+    for name in ["delivered", "acked"] {
+        let sql = format!(r#"SELECT topic FROM "$events/message_{name}""#);
+        flow(api, &["add", name, &sql, "--to", &format!("topic:echo/{name}")]);
     }
-    let mut reader = subscriber(mqtt, &Options::v5("reader"), "echo/#", 0);
-    reader.publish("echo/start", "x", 0).expect("published");
-    // Each flow starts one chain, which alternates between them up to the hop limit.
-    reader.texts(1 + 2 * 8, TIMEOUT).expect("all echoes");
-    eventually("both chains end in a dead letter", ARRIVES, || {
-        ["ping", "pong"].iter().all(|name| status(api, name)["dead_letters"] == 1).then_some(())
-    });
-    assert!(reader.quiet().expect("connected"));
+    let mut reader = subscriber(mqtt, &Options::v5("reader"), "echo/#", 1);
+    let mut publisher = connect(mqtt, &Options::v5("publisher"));
+    // Events of one round's receipts would arrive in the next.
+    for topic in ["echo/1", "echo/2", "echo/3"] {
+        publisher.publish(topic, "x", 1).expect("published");
+        let receipt = json!({ "topic": topic }).to_string();
+        assert_eq!(
+            reader.texts(3, TIMEOUT).expect("the message and its receipts"),
+            ["x", &receipt, &receipt]
+        );
+    }
 }
 
 #[test]

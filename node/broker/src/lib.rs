@@ -72,7 +72,7 @@ pub use node::log::ChangeFailed;
 pub use observe::client_log::{ClientEvent, ClientLog, Happened};
 pub use observe::deliveries::{DeliveryEvents, Recipient, delivery_event_name};
 pub use observe::drops::{DropStage, DropSummary, Drops};
-pub use observe::tap::Tap;
+pub use observe::tap::{Tap, event};
 pub use observe::{audit, telemetry, trace};
 pub use publish::delayed::{DelayPolicy, NotDelayed};
 pub use publish::operator::Published;

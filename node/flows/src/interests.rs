@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use broker::delivery_event_name;
+use broker::{delivery_event_name, event};
 use mqtt::topic::{AnyOf, Index, is_reserved};
 use parking_lot::Mutex;
 use session::{DeliveryInterest, DeliveryStage};
@@ -175,6 +175,14 @@ impl Interests {
             wanted.messages.matches(topic, |_| found = true);
             found
         })
+    }
+
+    /// Whether this is the client id of a flow that reads delivery events.
+    pub fn reads_deliveries(&self, client_id: &str) -> bool {
+        let wanted = self.current.load();
+        let names = [event::MESSAGE_DELIVERED, event::MESSAGE_ACKED, event::MESSAGE_QUEUED];
+        let mut readers = names.iter().filter_map(|name| wanted.events.get(name)).flatten();
+        readers.any(|taker| *taker.flow.client_id == *client_id)
     }
 
     /// Whether any flow takes messages about presence.

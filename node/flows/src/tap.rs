@@ -257,6 +257,9 @@ impl Sorter {
             for offer in offers {
                 match offer {
                     Offer::Arrival(arrival, handled) => self.sort(arrival, &handled),
+                    // Events about receipts would multiply by the number of subscribers at every hop.
+                    Offer::Deliveries(all)
+                        if self.interests.reads_deliveries(&all.events.message.publisher) => {}
                     Offer::Deliveries(all) => all.into_arrivals().for_each(|arrival| self.sort(arrival, &[])),
                 }
             }
@@ -271,7 +274,6 @@ impl Sorter {
         let mut id = name(*next).to_string();
         interests.each(&arrival.message.topic, fields.is_some(), |taker| {
             let Taker { flow, plan, offered, deferred } = &**taker;
-            // A flow takes neither its own messages nor their delivery events.
             if *arrival.message.publisher == *flow.client_id
                 || handled.contains(&flow.cluster_queue)
                 || offered.swap(*seen, Ordering::Relaxed) == *seen

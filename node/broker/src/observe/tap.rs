@@ -9,7 +9,7 @@ use session::{Conn, DeliveryInterest};
 use super::deliveries::DeliveryEvents;
 
 /// Events of clients.
-pub(crate) mod event {
+pub mod event {
     pub const CONNECTED: &str = "$events/connected";
     pub const DISCONNECTED: &str = "$events/disconnected";
     pub const SUBSCRIBED: &str = "$events/subscribed";
