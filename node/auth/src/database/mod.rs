@@ -246,6 +246,9 @@ impl Shared {
             return Ok(None);
         };
         let name = user.name.take().unwrap_or_else(|| claimed.clone());
+        if name.ends_with(' ') {
+            return Err(LookupError::Record(Query::User, claimed.clone(), BadRecord::Padded("username")));
+        }
         // Rights belong to the name that the password proves, not to the one in CONNECT.
         let parameters = Parameters { username: Some(name.clone()), ..parameters };
         if !user.is_superuser {

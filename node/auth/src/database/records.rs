@@ -34,6 +34,9 @@ pub enum BadRecord {
     MissingColumn(&'static str),
     #[error("the column {0} is not text")]
     NotText(&'static str),
+    /// Trimming could turn one account into another, and keeping it would evade bans and denials.
+    #[error("the {0} ends in a space, as in a CHAR column: select rtrim({0}) AS {0}")]
+    Padded(&'static str),
     #[error("the password hash {0}")]
     Hash(#[from] BadHash),
     #[error("the password hash does not name its algorithm: set auth.database.hash")]
@@ -102,6 +105,9 @@ fn acl_entry(record: &Record) -> Result<Option<Value>, BadRecord> {
     for (column, value) in record {
         let unknown = || BadRecord::UnknownValue { column: column.clone(), value: value.clone() };
         let (field, value) = match (column.as_str(), word(value).as_str()) {
+            ("topic", _) if value.as_str().is_some_and(|topic| topic.ends_with(' ')) => {
+                return Err(BadRecord::Padded("topic"));
+            }
             ("topic" | "qos" | "retain", _) => (column.as_str(), value.clone()),
             ("permission" | "allow", "allow" | "1" | "true") => ("permission", json!("allow")),
             ("permission" | "allow", "deny" | "0" | "false") => ("permission", json!("deny")),

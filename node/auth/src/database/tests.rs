@@ -72,6 +72,19 @@ async fn the_principal_is_the_name_that_was_verified() {
     }
 }
 
+/// PostgreSQL ignores trailing spaces when it compares a CHAR column, and returns them.
+#[tokio::test]
+async fn a_padded_name_is_refused() {
+    for (user, claimed) in [
+        (json!({ "password_hash": BCRYPT, "username": "ann  " }), "ann"),
+        (json!({ "password_hash": BCRYPT }), "ann "),
+    ] {
+        let (authenticator, _) = start(fixed(json!([user]), json!([])), &DatabaseConfig::default());
+        let verdict = judged(&authenticator, login("c", claimed, "secret")).await;
+        assert_eq!(denied(verdict).0, ReasonCode::ServerUnavailable, "{user}");
+    }
+}
+
 #[tokio::test]
 async fn only_an_unknown_user_is_left_to_the_next_method() {
     let config = DatabaseConfig::default();
@@ -154,6 +167,7 @@ fn one_bad_acl_row_voids_all() {
         json!({ "action": "all" }),
         json!({ "action": "all", "topic": null }),
         json!({ "action": null, "topic": "t" }),
+        json!({ "action": "all", "topic": "padded  ", "permission": "deny" }),
         json!({ "action": "read", "topic": "t" }),
         json!({ "access": 4, "topic": "t" }),
         json!({ "rw": 17, "topic": "t" }),
