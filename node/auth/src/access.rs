@@ -171,7 +171,8 @@ impl Access {
             ReasonCode::ConnectionRateExceeded => guesses.failed_throttled(address, guess.user, now_ms),
             _ => guesses.failed(address, guess, now_ms),
         };
-        let ban = || (Banned::Network(address.into()), u64::from(self.ban_s) * 1_000);
+        let ban =
+            || (Banned::Network(crate::guesses::subscriber_network(address)), u64::from(self.ban_s) * 1_000);
         // The delay counts from the arrival: the time that the check took would reveal something about the
         // user.
         (delay_ms.saturating_sub(now_ms.saturating_sub(login.since_ms)), bans.then(ban))
@@ -245,6 +246,21 @@ mod tests {
         let (delay_ms, ban) = access.failed(&login, &Failure::new(ReasonCode::NotAuthorized, "no"), 140);
         assert_eq!(delay_ms, 460, "the time that the check took is part of it");
         assert!(ban.is_some() && is_throttled());
+    }
+
+    #[test]
+    fn an_automatic_ban_covers_all_addresses_that_were_counted_together() {
+        for (address, banned) in [
+            ("10.0.0.1:1", "10.0.0.1"),
+            ("[::ffff:10.0.0.1]:1", "10.0.0.1"),
+            ("[2001:db8::6]:1", "2001:db8::/64"),
+        ] {
+            let access =
+                Access::new(true).with_throttle(LoginThrottle { ban_after: 1, ..LoginThrottle::default() });
+            let login = Login { address: address.parse().ok(), ..Login::default() };
+            let (_, ban) = access.failed(&login, &Failure::new(ReasonCode::NotAuthorized, "no"), 0);
+            assert_eq!(ban.map(|(who, _)| who), Some(Banned::Network(banned.parse().expect("a network"))));
+        }
     }
 
     #[test]

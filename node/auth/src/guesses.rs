@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use mqtt::ReasonCode;
 
 use super::recent::Recent;
-use super::{Failure, prepare};
+use super::{Failure, Network, prepare};
 
 /// Most addresses, and users from them, that are counted. Beyond that, those with the fewest failures are
 /// forgotten.
@@ -99,6 +99,12 @@ fn subscriber(address: IpAddr) -> IpAddr {
         }
         v4 => v4,
     }
+}
+
+/// The addresses whose failures are counted together with those of this one.
+pub(crate) fn subscriber_network(address: IpAddr) -> Network {
+    let of_v6 = address.to_canonical().is_ipv6().then(|| Network::of(address, V6_PREFIX as u8));
+    of_v6.flatten().unwrap_or_else(|| address.into())
 }
 
 impl LoginFailures {
