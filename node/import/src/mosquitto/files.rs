@@ -26,8 +26,9 @@ pub enum LineError {
          other users)"
     )]
     Hash { name: String, error: BadHash },
-    #[error("expected user, topic or pattern, not {0:?}")]
-    UnknownKeyword(String),
+    /// Does not quote the line: the file may be a password file.
+    #[error("expected user, topic or pattern")]
+    UnknownKeyword,
     #[error("nothing after {0:?}")]
     NoValue(String),
     #[error("the user {0:?}: in a rule '*' stands for any text")]
@@ -137,7 +138,7 @@ impl AclFile {
                 }
                 "topic" => file.add(number, rest, Some(&who)),
                 "pattern" => file.add(number, rest, None),
-                _ => Err(LineError::UnknownKeyword(word.into())),
+                _ => Err(LineError::UnknownKeyword),
             };
             errors.extend(parsed.err().map(|error| (number, error)));
         }

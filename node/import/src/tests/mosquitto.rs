@@ -136,6 +136,13 @@ fn options_that_restrict_clients_become_rules() {
 }
 
 #[test]
+fn a_password_file_in_place_of_the_acl_file_is_not_shown() {
+    let plan = conf("acl_file passwd\n");
+    assert_note(&plan, NoteKind::Error, "passwd:1", "expected user, topic or pattern");
+    assert!(!format!("{:?}", plan.notes).contains("$7$"), "{:?}", plan.notes);
+}
+
+#[test]
 fn bridges_become_paused_flows_without_their_password() {
     let plan = conf(
         "connection hq\naddress hq.example:8883\nremote_username site@1\nremote_password s3cret\nbridge_cafile /ca\n\
