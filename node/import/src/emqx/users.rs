@@ -34,6 +34,12 @@ fn column(name: &str) -> String {
     name.trim().trim_matches('"').trim().to_ascii_lowercase().replace([' ', '-'], "_")
 }
 
+/// Spaces inside quotes belong to the value. The reader does not say which fields had quotes, so `line` is searched.
+fn trim_unquoted<'a>(field: &'a str, line: &str) -> &'a str {
+    let quoted = format!("\"{}\"", field.replace('"', "\"\""));
+    if line.contains(&quoted) { field } else { field.trim() }
+}
+
 pub(super) struct Users {
     scheme: Option<HashScheme>,
     pub superusers: Vec<(Location, String)>,
@@ -48,7 +54,7 @@ impl Users {
         let Some((preamble, offset, delimiter)) = header(&source.text) else { return };
         let text = &source.text[offset..];
         let mut builder = csv::ReaderBuilder::new();
-        builder.delimiter(delimiter as u8).has_headers(false).flexible(true).trim(csv::Trim::All);
+        builder.delimiter(delimiter as u8).has_headers(false).flexible(true);
         let mut columns: Vec<String> = Vec::new();
         for record in builder.from_reader(text.as_bytes()).records() {
             let record = record.expect("flexible records of valid UTF-8 in memory");
@@ -56,6 +62,8 @@ impl Users {
             let position = record.position().expect("a record that was read");
             let blank = text[position.byte() as usize..].bytes().take_while(|byte| *byte == b'\n').count();
             let at = source.at(preamble + position.line() as usize + blank);
+            let line = text[position.byte() as usize + blank..].lines().next().unwrap_or_default();
+            let record: csv::StringRecord = record.iter().map(|field| trim_unquoted(field, line)).collect();
             if columns.is_empty() {
                 columns = record.iter().map(column).collect();
                 continue;

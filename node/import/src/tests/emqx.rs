@@ -198,6 +198,16 @@ fn hashed_passwords_keep_working() {
 }
 
 #[test]
+fn spaces_in_a_csv_field_count_only_inside_quotes() {
+    let plan = plan_of(1, &[("u.csv", "user_id, password\nann,\" p\"\"w \"\n bob , pw \n")], &OPEN);
+    for (user, expected) in [("ann", " p\"w "), ("bob", "pw")] {
+        assert!(
+            matches!(&plan.users[user].credential, Credential::Password(password) if password == expected)
+        );
+    }
+}
+
+#[test]
 fn republish_actions_become_flows() {
     let json = r#"{"data": [
         {"id": "hot rooms", "sql": "SELECT * FROM \"t/#\"", "actions": [
