@@ -179,7 +179,7 @@ pub(super) fn import(conf: &Conf, port: Option<u16>, plan: &mut Plan) -> Option<
     // These are on by default.
     plan.set("listeners.tcp.bind", "");
     plan.set("listeners.ws.bind", "");
-    let mut tables = BTreeSet::new();
+    let (mut tables, mut bound) = (BTreeSet::new(), Vec::<(SocketAddr, String)>::new());
     for listener in &listeners {
         let notes = &mut plan.notes;
         let verifies = listener.requires_certificate(notes);
@@ -197,6 +197,15 @@ pub(super) fn import(conf: &Conf, port: Option<u16>, plan: &mut Plan) -> Option<
                 continue;
             }
         };
+        if let Some((_, table)) = bound.iter().find(|(other, _)| conflict(*other, address)) {
+            let port = address.port();
+            let what = format!(
+                "this listener is left out, with its options; {table} has its port already. For IPv4 and IPv6, set \
+                 {table}.bind to \"[::]:{port}\""
+            );
+            notes.skipped(listener.at, what);
+            continue;
+        }
         let mut table = format!("listeners.{kind}");
         for number in 2.. {
             if tables.insert(table.clone()) {
@@ -206,12 +215,18 @@ pub(super) fn import(conf: &Conf, port: Option<u16>, plan: &mut Plan) -> Option<
         }
         plan.set(&format!("{table}.bind"), address.to_string());
         listener.configure(conf, &table, plan);
+        bound.push((address, table));
         if verifies && !by_certificate {
             // By default a verified certificate would replace the password.
             plan.set("auth.chain", vec!["users"]);
         }
     }
     Some(listeners.swap_remove(chosen).access)
+}
+
+/// Unlike in mosquitto, a wildcard address takes its port for both IPv4 and IPv6.
+fn conflict(one: SocketAddr, other: SocketAddr) -> bool {
+    one.port() == other.port() && (one == other || one.ip().is_unspecified() || other.ip().is_unspecified())
 }
 
 fn choose(conf: &Conf, listeners: &[Listener<'_>], port: Option<u16>, notes: &mut Notes) -> Option<usize> {

@@ -143,6 +143,13 @@ fn a_password_file_in_place_of_the_acl_file_is_not_shown() {
 }
 
 #[test]
+fn a_second_listener_on_the_same_port_is_reported() {
+    let plan = conf("listener 1883 0.0.0.0\nlistener 1883 ::\nlistener 1884 127.0.0.1\nlistener 1884 ::1\n");
+    assert_note(&plan, NoteKind::Skipped, "mosquitto.conf:2", "listeners.tcp.bind to \"[::]:1883\"");
+    assert_eq!([":1883", ":1884"].map(|port| plan.config().matches(port).count()), [1, 2]);
+}
+
+#[test]
 fn bridges_become_paused_flows_without_their_password() {
     let plan = conf(
         "connection hq\naddress hq.example:8883\nremote_username site@1\nremote_password s3cret\nbridge_cafile /ca\n\
