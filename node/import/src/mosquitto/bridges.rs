@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mqtt::topic::filters_overlap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::conf::{Section, Setting};
@@ -147,6 +148,19 @@ fn routes<'a>(bridge: &'a Section, notes: &mut Notes) -> Vec<Route<'a>> {
         };
         for &is_outbound in directions {
             let (source_prefix, target_prefix) = if is_outbound { (local, remote) } else { (remote, local) };
+            let filter = format!("{source_prefix}{pattern}");
+            let overlapped = routes.iter().find(|route| {
+                route.is_outbound == is_outbound
+                    && (route.source_prefix, route.target_prefix) != (source_prefix, target_prefix)
+                    && route.filters().any(|other| filters_overlap(&other, &filter))
+            });
+            if let Some(Route { at, .. }) = overlapped {
+                let what = format!(
+                    "overlaps the flow for {at}, which has other prefixes. Both forward a message that both match, \
+                     whereas mosquitto forwards it once: narrow one of them with WHERE before you resume it"
+                );
+                notes.note(&setting.at, what);
+            }
             let same = routes.iter_mut().find(|route| {
                 (route.is_outbound, route.source_prefix, route.target_prefix)
                     == (is_outbound, source_prefix, target_prefix)
@@ -174,11 +188,14 @@ fn routes<'a>(bridge: &'a Section, notes: &mut Notes) -> Vec<Route<'a>> {
 }
 
 impl Route<'_> {
+    fn filters(&self) -> impl Iterator<Item = String> {
+        self.patterns.iter().map(|pattern| format!("{}{pattern}", self.source_prefix))
+    }
+
     /// A flow to the cluster's own topics, with the statement and options that map the topic.
     fn flow(&self) -> Flow {
         let Self { source_prefix, target_prefix, .. } = self;
-        let filters: Vec<String> =
-            self.patterns.iter().map(|pattern| format!("\"{source_prefix}{pattern}\"")).collect();
+        let filters: Vec<String> = self.filters().map(|filter| format!("\"{filter}\"")).collect();
         let (mut columns, mut to, mut with) = ("payload".to_owned(), "topic:".to_owned(), FlowOptions::new());
         let mut set = |key: &str, value: &str| with.insert(key.to_owned(), value.to_owned());
         if source_prefix.is_empty() && !target_prefix.is_empty() {

@@ -150,6 +150,15 @@ fn a_second_listener_on_the_same_port_is_reported() {
 }
 
 #[test]
+fn bridge_topics_that_two_flows_would_forward_are_reported() {
+    let plan =
+        conf("connection hq\naddress hq\ntopic o/# out 1\ntopic a/# out 1 o/ x/\ntopic p/# out 1 \"\" x/\n");
+    let overlaps = notes(&plan, NoteKind::Note).into_iter().filter(|note| note.contains("overlaps"));
+    assert_eq!(overlaps.count(), 1);
+    assert_note(&plan, NoteKind::Note, "mosquitto.conf:4", "overlaps");
+}
+
+#[test]
 fn bridges_become_paused_flows_without_their_password() {
     let plan = conf(
         "connection hq\naddress hq.example:8883\nremote_username site@1\nremote_password s3cret\nbridge_cafile /ca\n\
