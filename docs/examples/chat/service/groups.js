@@ -4,6 +4,9 @@ import { CONTACTS_CHANGED, encodeNotice, JOINED_GROUP } from '../page/formats.js
 import { Refusal } from './http.js'
 
 export class Groups {
+  /** @type {Map<string, Promise<void>>} the latest change of each group */
+  #lastChange = new Map()
+
   /**
    * @param {import('./directory.js').Directory} directory
    * @param {import('./rookery.js').Rookery} rookery
@@ -34,13 +37,29 @@ export class Groups {
   }
 
   /**
+   * Serializes the changes of a group: interleaved ones could leave the broker with a member that the directory lacks.
    * @param {string} org
    * @param {string} gid
    * @param {string} by a member
    * @param {{ add: string[], remove: string[] }} change
    */
-  async change(org, gid, by, { add, remove }) {
+  change(org, gid, by, change) {
+    const apply = () => this.#apply(org, gid, by, change)
+    const result = (this.#lastChange.get(gid) ?? Promise.resolve()).then(apply, apply)
+    this.#lastChange.set(gid, result)
+    return result
+  }
+
+  /**
+   * @param {string} org
+   * @param {string} gid
+   * @param {string} by
+   * @param {{ add: string[], remove: string[] }} change
+   */
+  async #apply(org, gid, by, { add, remove }) {
     const { members } = this.directory.organisations[org].groups[gid]
+    // An earlier change may have removed the caller while this one waited.
+    if (!members.includes(by)) throw new Refusal(404, 'you are in no such group')
     const left = members.filter((uid) => remove.includes(uid))
     if (by !== members[0] && left.some((uid) => uid !== by)) {
       throw new Refusal(403, "only the group's owner can remove other members")

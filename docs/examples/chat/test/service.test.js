@@ -231,6 +231,14 @@ test('only the owner removes other members, and ownership passes on when the own
   })
 })
 
+test('a member who is added and removed concurrently does not keep access to the group', async () => {
+  const { gid } = await (await ann.call('groups', { name: 'Day shift', members: ['2'] })).json()
+  const change = (/** @type {Phone} */ by, /** @type {object} */ body) => by.call(`groups/${gid}`, body)
+  await Promise.all([change(ann, { remove: ['2'] }), change(bob, { add: ['2'] })])
+  assert.deepEqual((await (await ann.call('me')).json()).groups[gid].members, ['1'])
+  await assert.rejects(bob.say(`g/${gid}`, 'still here'), /Not authorized/)
+})
+
 test('notice 0x31 has the current presence, and each change', async () => {
   const last = () => ann.notices.findLast(({ type, about }) => type === PRESENCE && about.uid === '3')?.about.devices
   const cleo = await connect('cleo')
