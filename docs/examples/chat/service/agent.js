@@ -100,12 +100,12 @@ export class Agent {
     await rookery.publish(`/e/${org}/notice/p/${uid}`, encodeNotice({ type: PRESENCE, about }), true)
   }
 
-  /** @param {{ topic: string, sender?: string, message: string }} recall */
-  async #deleteFiles({ topic, sender, message }) {
+  /** @param {{ topic: string, sender?: string, to?: string, message: string }} recall */
+  async #deleteFiles({ topic, sender, to, message }) {
     const { history, media } = this.backend
     const [, , org, , kind, name] = topic.split('/')
     const id = decodeMessage(Buffer.from(message, 'base64'))?.items[0]?.co
-    const isCopy = kind === 'u' && name === sender
+    const isCopy = kind === 'u' && name === sender && typeof to === 'string'
     if (!sender || !id || isCopy || !/^[\w-]{1,64}$/.test(name)) return
     const { items, isArchived } = await history.find(org, sender, `${kind}/${name}`, id)
     for (const file of items.map(fileId)) if (file) await media.delete(file, sender, isArchived)

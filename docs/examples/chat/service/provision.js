@@ -19,7 +19,8 @@ const FLOWS = {
   },
   // The sixth byte is the kind of the first item.
   'chat-recalls': {
-    sql: `SELECT topic, user_properties."${SENDER}" AS sender, base64_encode(payload) AS message
+    sql: `SELECT topic, user_properties."${SENDER}" AS sender, user_properties.to AS "to",
+            base64_encode(payload) AS message
           FROM "/e/+/im/+/+"
           WHERE subbits(payload, 41, 8) = ${RECALL} AND ${FIRST_HOP}`,
     to: 'topic:chat/jobs/recall',

@@ -213,6 +213,14 @@ test("only its sender's recall deletes a file", async () => {
   assert.deepEqual(contents(await history(bob, 'g/11')), ['archived', undefined, undefined])
 })
 
+test('recalling a message to oneself deletes its file', async () => {
+  const { url } = await (await dan.call('files?name=note.txt', 'content')).json()
+  const id = await dan.send('u/4', [{ kind: DOCUMENT, co: url }])
+  await dan.send('u/4', [{ kind: RECALL, co: id }])
+  await agentIsIdle()
+  assert.equal(await download(url), 404)
+})
+
 test('only the owner removes other members, and ownership passes on when the owner leaves', async () => {
   const { gid } = await (await ann.call('groups', { name: 'Night shift', members: ['2', '3', '4'] })).json()
   const remove = async (/** @type {Phone} */ by, /** @type {string[]} */ ...remove) =>
