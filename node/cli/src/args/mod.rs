@@ -134,7 +134,7 @@ pub enum Command {
     /// Send messages and events to databases, services and other brokers.
     #[command(subcommand)]
     Flow(FlowCommand),
-    /// Import users, ACLs, bridges and settings from mosquitto or EMQX. Changes nothing without --apply.
+    /// Import users, ACLs, bridges and settings from mosquitto or EMQX. Defaults to a dry run.
     #[command(after_long_help = "Examples:\n  rookery import /etc/mosquitto/mosquitto.conf\n  \
         rookery import users.csv acl.conf --password-hash sha256:suffix --apply")]
     Import(ImportArgs),
