@@ -1,6 +1,7 @@
 //! Raft. Only this module uses openraft.
 
 mod answers;
+mod append_pipeline;
 mod backlog;
 mod change;
 #[cfg(test)]

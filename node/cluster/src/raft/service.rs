@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 use util::env;
 
+use super::append_pipeline::append_all;
 use super::change::Change;
 use super::codec::{LogId, Vote};
 use super::discovery::Twin;
@@ -153,8 +154,7 @@ impl Service for Handler {
                 }
             }
         });
-        let raft = self.node.raft();
-        let answers = scoped(async move { raft.stream_append(requests) }).await;
+        let answers = append_all(self.node.raft().clone(), requests.boxed());
         let answers = answers.map(|answer| match answer {
             Ok(answer) => Ok(append_answer(&answer)),
             Err(fatal) => Err(stopped(fatal)),

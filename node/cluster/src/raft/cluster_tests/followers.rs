@@ -29,6 +29,28 @@ async fn a_learner_far_behind_gets_a_snapshot() {
     assert_eq!(first.node.status().voters.len(), 1, "two nodes are one voter and one learner");
 }
 
+/// SUBACKs wait until every live node has applied their entry.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_applies_committed_entries_while_its_disk_stalls() {
+    let leader = TestNode::start(1, NodeConfig::default()).await;
+    leader.node.initialize(leader.member.clone()).await.expect("alone");
+    leader.up().await;
+    let sync = MemorySync::After(Duration::from_millis(1));
+    let slow = TestNode::start_syncing(MemoryDisk::default(), sync, 2, NodeConfig::default(), 1).await;
+    leader.node.membership().add_learner(slow.member.clone()).await.expect("added");
+    slow.up().await;
+    // Let the leader finish probing, which needs answers.
+    leader.tick(0).await;
+    until("the first tick", || slow.state.of(1).len() == 1).await;
+    slow.node.log().synced().await.expect("synced");
+    slow.disk.set_slowdown(10 * PATIENCE);
+    for n in 1..300 {
+        leader.tick(n).await;
+    }
+    until("all ticks", || slow.state.of(1).len() == 300).await;
+    assert_eq!(slow.state.all(), leader.state.all());
+}
+
 /// Sends a snapshot whose content is damaged, so that only a node that does not need it accepts it.
 async fn send_damaged_snapshot(from: &TestNode, to: &TestNode, last: u64) -> Result<(), tonic::Status> {
     let log_id = move |state: &RaftState<TypeConfig>| (*state.vote_ref(), state.log_ids.get(last));

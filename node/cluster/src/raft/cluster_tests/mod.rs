@@ -108,6 +108,16 @@ impl TestNode {
     }
 
     async fn start_on(disk: MemoryDisk, id: NodeId, config: NodeConfig, epoch: Epoch) -> Self {
+        Self::start_syncing(disk, MemorySync::AtOnce, id, config, epoch).await
+    }
+
+    async fn start_syncing(
+        disk: MemoryDisk,
+        sync: MemorySync,
+        id: NodeId,
+        config: NodeConfig,
+        epoch: Epoch,
+    ) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
@@ -119,7 +129,7 @@ impl TestNode {
         let (me, dials) = (identity(id, &addr), Arc::new(AtomicUsize::new(0)));
         let keyring = me.keyring.clone();
         let channels = Channels::new(me, Connector::counting(&keyring, dials.clone()), handle.clone());
-        let log = RaftLog::new(LogStore::in_memory(&disk, MemorySync::AtOnce));
+        let log = RaftLog::new(LogStore::in_memory(&disk, sync));
         let state = Arc::new(Ticks::default());
         let proposer = Proposer::new(id, |stored| stored.into_iter().for_each(|stored| stored()));
         let machine = Machine::open(
