@@ -15,6 +15,8 @@ use super::AckTicket;
 pub const UNDER_WAY_MAX: usize = 1024;
 /// The same in bytes. Topics count: an alias of a few bytes may stand for a long one.
 pub const UNDER_WAY_MAX_BYTES: usize = 2 << 20;
+/// A client with this many bytes under way is a bulk publisher: it is not read while the log is saturated.
+const BULK_BYTES: usize = 32 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
@@ -49,6 +51,8 @@ pub struct PublishOrder {
     bytes: usize,
     /// Too much is waiting for the log.
     congested: bool,
+    /// It is a bulk publisher, and the log is saturated.
+    throttled: bool,
     refused: bool,
     /// This node is cut off from its cluster, and the client no longer waits for what is under way.
     given_up: bool,
@@ -99,13 +103,13 @@ impl PublishOrder {
 
     /// Whether the client must not be read because of these limits.
     pub fn blocks_reading(&self) -> bool {
-        self.is_full() && !self.given_up
+        (self.is_full() || self.throttled) && !self.given_up
     }
 
     /// Whether a client that was not read may be read again.
     pub fn has_room(&self) -> bool {
         let has_room = self.under_way() <= UNDER_WAY_MAX / 2 && self.bytes <= UNDER_WAY_MAX_BYTES / 2;
-        self.given_up || (has_room && !self.congested)
+        self.given_up || (has_room && !self.congested && !self.throttled)
     }
 
     fn under_way(&self) -> usize {
@@ -188,6 +192,12 @@ impl PublishOrder {
     /// Too much is waiting for the log: the client is not read until all its logged publishes are applied.
     pub fn log_is_congested(&mut self) {
         self.congested = true;
+    }
+
+    /// Throttles a bulk publisher while the log is saturated. Call this whenever a logged publish has started or ended.
+    /// A throttled publisher always has one in flight, so there will be another call.
+    pub fn throttle_if(&mut self, log_is_saturated: impl FnOnce() -> bool) {
+        self.throttled = self.logged > 0 && self.bytes >= BULK_BYTES && log_is_saturated();
     }
 
     /// A logged publish was applied here at `index`.

@@ -42,6 +42,11 @@ impl Log {
         self.proposer.is_congested()
     }
 
+    /// Whether bulk publishers should pause.
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.proposer.is_saturated()
+    }
+
     pub(crate) fn propose(&self, command: Command, done: Done) {
         self.proposer.propose(command, done);
     }

@@ -42,6 +42,7 @@ impl Publisher {
         let incarnation = self.required_incarnation(request, order);
         let order = order.get_or_insert_default();
         order.log_started(bytes);
+        order.throttle_if(|| self.node.log.is_saturated());
         if congested {
             order.log_is_congested();
         }
@@ -81,6 +82,7 @@ impl Publisher {
             let Ok(applied) = result else { return };
             if let Some(order) = publisher.publish_order().lock().as_mut() {
                 order.log_ended(applied.at.index, bytes);
+                order.throttle_if(|| this.node.log.is_saturated());
             }
             this.applied(&publisher, &applied, ticket, &message);
             this.drain_held(&publisher);

@@ -33,9 +33,9 @@ pub const SOON: Duration = Duration::from_secs(20);
 /// Delayed messages for which there is room.
 pub const DELAYED_MAX: u32 = 3;
 
-/// A node's commands on their way to the log, as its proposer keeps them, and whether the log is congested.
+/// A node's commands on their way to the log, as its proposer keeps them, and whether the log is congested and saturated.
 #[derive(Default)]
-struct Hand(Mutex<Commands>, AtomicBool);
+struct Hand(Mutex<Commands>, AtomicBool, AtomicBool);
 
 #[derive(Default)]
 struct Commands {
@@ -58,6 +58,10 @@ impl Propose for Hand {
 
     fn is_congested(&self) -> bool {
         self.1.load(Ordering::Relaxed)
+    }
+
+    fn is_saturated(&self) -> bool {
+        self.2.load(Ordering::Relaxed)
     }
 }
 
@@ -266,6 +270,11 @@ impl Bench {
     /// From now on the node's log is congested.
     pub fn congest(&self, id: NodeId) {
         self.node(id).hand.1.store(true, Ordering::Relaxed);
+    }
+
+    /// From now on the node's log is saturated.
+    pub fn saturate(&self, id: NodeId) {
+        self.node(id).hand.2.store(true, Ordering::Relaxed);
     }
 
     /// Commits all that the node has proposed, as one entry. Returns the index of the last entry of the log.

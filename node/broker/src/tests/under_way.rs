@@ -84,6 +84,24 @@ async fn a_3_x_publisher_waits_for_a_congested_log() {
     assert_eq!(kept.take(), ["PUBLISH t 1 q1 id 1", "PUBLISH t 2 q1 id 2"]);
 }
 
+#[tokio::test]
+async fn a_saturated_log_throttles_only_bulk_publishers_and_loses_nothing() {
+    let mut bench = Bench::start(1).await;
+    let mut kept = bench.subscriber(A, "kept", KEPT, "#", Q1).await;
+    let (mut bulk, mut light) = (bench.client(A, "bulk", 0).await, bench.client(A, "light", 0).await);
+    bench.saturate(A);
+    for _ in 0..10 {
+        bulk.publish("bulk", &"x".repeat(20_000), Q1);
+        light.publish("light", "x", Q1);
+    }
+    assert_eq!(bench.waiting(A).len(), 2 + 10);
+    for round in 0..5 {
+        bench.settle().await;
+        assert_eq!(bulk.take(), [1, 2].map(|at| format!("PUBACK {} 00", 2 * round + at)));
+    }
+    assert_eq!((light.take().len(), kept.take().len()), (10, 20));
+}
+
 /// The write buffer is not flushed here. Fails if a buffer that a few large messages fill refuses publishers, or if nothing
 /// bounds it.
 #[tokio::test]

@@ -12,10 +12,12 @@ use state::{Command, Epoch, NodeId, Pack};
 use util::durations::Durations;
 use util::env::Instant;
 
+use super::window::{Flight, MIN_SLOTS, Window};
 use super::{Done, StillNeeded, Stored};
 
-/// Packs in flight at the same time. More would only make them smaller.
-pub const WINDOW: usize = 2;
+/// Bulk publishers may always have this many slots of the window outstanding, so that the next pack is ready when one
+/// is applied.
+const SATURATED_SLOTS_MIN: usize = 2 * MIN_SLOTS;
 /// Most commands in one pack.
 pub const MAX_PACK_COMMANDS: usize = 512;
 /// Most bytes in one pack; a single larger command goes alone.
@@ -23,7 +25,7 @@ pub const MAX_PACK_BYTES: usize = 64 * 1024;
 /// Most bytes of a command in one pack; a larger one is sent in parts of this size. A message of the default maximum
 /// packet size still fits into one.
 pub const MAX_PART_BYTES: usize = (1 << 20) + (128 << 10);
-/// After a busy pack, the next one waits this long to fill up.
+/// After a busy pack, or while several are in flight, the next one waits this long to fill up.
 pub const LINGER: Duration = Duration::from_millis(2);
 /// After any pack, one of patient commands waits this long: an entry of the log costs many times what a command in it
 /// does.
@@ -59,6 +61,9 @@ pub struct Backlog {
     unapplied: VecDeque<SentPack>,
     /// How many of `unapplied`, from the front, were sent on the current route.
     sent: usize,
+    window: Window,
+    /// The last pack that was refused for a gap, while that gap is open.
+    last_refused: Option<u64>,
     commands: usize,
     bytes: usize,
     last_busy: bool,
@@ -94,6 +99,7 @@ struct Revocable {
 struct SentPack {
     seq: u64,
     sealed: Instant,
+    flight: Flight,
     pack: Bytes,
     /// Size of the commands alone.
     bytes: usize,
@@ -111,6 +117,8 @@ impl Backlog {
             queue: VecDeque::new(),
             unapplied: VecDeque::new(),
             sent: 0,
+            window: Window::default(),
+            last_refused: None,
             commands: 0,
             bytes: 0,
             last_busy: false,
@@ -226,6 +234,12 @@ impl Backlog {
         self.commands > MAX_WAITING_COMMANDS || self.bytes - first > MAX_WAITING_BYTES
     }
 
+    /// Whether enough is in flight or queued to keep the link to the log busy. More would only delay other commands.
+    pub fn is_saturated(&self) -> bool {
+        let slots = (self.unapplied.len() + self.queue.len()).max(self.bytes / MAX_PACK_BYTES);
+        slots >= self.window.size().max(SATURATED_SLOTS_MIN)
+    }
+
     /// Fill level, by commands or by bytes; 1: full.
     pub fn congestion(&self) -> f64 {
         let commands = self.commands as f64 / MAX_WAITING_COMMANDS as f64;
@@ -239,7 +253,11 @@ impl Backlog {
 
     /// Whether the sender has something to do.
     pub fn has_more(&self) -> bool {
-        self.sent < self.unapplied.len() || (self.is_due() && self.unapplied.len() < WINDOW)
+        self.sent < self.unapplied.len() || (self.is_due() && self.has_room())
+    }
+
+    fn has_room(&self) -> bool {
+        self.unapplied.len() < MIN_SLOTS || self.window.has_room()
     }
 
     /// Whether somebody waits for a command that is queued, or a pack is full.
@@ -250,10 +268,11 @@ impl Backlog {
     /// The packs to send now, and when to call this again if nothing happens before.
     pub fn next_packs(&mut self, now: Instant) -> (Vec<Bytes>, Option<Instant>) {
         let mut linger_until = None;
-        while self.unapplied.len() < WINDOW && !self.queue.is_empty() {
+        while self.has_room() && !self.queue.is_empty() {
             let full = self.queue.len() > 1 || self.queue.front().is_some_and(|f| f.closed);
             let patience = self.queue.front().map_or(Duration::ZERO, |front| front.patience);
-            let linger = if self.last_busy { patience.max(LINGER) } else { patience };
+            let is_busy = self.last_busy || self.unapplied.len() >= MIN_SLOTS;
+            let linger = if is_busy { patience.max(LINGER) } else { patience };
             if let Some(sealed) = self.last_sealed
                 && !full
                 && now < sealed + linger
@@ -293,6 +312,7 @@ impl Backlog {
             return self.unapplied.push_back(SentPack {
                 seq,
                 sealed: now,
+                flight: self.window.sent(bytes),
                 pack,
                 bytes,
                 waiters,
@@ -308,12 +328,24 @@ impl Backlog {
         let header = pack.len() - encoded.len();
         revocable.iter_mut().for_each(|command| command.at += header);
         let bytes = encoded.len();
-        self.unapplied.push_back(SentPack { seq, sealed: now, pack, bytes, waiters, stored, revocable });
+        let flight = self.window.sent(bytes);
+        self.unapplied.push_back(SentPack {
+            seq,
+            sealed: now,
+            flight,
+            pack,
+            bytes,
+            waiters,
+            stored,
+            revocable,
+        });
     }
 
     /// Has everything unapplied sent again, after the route was lost or changed.
     pub fn send_all_again(&mut self, now: Instant) {
         self.sent = 0;
+        self.last_refused = None;
+        self.window.restart();
         self.last_progress = if self.unapplied.is_empty() { None } else { Some(now) };
     }
 
@@ -330,7 +362,10 @@ impl Backlog {
         let sent = self.unapplied.pop_front()?;
         self.sent = self.sent.saturating_sub(1);
         self.last_progress = if self.unapplied.is_empty() { None } else { Some(now) };
-        self.commits.observe(now.saturating_duration_since(sent.sealed));
+        self.last_refused = None;
+        let latency = now.saturating_duration_since(sent.sealed);
+        self.commits.observe(latency);
+        self.window.applied(sent.flight, latency);
         self.commands -= sent.waiters.len();
         self.bytes -= sent.bytes;
         Some(sent.waiters)
@@ -350,6 +385,10 @@ impl Backlog {
     /// epoch has ended, which the node learns elsewhere.
     pub fn refused(&mut self, epoch: Epoch, seq: u64) -> Resend {
         if self.epoch != Some(epoch) || self.unapplied.front().is_none_or(|s| seq <= s.seq) {
+            return Resend::No;
+        }
+        // Every pack behind a gap is refused, in order. Only the first of them needs a retransmission.
+        if self.last_refused.replace(seq).is_some_and(|last| last < seq) {
             return Resend::No;
         }
         self.sent = 0;

@@ -38,9 +38,10 @@ mod transfer;
 pub mod types;
 mod voters;
 mod voting_rules;
+mod window;
 pub mod wire;
 
-pub use backlog::{MAX_PACK_BYTES, MAX_PACK_COMMANDS, MAX_WAITING_BYTES, MAX_WAITING_COMMANDS, WINDOW};
+pub use backlog::{MAX_PACK_BYTES, MAX_PACK_COMMANDS, MAX_WAITING_BYTES, MAX_WAITING_COMMANDS};
 pub use change::Change;
 pub use discovery::Discovery;
 pub use growth::SnapshotStats;

@@ -27,6 +27,7 @@ use util::env;
 use super::backlog::{Backlog, Resend, STALL};
 use super::scope::scoped;
 use super::types::{Packed, TypeConfig};
+use super::window::MAX_PACKS;
 use super::wire::{GROUP, WIRE_VERSION};
 use super::{Abandoned, Applied, Consensus, Done, Observer, Propose, StillNeeded, Stored, network};
 use crate::peer::Channels;
@@ -34,7 +35,7 @@ use crate::peer::Channels;
 /// Pause after a stream to the leader ended or could not be opened.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Packs that the stream to the leader holds before it counts as stuck.
-const STREAM_QUEUE: usize = 64;
+const STREAM_QUEUE: usize = 2 * MAX_PACKS;
 
 /// Where packs are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -291,6 +292,10 @@ impl Propose for Proposer {
 
     fn is_congested(&self) -> bool {
         self.0.backlog.lock().is_congested()
+    }
+
+    fn is_saturated(&self) -> bool {
+        self.0.backlog.lock().is_saturated()
     }
 }
 

@@ -112,4 +112,7 @@ pub trait Propose: Send + Sync + 'static {
 
     /// The backlog is full: publishes should be refused or slowed down.
     fn is_congested(&self) -> bool;
+
+    /// The link to the log is busy. Bulk publishers should pause, or other commands queue behind theirs.
+    fn is_saturated(&self) -> bool;
 }

@@ -46,17 +46,60 @@ fn an_epoch_begins_with_a_pack_of_its_own() {
 }
 
 #[test]
-fn at_most_two_packs_are_in_flight_and_each_is_bounded() {
+fn the_packs_in_flight_are_bounded_and_so_is_each() {
     let now = Instant::now();
     let mut backlog = opened(now);
-    for n in 0..2000 {
+    for n in 0..4000 {
         push(&mut backlog, n);
     }
     let packs = decode(&backlog.next_packs(now).0);
-    assert_eq!(packs.iter().map(|p| (p.seq, p.commands.len())).collect::<Vec<_>>(), [(1, 512), (2, 512)]);
+    assert_eq!(
+        packs.iter().map(|p| (p.seq, p.commands.len())).collect::<Vec<_>>(),
+        [(1, 512), (2, 512), (3, 512)]
+    );
     assert!(backlog.next_packs(now).0.is_empty());
+    assert!(backlog.is_saturated());
     assert_eq!(backlog.applied(3, 1, now).map(|w| w.len()), Some(512));
-    assert_eq!(decode(&backlog.next_packs(now).0)[0].seq, 3);
+    assert_eq!(decode(&backlog.next_packs(now).0)[0].seq, 4);
+}
+
+/// Bulk commands are pushed as publishers push them: until the backlog is saturated.
+#[test]
+fn a_small_command_does_not_wait_for_bulk_commands_on_a_long_link() {
+    let (mut now, latency) = (Instant::now(), Duration::from_millis(40));
+    let mut backlog = Backlog::new(7);
+    backlog.begin_epoch(3, tick(0), ignore());
+    let (mut in_flight, mut applied) = (backlog.next_packs(now).0.len(), 0);
+    for _ in 0..20 {
+        now += latency;
+        for _ in 0..in_flight {
+            backlog.applied(3, applied, now).expect("the oldest");
+            applied += 1;
+        }
+        while !backlog.is_saturated() {
+            assert!(backlog.push(vec![0; MAX_PACK_BYTES - HEADER_BYTES], None, ignore()).is_ok());
+        }
+        in_flight = backlog.next_packs(now).0.len();
+    }
+    assert!(in_flight * MAX_PACK_BYTES > 3 << 20, "{in_flight} packs per round trip");
+    push(&mut backlog, 1);
+    backlog.next_packs(now);
+    backlog.next_packs(now + LINGER);
+    assert!(backlog.is_empty());
+}
+
+#[test]
+fn a_gap_causes_one_retransmission() {
+    let now = Instant::now();
+    let mut backlog = opened(now);
+    (0..2000).for_each(|n| push(&mut backlog, n));
+    assert_eq!(backlog.next_packs(now).0.len(), 3);
+    for _ in 0..2 {
+        assert_eq!(backlog.refused(3, 2), Resend::Now);
+        assert_eq!(backlog.next_packs(now).0.len(), 3);
+        assert_eq!(backlog.refused(3, 3), Resend::No);
+        assert!(backlog.next_packs(now).0.is_empty());
+    }
 }
 
 #[test]
@@ -113,7 +156,7 @@ fn a_huge_command_is_sent_in_parts_and_in_order() {
         if packs.is_empty() {
             break;
         }
-        assert!(packs.len() <= WINDOW && packs.iter().all(|p| p.len() < MAX_PART_BYTES + 100));
+        assert!(packs.len() <= MIN_SLOTS && packs.iter().all(|p| p.len() < MAX_PART_BYTES + 100));
         for pack in decode(&packs) {
             assert_eq!(pack.seq, seq);
             match &pack.commands[..] {
