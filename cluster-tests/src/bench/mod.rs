@@ -153,9 +153,9 @@ fn run(scenario: Scenario) -> Failures {
         Scenario::Failover { roles, kills, output } => return failover(&roles, kills, output),
         Scenario::Storm { plan, output } => {
             let outcome = reconnect::run(&mut Cluster::start_with(3, &plan.toml()), plan);
-            let (mut failures, factor) = (outcome.failures(), outcome.p99_factor());
-            if factor > reconnect::P99_FACTOR {
-                failures.push(format!("p99 on the other nodes was {factor:.2} times as high as before"));
+            let (mut failures, p99) = (outcome.failures(), outcome.p99());
+            if p99 > reconnect::P99_MAX {
+                failures.push(format!("p99 on the other nodes was {p99:.1?}"));
             }
             return output.overload(
                 if plan.leader { "leader storm" } else { "storm" },

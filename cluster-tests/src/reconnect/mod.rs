@@ -19,8 +19,10 @@ const CONNECTS: Duration = Duration::from_secs(120);
 /// Extra time beyond what the accept rate implies: clients must notice the loss, claims must be committed, and clients
 /// that were refused before the node was declared down retry after half a second.
 const GRACE: Duration = Duration::from_millis(2_500);
-/// How much slower the 99th percentile of the other clients may become.
-pub const P99_FACTOR: f64 = 3.0;
+/// Connections per second that a node should at least admit with adaptive admission.
+const EXPECTED_RATE: u32 = 2_500;
+/// The highest p99 latency of the other clients during the storm.
+pub const P99_MAX: Duration = Duration::from_millis(50);
 /// Length of the measurement before the kill, and the shortest one after it.
 const QUIET: Duration = Duration::from_secs(5);
 const STORM_AT_LEAST: Duration = Duration::from_secs(1);
@@ -36,9 +38,9 @@ pub struct Plan {
     /// Their messages per second.
     #[arg(long = "messages", default_value_t = 2_000)]
     pub messages_per_s: u32,
-    /// `limits.accept_rate` of the nodes.
-    #[arg(long = "rate", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
-    pub accept_rate: u32,
+    /// `limits.accept_rate` of the nodes, instead of the default.
+    #[arg(long = "rate", value_parser = clap::value_parser!(u32).range(1..))]
+    pub accept_rate: Option<u32>,
     /// Kill the leader instead of a follower.
     #[arg(long)]
     pub leader: bool,
@@ -59,12 +61,13 @@ pub struct Outcome {
 impl Plan {
     /// Configuration of the nodes, as TOML.
     pub fn toml(&self) -> String {
-        format!("[limits]\naccept_rate = {}\n", self.accept_rate)
+        self.accept_rate.map(|rate| format!("[limits]\naccept_rate = {rate}\n")).unwrap_or_default()
     }
 
     /// The time within which all clients must be connected again.
     pub fn bound(&self) -> Duration {
-        Duration::from_secs_f64(self.clients as f64 / (2.0 * f64::from(self.accept_rate))) + GRACE
+        let rate = self.accept_rate.unwrap_or(EXPECTED_RATE);
+        Duration::from_secs_f64(self.clients as f64 / (2.0 * f64::from(rate))) + GRACE
     }
 }
 
@@ -139,9 +142,9 @@ impl Outcome {
         failures
     }
 
-    /// By which factor the storm raised the 99th percentile of the other clients' latency.
-    pub fn p99_factor(&self) -> f64 {
-        quantile(&self.storm, 0.99).as_secs_f64() / quantile(&self.quiet, 0.99).as_secs_f64().max(1e-6)
+    /// The p99 latency of the other clients during the storm.
+    pub fn p99(&self) -> Duration {
+        quantile(&self.storm, 0.99)
     }
 
     /// Formats the figures as a Markdown table.
@@ -153,9 +156,9 @@ impl Outcome {
         let rows = [
             ("clients of the killed node", format!("{clients}")),
             ("the killed node was", if leader { "the leader" } else { "a follower" }.to_owned()),
-            ("connections accepted per second on each other node, at most", format!("{accept_rate}")),
+            ("`limits.accept_rate`", accept_rate.map_or("auto".into(), |rate| rate.to_string())),
             ("reconnected: half / 99 % / all", three(&self.back)),
-            ("time limit for all, from the accept rate", ms(self.plan.bound())),
+            ("time limit for all", ms(self.plan.bound())),
             ("CONNECTs refused or cut off", format!("{}", self.refused)),
             ("of these 0x97 or 3 / 0x9C, for overload", format!("{refused} / {redirected}")),
             ("connections lost a second time", format!("{}", self.lost_again)),
@@ -168,7 +171,6 @@ impl Outcome {
             ("connected clients / messages per second", format!("{steady} / {messages_per_s}")),
             ("their latency before: median / p99 / longest", three(&self.quiet)),
             ("and during the storm", three(&self.storm)),
-            ("p99 during the storm / p99 before", format!("{:.2}", self.p99_factor())),
         ];
         let mut table = Table::default();
         rows.into_iter().for_each(|(what, value)| table.add(what, value));

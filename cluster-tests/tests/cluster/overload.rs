@@ -24,7 +24,8 @@ fn connect_retrying(to: SocketAddr) -> Client {
 #[test]
 #[ignore = "release: many clients"]
 fn all_clients_of_a_dead_node_reconnect_and_nothing_else_fails() {
-    let plan = Plan { clients: 3_000, steady: 100, messages_per_s: 100, accept_rate: 1_000, leader: false };
+    let plan =
+        Plan { clients: 3_000, steady: 100, messages_per_s: 100, accept_rate: Some(1_000), leader: false };
     let mut cluster = Cluster::start_with(3, &format!("{PATIENT}\n{}", plan.toml()));
     let outcome = reconnect::run(&mut cluster, plan);
     println!("{}", outcome.table());

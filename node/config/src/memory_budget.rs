@@ -1,6 +1,6 @@
-//! The bounds of the messages that a node holds in memory: as configured, or else shares of its memory limit.
+//! The bounds of the messages and connections that a node holds in memory: as configured, or else shares of its memory limit.
 //!
-//! The shares add up to 57.5 %. The rest is for the process itself, connections, sessions, the log's buffers, and the
+//! The shares of messages add up to 57.5 %. The rest is for the process itself, connections, sessions, the log's buffers, and the
 //! second copy of the state that exists while a snapshot is installed.
 
 use broker::DelayPolicy;
@@ -18,6 +18,10 @@ const MESSAGES_MIN: u32 = 1_000;
 
 const QUEUE_MAX_BYTES: u64 = 256 << 20;
 
+/// An idle TLS connection with its persistent session, and a margin. Busier ones run into the overload levels first.
+const CONNECTION_BYTES: u64 = 8 << 10;
+const CONNECTIONS_MAX: u32 = 10_000_000;
+
 /// The effective values of the keys that follow the memory limit.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryBudget {
@@ -27,9 +31,14 @@ pub struct MemoryBudget {
     pub delayed: DelayPolicy,
     /// `limits.max_queue_memory_bytes`.
     pub queue_bytes: u64,
+    /// `limits.max_connections`, regardless of the process's descriptors.
+    pub connections: u32,
 }
 
 impl MemoryBudget {
+    /// The lower bound of a derived connection limit: plain TCP connections take far less than [`CONNECTION_BYTES`].
+    pub const CONNECTIONS_MIN: u32 = 100_000;
+
     /// `limit_bytes`: the node's effective memory limit; `None`: unknown.
     pub fn new(config: &LimitsConfig, limit_bytes: Option<u64>) -> Self {
         let limit_bytes = limit_bytes.unwrap_or(u64::MAX);
@@ -66,7 +75,11 @@ impl MemoryBudget {
             0 => bytes(5, QUEUE_MAX_BYTES),
             configured => configured,
         };
-        Self { node, delayed: DelayPolicy { limits, quota, max_delay_s: config.max_delay_s }, queue_bytes }
+        let connections =
+            (limit_bytes / CONNECTION_BYTES).clamp(Self::CONNECTIONS_MIN.into(), CONNECTIONS_MAX.into());
+        let connections = config.max_connections.unwrap_or(connections as u32);
+        let delayed = DelayPolicy { limits, quota, max_delay_s: config.max_delay_s };
+        Self { node, delayed, queue_bytes, connections }
     }
 }
 
@@ -78,7 +91,7 @@ mod tests {
 
     /// Retained messages and bytes, delayed messages and bytes, queue bytes.
     fn bounds(config: &LimitsConfig, limit_bytes: Option<u64>) -> [u64; 5] {
-        let MemoryBudget { node, delayed: DelayPolicy { limits, .. }, queue_bytes } =
+        let MemoryBudget { node, delayed: DelayPolicy { limits, .. }, queue_bytes, .. } =
             MemoryBudget::new(config, limit_bytes);
         [
             node.retained_messages.into(),
@@ -112,6 +125,17 @@ mod tests {
         for limit_bytes in [Some(8 << 30), None] {
             assert_eq!(bounds(&config, limit_bytes), [1_000_000, 1 << 30, 1_000_000, 256 << 20, 256 << 20]);
         }
+    }
+
+    #[test]
+    fn the_connection_limit_follows_the_memory_limit_unless_it_is_set() {
+        let mut config = LimitsConfig::default();
+        let limits = |config: &LimitsConfig| {
+            [400 << 20, 8 << 30, 1 << 40].map(|bytes| MemoryBudget::new(config, Some(bytes)).connections)
+        };
+        assert_eq!(limits(&config), [100_000, 1 << 20, 10_000_000]);
+        set(&mut config, "max_connections", "100000").expect("valid");
+        assert_eq!(limits(&config), [100_000; 3]);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::listener::{Listener, ListenerOptions};
 use super::listener_limits::AcceptLimiter;
 use super::mailbox::{Mailbox, ToLoop};
 use super::refused::Refused;
-use super::slot::{Buffers, Progress, Reading, Slot};
+use super::slot::{Buffers, Progress, Reading, Setup, Slot};
 use super::slots::Slots;
 use super::sockets::TcpStream;
 use super::tcp::{Entrances, canonical};
@@ -62,6 +62,8 @@ pub(super) struct Loop {
     half_open: HalfOpen,
     /// The part of [`Metric::Handshakes`] that belongs to this loop.
     handshakes: usize,
+    /// Those of them that are [pending](Setup::Pending).
+    pending: usize,
     /// Loops of the node, this one included.
     loops: usize,
     /// Threads that take the steps of TLS handshakes, shared by all loops.
@@ -110,6 +112,7 @@ impl Loop {
             first_unread: Token(0),
             half_open: HalfOpen::default(),
             handshakes: 0,
+            pending: 0,
             loops,
             shakers,
             buffers: Buffers { raw: vec![0; READ_BYTES].into_boxed_slice(), plain: Vec::new() },
@@ -300,6 +303,7 @@ impl Loop {
             }
             Progress::Flow(flow) => self.handle_flow(token, flow),
             Progress::Step(step) => {
+                self.advance_setup(token, Setup::Pending);
                 if self.shakers.submit(step).is_err() {
                     self.mailbox.context.counters.increment(Metric::SocketsRefused);
                     self.remove(token);
@@ -319,12 +323,16 @@ impl Loop {
             return;
         }
         let must_check = slot.inbound.must_check() && matches!(flow, Flow::Open | Flow::Yield);
-        if slot.is_handshake && !slot.inbound.is_handshake() {
-            slot.is_handshake = false;
-            if slot.conn.is_accepted() {
+        if slot.setup != Setup::Over {
+            let setup = match (slot.inbound.is_handshake(), slot.inbound.awaits_client()) {
+                (true, true) => Setup::AwaitsClient,
+                (true, false) => Setup::Pending,
+                (false, _) => Setup::Over,
+            };
+            if setup == Setup::Over && slot.conn.is_accepted() {
                 slot.transport.joins();
             }
-            self.handshake_ended();
+            self.advance_setup(token, setup);
         }
         if must_check {
             self.check(token);
@@ -483,13 +491,10 @@ impl Loop {
         slot.transport.leaves();
         // The check that was due next would cut that moment short.
         slot.check_ms = 0;
-        let shook = std::mem::take(&mut slot.is_handshake);
         if reading == Reading::Held || slot.hung_up {
             self.unread.push(token);
         }
-        if shook {
-            self.handshake_ended();
-        }
+        self.advance_setup(token, Setup::Over);
         let linger_ms = u64::from(self.mailbox.context.limits().linger_ms);
         self.schedule(token, self.now_ms + linger_ms);
     }
@@ -498,6 +503,7 @@ impl Loop {
         if self.slot(token).is_none() {
             return;
         }
+        self.advance_setup(token, Setup::Over);
         let mut slot = self.slots.remove(token.0 & (SLOTS - 1));
         // A client that closed only its own side may still read.
         slot.conn.writer().flush();
@@ -508,14 +514,18 @@ impl Loop {
         slot.shut();
         slot.transport.leaves();
         self.mailbox.context.counters.decrement(Metric::Sockets);
-        if slot.is_handshake {
-            self.handshake_ended();
-        }
     }
 
-    fn handshake_ended(&mut self) {
-        self.handshakes -= 1;
-        self.mailbox.context.counters.decrement(Metric::Handshakes);
+    /// Keeps the counts of handshakes in step with the slot. A setup that is over stays over.
+    fn advance_setup(&mut self, token: Token, setup: Setup) {
+        let Some(slot) = self.slot(token).filter(|slot| slot.setup != Setup::Over) else { return };
+        let before = std::mem::replace(&mut slot.setup, setup);
+        self.pending += usize::from(setup == Setup::Pending);
+        self.pending -= usize::from(before == Setup::Pending);
+        if setup == Setup::Over {
+            self.handshakes -= 1;
+            self.mailbox.context.counters.decrement(Metric::Handshakes);
+        }
     }
 
     fn handle_message(&mut self, letter: ToLoop) {

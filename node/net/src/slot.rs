@@ -72,6 +72,15 @@ pub(super) enum Reading {
     Discarding,
 }
 
+/// Whom a connection's handshake, from accept to CONNACK, is waiting for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Setup {
+    AwaitsClient,
+    /// It waits for this node: for a TLS step, for authentication, or for its claim to commit.
+    Pending,
+    Over,
+}
+
 pub(super) struct Slot {
     pub conn: Arc<Conn>,
     pub transport: Arc<TcpTransport>,
@@ -87,8 +96,7 @@ pub(super) struct Slot {
     pub reading: Reading,
     /// The last read has emptied the socket, and no event has come since.
     pub is_drained: bool,
-    /// Counted as a handshake.
-    pub is_handshake: bool,
+    pub setup: Setup,
 }
 
 /// The result of reading.

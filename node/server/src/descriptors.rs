@@ -2,8 +2,12 @@
 
 use std::io::stderr;
 
+use config::{Config, MemoryBudget};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use util::settings::AutoOr;
+
+use crate::memory::memory_budget;
 
 /// Descriptors reserved for the log, the other nodes and the API: a quarter of all, within these bounds.
 const RESERVED_MIN: u64 = 64;
@@ -37,29 +41,32 @@ pub fn raise_limit() -> u64 {
 }
 
 /// Raises the process's limit of descriptors as far as the system allows, and returns [`room`]. Warns if that is less
-/// than `wanted`.
-pub fn room_for_clients(wanted: u32, named_listeners: usize) -> u32 {
+/// than `limits.max_connections`; for "auto", than its lower bound.
+pub fn room_for_clients(config: &Config) -> u32 {
     let descriptors = raise_limit();
     size_table(descriptors.min(TABLE_MAX));
-    let room = room(wanted, named_listeners);
+    let room = room(config);
+    let wanted = config.limits.max_connections.unwrap_or(MemoryBudget::CONNECTIONS_MIN);
     if room < wanted {
+        let bound = if matches!(config.limits.max_connections, AutoOr::Auto) { "at least " } else { "" };
         tracing::warn!(
-            "limits.max_connections is {wanted}, but with {descriptors} descriptors there is room for {room} \
+            "limits.max_connections allows {bound}{wanted}, but with {descriptors} descriptors there is room for {room} \
              connections; raise the limit of open files (ulimit -n, LimitNOFILE=)"
         );
     }
     room
 }
 
-/// How many client connections the process has room for, at most `wanted`, in addition to their [`surplus`]. If clients
+/// How many client connections the process has room for, at most the configured limit, in addition to their [`surplus`]. If clients
 /// could take the descriptors of the log and the peers, too many clients would cut the node off from its cluster.
-pub fn room(wanted: u32, named_listeners: usize) -> u32 {
+pub fn room(config: &Config) -> u32 {
+    let wanted = memory_budget(&config.limits).connections;
     if cfg!(feature = "in-memory") {
         // Such clients have no descriptors.
         return wanted;
     }
     let loops = std::thread::available_parallelism().map_or(1, usize::from);
-    let listening = (named_listeners * loops * PER_LISTENER_AND_LOOP) as u64;
+    let listening = (config.listeners.named_count() * loops * PER_LISTENER_AND_LOOP) as u64;
     let room = without_reserve(raise_limit().saturating_sub(listening));
     wanted.min(room.saturating_sub(surplus(room)).max(1))
 }
@@ -94,7 +101,9 @@ mod tests {
         {
             assert_eq!(without_reserve(descriptors), room, "{descriptors}");
         }
-        assert_eq!(room_for_clients(1, 0), 1);
+        let mut config = Config::default();
+        config.limits.max_connections = AutoOr::Value(1);
+        assert_eq!(room_for_clients(&config), 1);
         #[cfg(target_os = "linux")]
         {
             let size = of_table();

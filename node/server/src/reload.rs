@@ -106,7 +106,7 @@ async fn try_reload(node: &Node) -> Result<Reload, ReloadError> {
         *authenticators = made;
     }
     if before.limits.max_connections != config.limits.max_connections {
-        descriptors::room_for_clients(config.limits.max_connections, config.listeners.named_count());
+        descriptors::room_for_clients(&config);
     }
     if let Some(server) = node.mqtt().server() {
         server.set_limits(session_limits(&config));

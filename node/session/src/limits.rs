@@ -77,6 +77,8 @@ pub struct Limits {
     /// New connections in the whole process. Those beyond it wait in the system's accept backlog. `None`: no
     /// limit.
     pub accept_rate: Option<Rate>,
+    /// `accept_rate` applies only while the node does not keep up with its handshakes.
+    pub accepts_adaptively: bool,
     /// PUBLISH packets of one client. A client beyond it is not read for a while. `None`: no limit.
     pub publish_rate: Option<Rate>,
     /// Bytes of the PUBLISH packets of one client, as `publish_rate`.
@@ -122,6 +124,7 @@ impl Default for Limits {
             connections_max: 1_000_000,
             surplus_max: 256,
             accept_rate: None,
+            accepts_adaptively: false,
             publish_rate: None,
             publish_bytes_rate: None,
         }

@@ -6,17 +6,20 @@ use session::overload::Rate;
 use state::limits::QueueLimits;
 use util::settings::{AutoOr, auto_or, range, section, zero_or};
 
+/// Stalled handshakes, such as those of a hung authentication backend, cannot slow adaptive admission below this.
+const AUTO_ACCEPT_RATE_MIN: u32 = 1_000;
+
 section! {
     /// `limits.*`
     LimitsConfig {
         /// Most connections at a time on this node. Fewer if the process may open fewer descriptors, some
-        /// of which are reserved for everything else.
+        /// of which are reserved for everything else. "auto": one per 8 KiB of the memory limit, at least 100,000.
         #[applies(Reload)]
-        max_connections: u32 = 100_000, range(1..=10_000_000);
+        max_connections: AutoOr<u32> = AutoOr::Auto, auto_or(range(1..=10_000_000));
         /// Most connections accepted per second on this node; the others wait in the system's backlog.
-        /// 0: no limit.
+        /// "auto": as many as the node keeps up with, at least 1,000. 0: no limit.
         #[applies(Reload)]
-        accept_rate: u32 = 1_000, range(0..=1_000_000);
+        accept_rate: AutoOr<u32> = AutoOr::Auto, auto_or(range(0..=1_000_000));
         /// Most connections at a time that have not sent their CONNECT yet; the oldest makes room
         /// for a new one. Each event loop has an equal part of them, at least one.
         #[applies(Reload)]
@@ -34,7 +37,7 @@ section! {
         /// Resident memory that this node may use, bytes: from 80 % of it, publishers get smaller windows;
         /// from 85 %, new retained and delayed messages are refused; from 90 %, new connections wait; from 100 %,
         /// they are refused, except those that resume a session. Connected clients stay. 0: 80 % of the memory of
-        /// its control group or its machine. The limits derived from it change at the next restart.
+        /// its control group or its machine. The limits of messages derived from it change at the next restart.
         #[applies(Reload)]
         max_memory_bytes: u64 = 0, range(0..=1_125_899_906_842_624);
         /// Longest keep-alive granted, seconds. 65535: whatever a client asks for, even none.
@@ -129,11 +132,15 @@ section! {
     }
 }
 
+/// Leaves out `connections_max`, which depends on the machine.
 impl From<&LimitsConfig> for Limits {
     fn from(config: &LimitsConfig) -> Self {
         Self {
-            connections_max: config.max_connections,
-            accept_rate: Rate::new(config.accept_rate.into(), Self::ACCEPT_BURST_MS),
+            accept_rate: Rate::new(
+                config.accept_rate.unwrap_or(AUTO_ACCEPT_RATE_MIN).into(),
+                Self::ACCEPT_BURST_MS,
+            ),
+            accepts_adaptively: config.accept_rate == AutoOr::Auto,
             publish_rate: Rate::new(config.max_publish_rate.into(), Self::PUBLISH_BURST_MS),
             publish_bytes_rate: Rate::new(config.max_publish_bytes_rate, Self::PUBLISH_BURST_MS),
             handshakes_max: config.max_half_open,

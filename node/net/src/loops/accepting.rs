@@ -4,13 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use mio::{Interest, Token};
+use session::overload::{Level, Rate};
 use session::{Conn, Inbound, Metric, Transport};
 
 use super::{Loop, slot_of, token_of};
 use crate::listener::{Accepted, Kind, ListenerOptions};
 use crate::proxy::{Forwarding, Proxied, ProxiedTransport};
 use crate::refused::Refused;
-use crate::slot::{Layers, Reading, Slot};
+use crate::slot::{Layers, Reading, Setup, Slot};
 use crate::slots::Slots;
 use crate::sockets::TcpStream;
 use crate::tcp::TcpTransport;
@@ -22,6 +23,9 @@ const ACCEPTS_PER_TURN: usize = 16;
 /// While more clients come than the accept rate allows, several are accepted together. Each turn of the loop costs more
 /// than a client does.
 const ACCEPT_PAUSE_MS: u64 = 10;
+/// A node with this many pending handshakes does not keep up. It is below the bound of the password queue, so a node
+/// never accepts faster only to refuse the clients as busy.
+const PENDING_MAX: usize = 256;
 
 fn awaits_client(slots: &Slots, token: Token) -> bool {
     slot_of(slots, token).is_some_and(|slot| slot.inbound.awaits_client())
@@ -33,7 +37,7 @@ impl Loop {
             return;
         }
         self.first_listener += 1;
-        let rate = self.mailbox.context.limits().accept_rate;
+        let rate = self.accept_rate();
         let (first, count) = (self.first_listener, self.listeners.len());
         for index in (0..count).map(|index| (first + index) % count) {
             for _ in 0..ACCEPTS_PER_TURN {
@@ -65,6 +69,18 @@ impl Loop {
                 }
             }
         }
+    }
+
+    /// The rate that limits this turn. Adaptive admission has none while the node keeps up, so clients are accepted
+    /// as fast as earlier ones are answered.
+    fn accept_rate(&self) -> Option<Rate> {
+        let context = &self.mailbox.context;
+        let limits = context.limits();
+        let keeps_up = self.pending < PENDING_MAX.div_ceil(self.loops)
+            // An unthrottled flood of silent sockets would evict real clients before their CONNECT arrives.
+            && self.handshakes < limits.handshakes_max as usize / self.loops / 2
+            && context.pressure.level() == Level::Normal;
+        limits.accept_rate.filter(|_| !(limits.accepts_adaptively && keeps_up))
     }
 
     /// Why a socket from `address` is closed before anything is read from it. Clients behind a proxy are
@@ -157,7 +173,7 @@ impl Loop {
             hung_up: false,
             reading: Reading::On,
             is_drained: false,
-            is_handshake: true,
+            setup: Setup::AwaitsClient,
         });
         self.check(token);
     }

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mqtt::Version;
@@ -47,6 +48,51 @@ fn connections_beyond_the_rate_wait_and_none_is_lost() {
         assert_eq!(read_packets(&mut stream, 1, Version::V311), ["CONNACK 00"]);
     }
     assert_eq!(running.context.counters.get(Metric::SocketsRefused), 0);
+}
+
+/// The configured rate would take minutes for these clients.
+fn adaptive() -> Limits {
+    Limits { accept_rate: Rate::new(1, 1), accepts_adaptively: true, ..Limits::default() }
+}
+
+#[test]
+fn adaptive_admission_exceeds_the_rate_while_the_node_keeps_up() {
+    let running = start(Kind::Tcp, adaptive(), 1);
+    // Together more than may be pending, so none of these may stay counted.
+    for batch in 0..2 {
+        running.service.hold_connect.store(true, Ordering::Relaxed);
+        let abandoned = crowd(&running, 200);
+        running.until("they are accepted", |r| {
+            r.context.counters.get(Metric::SocketsAccepted) == 400 * batch + 200
+        });
+        drop(abandoned);
+        running.until("they are gone", |r| r.context.counters.get(Metric::Sockets) == 0);
+        running.service.hold_connect.store(false, Ordering::Relaxed);
+        for mut stream in crowd(&running, 200) {
+            assert_eq!(read_packets(&mut stream, 1, Version::V311), ["CONNACK 00"]);
+        }
+    }
+}
+
+#[test]
+fn adaptive_admission_falls_back_to_the_rate_when_the_node_does_not_keep_up() {
+    for (cause, handshakes_max, level, admitted) in [
+        ("pending CONNECTs", 10_000, Level::Normal, 256),
+        ("half-open sockets", 200, Level::Normal, 100),
+        ("overload", 10_000, Level::ALL[1], 1),
+    ] {
+        let running = start(Kind::Tcp, Limits { handshakes_max, ..adaptive() }, 1);
+        running.service.hold_connect.store(true, Ordering::Relaxed);
+        running.context.pressure.set_level(level);
+        running.server.set_accepting(false);
+        let _waiting = crowd(&running, 500);
+        running.server.set_accepting(true);
+        let accepted = |r: &Running| r.context.counters.get(Metric::SocketsAccepted);
+        running.until(cause, |r| accepted(r) >= admitted);
+        let throttled_at = accepted(&running);
+        running.until("the rate admits another", |r| accepted(r) > throttled_at);
+        assert!(accepted(&running) < admitted + 100, "{cause}: {}", accepted(&running));
+    }
 }
 
 #[test]

@@ -72,10 +72,7 @@ pub fn describe(
         limits: memory_budget(&config.limits).node,
         sharing: (&config.shared).into(),
         server_reference: config.node.server_reference.clone(),
-        connections_max: descriptors::room_for_clients(
-            config.limits.max_connections,
-            config.listeners.named_count(),
-        ),
+        connections_max: descriptors::room_for_clients(config),
         ..NodeInfo::default()
     };
     info.limits.queue.when_full = config.mqtt.session_queue_full;
@@ -98,7 +95,7 @@ pub fn describe(
 pub(super) fn session_limits(config: &Config) -> session::Limits {
     let mut limits = session::Limits::from(&config.limits);
     limits.check_payload_format = config.mqtt.check_payload_format;
-    limits.connections_max = descriptors::room(config.limits.max_connections, config.listeners.named_count());
+    limits.connections_max = descriptors::room(config);
     limits.surplus_max = descriptors::surplus(limits.connections_max);
     limits
 }
