@@ -1,13 +1,17 @@
-//! Starts the brokers that are compared. The others run with anonymous access, large queues, no persistence and no
-//! Nagle delay, as far as they have settings for that. Rookery runs with its defaults, disk and all.
+//! Starts the brokers that are compared. The others run with anonymous access, large queues, no Nagle delay and,
+//! except for NATS, no persistence, as far as they have settings for that. Rookery runs with its defaults, disk and all.
 
 use std::any::Any;
+use std::cell::{RefCell, RefMut};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
+use super::results::NATS;
 use crate::cluster::{Cluster, Setup};
-use crate::mqtt::Transport;
+use crate::fresh;
+use crate::mqtt::{Client, Options, Transport};
 use crate::servers::{Sandbox, Server, listens, program};
 use crate::tools::repository;
 
@@ -31,8 +35,13 @@ impl Broker {
             is_rookery: true,
             pids: cluster.pids(),
             nodes,
-            _processes: Box::new(cluster),
+            _processes: Box::new(RefCell::new(cluster)),
         }
+    }
+
+    /// The nodes, if this is Rookery.
+    pub fn cluster(&self) -> Option<RefMut<'_, Cluster>> {
+        self._processes.downcast_ref().map(RefCell::borrow_mut)
     }
 }
 
@@ -109,6 +118,22 @@ raft_peer_addrs = {raft_addresses}
 leader_id = 1
 "#;
 
+/// Its MQTT sessions and QoS 1 messages are in JetStream, with three replicas. It does not sync them.
+const NATS_CONF: &str = r#"server_name: n{node}
+listen: "127.0.0.1:{rpc_port}"
+log_file: "{folder}/nats.log"
+jetstream { store_dir: "{folder}/data" }
+cluster { name: bench, listen: "127.0.0.1:{raft_port}", routes: {routes} }
+mqtt { listen: "127.0.0.1:{port}", stream_replicas: 3, max_ack_pending: 1024 }
+"#;
+
+/// NATS listens before JetStream has a leader, and refuses MQTT clients until then.
+fn keeps_sessions(address: SocketAddr) -> bool {
+    let name = fresh("ready");
+    let client = Client::connect(address, &Options::v311(&name));
+    client.and_then(|mut client| client.subscribe(&[(&name, 1)])).is_ok_and(|codes| codes == [1])
+}
+
 impl Peer {
     /// Parses `NAME` or `NAME=PROGRAM` for a known broker, and `NAME=COMMAND` for any other. Installs a known broker
     /// that is missing, if a registry has it.
@@ -125,6 +150,7 @@ impl Peer {
                 "-f {folder}/rmqtt.toml",
                 &[("rmqtt.toml", RMQTT), ("rmqtt-cluster-raft.toml", RMQTT_RAFT)],
             ),
+            "nats-server" => (NATS, 3, "-c {folder}/conf", &[("conf", NATS_CONF)]),
             _ => (name, 1, arguments, &[]),
         };
         let installed = || {
@@ -138,6 +164,11 @@ impl Peer {
         };
         let program = program.ok_or_else(|| io::Error::other(format!("there is no program {path}")))?;
         Ok(Peer { name: name.into(), nodes, program, arguments: arguments.into(), files })
+    }
+
+    /// Whether it replicates persistent sessions and their messages to disk. It is compared only in that.
+    pub fn is_durable(&self) -> bool {
+        self.name == NATS
     }
 
     /// Its name and version. mosquitto prints that for any unknown option; others ignore the option and serve.
@@ -170,6 +201,10 @@ impl Peer {
                 ("{raft_port}", raft.port().to_string()),
                 ("{rpc_addresses}", list(1)),
                 ("{raft_addresses}", list(2)),
+                (
+                    "{routes}",
+                    format!("{:?}", Vec::from_iter(addresses.iter().map(|all| format!("nats://{}", all[2])))),
+                ),
             ];
             let fill = |text: &str| {
                 placeholders.iter().fold(text.to_owned(), |text, (key, to)| text.replace(key, to))
@@ -179,7 +214,8 @@ impl Peer {
             }
             let mut command = sandbox.command(&self.program);
             command.args(self.arguments.split_whitespace().map(fill));
-            Server::start(&self.name, sandbox, mqtt, command, listens)
+            let serves = if self.is_durable() { keeps_sessions } else { listens };
+            Server::start(&self.name, sandbox, mqtt, command, serves)
         };
         let servers: Vec<Server> = std::thread::scope(|scope| {
             let spawn = |(node, sandbox)| scope.spawn(move || start(node, sandbox));

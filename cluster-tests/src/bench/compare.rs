@@ -7,8 +7,8 @@ use std::{fs, io};
 use clap::ValueEnum;
 
 use super::brokers::{Broker, Peer};
-use super::results::{METRICS, Metric, ROOKERY, Results, Sample, Start, baseline_of};
-use super::{Failures, Output, at_least, duration};
+use super::results::{METRICS, Metric, ROOKERY, Results, Sample, Start, THREE_NODES, baseline_of};
+use super::{Failures, Output, at_least, duration, links};
 use crate::attack::Process;
 use crate::cluster::Setup;
 use crate::load::{self, CpuTimer, Fleet, Idle, Job, Shape, Subscribed};
@@ -33,7 +33,7 @@ const IN_MEMORY: Option<&str> = Some("listeners.tcp.durability=memory");
 const DURABLE: [(&str, usize, usize, Option<&str>); 4] = [
     ("one node", 1, 0, None),
     ("one node, memory", 1, 0, IN_MEMORY),
-    ("three nodes", 3, 0, None),
+    (THREE_NODES, 3, 0, None),
     ("three nodes, memory", 3, 0, IN_MEMORY),
 ];
 
@@ -51,6 +51,8 @@ enum Part {
     Requests,
     /// Messages for persistent sessions, by cluster size and durability.
     Durable,
+    /// Bulk publishers on a follower, and the latency of other clients beside them, with and without a link delay.
+    Links,
     /// Messages and memory over TCP, WebSocket and TLS.
     Transports,
 }
@@ -62,8 +64,8 @@ enum Part {
 pub struct Args {
     /// All of them by default.
     parts: Vec<Part>,
-    /// Other brokers: mosquitto, rumqttd, flashmq or rmqttd, each with an optional =PROGRAM; or NAME=COMMAND, in which
-    /// {port} is the MQTT port and {folder} a temporary directory. [default: mosquitto rumqttd, which are installed]
+    /// Other brokers: mosquitto, rumqttd, nats-server, flashmq or rmqttd, each with an optional =PROGRAM; or NAME=COMMAND, in which
+    /// {port} is the MQTT port and {folder} a temporary directory. [default: the first three, which are installed]
     #[arg(long, num_args = 0.., value_name = "BROKER")]
     beside: Option<Vec<String>>,
     /// Another build of Rookery. Other brokers then run only if --beside names them.
@@ -112,6 +114,8 @@ enum Workload {
     Idle,
     Memory,
     Requests,
+    /// Bulk publishers at this round-trip time between the nodes.
+    Bulk(Duration),
 }
 
 pub fn run(mut args: Args) -> Failures {
@@ -121,7 +125,7 @@ pub fn run(mut args: Args) -> Failures {
     let defaults = match (&args.baseline, args.quick) {
         (Some(_), _) => vec![],
         (None, true) => vec!["mosquitto".into()],
-        (None, false) => vec!["mosquitto".into(), "rumqttd".into()],
+        (None, false) => vec!["mosquitto".into(), "rumqttd".into(), "nats-server".into()],
     };
     let peers = args.beside.as_ref().unwrap_or(&defaults).iter().map(|text| Peer::parse(text));
     let peers = peers.collect::<io::Result<Vec<_>>>()?;
@@ -133,11 +137,14 @@ pub fn run(mut args: Args) -> Failures {
             Part::Messages | Part::Connects | Part::Memory => (1, ""),
             Part::Cluster | Part::Requests => (3, ", three nodes"),
             Part::Durable => (0, ", persistent sessions"),
+            Part::Links => (0, ", through a follower"),
             Part::Transports => (0, ", by transport"),
         };
-        let peers: Vec<&Peer> = peers.iter().filter(|peer| peer.nodes == nodes).collect();
+        let takes_part =
+            |peer: &&Peer| if peer.is_durable() { part == Part::Durable } else { peer.nodes == nodes };
+        let peers: Vec<&Peer> = peers.iter().filter(takes_part).collect();
         // Persistent sessions stay, and a broker keeps the memory of earlier connections.
-        let restart = matches!(part, Part::Memory | Part::Durable | Part::Transports);
+        let restart = matches!(part, Part::Memory | Part::Durable | Part::Links | Part::Transports);
         let starts = contenders(part, nodes, &peers, &args);
         let results =
             Results::collect(&starts, &workloads(part), args.rounds, restart, |workload, broker, so_far| {
@@ -192,6 +199,7 @@ fn contenders<'a>(part: Part, nodes: usize, peers: &[&'a Peer], args: &'a Args) 
             .zip(["TCP", "WebSocket", "TLS", "WebSocket over TLS"])
             .map(|(i, name)| (name, 1, i, None))
             .collect(),
+        Part::Links => vec![(ROOKERY, 3, 0, None)],
         _ => vec![(ROOKERY, nodes, 0, None)],
     };
     let mut starts: Vec<Start<'a>> =
@@ -201,7 +209,8 @@ fn contenders<'a>(part: Part, nodes: usize, peers: &[&'a Peer], args: &'a Args) 
         for (name, binary) in baseline.chain([(name.to_owned(), None)]) {
             starts.push(Box::new(move || {
                 let settings = args.set.iter().cloned().chain(setting.map(String::from)).collect();
-                let setup = Setup { binary: binary.clone(), settings, ..Setup::default() };
+                let linked = part == Part::Links;
+                let setup = Setup { binary: binary.clone(), settings, linked, ..Setup::default() };
                 Broker::rookery(&name, nodes, transport, setup)
             }));
         }
@@ -238,6 +247,7 @@ fn workloads(part: Part) -> Vec<Workload> {
             let all = online.into_iter().chain([(FAN_IN, Subscribed::Away)]);
             (all.map(|(shape, subscribed)| Publish { subscribed, ..plain(shape, 1) }).collect(), &[])
         }
+        Part::Links => return links::ROUND_TRIPS.map(Workload::Bulk).into(),
         Part::Transports => ([FAN_IN, PAIRS].into_iter().flat_map(both_qos).collect(), &[Workload::Memory]),
     };
     publishes.into_iter().map(Workload::Publish).chain(others.iter().copied()).collect()
@@ -278,6 +288,7 @@ fn measure(workload: Workload, broker: &Broker, so_far: &Results, args: &Args) -
             clients.subscribe()?;
             Ok(vec![connected, each("with a subscription")])
         }
+        Workload::Bulk(round_trip) => links::measure(broker, round_trip, args.seconds),
         Workload::Requests => requests(broker).map_err(|error| io::Error::other(error.to_string())),
     }
 }
@@ -297,7 +308,7 @@ pub fn connect_and_leave(
     Ok(times)
 }
 
-fn percentiles(metric: Metric, title: &str, times: &[Duration]) -> [Sample; 2] {
+pub(super) fn percentiles(metric: Metric, title: &str, times: &[Duration]) -> [Sample; 2] {
     [("median", 0.5), ("99 %", 0.99)]
         .map(|(name, share)| (metric, format!("{title}, {name}"), quantile(times, share).as_secs_f64() * 1e3))
 }
@@ -357,7 +368,7 @@ fn requests(broker: &Broker) -> crate::mqtt::Result<Vec<Sample>> {
 impl Publish {
     fn title(self) -> String {
         let clients = match self.shape {
-            Shape::FanIn(n) => format!("{n} publishers to 1 subscriber"),
+            Shape::FanIn(n) | Shape::Bulk(n) => format!("{n} publishers to 1 subscriber"),
             Shape::FanOut(n) => format!("1 publisher to {} subscribers", thousands(n as u64)),
             Shape::Pairs(1) => "1 publisher, to its own subscriber".into(),
             Shape::Pairs(n) if self.rate.is_some() || self.across.is_some() => format!("{n} pairs"),

@@ -8,6 +8,7 @@ mod connected;
 mod curves;
 mod flows;
 mod growth;
+mod links;
 mod presubscription;
 mod results;
 mod streams;

@@ -7,6 +7,9 @@ use crate::report::{Table, median, quantile, short};
 
 /// The broker that the others are compared with.
 pub const ROOKERY: &str = "Rookery";
+/// The durable broker, and the variant of Rookery that it is compared with.
+pub const NATS: &str = "NATS JetStream";
+pub const THREE_NODES: &str = "three nodes";
 
 /// The name of a column of Rookery when it runs the other build.
 pub fn baseline_of(name: &str) -> String {
@@ -17,6 +20,7 @@ pub fn baseline_of(name: &str) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub enum Metric {
     Speed,
+    Bandwidth,
     Cpu,
     Latency,
     Request,
@@ -27,8 +31,9 @@ pub enum Metric {
 }
 
 /// The tables in their order, with titles and the names of their plots.
-pub const METRICS: [(Metric, &str, Option<&str>); 8] = [
+pub const METRICS: [(Metric, &str, Option<&str>); 9] = [
     (Metric::Speed, "Messages delivered a second", Some("speed")),
+    (Metric::Bandwidth, "Megabytes acknowledged a second", None),
     (Metric::Cpu, "CPU seconds for a million messages", Some("cpu")),
     (Metric::Latency, "Milliseconds from publisher to subscriber", None),
     (Metric::Request, "Milliseconds to the acknowledgement, one request at a time", None),
@@ -126,7 +131,8 @@ impl Results {
             let baseline = others.iter().find(|other| **other == baseline_of(name))?;
             Some((format!("{name} ÷ baseline"), *name, vec![*baseline]))
         });
-        variants.chain([("÷ best".into(), ROOKERY, others.clone())]).collect()
+        let durable = (format!("{THREE_NODES} ÷ NATS"), THREE_NODES, vec![NATS]);
+        variants.chain([durable, ("÷ best".into(), ROOKERY, others.clone())]).collect()
     }
 
     fn ratio_to(&self, metric: Metric, row: &str, broker: &str, others: &[&str]) -> Option<f64> {
@@ -137,7 +143,7 @@ impl Results {
             .map(|name| self.values(metric, row, name))
             .filter(|all| quantile(all, 0.0) > 0.0)
             .collect();
-        let best = if metric == Metric::Speed { f64::max } else { f64::min };
+        let best = if matches!(metric, Metric::Speed | Metric::Bandwidth) { f64::max } else { f64::min };
         let ratios = ours.iter().enumerate().map(|(round, own)| {
             // A broker that failed may still be the best: its median stands in for the missing rounds.
             let theirs =

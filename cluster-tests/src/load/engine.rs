@@ -11,7 +11,7 @@ use util::histogram::Histogram;
 use super::frames::{Frame, Stamp, Template, connect_frame, connect_persistent_frame, split};
 use super::idle::{connect_all, subscribe_all};
 use super::link::Link;
-use super::{CpuTimer, Job, Measured, Shape, Subscribed, WARM_UP};
+use super::{BULK_PAYLOAD, CpuTimer, Job, Measured, Shape, Subscribed, WARM_UP};
 
 /// Without a delivery for this long, a message was lost and the loop has stalled.
 const STALL: Duration = Duration::from_secs(5);
@@ -139,6 +139,7 @@ impl Engine {
                 Shape::Echo(_, payload) => {
                     Template::verbatim(&job.shape.topic(p), job.qos, payload.as_bytes())
                 }
+                Shape::Bulk(_) => Template::verbatim(&job.shape.topic(p), job.qos, &[b'.'; BULK_PAYLOAD]),
                 shape => Template::new(&shape.topic(p), job.qos),
             },
             sent: 0,

@@ -51,6 +51,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Bytes of payload in a message, unless its shape has its own.
 pub const PAYLOAD: usize = 64;
+pub const BULK_PAYLOAD: usize = 16_000;
 
 /// Load before each measurement: connections settle, caches fill, allocators grow.
 pub const WARM_UP: Duration = Duration::from_millis(500);
@@ -67,12 +68,15 @@ pub enum Shape {
     /// `n` publishers of this payload, each to its own topic, 10 messages in flight. Unless they are
     /// [`Subscribed::Away`], they receive their own messages at QoS 0. Latency is not measured.
     Echo(usize, &'static str),
+    /// `n` publishers of [`BULK_PAYLOAD`] bytes to one subscriber that is [`Subscribed::Away`], 128 messages of each in
+    /// flight.
+    Bulk(usize),
 }
 
 impl Shape {
     fn publishers(self) -> usize {
         match self {
-            Shape::FanIn(n) | Shape::Pairs(n) | Shape::Echo(n, _) => n,
+            Shape::FanIn(n) | Shape::Pairs(n) | Shape::Echo(n, _) | Shape::Bulk(n) => n,
             Shape::FanOut(_) => 1,
         }
     }
@@ -80,7 +84,7 @@ impl Shape {
     fn subscribers(self) -> usize {
         match self {
             Shape::Echo(..) => 0,
-            Shape::FanIn(_) => 1,
+            Shape::FanIn(_) | Shape::Bulk(_) => 1,
             Shape::FanOut(n) | Shape::Pairs(n) => n,
         }
     }
@@ -91,12 +95,13 @@ impl Shape {
             Shape::FanIn(_) | Shape::Echo(..) => 10,
             Shape::FanOut(_) => 4,
             Shape::Pairs(_) => 1,
+            Shape::Bulk(_) => 128,
         }
     }
 
     fn topic(self, publisher: usize) -> String {
         match self {
-            Shape::FanIn(_) => "load/in".into(),
+            Shape::FanIn(_) | Shape::Bulk(_) => "load/in".into(),
             Shape::FanOut(_) => "load/out".into(),
             Shape::Pairs(_) | Shape::Echo(..) => format!("load/pair/{publisher}"),
         }
