@@ -133,6 +133,7 @@ impl Loop {
     pub fn run(mut self) {
         #[cfg(feature = "in-memory")]
         super::in_memory::notify(&self.mailbox);
+        self.mailbox.claim();
         let _turn = WriteBatch::begin();
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
         let mut due = Vec::new();
@@ -531,6 +532,10 @@ impl Loop {
     fn handle_message(&mut self, letter: ToLoop) {
         match letter {
             ToLoop::Attend(token) => self.attend(token),
+            ToLoop::Write(tokens) => {
+                let slots = tokens.into_iter().filter_map(|token| slot_of(&self.slots, token));
+                slots.for_each(|slot| slot.conn.writer().flush());
+            }
             #[cfg(feature = "in-memory")]
             ToLoop::Ready(token) => self.ready(token),
             ToLoop::Stepped { token, result } => self.stepped(token, result),

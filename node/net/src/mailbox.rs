@@ -1,8 +1,9 @@
 //! Requests of other threads to an event loop.
 
 use std::net::TcpStream;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, ThreadId};
 
 use mio::{Token, Waker};
 use parking_lot::Mutex;
@@ -15,6 +16,8 @@ use super::turn_timer::TurnTimer;
 pub(super) enum ToLoop {
     /// A connection needs its owner.
     Attend(Token),
+    /// Another thread has filled the outboxes of these connections, and has left the writing to their owner.
+    Write(Vec<Token>),
     /// A socket in memory has something to read, or to accept.
     #[cfg(feature = "in-memory")]
     Ready(Token),
@@ -41,6 +44,7 @@ pub(super) struct Mailbox {
     /// The loop waits for events, or is about to: the next letter has to wake it. Set under the lock of the letters.
     sleeps: AtomicBool,
     waker: Waker,
+    owner: OnceLock<ThreadId>,
     pub context: Arc<Context>,
     /// The turns of the loop that owns this mailbox.
     pub drift: TurnTimer,
@@ -49,13 +53,34 @@ pub(super) struct Mailbox {
 impl Mailbox {
     pub fn new(waker: Waker, context: Arc<Context>) -> Arc<Self> {
         let (letters, sleeps) = (Mutex::default(), AtomicBool::new(false));
-        Arc::new(Self { letters, sleeps, waker, context, drift: TurnTimer::new() })
+        Arc::new(Self { letters, sleeps, waker, owner: OnceLock::new(), context, drift: TurnTimer::new() })
+    }
+
+    /// Called by the loop on its thread, before its first turn.
+    pub fn claim(&self) {
+        self.owner.get_or_init(|| thread::current().id());
     }
 
     pub fn post(&self, letter: ToLoop) {
+        self.deliver(|letters| letters.push(letter));
+    }
+
+    /// Asks the loop to write the outbox of a connection. `false`: the caller is that loop.
+    pub fn request_write(&self, token: Token) -> bool {
+        if self.owner.get() == Some(&thread::current().id()) {
+            return false;
+        }
+        self.deliver(|letters| match letters.last_mut() {
+            Some(ToLoop::Write(tokens)) => tokens.push(token),
+            _ => letters.push(ToLoop::Write(vec![token])),
+        });
+        true
+    }
+
+    fn deliver(&self, add: impl FnOnce(&mut Vec<ToLoop>)) {
         let sleeps = {
             let mut letters = self.letters.lock();
-            letters.push(letter);
+            add(&mut letters);
             self.sleeps.swap(false, Ordering::Relaxed)
         };
         if sleeps && self.waker.wake().is_err() {

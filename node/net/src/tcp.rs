@@ -126,6 +126,10 @@ impl Transport for TcpTransport {
         self.entrance.mailbox.post(ToLoop::Attend(self.token));
     }
 
+    fn request_write(&self) -> bool {
+        self.entrance.mailbox.request_write(self.token)
+    }
+
     fn context(&self) -> &Context {
         &self.entrance.context
     }

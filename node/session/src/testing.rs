@@ -264,6 +264,8 @@ pub struct MemoryTransport {
     pub room: AtomicUsize,
     pub writes: AtomicUsize,
     pub wakes: AtomicUsize,
+    /// How often the owner was asked to write. `None`: the test is the owner.
+    pub write_requests: Mutex<Option<usize>>,
     pub finished: AtomicBool,
     pub durability: Mutex<Durability>,
     /// What other threads do at the moment of the next wake-up.
@@ -279,6 +281,7 @@ impl MemoryTransport {
             room: AtomicUsize::new(usize::MAX),
             writes: AtomicUsize::new(0),
             wakes: AtomicUsize::new(0),
+            write_requests: Mutex::default(),
             finished: AtomicBool::new(false),
             durability: Mutex::default(),
             on_wake: Mutex::default(),
@@ -308,6 +311,10 @@ impl Transport for MemoryTransport {
         if let Some(meanwhile) = meanwhile {
             meanwhile();
         }
+    }
+
+    fn request_write(&self) -> bool {
+        self.write_requests.lock().as_mut().map(|requests| *requests += 1).is_some()
     }
 
     fn context(&self) -> &Context {

@@ -85,6 +85,12 @@ pub trait Transport: Send + Sync + 'static {
     /// Makes the owner attend to the connection soon, on its own thread.
     fn wake(&self);
 
+    /// Makes the owner call [`Writer::flush`](super::Writer::flush) soon. `false`: the caller has to write, because
+    /// it is the owner, or the owner has no thread of its own.
+    fn request_write(&self) -> bool {
+        false
+    }
+
     fn context(&self) -> &Context;
 
     /// The limits of the connection: [`Context::limits`] when it started.

@@ -12,9 +12,24 @@ use super::outbound::Outbound;
 use super::status::{Framing, WriteState};
 use super::{Conn, Metric, pool};
 
+/// A fuller outbox is written by the thread that filled it. That paces a publisher whose subscribers' event loop is
+/// busy, before their queues overflow.
+pub(crate) const MAX_DELEGATED_BYTES: usize = 4 << 10;
+
 impl Flush for Conn {
     fn flush(&self) {
         self.writer().flush();
+    }
+
+    fn delegate(&self) -> bool {
+        let mut out = self.out.lock();
+        if out.status.write_state() != WriteState::Scheduled || out.len() > MAX_DELEGATED_BYTES {
+            return false;
+        }
+        // The next append schedules the outbox again, so it is written even if its owner is slow.
+        out.status.set_write_state(WriteState::Idle);
+        drop(out);
+        self.transport.request_write()
     }
 }
 

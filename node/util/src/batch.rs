@@ -8,7 +8,16 @@ use std::sync::Arc;
 pub trait Flush {
     /// Writes what was appended, or wakes whoever does.
     fn flush(&self);
+
+    /// Leaves the write to another thread, if there is one that can take it. Returns whether it did.
+    fn delegate(&self) -> bool {
+        false
+    }
 }
+
+/// A batch of this many writes is shared with other threads. It takes about a millisecond; in a smaller one, waking
+/// them would cost more than it saves.
+pub const DELEGATE_AT: usize = 256;
 
 thread_local! {
     static DIRTY: RefCell<Vec<Arc<dyn Flush>>> = const { RefCell::new(Vec::new()) };
@@ -59,9 +68,12 @@ impl Drop for WriteBatch {
     }
 }
 
-/// Writes everything this thread has appended and not yet written.
+/// Writes or delegates everything this thread has appended and not yet written.
 pub fn flush_writes() {
     let mut dirty = DIRTY.with(RefCell::take);
+    if dirty.len() >= DELEGATE_AT {
+        dirty.retain(|one| !one.delegate());
+    }
     for one in dirty.drain(..) {
         one.flush();
     }

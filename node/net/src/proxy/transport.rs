@@ -93,6 +93,10 @@ impl Transport for ProxiedTransport {
         self.below.wake();
     }
 
+    fn request_write(&self) -> bool {
+        self.below.request_write()
+    }
+
     fn context(&self) -> &Context {
         self.below.context()
     }

@@ -95,6 +95,27 @@ fn from_publisher_to_subscriber_across_loops() {
 }
 
 #[test]
+fn a_fan_out_that_all_loops_write_arrives_in_order() {
+    const COUNT: u16 = 20;
+    let running = start(Kind::Tcp, Limits::default(), 3);
+    running.service.quiet.store(true, Ordering::Relaxed);
+    let mut subscribers: Vec<_> =
+        (0..util::batch::DELEGATE_AT).map(|i| connect(&running, &v311(&format!("s{i}")))).collect();
+    subscribers.iter_mut().for_each(|subscriber| subscribe(subscriber, Version::V311, QoS::AtMostOnce));
+    let mut publisher = connect(&running, &v311("publisher"));
+    // One turn each, so the publisher's loop appends while the others write.
+    for i in 1..=COUNT {
+        let publish = publish_bytes(Version::V311, "t", i.to_string().as_bytes(), QoS::AtLeastOnce, i);
+        publisher.write_all(&publish).expect("reads");
+        assert_eq!(read_packets(&mut publisher, 1, Version::V311), [format!("PUBACK {i} 00")]);
+    }
+    let expected: Vec<_> = (1..=COUNT).map(|i| format!("PUBLISH t {i} q0 id 0")).collect();
+    for subscriber in &mut subscribers {
+        assert_eq!(read_packets(subscriber, COUNT.into(), Version::V311), expected);
+    }
+}
+
+#[test]
 fn a_slow_reader_gets_forty_megabytes_in_order() {
     const COUNT: usize = 400;
     const SIZE: usize = 100_000;

@@ -187,6 +187,10 @@ impl Transport for TlsTransport {
         self.tcp.wake();
     }
 
+    fn request_write(&self) -> bool {
+        self.tcp.request_write()
+    }
+
     fn context(&self) -> &Context {
         self.tcp.context()
     }

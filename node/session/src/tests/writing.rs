@@ -2,8 +2,10 @@ use std::sync::atomic::Ordering;
 
 use mqtt::{QoS, ReasonCode, Version};
 use proptest::prelude::*;
+use util::batch::DELEGATE_AT;
 
 use crate::testing::{Harness, packets};
+use crate::writer::MAX_DELEGATED_BYTES;
 use crate::{Cause, Delivered, Flow, Limits, Metric, batch_writes};
 
 #[test]
@@ -16,6 +18,60 @@ fn one_write_per_turn() {
     });
     assert_eq!(packets(&h.transport.bytes.lock(), Version::V311).len(), 2);
     assert!(h.conn.out.lock().owns_nothing());
+}
+
+/// Clients of another thread, which writes only when the test says so.
+fn foreign_clients(count: usize) -> Vec<Harness> {
+    let all: Vec<_> =
+        (0..count).map(|_| Harness::connected(Version::V311, Limits::default(), false)).collect();
+    all.iter().for_each(|h| *h.transport.write_requests.lock() = Some(0));
+    all
+}
+
+fn fan_out(all: &[Harness], payload: &[u8]) {
+    batch_writes(|| {
+        for h in all {
+            h.deliver("t", payload, QoS::AtMostOnce, 0);
+        }
+    });
+}
+
+#[test]
+fn only_a_large_batch_leaves_writes_to_their_owners() {
+    let mut all = foreign_clients(DELEGATE_AT);
+    fan_out(&all[1..], b"a");
+    assert!(all[1..].iter_mut().all(|h| h.take().len() == 1));
+
+    *all[0].transport.write_requests.lock() = None;
+    fan_out(&all, b"b");
+    assert_eq!(all[0].take(), ["PUBLISH t b q0 id 0"]);
+    for h in &mut all[1..] {
+        assert_eq!((h.take().len(), *h.transport.write_requests.lock()), (0, Some(1)));
+        h.conn.writer().flush();
+        assert_eq!(h.take(), ["PUBLISH t b q0 id 0"]);
+    }
+}
+
+#[test]
+fn a_stalled_owner_does_not_let_delegated_outboxes_overflow() {
+    const COUNT: usize = 100;
+    let mut all = foreign_clients(DELEGATE_AT);
+    let payload = [b'x'; 1_000];
+    (0..COUNT).for_each(|_| fan_out(&all, &payload));
+    for h in &mut all {
+        assert!(h.take().len() >= COUNT - MAX_DELEGATED_BYTES / payload.len());
+    }
+}
+
+#[test]
+fn a_connection_that_closes_writes_its_delegated_outbox_first() {
+    let mut all = foreign_clients(DELEGATE_AT);
+    fan_out(&all, b"last");
+    let h = &mut all[0];
+    h.conn.close(Cause::Server, ReasonCode::ServerShuttingDown);
+    h.conn.writer().flush();
+    assert_eq!(h.take(), ["PUBLISH t last q0 id 0"]);
+    assert!(h.transport.finished.load(Ordering::Relaxed));
 }
 
 #[test]
