@@ -1,6 +1,7 @@
 //! The interface by which forward streams and leases get their connections.
 
 use state::NodeId;
+use tonic::Status;
 
 use super::channel::{Channels, PeerChannel};
 
@@ -10,6 +11,8 @@ pub trait Dial: Send + Sync + 'static {
     fn bulk(&self, node: NodeId) -> Option<PeerChannel>;
     /// The connection for Raft and leases; `None` while the address is unknown.
     fn consensus(&self, node: NodeId) -> Option<PeerChannel>;
+    /// See [`Channels::note_refusal`].
+    fn note_refusal(&self, _peer: NodeId, _status: &Status) {}
 }
 
 impl Dial for Channels {
@@ -19,5 +22,9 @@ impl Dial for Channels {
 
     fn consensus(&self, node: NodeId) -> Option<PeerChannel> {
         Self::consensus(self, node)
+    }
+
+    fn note_refusal(&self, peer: NodeId, status: &Status) {
+        Self::note_refusal(self, peer, status);
     }
 }

@@ -157,6 +157,7 @@ pub struct Network {
     /// In front of each node.
     pub proxies: Vec<Arc<Proxy>>,
     listeners: Mutex<Vec<Option<TcpListener>>>,
+    removed: Arc<Mutex<Vec<NodeId>>>,
 }
 
 impl Network {
@@ -176,12 +177,20 @@ impl Network {
                 from.learn(to, &proxy.addr.to_string());
             }
         }
-        Self { channels, proxies, listeners: Mutex::new(listeners) }
+        Self { channels, proxies, listeners: Mutex::new(listeners), removed: Arc::default() }
     }
 
     /// Has the callers of `node` verified.
     pub fn guard<S>(&self, node: NodeId, service: S) -> InterceptedService<S, Verifier> {
-        InterceptedService::new(service, Verifier::new(self.channels[node as usize - 1].clone()))
+        let (verifier, removed) =
+            (Verifier::new(self.channels[node as usize - 1].clone()), self.removed.clone());
+        verifier.refuse_removed(Arc::new(move |caller| removed.lock().contains(&caller)));
+        InterceptedService::new(service, verifier)
+    }
+
+    /// Makes all nodes refuse new calls of this one.
+    pub fn remove(&self, node: NodeId) {
+        self.removed.lock().push(node);
     }
 
     /// Serves on the node's listener.

@@ -333,6 +333,8 @@ impl RenewalTask {
                 Some(LeaderStream::Remote { requests, grants: Box::new(response.into_inner()) })
             }
             Ok(Err(status)) => {
+                // A removed learner holds no elections and may have nothing to propose. Then this is its only call.
+                self.dial.note_refusal(leader, &status);
                 debug!("node {leader:016x} grants no leases: {}", status.message());
                 None
             }

@@ -138,7 +138,7 @@ struct Cluster {
     /// Between each node and node 1.
     to_leader: Vec<Arc<Proxy>>,
     stop: Vec<watch::Sender<bool>>,
-    _network: Network,
+    network: Network,
 }
 
 impl Cluster {
@@ -183,7 +183,7 @@ impl Cluster {
             assert!(world.leases[id as usize - 1].set(lease).is_ok());
             stop.push(stop_sender);
         }
-        Self { world, paused_ms, to_leader, stop, _network: network }
+        Self { world, paused_ms, to_leader, stop, network }
     }
 
     fn lease(&self, node: NodeId) -> &Arc<Lease> {
@@ -252,6 +252,17 @@ async fn leases_are_granted_and_kept() {
     assert!(cluster.world.downs.borrow().is_empty());
     // 3 nodes renew 10 times a second; a round serves all that came before it.
     assert!(cluster.world.state.lock().rounds < 100);
+}
+
+#[tokio::test]
+async fn a_node_learns_of_its_removal_from_a_refused_renewal() {
+    let cluster = Cluster::start(TIMES).await;
+    cluster.all_valid().await;
+    cluster.network.remove(3);
+    cluster.to_leader[2].cut();
+    let mut removed = cluster.network.channels[2].removed();
+    soon(removed.wait_for(Option::is_some)).await.unwrap();
+    assert!(cluster.network.channels[1].removed().borrow().is_none());
 }
 
 #[tokio::test]
