@@ -4,6 +4,7 @@
 //! CONNACK waits in the outbox until they are live, like SUBACK: a message that is published after a client has
 //! its CONNACK reaches it.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -169,14 +170,15 @@ impl Presubscriptions {
                 let remove = this.filters_to_remove(&conn, Vec::new());
                 return this.subscriptions.change(&conn, Vec::new(), remove, Box::new(|| {}));
             }
-            let wanted = this.permitted_of(&conn, this.group_subscriptions(&conn));
+            let mut add = this.permitted_of(&conn, this.group_subscriptions(&conn));
             let present: Vec<Subscription> =
                 this.subscriptions.clean_subscriptions(conn.clone(), "").collect();
-            let is_in = |all: &[Subscription], filter: &str| all.iter().any(|known| *known.filter == *filter);
+            // A member of many groups has thousands of both.
+            let (wanted, subscribed) = (filters_of(&add), filters_of(&present));
             let of_groups = present.iter().filter(|known| Maker::of(known.options) == Maker::Group);
-            let left = of_groups.filter(|known| !is_in(&wanted, &known.filter));
+            let left = of_groups.filter(|known| !wanted.contains(&*known.filter));
             let remove = this.filters_to_remove(&conn, left.map(|known| known.filter.clone()).collect());
-            let add = wanted.into_iter().filter(|wanted| !is_in(&present, &wanted.filter)).collect();
+            add.retain(|wanted| !subscribed.contains(&*wanted.filter));
             this.subscriptions.change(&conn, add, remove, Box::new(|| {}));
         });
     }
@@ -380,6 +382,10 @@ impl Subscriptions {
         };
         self.subscribe_persistent(conn, batch, None, Box::new(next));
     }
+}
+
+fn filters_of(subscriptions: &[Subscription]) -> HashSet<&str> {
+    subscriptions.iter().map(|subscription| &*subscription.filter).collect()
 }
 
 fn items(subscriptions: &[Subscription]) -> Vec<SubscribeItem<'_>> {
