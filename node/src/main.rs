@@ -2,10 +2,10 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use cli::Cli;
-use server::logging;
+use server::{Allocator, logging};
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     logging::abort_on_panic();

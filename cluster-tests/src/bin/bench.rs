@@ -3,7 +3,7 @@
 /// The allocator of a node, since this build runs one in its own process.
 #[cfg(feature = "in-memory")]
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: server::Allocator = server::Allocator;
 
 fn main() -> std::process::ExitCode {
     cluster_tests::bench::main()

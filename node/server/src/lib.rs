@@ -4,6 +4,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
 mod access;
+mod allocator;
 pub mod backup;
 mod client_id_conflicts;
 mod configuration;
@@ -37,6 +38,7 @@ pub mod traces;
 
 use std::path::Path;
 
+pub use allocator::Allocator;
 pub use configuration::{Configuration, LoadedConfig, Reload};
 pub use descriptors::raise_limit as raise_descriptors;
 pub use disk::Disk;

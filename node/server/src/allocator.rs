@@ -1,0 +1,101 @@
+//! The global allocator of a node.
+
+#![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
+
+use std::alloc::{GlobalAlloc, Layout};
+
+use libmimalloc_sys as mi;
+
+/// Every block of mimalloc is aligned at least this far.
+const NATURAL_ALIGN: usize = size_of::<usize>();
+
+/// mimalloc, which gets an alignment only if that exceeds the natural one.
+///
+/// The `mimalloc` crate always passes it. mimalloc 3 then takes a slow path for every size class that is not a power of
+/// two, and pads the request into the next class: 48 bytes take 64, and twice as long.
+#[derive(Debug)]
+pub struct Allocator;
+
+// SAFETY: mimalloc is thread-safe, never unwinds, and returns null or a block of at least the requested size, with the
+// natural or the requested alignment. It frees and resizes the blocks of all its functions alike.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the alignment of a `Layout` is a power of two.
+        unsafe {
+            if layout.align() <= NATURAL_ALIGN {
+                mi::mi_malloc(layout.size()).cast()
+            } else {
+                mi::mi_malloc_aligned(layout.size(), layout.align()).cast()
+            }
+        }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: as in `alloc`.
+        unsafe {
+            if layout.align() <= NATURAL_ALIGN {
+                mi::mi_zalloc(layout.size()).cast()
+            } else {
+                mi::mi_zalloc_aligned(layout.size(), layout.align()).cast()
+            }
+        }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
+        // SAFETY: the caller guarantees that this allocator returned the block.
+        unsafe { mi::mi_free(block.cast()) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: as in `dealloc`. This function does not pad for the natural alignment.
+        unsafe { mi::mi_realloc_aligned(block.cast(), size, layout.align()).cast() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_are_aligned_zeroed_and_keep_their_contents() {
+        for align in (0..=12).map(|shift| 1 << shift) {
+            for size in (1..200).chain([1_280, 70_000]) {
+                let layout = Layout::from_size_align(size, align).unwrap();
+                let grown = Layout::from_size_align(3 * size, align).unwrap();
+                // SAFETY: no size is zero, and each block is used within its layout and freed once.
+                unsafe {
+                    let dirty = Allocator.alloc(layout);
+                    assert_eq!(dirty.addr() % align, 0, "{layout:?}");
+                    dirty.write_bytes(1, size);
+                    let dirty = Allocator.realloc(dirty, layout, grown.size());
+                    assert_eq!(dirty.addr() % align, 0, "{grown:?}");
+                    assert_eq!(std::slice::from_raw_parts(dirty, size), vec![1; size]);
+                    Allocator.dealloc(dirty, grown);
+
+                    let zeroed = Allocator.alloc_zeroed(layout);
+                    assert_eq!(zeroed.addr() % align, 0, "{layout:?}");
+                    assert_eq!(std::slice::from_raw_parts(zeroed, size), vec![0; size]);
+                    Allocator.dealloc(zeroed, layout);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_block_is_not_padded_into_the_next_size_class() {
+        for size in [48, 80, 96, 112, 160, 384] {
+            let layout = Layout::from_size_align(size, NATURAL_ALIGN).unwrap();
+            // SAFETY: the size is not zero.
+            let blocks: Vec<_> = (0..1_000).map(|_| unsafe { Allocator.alloc(layout) }).collect();
+            let mut addresses: Vec<_> = blocks.iter().map(|block| block.addr()).collect();
+            addresses.sort_unstable();
+            assert_eq!(addresses.windows(2).map(|pair| pair[1] - pair[0]).min(), Some(size));
+            // SAFETY: they were allocated above, with this layout.
+            blocks.into_iter().for_each(|block| unsafe { Allocator.dealloc(block, layout) });
+        }
+    }
+}
