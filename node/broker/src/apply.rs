@@ -28,7 +28,7 @@ impl Replica for Applier {
         let Broker { node, acl, observers, publisher, shared, dispatcher, connect, backlogs, .. } = &*self.0;
         let is_recovering = self.0.is_recovering();
         let mut effects = Vec::new();
-        let mut matches: Vec<Matches> = Vec::new();
+        let mut matches: Vec<Matches> = Vec::with_capacity(pack.commands.len());
         let pack = node.state().reassemble(pack)?;
         // A flow sees each message once: on the node that has proposed the cause.
         let is_ours = || node.is_alive() && pack.origin == node.me;

@@ -140,6 +140,8 @@ impl State {
         effects: &mut Vec<Effect>,
     ) -> Result<Option<Vec<Outcome>>, PackError> {
         let Some(epoch_id) = self.cluster.accept(pack, effects) else { return Ok(None) };
+        // A publish to an online session has two: its delivery and a wake-up.
+        effects.reserve(2 * pack.commands.len());
         let mut cx = Context {
             index,
             term,
@@ -152,17 +154,18 @@ impl State {
             position: 0,
             random: SeededRandom::default(),
         };
-        let outcomes = pack.commands.iter().enumerate().map(|(position, command)| {
+        let mut outcomes = Vec::with_capacity(pack.commands.len());
+        let applied = pack.commands.iter().enumerate().try_for_each(|(position, command)| {
             // A pack may end its own origin's epoch; later commands in it are then void.
             if self.cluster.nodes.up(epoch_id) != Some((pack.origin, pack.epoch)) {
-                return Ok(Outcome::Stale);
+                outcomes.push(Outcome::Stale);
+                return Ok(());
             }
             (cx.position, cx.random) = (position, SeededRandom::of_command(index, position));
-            self.command_or_chunk(command, &mut cx)
+            self.command_or_chunk(command, &mut cx).map(|outcome| outcomes.push(outcome))
         });
-        let outcomes = outcomes.collect::<Result<_, _>>();
         *effects = cx.effects;
-        let outcomes = outcomes?;
+        applied?;
         if let Some(by_ms) = self.cluster.clock.settle(&self.cluster.nodes) {
             self.queues.set_clock(&self.cluster);
             effects.push(Effect::ClockAdvanced { by_ms });
