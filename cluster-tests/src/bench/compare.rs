@@ -18,6 +18,8 @@ use crate::{fresh, wait};
 
 const FAN_IN: Shape = Shape::FanIn(100);
 const PAIRS: Shape = Shape::Pairs(500);
+/// The payload of messages for persistent sessions, whose cost depends on it more than that of the others.
+const DURABLE_PAYLOAD: usize = 200;
 const MAX_CONNECTS: usize = 5_000;
 /// Time for a broker to finish its work for clients that have connected, and again for those that have left.
 const SETTLE_TIME: Duration = Duration::from_millis(750);
@@ -309,7 +311,7 @@ pub fn connect_and_leave(
 }
 
 pub(super) fn percentiles(metric: Metric, title: &str, times: &[Duration]) -> [Sample; 2] {
-    [("median", 0.5), ("99 %", 0.99)]
+    [("median", 0.5), ("p99", 0.99)]
         .map(|(name, share)| (metric, format!("{title}, {name}"), quantile(times, share).as_secs_f64() * 1e3))
 }
 
@@ -384,13 +386,15 @@ impl Publish {
     fn measure(self, broker: &Broker, time: Duration) -> io::Result<Vec<Sample>> {
         let Publish { shape, qos, rate, subscribed, across } = self;
         let publish_at = vec![broker.nodes[usize::from(across == Some(true))]];
-        let job = Job { publish_at, subscribed, rate, ..Job::new(shape, qos, broker.nodes[0]) };
+        let payload_bytes = if subscribed == Subscribed::Clean { load::PAYLOAD } else { DURABLE_PAYLOAD };
+        let job =
+            Job { publish_at, payload_bytes, subscribed, rate, ..Job::new(shape, qos, broker.nodes[0]) };
         let title = self.title();
         let measured =
             load::run(&job, time, &broker.pids).map_err(|e| io::Error::other(format!("{title}: {e}")))?;
         let mut samples = vec![(Metric::Cpu, title.clone(), measured.cpu_us())];
         if rate.is_some() || subscribed != Subscribed::Clean {
-            let times = [("median", measured.p50_us), ("99 %", measured.p99_us)];
+            let times = [("median", measured.p50_us), ("p99", measured.p99_us)];
             samples.extend(
                 times.map(|(name, us)| (Metric::Latency, format!("{title}, {name}"), us as f64 / 1e3)),
             );

@@ -193,7 +193,7 @@ pub fn run(plan: Plan) -> io::Result<(Table, usize)> {
 /// Publishes the next numbered message without waiting for its PUBACK, which may come only when a dead node is declared down.
 fn broadcast(publisher: &mut Client, sent: &mut Vec<Instant>) {
     let (number, mut frame) = (sent.len() as u32, Vec::new());
-    Template::new(FOR_ALL, QOS).write(
+    Template::new(FOR_ALL, QOS, crate::load::PAYLOAD).write(
         &mut frame,
         number as u16 + 1,
         Stamp { sent_us: 0, publisher: 0, number },

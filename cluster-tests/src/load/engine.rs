@@ -140,7 +140,7 @@ impl Engine {
                     Template::verbatim(&job.shape.topic(p), job.qos, payload.as_bytes())
                 }
                 Shape::Bulk(_) => Template::verbatim(&job.shape.topic(p), job.qos, &[b'.'; BULK_PAYLOAD]),
-                shape => Template::new(&shape.topic(p), job.qos),
+                shape => Template::new(&shape.topic(p), job.qos, job.payload_bytes),
             },
             sent: 0,
             acked: 0,

@@ -2,8 +2,6 @@
 
 use crate::mqtt::{Options, Version, connect, remaining_length, subscribe};
 
-use super::PAYLOAD;
-
 pub fn connect_frame(client_id: &str) -> Vec<u8> {
     connect_with(Options::v311(client_id))
 }
@@ -41,8 +39,8 @@ pub struct Stamp {
 }
 
 impl Template {
-    pub fn new(topic: &str, qos: u8) -> Self {
-        Template { is_stamped: true, ..Template::verbatim(topic, qos, &[b'.'; PAYLOAD]) }
+    pub fn new(topic: &str, qos: u8, payload_bytes: usize) -> Self {
+        Template { is_stamped: true, ..Template::verbatim(topic, qos, &vec![b'.'; payload_bytes]) }
     }
 
     /// A template whose payload is sent as it is, without a stamp.
@@ -125,13 +123,10 @@ pub fn split(buf: &[u8]) -> Option<(Frame, usize)> {
 }
 
 fn publish(first: u8, body: &[u8]) -> Option<Frame> {
-    let payload = body.get(body.len().checked_sub(PAYLOAD)?..)?;
-    let packet_id = if first & 0x06 == 0 {
-        0
-    } else {
-        let id = body.get(body.len() - PAYLOAD - 2..body.len() - PAYLOAD)?;
-        u16::from_be_bytes(id.try_into().ok()?)
-    };
+    let (topic_bytes, rest) = body.split_first_chunk()?;
+    let rest = rest.get(usize::from(u16::from_be_bytes(*topic_bytes))..)?;
+    let (packet_id, payload) = if first & 0x06 == 0 { (&[0; 2], rest) } else { rest.split_first_chunk()? };
+    let (packet_id, payload) = (u16::from_be_bytes(*packet_id), payload.get(..16)?);
     let stamp = Stamp {
         sent_us: u64::from_be_bytes(payload[..8].try_into().ok()?),
         publisher: u32::from_be_bytes(payload[8..12].try_into().ok()?),
@@ -146,10 +141,10 @@ mod tests {
 
     #[test]
     fn publish_round_trips() {
-        for qos in [0, 1, 2] {
+        for (qos, payload_bytes) in [(0, 64), (1, 200), (2, 16)] {
             let stamp = Stamp { sent_us: 7, publisher: 8, number: 9 };
             let mut out = Vec::new();
-            Template::new("a/b", qos).write(&mut out, 77, stamp);
+            Template::new("a/b", qos, payload_bytes).write(&mut out, 77, stamp);
             let id = if qos == 0 { 0 } else { 77 };
             assert_eq!(split(&out), Some((Frame::Publish { packet_id: id, stamp }, out.len())));
             assert_eq!(split(&out[..out.len() - 1]), None);

@@ -49,7 +49,7 @@ pub use stream_history::StreamHistory;
 const PER_SOURCE: usize = 500;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bytes of payload in a message, unless its shape has its own.
+/// Bytes of payload in a message, unless its job says otherwise.
 pub const PAYLOAD: usize = 64;
 pub const BULK_PAYLOAD: usize = 16_000;
 
@@ -124,6 +124,8 @@ pub struct Job {
     pub subscribe_at: Vec<Transport>,
     pub publish_at: Vec<Transport>,
     pub qos: u8,
+    /// Unless the shape has its own payload. At least 16, for the stamp.
+    pub payload_bytes: usize,
     pub subscribed: Subscribed,
     /// Messages a second of all publishers together. Without it, they publish in closed loops.
     pub rate: Option<usize>,
@@ -138,6 +140,7 @@ impl Job {
             subscribe_at: at.clone(),
             publish_at: at,
             qos,
+            payload_bytes: PAYLOAD,
             subscribed: Subscribed::Clean,
             rate: None,
         }
