@@ -92,7 +92,7 @@ impl TcpStream {
         let loops = listeners.get(&address).ok_or(io::ErrorKind::ConnectionRefused)?;
         let backlog = loops[self.0.client as usize % loops.len()].clone();
         drop(listeners);
-        backlog.queued.lock().push_back(self.clone());
+        backlog.waiting.lock().push_back(self.clone());
         backlog.owner.get().into_iter().for_each(Owner::notify);
         Ok(())
     }
@@ -204,7 +204,7 @@ impl TcpListener {
     }
 
     pub fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let stream = self.backlog.queued.lock().pop_front().ok_or(io::ErrorKind::WouldBlock)?;
+        let stream = self.backlog.waiting.lock().pop_front().ok_or(io::ErrorKind::WouldBlock)?;
         let address = stream.peer_addr()?;
         Ok((stream, address))
     }
