@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::files::{remove_if_present, sync_dir};
 
-/// A file is filled with zeros in steps of this many bytes, each synced. So the log's own sync never waits for more.
+/// A spare is filled with zeros in steps of this many bytes, each synced. So the log's own sync never waits for more.
 const FILL_STEP: usize = 1 << 20;
 
 /// Spare files of one folder.
@@ -41,24 +41,35 @@ fn open_private(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)
 }
 
+/// How often [`fill`] syncs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Syncs {
+    /// Beside the log.
+    EachStep,
+    /// While the log waits. A disk with slow syncs gets here often, because its spares are late.
+    Once,
+}
+
 /// Writes zeros over `from..to`, so that later writes there change no metadata.
-pub(super) fn fill(file: &File, from: u64, to: u64) -> io::Result<()> {
+pub(super) fn fill(file: &File, from: u64, to: u64, syncs: Syncs) -> io::Result<()> {
     let zeros = vec![0u8; FILL_STEP.min((to.saturating_sub(from)) as usize)];
     let mut at = from;
     while at < to {
         let step = (to - at).min(zeros.len() as u64);
         file.write_all_at(&zeros[..step as usize], at)?;
-        file.sync_data()?;
         at += step;
+        if at == to || syncs == Syncs::EachStep {
+            file.sync_data()?;
+        }
     }
     Ok(())
 }
 
 /// Creates a file of zeros. If that fails, the file is removed, because a full disk needs the room.
-fn filled(path: &Path, size: u32) -> io::Result<File> {
+fn filled(path: &Path, size: u32, syncs: Syncs) -> io::Result<File> {
     remove_if_present(path)?;
     let file = open_private(path)?;
-    match fill(&file, 0, u64::from(size)) {
+    match fill(&file, 0, u64::from(size), syncs) {
         Ok(()) => Ok(file),
         // Report the first error.
         Err(error) => remove_if_present(path).and(Err(error)),
@@ -77,7 +88,7 @@ impl Spares {
             return Ok(());
         }
         let tmp = self.dir.join("spare.tmp");
-        filled(&tmp, self.size)?.sync_all()?;
+        filled(&tmp, self.size, Syncs::EachStep)?.sync_all()?;
         let path = self.name();
         fs::rename(&tmp, &path)?;
         self.state.lock().free.push(path);
@@ -121,7 +132,7 @@ impl Pool {
             Some(spare) => (open_private(&spare)?, spare),
             None => {
                 let tmp = path.with_extension("tmp");
-                (filled(&tmp, size)?, tmp)
+                (filled(&tmp, size, Syncs::Once)?, tmp)
             }
         };
         file.write_all_at(header, 0)?;

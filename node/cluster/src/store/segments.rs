@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::error::OpenError;
 use super::files::{create_private_dir, is_full, sync_dir};
-use super::pool::{Pool, fill};
+use super::pool::{Pool, Syncs, fill};
 use super::record::{self, HEADER_LEN, Kind, Raw, Record, SEAL_LEN, Stamp};
 use super::segment::{self, End, HEAD_LEN, Progress, Segment, file_name, number_of, scan_bytes};
 use super::view::{Durable, Location};
@@ -199,7 +199,7 @@ impl Segments {
             (End::Open { at, dirty }, Some(last)) => {
                 if dirty {
                     // The remains of an interrupted write must never follow a new record.
-                    let cleaned = fill(&last.file, at.into(), last.capacity.into());
+                    let cleaned = fill(&last.file, at.into(), last.capacity.into(), Syncs::Once);
                     cleaned.map_err(OpenError::io(&last.path))?;
                 }
                 segments.at = at;
