@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mio::{Interest, Token};
 use session::overload::{Level, Rate};
-use session::{Conn, Inbound, Metric, Transport};
+use session::{Conn, Inbound, Limits, Metric, Transport};
 
 use super::{Loop, slot_of, token_of};
 use crate::listener::{Accepted, Kind, ListenerOptions};
@@ -29,6 +29,10 @@ const PENDING_MAX: usize = 256;
 
 fn awaits_client(slots: &Slots, token: Token) -> bool {
     slot_of(slots, token).is_some_and(|slot| slot.inbound.awaits_client())
+}
+
+fn sockets_max(limits: &Limits) -> u64 {
+    u64::from(limits.connections_max) + u64::from(limits.surplus_max)
 }
 
 impl Loop {
@@ -76,9 +80,11 @@ impl Loop {
     fn accept_rate(&self) -> Option<Rate> {
         let context = &self.mailbox.context;
         let limits = context.limits();
+        let vacant = sockets_max(&limits).saturating_sub(context.counters.get(Metric::Sockets));
+        let room = u64::from(limits.handshakes_max).min(vacant + (self.handshakes * self.loops) as u64);
         let keeps_up = self.pending < PENDING_MAX.div_ceil(self.loops)
             // An unthrottled flood of silent sockets would evict real clients before their CONNECT arrives.
-            && self.handshakes < limits.handshakes_max as usize / self.loops / 2
+            && self.handshakes < room as usize / self.loops / 2
             && context.pressure.level() == Level::Normal;
         limits.accept_rate.filter(|_| !(limits.accepts_adaptively && keeps_up))
     }
@@ -101,8 +107,7 @@ impl Loop {
         // has just arrived, because of old half-open connections in the other loops.
         let handshakes_max = (limits.handshakes_max as usize / self.loops).max(1);
         self.handshakes >= handshakes_max
-            || self.mailbox.context.counters.get(Metric::Sockets)
-                >= u64::from(limits.connections_max) + u64::from(limits.surplus_max)
+            || self.mailbox.context.counters.get(Metric::Sockets) >= sockets_max(&limits)
     }
 
     /// Closes the socket that has waited longest for its CONNECT, so that clients that never send one do not

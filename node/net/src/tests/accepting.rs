@@ -76,12 +76,18 @@ fn adaptive_admission_exceeds_the_rate_while_the_node_keeps_up() {
 
 #[test]
 fn adaptive_admission_falls_back_to_the_rate_when_the_node_does_not_keep_up() {
-    for (cause, handshakes_max, level, admitted) in [
-        ("pending CONNECTs", 10_000, Level::Normal, 256),
-        ("half-open sockets", 200, Level::Normal, 100),
-        ("overload", 10_000, Level::ALL[1], 1),
+    for (cause, limits, level, admitted) in [
+        ("pending CONNECTs", adaptive(), Level::Normal, 256),
+        ("half-open sockets", Limits { handshakes_max: 200, ..adaptive() }, Level::Normal, 100),
+        (
+            "few vacant sockets",
+            Limits { connections_max: 190, surplus_max: 10, ..adaptive() },
+            Level::Normal,
+            100,
+        ),
+        ("overload", adaptive(), Level::ALL[1], 1),
     ] {
-        let running = start(Kind::Tcp, Limits { handshakes_max, ..adaptive() }, 1);
+        let running = start(Kind::Tcp, limits, 1);
         running.service.hold_connect.store(true, Ordering::Relaxed);
         running.context.pressure.set_level(level);
         running.server.set_accepting(false);
