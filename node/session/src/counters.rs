@@ -66,13 +66,15 @@ pub enum Metric {
     SubscribeDenied,
     /// How often a client was throttled because it published too fast.
     PublishersSlowed,
+    /// How often an accept rate made a listener pause.
+    AcceptsThrottled,
 }
 
 impl Metric {
     pub const COUNT: usize = Self::ALL.len();
 
     /// In the order of the discriminants.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::Sockets,
         Self::Handshakes,
         Self::Connections,
@@ -106,6 +108,7 @@ impl Metric {
         Self::PublishDenied,
         Self::SubscribeDenied,
         Self::PublishersSlowed,
+        Self::AcceptsThrottled,
     ];
 }
 

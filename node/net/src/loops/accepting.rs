@@ -52,6 +52,7 @@ impl Loop {
                 let options = listener.options.load_full();
                 if let Err(wait_ms) = self.door.admit(rate, &options.share) {
                     listener.admits_at_ms = self.now_ms + wait_ms.max(ACCEPT_PAUSE_MS);
+                    self.mailbox.context.counters.increment(Metric::AcceptsThrottled);
                     break;
                 }
                 match listener.accept() {

@@ -98,6 +98,7 @@ fn adaptive_admission_falls_back_to_the_rate_when_the_node_does_not_keep_up() {
         let throttled_at = accepted(&running);
         running.until("the rate admits another", |r| accepted(r) > throttled_at);
         assert!(accepted(&running) < admitted + 100, "{cause}: {}", accepted(&running));
+        running.until("the pause is counted", |r| r.context.counters.get(Metric::AcceptsThrottled) > 0);
     }
 }
 

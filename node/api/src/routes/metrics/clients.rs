@@ -198,4 +198,9 @@ pub(super) const FAMILIES: &[Entry] = &[
         "Times that reading from a client was paused because it published too fast",
         |c, to| to.set(c.get(Metric::PublishersSlowed)),
     ),
+    Entry::counter(
+        "rookery_accepts_throttled_total",
+        "Times that an accept rate made a listener pause",
+        |c, to| to.set(c.get(Metric::AcceptsThrottled)),
+    ),
 ];
