@@ -62,7 +62,7 @@ pub(super) struct Loop {
     half_open: HalfOpen,
     /// The part of [`Metric::Handshakes`] that belongs to this loop.
     handshakes: usize,
-    /// Those of them that are [pending](Setup::Pending).
+    /// The handshakes of this loop that are [pending](Setup::Pending).
     pending: usize,
     /// Loops of the node, this one included.
     loops: usize,
@@ -517,7 +517,7 @@ impl Loop {
         self.mailbox.context.counters.decrement(Metric::Sockets);
     }
 
-    /// Keeps the counts of handshakes in step with the slot. A setup that is over stays over.
+    /// Updates the handshake state and its counters. [`Setup::Over`] is terminal.
     fn advance_setup(&mut self, token: Token, setup: Setup) {
         let Some(slot) = self.slot(token).filter(|slot| slot.setup != Setup::Over) else { return };
         let before = std::mem::replace(&mut slot.setup, setup);

@@ -72,11 +72,11 @@ pub(super) enum Reading {
     Discarding,
 }
 
-/// Whom a connection's handshake, from accept to CONNACK, is waiting for.
+/// The state of a connection's handshake, from accept to CONNACK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Setup {
     AwaitsClient,
-    /// It waits for this node: for a TLS step, for authentication, or for its claim to commit.
+    /// Blocked on this node: a TLS step, authentication, or the commit of its claim.
     Pending,
     Over,
 }

@@ -15,7 +15,7 @@ use super::AckTicket;
 pub const UNDER_WAY_MAX: usize = 1024;
 /// The same in bytes. Topics count: an alias of a few bytes may stand for a long one.
 pub const UNDER_WAY_MAX_BYTES: usize = 2 << 20;
-/// A client with this many bytes under way is a bulk publisher: it is not read while the log is saturated.
+/// A client with this many bytes in flight is a bulk publisher: it is not read while the log is saturated.
 const BULK_BYTES: usize = 32 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -44,9 +44,9 @@ fn open_private(path: &Path) -> io::Result<File> {
 /// How often [`fill`] syncs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Syncs {
-    /// Beside the log.
+    /// For background preparation, which must not delay the syncs of the log.
     EachStep,
-    /// While the log waits. A disk with slow syncs gets here often, because its spares are late.
+    /// For the write path. A disk with slow syncs takes it often, because its spares are late.
     Once,
 }
 
