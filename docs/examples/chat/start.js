@@ -15,14 +15,14 @@ import { Service } from './service/server.js'
 
 const HELP = `Usage: start [OPTIONS]
 
-  --nodes N        how many nodes: 3 (one may die)
-  --port PORT      of the page: 8000
-  --data FOLDER    keep people, messages and the cluster's data there; without it, all is gone at the end
-  --host ADDRESS   0.0.0.0 for phones and other machines of your network: 127.0.0.1
-  --free-ports     take free ports, if something else has the usual ones
-  --json           print one line of JSON once the chat can be used, for programs
+  --nodes N        number of nodes (default: 3, which tolerates one failure)
+  --port PORT      port of the web page (default: 8000)
+  --data FOLDER    keep users, messages and cluster data here (default: a temporary directory)
+  --host ADDRESS   bind address; 0.0.0.0 allows other devices on your network (default: 127.0.0.1)
+  --free-ports     use free ports instead of the default ones
+  --json           print one line of JSON when the chat is ready
 
-The program rookery is looked for in ROOKERY_BIN, in target/ of this repository, and on the path.`
+Uses the rookery binary from ROOKERY_BIN, this repository's target/ directory, or PATH.`
 
 /** @typedef {{ name: string, pid: number, mqtt: string, ws: string, api: string }} Node */
 
@@ -31,7 +31,7 @@ const folder = options.data ?? (await mkdtemp(join(tmpdir(), 'rookery-chat-')))
 const secret = randomBytes(24).toString('hex')
 const port = options['free-ports'] ? 0 : Number(options.port)
 const service = await Service.start(join(folder, 'service'), secret, port, options.host).catch((error) => {
-  console.error(error.code === 'EADDRINUSE' ? `Something else has port ${port}: try --free-ports` : error.message)
+  console.error(error.code === 'EADDRINUSE' ? `Port ${port} is in use: try --free-ports` : error.message)
   process.exit(1)
 })
 const media = await MediaServer.start(join(folder, 'service/files'), secret, service.http.url, 0, options.host)
@@ -41,12 +41,12 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => v
 broker.on('error', (error) => {
   const isMissing = 'code' in error && error.code === 'ENOENT'
   const why = isMissing ? 'there is no such program. Build it first: cargo build --release' : error.message
-  console.error(`${findRookery()} does not start: ${why}`)
+  console.error(`${findRookery()} failed to start: ${why}`)
   void end(1)
 })
 broker.on('exit', (code) => {
   // Ctrl-C comes to it too.
-  if (!isEnding && code !== 0) console.error(`rookery has ended with code ${code}`)
+  if (!isEnding && code !== 0) console.error(`rookery exited with code ${code}`)
   void end(code ?? 1)
 })
 
@@ -80,14 +80,14 @@ function announce(nodes) {
     .filter(({ family, internal }) => family === 'IPv4' && !internal)
     .map(({ address }) => url.replace('127.0.0.1', address))
   console.log(`
-The chat is ready. Open these two in one browser, and talk:
+The chat is ready. Open both addresses in one browser:
 
   ${url.replace('127.0.0.1', 'localhost')}    log in as ann, password bread
   ${url}    log in as bob, password bread
 
-${others.length ? `On a phone or another machine of your network: ${others.join(' ')}\n` : ''}Also there: cleo and dan of the same bakery; eve and finn of a school (password chalk), who see neither.
-To see a page go on at another node, kill the one it is on: ${nodes.map(({ name, pid }) => `${name} is ${pid}`).join(', ')}.
-Ctrl-C ends everything.`)
+${others.length ? `From another device on your network: ${others.join(' ')}\n` : ''}Other users: cleo and dan in the same organization; eve and finn (password chalk) in another.
+To see a failover, kill the node that a page is connected to: ${nodes.map(({ name, pid }) => `${name} is PID ${pid}`).join(', ')}.
+Press Ctrl-C to stop.`)
 }
 
 function startBroker() {

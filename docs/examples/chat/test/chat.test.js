@@ -160,11 +160,11 @@ test('people see who is online, and on what', async () => {
   await choose(ann, 'Cleo Diaz')
   await ann.getByText('Offline').waitFor()
   const phone = await startPhone(chat, 'cleo')
-  await ann.getByText('Online on the phone').waitFor()
+  await ann.getByText('Online on a phone').waitFor()
   const page = await open(browser, chat.url, 'cleo')
   await ann
-    .getByText('Online on the phone and in a browser')
-    .or(ann.getByText('Online in a browser and on the phone'))
+    .getByText('Online on a phone and in a browser')
+    .or(ann.getByText('Online in a browser and on a phone'))
     .waitFor()
   await phone.stop()
   await ann.getByText('Online in a browser').waitFor()
@@ -176,7 +176,7 @@ test('who joins a group has it at once', async () => {
   const phone = await startPhone(chat, 'dan')
   const dan = await open(browser, chat.url, 'dan')
   await ann.getByRole('button', { name: 'New group' }).click()
-  await ann.getByLabel('Name of the group').fill('Cake orders')
+  await ann.getByLabel('Group name').fill('Cake orders')
   await ann.getByRole('checkbox', { name: 'Bob Chen' }).check()
   await ann.getByRole('button', { name: 'Create' }).click()
   await ann.getByRole('heading', { name: 'Cake orders' }).waitFor()
@@ -195,7 +195,7 @@ test('who joins a group has it at once', async () => {
   await until(() => phone.came.includes('Welcome, Dan'), 'his phone has it too')
 
   await dan.getByRole('button', { name: 'Members' }).click()
-  await dan.getByRole('button', { name: 'Leave the group' }).click()
+  await dan.getByRole('button', { name: 'Leave group' }).click()
   await dan.locator('.entry', { hasText: 'Cake orders' }).waitFor({ state: 'detached' })
   await say(ann, 'Without Dan')
   await said(bob, 'Without Dan').waitFor()
@@ -206,9 +206,9 @@ test('who joins a group has it at once', async () => {
 
 test('a second browser logs the first one off, and says so', async () => {
   const other = await open(browser, chat.url, 'bob')
-  await bob.getByRole('heading', { name: 'You have logged in somewhere else' }).waitFor()
-  await bob.getByRole('button', { name: 'Go on here' }).click()
-  await other.getByRole('heading', { name: 'You have logged in somewhere else' }).waitFor()
+  await bob.getByRole('heading', { name: 'You logged in somewhere else' }).waitFor()
+  await bob.getByRole('button', { name: 'Use here' }).click()
+  await other.getByRole('heading', { name: 'You logged in somewhere else' }).waitFor()
   await isConnected(bob)
   await other.context().close()
 
@@ -216,7 +216,7 @@ test('a second browser logs the first one off, and says so', async () => {
   const phones = [await startPhone(chat, 'bob'), await startPhone(chat, 'bob')]
   await until(() => phones[0].came.includes(FORCED_OFF), 'the first phone is told')
   await ann.getByRole('button', { name: /^Bob Chen/ }).click()
-  await ann.getByText(/Online .*on the phone/).waitFor()
+  await ann.getByText(/Online .*on a phone/).waitFor()
   for (const phone of phones) await phone.stop()
 })
 
@@ -238,7 +238,7 @@ test('a browser goes on when its node dies, and nothing is missing or there twic
     await say(count % 2 ? bob : ann, text)
   }
   for (const page of [ann, bob]) {
-    const sending = page.locator('.message .state[aria-label="Being sent"]')
+    const sending = page.locator('.message .state[aria-label="Sending"]')
     const counts = () => Promise.all([said(page, 'count ').count(), sending.count(), page.locator('body').innerText()])
     const isDone = async () => (await said(page, 'count ').count()) >= texts.length && (await sending.count()) === 0
     await until(isDone, 'all messages are there, and sent', counts)

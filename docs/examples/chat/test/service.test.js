@@ -281,7 +281,7 @@ test('in a browser, one of 10,000 people is found, seen online, renamed and writ
   assert.equal(await page.locator('.entry').count(), 100)
   await page.getByLabel('Find people and groups').fill(`Person ${PEOPLE}`)
   await choose(page, `Person ${PEOPLE}`)
-  await page.getByText('Online on the phone').waitFor()
+  await page.getByText('Online on a phone').waitFor()
   await say(page, 'Found you')
   await said(page, 'Found you').getByRole('img', { name: 'Delivered' }).waitFor()
 
@@ -289,7 +289,7 @@ test('in a browser, one of 10,000 people is found, seen online, renamed and writ
   await page.getByRole('heading', { name: 'Renamed' }).waitFor()
   await enqueuePerson({ org: 'acme', uid: 'new', login: 'new', name: 'Recruit', password: 'bread' })
   await page.getByRole('button', { name: 'New group' }).click()
-  await page.getByLabel('Name of the group').fill('Onboarding')
+  await page.getByLabel('Group name').fill('Onboarding')
   await page.getByLabel('Find people', { exact: true }).fill('Recruit')
   await page.getByRole('checkbox', { name: 'Recruit' }).check()
   await page.getByRole('button', { name: 'Create' }).click()
