@@ -183,12 +183,12 @@ pub const CLIENTS: [Client; 12] = [
     },
 ];
 
-const NO_WS_MOSQUITTO: &str = "the mosquitto clients of this version have no WebSocket";
+const NO_WS_MOSQUITTO: &str = "this version of the mosquitto clients does not support WebSocket";
 const NO_OVERLAP_MOSQUITTO: &str = "mosquitto_sub gives all its subscriptions the same identifier";
-const NO_WS_GMQTT: &str = "gmqtt has no WebSocket";
-const NO_TCP_BROWSER: &str = "a page in a browser can open WebSockets only";
+const NO_WS_GMQTT: &str = "gmqtt does not support WebSocket";
+const NO_TCP_BROWSER: &str = "browsers can only connect over WebSocket";
 const NO_IDENTIFIERS_NODE_RED: &str =
-    "Node-RED numbers its subscriptions itself and does not show the identifiers of a message";
+    "Node-RED assigns subscription identifiers itself and does not expose them";
 const NO_IDENTIFIERS_HIVEMQ: &str =
     "HiveMQ's client assigns subscription identifiers itself and does not expose them";
 const NO_OVERLAP_HIVEMQ: &str =
@@ -196,7 +196,7 @@ const NO_OVERLAP_HIVEMQ: &str =
 /// MQTT.js reports the connection in a later turn of the event loop than the one that reads CONNACK, and Node-RED
 /// listens for messages only after that.
 const NO_MISSED_NODE_RED: &str =
-    "on connect, Node-RED drops messages of the session that come together with CONNACK";
+    "on connect, Node-RED drops queued messages that arrive together with CONNACK";
 
 impl Client {
     /// Finds a client by name.
