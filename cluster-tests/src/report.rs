@@ -87,8 +87,8 @@ impl Table {
 
     /// Adds a row for each of the usual quantiles.
     pub fn add_times(&mut self, what: &str, times: &[Duration]) {
-        for (name, share) in [("median", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("longest", 1.0)] {
-            self.add(format!("{what}: {name} of {}", times.len()), ms(quantile(times, share)));
+        for (name, share) in [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("max", 1.0)] {
+            self.add(format!("{what}: {name} (n = {})", times.len()), ms(quantile(times, share)));
         }
     }
 }
@@ -138,7 +138,7 @@ pub fn environment() -> io::Result<String> {
     let memory_kib: f64 = field("/proc/meminfo", "MemTotal").trim_end_matches(" kB").parse().unwrap_or(0.0);
     Ok(format!(
         "{}, {}, {} build. {} cores ({}), {:.0} GiB, Linux {};\n\
-         a write of 4 KiB and its fdatasync took {} (median); load average {} over the last 15 minutes.\n\n",
+         4 KiB write + fdatasync: {} (p50); 15-minute load average: {}.\n\n",
         rookery(&["--version"]).stdout.trim(),
         String::from_utf8_lossy(&commit.stdout).trim(),
         if cfg!(debug_assertions) { "debug" } else { "release" },

@@ -101,10 +101,10 @@ pub fn run(cluster: &mut Cluster, siege: Siege) -> Vec<AttackResult> {
     let steady =
         Steady::start(&[ports.mqtt], siege.good_clients, siege.messages_per_s).expect("they connect");
     let attacks: [(&'static str, Attacker); 4] = [
-        ("10,000 half-open connections, and more", half_open),
+        ("10,000+ half-open connections", half_open),
         ("slow clients on every listener", slow),
-        ("TLS handshakes without an end", handshakes),
-        ("200 wrong passwords a second", guesses),
+        ("incomplete TLS handshakes", handshakes),
+        ("200 failed logins/s", guesses),
     ];
     let (_, before_kb) = steady.during(|| settled_kb(process));
     let target = Target { listeners, api, process, before_kb };
@@ -322,7 +322,7 @@ impl AttackResult {
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
         if self.p99_factor() > P99_FACTOR {
-            failures.push(format!("{}: p99 was {:.2} times the quiet one", self.what, self.p99_factor()));
+            failures.push(format!("{}: p99 was {:.2} times the baseline", self.what, self.p99_factor()));
         }
         failures.extend(self.leftovers());
         failures
@@ -337,8 +337,8 @@ impl AttackResult {
 
 /// Formats the results as a Markdown table.
 pub fn table(results: &[AttackResult]) -> Table {
-    let headings = "connections opened|quiet: median / p99|attacked: median / p99|p99, factor|\
-                    memory before / at most / after|memory kept";
+    let headings = "connections opened|baseline: p50 / p99|under attack: p50 / p99|p99 ratio|\
+                    memory before / peak / after|memory retained";
     let mut table = Table::new("attack", headings.split('|'));
     for row in results {
         let [quiet, attacked] = [&row.quiet, &row.attacked].map(|times| {

@@ -25,7 +25,7 @@ const MAX_CONNECTS: usize = 5_000;
 const SETTLE_TIME: Duration = Duration::from_millis(750);
 /// The quietest of these samples counts: some brokers are still busy with the previous workload.
 const IDLE_SAMPLES: usize = 4;
-const IDLE_ROW: &str = "a node without clients";
+const IDLE_ROW: &str = "no clients";
 const UNSUBSCRIBED_ROW: &str = "without a subscription";
 const IDLE_BUDGET_BYTES: f64 = 600.0;
 /// Sequential requests of each kind in a round.
@@ -41,9 +41,9 @@ const DURABLE: [(&str, usize, usize, Option<&str>); 4] = [
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Throughput and CPU per message, on one node.
+    /// Throughput and CPU per message, same node.
     Messages,
-    /// CPU and latency of connecting, on one node.
+    /// CPU and latency of connecting, same node.
     Connects,
     /// Memory of an idle connection.
     Memory,
@@ -53,7 +53,7 @@ enum Part {
     Requests,
     /// Messages for persistent sessions, by cluster size and durability.
     Durable,
-    /// Bulk publishers on a follower, and the latency of other clients beside them, with and without a link delay.
+    /// Bulk publishers on a follower, and the latency of other clients on it, with and without a link delay.
     Links,
     /// Messages and memory over TCP, WebSocket and TLS.
     Transports,
@@ -88,7 +88,7 @@ pub struct Args {
     /// Idle connections whose memory is measured.
     #[arg(long, default_value_t = 9_000, value_parser = at_least(1))]
     connections: usize,
-    /// One short round beside mosquitto, to see whether everything works.
+    /// One short round against mosquitto, as a smoke test.
     #[arg(long, conflicts_with = "write")]
     quick: bool,
     /// Write the figures of every round to this file, after each part.
@@ -153,8 +153,9 @@ pub fn run(mut args: Args) -> Failures {
                 measure(*workload, broker, so_far, &args)
             })?;
 
-        let beside = peers.iter().map(|peer| Ok(format!("; beside {}", peer.version()?)));
-        let beside = beside.collect::<io::Result<String>>()?;
+        let versions = peers.iter().map(|peer| peer.version()).collect::<io::Result<Vec<_>>>()?;
+        let beside =
+            if versions.is_empty() { String::new() } else { format!(", against {}", versions.join(", ")) };
         let mut text =
             format!("{} rounds of {} s each{beside}.\n\n", args.rounds, args.seconds.as_secs_f64());
         for (metric, title, plot) in
@@ -162,13 +163,12 @@ pub fn run(mut args: Args) -> Failures {
         {
             text += &format!("### {title}{suffix}\n\n");
             if let Some(plot) = plot.filter(|_| nodes == 1) {
-                text +=
-                    &args.output.plot(&format!("compared/{plot}"), "bars", title, results.medians(metric))?;
+                text += &args.output.plot(plot, title, results.medians(metric))?;
             }
             text += &format!("{}\n", results.table(metric));
         }
         let name = part.to_possible_value().expect("not hidden").get_name().to_owned();
-        Output { write: args.output.write && part != Part::Requests }.section("compared", &name, &text)?;
+        Output { write: args.output.write && part != Part::Requests }.section(&name, &text)?;
         json.insert(name, serde_json::json!(results));
         args.json.iter().try_for_each(|file| fs::write(file, serde_json::to_string(&json)?))?;
         // A quick run only shows that everything works, and two builds are often equally fast.
@@ -274,7 +274,7 @@ fn measure(workload: Workload, broker: &Broker, so_far: &Results, args: &Args) -
             let cpu = CpuTimer::start(&broker.pids);
             let times = connect_and_leave(broker, broker.nodes.len() - 1, clients, rate)?;
             let cpu_us = cpu.seconds_above(idle_percent / 100.0 * nodes) * 1e6 / clients as f64;
-            let title = format!("{} clients a second", thousands(rate as u64));
+            let title = format!("{} connects/s", thousands(rate as u64));
             Ok([&percentiles(Metric::ConnAck, &title, &times)[..], &[(Metric::Connect, title, cpu_us)]]
                 .concat())
         }
@@ -311,7 +311,7 @@ pub fn connect_and_leave(
 }
 
 pub(super) fn percentiles(metric: Metric, title: &str, times: &[Duration]) -> [Sample; 2] {
-    [("median", 0.5), ("p99", 0.99)]
+    [("p50", 0.5), ("p99", 0.99)]
         .map(|(name, share)| (metric, format!("{title}, {name}"), quantile(times, share).as_secs_f64() * 1e3))
 }
 
@@ -340,8 +340,8 @@ fn requests(broker: &Broker) -> crate::mqtt::Result<Vec<Sample>> {
     let mut client = connect(0, Options::v311(&fresh("requests")))?;
     let mut samples = Vec::new();
     let kinds = [
-        ("PUBACK, read on another node", Some(&read)),
-        ("PUBACK, kept for a session", Some(&kept)),
+        ("PUBACK, subscriber on another node", Some(&read)),
+        ("PUBACK, offline persistent session", Some(&kept)),
         ("SUBACK", None),
     ];
     for (title, topic) in kinds {
@@ -372,14 +372,12 @@ impl Publish {
         let clients = match self.shape {
             Shape::FanIn(n) | Shape::Bulk(n) => format!("{n} publishers to 1 subscriber"),
             Shape::FanOut(n) => format!("1 publisher to {} subscribers", thousands(n as u64)),
-            Shape::Pairs(1) => "1 publisher, to its own subscriber".into(),
-            Shape::Pairs(n) if self.rate.is_some() || self.across.is_some() => format!("{n} pairs"),
-            Shape::Pairs(n) | Shape::Echo(n, _) => format!("{n} publishers, each to its own subscriber"),
+            Shape::Pairs(1) => "1 pair".into(),
+            Shape::Pairs(n) | Shape::Echo(n, _) => format!("{n} pairs"),
         };
-        let away = if self.subscribed == Subscribed::Away { " that is away" } else { "" };
-        let nodes =
-            self.across.map_or("", |across| if across { ", between two nodes" } else { ", on one node" });
-        let rate = self.rate.map(|rate| format!(", {} messages a second", thousands(rate as u64)));
+        let away = if self.subscribed == Subscribed::Away { " (offline)" } else { "" };
+        let nodes = self.across.map_or("", |across| if across { ", cross-node" } else { ", same node" });
+        let rate = self.rate.map(|rate| format!(", {} messages/s", thousands(rate as u64)));
         format!("{clients}{away}{nodes}{}, QoS {}", rate.unwrap_or_default(), self.qos)
     }
 
@@ -394,7 +392,7 @@ impl Publish {
             load::run(&job, time, &broker.pids).map_err(|e| io::Error::other(format!("{title}: {e}")))?;
         let mut samples = vec![(Metric::Cpu, title.clone(), measured.cpu_us())];
         if rate.is_some() || subscribed != Subscribed::Clean {
-            let times = [("median", measured.p50_us), ("p99", measured.p99_us)];
+            let times = [("p50", measured.p50_us), ("p99", measured.p99_us)];
             samples.extend(
                 times.map(|(name, us)| (Metric::Latency, format!("{title}, {name}"), us as f64 / 1e3)),
             );

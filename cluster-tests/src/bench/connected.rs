@@ -55,8 +55,8 @@ pub fn run(args: &Args) -> io::Result<()> {
         "restart" => args.restart(&mut table, dir),
         _ => {
             let [client, subscription] = connected_bytes(args.clients, args.persistent);
-            table.add("memory of a client in the replicated state", format!("{client} B"));
-            table.add("  of its subscription there", format!("{subscription} B"));
+            table.add("replicated state per client", format!("{client} B"));
+            table.add("replicated state per subscription", format!("{subscription} B"));
         }
     }
     println!("{table}");
@@ -73,57 +73,58 @@ impl Args {
     /// Lets every client take a step.
     fn step(&self, table: &mut Table, node: &Connected, step: Step, what: &str) {
         let (lap, clients) = (node.take(step, Turns::each(0..self.clients)), self.clients as f64);
-        table.add(what, format!("{}, {:.0} a second", seconds(lap.took), clients / lap.took.as_secs_f64()));
-        table.add("  CPU of one, with its client", format!("{:.1} µs", lap.cpu_s * 1e6 / clients));
+        table.add(what, format!("{}, {:.0}/s", seconds(lap.took), clients / lap.took.as_secs_f64()));
         table.add(
-            "  the first / the last tenth of them",
-            format!("{} / {}", seconds(lap.first), seconds(lap.last)),
+            "  CPU per client, including the client side",
+            format!("{:.1} µs", lap.cpu_s * 1e6 / clients),
         );
-        table.add("  longest time in which none was done", ms(lap.longest_gap));
+        table
+            .add("  first / last 10 % of clients", format!("{} / {}", seconds(lap.first), seconds(lap.last)));
+        table.add("  longest stall", ms(lap.longest_gap));
     }
 
     fn start(&self, table: &mut Table, dir: &Path) {
         let node = self.node(dir);
         let (begin, silent) = (node.memory(), self.clients / SILENT_EVERY);
-        table.add("memory without connections, with the clients' ends", mb(begin.resident));
+        table.add("baseline memory, including the client side", mb(begin.resident));
         node.open(silent);
         let per = |now: Memory, before: Memory, count: usize| {
             format!("{} B", (now.resident as i64 - before.resident as i64) / count as i64)
         };
-        table.add("memory of a connection before its CONNECT", per(node.memory(), begin, silent));
+        table.add("memory per connection before CONNECT", per(node.memory(), begin, silent));
         let mut last = begin;
         for (step, what) in [
             (Step::Connect, "CONNECT to CONNACK"),
-            (Step::Subscribe, "SUBSCRIBE to a topic of its own"),
-            (Step::Publish, "a message to itself at QoS 1"),
+            (Step::Subscribe, "SUBSCRIBE to a per-client topic"),
+            (Step::Publish, "publish to self, QoS 1"),
             (Step::Ping, "PINGREQ"),
-            (Step::SubscribeToAll, "SUBSCRIBE to a topic that all have"),
-            (Step::Hear, "one message to all at QoS 0"),
+            (Step::SubscribeToAll, "SUBSCRIBE to a common topic"),
+            (Step::Hear, "broadcast, QoS 0"),
         ] {
             self.step(table, &node, step, what);
             let now = node.memory();
-            table.add("  memory of it, for each client", per(now, last, self.clients));
+            table.add("  added memory per client", per(now, last, self.clients));
             table.add("  peak above that", mb(now.peak.saturating_sub(now.resident)));
             last = now;
         }
-        table.add("CPU of 65 seconds in which the clients do nothing", format!("{:.2} s", node.rest()));
-        table.add("memory of a client then", per(node.memory(), begin, self.clients));
+        table.add("CPU time over 65 idle seconds", format!("{:.2} s", node.rest()));
+        table.add("memory per idle client", per(node.memory(), begin, self.clients));
     }
 
     /// The same node after its process has ended without a shutdown.
     fn restart(&self, table: &mut Table, dir: &Path) {
         let node = self.node(dir);
         table.add("snapshots on disk", mb(node.snapshots));
-        table.add("log on disk", mb(node.log));
-        table.add("from start to ready", seconds(node.ready));
+        table.add("Raft log on disk", mb(node.log));
+        table.add("time to ready", seconds(node.ready));
         table.add("  memory without clients", mb(node.memory().resident));
-        self.step(table, &node, Step::Connect, "all are back: CONNECT to CONNACK");
+        self.step(table, &node, Step::Connect, "reconnect: CONNECT to CONNACK");
         if !self.persistent {
-            self.step(table, &node, Step::Subscribe, "SUBSCRIBE to a topic of its own");
-            self.step(table, &node, Step::SubscribeToAll, "SUBSCRIBE to a topic that all have");
+            self.step(table, &node, Step::Subscribe, "SUBSCRIBE to a per-client topic");
+            self.step(table, &node, Step::SubscribeToAll, "SUBSCRIBE to a common topic");
         }
         table.add("  memory", mb(node.memory().resident));
-        self.step(table, &node, Step::Leave, "DISCONNECT to the end of the connection");
+        self.step(table, &node, Step::Leave, "DISCONNECT to close");
         table.add("  memory without clients", mb(node.memory().resident));
     }
 }

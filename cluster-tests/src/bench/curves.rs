@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::Output;
 use super::brokers::Broker;
 use super::compare::connect_and_leave;
 use crate::cluster::Setup;
 use crate::load::{self, CpuTimer, Job, Shape};
-use crate::report::{Table, median, quantile, short, thousands};
+use crate::report::{Table, environment, median, quantile, short, thousands};
 use crate::wait;
 
 /// Up to this size, other work of the machine shows, and a node's other memory hides that of the items.
@@ -36,47 +35,45 @@ pub enum Curve {
 pub struct Args {
     /// All of them by default.
     curves: Vec<Curve>,
-    /// Only the two smallest sizes, to see whether everything works.
+    /// Only the two smallest sizes, as a smoke test.
     #[arg(long)]
     quick: bool,
-    #[command(flatten)]
-    output: Output,
 }
 
 /// The figures of one size, by key.
 type Point = BTreeMap<String, f64>;
 
-/// Key and title of a row, then its chart and line in the plot. Rows without a chart are not plotted.
-type Row = (&'static str, &'static str, &'static str, &'static str);
+/// Key and title of a row.
+type Row = (&'static str, &'static str);
 
-const MESSAGE: &str = "CPU of a message, µs";
-const LOG_IN: &str = "CPU of a log-in, µs";
 const NODE_ROWS: [Row; 5] = [
-    ("across", "CPU of a message between clients of two nodes, µs", MESSAGE, "between two nodes"),
-    ("local", "the same on one node, µs", MESSAGE, "on one node"),
-    ("connect", "CPU of a log-in on the client's node, µs", LOG_IN, "on the client's node"),
-    ("elsewhere", "the same on each other node, µs", LOG_IN, "on each other node"),
-    ("idle", "CPU of a node that does nothing, % of a core", "", ""),
+    ("across", "CPU per message, cross-node (µs)"),
+    ("local", "CPU per message, same node (µs)"),
+    ("connect", "CPU per connect on the client's node (µs)"),
+    ("elsewhere", "CPU per connect on each other node (µs)"),
+    ("idle", "idle CPU per node (% of a core)"),
 ];
 
 fn item_rows(create: &'static str) -> Vec<Row> {
     vec![
-        ("all", "CPU of a message, µs, if all take turns", MESSAGE, "all take turns"),
-        ("few", "the same, if 1,000 of them do", MESSAGE, "1,000 of them do"),
-        ("bytes", "memory of one, bytes", "Memory of one, bytes", ""),
-        ("create", create, "", ""),
+        ("all", "CPU per message, all active (µs)"),
+        ("few", "CPU per message, 1,000 active (µs)"),
+        ("bytes", "memory per item (bytes)"),
+        ("create", create),
     ]
 }
 
 pub fn run(args: &Args) -> io::Result<()> {
     for &curve in if args.curves.is_empty() { Curve::value_variants() } else { &args.curves } {
-        let (many, connect) = ([1_000, 10_000, 100_000, 1_000_000], "CPU to connect and subscribe, µs");
+        let (many, connect) = ([1_000, 10_000, 100_000, 1_000_000], "CPU per connect and subscribe (µs)");
         let (title, sizes, rows) = match curve {
             Curve::Connections => ("Connected clients", many, item_rows(connect)),
-            Curve::Subscriptions => {
-                ("Subscriptions", [10_000, 100_000, 1_000_000, 3_000_000], item_rows("CPU to subscribe, µs"))
-            }
-            Curve::Retained => ("Retained messages", many, item_rows("CPU to retain a new one, µs")),
+            Curve::Subscriptions => (
+                "Subscriptions",
+                [10_000, 100_000, 1_000_000, 3_000_000],
+                item_rows("CPU per subscribe (µs)"),
+            ),
+            Curve::Retained => ("Retained messages", many, item_rows("CPU per new retained message (µs)")),
             Curve::Sessions => ("Persistent sessions", many, item_rows(connect)),
             Curve::Nodes => ("Nodes", [1, 3, 5, 10], NODE_ROWS.to_vec()),
         };
@@ -85,18 +82,7 @@ pub fn run(args: &Args) -> io::Result<()> {
         for &size in &sizes[..if args.quick { 2 } else { 4 }] {
             points.push((size, if curve == Curve::Nodes { of_nodes(size)? } else { of_items(&name, size)? }));
         }
-        let line = |(key, .., line): &Row| {
-            (
-                *line,
-                Vec::from_iter(points.iter().filter_map(|(size, point)| Some((*size, *point.get(*key)?)))),
-            )
-        };
-        let charts =
-            rows.chunk_by(|a, b| a.2 == b.2).map(|rows| (rows[0].2, Vec::from_iter(rows.iter().map(line))));
-        let charts =
-            Vec::from_iter(charts.filter(|(chart, lines)| !chart.is_empty() && !lines[0].1.is_empty()));
-        let plot = args.output.plot(&format!("curves/{name}"), "curves", title, charts)?;
-        args.output.section("curves", &name, &format!("{plot}{}", table(&rows, &points)))?;
+        println!("{}{title}\n\n{}", environment()?, table(&rows, &points));
     }
     Ok(())
 }
@@ -104,8 +90,8 @@ pub fn run(args: &Args) -> io::Result<()> {
 /// The last column is the largest figure of the row divided by the smallest.
 fn table(rows: &[Row], points: &[(usize, Point)]) -> Table {
     let mut table =
-        Table::new("", points.iter().map(|(size, _)| thousands(*size as u64)).chain(["÷".into()]));
-    for (key, title, ..) in rows {
+        Table::new("", points.iter().map(|(size, _)| thousands(*size as u64)).chain(["max ÷ min".into()]));
+    for (key, title) in rows {
         let values = points.iter().map(|(_, point)| point.get(*key).copied());
         let known: Vec<f64> = values.clone().flatten().collect();
         let [least, most] = [0.0, 1.0].map(|share| quantile(&known, share));
@@ -164,7 +150,7 @@ mod tests {
 
     fn row(values: [f64; 2]) -> String {
         let points = values.map(|value| (3, Point::from([("key".into(), value)])));
-        let table = table(&[("key", "title", "", "")], &points).to_string();
+        let table = table(&[("key", "title")], &points).to_string();
         crate::report::unpadded(table.lines().last().expect("a row"))
     }
 

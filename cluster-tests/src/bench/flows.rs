@@ -37,9 +37,9 @@ const MIN_PER_SECOND: f64 = 20_000.0;
 enum Part {
     /// CPU and memory of flows that send nothing.
     Cost,
-    /// A web service, a request per message.
+    /// HTTP, one request per message.
     Http,
-    /// A web service, 100 messages per request.
+    /// HTTP, 100 messages per request.
     HttpBatch,
     Postgres,
     /// Apache Kafka.
@@ -52,7 +52,7 @@ enum Part {
 pub struct Args {
     /// All of them by default. `scripts/test-tools servers` installs the servers.
     parts: Vec<Part>,
-    /// Flows of other topics.
+    /// Flows on other topics.
     #[arg(long, default_value_t = 10_000, value_parser = at_least(1))]
     flows: usize,
     /// Rounds of `cost`; each measures with and without flows.
@@ -146,11 +146,11 @@ fn cost(cluster: &Cluster, args: &Args) -> Failures {
     let each_kb = (Process(cluster.pid(1)).memory_kb() as f64 - before_kb) * 1.024 / args.flows as f64;
     println!("An idle flow takes {each_kb:.1} kB of memory.\n");
 
-    let mut table = Table::new("CPU of a node per message, µs", ["without", "with", "more", "ratio"]);
+    let mut table = Table::new("CPU of a node per message, µs", ["without", "with", "overhead", "ratio"]);
     let mut failures = Vec::new();
     let filtering = [silent(format!("{SELECT} 30"))];
     for (what, flows, is_filter) in
-        [("flows of other topics", &others[..], false), ("a flow whose WHERE is false", &filtering, true)]
+        [("flows on other topics", &others[..], false), ("a flow whose WHERE is false", &filtering, true)]
     {
         // Per QoS, then without and with flows: the figure of each round.
         let mut times = [[vec![], vec![]], [vec![], vec![]]];
@@ -235,14 +235,14 @@ fn throughput(cluster: &Cluster, part: Part, args: &Args) -> Failures {
     let (count, cpu_s) = ((sent() - before) as f64, cpu.seconds());
     let per_second = count / begin.elapsed().as_secs_f64();
     println!(
-        "{part:?}: {} messages a second, {} µs of the nodes' CPU each",
+        "{part:?}: {} messages/s, {} µs of node CPU per message",
         short(per_second),
         short(cpu_s * 1e6 / count)
     );
     wait::eventually("the flow has sent everything", TIMEOUT, || (sent() >= engine.sent()).then_some(()));
     let (published, arrived) = (engine.sent(), arrived());
     let lost = (arrived != published).then(|| format!("{part:?}: {arrived} of {published} messages arrived"));
-    let slow = (per_second < MIN_PER_SECOND)
-        .then(|| format!("{part:?}: fewer than {MIN_PER_SECOND} messages a second"));
+    let slow =
+        (per_second < MIN_PER_SECOND).then(|| format!("{part:?}: fewer than {MIN_PER_SECOND} messages/s"));
     Ok(lost.into_iter().chain(slow).collect())
 }

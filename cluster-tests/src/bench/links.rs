@@ -33,12 +33,12 @@ pub fn measure(broker: &Broker, round_trip: Duration, time: Duration) -> io::Res
         }
         io::Result::Ok((bulk.join().expect("the load generator does not panic")?, times))
     })?;
-    let link = format!("{} ms round trip", round_trip.as_millis());
-    let title = format!("{BULK_PUBLISHERS} publishers of {} kB, {link}", BULK_PAYLOAD / 1_000);
+    let link = format!("{} ms RTT", round_trip.as_millis());
+    let title = format!("{BULK_PUBLISHERS} publishers, {} kB messages, {link}", BULK_PAYLOAD / 1_000);
     let mut samples = vec![(Metric::Bandwidth, title, bulk.per_second() * BULK_PAYLOAD as f64 / 1e6)];
     for (at, request) in REQUESTS.into_iter().enumerate() {
         let times: Vec<Duration> = times.iter().map(|times| times[at]).collect();
-        samples.extend(percentiles(Metric::Request, &format!("{request} beside them, {link}"), &times));
+        samples.extend(percentiles(Metric::Request, &format!("{request} under bulk load, {link}"), &times));
     }
     Ok(samples)
 }

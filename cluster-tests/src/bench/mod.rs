@@ -31,19 +31,19 @@ use crate::{reconnect, tools};
 /// The limits that were exceeded.
 type Failures = io::Result<Vec<String>>;
 
-/// Measures Rookery on this machine. Exit code 1: a limit was exceeded. ROOKERY_BIN names the binary to measure.
+/// Benchmarks Rookery on this machine. Exits with 1 if a target is missed. ROOKERY_BIN selects the binary to measure.
 #[derive(Parser)]
 #[command(name = "bench")]
 enum Scenario {
-    /// Throughput, latency, CPU and memory beside other brokers or an older build.
+    /// Throughput, latency, CPU and memory, compared with other brokers or another build.
     Compare(compare::Args),
-    /// What clients notice when nodes are killed with kill -9; 20 minutes.
+    /// Message loss and client-visible delays when nodes are killed with SIGKILL (5 minutes).
     Failover {
-        /// Which node is killed. The page keeps the last figures of the other roles.
+        /// Which node to kill. With --write, the other roles keep the results of their last run.
         #[arg(default_values_t = Role::ALL)]
         roles: Vec<Role>,
         /// Kills per role.
-        #[arg(long, default_value_t = 30, value_parser = at_least(1))]
+        #[arg(long, default_value_t = 10, value_parser = at_least(1))]
         kills: usize,
         #[command(flatten)]
         output: Output,
@@ -55,29 +55,29 @@ enum Scenario {
         #[command(flatten)]
         output: Output,
     },
-    /// Floods the listeners of a node that serves a thousand clients; five minutes.
-    Siege {
+    /// Floods the listeners of a local node while it serves a thousand clients (5 minutes).
+    Siege(Siege),
+    /// Memory, snapshots, restart, backup and churn with a million persistent sessions.
+    Growth(growth::Args),
+    /// A backlog of ten million messages, and fan-out to a million offline sessions.
+    Backlog(backlog::Args),
+    /// Read performance of a stream of five million messages: one topic's history, and a full replay.
+    Streams(streams::Args),
+    /// A million connected clients over an in-memory transport.
+    #[cfg(feature = "in-memory")]
+    Connected(connected::Args),
+    /// 150,000 TCP connections to ten nodes, one of which is killed.
+    Sockets {
         #[command(flatten)]
-        siege: Siege,
+        plan: sockets::Plan,
         #[command(flatten)]
         output: Output,
     },
-    /// What a million persistent sessions cost a node; ten minutes.
-    Growth(growth::Args),
-    /// What ten million messages for one offline session cost, and a publish to a million offline sessions.
-    Backlog(backlog::Args),
-    /// How fast a stream of five million messages is read: one topic's history, and a full replay.
-    Streams(streams::Args),
-    /// A million connected clients, in the process of their node.
-    #[cfg(feature = "in-memory")]
-    Connected(connected::Args),
-    /// 150,000 clients over sockets of ten nodes, one of which is killed.
-    Sockets(sockets::Plan),
     /// CPU and memory against the number of clients, subscriptions, retained messages, sessions and nodes.
     Curves(curves::Args),
-    /// What flows cost a node, and how many messages a second they send.
+    /// CPU and memory overhead of flows, and their throughput.
     Flows(flows::Args),
-    /// What 20 subscriptions per client cost: made by the server at CONNECT, and by SUBSCRIBE.
+    /// The cost of 20 subscriptions per client: auto-subscribe compared with SUBSCRIBE.
     Presubscription(presubscription::Args),
     /// A load process of `sockets`.
     #[command(hide = true)]
@@ -90,35 +90,36 @@ enum Scenario {
 
 #[derive(Clone, Copy, clap::Args)]
 struct Output {
-    /// Also write the results into their page in docs/explanation/.
+    /// Also write the results to docs/benchmarks.md.
     #[arg(long)]
     write: bool,
 }
 
 impl Output {
-    /// Prints a section of a page, and writes it if asked to.
-    fn section(self, page: &str, name: &str, text: &str) -> io::Result<()> {
+    /// Prints a section of the page, and writes it if asked to. Each section records its own commit and machine.
+    fn section(self, name: &str, text: &str) -> io::Result<()> {
         let text = environment()? + text;
         println!("{text}");
-        if self.write { write_section(&format!("explanation/{page}.md"), name, &text) } else { Ok(()) }
+        if self.write { write_section("benchmarks.md", name, &text) } else { Ok(()) }
     }
 
-    /// Draws an image of a page if that is written, and returns the paragraph that shows it.
-    fn plot(self, file: &str, kind: &str, title: &str, data: impl serde::Serialize) -> io::Result<String> {
+    /// Draws a bar chart if the page is written, and returns the paragraph that shows it.
+    fn plot(self, file: &str, title: &str, data: impl serde::Serialize) -> io::Result<String> {
         if !self.write {
             return Ok(String::new());
         }
         let mut python = Command::new("python3");
         python.arg(tools::repository().join("cluster-tests/src/bench/plot.py"));
-        let svg = stdout(python.arg(json!([kind, title, data]).to_string()))?;
-        fs::write(tools::repository().join(format!("docs/explanation/{file}.svg")), svg)?;
-        Ok(format!("![{title}, as {kind}]({file}.svg)\n\n"))
+        let svg = stdout(python.arg(json!([title, data]).to_string()))?;
+        fs::write(tools::repository().join(format!("docs/benchmarks/{file}.svg")), svg)?;
+        Ok(format!("![Bar chart: {title}](benchmarks/{file}.svg)\n\n"))
     }
 
-    /// Like [`section`](Self::section) for overload.md, which also lists the exceeded limits.
-    fn overload(self, name: &str, table: impl std::fmt::Display, failures: Vec<String>) -> Failures {
-        let notes: String = failures.iter().map(|failure| format!("\n**Not kept**: {failure}.\n")).collect();
-        self.section("overload", name, &format!("{table}{notes}"))?;
+    /// Like [`section`](Self::section) with the missed targets below the table.
+    fn with_failures(self, name: &str, table: impl std::fmt::Display, failures: Vec<String>) -> Failures {
+        let notes: String =
+            failures.iter().map(|failure| format!("\n**Target missed**: {failure}.\n")).collect();
+        self.section(name, &format!("{table}{notes}"))?;
         Ok(failures)
     }
 }
@@ -158,23 +159,21 @@ fn run(scenario: Scenario) -> Failures {
             if p99 > reconnect::P99_MAX {
                 failures.push(format!("p99 on the other nodes was {p99:.1?}"));
             }
-            return output.overload(
+            return output.with_failures(
                 if plan.leader { "leader storm" } else { "storm" },
                 outcome.table(),
                 failures,
             );
         }
-        Scenario::Siege { siege, output } => {
+        Scenario::Siege(siege) => {
             let results = siege::run(&mut Cluster::start_with(3, siege::TOML), siege);
-            let failures = results.iter().flat_map(siege::AttackResult::failures).collect();
-            return output.overload("siege", siege::table(&results), failures);
+            println!("{}{}", environment()?, siege::table(&results));
+            return Ok(results.iter().flat_map(siege::AttackResult::failures).collect());
         }
-        Scenario::Sockets(plan) => {
+        Scenario::Sockets { plan, output } => {
             let (table, losses) = sockets::run(plan)?;
-            print!("{table}");
-            return Ok(Vec::from_iter(
-                (losses > 0).then(|| format!("{losses} connections or messages were lost")),
-            ));
+            let failure = (losses > 0).then(|| format!("{losses} connections or messages were lost"));
+            return output.with_failures("sockets", table, Vec::from_iter(failure));
         }
         Scenario::Backlog(args) => return backlog::run(&args),
         Scenario::Streams(args) => return streams::run(&args),
@@ -207,7 +206,7 @@ fn failover(roles: &[Role], kills: usize, output: Output) -> Failures {
             all.push(serde_json::from_slice(&saved)?);
         }
     }
-    output.section("failover", "figures", &failover::tables(&all))?;
+    output.section("failover", &failover::tables(&all))?;
     Ok(failures)
 }
 

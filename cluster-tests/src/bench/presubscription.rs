@@ -30,8 +30,8 @@ pub fn run(&Args { rounds, clients, rate }: &Args) -> Failures {
         (0..4).map(|n| format!("own/%c/{n}")).chain((0..16).map(|n| format!("group/{n}"))).collect();
     let start = |toml: &str| Cluster::start_with(1, &format!("[limits]\naccept_rate = 0\n{toml}"));
     let nodes = [
-        ("by the server", start(&format!("[clients]\nsubscriptions = {filters:?}")), &[][..]),
-        ("by SUBSCRIBE", start(""), &filters),
+        ("auto-subscribe", start(&format!("[clients]\nsubscriptions = {filters:?}")), &[][..]),
+        ("SUBSCRIBE", start(""), &filters),
     ];
     let (mut runs, mut failures) = ([Vec::new(), Vec::new()], Vec::new());
     for turn in (0..rounds).flat_map(|round| [round % 2, 1 - round % 2]) {
@@ -59,12 +59,12 @@ pub fn run(&Args { rounds, clients, rate }: &Args) -> Failures {
             (subscriptions() == 0).then_some(())
         });
     }
-    let headings = ["CPU µs per client", "packets", "bytes", "ready, median ms", "p99 ms"];
+    let headings = ["CPU µs per client", "packets", "bytes", "ready, p50 ms", "p99 ms"];
     let mut table = Table::new("20 subscriptions", headings);
     for ((title, ..), runs) in nodes.iter().zip(&runs) {
         table.row(title, (0..headings.len()).map(|column| short(median(runs.iter().map(|run| run[column])))));
     }
     let ratio = median(runs[0].iter().zip(&runs[1]).map(|(server, client)| server[0] / client[0]));
-    println!("{table}\nBy the server they take {ratio:.2} times the CPU; medians of {rounds} rounds.");
+    println!("{table}\nAuto-subscribe takes {ratio:.2} times the CPU; medians of {rounds} rounds.");
     Ok(failures)
 }

@@ -32,15 +32,15 @@ pub enum Metric {
 
 /// The tables in their order, with titles and the names of their plots.
 pub const METRICS: [(Metric, &str, Option<&str>); 9] = [
-    (Metric::Speed, "Messages delivered a second", Some("speed")),
-    (Metric::Bandwidth, "Megabytes acknowledged a second", None),
-    (Metric::Cpu, "CPU seconds for a million messages", Some("cpu")),
-    (Metric::Latency, "Milliseconds from publisher to subscriber", None),
-    (Metric::Request, "Milliseconds to the acknowledgement, one request at a time", None),
-    (Metric::Connect, "CPU microseconds for a client that connects and leaves", Some("connect")),
-    (Metric::ConnAck, "Milliseconds from CONNECT to CONNACK", None),
-    (Metric::Memory, "Bytes of memory for an idle connection", Some("memory")),
-    (Metric::Idle, "CPU of a node when nothing happens, in percent of a core", None),
+    (Metric::Speed, "Throughput (messages/s)", Some("speed")),
+    (Metric::Bandwidth, "Acknowledged throughput (MB/s)", None),
+    (Metric::Cpu, "CPU per message (µs)", Some("cpu")),
+    (Metric::Latency, "End-to-end latency (ms)", None),
+    (Metric::Request, "Request latency (ms)", None),
+    (Metric::Connect, "CPU per connect and disconnect (µs)", Some("connect")),
+    (Metric::ConnAck, "Connect latency (ms)", None),
+    (Metric::Memory, "Memory per idle connection (bytes)", Some("memory")),
+    (Metric::Idle, "Idle CPU per node (% of a core)", None),
 ];
 
 /// A figure with its table and row.
@@ -132,7 +132,7 @@ impl Results {
             Some((format!("{name} ÷ baseline"), *name, vec![*baseline]))
         });
         let durable = (format!("{THREE_NODES} ÷ NATS"), THREE_NODES, vec![NATS]);
-        variants.chain([durable, ("÷ best".into(), ROOKERY, others.clone())]).collect()
+        variants.chain([durable, ("Rookery ÷ best".into(), ROOKERY, others.clone())]).collect()
     }
 
     fn ratio_to(&self, metric: Metric, row: &str, broker: &str, others: &[&str]) -> Option<f64> {

@@ -122,7 +122,7 @@ fn replay(Filled { cluster, contents }: &Filled) -> Failures {
         let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| quantile(&latencies, share));
         table.row(format!("QoS {qos}"), [seconds(time), short(per_s), ms(p50), ms(p99), ms(max)]);
         if per_s < REPLAY_PER_S_MIN {
-            failures.push(format!("QoS {qos}: the replay delivers {} messages a second", short(per_s)));
+            failures.push(format!("QoS {qos}: the replay delivers {} messages/s", short(per_s)));
         }
         if p99 > BYSTANDER_P99_MAX {
             failures.push(format!("QoS {qos}: the p99 latency of other clients is {}", ms(p99)));

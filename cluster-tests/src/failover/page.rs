@@ -1,4 +1,4 @@
-//! The tables of `docs/explanation/failover.md`.
+//! The failover tables of `docs/benchmarks.md`.
 
 use super::{Figure, Figures, Role};
 use crate::report::{Table, thousands};
@@ -34,30 +34,26 @@ fn rows(role: Role) -> Vec<Row> {
     let durable_dead = if elects { Bound::Ms(ELECTION_MS) } else { Bound::AsBefore(Figure::DurableBefore) };
     let row = |figure, what, bound| Row { figure, what, bound };
     vec![
-        row(Figure::Durable, "PUBACK, for a persistent session on a live node", durable),
-        row(Figure::DurableDead, "PUBACK, for a persistent session whose owner died", durable_dead),
+        row(Figure::Durable, "PUBACK, persistent session on a surviving node", durable),
+        row(Figure::DurableDead, "PUBACK, persistent session on the killed node", durable_dead),
         row(
             Figure::Direct,
-            "PUBACK, for a clean session on a live node",
+            "PUBACK, clean session on a surviving node",
             Bound::AsBefore(Figure::DirectBefore),
         ),
-        row(Figure::DirectDead, "PUBACK, for a clean session of the dead node", Bound::Ms(LEASE_MS)),
+        row(Figure::DirectDead, "PUBACK, clean session on the killed node", Bound::Ms(LEASE_MS)),
         row(Figure::SubAck, "SUBACK", Bound::Ms(LEASE_MS)),
-        row(Figure::Retained, "PUBACK of a retained message", Bound::Ms(LEASE_MS)),
-        row(Figure::Back, "CONNACK of another node to a client of the dead one", Bound::Ms(ELECTION_MS)),
-        row(
-            Figure::Queue,
-            "that client has its queue: 100 unacknowledged messages, QoS 1 and 2",
-            Bound::Ms(ELECTION_MS),
-        ),
-        row(Figure::Will, "a will of the dead node's clients", Bound::Ms(DEATH_MS)),
-        row(Figure::Takeover, "takeover from a live node, CONNECT to CONNACK", Bound::Ms(TAKEOVER_MS)),
+        row(Figure::Retained, "PUBACK, retained message", Bound::Ms(LEASE_MS)),
+        row(Figure::Back, "reconnect to another node: CONNACK", Bound::Ms(ELECTION_MS)),
+        row(Figure::Queue, "reconnect: 100 unacknowledged messages redelivered", Bound::Ms(ELECTION_MS)),
+        row(Figure::Will, "will published", Bound::Ms(DEATH_MS)),
+        row(Figure::Takeover, "session takeover between live nodes", Bound::Ms(TAKEOVER_MS)),
     ]
 }
 
 /// What was lost, and a section with the times for each role.
 pub fn tables(all: &[Figures]) -> String {
-    format!("## What was lost\n\n{}{}", losses(all), all.iter().map(times).collect::<String>())
+    format!("### Message loss\n\n{}{}", losses(all), all.iter().map(times).collect::<String>())
 }
 
 fn losses(all: &[Figures]) -> Table {
@@ -65,7 +61,7 @@ fn losses(all: &[Figures]) -> Table {
     let mut row =
         |what: &str, of: &dyn Fn(&Figures) -> u64| table.row(what, all.iter().map(of).map(thousands));
     row("kills", &|f| f.kills as u64);
-    row("of these, kills of the leader", &|f| f.leaders as u64);
+    row("kills that hit the leader", &|f| f.leaders as u64);
     row("messages acknowledged", &|f| f.of_load("acknowledged"));
     row("deliveries", &|f| f.of_load("delivered"));
     row("**acknowledged and lost**", &|f| f.of_load("violations/lost") + f.of_load("undecided"));
@@ -80,13 +76,13 @@ fn losses(all: &[Figures]) -> Table {
     row("**wills not published**", &|f| f.wills_missing);
     row("**wills published twice**", &|f| f.wills_twice);
     row("**queues with changed messages, packet ids or order**", &|f| f.queues_wrong);
-    row("repeated at QoS 1 (allowed)", &|f| f.of_load("repeated_qos1"));
-    row("errors to clients of live nodes (they tried again)", &|f| f.errors);
+    row("duplicated at QoS 1 (allowed)", &|f| f.of_load("repeated_qos1"));
+    row("client errors on surviving nodes (retried)", &|f| f.errors);
     table
 }
 
 fn times(figures: &Figures) -> String {
-    let mut table = Table::new("milliseconds", ["at most", "median", "p99", "longest", "kept"]);
+    let mut table = Table::new("milliseconds", ["p99 target", "p50", "p99", "max", "met"]);
     for Row { figure, what, bound } in rows(figures.role) {
         if figures.count(figure) == 0 {
             continue;
@@ -96,7 +92,7 @@ fn times(figures: &Figures) -> String {
             Bound::Ms(most) => (format!("{most:.0}"), most),
             Bound::AsBefore(before) => {
                 let [median, normal] = [0.5, 0.99].map(|share| figures.quantile(before, share));
-                (format!("as before: {median:.0}, p99 {normal:.0}"), normal + NOISE_MS)
+                (format!("baseline (p50 {median:.0}, p99 {normal:.0})"), normal + NOISE_MS)
             }
         };
         let kept = if high <= most { "yes" } else { "**no**" };
@@ -104,7 +100,7 @@ fn times(figures: &Figures) -> String {
         table.row(what, [&bound, &median, &high, &longest, kept]);
     }
     format!(
-        "\n## When a node dies: {}, {} kills\n\n{table}\n\
+        "\n### Recovery time: {} killed, {} kills\n\n{table}\n\
          The clients of `rookery failover test` reconnected within {} ms (p99).\n",
         figures.role,
         figures.kills,
@@ -129,12 +125,12 @@ mod tests {
         figures.load.insert("violations/lost".to_owned(), 1_234);
         let page = crate::report::unpadded(&tables(&[figures]));
         let line = |what: &str| page.lines().find(|line| line.contains(what)).unwrap_or_default();
-        assert!(line("persistent session on a live node").ends_with("| yes |"), "{page}");
+        assert!(line("persistent session on a surviving node").ends_with("| yes |"), "{page}");
         assert!(
-            line("clean session on a live node").ends_with("| **no** |"),
+            line("clean session on a surviving node").ends_with("| **no** |"),
             "no samples from before the kill"
         );
-        assert!(line("a will of").ends_with("| 3000 | 2000.0 | 2000.0 | 2000.0 | yes |"), "{page}");
+        assert!(line("will published").ends_with("| 3000 | 2000.0 | 2000.0 | 2000.0 | yes |"), "{page}");
         assert!(line("acknowledged and lost").contains("| 1,234 |"), "{page}");
         assert_eq!(line("SUBACK |"), "", "figures without samples have no row");
     }

@@ -48,13 +48,13 @@ impl Grown {
         let restored = timed(|| cli::cluster(new.api(1), &["init", "--restore", path]));
         assert_eq!(new.metric(1, "rookery_persistent_sessions"), self.count as f64);
         let bytes = fs::metadata(&file).expect("written").len();
-        table.add("backup, with a subscription and a message per session", mb(bytes));
-        table.add("making it", seconds(made));
-        table.add("checking it", seconds(checked));
-        table.add("restoring it, until the node serves", seconds(restored));
+        table.add("backup size, with a subscription and a message per session", mb(bytes));
+        table.add("backup time", seconds(made));
+        table.add("check time", seconds(checked));
+        table.add("restore time, until ready", seconds(restored));
         let times: Vec<Duration> = samples.iter().map(|(sent, acked)| *acked - *sent).collect();
         let (quiet, during) = times.split_at(samples.partition_point(|(sent, _)| *sent < begun));
-        table.add_times("PUBLISH to PUBACK, no backup", quiet);
-        table.add_times("PUBLISH to PUBACK, during the backup", during);
+        table.add_times("PUBACK latency, no backup", quiet);
+        table.add_times("PUBACK latency, during the backup", during);
     }
 }

@@ -8,12 +8,10 @@ pub mod connected;
 mod restart;
 mod rig;
 pub mod sockets;
-mod split;
 mod stall;
 mod trend;
 
 pub use churn::{Arenas, Churn, Sample, churn};
 pub use restart::Grown;
-pub use split::{Share, Split, share};
 pub use stall::{connected_bytes, stall};
 pub use trend::slope;

@@ -29,6 +29,8 @@ pub struct Grown {
     pub(super) count: usize,
     /// How long it took to make the sessions.
     pub made: Duration,
+    /// Resident memory of the node before it had sessions.
+    empty_kb: u64,
 }
 
 /// Bytes of the files in a directory.
@@ -44,6 +46,7 @@ impl Grown {
     /// When the node does not accept them all.
     pub fn make(count: usize) -> Self {
         let cluster = Cluster::start(1);
+        let empty_kb = Process(cluster.pid(1)).memory_kb();
         let sessions = Sessions {
             brokers: cluster.mqtt_all(),
             prefix: fresh("device"),
@@ -53,7 +56,7 @@ impl Grown {
         let begun = Instant::now();
         sessions.make(0..count).expect("the sessions are made");
         let made = begun.elapsed();
-        let grown = Self { cluster, sessions, count, made };
+        let grown = Self { cluster, sessions, count, made, empty_kb };
         assert!(grown.is_whole(), "sessions are missing");
         grown
     }
@@ -70,11 +73,11 @@ impl Grown {
         self.cluster.kill9(1);
         let data = self.cluster.node(1).data_dir();
         table.add("snapshots on disk", mb(size_of(&data.join("snapshot"))));
-        table.add("log on disk", mb(size_of(&data.join("raft"))));
+        table.add("Raft log on disk", mb(size_of(&data.join("raft"))));
 
         let begun = Instant::now();
         self.cluster.restart(1);
-        table.add("from start to ready", seconds(begun.elapsed()));
+        table.add("restart after SIGKILL: time to ready", seconds(begun.elapsed()));
         let one = self.count / 2;
         let mut client =
             Client::connect(self.cluster.mqtt(1), &self.sessions.options(one)).expect("connects");
@@ -83,10 +86,13 @@ impl Grown {
         let code = publisher.publish(&self.sessions.topic(one), "for one", 1);
         assert_eq!(code.expect("acknowledged"), 0);
         assert_eq!(client.recv(SOON).expect("delivered").text(), "for one");
-        table.add("from start until one session had its message", seconds(begun.elapsed()));
+        table.add("restart after SIGKILL: time to first delivery", seconds(begun.elapsed()));
         client.disconnect().expect("disconnects");
         assert!(self.is_whole(), "sessions are missing");
-        table.add("resident memory", mb(Process(self.cluster.pid(1)).memory_kb() * 1024));
+        let resident_kb = Process(self.cluster.pid(1)).memory_kb();
+        table.add("resident memory after the restart", mb(resident_kb * 1024));
+        let session_bytes = resident_kb.saturating_sub(self.empty_kb) * 1024 / self.count as u64;
+        table.add("memory per session, over an empty node", format!("{session_bytes} B"));
     }
 
     pub(super) fn publisher(&self) -> Client {
@@ -142,7 +148,7 @@ impl Grown {
             }
         });
         table.add("snapshots written under load", written() - before);
-        table.add_times("PUBLISH to PUBACK, no snapshot", &quiet);
-        table.add_times("PUBLISH to PUBACK, during a snapshot", &during);
+        table.add_times("PUBACK latency, no snapshot", &quiet);
+        table.add_times("PUBACK latency, during a snapshot", &during);
     }
 }

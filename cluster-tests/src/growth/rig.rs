@@ -24,7 +24,7 @@ pub(super) struct Rig {
     applied: Applied,
 }
 
-pub(super) fn client(number: usize) -> Arc<str> {
+fn client(number: usize) -> Arc<str> {
     format!("device-{number}").into()
 }
 
@@ -119,13 +119,9 @@ impl Rig {
         self.apply(releases(numbers.into_iter(), &claimed));
     }
 
-    pub(super) fn take_applied(&mut self) -> Applied {
-        std::mem::take(&mut self.applied)
-    }
-
     /// Adds how long the packs since the last call took.
     pub(super) fn report(&mut self, table: &mut Table, phase: &str) {
-        let Applied { wall, cpu } = self.take_applied();
+        let Applied { wall, cpu } = std::mem::take(&mut self.applied);
         table.add_times(&format!("apply of {MAX_PACK_COMMANDS} commands, {phase}, CPU"), &cpu);
         table.add_times(&format!("apply of {MAX_PACK_COMMANDS} commands, {phase}, elapsed"), &wall);
     }
@@ -133,8 +129,8 @@ impl Rig {
 
 /// How long packs took to apply.
 #[derive(Default)]
-pub(super) struct Applied {
+struct Applied {
     wall: Vec<Duration>,
     /// CPU time of the applying thread.
-    pub cpu: Vec<Duration>,
+    cpu: Vec<Duration>,
 }

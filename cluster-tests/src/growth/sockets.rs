@@ -128,20 +128,16 @@ pub fn run(plan: Plan) -> io::Result<(Table, usize)> {
     let mut table = Table::default();
     table.add("nodes, clients", format!("{nodes}, {count}"));
     let mut cluster = Cluster::start(nodes);
-    table.add("memory of a node without clients", memory(&cluster));
+    table.add("memory per node, no clients", memory(&cluster));
     let leader = cluster.leader();
     let (begun, cpu_before) = (Instant::now(), cpu_s(&cluster, leader));
     let mut clients = Clients::start(plan, &cluster)?;
     clients.until("all clients have subscribed", |now| now.ready == count);
-    table.add(
-        format!("all clients have their subscriptions, {rate} come in a second"),
-        seconds(begun.elapsed()),
-    );
+    table.add(format!("time to connect and subscribe {count} clients at {rate}/s"), seconds(begun.elapsed()));
     let cpu_after = cpu_s(&cluster, leader);
     let [leader_us, other_us] = [0, 1].map(|i| (cpu_after[i] - cpu_before[i]) * 1e6 / count as f64);
-    table
-        .add("  CPU for each on the leader; on another node", format!("{leader_us:.0} µs; {other_us:.0} µs"));
-    table.add("memory of a node with them", memory(&cluster));
+    table.add("CPU per client: leader; follower", format!("{leader_us:.0} µs; {other_us:.0} µs"));
+    table.add("memory per node, all clients connected", memory(&cluster));
 
     let victim = if plan.leader { cluster.leader() } else { cluster.follower(&[]) };
     let entry = cluster.mqtt(if victim == 1 { 2 } else { 1 });
@@ -154,11 +150,11 @@ pub fn run(plan: Plan) -> io::Result<(Table, usize)> {
         quiet = clients.until("all clients have a message", |now| now.receivers(number) == count);
         times.push(sent[number].elapsed());
     }
-    table.add("all have a message that was published once, at QoS 1", seconds(median(times)));
+    table.add("broadcast to all clients, QoS 1", seconds(median(times)));
 
     let displaced = cluster.metric(victim, "rookery_connections") as usize;
     let role = if plan.leader { "the leader" } else { "a follower" };
-    table.add(format!("clients of {role}, which is killed"), displaced);
+    table.add(format!("clients on the killed node ({role})"), displaced);
     let killed = Instant::now();
     cluster.kill9(victim);
     let (mut back, mut others_waited, mut others_have) = (None, Duration::ZERO, BEFORE);
@@ -177,16 +173,16 @@ pub fn run(plan: Plan) -> io::Result<(Table, usize)> {
         }
         back.is_some() && (BEFORE..sent.len()).any(|number| now.receivers(number) == count)
     });
-    table.add("all have their subscriptions again", seconds(back.unwrap_or_default()));
-    table.add("all have a message that was published after the kill", seconds(killed.elapsed()));
+    table.add("time until all have resubscribed", seconds(back.unwrap_or_default()));
+    table.add("time until all have received a new broadcast", seconds(killed.elapsed()));
     for id in (1..).take(sent.len()) {
         assert_eq!(publisher.next_puback(STEP_TIMEOUT).expect("a PUBACK").id, id);
     }
-    table.add("longest time until the clients of the others had one", seconds(others_waited));
-    table.add("attempts to connect that failed after the kill", last.refused - quiet.refused);
+    table.add("max broadcast delay on the surviving nodes", seconds(others_waited));
+    table.add("failed connection attempts after the kill", last.refused - quiet.refused);
     let lost = last.lost - quiet.lost - displaced;
-    table.add("clients of other nodes that lost their connection", lost);
-    table.add("messages that a connected client did not get", last.missed);
+    table.add("connections lost on the surviving nodes", lost);
+    table.add("messages missed by connected clients", last.missed);
     Ok((table, lost + last.missed))
 }
 

@@ -47,7 +47,7 @@ pub fn stall(sessions: usize, table: &mut Table) -> io::Result<()> {
     let before_kb = own.memory_kb();
     let mut rig = Rig::new(sessions);
     let session_bytes = (own.memory_kb() - before_kb) * 1024 / sessions as u64;
-    table.add("resident memory of a session with one subscription", format!("{session_bytes} B"));
+    table.add("resident memory per session with one subscription", format!("{session_bytes} B"));
     rig.report(table, "state growing");
     for _ in 0..QUIET_ROUNDS {
         rig.visit();
@@ -75,12 +75,12 @@ pub fn stall(sessions: usize, table: &mut Table) -> io::Result<()> {
         writer.join().expect("the writer ends")
     })?;
     rig.report(table, "during a snapshot");
-    table.add("snapshot", mb(file.as_file().metadata()?.len()));
-    table.add("writing it while commands go on being applied", ms(write));
+    table.add("snapshot size", mb(file.as_file().metadata()?.len()));
+    table.add("snapshot write, under load", ms(write));
     let begun = Instant::now();
     let read =
         State::read(&mut BufReader::with_capacity(256 << 10, File::open(file.path())?), Arc::default())?;
-    table.add("reading it", ms(begun.elapsed()));
+    table.add("snapshot read", ms(begun.elapsed()));
     assert_eq!(read.counts().persistent_sessions, sessions);
     let begun = Instant::now();
     drop(read);

@@ -154,23 +154,20 @@ impl Outcome {
         let watch::Seen { downs, lapses, leaders, level, loop_lag, consensus_lag, refused, redirected } =
             &self.watched;
         let rows = [
-            ("clients of the killed node", format!("{clients}")),
-            ("the killed node was", if leader { "the leader" } else { "a follower" }.to_owned()),
+            ("clients on the killed node", format!("{clients}")),
+            ("killed node", if leader { "the leader" } else { "a follower" }.to_owned()),
             ("`limits.accept_rate`", accept_rate.map_or("auto".into(), |rate| rate.to_string())),
-            ("reconnected: half / 99 % / all", three(&self.back)),
-            ("time limit for all", ms(self.plan.bound())),
-            ("CONNECTs refused or cut off", format!("{}", self.refused)),
-            ("of these 0x97 or 3 / 0x9C, for overload", format!("{refused} / {redirected}")),
+            ("reconnect time: p50 / p99 / max", three(&self.back)),
+            ("target for max", ms(self.plan.bound())),
+            ("CONNECTs refused or reset", format!("{}", self.refused)),
+            ("refused for overload: 0x97 or 3 / 0x9C", format!("{refused} / {redirected}")),
             ("connections lost a second time", format!("{}", self.lost_again)),
             ("nodes declared down / leases lost / leader changes", format!("{downs} / {lapses} / {leaders}")),
             ("highest overload level", format!("{level}")),
-            (
-                "longest turn of an event loop / longest delay of Raft",
-                format!("{} / {}", ms(*loop_lag), ms(*consensus_lag)),
-            ),
-            ("connected clients / messages per second", format!("{steady} / {messages_per_s}")),
-            ("their latency before: median / p99 / longest", three(&self.quiet)),
-            ("and during the storm", three(&self.storm)),
+            ("max event loop lag / max Raft lag", format!("{} / {}", ms(*loop_lag), ms(*consensus_lag))),
+            ("other clients / their messages per second", format!("{steady} / {messages_per_s}")),
+            ("their latency before: p50 / p99 / max", three(&self.quiet)),
+            ("their latency during: p50 / p99 / max", three(&self.storm)),
         ];
         let mut table = Table::default();
         rows.into_iter().for_each(|(what, value)| table.add(what, value));
