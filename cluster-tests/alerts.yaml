@@ -23,7 +23,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, member: n3, severity: critical}
             exp_annotations:
-              summary: "n3 of a is down. See its log and start it again, or remove it with `rookery cluster forget n3`."
+              summary: "n3 of a is down. Check its logs and restart it, or remove it with `rookery cluster forget n3`."
 
   - name: the nodes are restarted one after another, each down for a minute and a half
     interval: 15s
@@ -69,13 +69,13 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, severity: critical}
             exp_annotations:
-              summary: "a has no leader that a majority follows: nobody can connect, subscribe or publish at QoS 1 and 2. Start nodes until a majority is up, and check that they reach each other's cluster port."
+              summary: "a has no quorum: clients cannot connect, subscribe, or publish at QoS 1 or 2. Start a majority of the voters, and check connectivity between their cluster ports."
       - eval_time: 2m
         alertname: RookeryNodeWithoutLease
         exp_alerts:
           - exp_labels: {job: a, instance: n1, severity: critical}
             exp_annotations:
-              summary: "n1 is cut off from the majority and acknowledges nothing. Check its network to the other nodes' cluster ports, and its load."
+              summary: "n1 has lost contact with the quorum and acknowledges nothing. Check its load, and its connectivity to the other nodes' cluster ports."
 
   - name: all nodes of one cluster are gone while another cluster runs
     interval: 1m
@@ -93,7 +93,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, severity: critical}
             exp_annotations:
-              summary: "No node of a can be scraped any more. Either all are down: see their logs and start them. Or Prometheus does not reach them. If you have removed the cluster, this ends within a day."
+              summary: "No node of a can be scraped: all are down, or Prometheus cannot reach them. If you removed the cluster, this alert resolves within a day."
 
   - name: a node restarts again and again, and the leader keeps changing
     interval: 1m
@@ -110,13 +110,13 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, instance: n1, severity: warning}
             exp_annotations:
-              summary: "n1 has begun a new epoch 3 times within 15 minutes. Its log says why: its process ends, or it is so slow that the others declare it down."
+              summary: "n1 started a new epoch 3 times in 15 minutes. Check its logs: it is restarting, or so slow that its peers declare it down."
       - eval_time: 12m
         alertname: RookeryElections
         exp_alerts:
           - exp_labels: {job: a, severity: warning}
             exp_annotations:
-              summary: "a has elected a leader 6 times within 15 minutes, and its clients wait each time. Look at the CPU of the nodes and the network between them, or raise cluster.election_min_ms and cluster.election_max_ms."
+              summary: "a had 6 leader elections in 15 minutes, each of which stalls clients. Check CPU usage and the network between the nodes, or raise cluster.election_min_ms and cluster.election_max_ms."
 
   - name: one node applies the log late
     interval: 15s
@@ -133,7 +133,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, severity: warning}
             exp_annotations:
-              summary: "SUBACKs of a, and PUBACKs of retained messages, wait 995ms for the slowest node to apply the log. It stands out on the dashboard by its lag, its writes to disk or its round trips."
+              summary: "In a, SUBACKs and PUBACKs of retained messages wait 995ms for the slowest node to apply the Raft log. Compare the nodes' apply lag, disk latency and round-trip times."
 
   - name: after a quiet time, all clients reconnect again and again
     interval: 15s
@@ -151,7 +151,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, severity: warning}
             exp_annotations:
-              summary: "Clients of a reconnect all the time, 200 times a second. See why connections end (rookery_connections_ended_total, rookery_timeouts_total); two clients with the same client id disconnect each other."
+              summary: "Clients of a are flapping, at 200 connects/s. Check the disconnect reasons (rookery_connections_ended_total, rookery_timeouts_total), and look for duplicate client IDs."
 
   - name: messages are dropped for slow subscribers, while expired messages cause no alert
     interval: 15s
@@ -166,7 +166,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, instance: n1, reason: outbox_full, severity: warning}
             exp_annotations:
-              summary: "n1 drops 10 messages a second for slow subscribers (outbox_full). Make them faster, divide their work by shared subscriptions, or raise limits.max_outbox_bytes and limits.max_queued_messages."
+              summary: "n1 is dropping 10 messages/s for slow subscribers (outbox_full). Speed them up, spread the load with shared subscriptions, or raise limits.max_outbox_bytes and limits.max_queued_messages."
 
   - name: full queues of persistent sessions, for long in one cluster, for a moment in the other
     interval: 15s
@@ -183,7 +183,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, severity: warning}
             exp_annotations:
-              summary: "Full queues of persistent sessions of a lose 10 acknowledged messages a second. Find them with `rookery clients ls`; let their clients connect, end sessions that nobody needs, or raise limits.max_backlog_bytes or limits.max_session_queued_messages."
+              summary: "a is dropping 10 acknowledged messages/s from full persistent session queues. Find them with `rookery clients ls`. Reconnect their clients, delete unused sessions, or raise limits.max_backlog_bytes or limits.max_session_queued_messages."
 
   - name: a short burst of denied publishes alerts, while clean starts do not
     interval: 15s
@@ -260,19 +260,19 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, instance: n1, severity: critical}
             exp_annotations:
-              summary: "The service of auth.http fails 50% of the requests from n1, and these clients are refused. The node's log says what is wrong with the responses."
+              summary: "50% of the auth.http requests from n1 fail, and those clients are refused. The node's log has the error."
       - eval_time: 16m
         alertname: RookeryAuthenticationDatabaseFails
         exp_alerts:
           - exp_labels: {job: a, instance: n1, severity: critical}
             exp_annotations:
-              summary: "50% of the lookups of n1 in auth.database fail, and these clients are refused. The node's log has the error."
+              summary: "50% of the auth.database lookups from n1 fail, and those clients are refused. The node's log has the error."
       - eval_time: 16m
         alertname: RookeryTokenKeysNotRead
         exp_alerts:
           - exp_labels: {job: a, instance: n1, severity: warning}
             exp_annotations:
-              summary: "n1 cannot read the keys for tokens (auth.jwt). It refuses clients whose tokens are signed with a new key, and after a restart all clients with tokens. Its log says why."
+              summary: "n1 cannot load its JWT keys (auth.jwt). It rejects tokens signed with a new key, and will reject all tokens after a restart. The node's log has the error."
 
   - name: one certificate expires in ten days, another in a year
     interval: 1m
@@ -287,7 +287,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, instance: n1, listener: listeners.tls, severity: warning}
             exp_annotations:
-              summary: "The certificate of listeners.tls on n1 expires in 9d 22h 20m 0s. Replace it: the node loads the new one by itself, and connections stay."
+              summary: "The certificate of listeners.tls on n1 expires in 9d 22h 20m 0s. Renew it: the node reloads it automatically, without dropping connections."
 
   - name: a disk that fills up within a day
     interval: 5m
@@ -316,10 +316,10 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, instance: n1, severity: critical}
             exp_annotations:
-              summary: "The disk of n1 is full, or will be within a day; then it refuses writes. Make room, or enlarge the volume of node.data_dir."
+              summary: "The disk of n1 is full, or will be within a day. A node with a full disk rejects writes. Free up space, or expand the volume of node.data_dir."
           - exp_labels: {job: a, instance: n4, severity: critical}
             exp_annotations:
-              summary: "The disk of n4 is full, or will be within a day; then it refuses writes. Make room, or enlarge the volume of node.data_dir."
+              summary: "The disk of n4 is full, or will be within a day. A node with a full disk rejects writes. Free up space, or expand the volume of node.data_dir."
 
   - name: the target of a flow is down, and another one keeps up
     interval: 15s
@@ -338,7 +338,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, flow: hot, severity: warning}
             exp_annotations:
-              summary: "Messages have waited 10m 0s for the target of the flow hot of a. `rookery flow show hot` says why: the target cannot be reached, is too slow, or the flow is paused."
+              summary: "The oldest undelivered message of flow hot in a is 10m 0s old. See `rookery flow show hot`: the target is unreachable or too slow, or the flow is paused."
 
   - name: one work queue has lost its workers, another keeps up, and an operator purges a third
     interval: 1m

@@ -1,7 +1,7 @@
 # The values of the chart. `scripts/test helm values` copies the comment above a value into docs/how-to/helm.md.
 
-# The number of nodes: 1, or an odd number, since an even one survives no more losses than the next lower one. New
-# nodes join by themselves; surplus ones are removed from the cluster before their pods are deleted.
+# The number of nodes: 1, or an odd number, since an even number adds no fault tolerance. New nodes join
+# automatically; on a scale-down, nodes are decommissioned before their pods are deleted.
 replicas: 3
 
 image:
@@ -14,13 +14,13 @@ image:
   # sha256:…; it overrides the tag.
   digest: ""
   pullPolicy: IfNotPresent
-# Names of secrets for the registry: [{name: …}].
+# Image pull secrets: [{name: …}].
 imagePullSecrets: []
 
-# The name of all objects, instead of one made from the release's name. Never change it later.
+# Overrides the generated resource name. Do not change it after installation.
 fullnameOverride: ""
 
-# Labels of all objects and pods.
+# Labels added to all resources and pods.
 commonLabels: {}
 
 # Rookery's own configuration (TOML), for everything that the other values do not set: `rookery config example`
@@ -33,17 +33,17 @@ configCheck:
   enabled: true
 
 auth:
-  # Let anyone who reaches the broker publish and subscribe.
+  # Allow unauthenticated clients to publish and subscribe.
   allowAnonymous: false
   # The first user, who may publish and subscribe everywhere; its password is in the secret. The installation creates
   # it, and an upgrade restores it if it was removed or changed. Empty: none.
   user: rookery
-  # More users, by name. An upgrade adds those that are missing, and sets their passwords from the secret; it removes
+  # Additional usernames. An upgrade adds those that are missing, and sets their passwords from the secret; it removes
   # none. A rollback removes those that later revisions added.
   users: []
-  # Your secret with the password of each of these users, under the user's name.
+  # An existing Secret with their passwords, keyed by username.
   usersSecret: ""
-  # Rules for what they may do; the first match decides: ["allow user alice publish,subscribe home/#"]. If there are
+  # ACL rules; the first match wins: ["allow user alice publish,subscribe home/#"]. If there are
   # any, an upgrade or rollback replaces all rules of the cluster by these and the first user's. Empty: an upgrade does
   # not change rules.
   rules: []
@@ -55,21 +55,21 @@ streams: {}
 # prefetch, maxMessages and maxBytes. They are applied like streams. Removing an entry does not delete the queue.
 queues: {}
 
-# Your secret with the keys join-secret (at least 32 characters, with which pods join the cluster), api-token (with
+# An existing Secret with the keys join-secret (at least 32 characters, with which pods join the cluster), api-token (with
 # which the chart's jobs administer it) and password (the first user's). Empty: the chart creates and keeps one.
 existingSecret: ""
 
 api:
-  # The HTTP API on port 18083 accepts only TLS, so that nobody on the network can read a key.
+  # The HTTP API on port 18083 always uses TLS, to protect API keys in transit.
   tls:
     # A secret with tls.crt and tls.key for the name of its service, such as rookery-api.mqtt.svc, and ca.crt, the CA
     # that signed it. Empty: cert-manager creates it, or else the chart.
     existingSecret: ""
     certManager:
-      # Your own issuer, {name: …, kind: ClusterIssuer}: public ones do not sign names within Kubernetes.
+      # Your own issuer, {name: …, kind: ClusterIssuer}: public CAs do not sign cluster-internal names.
       issuerRef: {}
   service:
-    # For the Service of the API, such as the annotations that tell an ingress controller to use TLS towards it.
+    # Annotations of the API Service, for example to make an ingress controller use HTTPS to the backend.
     annotations: {}
 
 dashboard:
@@ -83,7 +83,7 @@ dashboard:
     # A secret with the certificate of the host. Empty: no TLS, so API tokens are readable on the network.
     tlsSecret: ""
 
-# The address on which nodes listen. Use "[::]" if pods have IPv6 addresses, alone or besides others.
+# The address on which nodes listen. Use "[::]" for IPv6 or dual-stack pods.
 bindAddress: 0.0.0.0
 
 listeners:
@@ -96,15 +96,15 @@ listeners:
   allowedOrigins: []
 
 tls:
-  # MQTT over TLS on port 8883, and over WebSocket in TLS on 8084.
+  # MQTT over TLS on port 8883, and over secure WebSocket on 8084.
   enabled: false
-  # A secret with tls.crt and tls.key, as `kubectl create secret tls` makes it. Empty: cert-manager creates it. Renewed
+  # A TLS Secret (`kubectl create secret tls`). Empty: cert-manager creates it. Renewed
   # certificates need no restart.
   existingSecret: ""
   certManager:
     # The issuer that signs the certificate: {name: …, kind: ClusterIssuer}.
     issuerRef: {}
-    # The names in the certificate, by which clients reach the broker. Empty: those of its service, which public
+    # The DNS names that clients connect to. Empty: the Service's names, which public
     # issuers do not sign.
     dnsNames: []
   # A secret with ca.crt: the CA certificates that verify clients' certificates. Empty: clients are not asked for one.
@@ -120,30 +120,30 @@ proxyProtocol:
   trusted: []
 
 service:
-  # What clients connect to: ClusterIP within Kubernetes, LoadBalancer or NodePort from outside.
+  # ClusterIP for in-cluster clients; LoadBalancer or NodePort for external access.
   type: ClusterIP
   annotations: {}
   loadBalancerClass: ""
   # Networks that may connect through the load balancer.
   loadBalancerSourceRanges: []
-  # With a LoadBalancer or NodePort. Local: nodes see the addresses of clients, which delays after failed log-ins and
-  # bans depend on; machines without a pod accept no clients. Cluster: all machines accept clients, but nodes see the
-  # machines' addresses, unless the PROXY protocol is used.
+  # With a LoadBalancer or NodePort. Local preserves client source IPs, which login throttling and bans depend on, but
+  # only Kubernetes nodes with a pod accept traffic. With Cluster all of them do, but source IPs are lost
+  # unless the PROXY protocol is used.
   externalTrafficPolicy: Local
-  # The ports on which clients reach the listeners.
+  # The Service port of each listener.
   ports:
     mqtt: 1883
     ws: 8083
     mqtts: 8883
     wss: 8084
-  # The ports on every machine, such as {mqtts: 30883}. Kubernetes chooses the others.
+  # Fixed node ports, such as {mqtts: 30883}. Kubernetes assigns the others.
   nodePorts: {}
 
 ingress:
-  # An ingress for web pages, over WebSocket; needs listeners.ws.
+  # An Ingress for MQTT over WebSocket; requires listeners.ws.
   enabled: false
   # Addresses or networks of the ingress controller's pods, and of HTTP proxies in front of it. Anything in them can claim
-  # any client address. Empty: all these clients have the address of the ingress, also for bans and failed log-ins.
+  # any client address. Empty: all these clients have the address of the ingress, also for bans and login throttling.
   trustedProxies: []
   # The header in which the controller reports the client address: x-forwarded-for or forwarded.
   forwardedHeader: x-forwarded-for
@@ -158,7 +158,7 @@ persistence:
   # The size of each node's volume, for its log and state. Backlogs, streams and work queues may use half of it. An
   # upgrade cannot change it.
   size: 10Gi
-  # Empty: the default of the cluster. A disk that acknowledges before it has written loses messages.
+  # Empty: the default StorageClass. Storage that does not honor fsync can lose messages.
   storageClass: ""
   # What happens to the volumes when the release is uninstalled, or the StatefulSet deleted.
   whenDeleted: Retain
@@ -166,13 +166,13 @@ persistence:
   # all data.
   whenScaled: Retain
 
-# For when most of the nodes are lost for good with their volumes (docs/how-to/recover.md). While it is set, no node
-# runs. The name of a node, such as rookery-2: a new cluster is made from the data on its volume. dry-run: prints for
-# every volume that is left how recent its data is.
+# Disaster recovery after a majority of the volumes is permanently lost (docs/how-to/recover.md). While it is set, no node
+# runs. The name of a node, such as rookery-2: rebuilds the cluster from its volume. dry-run: reports how recent
+# the data on each remaining volume is.
 recover: ""
 
 backup:
-  # Regular backups: the name of the file and the schedule (cron, UTC), such as {hour: "0 * * * *", night:
+  # Scheduled backups, as file name and cron expression (UTC), such as {hour: "0 * * * *", night:
   # "30 2 * * *"}. Empty: none.
   schedules: {}
   # How many backups each schedule keeps. The volume needs room for one more. Backups of other clusters are never deleted.
@@ -183,7 +183,7 @@ backup:
   # The size of the volume for backups, which stays when the release is uninstalled.
   size: 10Gi
   storageClass: ""
-  # Your own volume claim instead.
+  # An existing PersistentVolumeClaim to use instead.
   existingClaim: ""
   # Containers that run after each backup, to copy it elsewhere. They mount the volume `backups`.
   containers: []
@@ -192,9 +192,9 @@ drain:
   # How long a terminating pod keeps serving before it drains, so that load balancers stop sending it clients first,
   # seconds. null: 15 with a LoadBalancer or an ingress, otherwise 0.
   delaySeconds: null
-  # How many clients per second a pod disconnects before it stops, so that they do not reach the others all at once.
+  # How many clients per second a pod disconnects before it stops, to avoid a reconnect storm.
   rate: 1000
-  # How long that may take, seconds. Then the remaining clients are disconnected at once.
+  # The drain timeout, after which the remaining clients are disconnected at once.
   timeoutSeconds: 90
 
 # How long a new pod has to be ready before the next one is replaced, seconds.
@@ -210,29 +210,29 @@ resources:
     memory: 2Gi
 
 podDisruptionBudget:
-  # Lets one node at a time be evicted.
+  # Allows only one eviction at a time.
   enabled: true
 
 networkPolicy:
-  # Lets only the pods of this release talk to the port between nodes.
+  # Restricts the cluster port to the pods of this release.
   enabled: true
-  # Who may connect as a client: peers of a NetworkPolicy. Empty: everyone.
+  # NetworkPolicy peers that may reach the MQTT ports. Empty: any source.
   clients: []
-  # Who may connect to the HTTP API. Empty: all pods of this Kubernetes.
+  # NetworkPolicy peers that may reach the HTTP API. Empty: all pods in the cluster.
   api: []
 
 metrics:
   # A ServiceMonitor for the Prometheus operator.
   serviceMonitor: false
-  # Its alerts, as a PrometheusRule.
+  # A PrometheusRule with the alerts.
   prometheusRule: false
-  # A ConfigMap with the dashboard, which Grafana's sidecar finds.
+  # A ConfigMap with the Grafana dashboard, for Grafana's sidecar.
   dashboard: false
-  # Labels by which your Prometheus finds the first two, such as {release: prometheus}.
+  # Labels of the ServiceMonitor and PrometheusRule, such as {release: prometheus}.
   labels: {}
-  # How often Prometheus scrapes, such as 30s. Empty: its default.
+  # The scrape interval, such as 30s. Empty: the Prometheus default.
   interval: ""
-  # How long it waits for a response, such as 10s. Empty: its default.
+  # The scrape timeout, such as 10s. Empty: the Prometheus default.
   scrapeTimeout: ""
 
 test:
@@ -243,15 +243,15 @@ test:
   # A secret with ca.crt, the CA that signed the certificate there. Empty: a public one.
   caSecret: ""
 
-# For the nodes' pods, besides the chart's own.
+# Extra annotations for the broker pods.
 podAnnotations: {}
 podLabels: {}
 jobs:
-  # The same for the chart's jobs. The containers that a service mesh adds may keep them from ending; without these:
+  # Extra annotations for Job pods. A service mesh sidecar can keep a Job from completing; to disable injection:
   # {sidecar.istio.io/inject: "false"}.
   podAnnotations: {}
   podLabels: {}
-# For all pods, including those of jobs. OpenShift chooses users and groups by itself: there, set runAsUser, runAsGroup
+# For all pods, including those of jobs. OpenShift assigns its own UIDs and GIDs: there, set runAsUser, runAsGroup
 # and fsGroup to null.
 podSecurityContext:
   runAsNonRoot: true
@@ -269,9 +269,9 @@ containerSecurityContext:
     drop: [ALL]
 nodeSelector: {}
 tolerations: []
-# Replaces the default, which prefers different machines for the nodes.
+# Replaces the default soft pod anti-affinity.
 affinity: {}
-# Replaces the default, which prefers different zones for them.
+# Replaces the default, which spreads pods across zones where possible.
 topologySpreadConstraints: []
 priorityClassName: ""
 # Its token is never mounted: the broker does not talk to Kubernetes.
@@ -280,9 +280,9 @@ serviceAccountName: ""
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
-# Containers that run before the node's.
+# Extra init containers.
 initContainers: []
-# Containers that run beside it.
+# Sidecar containers.
 extraContainers: []
-# Your own objects that belong to the release. They may contain templates, such as {{ .Release.Name }}.
+# Extra manifests to deploy with the release. They may contain templates, such as {{ .Release.Name }}.
 extraObjects: []

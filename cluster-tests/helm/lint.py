@@ -50,7 +50,7 @@ REFUSED: list[tuple[dict, str]] = [
     ({"backup": {"schedules": {"night": "daily"}}}, "schedules"),
     ({"recover": "yes"}, "recover"),
     ({"recover": "rookery-3"}, "not a node of this release"),
-    ({"backup": {"schedules": {"every-night-at-two-and-once-more-at-noon": "0 2,12 * * *"}}}, "too long a name"),
+    ({"backup": {"schedules": {"every-night-at-two-and-once-more-at-noon": "0 2,12 * * *"}}}, "is too long"),
     ({"backup": {"keep": 0}}, "keep"),
     ({"drain": {"delaySeconds": -1}}, "delaySeconds"),
     ({"dashboard": {"ingress": {"enabled": True}}}, "dashboard.ingress.host"),

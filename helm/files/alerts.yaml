@@ -1,4 +1,4 @@
-# Alerts for Prometheus: a plain rule file. Each says what to do; docs/how-to/monitoring.md says more.
+# Prometheus alerting rules; see docs/how-to/monitoring.md.
 # Instances are grouped by the label `job`: one job scrapes the nodes of one cluster.
 groups:
   - name: rookery-cluster
@@ -10,7 +10,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.member }} of {{ $labels.job }} is down. See its log and start it again, or remove it with `rookery cluster forget {{ $labels.member }}`."
+          summary: "{{ $labels.member }} of {{ $labels.job }} is down. Check its logs and restart it, or remove it with `rookery cluster forget {{ $labels.member }}`."
       - alert: RookeryNoLeader
         # Any lease comes from a leader that a majority follows. Who leads may change between two scrapes.
         expr: max by (job) (rookery_lease_valid) == 0
@@ -18,7 +18,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} has no leader that a majority follows: nobody can connect, subscribe or publish at QoS 1 and 2. Start nodes until a majority is up, and check that they reach each other's cluster port."
+          summary: "{{ $labels.job }} has no quorum: clients cannot connect, subscribe, or publish at QoS 1 or 2. Start a majority of the voters, and check connectivity between their cluster ports."
       - alert: RookeryNodeWithoutLease
         # A node that has just started has none yet.
         expr: rookery_lease_valid == 0 and on (job, instance) time() - process_start_time_seconds > 300
@@ -26,47 +26,47 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} is cut off from the majority and acknowledges nothing. Check its network to the other nodes' cluster ports, and its load."
+          summary: "{{ $labels.instance }} has lost contact with the quorum and acknowledges nothing. Check its load, and its connectivity to the other nodes' cluster ports."
       - alert: RookeryPeerDown
         expr: rookery_peer_up == 0
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not reach {{ $labels.peer }}. If that node is up, check the network and firewalls between the two; meanwhile messages at QoS 1 and 2 go through the log."
+          summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}. If that node is up, check the network and firewalls between them. Meanwhile, QoS 1 and 2 messages are routed through the Raft log."
       - alert: RookeryNodeLags
         expr: rookery_committed_index - rookery_applied_index > 10000
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} still has to apply {{ $value }} log entries: it is catching up after a start, or is too slow. Check its CPU and disk. Far behind the others it acknowledges nothing."
+          summary: "{{ $labels.instance }} has {{ $value }} unapplied Raft log entries: it is catching up after a restart, or is too slow. Check its CPU and disk. A node that lags too far stops acknowledging."
       - alert: RookeryAppliedLate
         expr: histogram_quantile(0.99, sum by (job, le) (rate(rookery_applied_everywhere_duration_seconds_bucket[5m]))) > 0.5
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "SUBACKs of {{ $labels.job }}, and PUBACKs of retained messages, wait {{ $value | humanizeDuration }} for the slowest node to apply the log. It stands out on the dashboard by its lag, its writes to disk or its round trips."
+          summary: "In {{ $labels.job }}, SUBACKs and PUBACKs of retained messages wait {{ $value | humanizeDuration }} for the slowest node to apply the Raft log. Compare the nodes' apply lag, disk latency and round-trip times."
       - alert: RookeryNodeRestarts
         expr: changes(rookery_epoch[15m]) > 2
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has begun a new epoch {{ $value }} times within 15 minutes. Its log says why: its process ends, or it is so slow that the others declare it down."
+          summary: "{{ $labels.instance }} started a new epoch {{ $value }} times in 15 minutes. Check its logs: it is restarting, or so slow that its peers declare it down."
       - alert: RookeryElections
         expr: max by (job) (changes(rookery_term[15m])) > 5
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} has elected a leader {{ $value }} times within 15 minutes, and its clients wait each time. Look at the CPU of the nodes and the network between them, or raise cluster.election_min_ms and cluster.election_max_ms."
+          summary: "{{ $labels.job }} had {{ $value }} leader elections in 15 minutes, each of which stalls clients. Check CPU usage and the network between the nodes, or raise cluster.election_min_ms and cluster.election_max_ms."
       - alert: RookeryDiskSlow
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(rookery_log_write_duration_seconds_bucket[5m]))) > 0.25
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "Writes of {{ $labels.instance }} to its disk take {{ $value | humanizeDuration }}. Give the data directory a faster disk, or one of its own."
+          summary: "Disk writes on {{ $labels.instance }} take {{ $value | humanizeDuration }}. Move the data directory to a faster or dedicated disk."
 
       - alert: RookeryClusterGone
         # Fires even if another cluster can be scraped.
@@ -75,14 +75,14 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No node of {{ $labels.job }} can be scraped any more. Either all are down: see their logs and start them. Or Prometheus does not reach them. If you have removed the cluster, this ends within a day."
+          summary: "No node of {{ $labels.job }} can be scraped: all are down, or Prometheus cannot reach them. If you removed the cluster, this alert resolves within a day."
       - alert: RookeryNotSeen
         expr: absent(rookery_build_info)
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: No node of Rookery can be scraped. Either none runs, or Prometheus does not find the nodes; try `curl http://NODE:18083/metrics` from where it runs, or `curl -k https://…` if the API speaks TLS.
+          summary: "No Rookery node can be scraped: none is running, or Prometheus has not discovered them. Try `curl http://NODE:18083/metrics` from the Prometheus host, or `curl -k https://…` if the API uses TLS."
 
   - name: rookery-messages
     rules:
@@ -92,14 +92,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} drops {{ $value | humanize }} messages a second for slow subscribers ({{ $labels.reason }}). Make them faster, divide their work by shared subscriptions, or raise limits.max_outbox_bytes and limits.max_queued_messages."
+          summary: "{{ $labels.instance }} is dropping {{ $value | humanize }} messages/s for slow subscribers ({{ $labels.reason }}). Speed them up, spread the load with shared subscriptions, or raise limits.max_outbox_bytes and limits.max_queued_messages."
       - alert: RookerySessionMessagesDropped
         expr: max by (job) (rate(rookery_session_messages_dropped_total[5m])) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "Full queues of persistent sessions of {{ $labels.job }} lose {{ $value | humanize }} acknowledged messages a second. Find them with `rookery clients ls`; let their clients connect, end sessions that nobody needs, or raise limits.max_backlog_bytes or limits.max_session_queued_messages."
+          summary: "{{ $labels.job }} is dropping {{ $value | humanize }} acknowledged messages/s from full persistent session queues. Find them with `rookery clients ls`. Reconnect their clients, delete unused sessions, or raise limits.max_backlog_bytes or limits.max_session_queued_messages."
       - alert: RookeryMessagesDiscarded
         # RookeryMessagesDropped covers slow_subscriber. The remaining reasons are expected, such as expiry and purged.
         expr: sum by (job, reason) (rate(rookery_messages_discarded_total{reason=~"queue_full|denied|too_large|no_member|overloaded"}[5m])) > 0
@@ -127,14 +127,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has no room for messages to another node. Look at the network between the nodes, and at the load of the one that is slow (rookery_event_loop_lag_seconds)."
+          summary: "The forwarding queue from {{ $labels.instance }} to a peer is full. Check the network between the nodes, and the peer's load (rookery_event_loop_lag_seconds)."
       - alert: RookeryQueuesGrow
         expr: max by (job) (rookery_queued_messages) > 10000 and max by (job) (deriv(rookery_queued_messages[30m])) > 1
         for: 30m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} queues ever more messages for clients that are away or slow. Find them with `rookery clients ls`; let sessions that nobody needs expire, or end them with `rookery clients kick`."
+          summary: "The backlog of offline or slow clients in {{ $labels.job }} keeps growing. Find them with `rookery clients ls`. Let unused sessions expire, or delete them with `rookery clients kick`."
 
   - name: rookery-streams
     rules:
@@ -176,14 +176,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Messages have waited {{ $value | humanizeDuration }} for the target of the flow {{ $labels.flow }} of {{ $labels.job }}. `rookery flow show {{ $labels.flow }}` says why: the target cannot be reached, is too slow, or the flow is paused."
+          summary: "The oldest undelivered message of flow {{ $labels.flow }} in {{ $labels.job }} is {{ $value | humanizeDuration }} old. See `rookery flow show {{ $labels.flow }}`: the target is unreachable or too slow, or the flow is paused."
       - alert: RookeryFlowLoses
         expr: sum by (job, flow) (rate(rookery_flow_dropped_total[5m])) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "The flow {{ $labels.flow }} of {{ $labels.job }} drops {{ $value | humanize }} messages a second, because too many wait. See `rookery flow show {{ $labels.flow }}`; raise flows.buffer_bytes if the disk has room."
+          summary: "Flow {{ $labels.flow }} in {{ $labels.job }} is dropping {{ $value | humanize }} messages/s because its buffer is full. See `rookery flow show {{ $labels.flow }}`, and raise flows.buffer_bytes if disk space allows."
 
   - name: rookery-clients
     rules:
@@ -193,42 +193,42 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Clients of {{ $labels.job }} reconnect all the time, {{ $value | humanize }} times a second. See why connections end (rookery_connections_ended_total, rookery_timeouts_total); two clients with the same client id disconnect each other."
+          summary: "Clients of {{ $labels.job }} are flapping, at {{ $value | humanize }} connects/s. Check the disconnect reasons (rookery_connections_ended_total, rookery_timeouts_total), and look for duplicate client IDs."
       - alert: RookeryAuthenticationFailures
         expr: sum by (job, instance) (rate(rookery_authentication_failures_total[5m])) > 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} clients a second that fail to authenticate. The audit lines of its log name addresses and users: correct the devices, or `rookery ban add`."
+          summary: "{{ $labels.instance }} has {{ $value | humanize }} authentication failures/s. Its audit log lists the addresses and usernames: fix their credentials, or use `rookery ban add`."
       - alert: RookeryAuthenticationServiceFails
         expr: sum by (job, instance) (rate(rookery_auth_http_failures_total[5m])) / sum by (job, instance) (rate(rookery_auth_http_requests_total[5m])) > 0.1
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "The service of auth.http fails {{ $value | humanizePercentage }} of the requests from {{ $labels.instance }}, and these clients are refused. The node's log says what is wrong with the responses."
+          summary: "{{ $value | humanizePercentage }} of the auth.http requests from {{ $labels.instance }} fail, and those clients are refused. The node's log has the error."
       - alert: RookeryAuthenticationDatabaseFails
         expr: sum by (job, instance) (rate(rookery_auth_database_failures_total[5m])) / sum by (job, instance) (rate(rookery_auth_database_requests_total[5m])) > 0.1
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the lookups of {{ $labels.instance }} in auth.database fail, and these clients are refused. The node's log has the error."
+          summary: "{{ $value | humanizePercentage }} of the auth.database lookups from {{ $labels.instance }} fail, and those clients are refused. The node's log has the error."
       - alert: RookeryTokenKeysNotRead
         expr: sum by (job, instance) (rate(rookery_auth_jwks_failures_total[5m])) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} cannot read the keys for tokens (auth.jwt). It refuses clients whose tokens are signed with a new key, and after a restart all clients with tokens. Its log says why."
+          summary: "{{ $labels.instance }} cannot load its JWT keys (auth.jwt). It rejects tokens signed with a new key, and will reject all tokens after a restart. The node's log has the error."
       - alert: RookeryConnectionsNearLimit
         expr: rookery_connections / rookery_connections_limit > 0.9
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of connections. Add a node, or raise limits.max_connections and the limit of open files."
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its connection limit. Add a node, or raise limits.max_connections and the file descriptor limit."
 
   - name: rookery-resources
     rules:
@@ -245,7 +245,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its descriptors open. Raise the limit of open files (ulimit -n, LimitNOFILE=) and start it again."
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its file descriptor limit. Raise the limit (ulimit -n, LimitNOFILE=) and restart the node."
       - alert: RookeryDiskLow
         # The first hours of a node do not predict the next day.
         expr: rookery_disk_short == 1 or (predict_linear(rookery_disk_free_bytes[6h], 24 * 3600) < 0 and rookery_disk_free_bytes offset 3h)
@@ -253,18 +253,18 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full, or will be within a day; then it refuses writes. Make room, or enlarge the volume of node.data_dir."
+          summary: "The disk of {{ $labels.instance }} is full, or will be within a day. A node with a full disk rejects writes. Free up space, or expand the volume of node.data_dir."
       - alert: RookeryCertificateExpires
         expr: rookery_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. Replace it: the node loads the new one by itself, and connections stay."
+          summary: "The certificate of {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. Renew it: the node reloads it automatically, without dropping connections."
       - alert: RookeryConfigRefused
         expr: rookery_config_last_reload_successful == 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The configuration of {{ $labels.instance }} was wrong when it was last reloaded, and the node would not start with it. See what is wrong with `rookery config reload`."
+          summary: "The last configuration reload on {{ $labels.instance }} failed, and the node would not restart with this configuration. Run `rookery config reload` to see the error."

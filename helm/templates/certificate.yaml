@@ -1,7 +1,7 @@
 {{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
 {{- $issuer := .Values.tls.certManager.issuerRef }}
 {{- if not $issuer }}
-{{- fail "tls.enabled needs tls.existingSecret, or tls.certManager.issuerRef for cert-manager to make it" }}
+{{- fail "tls.enabled needs tls.existingSecret, or tls.certManager.issuerRef for cert-manager to issue a certificate" }}
 {{- end }}
 {{- $name := include "rookery.name" . }}
 {{- $host := printf "%s.%s" $name .Release.Namespace }}

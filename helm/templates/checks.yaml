@@ -11,11 +11,11 @@ cluster can check what exists there; others check the values.
 {{- fail "tls.requireClientCertificate needs tls.clientCaSecret, the CA that signs clients' certificates: without it no client would be asked for one" }}
 {{- end }}
 {{- if and $v.auth.users (not $v.auth.usersSecret) }}
-{{- fail "auth.users needs auth.usersSecret, a secret with the password of each under its name" }}
+{{- fail "auth.users needs auth.usersSecret, a Secret with their passwords, keyed by username" }}
 {{- end }}
 {{- range $file, $_ := ($v.backup | default dict).schedules }}
 {{- if gt (len (printf "%s-backup-%s" $name $file)) 52 }}
-{{- fail (printf "backup.schedules: %s is too long a name for a CronJob of this release: take a shorter one" $file) }}
+{{- fail (printf "backup.schedules: %s is too long for a CronJob name in this release: use a shorter name" $file) }}
 {{- end }}
 {{- end }}
 
@@ -95,13 +95,13 @@ cluster can check what exists there; others check the values.
 {{- fail "recover: there are volumes of an earlier installation, and most may be intact. Install without recover first" }}
 {{- end }}
 {{- with dig "status" "readyReplicas" 0 $set }}
-{{- fail (printf "recover would stop a cluster that serves: %v of its nodes are ready. Remove recover from the values" .) }}
+{{- fail (printf "recover would stop a running cluster: %v of its nodes are ready. Remove recover from the values" .) }}
 {{- end }}
 {{- else if and $recovered $stopped }}
 {{- $job := printf "%s-recover" $recovered }}
 {{- with lookup "batch/v1" "Job" .Release.Namespace $job }}
 {{- if not (dig "status" "succeeded" 0 .) }}
-{{- fail (printf "%s is no cluster of its own yet: see kubectl -n %s logs job/%s. To give it up, delete that job first" $recovered $.Release.Namespace $job) }}
+{{- fail (printf "%s has not been recovered yet: see kubectl -n %s logs job/%s. To abort the recovery, delete that job first" $recovered $.Release.Namespace $job) }}
 {{- end }}
 {{- $old := list }}
 {{- range without $nodes $recovered }}

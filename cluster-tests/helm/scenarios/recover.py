@@ -27,7 +27,7 @@ def run(release: Release) -> None:
         expect_in(f"retained  {data.MESSAGES}\n", job_output(release, f"{SURVIVOR}-dry-run"))
     with step("name a lost node, whose job never starts"):
         release.upgrade(recover=LOST[0])
-        with refused(f"{LOST[0]} is no cluster of its own yet"):
+        with refused(f"{LOST[0]} has not been recovered yet"):
             release.upgrade(recover="")
     with step("recover the last node; a second time changes nothing"):
         job = f"{SURVIVOR}-recover"
