@@ -41,32 +41,32 @@ test('a flow is written, tried and run', async () => {
   const { page, faults, close } = await open(`${nodes[0].url}#/flows`);
   await page.getByRole('link', { name: 'New flow' }).click();
   await page.getByLabel('Name', { exact: true }).fill('hot');
-  const statement = page.getByLabel('Statement', { exact: true });
+  const statement = page.getByLabel('SQL statement', { exact: true });
   await statement.fill('SELECT payload.n AS n,\n topic FRM "s/#"');
-  await page.getByText('Line 2, character 12: expected').waitFor();
+  await page.getByText('Line 2, column 12: expected').waitFor();
   await statement.fill('SELECT payload.n AS n, topic FROM "s/#"');
 
   // No number is rounded on the way.
   await page.getByLabel('Topic or event').fill('s/1');
   await page.getByLabel('Payload', { exact: true }).last().fill('{"n":9007199254740993}');
-  const target = page.getByLabel('Send it to');
+  const target = page.getByLabel('Target', { exact: true });
   await target.selectOption('postgres');
   await page.getByLabel('Server', { exact: true }).fill('db.example.org');
   await page.getByLabel('Database', { exact: true }).fill('plant');
-  await page.getByLabel('User name').first().fill('app');
-  await page.getByLabel('Name of the password').fill('pg');
+  await page.getByLabel('Username').first().fill('app');
+  await page.getByLabel('Secret name').fill('pg');
   await page.getByText(/^INSERT INTO .* 9007199254740993/).waitFor();
   await target.selectOption('topic');
   await page.getByLabel('Topic', { exact: true }).fill('alerts/${m}');
-  await page.getByText('there is no column m').waitFor();
+  await page.getByText('unknown column m').waitFor();
   await page.getByLabel('Topic', { exact: true }).fill('alerts');
   await page.getByText(/^alerts /).waitFor();
-  await page.getByRole('button', { name: 'Create the flow' }).click();
+  await page.getByRole('button', { name: 'Create flow' }).click();
   await page.getByRole('heading', { name: 'hot' }).waitFor();
 
   await page.getByRole('button', { name: 'Live messages' }).click();
-  await page.getByRole('button', { name: 'Listen' }).click();
-  await page.getByText('Waits for messages').waitFor();
+  await page.getByRole('button', { name: 'Subscribe' }).click();
+  await page.getByText('Waiting for messages').waitFor();
   await send('POST', 'publish', { topic: 's/2', payload: '{"n":9007199254740995}', qos: 1 });
   await page.getByText(/^alerts .*9007199254740995/).waitFor();
   await page.getByText('Rows sent: 1.').waitFor();
@@ -91,7 +91,7 @@ test('flows go to a file and come back', async () => {
   await page.getByText('No flows yet').waitFor();
   await page.getByRole('button', { name: 'Import…' }).click();
   await page.getByLabel('File', { exact: true }).setInputFiles(file);
-  await page.getByText('New or different: 1.').waitFor();
+  await page.getByText('New or changed: 1.').waitFor();
   await page.getByRole('dialog').getByRole('button', { name: 'Import' }).click();
   await page.getByRole('link', { name: 'kept' }).waitFor();
   await send('DELETE', 'flows/kept');
