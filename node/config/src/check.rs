@@ -40,7 +40,8 @@ fn check_flows(config: &Config, problems: &mut Vec<Problem>) {
         [("flows.secrets_dir", &config.flows.secrets_dir), ("flows.files_dir", &config.flows.files_dir)];
     for (key, folder) in folders {
         if let Some(folder) = folder.as_ref().filter(|folder| !folder.is_dir()) {
-            problems.push(Problem::new(Location::Key(key), format!("{} is not a folder", folder.display())));
+            problems
+                .push(Problem::new(Location::Key(key), format!("{} is not a directory", folder.display())));
         }
     }
 }
@@ -48,8 +49,8 @@ fn check_flows(config: &Config, problems: &mut Vec<Problem>) {
 /// Spans need a build with OpenTelemetry.
 fn check_telemetry(config: &Config, problems: &mut Vec<Problem>) {
     if config.telemetry.otlp_endpoint.is_some() && !telemetry::IS_BUILT_IN {
-        let what = "this program was built without OpenTelemetry: remove the key, or build it with \
-                    `--features otel`";
+        let what =
+            "this binary was built without OpenTelemetry: remove the key, or build it with `--features otel`";
         problems.push(Problem::new(Location::Key("telemetry.otlp_endpoint"), what.to_owned()));
     }
 }
@@ -72,7 +73,7 @@ fn check_formation(config: &Config, problems: &mut Vec<Problem>) {
     if matches!(secret, Ok(None)) {
         refuse(
             "cluster.expect",
-            "needs the secret with which the nodes recognise each other: set cluster.join_secret_file, or \
+            "requires a join secret: set cluster.join_secret_file, or \
              ROOKERY__CLUSTER__JOIN_SECRET in the environment"
                 .to_owned(),
         );
@@ -81,15 +82,16 @@ fn check_formation(config: &Config, problems: &mut Vec<Problem>) {
         refuse(
             "cluster.expect",
             format!(
-                "is {expect}, but cluster.seeds has {}: it must name exactly the nodes that may found the cluster, \
-                 since one that is missing could found a second cluster; set cluster.expect to their number",
+                "is {expect}, but cluster.seeds has {}: list exactly the nodes that may bootstrap \
+                 the cluster, and set cluster.expect to their number; an unlisted node could \
+                 bootstrap a second cluster",
                 seeds.len()
             ),
         );
     }
     let twice = seeds.iter().enumerate().find(|(at, seed)| seeds[..*at].contains(seed));
     if let Some((_, seed)) = twice {
-        refuse("cluster.seeds", format!("names {seed} twice"));
+        refuse("cluster.seeds", format!("lists {seed} twice"));
     }
     if config.cluster.token_file.is_some() {
         refuse("cluster.token_file", "has no effect with cluster.expect: remove one of them".to_owned());
@@ -114,7 +116,7 @@ fn check_exposure(config: &Config, problems: &mut Vec<Problem>) {
                 true if listener.proxy_protocol => format!("remove {section}.proxy_protocol"),
                 true => format!("remove {section}.forwarded_header"),
                 false => {
-                    format!("set {section}.bind = \"{here}:{}\" to keep it on this machine", bind.port())
+                    format!("set {section}.bind = \"{here}:{}\" to listen on loopback only", bind.port())
                 }
             };
             let by = if proxied { " through a proxy" } else { "" };
@@ -132,7 +134,7 @@ fn check_api(config: &Config, problems: &mut Vec<Problem>) {
     let socket = config.api_socket();
     if std::os::unix::net::SocketAddr::from_pathname(&socket).is_err() {
         let what = format!(
-            "{} has {} bytes, which is too long for a socket; set api.socket to a shorter path",
+            "{} is too long for a Unix socket path ({} bytes); set api.socket to a shorter path",
             socket.display(),
             socket.as_os_str().len()
         );
@@ -179,9 +181,9 @@ fn check_chain(config: &Config, problems: &mut Vec<Problem>) {
     ] {
         let is_asked = config.auth.chain.contains(&method);
         let what = match (is_asked, is_set) {
-            (true, false) => format!("names {name}, but {section}"),
+            (true, false) => format!("includes {name}, but {section}"),
             (false, true) => {
-                format!("does not name {name}, but [auth.{name}] is set: add it, or remove that section")
+                format!("does not include {name}, but [auth.{name}] is set: add it, or remove that section")
             }
             _ => continue,
         };
@@ -190,10 +192,10 @@ fn check_chain(config: &Config, problems: &mut Vec<Problem>) {
     let named = |method| config.auth.chain.iter().filter(|named| **named == method).count();
     let twice = config.auth.chain.iter().any(|method| named(*method) > 1);
     if twice {
-        problems.push(Problem::new(Location::Key("auth.chain"), "names a method twice"));
+        problems.push(Problem::new(Location::Key("auth.chain"), "lists a method twice"));
     }
     if config.auth.required && config.auth.chain.is_empty() && config.auth.scram_users_file.is_none() {
-        let what = "lets nobody in while auth.chain is empty";
+        let what = "rejects every client because auth.chain is empty";
         problems.push(Problem::new(Location::Key("auth.required"), what));
     }
     if named(AuthMethod::Certificate) == config.auth.chain.len()
@@ -201,7 +203,8 @@ fn check_chain(config: &Config, problems: &mut Vec<Problem>) {
         && !has_client_ca
         && config.auth.scram_users_file.is_none()
     {
-        let what = "lets nobody in: auth.chain names certificate alone, and no listener has a ca_file";
+        let what =
+            "rejects every client: auth.chain contains only certificate, and no listener has a ca_file";
         problems.push(Problem::new(Location::Key("auth.required"), what));
     }
 }
@@ -211,12 +214,13 @@ fn check_advertised(config: &Config, problems: &mut Vec<Problem>) {
         None if config.cluster.bind.ip().is_unspecified() => problems.push(Problem::new(
             Location::Key("cluster.advertise"),
             format!(
-                "is needed when cluster.bind is {}: the HOST:PORT at which other nodes reach this one",
+                "is required when cluster.bind is {}: set it to the HOST:PORT at which other \
+                 nodes reach this one",
                 config.cluster.bind
             ),
         )),
         Some(address) if address.port == 0 => {
-            problems.push(Problem::new(Location::Key("cluster.advertise"), "needs a port other than 0"));
+            problems.push(Problem::new(Location::Key("cluster.advertise"), "requires a nonzero port"));
         }
         _ => {}
     }
@@ -230,7 +234,7 @@ fn check_timing(config: &Config, problems: &mut Vec<Problem>) {
     if cluster.election_max_ms < least_max_ms {
         problems.push(Problem::new(
             Location::Key("cluster.election_max_ms"),
-            format!("must be {least_max_ms} or more, above cluster.election_min_ms, or elections tie"),
+            format!("must be at least {least_max_ms}, above cluster.election_min_ms, to avoid split votes"),
         ));
     }
     let lease = LeaseTimes::default();
@@ -239,8 +243,9 @@ fn check_timing(config: &Config, problems: &mut Vec<Problem>) {
         problems.push(Problem::new(
             Location::Key("cluster.election_max_ms"),
             format!(
-                "the worst election ({} ms), the new leader's first {} ms and {SWEEP_MS} ms add up to \
-                 {total} ms, but cluster.failover_promise_ms is {}: lower election_max_ms or raise that",
+                "the worst-case election ({} ms), the new leader's first {} ms and {SWEEP_MS} ms \
+                 add up to {total} ms, but cluster.failover_promise_ms is {}: lower \
+                 election_max_ms or raise failover_promise_ms",
                 config.worst_election_ms(),
                 lease.settle_ms,
                 cluster.failover_promise_ms
@@ -286,8 +291,8 @@ fn check_proxies(config: &Config, problems: &mut Vec<Problem>) {
         };
         let needed_by = |key: &str| {
             format!(
-                "is needed by {key}, or anyone could claim any address: list the addresses or networks of your \
-                 proxies, such as [\"10.0.0.7\", \"fd00::/8\"]"
+                "is required by {key} to prevent address spoofing: list the addresses or networks \
+                 of your proxies, such as [\"10.0.0.7\", \"fd00::/8\"]"
             )
         };
         if listener.proxy_protocol && listener.proxy_trusted.is_empty() {
@@ -307,7 +312,7 @@ fn check_origins(config: &Config, problems: &mut Vec<Problem>) {
         if !listener.allowed_origins.is_empty() {
             problems.push(Problem::new(
                 Location::KeyOf { section: listener.section, key: "allowed_origins" },
-                "has no effect: browsers speak MQTT over WebSocket alone; set listeners.wss.allowed_origins",
+                "has no effect: browsers only use MQTT over WebSocket; set listeners.wss.allowed_origins",
             ));
         }
     }

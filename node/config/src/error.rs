@@ -16,7 +16,7 @@ impl ConfigError {
     pub fn until_restart(mut self) -> Self {
         for problem in &mut self.problems {
             problem.what.push_str(
-                " (the file is valid, but not with old values that only a restart changes: restart the node)",
+                " (the file is valid, but conflicts with running values that cannot be reloaded: restart the node)",
             );
         }
         self

@@ -164,9 +164,9 @@ impl Config {
                 let _ = match key.applies {
                     Applies::Restart => Ok(()),
                     Applies::NewConnections => {
-                        writeln!(text, "# Reload: for clients that connect from then on.")
+                        writeln!(text, "# Reload: applies to new connections.")
                     }
-                    Applies::Reload => writeln!(text, "# Reload: at once."),
+                    Applies::Reload => writeln!(text, "# Reload: applies immediately."),
                 };
                 let _ = writeln!(text, "#{} = {}\n", key.name, key.value);
             }

@@ -7,26 +7,29 @@ use util::settings::Section;
 use super::schema::applies;
 use super::{Config, SECTIONS};
 
-const HEAD: &str = "# Configuration
+const HEAD: &str = "# Configuration reference
 
-Every key of a node's configuration, written from the code: after a change,
-`WRITE_PAGE=1 cargo test -p rookery-config page` writes it anew. `rookery config example` prints the same as a file to
-begin with. [How to change the configuration](../how-to/configuration.md) says how to apply it to a running cluster.
+<!-- Generated. To update: WRITE_PAGE=1 cargo test -p rookery-config page -->
 
-A node reads its file (TOML), then the environment, then `--set KEY=VALUE`; later sources win. The variable of a key
-has its name in capitals, with two underscores for each dot: `limits.max_connections` is `ROOKERY__LIMITS__MAX_CONNECTIONS`.
-Lists are written there with commas. An empty text resets what was set before.
+This page lists every configuration key. `rookery config example` prints them as a starter file. To apply changes to a
+running cluster, see [Configuration](../how-to/configuration.md).
 
-**Named listeners.** `[listeners.KIND.NAME]`, such as `[listeners.tls.devices]`, adds a listener with all keys of
-`[listeners.KIND]`. It inherits nothing from that section, and `bind` is required. See
-[Several listeners of one kind](../how-to/configuration.md#several-listeners-of-one-kind).
+**Precedence.** `--set KEY=VALUE` overrides environment variables, which override the TOML file. Variable names are
+uppercase, with two underscores for each dot: `limits.max_connections` is `ROOKERY__LIMITS__MAX_CONNECTIONS`. Outside
+the file, lists are comma-separated. An empty string clears an earlier value.
 
-**A change takes** a restart of the node; or a reload (`rookery config reload`, SIGHUP, `systemctl reload rookery`),
-after which it applies at once; or a reload after which it applies to new connections, while connected clients keep the
-old value.
+**Named listeners.** `[listeners.KIND.NAME]`, such as `[listeners.tls.devices]`, adds a listener that accepts the same
+keys as `[listeners.KIND]`. It inherits nothing from that section, and `bind` is required. See
+[Multiple listeners](../how-to/configuration.md#multiple-listeners).
 
-Editors that know TOML complete and check the file with [rookery.schema.json](rookery.schema.json), which
-`rookery config schema` prints: put `#:schema ./rookery.schema.json` into the first line of the file.
+**Applying changes.** The *Applied on* column shows when a change takes effect:
+
+- *restart*: when the node restarts.
+- *reload*: immediately on `rookery config reload`, SIGHUP or `systemctl reload rookery`.
+- *reload, new connections*: on reload, but existing connections keep the old value.
+
+**Editor support.** For completion and validation, save [rookery.schema.json](rookery.schema.json) (printed by
+`rookery config schema`) next to the file, and add `#:schema ./rookery.schema.json` as the first line.
 ";
 
 /// Escapes text for a cell of a table.
@@ -41,8 +44,8 @@ fn page() -> String {
         let variable = name.to_ascii_uppercase().replace('.', "__");
         let _ = write!(
             page,
-            "\n## {name}\n\nIn the environment: `ROOKERY__{variable}__…`\n\n\
-             | key | default | values | a change takes | |\n|---|---|---|---|---|\n"
+            "\n## {name}\n\nEnvironment variables: `ROOKERY__{variable}__…`\n\n\
+             | Key | Default | Values | Applied on | Description |\n|---|---|---|---|---|\n"
         );
         for key in config.section(name).map(Section::keys).unwrap_or_default() {
             let (values, takes) = (cell(&key.values.to_string()), applies(key.applies));

@@ -17,7 +17,7 @@ pub(super) fn applies(applies: Applies) -> &'static str {
 
 fn schema(key: &Key) -> Value {
     let mut schema = key.values.schema();
-    schema["description"] = format!("{} A change takes: {}.", key.text(), applies(key.applies)).into();
+    schema["description"] = format!("{} Applied on: {}.", key.text(), applies(key.applies)).into();
     if let Ok(default) = key.value.parse::<toml::Value>() {
         schema["default"] = json!(default);
     }
@@ -47,7 +47,7 @@ impl Config {
     pub fn schema() -> Value {
         let mut root = table();
         root["$schema"] = "http://json-schema.org/draft-07/schema#".into();
-        root["title"] = "Configuration of Rookery".into();
+        root["title"] = "Rookery configuration".into();
         let config = Self::default();
         for &name in SECTIONS {
             let mut section = &mut root;

@@ -55,8 +55,8 @@ impl Reader {
             };
             let place = Location::Set(key.trim().to_owned());
             if is_secret(&self.config, key.trim()) {
-                let what = "is a secret, and everyone on this machine can read arguments: put it into the \
-                            environment or into a file";
+                let what = "is a secret, and command-line arguments are visible to all local users: use an \
+                 environment variable or a file";
                 self.problems.push(Problem::new(place, what));
                 continue;
             }
@@ -115,7 +115,7 @@ fn is_secret(config: &Config, path: &str) -> bool {
 
 fn unknown(config: &Config, path: &str, spell: impl Fn(&str) -> String) -> String {
     if config.section(path).is_some() || path_of_sections(path) {
-        return format!("{path} is a section of keys, not a key");
+        return format!("{path} is a section, not a key");
     }
     let keys = config.key_paths();
     match nearest(path, keys.iter().map(String::as_str)) {

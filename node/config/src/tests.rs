@@ -162,8 +162,8 @@ fn named_listeners_are_validated_like_the_default_ones() {
             "[listeners.tcp.a]\nbind = '0.0.0.0:1'",
             "listeners.tcp.a.bind: 0.0.0.0:1 can be reached from other",
         ),
-        ("[listeners.wss.a]\nbind = '127.0.0.1:1'", "listeners.wss.a.cert_file: is needed"),
-        ("[listeners.tcp.a]\nbind = ''\nproxy_protocol = true", "listeners.tcp.a.proxy_trusted: is needed"),
+        ("[listeners.wss.a]\nbind = '127.0.0.1:1'", "listeners.wss.a.cert_file: is required"),
+        ("[listeners.tcp.a]\nbind = ''\nproxy_protocol = true", "listeners.tcp.a.proxy_trusted: is required"),
         (
             "[listeners.tls.a]\nbind = ''\nallowed_origins = ['*']",
             "listeners.tls.a.allowed_origins: has no effect",
@@ -179,7 +179,7 @@ fn a_forwarded_header_needs_websocket_trusted_proxies_and_authentication() {
     let (header, trusted) = ("forwarded_header = 'forwarded'\n", "forwarded_trusted = ['10.0.0.1']\n");
     let auth = "[auth]\nrequired = true\n";
     for (text, expected) in [
-        (format!("{auth}[listeners.ws]\n{header}"), "listeners.ws.forwarded_trusted: is needed"),
+        (format!("{auth}[listeners.ws]\n{header}"), "listeners.ws.forwarded_trusted: is required"),
         (format!("[listeners.tls]\n{header}{trusted}"), "listeners.tls.forwarded_header: has no effect"),
         (format!("[listeners.ws]\n{header}{trusted}"), "remove listeners.ws.forwarded_header"),
     ] {
@@ -230,10 +230,10 @@ fn certificates_that_cannot_be_used_are_named_with_their_key() {
     let cert = lines.lines().next().expect("a certificate");
     let absent = dir.path().join("absent").display().to_string();
     for (lines, key, what) in [
-        (String::new(), "cert_file", "is needed"),
-        (cert.to_owned(), "key_file", "is needed"),
+        (String::new(), "cert_file", "is required"),
+        (cert.to_owned(), "key_file", "is required"),
         (format!("{cert}\nkey_file = {absent:?}"), "key_file", absent.as_str()),
-        (format!("{cert}\n{other_key}"), "key_file", "is not the key"),
+        (format!("{cert}\n{other_key}"), "key_file", "does not match"),
         (format!("{lines}ca_file = {absent:?}"), "ca_file", absent.as_str()),
         (format!("{lines}require_client_cert = true"), "ca_file", "require_client_cert"),
     ] {
@@ -393,7 +393,7 @@ fn the_folders_of_flows_must_exist() {
     for key in ["flows.secrets_dir", "flows.files_dir"] {
         load("", &[], &[&format!("{key}={}", dir.path().display())]).expect("it is there");
         let text = load("", &[], &[&format!("{key}=/nonexistent")]).expect_err("refused").to_string();
-        assert!(text.starts_with(&format!("{key}: /nonexistent is not a folder")), "{text}");
+        assert!(text.starts_with(&format!("{key}: /nonexistent is not a directory")), "{text}");
     }
 }
 
@@ -477,7 +477,7 @@ fn authenticators_that_cannot_work_are_named_with_their_key() {
     std::fs::write(&short, "hunter2").expect("written");
     let (secret, short) = (secret.display(), short.display());
     for (lines, place, what) in [
-        (format!("[auth.jwt]\nsecret_file = \"{short}\""), "auth.jwt.secret_file: ", "holds 7 bytes"),
+        (format!("[auth.jwt]\nsecret_file = \"{short}\""), "auth.jwt.secret_file: ", "contains 7 bytes"),
         (
             format!("[auth.jwt]\nsecret_file = \"{secret}\"\nalgorithms = [\"ES256\"]"),
             "auth.jwt.algorithms: ",
@@ -503,7 +503,7 @@ fn authenticators_that_cannot_work_are_named_with_their_key() {
         ("[auth.jwt]\nfrom = \"header\"", "expected one of: password, username"),
         ("[auth.jwt]\nusername_claim = \"\"", "must not be empty"),
         ("[auth.jwt]\njwks_url = \"ftp://a/\"", "expected a URL"),
-        ("[auth.http]\nurl = \"https://u:p@a/\"", "must not hold a user or a password"),
+        ("[auth.http]\nurl = \"https://u:p@a/\"", "must not contain a username or password"),
         ("[auth.database]\nurl = \"postgres://u:hunter2/?@a/d\"", "must not contain a password"),
         ("[auth.database]\nurl = \"postgres://u@a/d?password=hunter2\"", "must not contain a password"),
         ("[auth.database]\nurl = \"mongodb://u:hunter2@a/d\"", "begins with postgres://"),
@@ -542,7 +542,7 @@ fn secrets_are_not_shown_and_not_taken_from_arguments() {
         assert!(!error.contains("hunter2"), "{error}");
     }
     let short = load("", &[("ROOKERY__AUTH__JWT__SECRET", "hunter2")], &[]).expect_err("refused").to_string();
-    assert!(short.starts_with("auth.jwt.secret: holds 7 bytes") && !short.contains("hunter2"), "{short}");
+    assert!(short.starts_with("auth.jwt.secret: contains 7 bytes") && !short.contains("hunter2"), "{short}");
 }
 
 #[test]
@@ -556,13 +556,13 @@ fn the_administrators_socket_and_token_are_checked() {
         assert_eq!(loaded.is_ok(), good, "{text}");
         let Err(error) = loaded else { continue };
         let error = error.to_string();
-        assert!(error.starts_with("api.token_file: needs 32 to 1024 characters"), "{error}");
+        assert!(error.starts_with("api.token_file: must be 32 to 1024 characters"), "{error}");
         assert!(!error.contains("01234"), "{error}");
     }
     std::fs::write(file.path(), token).expect("written");
     load("", &[("ROOKERY__API__TOKEN", token)], &[]).expect("good");
     let both = load("", &[("ROOKERY__API__TOKEN", token)], &[&token_file]).expect_err("refused").to_string();
-    assert!(both.contains("take one of them away"), "{both}");
+    assert!(both.contains("set only one"), "{both}");
     let long = format!("node.data_dir=/{}", "x".repeat(100));
     let long = load("", &[], &[&long]).expect_err("refused").to_string();
     assert!(long.starts_with("api.socket: /xxx") && long.contains("set api.socket to a shorter"), "{long}");
@@ -582,11 +582,11 @@ fn the_chain_must_match_the_configured_methods() {
     let text = load("", &[], &["auth.chain=jwt"]).expect_err("refused").to_string();
     assert!(text.contains("auth.chain") && text.contains("[auth.jwt]"), "{text}");
     let text = load("", &[], &["auth.http.url=http://127.0.0.1:1/x"]).expect_err("refused").to_string();
-    assert!(text.contains("does not name http"), "{text}");
+    assert!(text.contains("does not include http"), "{text}");
     load("", &[], &["auth.http.url=http://127.0.0.1:1/x", "auth.chain=users,http"]).expect("in the chain");
     let database = ["auth.database.url=redis://127.0.0.1:1", "auth.database.user_query=GET ${username}"];
     let text = load("", &[], &database).expect_err("refused").to_string();
-    assert!(text.contains("does not name database"), "{text}");
+    assert!(text.contains("does not include database"), "{text}");
     load("", &[], &[database[0], database[1], "auth.chain=database"]).expect("in the chain");
     let text = load("", &[], &[database[0], "auth.chain=database"]).expect_err("refused").to_string();
     assert!(text.starts_with("auth.database.user_query: is required"), "{text}");
@@ -594,7 +594,7 @@ fn the_chain_must_match_the_configured_methods() {
     assert!(text.contains("twice"), "{text}");
     let text =
         load("", &[], &["auth.required=true", "auth.chain=certificate"]).expect_err("refused").to_string();
-    assert!(text.contains("lets nobody in"), "{text}");
+    assert!(text.contains("rejects every client"), "{text}");
 }
 
 #[test]
@@ -610,11 +610,11 @@ fn a_cluster_that_forms_by_itself_needs_its_seeds_and_a_secret() {
         (&[][..], [seeds, expect], "cluster.expect: ", "set cluster.join_secret_file"),
         (&[secret][..], [seeds, "cluster.expect=2"], "cluster.expect: ", "cluster.seeds has 3"),
         (&[secret][..], ["cluster.seeds=", "cluster.expect=1"], "cluster.expect: ", "cluster.seeds has 0"),
-        (&[secret][..], ["cluster.seeds=n1:1,n2:1,n1:1", expect], "cluster.seeds: ", "names n1:1 twice"),
+        (&[secret][..], ["cluster.seeds=n1:1,n2:1,n1:1", expect], "cluster.seeds: ", "lists n1:1 twice"),
         (&[secret, token][..], [seeds, expect], "cluster.token_file: ", "has no effect"),
         (&[secret, missing][..], [seeds, expect], "cluster.join_secret_file: ", "both set"),
         (&[missing][..], [seeds, expect], "cluster.join_secret_file: ", "/nonexistent: "),
-        (&[(secret.0, "hunter2")][..], [seeds, expect], "cluster.join_secret: ", "holds 7 characters"),
+        (&[(secret.0, "hunter2")][..], [seeds, expect], "cluster.join_secret: ", "contains 7 characters"),
     ] {
         let text = load("", variables, &set).expect_err("refused").to_string();
         assert!(text.starts_with(place) && text.contains(what) && !text.contains("hunter2"), "{text}");
@@ -700,8 +700,8 @@ fn a_path_that_must_be_a_mistake_is_refused() {
         ("~", "only a shell expands"),
         ("~/rookery", "only a shell expands"),
         ("~ann/rookery", "only a shell expands"),
-        ("\"/var/lib/rookery\"", "begins or ends with a blank or a quote"),
-        ("/var/lib/rookery ", "begins or ends with a blank or a quote"),
+        ("\"/var/lib/rookery\"", "begins or ends with whitespace or a quote"),
+        ("/var/lib/rookery ", "begins or ends with whitespace or a quote"),
     ] {
         let file = format!("[node]\ndata_dir = {}\n", toml::Value::from(path));
         let (line, said) = problem(&file);

@@ -18,7 +18,7 @@ pub fn load_token(config: &ApiConfig) -> Result<Option<SecretHash>, BadSetting> 
     let (key, token) = match (&config.token, &config.token_file) {
         (None, None) => return Ok(None),
         (Some(_), Some(_)) => {
-            let what = "is set, and api.token too: take one of them away";
+            let what = "conflicts with api.token: set only one";
             return Err(BadSetting::new("token_file", what));
         }
         (Some(token), None) => ("token", Zeroizing::new(token.expose().to_owned())),
@@ -27,7 +27,8 @@ pub fn load_token(config: &ApiConfig) -> Result<Option<SecretHash>, BadSetting> 
     let is_long = (MIN_CHARS..=MAX_CHARS).contains(&token.len());
     if !is_long || !token.iter().all(u8::is_ascii_graphic) {
         let what = format!(
-            "needs {MIN_CHARS} to {MAX_CHARS} characters without spaces, as `openssl rand -hex 32` prints them"
+            "must be {MIN_CHARS} to {MAX_CHARS} characters without spaces; generate one with \
+             `openssl rand -hex 32`"
         );
         return Err(BadSetting::new(key, what));
     }

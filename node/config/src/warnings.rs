@@ -69,8 +69,8 @@ fn forwarding(config: &Config) -> impl Iterator<Item = String> {
 fn any_audience(config: &Config) -> Option<String> {
     let is_open = config.auth_jwt.is_set() && config.auth_jwt.audience.is_empty();
     is_open.then(|| {
-        "auth.jwt.audience is not set: tokens made for other services are accepted here, too. Set it to the aud of \
-         your tokens"
+        "auth.jwt.audience is not set, so tokens issued for other services are accepted. Set it \
+         to your tokens' aud claim"
             .to_owned()
     })
 }
@@ -86,12 +86,12 @@ fn outdated(path: &Path, now_s: i64) -> Vec<String> {
         let when = if validity.not_after.timestamp() <= now_s {
             format!("has expired ({}): renew it", validity.not_after)
         } else if validity.not_before.timestamp() > now_s {
-            format!("is not valid yet (from {} on): is the clock right?", validity.not_before)
+            format!("is not valid yet (valid from {}): check the system clock", validity.not_before)
         } else {
             continue;
         };
         let path = path.display();
-        warnings.push(format!("clients refuse {path}: its certificate of {subject} {when}"));
+        warnings.push(format!("clients will reject {path}: the certificate for {subject} {when}"));
     }
     warnings
 }

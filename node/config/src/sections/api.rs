@@ -12,26 +12,25 @@ use super::loopback;
 section! {
     /// `api.*`
     ApiConfig {
-        /// The HTTP API with health and metrics: IP address and port. Programs on other machines need a
-        /// key or the token below for all but probes and metrics. Programs on this machine need one as soon
-        /// as there is any.
+        /// IP address and port of the HTTP API, including health probes and metrics. Remote clients need an
+        /// API key or api.token for everything except probes and metrics. Local clients need one once any key
+        /// or token exists.
         bind: SocketAddr = loopback(18083);
-        /// The Unix socket on which the node's user and root reach the API without a key
-        /// (`--api unix:PATH`). Empty: api.sock in node.data_dir.
+        /// Unix socket that gives the node's user and root API access without a key (`--api unix:PATH`).
+        /// Empty: api.sock in node.data_dir.
         socket: Option<PathBuf> = None;
-        /// A file with an administrator's token of at least 32 characters, for installations that create
-        /// their secrets before the first node runs. Every node reads its own copy, and notices a change
-        /// within seconds.
+        /// File containing an admin token of at least 32 characters, for deployments that provision secrets
+        /// before the first node starts. Each node reads its own copy and picks up changes within seconds.
         token_file: Option<PathBuf> = None;
-        /// That token itself, for the environment (ROOKERY__API__TOKEN).
+        /// The admin token as a value, for use in the environment (ROOKERY__API__TOKEN).
         token: Option<Password> = None;
-        /// Whether /metrics can be read without a key. It has names of nodes and flows, and counts, but no
-        /// clients or topics.
+        /// Serve /metrics without authentication. Metrics expose counts and the names of nodes and flows, but
+        /// no client IDs or topics.
         metrics_public: bool = true;
-        /// PEM file with the node's certificate for the API, then the intermediate ones. With it the API
-        /// accepts only TLS. Read again at SIGHUP.
+        /// PEM certificate chain for the API, leaf first. When set, the API accepts only TLS. Reloaded on
+        /// SIGHUP.
         cert_file: Option<PathBuf> = None;
-        /// PEM file with the private key of that certificate, not encrypted.
+        /// Unencrypted PEM private key for cert_file.
         key_file: Option<PathBuf> = None;
     }
 }

@@ -13,65 +13,61 @@ use crate::value::AuthMethod;
 section! {
     /// `auth.*`
     AuthConfig {
-        /// Let anyone who can reach a listener beyond this machine publish and subscribe.
-        /// Listeners on loopback addresses always accept everyone.
+        /// Allow anonymous clients to publish and subscribe on non-loopback listeners. Loopback listeners do
+        /// not need this setting.
         #[applies(Reload)]
         allow_anonymous: bool = false;
-        /// Refuse every client that does not authenticate, whatever else is set here, on loopback
-        /// addresses too.
+        /// Reject all unauthenticated clients, including on loopback listeners, regardless of other settings.
         #[applies(NewConnections)]
         required: bool = false;
-        /// A file of users for the authentication method SCRAM-SHA-256 of MQTT 5.0, with one line
-        /// of `rookery users scram` for each; every node has its own copy.
-        /// Empty: authentication methods are refused.
+        /// Users file for MQTT 5.0 enhanced authentication with SCRAM-SHA-256: one line of `rookery users
+        /// scram` output per user. Each node reads its own copy. Empty: no file is used.
         #[applies(NewConnections)]
         scram_users_file: Option<PathBuf> = None;
-        /// Iterations of the hash that is stored of a password for SCRAM-SHA-256. More of them slow down a thief who
-        /// guesses passwords, and also every login with SCRAM. Applies to passwords that are set from now on, and to
-        /// users with fewer iterations when they log in with their password. 0: no such hash is stored.
+        /// Iteration count of stored SCRAM-SHA-256 verifiers. Higher values slow down offline password
+        /// guessing, but also every SCRAM login. Applies to newly set passwords; weaker verifiers are
+        /// upgraded at the next password login. 0: store no verifier.
         #[applies(Reload)]
         scram_iterations: u32 = ITERATIONS_DEFAULT, zero_or(ITERATIONS_MIN..=ITERATIONS_MAX);
-        /// Authentication methods, tried in this order until one recognises the client. certificate: it
-        /// has one that a listener's ca_file verifies. users: it has the user name and password of a user
-        /// of the cluster (`rookery users add`). jwt: it has a JSON Web Token, see [auth.jwt]. http: a
-        /// service of yours recognises it, see [auth.http]. database: it has the name and password of a user in
-        /// your PostgreSQL, MySQL or Redis, see [auth.database].
+        /// Authentication methods, tried in order until one recognizes the client. certificate: a client
+        /// certificate verified by the listener's ca_file. users: built-in users (`rookery users add`). jwt:
+        /// a JSON Web Token, see [auth.jwt]. http: an external HTTP service, see [auth.http]. database: a
+        /// username and password in PostgreSQL, MySQL or Redis, see [auth.database].
         #[applies(NewConnections)]
         chain: Vec<AuthMethod> = vec![AuthMethod::Certificate, AuthMethod::Users];
-        /// Which name in a client's certificate is its user name: common_name, or the first
-        /// alternative name that is a dns_name, an email or a uri.
+        /// Client certificate field to use as the username: common_name, or the first subject alternative
+        /// name of type dns_name, email or uri.
         #[applies(NewConnections)]
         certificate_name: CertificateName = CertificateName::CommonName;
-        /// What happens to a publish or subscription that no rule (`rookery rules`) matches: allow or
-        /// deny. auto: deny if this node authenticates clients or the cluster has users, else allow.
+        /// Default action when no ACL rule (`rookery rules`) matches a publish or subscription: allow or
+        /// deny. auto: deny if this node authenticates clients or the cluster has users, otherwise allow.
         #[applies(Reload)]
         no_match: NoMatch = NoMatch::Auto;
-        /// What happens to a publish that is not allowed if there is no way to tell the client: at QoS 0,
-        /// or with MQTT 3.x. ignore: it is dropped, and at QoS 1 and 2 acknowledged. disconnect: the
-        /// connection ends.
+        /// How to handle a denied publish when the protocol cannot report it (QoS 0 or MQTT 3.x). ignore:
+        /// drop it, but acknowledge QoS 1 and 2. disconnect: close the connection.
         #[applies(Reload)]
         denied: Denied = Denied::Ignore;
-        /// Which client ids a client may use; the id gives access to its session. any. user: the name of
-        /// the user that the client has authenticated as. user_prefix: that name, alone or followed by a
-        /// colon and anything; users with a colon in their names are then refused.
+        /// Which client IDs, and therefore which sessions, a client may use. any: no restriction. user: the
+        /// authenticated username. user_prefix: the username, optionally followed by a colon and any suffix;
+        /// usernames that contain a colon are then rejected.
         #[applies(NewConnections)]
         client_ids: ClientIds = ClientIds::Any;
-        /// How many wrong passwords of one user from one address (from one /64 network in IPv6) are
-        /// checked. Further ones are refused until some are forgiven. Repeating the same one does not
-        /// count, and clients that have logged in to this node with their password before still can.
+        /// Failed password attempts allowed per user and address (per /64 for IPv6). Further attempts are
+        /// rejected until earlier failures expire. Repeats of the same password do not count, and clients
+        /// that have already logged in to this node with their password are unaffected.
         #[applies(Reload)]
         failed_logins_burst: u32 = LoginThrottle::default().burst, range(1..=1_000_000);
-        /// After how long a wrong password is forgiven, milliseconds.
+        /// Time until a failed password attempt expires, in milliseconds.
         #[applies(Reload)]
         failed_login_forgiven_ms: u32 = LoginThrottle::default().forgive_ms, range(1..=3_600_000);
-        /// How long the response to a failed log-in is delayed, milliseconds; longer after earlier ones
-        /// from the same address, up to ten times.
+        /// Delay before responding to a failed login, in milliseconds. Grows up to tenfold with repeated
+        /// failures from the same address.
         #[applies(Reload)]
         failed_login_delay_ms: u32 = LoginThrottle::default().delay_ms, range(0..=1_000);
-        /// Failed log-ins of one address after which it is banned on all nodes. 0: never.
+        /// Ban an address cluster-wide after this many failed logins. 0: never.
         #[applies(Reload)]
         ban_after_failed_logins: u32 = LoginThrottle::default().ban_after;
-        /// How long such a ban lasts, seconds.
+        /// Duration of an automatic ban, in seconds.
         #[applies(Reload)]
         ban_s: u32 = LoginThrottle::default().ban_s, range(1..=31_536_000);
     }

@@ -13,38 +13,38 @@ const STAMP_FILTERS_MAX: usize = 64;
 section! {
     /// `clients.*`
     ClientsConfig {
-        /// Subscriptions that the server makes for each client when it connects, as "FILTER [OPTION]…" with
-        /// the options qos=0|1|2, no_local, retain_as_published and retain_handling=0|1|2. Without them: QoS 1,
-        /// and retained messages only when the subscription is new. Placeholders: %c or ${clientid}, %u or
-        /// ${username}, ${device}, ${cert.cn}, ${claim.NAME} (of a JSON Web Token or the answer of auth.http).
-        /// A client for which one of them has no value does not get the subscription. Use the same list on all nodes.
+        /// Auto-subscribe: subscriptions created for each client on connect, as "FILTER [OPTION]…" with the
+        /// options qos=0|1|2, no_local, retain_as_published and retain_handling=0|1|2. Default: QoS 1, and
+        /// retained messages only when the subscription is new. Placeholders: %c or ${clientid}, %u or
+        /// ${username}, ${device}, ${cert.cn}, ${claim.NAME} (from a JWT or the auth.http response). The
+        /// subscription is skipped if a placeholder has no value. Use the same list on all nodes.
         #[applies(NewConnections)]
         subscriptions: Vec<SubscriptionTemplate> = Vec::new(), at_most(SUBSCRIPTIONS_MAX, "subscriptions");
-        /// Kinds of devices by client id, as "KIND=PATTERN"; '*' stands for any text, and the first match
-        /// decides: ["web=web-*", "phone=ios-*", "phone=android-*"]. What the client's authentication says
-        /// comes first. Use the same list on all nodes.
+        /// Maps client IDs to device kinds, as "KIND=PATTERN"; '*' matches any text, and the first match
+        /// wins: ["web=web-*", "phone=ios-*", "phone=android-*"]. A kind supplied by authentication takes
+        /// precedence. Use the same list on all nodes.
         #[applies(NewConnections)]
         device_kinds: Vec<DeviceRule> = Vec::new(), at_most(DEVICE_RULES_MAX, "rules");
-        /// What happens if a client connects while another one with its client id is connected. replace: the
-        /// older connection is closed, as MQTT wants it. refuse: the new connection is refused, also while the
-        /// older one is broken and its keep-alive has not run out.
+        /// How to handle a connection whose client ID is already in use. replace: close the existing
+        /// connection (standard MQTT session takeover). refuse: reject the new connection, even if the
+        /// existing one is dead but its keep-alive has not expired.
         #[applies(NewConnections)]
         same_client_id: OnConflict = OnConflict::Replace;
-        /// any, or one_per_kind: a user has one connection from each kind of device. What happens to the
-        /// second one is as for same_client_id.
+        /// any: no restriction. one_per_kind: one connection per user and device kind; a second one is
+        /// handled according to same_client_id.
         #[applies(NewConnections)]
         devices_per_user: DevicesPerUser = DevicesPerUser::Any;
-        /// The topic of a message that a client gets just before its connection is closed because another one
-        /// has replaced it; no subscription is needed. Placeholders: ${username}, ${clientid}, ${device},
-        /// ${claim.NAME} (of a JSON Web Token or the answer of auth.http). Empty: there is no such message.
+        /// Topic of a notification sent to a client just before another connection replaces it. No
+        /// subscription is required. Placeholders: ${username}, ${clientid}, ${device}, ${claim.NAME} (from a
+        /// JWT or the auth.http response). Empty: disabled.
         #[applies(Reload)]
         replaced_topic: Option<NoticeTemplate> = None, rule(topic_name);
-        /// The payload of that message. More placeholders: ${time_ms} (as text) and ${time_u32} (seconds in
-        /// four bytes, the highest first); \xNN is any byte.
+        /// Payload of the replaced_topic notification. Additional placeholders: ${time_ms} (as text) and
+        /// ${time_u32} (seconds, 32-bit big-endian). \xNN inserts a raw byte.
         #[applies(Reload)]
         replaced_payload: NoticeTemplate = NoticeTemplate::default();
         /// Topic filters whose messages get the user properties rookery-username and rookery-clientid, which
-        /// name the authenticated publisher and cannot be forged. Use the same list on all nodes.
+        /// identify the authenticated publisher and cannot be forged. Use the same list on all nodes.
         #[applies(Reload)]
         sender_stamps: Vec<StampFilter> = Vec::new(), at_most(STAMP_FILTERS_MAX, "filters");
     }

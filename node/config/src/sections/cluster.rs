@@ -12,69 +12,68 @@ use super::loopback;
 section! {
     /// `cluster.*`
     ClusterConfig {
-        /// Where other nodes reach this one: IP address and port to listen on.
+        /// IP address and port to listen on for peer traffic.
         bind: SocketAddr = loopback(17883);
         /// The HOST:PORT at which other nodes reach this one. Empty: cluster.bind.
         advertise: Option<HostPort> = None;
-        /// Peer addresses (HOST:PORT) of nodes to join through, when the node is not in a cluster yet.
-        /// A member that knows no leader also looks there for members whose addresses have changed.
-        /// With cluster.expect: those of all nodes that may found the cluster, in the same order on every
-        /// node, including this node's cluster.advertise if it is one of them.
+        /// Peer addresses (HOST:PORT) that a new node contacts to join the cluster. A member with no known
+        /// leader also uses them to find members whose addresses have changed. With cluster.expect, list all
+        /// nodes that may bootstrap the cluster, in the same order on every node, including this node's
+        /// cluster.advertise if it is one of them.
         seeds: Vec<HostPort> = Vec::new();
-        /// The number of seeds, if the cluster is to form by itself: a node without a cluster asks the
-        /// seeds until one is in a cluster, and joins it; the first seed founds a cluster when all of them
-        /// have answered that they are in none. Needs join_secret_file or join_secret. 0: clusters are
-        /// formed by `rookery cluster init`.
+        /// Set to the number of seeds to form the cluster automatically. A new node polls the seeds and joins
+        /// the first cluster it finds; the first seed bootstraps a cluster once all seeds report that they
+        /// have none. Requires join_secret_file or join_secret. 0: form the cluster with `rookery cluster
+        /// init`.
         expect: u32 = 0, range(0..=64);
-        /// With cluster.expect: a node that was removed from its cluster discards its data at its next start,
-        /// and joins as a new node. One that is removed while it serves stays up, outside the cluster, until
-        /// it is restarted. Off: a removed node exits, and does not start again.
+        /// With cluster.expect: a removed node discards its data on the next start and rejoins as a new node.
+        /// If removed while running, it stays up outside the cluster until restarted. When false, a removed
+        /// node exits and refuses to start.
         rejoin: bool = false;
-        /// With cluster.expect: the first seed does not found an empty cluster, but waits for `rookery cluster
-        /// init --restore`. It has no effect once any seed is in a cluster.
+        /// With cluster.expect: the first seed does not bootstrap an empty cluster, but waits for `rookery
+        /// cluster init --restore`. It has no effect once any seed is in a cluster.
         wait_for_restore: bool = false;
-        /// A file with the secret that lets nodes join by themselves, the same on every node: at least 32
-        /// random characters; blanks and line breaks around them do not count.
+        /// File containing the shared secret that lets nodes join automatically: at least 32 random
+        /// characters, identical on every node. Surrounding whitespace is ignored.
         join_secret_file: Option<PathBuf> = None;
-        /// That secret itself, for the environment: ROOKERY__CLUSTER__JOIN_SECRET.
+        /// The join secret as a value, for use in the environment (ROOKERY__CLUSTER__JOIN_SECRET).
         join_secret: Option<Password> = None;
-        /// A file with a token from `rookery cluster token`, with which the node joins when it starts.
+        /// File containing a join token from `rookery cluster token`, used at startup.
         token_file: Option<PathBuf> = None;
-        /// How many nodes are voters; the others are learners. 3 voters survive one loss, 5 survive two.
+        /// Number of voters; the remaining nodes are learners. 3 voters tolerate one failure, 5 tolerate two.
         voters: u32 = 3, one_of(&[3, 5]);
-        /// How long a voter may be missing until a learner replaces it, milliseconds. When it comes back, it
-        /// is a learner. So further nodes may fail one after the other, as long as there are learners left.
+        /// How long a voter may be down before a learner is promoted in its place, in milliseconds. It
+        /// returns as a learner. This lets the cluster survive successive failures while learners remain.
         voter_timeout_ms: u64 = 10_000, range(2_000..=86_400_000);
-        /// How often a leader sends heartbeats, milliseconds. With short election timeouts it sends more: four
-        /// in the time until an election.
+        /// Leader heartbeat interval, in milliseconds. Shortened if necessary to fit four heartbeats into an
+        /// election timeout.
         heartbeat_ms: u64 = 125, range(10..=1_000);
-        /// A follower that gets no heartbeat for election_max_ms, and then for a random time in
-        /// election_min_ms..election_max_ms, starts an election, milliseconds.
+        /// Lower bound of the randomized election timeout, in milliseconds. A follower starts an election
+        /// after receiving no heartbeat for election_max_ms plus a random time in
+        /// election_min_ms..election_max_ms.
         election_min_ms: u64 = 200, range(50..=10_000);
-        /// See election_min_ms.
+        /// Upper bound of the randomized election timeout, in milliseconds. See election_min_ms.
         election_max_ms: u64 = 400, range(100..=20_000);
-        /// The longest time from a node's death until the wills of its clients are published,
-        /// milliseconds. Slower elections than the default ones need a higher value here, so that this
-        /// guarantee never changes by accident.
+        /// Maximum time from a node failure until its clients' wills are published, in milliseconds. Must be
+        /// raised along with the election timeouts, so that this guarantee never changes by accident.
         failover_promise_ms: u64 = 3_000, range(3_000..=60_000);
-        /// Worker threads for Raft, traffic between nodes and applying the log; clients are served by other
+        /// Worker threads for Raft, peer traffic and applying the Raft log; clients are served by other
         /// threads. 0: one on up to two cores, otherwise two.
         raft_threads: u32 = 0, range(0..=64);
-        /// A snapshot of the cluster's state is written when the log since the last one has grown by
-        /// that one's size and by this many bytes. More means less writing and a longer restart.
+        /// Take a snapshot once the Raft log has grown by both this many bytes and the size of the previous
+        /// snapshot. Higher values mean fewer disk writes but slower restarts.
         snapshot_log_bytes: u64 = 67_108_864, range(1_048_576..=1_099_511_627_776);
-        /// Bytes of log kept after a snapshot, so that a node that was away for a while gets only the
-        /// entries that it missed, not the whole state.
+        /// Bytes of Raft log to retain after a snapshot, so that a lagging node can catch up without a full
+        /// snapshot transfer.
         kept_log_bytes: u64 = 67_108_864, range(1_048_576..=1_099_511_627_776);
-        /// What a node does for its clients while it is cut off from the majority of its cluster.
-        /// qos0: it passes QoS 0 between them and acknowledges nothing. close: it closes their
-        /// connections, so that they go to another node, and accepts no new ones. available: as qos0,
-        /// but it also acknowledges what concerns only clean sessions on this node: subscribers on other
-        /// nodes miss such messages, and such subscriptions get only what is published on this node,
-        /// until the nodes are connected again.
+        /// Behavior on the minority side of a network partition. qos0: deliver QoS 0 between local clients
+        /// and acknowledge nothing. close: disconnect clients so that they fail over, and accept no new ones.
+        /// available: like qos0, but also acknowledge requests that involve only local clean sessions. Until
+        /// the partition heals, subscribers on other nodes miss those messages, and those subscriptions
+        /// receive only local messages.
         minority: Minority = Minority::Qos0;
-        /// How long CONNECT, SUBSCRIBE, UNSUBSCRIBE and PUBLISH at QoS 1 and 2 wait after the node was cut
-        /// off, which is usually over soon, milliseconds.
+        /// How long CONNECT, SUBSCRIBE, UNSUBSCRIBE and QoS 1 and 2 PUBLISH packets wait for the node to
+        /// regain its lease, in milliseconds. This rides out brief partitions.
         lease_patience_ms: u64 = LeaseLossRules::DEFAULT_PATIENCE_MS, range(0..=60_000);
     }
 }

@@ -8,19 +8,20 @@ use util::settings::{range, section};
 section! {
     /// `flows.*`
     FlowsConfig {
-        /// A folder with the secrets of this node's flows. ${secret.NAME} in a target stands for the content of
-        /// the file NAME, unless the variable ROOKERY_SECRET_NAME is set. Empty: only variables.
+        /// Directory of flow secrets on this node. ${secret.NAME} in a target expands to the contents of the
+        /// file NAME, unless ROOKERY_SECRET_NAME is set. Empty: environment variables only.
         secrets_dir: Option<PathBuf> = None;
-        /// Addresses and networks that flows may reach although they are this machine, link-local or a metadata
-        /// service, such as ["127.0.0.1"] for a database on this machine. All others are open to them.
+        /// Local, link-local or metadata service addresses and networks that flows may connect to, such as
+        /// ["127.0.0.1"] for a local database. These are blocked by default; all other addresses are allowed.
         allowed_networks: Vec<Network> = Vec::new();
-        /// The folder in which flows may write files (targets file:NAME). Empty: they may not.
+        /// Output directory for file targets (file:NAME). Empty: file targets are disabled.
         files_dir: Option<PathBuf> = None;
-        /// Most bytes of messages that wait on this node's disk for the targets of all its flows, in flows/ in
-        /// node.data_dir. Beyond that, the oldest are dropped. It is also the limit of each flow's queue in the cluster,
-        /// which refuses publishes when it is full.
+        /// Maximum size of the disk buffer that this node's flows share (flows/ in node.data_dir), in bytes.
+        /// When it is full, the oldest messages are dropped. Also limits each flow's replicated queue, which
+        /// rejects publishes when full.
         buffer_bytes: u64 = 1_073_741_824, range(1_048_576..=1_125_899_906_842_624);
-        /// Most bytes of them that are also in memory. The same again is allowed for messages and rows that are being sent.
+        /// Maximum bytes of the buffer to also keep in memory. Messages and rows in flight may use the same
+        /// amount again.
         buffer_memory_bytes: u64 = 67_108_864, range(1_048_576..=1_125_899_906_842_624);
     }
 }

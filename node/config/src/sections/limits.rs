@@ -12,121 +12,122 @@ const AUTO_ACCEPT_RATE_MIN: u32 = 1_000;
 section! {
     /// `limits.*`
     LimitsConfig {
-        /// Most connections at a time on this node. Fewer if the process may open fewer descriptors, some
-        /// of which are reserved for everything else. "auto": one per 8 KiB of the memory limit, at least 100,000.
+        /// Maximum concurrent connections on this node. Also capped by the file descriptor limit, less a
+        /// reserve for other uses. "auto": one per 8 KiB of the memory limit, at least 100,000.
         #[applies(Reload)]
         max_connections: AutoOr<u32> = AutoOr::Auto, auto_or(range(1..=10_000_000));
-        /// Most connections accepted per second on this node; the others wait in the system's backlog.
-        /// "auto": as many as the node keeps up with, at least 1,000. 0: no limit.
+        /// Maximum connections accepted per second on this node; the rest wait in the listen backlog. "auto":
+        /// adapts to the node's load, at least 1,000. 0: no limit.
         #[applies(Reload)]
         accept_rate: AutoOr<u32> = AutoOr::Auto, auto_or(range(0..=1_000_000));
-        /// Most connections at a time that have not sent their CONNECT yet; the oldest makes room
-        /// for a new one. Each event loop has an equal part of them, at least one.
+        /// Maximum connections that have not yet sent CONNECT; at the limit, the oldest is evicted. Divided
+        /// evenly among event loops, with at least one each.
         #[applies(Reload)]
         max_half_open: u32 = 10_000, range(1..=1_000_000);
-        /// How long a new connection may take to send its CONNECT, milliseconds.
+        /// Timeout for a new connection to send CONNECT, in milliseconds.
         #[applies(NewConnections)]
         connect_timeout_ms: u32 = 10_000, range(100..=120_000);
-        /// Most messages per second that a client may publish. If it publishes more, the node stops reading
-        /// from it for a while. 0: no limit.
+        /// Publish rate limit per client, in messages per second. The node throttles a faster client by
+        /// pausing reads. 0: no limit.
         #[applies(Reload)]
         max_publish_rate: u32 = 0;
-        /// Most bytes per second that a client may publish, as max_publish_rate.
+        /// Publish rate limit per client, in bytes per second. Works like max_publish_rate.
         #[applies(Reload)]
         max_publish_bytes_rate: u64 = 0;
-        /// Resident memory that this node may use, bytes: from 80 % of it, publishers get smaller windows;
-        /// from 85 %, new retained and delayed messages are refused; from 90 %, new connections wait; from 100 %,
-        /// they are refused, except those that resume a session. Connected clients stay. 0: 80 % of the memory of
-        /// its control group or its machine. The limits of messages derived from it change at the next restart.
+        /// Resident memory limit, in bytes. At 80%, publishers' windows shrink; at 85%, new retained and
+        /// delayed messages are rejected; at 90%, new connections wait; at 100%, they are rejected unless
+        /// they resume a session. Existing connections stay open. 0: 80% of cgroup or system memory. Message
+        /// limits derived from this value change on the next restart.
         #[applies(Reload)]
         max_memory_bytes: u64 = 0, range(0..=1_125_899_906_842_624);
-        /// Longest keep-alive granted, seconds. 65535: whatever a client asks for, even none.
+        /// Maximum keep-alive, in seconds. 65535: accept any value, including no keep-alive.
         #[applies(NewConnections)]
         keep_alive_max_s: u16 = 65_535, range(5..=65_535);
-        /// Largest MQTT packet accepted, bytes.
+        /// Maximum incoming MQTT packet size, in bytes.
         #[applies(NewConnections)]
         max_packet_size_bytes: u32 = 1_048_576, range(256..=268_435_460);
-        /// Longest client id, bytes.
+        /// Maximum client ID length, in bytes.
         #[applies(NewConnections)]
         client_id_max_bytes: u16 = 1_024, range(23..=65_535);
-        /// Longest topic or filter, bytes.
+        /// Maximum topic or filter length, in bytes.
         #[applies(NewConnections)]
         topic_max_bytes: u16 = 65_535, range(1..=65_535);
-        /// Most levels in a topic or filter.
+        /// Maximum number of levels in a topic or filter.
         #[applies(NewConnections)]
         topic_levels: u16 = 200, range(2..=65_535);
-        /// Most user properties in a packet.
+        /// Maximum user properties per packet.
         #[applies(NewConnections)]
         max_user_properties: u16 = 1_024;
-        /// Most bytes of user properties in a packet.
+        /// Maximum total size of a packet's user properties, in bytes.
         #[applies(NewConnections)]
         user_properties_max_bytes: u32 = 1_048_576, range(0..=268_435_455);
-        /// Largest payload of a will, bytes.
+        /// Maximum will payload size, in bytes.
         #[applies(NewConnections)]
         will_max_bytes: u16 = 65_535;
-        /// Most filters in a SUBSCRIBE or UNSUBSCRIBE.
+        /// Maximum topic filters per SUBSCRIBE or UNSUBSCRIBE.
         #[applies(NewConnections)]
         max_filters_per_subscribe: u16 = 10_000, range(1..=65_535);
-        /// Most subscriptions of a client. Each takes about 300 bytes and its filter, on every node if the
+        /// Maximum subscriptions per client. Each takes about 300 bytes plus its filter, on every node if the
         /// session is persistent.
         max_subscriptions_per_client: u32 = 100_000, range(1..=10_000_000);
-        /// Most shared subscriptions of a client, which count among its subscriptions. A message goes once to
-        /// each that matches: with very many, a single message keeps the nodes busy.
+        /// Maximum shared subscriptions per client; these also count toward max_subscriptions_per_client.
+        /// Each matching one gets its own copy of a message, so this bounds the fan-out.
         #[applies(NewConnections)]
         max_shared_subscriptions_per_client: u32 = 1_000, range(1..=10_000_000);
-        /// Most retained messages of the cluster. Clients of this node cannot add more. "auto": one per 2,560
+        /// Maximum retained messages in the cluster, enforced for this node's clients. "auto": one per 2,560
         /// bytes of the memory limit, at most 1,000,000.
         max_retained_messages: AutoOr<u32> = AutoOr::Auto, auto_or(range(1..=1_000_000_000));
-        /// Most bytes of the retained messages of the cluster. Every node holds them in memory. "auto": an eighth
-        /// of the memory limit, at most 1 GiB.
+        /// Maximum total bytes of retained messages in the cluster. Every node holds them in memory. "auto":
+        /// an eighth of the memory limit, at most 1 GiB.
         max_retained_bytes: AutoOr<u64> = AutoOr::Auto, auto_or(range(65_536..=1_099_511_627_776));
-        /// Most delayed messages of the cluster. Clients of this node cannot add more. "auto": one per 6,400
+        /// Maximum delayed messages in the cluster, enforced for this node's clients. "auto": one per 6,400
         /// bytes of the memory limit, at most 1,000,000.
         max_delayed_messages: AutoOr<u32> = AutoOr::Auto, auto_or(range(0..=100_000_000));
-        /// Most bytes of the delayed messages of the cluster. Every node holds them in memory. "auto": a sixteenth
-        /// of the memory limit, at most 256 MiB.
+        /// Maximum total bytes of delayed messages in the cluster. Every node holds them in memory. "auto": a
+        /// sixteenth of the memory limit, at most 256 MiB.
         max_delayed_bytes: AutoOr<u64> = AutoOr::Auto, auto_or(range(0..=1_099_511_627_776));
-        /// Most delayed messages of one user, or of one anonymous client id. 0: half of `max_delayed_messages`.
+        /// Maximum delayed messages per user or anonymous client ID. 0: half of `max_delayed_messages`.
         max_delayed_messages_per_user: u32 = 0, range(0..=100_000_000);
-        /// Most bytes of the delayed messages of one user, or of one anonymous client id. 0: half of
+        /// Maximum total bytes of delayed messages per user or anonymous client ID. 0: half of
         /// `max_delayed_bytes`.
         max_delayed_bytes_per_user: u64 = 0, range(0..=1_099_511_627_776);
-        /// Longest delay of a delayed message, seconds. The default is five years.
+        /// Maximum delay of a delayed message, in seconds. The default is five years.
         max_delay_s: u32 = DelayPolicy::DEFAULT_MAX_DELAY_S;
-        /// Most unacknowledged publishes of a client at QoS 1 and 2 (Receive Maximum).
+        /// Maximum unacknowledged QoS 1 and 2 publishes from a client (Receive Maximum).
         #[applies(NewConnections)]
         receive_maximum: u16 = 1_024, range(1..=65_535);
-        /// Most deliveries of QoS 1 and 2 that wait for one client's acknowledgement. A client's
-        /// own Receive Maximum may be lower.
+        /// Maximum in-flight QoS 1 and 2 deliveries per client. The client's own Receive Maximum may be
+        /// lower.
         #[applies(NewConnections)]
         max_inflight: u16 = 1_024, range(1..=65_535);
-        /// Most topic aliases a client may define on a connection.
+        /// Maximum number of topic aliases a client may define on a connection.
         #[applies(NewConnections)]
         topic_alias_maximum: u16 = 64, range(0..=65_535);
-        /// Longest Session Expiry Interval granted, seconds; also the expiry of persistent
-        /// sessions of MQTT 3.1 and 3.1.1, which cannot name one. 4294967295: never.
+        /// Maximum Session Expiry Interval, in seconds. Also the expiry of MQTT 3.1 and 3.1.1 persistent
+        /// sessions, which cannot specify one. 4294967295: never expire.
         #[applies(NewConnections)]
         session_expiry_max_s: u32 = 2_592_000;
-        /// The disk budget of this node for the backlogs of all persistent sessions, shared subscriptions and cluster
-        /// flows, bytes. An alarm is raised at 80 %; `mqtt.session_queue_full` says what happens at 100 %. 0: half of
-        /// the volume, or less if other data has filled it.
+        /// This node's disk budget for the backlogs of all persistent sessions, shared subscriptions and
+        /// cluster flows, in bytes. An alarm is raised at 80%; `mqtt.session_queue_full` controls what
+        /// happens at 100%. 0: half of the volume, or less if other data has filled it.
         max_backlog_bytes: u64 = 0, zero_or(1_048_576..=1_125_899_906_842_624);
-        /// Most messages at QoS 1 and 2 in the queue of one persistent session, including those in flight. 0: no limit
-        /// but the disk budget.
+        /// Maximum queued QoS 1 and 2 messages per persistent session, including those in flight. 0: limited
+        /// only by the disk budget.
         max_session_queued_messages: u32 = 0, range(0..=100_000_000);
-        /// Most bytes of messages in the queue of one persistent session; a single message may be larger. 0: no limit
-        /// but the disk budget.
+        /// Maximum queued bytes per persistent session; a single message may exceed it. 0: limited only by
+        /// the disk budget.
         max_session_queued_bytes: u64 = 0, zero_or(65_536..=1_099_511_627_776);
-        /// Memory for the queued messages of connected consumers, bytes. Beyond it, new messages go to the disk even for
-        /// consumers that are only slightly behind. 0: a fifth of the memory limit, at most 256 MiB.
+        /// Memory for the queued messages of connected consumers, in bytes. Beyond it, new messages spill to
+        /// disk even for consumers that are only slightly behind. 0: a fifth of the memory limit, at most 256
+        /// MiB.
         max_queue_memory_bytes: u64 = 0, zero_or(1_048_576..=1_099_511_627_776);
-        /// Most messages at QoS 1 and 2 in the queue of one client with a clean session.
+        /// Maximum queued QoS 1 and 2 messages per clean session.
         #[applies(NewConnections)]
         max_queued_messages: u32 = 10_000, range(1..=1_000_000);
-        /// Most bytes of messages in that queue; a single message may be larger.
+        /// Maximum queued bytes per clean session; a single message may exceed it.
         #[applies(NewConnections)]
         max_queued_bytes: u32 = 16_777_216, range(65_536..=1_073_741_824);
-        /// Most bytes waiting to be written to one connection; beyond it QoS 0 is dropped.
+        /// Maximum write buffer size per connection, in bytes. When it is full, QoS 0 messages are dropped.
         #[applies(NewConnections)]
         max_outbox_bytes: u32 = 2_097_152, range(16_384..=268_435_456);
     }

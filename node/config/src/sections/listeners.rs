@@ -13,27 +13,27 @@ use super::loopback;
 section! {
     /// `listeners.tcp.*`
     TcpConfig {
-        /// MQTT over TCP: IP address and port. Empty: not offered.
+        /// IP address and port for MQTT over TCP. Empty: disabled.
         bind: Option<SocketAddr> = Some(loopback(1883));
-        /// What PUBACK and PUBREC guarantee when a message goes to persistent sessions. quorum: it
-        /// is on the disks of a majority. leader: it is on the disk of the client's node. memory: that
-        /// node has received it. The latter two are faster, but lose what was acknowledged just before
-        /// that node dies. Clients of MQTT 5.0 are told in CONNACK.
+        /// Durability level: what PUBACK and PUBREC guarantee for a message to persistent sessions. quorum:
+        /// on disk on a majority of voters. leader: on disk on the client's node. memory: received by that
+        /// node. The last two are faster, but lose messages acknowledged just before that node fails.
+        /// Reported to MQTT 5.0 clients in CONNACK.
         #[applies(NewConnections)]
         durability: Durability = Durability::Quorum;
-        /// Most connections at a time on this listener. 0: only limits.max_connections applies.
+        /// Maximum concurrent connections on this listener. 0: only limits.max_connections applies.
         #[applies(Reload)]
         max_connections: u32 = 0;
-        /// Most connections accepted per second on this listener; the others wait. 0: only
+        /// Maximum connections accepted per second on this listener; the rest wait. 0: only
         /// limits.accept_rate applies.
         #[applies(Reload)]
         accept_rate: u32 = 0;
-        /// Clients connect through proxies or load balancers that first send the clients' addresses with
-        /// the PROXY protocol, version 1 or 2.
+        /// Require a PROXY protocol header (v1 or v2), in which a proxy or load balancer passes the client
+        /// address.
         #[applies(NewConnections)]
         proxy_protocol: bool = false;
-        /// The addresses or networks of these proxies, such as ["10.0.0.7", "fd00::/8"]; needed by
-        /// proxy_protocol. Nothing else may connect to the listener.
+        /// Trusted proxy addresses or networks, such as ["10.0.0.7", "fd00::/8"]. Required by proxy_protocol.
+        /// Connections from other addresses are rejected.
         #[applies(NewConnections)]
         proxy_trusted: Vec<Network> = Vec::new();
     }
@@ -42,40 +42,40 @@ section! {
 section! {
     /// `listeners.ws.*`
     WsConfig {
-        /// MQTT over WebSocket, at any path: IP address and port. Empty: not offered.
+        /// IP address and port for MQTT over WebSocket, on any path. Empty: disabled.
         bind: Option<SocketAddr> = Some(loopback(8083));
-        /// What PUBACK and PUBREC guarantee when a message goes to persistent sessions. quorum: it
-        /// is on the disks of a majority. leader: it is on the disk of the client's node. memory: that
-        /// node has received it. The latter two are faster, but lose what was acknowledged just before
-        /// that node dies. Clients of MQTT 5.0 are told in CONNACK.
+        /// Durability level: what PUBACK and PUBREC guarantee for a message to persistent sessions. quorum:
+        /// on disk on a majority of voters. leader: on disk on the client's node. memory: received by that
+        /// node. The last two are faster, but lose messages acknowledged just before that node fails.
+        /// Reported to MQTT 5.0 clients in CONNACK.
         #[applies(NewConnections)]
         durability: Durability = Durability::Quorum;
-        /// Most connections at a time on this listener. 0: only limits.max_connections applies.
+        /// Maximum concurrent connections on this listener. 0: only limits.max_connections applies.
         #[applies(Reload)]
         max_connections: u32 = 0;
-        /// Most connections accepted per second on this listener; the others wait. 0: only
+        /// Maximum connections accepted per second on this listener; the rest wait. 0: only
         /// limits.accept_rate applies.
         #[applies(Reload)]
         accept_rate: u32 = 0;
-        /// Clients connect through proxies or load balancers that first send the clients' addresses with
-        /// the PROXY protocol, version 1 or 2.
+        /// Require a PROXY protocol header (v1 or v2), in which a proxy or load balancer passes the client
+        /// address.
         #[applies(NewConnections)]
         proxy_protocol: bool = false;
-        /// The addresses or networks of these proxies, such as ["10.0.0.7", "fd00::/8"]; needed by
-        /// proxy_protocol. Nothing else may connect to the listener.
+        /// Trusted proxy addresses or networks, such as ["10.0.0.7", "fd00::/8"]. Required by proxy_protocol.
+        /// Connections from other addresses are rejected.
         #[applies(NewConnections)]
         proxy_trusted: Vec<Network> = Vec::new();
-        /// The origins of web pages that may connect, such as ["https://chat.example.org"]; "*" for any.
-        /// Empty: pages from the host that they connect to, and on this machine its own pages.
-        /// Other clients than browsers send no origin, and are accepted.
+        /// Allowed browser origins, such as ["https://chat.example.org"], or "*" for any. Empty: same-host
+        /// pages only, plus local pages for local connections. Non-browser clients send no Origin header and
+        /// are accepted.
         #[applies(NewConnections)]
         allowed_origins: Vec<AllowedOrigin> = Vec::new();
-        /// The header in which HTTP proxies report the client address. Name the one that your proxy
-        /// sets: clients can forge the other. none: the client is the peer of the connection.
+        /// The header in which HTTP proxies report the client address. Choose the one that your proxy sets:
+        /// clients can forge the other. none: use the connection's peer address.
         #[applies(NewConnections)]
         forwarded_header: ForwardedHeader = ForwardedHeader::None;
-        /// The addresses or networks of these HTTP proxies, such as ["10.0.0.7", "fd00::/8"]; needed by
-        /// forwarded_header. Other peers may connect too, and their header is ignored.
+        /// Trusted HTTP proxy addresses or networks, such as ["10.0.0.7", "fd00::/8"]; required by
+        /// forwarded_header. Other peers may connect too, but their header is ignored.
         #[applies(NewConnections)]
         forwarded_trusted: Vec<Network> = Vec::new();
     }
@@ -84,66 +84,64 @@ section! {
 section! {
     /// `listeners.tls.*` and `listeners.wss.*`
     TlsConfig {
-        /// MQTT over TLS (listeners.tls, usually port 8883), or over WebSocket in TLS, any path
-        /// (listeners.wss, usually port 8084): IP address and port. TLS 1.2 and 1.3. Empty: not
-        /// offered.
+        /// IP address and port for MQTT over TLS (listeners.tls, usually 8883) or secure WebSocket on any
+        /// path (listeners.wss, usually 8084). Supports TLS 1.2 and 1.3. Empty: disabled.
         bind: Option<SocketAddr> = None;
-        /// PEM file with the server's certificate, then the intermediate ones. Certificates and keys are
-        /// read again when their files have changed, and at SIGHUP, for new connections.
+        /// PEM server certificate chain, leaf first. Certificates and keys are reloaded when their files
+        /// change and on SIGHUP, and apply to new connections.
         #[applies(NewConnections)]
         cert_file: Option<PathBuf> = None;
-        /// PEM file with the private key of that certificate, not encrypted.
+        /// Unencrypted PEM private key for cert_file.
         #[applies(NewConnections)]
         key_file: Option<PathBuf> = None;
-        /// PEM file with the CA certificates that verify clients' certificates. With it clients are asked
-        /// for a certificate, and refused if theirs is invalid. Empty: they are not asked.
+        /// PEM CA bundle for verifying client certificates (mutual TLS). When set, a certificate is
+        /// requested, and clients with an invalid one are rejected. Empty: none is requested.
         #[applies(NewConnections)]
         ca_file: Option<PathBuf> = None;
-        /// PEM file with a revocation list (CRL) from each CA that signs clients' certificates, including
-        /// intermediate ones; needs ca_file. A client is refused if a certificate of its chain is revoked,
-        /// has no list here, or has one whose next update is overdue. Read again like cert_file. Empty:
-        /// nothing is revoked.
+        /// PEM file with a certificate revocation list (CRL) from every CA that signs client certificates,
+        /// including intermediates. Requires ca_file. A client is rejected if any certificate in its chain is
+        /// revoked, or its CRL is missing or expired. Reloaded like cert_file. Empty: no revocation checks.
         #[applies(NewConnections)]
         crl_file: Option<PathBuf> = None;
-        /// Refuse clients without a certificate; needs ca_file.
+        /// Reject clients without a certificate. Requires ca_file.
         #[applies(NewConnections)]
         require_client_cert: bool = false;
-        /// Most bytes of data in a TLS record, for small devices that cannot receive more and do not say so.
-        /// Clients that ask for less (max_fragment_length, record_size_limit) get less anyway.
+        /// Maximum TLS record payload, in bytes, for constrained devices that do not negotiate a limit. Lower
+        /// negotiated limits (max_fragment_length, record_size_limit) are always honored.
         #[applies(NewConnections)]
         max_record_bytes: u16 = RECORD_BYTES, range(512..=16_384);
-        /// What PUBACK and PUBREC guarantee when a message goes to persistent sessions. quorum: it
-        /// is on the disks of a majority. leader: it is on the disk of the client's node. memory: that
-        /// node has received it. The latter two are faster, but lose what was acknowledged just before
-        /// that node dies. Clients of MQTT 5.0 are told in CONNACK.
+        /// Durability level: what PUBACK and PUBREC guarantee for a message to persistent sessions. quorum:
+        /// on disk on a majority of voters. leader: on disk on the client's node. memory: received by that
+        /// node. The last two are faster, but lose messages acknowledged just before that node fails.
+        /// Reported to MQTT 5.0 clients in CONNACK.
         #[applies(NewConnections)]
         durability: Durability = Durability::Quorum;
-        /// Most connections at a time on this listener. 0: only limits.max_connections applies.
+        /// Maximum concurrent connections on this listener. 0: only limits.max_connections applies.
         #[applies(Reload)]
         max_connections: u32 = 0;
-        /// Most connections accepted per second on this listener; the others wait. 0: only
+        /// Maximum connections accepted per second on this listener; the rest wait. 0: only
         /// limits.accept_rate applies.
         #[applies(Reload)]
         accept_rate: u32 = 0;
-        /// Clients connect through proxies or load balancers that first send the clients' addresses with
-        /// the PROXY protocol, version 1 or 2.
+        /// Require a PROXY protocol header (v1 or v2), in which a proxy or load balancer passes the client
+        /// address.
         #[applies(NewConnections)]
         proxy_protocol: bool = false;
-        /// The addresses or networks of these proxies, such as ["10.0.0.7", "fd00::/8"]; needed by
-        /// proxy_protocol. Nothing else may connect to the listener.
+        /// Trusted proxy addresses or networks, such as ["10.0.0.7", "fd00::/8"]. Required by proxy_protocol.
+        /// Connections from other addresses are rejected.
         #[applies(NewConnections)]
         proxy_trusted: Vec<Network> = Vec::new();
-        /// listeners.wss only: the origins of web pages that may connect, such as ["https://chat.example.org"];
-        /// "*" for any. Empty: pages from the host that they connect to, and on this machine its own pages.
-        /// Other clients than browsers send no origin, and are accepted.
+        /// listeners.wss only: allowed browser origins, such as ["https://chat.example.org"], or "*" for any.
+        /// Empty: same-host pages only, plus local pages for local connections. Non-browser clients send no
+        /// Origin header and are accepted.
         #[applies(NewConnections)]
         allowed_origins: Vec<AllowedOrigin> = Vec::new();
-        /// listeners.wss only: the header in which HTTP proxies report the client address. Name the one that your proxy
-        /// sets: clients can forge the other. none: the client is the peer of the connection.
+        /// listeners.wss only: the header in which HTTP proxies report the client address. Choose the one
+        /// that your proxy sets: clients can forge the other. none: use the connection's peer address.
         #[applies(NewConnections)]
         forwarded_header: ForwardedHeader = ForwardedHeader::None;
-        /// listeners.wss only: the addresses or networks of these HTTP proxies, such as ["10.0.0.7", "fd00::/8"]; needed by
-        /// forwarded_header. Other peers may connect too, and their header is ignored.
+        /// listeners.wss only: trusted HTTP proxy addresses or networks, such as ["10.0.0.7", "fd00::/8"];
+        /// required by forwarded_header. Other peers may connect too, but their header is ignored.
         #[applies(NewConnections)]
         forwarded_trusted: Vec<Network> = Vec::new();
     }

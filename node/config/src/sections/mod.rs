@@ -37,17 +37,17 @@ section! {
         /// The node's name, unique in its cluster: letters, digits, '.', '_' and '-'.
         /// Empty: the machine's host name.
         name: String = String::new(), rule(plain_name);
-        /// The zone of the node, such as a rack or an availability zone, if a whole zone can fail: the voters
-        /// are then spread over zones. Set it on all nodes. Empty: no zone.
+        /// The node's failure domain, such as a rack or availability zone. Voters are spread across zones.
+        /// Set it on all nodes. Empty: no zone.
         zone: String = String::new(), rule(plain_name);
-        /// Where everything that must survive a restart is kept. One node per directory.
+        /// Directory for persistent data. Each node needs its own.
         data_dir: PathBuf = PathBuf::from("rookery-data");
-        /// HOST:PORT (or HOST) at which clients reach this node. Other nodes send it as Server Reference
-        /// to clients of MQTT 5.0 when they are full or drain. Empty: no clients are sent here, which is
-        /// right behind a load balancer or NAT.
+        /// This node's client-facing HOST:PORT (or HOST). Full or draining nodes send it to MQTT 5.0 clients
+        /// as the Server Reference. Empty: no clients are redirected here; use this behind a load balancer or
+        /// NAT.
         server_reference: String = String::new(), rule(server_reference);
-        /// With less than this free on the disk of data_dir, the node refuses writes for its clients,
-        /// hands leadership over and is not ready, bytes.
+        /// Minimum free space on the data_dir volume, in bytes. Below it, the node rejects client writes,
+        /// transfers leadership and reports not ready.
         #[applies(Reload)]
         disk_free_min_bytes: u64 = 67_108_864;
     }
@@ -56,13 +56,12 @@ section! {
 section! {
     /// `drain.*`
     DrainConfig {
-        /// How many clients per second this node disconnects when it drains (`rookery node drain`) or
-        /// stops, so that they do not reach the other nodes all at once.
+        /// Clients to disconnect per second during a drain (`rookery node drain`) or shutdown, to avoid a
+        /// reconnect storm on the other nodes.
         #[applies(Reload)]
         rate: u32 = 1_000, range(Drain::RATES);
-        /// How long a node that is told to stop (SIGTERM) takes at most to disconnect its clients,
-        /// milliseconds. If drain.rate is too slow for that, it disconnects them faster. Wait some seconds
-        /// longer before you kill the process. 0: all at once.
+        /// Maximum time to disconnect all clients on SIGTERM, in milliseconds. Overrides drain.rate if that
+        /// is too slow. Allow a few more seconds before killing the process. 0: disconnect all at once.
         #[applies(Reload)]
         stop_within_ms: u32 = 5_000, range(0..=3_600_000);
     }
@@ -71,20 +70,20 @@ section! {
 section! {
     /// `mqtt.*`
     MqttConfig {
-        /// Check payloads whose Payload Format Indicator says that they are text, and refuse those that
-        /// are not UTF-8.
+        /// Reject payloads that are not valid UTF-8 when the Payload Format Indicator marks them as text.
         #[applies(NewConnections)]
         check_payload_format: bool = false;
-        /// What happens when the disk budget is exhausted, or a persistent session's queue is at its limits.
-        /// drop_oldest: the largest backlog, or that queue, loses its oldest messages. refuse: the publish is refused, with
-        /// 0x97 Quota exceeded or by closing an MQTT 3 connection, and nothing acknowledged is dropped.
+        /// Overflow policy when the disk budget is exhausted or a persistent session's queue is full.
+        /// drop_oldest: drop the oldest messages of the largest backlog, or of that queue. refuse: reject the
+        /// publish with 0x97 Quota exceeded (MQTT 3: close the connection), so that no acknowledged message
+        /// is dropped.
         session_queue_full: WhenFull = WhenFull::DropOldest;
         /// How many copies of a message a client gets if several of its subscriptions match. per_identifier: one for each
         /// Subscription Identifier, which Node-RED needs. merged: one with all identifiers, for clients that set identifiers
         /// but dispatch by topic, such as HiveMQ's. A subscription keeps the setting under which it was made.
         #[applies(Reload)]
         overlapping_subscriptions: Overlap = Overlap::PerIdentifier;
-        /// How often subscribers of $SYS get what has changed about the nodes, seconds. 0: there is no $SYS.
+        /// Interval between $SYS updates, in seconds. Only changed values are published. 0: disable $SYS.
         sys_interval_s: u32 = 10, range(0..=86_400);
     }
 }
@@ -92,16 +91,15 @@ section! {
 section! {
     /// `shared.*`
     SharedConfig {
-        /// How the member of a shared subscription that gets a message is chosen: round_robin (one
-        /// after the other), random, sticky (the same as long as it is there), local (those on the
-        /// publisher's node first), hash_client_id (the same for a publisher), hash_topic (the same
-        /// for a topic). The setting of the node on which a message is published applies.
+        /// Load balancing strategy for shared subscriptions: round_robin, random, sticky (the same member
+        /// until it leaves), local (prefer members on the publisher's node), hash_client_id (by publisher) or
+        /// hash_topic (by topic). The setting on the publisher's node applies.
         strategy: Strategy = Strategy::default();
-        /// Groups with another strategy, as "NAME=STRATEGY" or "NAME/FILTER=STRATEGY"; '*' stands for
-        /// any text, and the first match decides: ["orders=sticky", "cameras/hall/*=hash_topic"].
+        /// Per-group strategy overrides, as "NAME=STRATEGY" or "NAME/FILTER=STRATEGY"; '*' matches any text,
+        /// and the first match wins: ["orders=sticky", "cameras/hall/*=hash_topic"].
         groups: Vec<GroupRule> = Vec::new(), rule(rules_at_most);
-        /// Give a message that a member acknowledges with an error (0x80 or above) to another
-        /// member. By the standard it would be discarded.
+        /// Redeliver a message to another member when one rejects it (reason code 0x80 or above). The MQTT
+        /// specification requires discarding it.
         redeliver_refused: bool = false;
     }
 }
@@ -119,11 +117,11 @@ impl From<&SharedConfig> for Sharing {
 section! {
     /// `log.*`
     LogConfig {
-        /// error, warn, info, debug or trace; also per module, such as "info,rookery::raft=debug". A change
-        /// replaces what `rookery log level` has set.
+        /// Log level: error, warn, info, debug or trace, optionally per module, such as
+        /// "info,rookery::raft=debug". Changing it overrides a level set with `rookery log level`.
         #[applies(Reload)]
         level: String = "info".to_owned(), rule(log_level);
-        /// text for people, json for machines.
+        /// Log format: text (human-readable) or json (structured).
         format: LogFormat = LogFormat::Text;
     }
 }
@@ -131,9 +129,9 @@ section! {
 section! {
     /// `telemetry.*`
     TelemetryConfig {
-        /// The URL of the OpenTelemetry collector (OTLP over gRPC) that gets the spans of messages, such as
-        /// http://localhost:4317. A message has spans if its user property traceparent (MQTT 5.0) says that it belongs
-        /// to a sampled trace. Empty: nothing is sent.
+        /// OpenTelemetry collector URL (OTLP over gRPC) for message spans, such as http://localhost:4317.
+        /// Spans are exported for messages whose MQTT 5.0 traceparent user property marks a sampled trace.
+        /// Empty: disabled.
         otlp_endpoint: Option<Url> = None;
     }
 }
@@ -165,7 +163,7 @@ fn server_reference(reference: &str) -> Result<(), SettingError> {
 const GROUP_RULES_MAX: usize = 1_000;
 
 #[derive(Debug, thiserror::Error)]
-#[error("at most {GROUP_RULES_MAX} groups may be named, not {0}; '*' stands for any text")]
+#[error("at most {GROUP_RULES_MAX} groups are allowed, got {0}; '*' matches any text")]
 struct TooManyGroups(usize);
 
 fn rules_at_most(rules: &[GroupRule]) -> Result<(), SettingError> {
