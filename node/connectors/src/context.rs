@@ -75,7 +75,7 @@ impl Secrets {
             return Err(format!("secret {name}: set {variable} for this node, or flows.secrets_dir"));
         };
         let text = String::from_utf8(text::secret(&bytes).to_vec());
-        text.map(Zeroizing::new).map_err(|_| format!("secret {name} is not text"))
+        text.map(Zeroizing::new).map_err(|_| format!("secret {name} is not valid UTF-8"))
     }
 
     /// Replaces the names of secrets in `text` by their values, each as `encode` writes it. Blocks.
@@ -92,7 +92,7 @@ fn check_name(name: &str) -> Result<(), String> {
     if !name.is_empty() && name.len() <= 64 && name.bytes().all(good) && !name.starts_with('.') {
         Ok(())
     } else {
-        Err(format!("{name:?} cannot name a secret: use letters, digits, '_', '-' and '.'"))
+        Err(format!("{name:?} is not a valid secret name: use letters, digits, '_', '-' and '.'"))
     }
 }
 
@@ -117,7 +117,7 @@ pub fn without_secrets(text: &str) -> Result<String, String> {
 fn replace(text: &str, mut value: impl FnMut(&str) -> Result<String, String>) -> Result<String, String> {
     let (mut done, mut rest) = (String::with_capacity(text.len()), text);
     while let Some((before, after)) = rest.split_once(BEGIN) {
-        let (name, after) = after.split_once('}').ok_or("${secret.NAME} needs a closing brace")?;
+        let (name, after) = after.split_once('}').ok_or("${secret.NAME} is missing a closing brace")?;
         done.push_str(before);
         done.push_str(&value(name)?);
         rest = after;
@@ -159,12 +159,12 @@ impl Reach {
         if self.allowed.iter().any(|network| network.contains(address)) {
             return Ok(());
         }
-        let why = special(address).or_else(|| is_own(address).then_some("is this machine"));
+        let why = special(address).or_else(|| is_own(address).then_some("is a local address"));
         match why {
             None => Ok(()),
-            Some(why) => Err(format!(
-                "{address} {why}: if flows may reach it, name it in flows.allowed_networks of this node"
-            )),
+            Some(why) => {
+                Err(format!("{address} {why}: to allow it, add it to flows.allowed_networks on this node"))
+            }
         }
     }
 }
@@ -172,7 +172,7 @@ impl Reach {
 /// Why an address is refused on every machine.
 fn special(address: IpAddr) -> Option<&'static str> {
     if address.is_loopback() || address.is_unspecified() {
-        Some("is this machine")
+        Some("is a local address")
     } else if is_link_local(address) || METADATA.iter().any(|known| known.parse() == Ok(address)) {
         Some("is link-local or a metadata service")
     } else if address.is_multicast() {
@@ -242,7 +242,7 @@ mod tests {
         assert_eq!(fill("${other}"), Ok("${other}".to_owned()));
         for (wrong, named) in [
             ("${secret.pg-2}", "ROOKERY_SECRET_PG_2"),
-            ("${secret.../pg-1}", "cannot name a secret"),
+            ("${secret.../pg-1}", "not a valid secret name"),
             ("${secret.pg-1", "closing brace"),
         ] {
             let error = fill(wrong).expect_err(wrong);

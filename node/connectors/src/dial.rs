@@ -46,7 +46,10 @@ pub async fn dial(reach: &Reach, host: &str, port: u16) -> io::Result<TcpStream>
                 return Ok(stream);
             }
             Ok(Err(error)) => failed = Some(io::Error::new(error.kind(), format!("{address}: {error}"))),
-            Err(_) => failed = Some(io::Error::new(io::ErrorKind::TimedOut, format!("{address}: no answer"))),
+            Err(_) => {
+                failed =
+                    Some(io::Error::new(io::ErrorKind::TimedOut, format!("{address}: connection timed out")));
+            }
         }
     }
     Err(failed.unwrap_or_else(|| io::Error::other("no address")))

@@ -55,17 +55,18 @@ pub fn connector(mut options: Options, columns: Option<&[&str]>) -> Result<Box<d
     let path = options.url.split_once(':').map_or("", |(_, path)| path);
     let file = Name::parse(path).ok_or_else(|| {
         BadTarget::url(
-            "expected the name of a file below the folder flows.files_dir of each node, such as file:alerts.jsonl \
-             or file:plant-1/alerts.jsonl",
+            "expected a path relative to flows.files_dir, such as file:alerts.jsonl or \
+             file:plant-1/alerts.jsonl",
         )
     })?;
     let line = options.text("line").map(|text| {
         let encoding =
             if text.trim_start().starts_with(['{', '[']) { Encoding::Json } else { Encoding::Line };
-        let one_line = Some(text).filter(|text| !text.contains(['\n', '\r'])).ok_or("has to be one line")?;
+        let one_line =
+            Some(text).filter(|text| !text.contains(['\n', '\r'])).ok_or("must be a single line")?;
         let line = Pattern::parse(&one_line, encoding, columns)?;
         if line.secrets().next().is_some() {
-            Err("cannot have secrets".to_owned())
+            Err("cannot contain secrets".to_owned())
         } else {
             Ok(Arc::new(line))
         }
@@ -116,7 +117,7 @@ impl Lines {
 
 impl Lane {
     fn folder(&self) -> Result<PathBuf, &'static str> {
-        self.context.files.clone().ok_or("flows may not write files here: set flows.files_dir of this node")
+        self.context.files.clone().ok_or("file targets are disabled: set flows.files_dir on this node")
     }
 
     /// An I/O error is never about a row, so it makes the target unavailable.
@@ -240,7 +241,7 @@ impl Name {
 fn open_root(folder: &Path) -> Result<OwnedFd, String> {
     let root = open(folder, FOLDER, Mode::empty()).map_err(|error| format!("flows.files_dir: {error}"))?;
     if is_full(&fstatvfs(&root).map_err(|error| error.to_string())?) {
-        return Err("the disk is full; flows leave the rest to the cluster's log".to_owned());
+        return Err("the disk is full; the remaining space is reserved for the Raft log".to_owned());
     }
     Ok(root)
 }
@@ -249,7 +250,7 @@ fn regular(file: OwnedFd) -> Result<File, String> {
     let file = File::from(file);
     match file.metadata() {
         Ok(about) if about.is_file() => Ok(file),
-        Ok(_) => Err("is no regular file".to_owned()),
+        Ok(_) => Err("is not a regular file".to_owned()),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -275,7 +276,9 @@ fn open_below(folder: &OwnedFd, name: &str, flags: OFlags) -> Result<OwnedFd, Er
 
 fn describe(name: &str, error: Errno) -> String {
     match error {
-        Errno::LOOP | Errno::NOTDIR => format!("{name} is a link, or no folder: flows follow no links"),
+        Errno::LOOP | Errno::NOTDIR => {
+            format!("{name} is a symlink or not a directory: flows do not follow symlinks")
+        }
         error => error.to_string(),
     }
 }

@@ -151,8 +151,8 @@ pub fn connector(
         "mqtt" | "mqtts" | "ws" | "wss" => mqtt::connector(options, flow, columns),
         "file" => file::connector(options, columns),
         other => Err(BadTarget::url(format!(
-            "there is no action for {other:?}: use http, https, postgres, mysql, redis, kafka, opensearch, \
-             elasticsearch, mqtt, mqtts, file or topic"
+            "unsupported target {other:?}: use http, https, postgres, mysql, redis, kafka, \
+             opensearch, elasticsearch, mqtt, mqtts, file or topic"
         ))),
     };
     Ok(redact::redacting_connector(connector?, target))

@@ -55,14 +55,17 @@ pub fn connector(
     let is_encrypted = options.shape.scheme().ends_with("searchs");
     let (service, path) = Service::take(&mut options, is_encrypted, 9200, columns)?;
     if let Some(header) = service.option_with_columns() {
-        return Err(BadTarget::option(&header, "cannot have columns: a request has many rows"));
+        return Err(BadTarget::option(
+            &header,
+            "cannot contain columns, because each request carries many rows",
+        ));
     }
     let in_url = percent_decode_str(path.trim_matches('/')).decode_utf8_lossy();
     let (part, index) = match (options.text("index"), &*in_url) {
         (Some(index), "") => ("index", index),
         (None, "") => ("index", flow.to_owned()),
         (None, index) => ("url", index.to_owned()),
-        (Some(_), _) => return Err(BadTarget::option("index", "is in the URL already")),
+        (Some(_), _) => return Err(BadTarget::option("index", "is already set in the URL")),
     };
     let index = IndexName::parse(&index, columns).map_err(|error| BadTarget::option(part, error))?;
     let mut path = "/_bulk?filter_path=errors,items.*.status,items.*.error".to_owned();

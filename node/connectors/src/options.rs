@@ -56,7 +56,8 @@ impl Options {
         let password = password.or_else(|| shape.password().filter(|password| *password != "secret"));
         if password.is_some_and(|password| !password.is_empty() && !has_secret(password)) {
             return Err(BadTarget::url(
-                "a password must not be stored: write ${secret.NAME} in its place, and give each node the secret",
+                "passwords cannot be stored in a flow: use ${secret.NAME}, and provide the secret \
+                 on each node",
             ));
         }
         Ok(Self { url, shape, left: target.options.clone() })
@@ -127,7 +128,7 @@ impl Options {
             Some(name) => {
                 let scheme = self.shape.scheme();
                 let known = known.join(", ");
-                Err(BadTarget::option(name, format!("{scheme} has no such option; it has {known}")))
+                Err(BadTarget::option(name, format!("unknown option for {scheme}; valid options: {known}")))
             }
         }
     }

@@ -111,7 +111,7 @@ impl Pattern {
         let (mut rest, mut slot, mut literal) = (text, Slot::start(encoding), String::new());
         while let Some(at) = rest.find("${") {
             let (before, placeholder) = rest.split_at(at);
-            let end = placeholder.find('}').ok_or("${ needs a closing brace")?;
+            let end = placeholder.find('}').ok_or("${ is missing a closing brace")?;
             let (placeholder, after) = placeholder.split_at(end + 1);
             literal.push_str(before);
             rest = after;
@@ -134,7 +134,7 @@ impl Pattern {
         if encoding == Encoding::Json && pattern.sole_column().is_none() {
             let sample = pattern.sample();
             serde_json::from_str::<serde_json::Value>(&sample)
-                .map_err(|error| format!("is no JSON: {error} of {sample}"))?;
+                .map_err(|error| format!("is not valid JSON: {error} of {sample}"))?;
         }
         Ok(pattern)
     }

@@ -27,7 +27,7 @@ impl Servers {
     pub fn of(options: &Options, default_port: u16) -> Result<Self, BadTarget> {
         let (scheme, rest) = options.url.split_once("://").unwrap_or_default();
         if options.shape.query().is_some() || options.shape.fragment().is_some() {
-            return Err(BadTarget::url("ends with its path: give options as options"));
+            return Err(BadTarget::url("cannot have a query string or fragment: pass options separately"));
         }
         let authority = rest.split('/').next().unwrap_or_default();
         let (login, list) = match authority.rsplit_once('@') {
@@ -41,7 +41,9 @@ impl Servers {
             }
         };
         let server = |text: &str| {
-            let wrong = |why: &dyn std::fmt::Display| BadTarget::url(format!("{text:?} is no server: {why}"));
+            let wrong = |why: &dyn std::fmt::Display| {
+                BadTarget::url(format!("{text:?} is not a valid server address: {why}"))
+            };
             let url: Url = format!("{scheme}://{text}").parse().map_err(|error| wrong(&error))?;
             let host =
                 url.host_str().filter(|host| !host.is_empty()).ok_or_else(|| wrong(&"it has no host"))?;
@@ -95,8 +97,8 @@ mod tests {
         }
         for (url, named) in [
             ("redis://u@a", "needs a password"),
-            ("redis://u:pass@a", "must not be stored"),
-            ("kafka://u:pass@a,b", "must not be stored"),
+            ("redis://u:pass@a", "cannot be stored"),
+            ("kafka://u:pass@a,b", "cannot be stored"),
             ("redis://a?x=1", "options"),
             ("redis:///0", "no host"),
             ("kafka://a,b:x/t", "b:x"),

@@ -39,8 +39,8 @@ impl TlsOptions {
         let identity = match (options.text("cert"), options.text("key")) {
             (None, None) => None,
             (Some(cert), Some(key)) => Some((cert, key)),
-            (Some(_), None) => return Err(BadTarget::option("key", "is needed with cert")),
-            (None, Some(_)) => return Err(BadTarget::option("cert", "is needed with key")),
+            (Some(_), None) => return Err(BadTarget::option("key", "is required with cert")),
+            (None, Some(_)) => return Err(BadTarget::option("cert", "is required with key")),
         };
         Ok(Self { ca, identity })
     }

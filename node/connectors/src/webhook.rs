@@ -64,7 +64,7 @@ pub fn connector(mut options: Options, columns: Option<&[&str]>) -> Result<Box<d
     let path = if path.starts_with('/') { path } else { format!("/{path}") };
     let path = Pattern::parse(&path, Encoding::Url, columns).map_err(BadTarget::url)?;
     if leaves_its_folder(&path.sample()) {
-        return Err(BadTarget::url("has a . or .. in its path: write the path without it"));
+        return Err(BadTarget::url("cannot have a . or .. path segment"));
     }
     let method = match options.text("method") {
         None => Method::POST,
@@ -85,7 +85,11 @@ pub fn connector(mut options: Options, columns: Option<&[&str]>) -> Result<Box<d
         Some(text) => {
             let body = Pattern::parse(&text, Encoding::of_type(&content_type), columns);
             Body::Own(body.map_err(|error| {
-                let hint = if error.contains("no JSON") { "; set content_type if it is none" } else { "" };
+                let hint = if error.contains("not valid JSON") {
+                    "; set content_type for other formats"
+                } else {
+                    ""
+                };
                 BadTarget::option("body", format!("{error}{hint}"))
             })?)
         }
@@ -96,7 +100,10 @@ pub fn connector(mut options: Options, columns: Option<&[&str]>) -> Result<Box<d
     if batch > 1 {
         let with_columns = path.has_columns().then(|| "url".to_owned()).or(service.option_with_columns());
         if let Some(part) = with_columns {
-            return Err(BadTarget::option(&part, "cannot have columns with batch: its rows may differ"));
+            return Err(BadTarget::option(
+                &part,
+                "cannot contain columns with batch, because values may differ between rows",
+            ));
         }
     }
     let lanes = options.number("lanes", 8, 1..=64)?;
@@ -166,7 +173,7 @@ impl Hook {
         let row = &items[0].row;
         let path = self.path.try_render(row, keys, HEAD_PART_MAX_BYTES)?;
         if self.path.has_columns() && leaves_its_folder(&path) {
-            let why = "a column would make the path of the URL lead to another folder";
+            let why = "a column would add a . or .. segment to the URL path";
             return Err(RenderError::Row(why.to_owned()));
         }
         let mut draft = self.service.draft(self.method.clone(), path, row, keys)?;

@@ -38,19 +38,19 @@ pub fn check_name(name: &str) -> Result<(), BadFlow> {
     Err(BadFlow::new("name", what))
 }
 
-/// What holds for a message that the flow's target cannot take at the moment.
+/// Where messages are buffered until the target accepts them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Guarantee {
-    /// It waits on the disk of the node that it was published on. It is lost with that disk, and in the last moment
-    /// before a crash.
+    /// On the publishing node's disk. Messages are lost if that disk fails, or if they arrive just before a
+    /// crash.
     #[default]
     Node,
-    /// It waits on a quorum of nodes. Whatever was acknowledged to its publisher is sent.
+    /// Replicated to a quorum. Every acknowledged message is delivered.
     Cluster,
 }
 
-/// A flow: messages in, a SELECT, an action out.
+/// A flow: a SQL statement that selects messages, and a target that receives the rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Definition {
@@ -58,27 +58,28 @@ pub struct Definition {
     pub sql: String,
     /// The target, such as `https://alerts.example/hook`, `postgres://app:${secret.pg}@db/plant` or `topic:alerts`.
     pub to: String,
-    /// Options of the target. Numbers and booleans may be written without quotes.
+    /// Target options. Numbers and booleans may be written without quotes.
     #[serde(default, deserialize_with = "texts", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, String>")]
     pub with: BTreeMap<String, String>,
-    /// Another system that the messages come from, such as `kafka://broker`, `redis://cache` or `mqtts://broker`. FROM names
-    /// the topic or stream there. Without it, they are those of this cluster's clients.
+    /// An external source, such as `kafka://broker`, `redis://cache` or `mqtts://broker`. FROM names the
+    /// topic or stream there. Default: messages published to this cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// Options of `from`.
+    /// Source options.
     #[serde(default, deserialize_with = "texts", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, String>")]
     pub from_with: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Guarantee::is_node")]
     pub guarantee: Guarantee,
-    /// A template over the columns. Rows with the same text keep their order. Without it, the client id decides.
+    /// The ordering key, as a template over the columns. Rows with the same key are delivered in order.
+    /// Default: the client ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order_by: Option<String>,
-    /// The topic for messages that the target refuses for good. Without it, it is `$flows/NAME/dead`.
+    /// The dead-letter topic. Default: `$flows/NAME/dead`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letters: Option<String>,
-    /// It takes messages and sends none.
+    /// A paused flow buffers messages without sending them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
 }
@@ -92,7 +93,7 @@ impl Guarantee {
 /// Reads options as people write them.
 fn texts<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
     #[derive(Deserialize)]
-    #[serde(untagged, expecting = "a text, a number or a boolean")]
+    #[serde(untagged, expecting = "a string, a number or a boolean")]
     enum Written {
         Text(String),
         Bool(bool),
@@ -220,7 +221,7 @@ impl Checked {
             key_bytes += self.order_by.as_ref().map_or(0, |_| item.key.len());
             if key_bytes > KEYS_MAX_BYTES {
                 return Err(Failed(format!(
-                    "order_by gives more than {KEYS_MAX_BYTES} bytes for one message"
+                    "order_by expands to more than {KEYS_MAX_BYTES} bytes for one message"
                 )));
             }
             Ok(item)
@@ -277,8 +278,9 @@ impl Definition {
         })?;
         self.check_inlet(name, &statement)?;
         if let Some(field) = local_only(&statement).filter(|_| self.guarantee == Guarantee::Cluster) {
-            let what =
-                format!("only the node of the client knows {field}, so this needs the guarantee \"node\"");
+            let what = format!(
+                "{field} is only available on the client's node, so it requires the guarantee \"node\""
+            );
             return Err(BadFlow::new("guarantee", what));
         }
         let columns = statement.columns();
@@ -323,16 +325,17 @@ impl Definition {
                 None => Ok(()),
                 Some(option) => Err(BadFlow::new(
                     &format!("from_with.{option}"),
-                    "is an option of from, which is not set",
+                    "is a source option, but from is not set",
                 )),
             };
         };
         if self.guarantee == Guarantee::Cluster {
-            let what = "messages of another system wait there: leave the guarantee out";
+            let what =
+                "does not apply to an external source, which buffers its own messages: omit the guarantee";
             return Err(BadFlow::new("guarantee", what));
         }
         if names.len() < statement.sources().len() {
-            let what = "FROM names an event of this cluster, but the messages come from another system";
+            let what = "FROM cannot select cluster events when the flow has an external source";
             return Err(BadFlow::new("sql", what));
         }
         connectors::source(&target, &names, name, &Arc::default()).map(drop).map_err(|error| {
@@ -380,18 +383,24 @@ mod tests {
             (|flow| flow.guarantee = Guarantee::Cluster, "guarantee: "),
             (
                 |flow| flow.sql = r#"SELECT 1 AS a FROM "$events/connected""#.to_owned(),
-                "sql: FROM names an event",
+                "sql: FROM cannot select cluster events",
             ),
-            (|flow| flow.sql = r#"SELECT 1 AS a FROM "a", "b""#.to_owned(), "sql: FROM: names one topic"),
-            (|flow| flow.from = Some("https://h".to_owned()), "from: there are no messages"),
-            (|flow| flow.from_with = [("x".to_owned(), "y".to_owned())].into(), "from_with.x: kafka has"),
-            (|flow| flow.from = None, "to: the message has its own topic"),
+            (
+                |flow| flow.sql = r#"SELECT 1 AS a FROM "a", "b""#.to_owned(),
+                "sql: FROM: must name exactly one topic",
+            ),
+            (|flow| flow.from = Some("https://h".to_owned()), "from: unsupported source"),
+            (
+                |flow| flow.from_with = [("x".to_owned(), "y".to_owned())].into(),
+                "from_with.x: unknown option",
+            ),
+            (|flow| flow.from = None, "to: would republish messages"),
             (
                 |flow| {
                     flow.from = None;
                     flow.from_with = [("x".to_owned(), "y".to_owned())].into();
                 },
-                "from_with.x: is an option of from",
+                "from_with.x: is a source option",
             ),
         ];
         for (change, named) in cases {
@@ -411,6 +420,6 @@ mod tests {
         );
         assert_eq!(serde_json::from_str::<Definition>(&definition.to_text()).expect("the same"), definition);
         let error = serde_json::from_str::<Definition>(r#"{"sql":"s","to":"t","with":{"qos":[1]}}"#);
-        assert!(error.expect_err("no list").to_string().contains("a text, a number or a boolean"));
+        assert!(error.expect_err("no list").to_string().contains("a string, a number or a boolean"));
     }
 }

@@ -38,7 +38,7 @@ pub fn names_in(folder: &Path) -> HashSet<String> {
 pub fn remove_all(folders: Vec<PathBuf>) {
     for folder in folders {
         if let Err(error) = std::fs::remove_dir_all(&folder) {
-            tracing::warn!(path = %folder.display(), %error, "cannot remove the messages of a removed flow");
+            tracing::warn!(path = %folder.display(), %error, "cannot delete the buffer of a removed flow");
         }
     }
 }

@@ -251,7 +251,7 @@ impl Flows {
         }
         self.keeper.end();
         if timeout(WRITE, tasks.keeper).await.is_err() {
-            tracing::warn!("the disk is slow: some messages of flows may be lost");
+            tracing::warn!("the disk is slow: some flow messages may be lost");
         }
     }
 

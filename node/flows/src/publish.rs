@@ -16,7 +16,7 @@ use super::worker::Failure;
 use super::{Republish, Waiting};
 
 const TOO_MANY_HOPS: &str =
-    "8 flows have passed this message on, one after the other: they may form a circle";
+    "hop limit reached: this message has passed through 8 flows, which may form a loop";
 
 /// Why a message was not published.
 #[derive(Clone, Debug, PartialEq, Eq)]

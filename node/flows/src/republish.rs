@@ -44,7 +44,8 @@ impl Republish {
             let field = format!("with.{name}");
             match (name.as_str(), text.as_str()) {
                 ("prefix", _) if made.topic.is_some() => {
-                    let what = "stands before the message's own topic: write it into the target";
+                    let what =
+                        "only applies to the message's original topic: put the prefix in the target instead";
                     return Err(BadFlow::new(&field, what));
                 }
                 ("prefix", text) => {
@@ -66,13 +67,15 @@ impl Republish {
                 _ => {
                     return Err(BadFlow::new(
                         &field,
-                        "a topic has payload, prefix, qos, retain and topic_levels",
+                        "unknown option; topic targets accept payload, prefix, qos, retain and \
+                         topic_levels",
                     ));
                 }
             }
         }
         if made.topic.is_none() && made.prefix.is_empty() && !is_foreign {
-            let what = "the message has its own topic already: name another one, or set the option prefix";
+            let what = "would republish messages to their original topic: specify another topic, or set the \
+             option prefix";
             return Err(BadFlow::new("to", what));
         }
         Ok(made)
@@ -155,12 +158,12 @@ mod tests {
     #[test]
     fn targets_are_checked() {
         for (topic, options, is_foreign, named) in [
-            ("", &[][..], false, "to: the message has its own topic"),
+            ("", &[][..], false, "to: would republish messages"),
             ("", &[("prefix", "a/#")], true, "with.prefix: "),
-            ("a", &[("prefix", "b")], true, "with.prefix: stands before"),
+            ("a", &[("prefix", "b")], true, "with.prefix: only applies"),
             ("a", &[("qos", "3")], false, "with.qos: expected 0, 1, 2 or message"),
             ("a", &[("retain", "keep")], false, "with.retain: expected"),
-            ("a", &[("batch", "3")], false, "with.batch: a topic has"),
+            ("a", &[("batch", "3")], false, "with.batch: unknown option"),
         ] {
             let error = take(topic, options, is_foreign).err().expect(named).to_string();
             assert!(error.contains(named), "{error}");

@@ -6,32 +6,32 @@ use util::env;
 
 use super::Amount;
 
-/// Counters of a flow since the node has started, and what waits now.
+/// A flow's counters since the node started, and its current backlog.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowStatus {
-    /// Messages and events that its FROM names.
+    /// Messages and events that matched FROM.
     pub received: u64,
-    /// Those of them that its WHERE lets through.
+    /// Messages and events that also passed WHERE.
     pub matched: u64,
-    /// Rows that the target has taken.
+    /// Rows accepted by the target.
     pub sent: u64,
-    /// Messages that the statement cannot be evaluated for, and rows that the target refuses for good.
+    /// Messages that failed evaluation, and rows that the target rejected permanently.
     pub failed: u64,
-    /// Messages that were lost because there was no room for them.
+    /// Messages dropped for lack of buffer space.
     pub dropped: u64,
-    /// Messages that wait for the target.
+    /// Messages queued for the target.
     pub waiting: u64,
-    /// Their size, roughly.
+    /// Approximate size of the queued messages.
     pub waiting_bytes: u64,
-    /// How long the oldest of them has waited, milliseconds.
+    /// Age of the oldest queued message, in milliseconds.
     pub oldest_ms: u64,
     /// Dead letters in the flow's queue, `flow:NAME`.
     #[serde(default)]
     pub dead_letters: u64,
-    /// What went wrong last, in words.
+    /// The most recent error message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
-    /// When that was, milliseconds since the Unix epoch; 0: nothing went wrong.
+    /// Time of the most recent error, in milliseconds since the Unix epoch; 0 if there was none.
     pub last_error_at_ms: u64,
 }
 

@@ -24,7 +24,7 @@ const CONDITIONS_PER_PUBLISH: usize = 16;
 /// After an expensive condition, so many messages of its flow are left to the worker. This bounds the flow's share of the
 /// thread that all flows need.
 const DEFERRED_AFTER_EXPENSIVE: u32 = 32;
-const TOO_BUSY: &str = "the node is too busy to look at all messages for flows";
+const TOO_BUSY: &str = "the node is too busy to evaluate flows for every message";
 
 /// Messages and events that the thread `flows` has not looked at yet.
 #[derive(Default)]

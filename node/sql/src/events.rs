@@ -125,29 +125,32 @@ impl Event {
 pub fn sources(source: &str, at: usize) -> Result<Vec<Source>, SyntaxError> {
     let wrong = |what: String| Err(SyntaxError::new(at, what));
     if let Err(error) = topic::valid_filter(source, usize::MAX) {
-        return wrong(format!("{source:?} is no topic filter: {error}"));
+        return wrong(format!("{source:?} is not a valid topic filter: {error}"));
     }
     if source == "$events" || source.starts_with("$events/") {
         let events: Vec<_> = EVENTS.iter().filter(|event| event.matches(source)).collect();
         if events.is_empty() {
             let known = EVENTS.map(|event| event.name).join(", ");
-            return wrong(format!("there is no event {source}; there are {known}"));
+            return wrong(format!("unknown event {source}; valid events: {known}"));
         }
         return Ok(events.iter().map(|event| Source::Event(event.name)).collect());
     }
     if source.starts_with("$share/") {
         return wrong(format!(
-            "{source} is a shared subscription: a flow takes each message once, so write its filter"
+            "{source} is a shared subscription: use the plain filter, since a flow already \
+             processes each message once"
         ));
     }
     if source.starts_with("$stream/") || source.starts_with("$queue/") {
-        return wrong(format!("{source}: a flow cannot read a stream or a work queue; name their topics"));
+        return wrong(format!(
+            "{source}: a flow cannot read a stream or a work queue; select their topics instead"
+        ));
     }
     if source.starts_with("$bridges/") || source.starts_with("$sources/") {
-        return wrong(format!("{source}: there are no such sources; name the topic that they publish to"));
+        return wrong(format!("{source}: unsupported source; select the topic that it publishes to"));
     }
     if topic::is_servers(source) {
-        return wrong(format!("{source}: flows do not see what nodes report of themselves"));
+        return wrong(format!("{source}: flows cannot read system topics"));
     }
     Ok(vec![Source::Messages(source.into())])
 }

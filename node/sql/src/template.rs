@@ -27,7 +27,7 @@ enum Segment {
 pub enum TemplateError {
     #[error(transparent)]
     Syntax(#[from] SyntaxError),
-    #[error("there is no column {name}: the SELECT has {}", columns.join(", "))]
+    #[error("unknown column {name}: the SELECT has {}", columns.join(", "))]
     UnknownColumn { name: String, columns: Vec<String> },
 }
 
@@ -45,7 +45,7 @@ impl Template {
             let start = text.len() - rest.len() + at;
             let inside = &rest[at + 2..];
             let Some(end) = end(inside) else {
-                return Err(SyntaxError::new(start, "a placeholder has no end: write ${NAME}"));
+                return Err(SyntaxError::new(start, "unterminated placeholder: write ${NAME}"));
             };
             rest = &inside[end + 1..];
             match inside[..end].trim() {
@@ -55,8 +55,9 @@ impl Template {
                         segments.push(Segment::Text(std::mem::take(&mut literal).into()));
                     }
                     let steps = steps(name).ok_or_else(|| {
-                        let what =
-                            format!("${{{name}}} names no column: write ${{NAME}} or ${{NAME.MEMBER}}");
+                        let what = format!(
+                            "${{{name}}} is not a column reference: write ${{NAME}} or ${{NAME.MEMBER}}"
+                        );
                         SyntaxError::new(start, what)
                     })?;
                     segments.push(Segment::Path(steps));

@@ -10,7 +10,7 @@ pub struct FlowPage {
     pub flows: Vec<FlowInfo>,
     /// The cursor of the next page; `null` on the last page.
     pub next: Option<String>,
-    /// Names of the nodes that did not answer: their counters are missing.
+    /// Nodes that did not respond; their counters are omitted.
     pub unanswered: Vec<String>,
 }
 
@@ -19,7 +19,7 @@ pub struct FlowPage {
 pub struct FlowInfo {
     pub name: String,
     pub paused: bool,
-    /// The counters of all nodes together, without the last error; `null`: it runs nowhere.
+    /// Counters summed over all nodes, without the last error; `null` if the flow is not running.
     pub status: Option<FlowStatus>,
 }
 
@@ -27,22 +27,22 @@ pub struct FlowInfo {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowDetails {
     pub name: String,
-    /// Another one with each change.
+    /// Changes on every update.
     pub revision: u64,
     pub definition: Definition,
-    /// The counters of all nodes together, and the latest error; `null`: it runs nowhere.
+    /// Counters summed over all nodes, and the latest error; `null` if the flow is not running.
     pub status: Option<FlowStatus>,
-    /// The nodes that run it, sorted by name. What waits in the cluster counts only in `status`.
+    /// The nodes running the flow, sorted by name. The replicated backlog is counted only in `status`.
     pub nodes: Vec<FlowOnNode>,
-    /// What in the statement works, but hardly as it was meant, such as a field that no message has. The answer to a PUT
-    /// also names a target or a source that the node cannot connect to.
+    /// Likely mistakes in the statement, such as an unknown field. A PUT response also reports a target or
+    /// source that the node cannot connect to.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// Names of the nodes that did not answer.
+    /// Nodes that did not respond.
     pub unanswered: Vec<String>,
 }
 
-/// What a flow does on one node.
+/// A flow's status on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowOnNode {
     pub node: String,
@@ -53,7 +53,7 @@ pub struct FlowOnNode {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FlowTestRequest {
-    /// The name of a flow of the cluster.
+    /// The name of an existing flow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flow: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -70,10 +70,10 @@ pub struct FlowTestRequest {
 pub struct FlowSample {
     /// The topic of a message, or the name of an event, such as `$events/connected`.
     pub topic: String,
-    /// A text, or anything else in JSON, which is then the text. Of an event: an object with its fields.
+    /// A string, or any other JSON value, which is serialized. For an event, an object containing its fields.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub payload: Value,
-    /// Instead of `payload`, if it is not text.
+    /// A binary payload, instead of `payload`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_base64: Option<String>,
     #[serde(default)]
@@ -88,41 +88,41 @@ pub struct FlowSample {
     /// The client's IP address and port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Names and values; a name may appear more than once.
+    /// Name-value pairs; names may repeat.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub user_properties: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowTested {
-    /// In the order of the samples.
+    /// One result per sample, in order.
     pub results: Vec<FlowResult>,
-    /// What in the statement works, but hardly as it was meant, such as a field that no message has.
+    /// Likely mistakes in the statement, such as an unknown field.
     #[serde(default)]
     pub warnings: Vec<String>,
 }
 
-/// What a flow makes of a sample.
+/// The result of evaluating one sample.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowResult {
-    /// Each row as the text of a JSON object, in which numbers of any size are exact.
+    /// Each row as a JSON-encoded object, so that large numbers stay exact.
     pub rows: Vec<String>,
-    /// What would be sent to the target, as text for people. Nothing was sent.
+    /// A human-readable preview of what would be sent to the target. Nothing is sent.
     pub sent: Vec<String>,
     /// Why there are no rows.
     pub why: Option<String>,
 }
 
-/// What a file of flows has changed.
+/// The changes made by an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowsImported {
-    /// Names of those that are new or different.
+    /// Names of the flows that were created or updated.
     pub set: Vec<String>,
-    /// How many were the same before.
+    /// Number of unchanged flows.
     pub unchanged: u64,
-    /// Names of those that the file does not have.
+    /// Names of the flows that were removed because they are not in the file.
     pub removed: Vec<String>,
-    /// Their waiting messages and dead letters, which go with them.
+    /// Number of queued messages and dead letters discarded with the removed flows.
     #[serde(default)]
     pub discarded: u64,
 }

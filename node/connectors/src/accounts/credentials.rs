@@ -94,7 +94,7 @@ fn password(config: &DatabaseConfig) -> Result<Password, BadSetting> {
     };
     match std::str::from_utf8(password.expose()) {
         Ok(text) if !text.is_empty() && !text.contains(char::is_control) => Ok(password),
-        _ => Err(BadSetting::new(key, "has to be the password alone, as one line of text")),
+        _ => Err(BadSetting::new(key, "must contain only the password, on a single line")),
     }
 }
 

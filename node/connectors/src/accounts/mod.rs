@@ -150,7 +150,7 @@ impl<D: Driver> Pool<D> {
         parameters: &Parameters,
         deadline: Instant,
     ) -> Result<Vec<Record>, String> {
-        let timed_out = || format!("no answer in {} ms", self.timeout.as_millis());
+        let timed_out = || format!("no response in {} ms", self.timeout.as_millis());
         let mut pooled = self.idle.lock().pop();
         loop {
             let is_pooled = pooled.is_some();

@@ -68,7 +68,7 @@ async fn nothing_leads_out_of_the_folder() {
         ("file:link", "links"),
         ("file:up/secret", "links"),
         ("file:sub", "sub: "),
-        ("file:pipe", "no regular file"),
+        ("file:pipe", "not a regular file"),
     ] {
         let mut lane = connector(url, &[]).expect(url).open(&node(&folder));
         let why = lane.check().await.expect_err(url);

@@ -154,7 +154,7 @@ impl Client {
     fn describe(&self, lost: Lost) -> String {
         match lost {
             Lost::TimedOut => {
-                self.about(format_args!("no answer in {} ms", self.service.timeout.as_millis()))
+                self.about(format_args!("no response in {} ms", self.service.timeout.as_millis()))
             }
             Lost::Broken(why) => self.about(why),
         }
@@ -181,7 +181,7 @@ impl Client {
         let name = match host {
             Host::Domain(name) => {
                 let name = ServerName::try_from(name.clone());
-                name.map_err(|error| Lost::Broken(format!("no certificate can have this host: {error}")))?
+                name.map_err(|error| Lost::Broken(format!("invalid TLS server name: {error}")))?
             }
             Host::Ipv4(address) => ServerName::from(std::net::IpAddr::from(*address)),
             Host::Ipv6(address) => ServerName::from(std::net::IpAddr::from(*address)),
@@ -291,7 +291,10 @@ fn about_tls(error: &std::io::Error) -> String {
     let cause = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
     match cause {
         Some(rustls::Error::InvalidCertificate(_)) => {
-            format!("TLS: {error}; the option ca names the secret with the authorities to trust")
+            format!(
+                "TLS: {error}; to trust a private CA, set the option ca to a secret containing its \
+             certificate"
+            )
         }
         _ => format!("TLS: {error}"),
     }

@@ -72,10 +72,12 @@ impl Service {
         let (login, host) =
             authority.rsplit_once('@').map_or((None, authority), |(login, host)| (Some(login), host));
         if host.contains("${") {
-            return Err(BadTarget::url("the host must be written out: only path and query can have columns"));
+            return Err(BadTarget::url(
+                "the host must be a literal: only the path and query can contain columns",
+            ));
         }
         if path.contains('#') {
-            return Err(BadTarget::url("a part after # is never sent: write %23 if it belongs to the path"));
+            return Err(BadTarget::url("a URL fragment is never sent: write %23 if it belongs to the path"));
         }
         let host = options.shape.host_str().filter(|_| !host.is_empty()).ok_or_else(wrong)?;
         let host = Host::parse(host).map_err(|error| BadTarget::url(format!("{host:?}: {error}")))?;
@@ -180,15 +182,16 @@ fn take_headers(
     for (option, value) in options.beginning_with(HEADER) {
         let bad = |what: String| BadTarget::option(&option, what);
         let name: HeaderName =
-            option[HEADER.len()..].parse().map_err(|_| bad("is no name of a header".to_owned()))?;
+            option[HEADER.len()..].parse().map_err(|_| bad("is not a valid header name".to_owned()))?;
         if name == header::CONTENT_TYPE {
-            return Err(bad("is the option content_type of a webhook".to_owned()));
+            return Err(bad("cannot be set directly: webhooks have the option content_type".to_owned()));
         }
         if OWN.contains(&name.as_str()) {
-            return Err(bad("follows from the request and cannot be set".to_owned()));
+            return Err(bad("is set automatically and cannot be overridden".to_owned()));
         }
         if SECRET.contains(&name.as_str()) && !value.contains("${") {
-            let what = "a secret must not be stored: write ${secret.NAME} in its place, and give each node the secret";
+            let what =
+                "secrets cannot be stored in a flow: use ${secret.NAME}, and provide the secret on each node";
             return Err(bad(what.to_owned()));
         }
         headers.push((name, Pattern::parse(&value, Encoding::Line, columns).map_err(bad)?));

@@ -161,7 +161,7 @@ impl<R: Role> Client<R> {
 /// rdkafka quotes the value of a refused setting, which may be a secret.
 fn without_values(error: KafkaError) -> String {
     match error {
-        KafkaError::ClientConfig(_, _, name, _) => format!("librdkafka refuses the value of {name}"),
+        KafkaError::ClientConfig(_, _, name, _) => format!("librdkafka rejected the value of {name}"),
         error => error.to_string(),
     }
 }

@@ -89,7 +89,7 @@ impl Endpoint {
     }
 
     pub fn timed_out(&self) -> String {
-        format!("no answer in {} ms", self.timeout.as_millis())
+        format!("no response in {} ms", self.timeout.as_millis())
     }
 
     /// Describes the error of a request that got no answer.

@@ -37,7 +37,7 @@ pub fn bootstrap(client: &Native, servers: &str) -> Result<(), String> {
         sys::rd_kafka_queue_cb_event_enable(Queue::events(client).0, Some(wake), monitor);
         sys::rd_kafka_brokers_add(client.native_ptr(), list.as_ptr())
     };
-    if added > 0 { Ok(()) } else { Err(format!("{servers:?} names no broker")) }
+    if added > 0 { Ok(()) } else { Err(format!("{servers:?} contains no broker")) }
 }
 
 /// Replaces `connect(2)` for every broker, bootstrap or advertised, after name resolution. Returns an errno.

@@ -56,14 +56,16 @@ pub fn connector(
     columns: Option<&[&str]>,
 ) -> Result<Box<dyn Connector>, BadTarget> {
     if options.shape.scheme() == "kafkas" && options.has("key") && !options.has("cert") {
-        let what =
-            "with TLS this is the node's own key, and needs cert; the key of the records is record_key";
+        let what = "with TLS, this is the client's private key and requires cert; use record_key for the \
+             record key";
         return Err(BadTarget::option("key", what));
     }
     let endpoint = Endpoint::take(&mut options)?;
     // Without TLS, `key` is an older name.
     let key = match (options.template("record_key", columns)?, options.template("key", columns)?) {
-        (Some(_), Some(_)) => return Err(BadTarget::option("key", "means record_key, which is there too")),
+        (Some(_), Some(_)) => {
+            return Err(BadTarget::option("key", "is an alias of record_key, which is also set"));
+        }
         (key, older) => key.or(older),
     };
     let value = options.template("value", columns)?;
@@ -99,7 +101,8 @@ pub fn check_topic(name: &str) -> Result<(), String> {
     }
     let shown: String = name.chars().take(100).collect();
     Err(format!(
-        "{shown:?} cannot name a topic of Kafka: use up to {TOPIC_MAX_BYTES} letters, digits, '.', '_' and '-'"
+        "{shown:?} is not a valid Kafka topic name: use up to {TOPIC_MAX_BYTES} letters, digits, \
+         '.', '_' and '-'"
     ))
 }
 
@@ -192,28 +195,28 @@ mod tests {
             assert_eq!(connector.preview(std::slice::from_ref(&item)), [expected], "{options:?}");
         }
         let connector = checked("kafka://h", &[("topic", "${site}")]).expect("a target");
-        assert!(connector.preview(&[item])[0].contains("cannot name a topic"));
+        assert!(connector.preview(&[item])[0].contains("not a valid Kafka topic"));
     }
 
     #[test]
     fn wrong_targets_are_named() {
         for (url, options, named) in [
-            ("kafka://h/a/b", vec![], "topic: \"a/b\" cannot name"),
+            ("kafka://h/a/b", vec![], "topic: \"a/b\" is not a valid"),
             ("kafka://h/a", vec![("compression", "brotli")], "compression: expected none, gzip"),
-            ("kafka://h/a", vec![("sasl", "plain")], "sasl: needs a user"),
-            ("kafka://h/a", vec![("sasl", "oauthbearer")], "sasl: oauthbearer needs either"),
-            ("kafka://h/a", vec![("token", "${secret.t}")], "token: needs sasl=oauthbearer"),
-            ("kafka://h/a", vec![("extension.a", "b")], "extension.a: needs sasl=oauthbearer"),
-            ("kafka://h/a", vec![("sasl", "oauthbearer"), ("token", "ey")], "token: must not be stored"),
-            ("kafka://h/a", vec![("sasl", "oauthbearer"), ("scope", "a")], "scope: needs token_url"),
+            ("kafka://h/a", vec![("sasl", "plain")], "sasl: requires a user"),
+            ("kafka://h/a", vec![("sasl", "oauthbearer")], "sasl: oauthbearer requires either"),
+            ("kafka://h/a", vec![("token", "${secret.t}")], "token: requires sasl=oauthbearer"),
+            ("kafka://h/a", vec![("extension.a", "b")], "extension.a: requires sasl=oauthbearer"),
+            ("kafka://h/a", vec![("sasl", "oauthbearer"), ("token", "ey")], "token: cannot be stored"),
+            ("kafka://h/a", vec![("sasl", "oauthbearer"), ("scope", "a")], "scope: requires token_url"),
             ("kafka://h/a", vec![("sasl", "oauthbearer"), ("token_url", "https://i/t")], "CLIENT_ID:"),
             ("kafka://h/a", vec![("sasl", "oauthbearer"), ("token_url", "file:///t")], "token_url: expected"),
-            ("kafka://h/a", vec![("ssl.ca.location", "/x")], "kafka has no such option"),
-            ("kafka://h/a", vec![("ca", "x")], "ca: kafka has no such option"),
-            ("kafka://h/a", vec![("key", "x"), ("record_key", "x")], "key: means record_key"),
-            ("kafkas://h/a", vec![("key", "${site}")], "the key of the records is record_key"),
-            ("kafkas://h/a", vec![("cert", "x")], "key: is needed with cert"),
-            ("kafka://u:x@h/a", vec![], "must not be stored"),
+            ("kafka://h/a", vec![("ssl.ca.location", "/x")], "unknown option for kafka"),
+            ("kafka://h/a", vec![("ca", "x")], "ca: unknown option for kafka"),
+            ("kafka://h/a", vec![("key", "x"), ("record_key", "x")], "key: is an alias of record_key"),
+            ("kafkas://h/a", vec![("key", "${site}")], "use record_key"),
+            ("kafkas://h/a", vec![("cert", "x")], "key: is required with cert"),
+            ("kafka://u:x@h/a", vec![], "cannot be stored"),
         ] {
             let error = checked(url, &options).err().expect(url);
             assert!(error.contains(named), "{url}: {error}");

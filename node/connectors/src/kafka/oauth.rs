@@ -32,7 +32,7 @@ impl TokenEndpoint {
     pub fn take(options: &mut Options) -> Result<Option<Self>, BadTarget> {
         let Some(url) = options.text("token_url") else {
             let stray = ["token_ca", "scope"].into_iter().find(|name| options.has(name));
-            return stray.map_or(Ok(None), |name| Err(BadTarget::option(name, "needs token_url")));
+            return stray.map_or(Ok(None), |name| Err(BadTarget::option(name, "requires token_url")));
         };
         let bad = |error: BadTarget| BadTarget::option("token_url", error.what);
         let has_placeholder = url.contains("${");
@@ -47,7 +47,7 @@ impl TokenEndpoint {
         }
         let (service, _) = Service::take(&mut http, is_encrypted, 443, Some(&[])).map_err(bad)?;
         if http.has("ca") {
-            return Err(BadTarget::option("token_ca", "needs a token_url with https"));
+            return Err(BadTarget::option("token_ca", "requires an https token_url"));
         }
         let path = http.shape[url::Position::BeforePath..url::Position::AfterQuery].to_owned();
         Ok(Some(Self { service: Arc::new(service), path, scope: options.text("scope") }))

@@ -59,10 +59,10 @@ impl Sasl {
         };
         let extension = options.beginning_with(EXTENSION).into_keys().next();
         if let Some(option) = KNOWN.into_iter().find(|name| options.has(name)).or(extension.as_deref()) {
-            return Err(BadTarget::option(option, "needs sasl=oauthbearer"));
+            return Err(BadTarget::option(option, "requires sasl=oauthbearer"));
         }
         if name.is_some() && !servers.has_login() {
-            let what = "needs a user: write USER:${secret.NAME}@ before the server";
+            let what = "requires a user: write USER:${secret.NAME}@ before the server";
             return Err(BadTarget::option("sasl", what));
         }
         Ok(servers.has_login().then_some(Self::Password { mechanism }))
@@ -76,13 +76,13 @@ impl Sasl {
             }
             (Some(_), None, false) => {
                 let what =
-                    "must not be stored: write ${secret.NAME} in its place, and give each node the secret";
+                    "cannot be stored in a flow: use ${secret.NAME}, and provide the secret on each node";
                 return Err(BadTarget::option("token", what));
             }
             (None, Some(endpoint), true) => Token::ClientCredentials(endpoint),
             _ => {
-                let what = "oauthbearer needs either token=${secret.NAME}, or token_url and \
-                            CLIENT_ID:${secret.NAME}@ before the server";
+                let what = "oauthbearer requires either token=${secret.NAME}, or token_url and \
+                 CLIENT_ID:${secret.NAME}@ before the server";
                 return Err(BadTarget::option("sasl", what));
             }
         };

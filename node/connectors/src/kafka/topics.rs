@@ -50,7 +50,7 @@ pub fn is_missing(code: Code) -> bool {
 
 pub fn explain(topic: &str, code: Code) -> String {
     match code {
-        code if is_missing(code) => format!("there is no topic {topic}: create it"),
+        code if is_missing(code) => format!("topic {topic} does not exist: create it"),
         Code::TopicAuthorizationFailed => {
             format!("not authorized for topic {topic}: check the ACLs of this user")
         }

@@ -106,7 +106,7 @@ impl Batch {
         let row = &self.rows[index];
         let remedy = if reason == ReasonCode::NotAuthorized { "; check its ACL" } else { "" };
         let why =
-            format!("{}: the broker refuses a message to {}: {reason}{remedy}", self.place, row.draft.topic);
+            format!("{}: the broker rejected a message to {}: {reason}{remedy}", self.place, row.draft.topic);
         match Cause::of(reason) {
             Cause::Message => self.report.reject(index, why),
             Cause::Broker => {

@@ -28,8 +28,8 @@ const RECEIVE_MAXIMUM: u16 = 1_024;
 pub const NODE: &str = "${node}";
 
 const REMEDIES: Remedies = Remedies {
-    unknown_ca: "name the secret with its CA in the option ca",
-    no_certificate: "name the secrets of one in the options cert and key",
+    unknown_ca: "set the option ca to a secret containing its CA certificate",
+    no_certificate: "set the options cert and key to secrets containing a client certificate and its key",
 };
 
 pub struct Broker {
@@ -245,8 +245,8 @@ impl Broker {
         let (target, login) = env::blocking(move || broker.prepare(&node, &opening, is_bridge)).await?;
         let stream = match timeout(patience, dial(&context.reach, &place.host, place.port)).await {
             Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return Err(format!("{place}: no connection: {error}")),
-            Err(_) => return Err(format!("{place}: no connection in time")),
+            Ok(Err(error)) => return Err(format!("{place}: cannot connect: {error}")),
+            Err(_) => return Err(format!("{place}: connection timed out")),
         };
         Ok(within(patience, "connecting", login.over(stream, &target)).await)
     }
@@ -314,18 +314,18 @@ mod tests {
     fn targets_are_checked() {
         for (url, options, named) in [
             ("mqtt://h/x", &[][..], "url: mqtt://h/x: only ws://"),
-            ("mqtt://u:s3cret@h", &[], "must not be stored"),
+            ("mqtt://u:s3cret@h", &[], "cannot be stored"),
             ("mqtt://${secret.x}", &[], "only the user and the password"),
             ("wss://h/mqtt?token=${secret.x}", &[], "only the user and the password"),
             ("mqtt://h?x=1", &[], "url: "),
-            ("mqtt://h", &[("topic", "a/#")], "topic: a wildcard"),
-            ("mqtt://h", &[("topic", "a"), ("prefix", "b")], "prefix: stands before"),
-            ("mqtt://h", &[("prefix", "a+")], "prefix: a wildcard"),
+            ("mqtt://h", &[("topic", "a/#")], "topic: wildcard"),
+            ("mqtt://h", &[("topic", "a"), ("prefix", "b")], "prefix: only applies"),
+            ("mqtt://h", &[("prefix", "a+")], "prefix: wildcard"),
             ("mqtt://h", &[("qos", "3")], "qos: expected 0, 1, 2 or message"),
             ("mqtt://h", &[("retain", "yes")], "retain: expected true, false or message"),
             ("mqtt://h", &[("version", "3.1")], "version: expected 5 or 3.1.1"),
-            ("mqtt://h", &[("alpn", "mqtt")], "alpn: mqtt has no such option"),
-            ("mqtts://h", &[("cert", "x")], "key: is needed with cert"),
+            ("mqtt://h", &[("alpn", "mqtt")], "alpn: unknown option for mqtt"),
+            ("mqtts://h", &[("cert", "x")], "key: is required with cert"),
             ("mqtt://h", &[("rate", "0")], "rate: expected a number from 1"),
             ("mqtt://h", &[("topic_levels", "2")], "topic_levels: expected one or any"),
             ("mqtt://h", &[("batch", "0")], "batch: expected a number from 1"),

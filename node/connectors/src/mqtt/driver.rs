@@ -189,7 +189,7 @@ impl Watchdog {
         });
         let ping_timeout = patience.max(SILENCE) + session.outbox.transfer_time();
         if is_overdue || self.pinged_at.is_some_and(|at| now > at + ping_timeout) {
-            return Err(Error::new(Kind::TimedOut, "the broker no longer responds"));
+            return Err(Error::new(Kind::TimedOut, "the broker stopped responding"));
         }
         let is_silent = session.reader.is_some() && self.pinged_at.is_none() && now > self.heard_at + SILENCE;
         if is_silent || (out.is_empty() && now > self.sent_at + connection.ping_interval()) {

@@ -108,7 +108,7 @@ impl Form {
         if topic.is_some() && prefix.is_some() {
             return Err(BadTarget::option(
                 "prefix",
-                "stands before the message's own topic: write it into topic",
+                "only applies to the message's original topic: put the prefix in topic instead",
             ));
         }
         let fixed = topic.as_ref().and_then(TopicTemplate::fixed);
@@ -210,7 +210,7 @@ impl fmt::Display for Draft {
         write!(f, "topic {}, QoS {}{retained}: ", self.topic, self.qos as u8)?;
         match std::str::from_utf8(&self.payload) {
             Ok(text) => f.write_str(text),
-            Err(_) => write!(f, "{} bytes that are not text", self.payload.len()),
+            Err(_) => write!(f, "{} bytes of binary data", self.payload.len()),
         }
     }
 }
@@ -240,7 +240,7 @@ mod tests {
                 &[("topic", "a/${t}"), ("payload", "${name}!"), ("qos", "0")],
                 "topic a/0, QoS 0, retained: it's \"{}\"!",
             ),
-            (row(), &[("topic", "a/${name}/#")], "refused: topic \"a/it's \\\"{}\\\"/#\": a wildcard"),
+            (row(), &[("topic", "a/${name}/#")], "refused: topic \"a/it's \\\"{}\\\"/#\": wildcard"),
             (
                 payload(Value::Text("x/y".into())),
                 &[("topic", "a/${payload}")],
@@ -255,7 +255,7 @@ mod tests {
             (
                 payload(Value::Bytes([255, 0].into())),
                 &[],
-                "topic s/1, QoS 1, retained: 2 bytes that are not text",
+                "topic s/1, QoS 1, retained: 2 bytes of binary data",
             ),
         ] {
             let preview = connector("mqtt://h", options).expect("a target").preview(&[item(row)]);

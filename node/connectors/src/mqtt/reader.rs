@@ -147,7 +147,9 @@ impl Reader {
             if code.is_error() {
                 round.refusal.get_or_insert_with(|| {
                     let place = &self.broker.place;
-                    format!("{place}: the broker refuses the subscription to {filter}: {code}; check its ACL")
+                    format!(
+                        "{place}: the broker rejected the subscription to {filter}: {code}; check its ACL"
+                    )
                 });
             }
         }

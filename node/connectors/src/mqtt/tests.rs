@@ -206,7 +206,7 @@ async fn a_row_without_an_answer_fails() {
     let _broker = welcome(&listener).await;
     let report = sending.await.expect("no panic").1;
     assert!(
-        outcomes(&report) == "F" && report.error().is_some_and(|why| why.contains("responds")),
+        outcomes(&report) == "F" && report.error().is_some_and(|why| why.contains("stopped responding")),
         "{report:?}"
     );
 }
@@ -335,7 +335,7 @@ async fn what_stops_a_lane_is_told_with_a_remedy() {
     for (url, context, named) in [
         (&*url, context(), "ROOKERY_SECRET_NONE"),
         (&*plain, guarded, "flows.allowed_networks"),
-        ("mqtt://127.0.0.1:1", context(), "127.0.0.1:1: no connection"),
+        ("mqtt://127.0.0.1:1", context(), "127.0.0.1:1: cannot connect"),
     ] {
         let stopped = open(url, context).deliver(&items).await.outage.expect(url);
         assert!(stopped.why.contains(named), "{stopped:?}");

@@ -52,7 +52,7 @@ pub async fn open(
     };
     let opened = timeout(limit, opening).await;
     let (mut conn, warning) =
-        opened.map_err(|_| format!("no answer to a new connection in {} ms", limit.as_millis()))??;
+        opened.map_err(|_| format!("no response to a new connection in {} ms", limit.as_millis()))??;
     // A statement that nobody waits for any more must not wait for a lock.
     let seconds = limit.as_secs().max(1);
     let strict = format!(
@@ -102,7 +102,7 @@ fn authorities(server: &Server, secrets: &Secrets) -> Result<Vec<Vec<u8>>, Strin
     let found: Vec<_> =
         found.filter(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok()).collect();
     if found.is_empty() {
-        return Err("this machine has no trusted authorities: name one with ca".to_owned());
+        return Err("no system CA certificates found: set the option ca".to_owned());
     }
     Ok(found.into_iter().map(|certificate| certificate.to_vec()).collect())
 }

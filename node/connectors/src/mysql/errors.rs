@@ -58,7 +58,7 @@ pub fn told(error: &Error) -> String {
         }
         let text = cause.to_string();
         let hint = if text.contains("UnknownIssuer") {
-            ": name the authority of its certificate with ca"
+            ": set the option ca to the CA of its certificate"
         } else {
             ""
         };

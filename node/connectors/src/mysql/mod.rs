@@ -91,7 +91,7 @@ async fn within<T>(
     limit: Duration,
     exchange: impl Future<Output = mysql_async::Result<T>>,
 ) -> Result<mysql_async::Result<T>, String> {
-    timeout(limit, exchange).await.map_err(|_| format!("no answer in {} ms", limit.as_millis()))
+    timeout(limit, exchange).await.map_err(|_| format!("no response in {} ms", limit.as_millis()))
 }
 
 impl Database for MySql {
@@ -103,7 +103,7 @@ impl Database for MySql {
         let about =
             within(plan.timeout, conn.query_first::<Row, _>("SELECT version(), @@max_allowed_packet"))
                 .await?;
-        let about = about.map_err(|error| told(&error))?.ok_or("the server does not tell its version")?;
+        let about = about.map_err(|error| told(&error))?.ok_or("the server did not report its version")?;
         Ok(Self {
             conn,
             plan: plan.clone(),

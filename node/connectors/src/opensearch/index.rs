@@ -23,7 +23,7 @@ impl IndexName {
     pub fn parse(text: &str, columns: Option<&[&str]>) -> Result<Self, String> {
         let mut name = Self { pattern: Pattern::parse(text, Encoding::Plain, columns)?, specials: 0 };
         if name.pattern.secrets().next().is_some() {
-            return Err("an index is no secret".to_owned());
+            return Err("an index name cannot contain secrets".to_owned());
         }
         if name.pattern.has_columns() {
             name.specials = name.count_specials(&name.pattern.sample());
@@ -37,7 +37,7 @@ impl IndexName {
     /// The row's columns do not give a valid name.
     pub fn of(&self, row: &Row) -> Result<String, String> {
         let name = self.pattern.try_render(row, &Keys::default(), NAME_MAX_BYTES);
-        let name = name.map_err(|error| format!("the name of the index: {error}"))?.to_lowercase();
+        let name = name.map_err(|error| format!("index name: {error}"))?.to_lowercase();
         // With `.plant-${site}` the author has chosen the hidden indexes. With `.${name}` the message would.
         let has_prefix =
             self.pattern.has_columns() && !self.pattern.prefix().trim_start_matches(['<', '.']).is_empty();
@@ -48,7 +48,7 @@ impl IndexName {
             || self.count_specials(&name) > self.specials
         {
             let rule = "use lower case letters, digits, '-', '_' and '.', and begin with a letter or a digit";
-            return Err(format!("{name:?} cannot name an index: {rule}"));
+            return Err(format!("{name:?} is not a valid index name: {rule}"));
         }
         Ok(name)
     }

@@ -82,7 +82,7 @@ fn targets() {
          {\"@timestamp\":\"2026-12-21T12:00:00Z\",\"t\":\"X\"}\n";
     assert_eq!(shown[1], expected);
     assert!(
-        shown.len() == 2 && shown[0].starts_with("refused: \"plant-*\" cannot name an index"),
+        shown.len() == 2 && shown[0].starts_with("refused: \"plant-*\" is not a valid index name"),
         "{shown:?}"
     );
     for (address, options, part) in [

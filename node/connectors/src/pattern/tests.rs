@@ -135,9 +135,9 @@ fn expansion_is_bounded() {
 fn bad_texts_are_refused() {
     for (encoding, text, named) in [
         (Encoding::Plain, "a ${b", "closing brace"),
-        (Encoding::Json, "{\"a\": ${b}", "no JSON"),
-        (Encoding::Json, "hot: ${b}", "no JSON"),
-        (Encoding::Json, "{\"a\": \"${b}}", "no JSON"),
+        (Encoding::Json, "{\"a\": ${b}", "not valid JSON"),
+        (Encoding::Json, "hot: ${b}", "not valid JSON"),
+        (Encoding::Json, "{\"a\": \"${b}}", "not valid JSON"),
         (Encoding::Plain, "${other}", "other"),
     ] {
         let error = Pattern::parse(text, encoding, Some(&["b"])).expect_err(text);

@@ -69,7 +69,7 @@ impl Connection {
             let why = match timeout(limit, connecting).await {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(why)) => why,
-                Err(_) => format!("no answer to a new connection in {} ms", limit.as_millis()),
+                Err(_) => format!("no response to a new connection in {} ms", limit.as_millis()),
             };
             errors.push(if has_several { format!("{host}: {why}") } else { why });
         }

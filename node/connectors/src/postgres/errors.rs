@@ -58,7 +58,7 @@ pub fn told(error: &Error) -> String {
         let hint = if text.contains("password missing") {
             ": write USER:${secret.NAME}@ before the host"
         } else if text.contains("UnknownIssuer") {
-            ": name the authority of its certificate with ca"
+            ": set the option ca to the CA of its certificate"
         } else if text.contains("UnsupportedCertVersion") {
             ": an X.509 v1 certificate cannot be verified; issue one with a subjectAltName, or use sslmode=require \
              without ca"
@@ -79,8 +79,8 @@ pub fn told(error: &Error) -> String {
         "23514" if answer.constraint().is_none() => ": create the partition",
         "42501" if message.contains("row-level") => ": correct the table's policy",
         "42501" => ": grant it to the user in the URL",
-        "42P18" => ": write the type behind the column, such as ${COLUMN}::text",
-        "22021" | "22P05" => ": PostgreSQL stores no NUL characters",
+        "42P18" => ": add a cast, such as ${COLUMN}::text",
+        "22021" | "22P05" => ": PostgreSQL cannot store NUL characters",
         _ => "",
     };
     format!("{message} ({code}){hint}")

@@ -58,7 +58,7 @@ impl Postgres {
         done.map_err(|_| {
             // The server may wait for a lock, and would do so for each attempt with one more process.
             self.connection.cancel(&self.context);
-            format!("no answer in {} ms", self.plan.timeout.as_millis())
+            format!("no response in {} ms", self.plan.timeout.as_millis())
         })
     }
 

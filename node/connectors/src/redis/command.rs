@@ -53,13 +53,13 @@ impl Command {
         let upper = name.to_ascii_uppercase();
         let arguments = words.iter().map(|word| template(word, columns)).collect::<Result<Vec<_>, _>>()?;
         if arguments[0].has_columns() {
-            return Err("the name of the command must not come from a column".to_owned());
+            return Err("the command name must not come from a column".to_owned());
         }
         if REFUSED.contains(&&*upper) {
-            return Err(format!("{upper} changes the connection, which the flow needs as it is"));
+            return Err(format!("{upper} is not allowed because it changes the connection's state"));
         }
         if PROGRAMS.contains(&&*upper) && arguments.get(1).is_some_and(Template::has_columns) {
-            return Err(format!("columns must not be in the program of {upper}: pass them behind it"));
+            return Err(format!("the script of {upper} cannot contain columns: pass them as arguments"));
         }
         Ok(Self::Any(arguments))
     }
@@ -153,7 +153,7 @@ pub fn words(text: &str) -> Result<Vec<String>, String> {
         }
     }
     if let Some(quote) = quote {
-        return Err(format!("a {quote} has no end"));
+        return Err(format!("the closing {quote} is missing"));
     }
     words.extend(word);
     Ok(words)
@@ -205,10 +205,10 @@ mod tests {
     fn commands_that_cannot_work_are_refused() {
         for (text, named) in [
             ("", "is empty"),
-            ("SET 'a", "has no end"),
-            ("${who} a", "name of the command"),
-            ("subscribe a", "SUBSCRIBE changes"),
-            ("EVAL 'return ${t}' 0", "program of EVAL"),
+            ("SET 'a", "is missing"),
+            ("${who} a", "command name"),
+            ("subscribe a", "SUBSCRIBE is not allowed"),
+            ("EVAL 'return ${t}' 0", "script of EVAL"),
         ] {
             let error = Command::parse(text, None).expect_err(text);
             assert!(error.contains(named), "{text}: {error}");

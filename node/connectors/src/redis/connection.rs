@@ -131,7 +131,7 @@ impl Connection {
         match replies.into_iter().find_map(Result::err) {
             None => Ok(()),
             Some(cause) if database == 0 && cause.code() == Some("NOPERM") => Ok(()),
-            Some(Cause::Reply(why)) => Err(format!("refuses the connection: {why}")),
+            Some(Cause::Reply(why)) => Err(format!("refused the connection: {why}")),
             Some(cause) => Err(cause.to_string()),
         }
     }

@@ -137,8 +137,8 @@ impl Discovery {
             let role = connection.query(&cmd("ROLE")).await.unwrap_or_default();
             match role.as_sequence() {
                 Some([Value::BulkString(role), ..]) if role != b"master" => {
-                    let why =
-                        "the sentinels name it as the master, but it is not: a failover may be under way";
+                    let why = "the sentinels report it as the master, but it is not: a failover may be \
+                         in progress";
                     Err(Cause::Unreachable(why.to_owned()))
                 }
                 _ => Ok(connection),

@@ -40,7 +40,7 @@ impl Endpoint {
         let database = match options.shape.path().trim_matches('/') {
             "" => 0,
             path => path.parse().map_err(|_| {
-                let what = "the path is the number of a database, not";
+                let what = "the path must be a database number, not";
                 BadTarget::url(format!("{what} {path:?}: name a stream with the option stream"))
             })?,
         };
@@ -69,7 +69,7 @@ impl Sentinel {
                 return Err(BadTarget::option("sentinel_password", "is required with sentinel_user"));
             }
             (_, Some(password)) if !has_secret(&password) => {
-                let what = "a password must not be stored: write ${secret.NAME} in its place";
+                let what = "passwords cannot be stored in a flow: use ${secret.NAME}";
                 return Err(BadTarget::option("sentinel_password", what));
             }
             (user, Some(password)) => {
@@ -118,7 +118,7 @@ mod tests {
             (&[("sentinel", "")][..], "sentinel: expected"),
             (&[("sentinel_password", "${secret.s}")], "sentinel: expected"),
             (&[("sentinel", "main"), ("sentinel_user", "u")], "sentinel_password: is required"),
-            (&[("sentinel", "main"), ("sentinel_password", "s3cret")], "must not be stored"),
+            (&[("sentinel", "main"), ("sentinel_password", "s3cret")], "cannot be stored"),
             (&[("sentinel", "main"), ("sentinel_password", "${secret.s")], "closing brace"),
         ] {
             let error = endpoint("redis://a", options).expect_err(named).to_string();

@@ -55,7 +55,7 @@ impl Driver for Lookup {
         let commands = text.split([';', '\n']).filter(|command| !command.trim().is_empty());
         let reads = commands.map(|command| Read::parse(command, kind)).collect::<Result<Vec<_>, _>>()?;
         if kind != Query::Acl && reads.len() != 1 {
-            return Err("has to be one command".to_owned());
+            return Err("must be a single command".to_owned());
         }
         let placeholders = reads.iter().flat_map(|read| &read.key).filter_map(|segment| match segment {
             Segment::Placeholder(placeholder) => Some(*placeholder),

@@ -66,7 +66,7 @@ impl Meter {
 }
 
 pub fn no_answer(timeout: Duration) -> String {
-    format!("no answer in {} ms", timeout.as_millis())
+    format!("no response in {} ms", timeout.as_millis())
 }
 
 pub struct Metered<S> {

@@ -46,7 +46,7 @@ pub fn connector(
     let command = match options.text("command") {
         Some(text) => {
             if let Some(name) = ["stream", "maxlen"].into_iter().find(|name| options.text(name).is_some()) {
-                return Err(BadTarget::option(name, "has no meaning with command"));
+                return Err(BadTarget::option(name, "cannot be combined with command"));
             }
             Command::parse(&text, columns).map_err(|error| BadTarget::option("command", error))?
         }

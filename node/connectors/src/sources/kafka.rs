@@ -39,7 +39,7 @@ pub fn source(
 ) -> Result<Box<dyn Source>, BadTarget> {
     let endpoint = Endpoint::take(&mut options)?;
     if !options.shape.path().trim_matches('/').is_empty() {
-        return Err(BadTarget::url("ends with the servers: FROM names the topic"));
+        return Err(BadTarget::url("cannot have a path: specify the topic in FROM"));
     }
     check_topic(topic).map_err(|error| BadTarget::option(NAMES, error))?;
     let Group { name: group, from_start } = Group::take(&mut options, flow)?;

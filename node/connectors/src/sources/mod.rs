@@ -115,7 +115,7 @@ pub fn source(
         "kafka" | "kafkas" => kafka::source(options, only(names, "topic")?, flow, context),
         "mqtt" | "mqtts" | "ws" | "wss" => mqtt::source(options, names, flow, context),
         other => {
-            let what = format!("there are no messages from {other:?}: use kafka://, mqtt:// or redis://");
+            let what = format!("unsupported source {other:?}: use kafka://, mqtt:// or redis://");
             Err(BadTarget::url(what))
         }
     };
@@ -126,7 +126,10 @@ pub fn source(
 fn only<'a>(names: &'a [Box<str>], kind: &str) -> Result<&'a str, BadTarget> {
     match names {
         [name] => Ok(name),
-        _ => Err(BadTarget::option(NAMES, format!("names one {kind}: add a flow for each further one"))),
+        _ => Err(BadTarget::option(
+            NAMES,
+            format!("must name exactly one {kind}: add a separate flow for each"),
+        )),
     }
 }
 
@@ -174,17 +177,17 @@ mod tests {
     #[test]
     fn sources_are_checked() {
         for (url, names, options, named) in [
-            ("kafka://h", &["a", "b"][..], &[][..], "FROM: names one topic"),
+            ("kafka://h", &["a", "b"][..], &[][..], "FROM: must name exactly one topic"),
             ("kafka://h", &["a/b"], &[], "FROM: "),
             ("kafka://h/a", &["a"], &[], "url: "),
             ("kafka://h", &["a"], &[("start", "now")], "start: expected latest or earliest"),
-            ("kafka://h", &["a"], &[("stream", "x")], "stream: kafka has no such option"),
-            ("redis://h", &["a", "b"], &[], "FROM: names one stream"),
-            ("redis://u:s3cret@h", &["a"], &[], "must not be stored"),
-            ("mqtt://h", &["a"], &[("client_id", "x-${node}")], "client_id: is the same"),
+            ("kafka://h", &["a"], &[("stream", "x")], "stream: unknown option for kafka"),
+            ("redis://h", &["a", "b"], &[], "FROM: must name exactly one stream"),
+            ("redis://u:s3cret@h", &["a"], &[], "cannot be stored"),
+            ("mqtt://h", &["a"], &[("client_id", "x-${node}")], "client_id: cannot contain"),
             ("mqtt://h", &["a"], &[("qos", "3")], "qos: expected 0, 1 or 2"),
-            ("mqtt://h", &["a"], &[("alpn", "x")], "alpn: mqtt has no such option"),
-            ("https://h", &["a"], &[], "there are no messages from"),
+            ("mqtt://h", &["a"], &[("alpn", "x")], "alpn: unknown option for mqtt"),
+            ("https://h", &["a"], &[], "unsupported source"),
         ] {
             let target = crate::testing::target(url, options);
             let names: Vec<Box<str>> = names.iter().map(|name| (*name).into()).collect();

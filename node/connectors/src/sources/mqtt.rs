@@ -49,7 +49,8 @@ pub fn source(
 ) -> Result<Box<dyn Source>, BadTarget> {
     let broker = Broker::take(&mut options)?;
     if broker.has_node_in_client_id() {
-        let what = format!("is the same on all nodes, without {NODE}: the broker keeps messages for it");
+        let what =
+            format!("cannot contain {NODE}: all nodes must resume the same session on the remote broker");
         return Err(BadTarget::option("client_id", what));
     }
     let qos = match options.text("qos").as_deref() {
@@ -212,7 +213,8 @@ impl Source for Topics {
         (records > 0).then(|| Loss {
             records,
             why: format!(
-                "{}: QoS 0 messages arrived faster than the flow took them, on a connection that another flow publishes on",
+                "{}: QoS 0 messages arrived faster than the flow could process them, on a \
+                 connection that another flow publishes on",
                 self.broker.place
             ),
         })

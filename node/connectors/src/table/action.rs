@@ -210,9 +210,9 @@ impl<D: Database> Link<D> {
         // Another lane or node may have been quicker.
         let has_changed = self.refresh(way).await.map_err(Stop::unavailable)?;
         Err(match failure {
-            Some(why) if !has_changed => {
-                refused(Refusal::Failed(format!("{why}: allow it, or run it yourself: {definition}")))
-            }
+            Some(why) if !has_changed => refused(Refusal::Failed(format!(
+                "{why}: grant the privilege, or run it yourself: {definition}"
+            ))),
             _ => Stop::Stale,
         })
     }

@@ -92,7 +92,7 @@ impl Dialect {
         if name.is_empty() || name.len() > longest || name.contains('\0') {
             let product = self.product();
             return Err(format!(
-                "{name:?} is no name in {product}: it needs 1 to {longest} bytes without NUL"
+                "{name:?} is not a valid {product} identifier: use 1 to {longest} bytes without NUL"
             ));
         }
         Ok(name)
@@ -109,8 +109,9 @@ impl Dialect {
             let after = if let Some(mut quoted) = rest.strip_prefix(mark) {
                 let mut name = String::new();
                 loop {
-                    let (part, after) =
-                        quoted.split_once(mark).ok_or_else(|| format!("{text:?} needs another {mark}"))?;
+                    let (part, after) = quoted
+                        .split_once(mark)
+                        .ok_or_else(|| format!("{text:?} is missing a closing {mark}"))?;
                     name.push_str(part);
                     let Some(more) = after.strip_prefix(mark) else {
                         names.push(self.check(name)?);
@@ -127,12 +128,12 @@ impl Dialect {
             match after.strip_prefix('.') {
                 Some(after) => rest = after,
                 None if after.is_empty() => break,
-                None => return Err(format!("{text:?} is no table: {after:?} is too much")),
+                None => return Err(format!("{text:?} is not a valid table name: unexpected {after:?}")),
             }
         }
         let name = names.pop().unwrap_or_default();
         if names.len() > 1 {
-            return Err(format!("{text:?} is no table: write TABLE or SCHEMA.TABLE"));
+            return Err(format!("{text:?} is not a valid table name: write TABLE or SCHEMA.TABLE"));
         }
         Ok(Table { schema: names.pop(), name })
     }

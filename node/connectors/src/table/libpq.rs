@@ -38,7 +38,7 @@ impl Libpq {
         // Zero selects the default.
         let number = || match value.parse::<i32>() {
             Ok(number) => Ok(u32::try_from(number).ok().filter(|number| *number > 0)),
-            Err(_) => Err(format!("{name}={value}: expected a whole number")),
+            Err(_) => Err(format!("{name}={value}: expected an integer")),
         };
         let seconds = || number().map(|number| number.map(|seconds| Duration::from_secs(seconds.into())));
         let instead = |what: &str| Err(format!("{name} is not read from the URL or from a file: {what}"));
@@ -83,7 +83,7 @@ impl Libpq {
                 );
             }
             "service" => return instead("write the service's parameters in the URL"),
-            _ => return Err(format!("the parameter {name} is not supported; these are: {KNOWN}")),
+            _ => return Err(format!("the parameter {name} is not supported; supported parameters: {KNOWN}")),
         }
         Ok(())
     }

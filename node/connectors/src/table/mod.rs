@@ -118,7 +118,7 @@ impl Rows {
             Some(name) if has(&name) => {
                 return Err(BadTarget::option(
                     "id",
-                    format!("the SELECT has a column {name} as well: rename one"),
+                    format!("the SELECT also has a column {name}: rename one"),
                 ));
             }
             Some(name) => Some(named("id", dialect.name(&name))?),
@@ -127,10 +127,7 @@ impl Rows {
         for (index, column) in columns.unwrap_or_default().iter().enumerate() {
             named("table", dialect.name(column))?;
             if columns.unwrap_or_default()[..index].iter().any(|other| other.eq_ignore_ascii_case(column)) {
-                return Err(BadTarget::option(
-                    "table",
-                    format!("has one column for {column}, which is there twice"),
-                ));
+                return Err(BadTarget::option("table", format!("duplicate column {column}")));
             }
         }
         let create = options.parsed("create")?.unwrap_or(true);
@@ -141,7 +138,10 @@ impl Rows {
                 return Err(BadTarget::option(&option, "the SELECT has no such column"));
             }
             if !is_type(&kind) {
-                return Err(BadTarget::option(&option, format!("{kind:?} is no type such as numeric(10,2)")));
+                return Err(BadTarget::option(
+                    &option,
+                    format!("{kind:?} is not a valid type; expected one such as numeric(10,2)"),
+                ));
             }
             types.insert(column.to_ascii_lowercase(), kind);
         }

@@ -47,7 +47,7 @@ impl Own {
             own.sql.push_str(&rest[..at]);
             rest = &rest[at..];
             if rest.starts_with("${") {
-                let end = rest.find('}').ok_or("${COLUMN} needs a closing brace")?;
+                let end = rest.find('}').ok_or("${COLUMN} is missing a closing brace")?;
                 own.column(&rest[..=end], marker, columns)?;
                 rest = &rest[end + 1..];
                 continue;
@@ -57,7 +57,7 @@ impl Own {
                 Dialect::MySql => rest.starts_with('?'),
             };
             if is_parameter {
-                return Err("write ${COLUMN} for a value: other parameters have none".to_owned());
+                return Err("use ${COLUMN} for values: other parameter markers are not bound".to_owned());
             }
             let (part, is_text) = opaque(rest, dialect);
             let inside = part.strip_prefix('\'').and_then(|text| text.strip_suffix('\''));
@@ -66,7 +66,8 @@ impl Own {
                 Some(name) => own.column(name, marker, columns)?,
                 None if is_text && part.contains("${") => {
                     return Err(format!(
-                        "{part}: columns within text are not replaced; join them with concat()"
+                        "{part}: columns inside string literals are not substituted; join them \
+                         with concat()"
                     ));
                 }
                 None => own.sql.push_str(part),

@@ -42,7 +42,7 @@ pub fn change(
         if rows.create {
             return Ok(Some(definition));
         }
-        let why = format!("there is no table {table}: create it ({definition}), or set create=true");
+        let why = format!("table {table} does not exist: create it ({definition}), or set create=true");
         return Err(Refusal::Unavailable(why));
     };
     match lacking.first() {
@@ -65,7 +65,7 @@ pub fn verify(dialect: Dialect, rows: &Rows, layout: Option<&Layout>) -> Result<
     let table = dialect.quote_table(&rows.table);
     match layout {
         None if rows.create => Ok(()),
-        None => Err(format!("there is no table {table}: create it, or set create=true")),
+        None => Err(format!("table {table} does not exist: create it, or set create=true")),
         Some(layout) if rows.extends(layout) => Ok(()),
         Some(layout) => match rows.columns.iter().flatten().find(|name| layout.column(name).is_none()) {
             None => Ok(()),

@@ -69,7 +69,7 @@ impl Server {
         let (login, place) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = login.split_once(':').map_or((login, None), |(user, word)| (user, Some(word)));
         let expected =
-            || BadTarget::url(format!("expected {example}, with secrets in place of user and password only"));
+            || BadTarget::url(format!("expected {example}; only the user and password can be secrets"));
         let mut query = Query::parse(shape, dialect).map_err(BadTarget::url)?;
         if has_secret(place) || has_secret(&rest[authority.len()..]) {
             return Err(expected());
@@ -84,7 +84,7 @@ impl Server {
             return Err(expected());
         }
         if database.is_empty() && dialect == Dialect::MySql {
-            return Err(BadTarget::url(format!("names no database: expected {example}")));
+            return Err(BadTarget::url(format!("is missing a database name: expected {example}")));
         }
         let password = password.map(decode).transpose().map_err(BadTarget::url)?;
         let tls = TlsOptions::take(options)?;
@@ -93,7 +93,7 @@ impl Server {
         let default = if is_verified { Encryption::Full } else { Encryption::Preferred };
         let encryption = query.encryption.unwrap_or(default);
         if query.trusts_system && encryption != Encryption::Full {
-            return Err(BadTarget::url("sslrootcert=system needs sslmode=verify-full"));
+            return Err(BadTarget::url("sslrootcert=system requires sslmode=verify-full"));
         }
         Ok(Self {
             hosts,
@@ -239,7 +239,7 @@ impl Encryption {
             "verify-full" | "verify-identity" => Self::Full,
             _ => {
                 let known = "disable, allow, prefer, require, verify-ca and verify-full";
-                return Err(format!("sslmode {text:?} is unknown: there are {known}"));
+                return Err(format!("unknown sslmode {text:?}; valid modes: {known}"));
             }
         })
     }
@@ -297,7 +297,7 @@ mod tests {
             ("postgres:///d", "HOST"),
             ("postgres://u@${secret.a}/d", "only"),
             ("postgres://u@h/${secret.a}", "only"),
-            ("postgres://u:word@h/d", "must not be stored"),
+            ("postgres://u:word@h/d", "cannot be stored"),
             ("postgres://u@h/d?sslmode=maybe", "verify-full"),
             ("postgres://u@h/d?connect_timeout=soon", "connect_timeout"),
             ("postgres://u@h/d?password=word@", "${secret.NAME}"),

@@ -27,10 +27,10 @@ fn wrong_options_are_named() {
         (&[("type.t", "text, x text")], columns, "type.t", "numeric(10,2)"),
         (&[("type.t", "text; DROP TABLE x")], columns, "type.t", "numeric(10,2)"),
         (&[("type.t", "text) --")], columns, "type.t", "numeric(10,2)"),
-        (&[], Some(&["t", "T"]), "table", "twice"),
-        (&[("sql", "SELECT 1"), ("table", "x")], columns, "table", "it has sql"),
+        (&[], Some(&["t", "T"]), "table", "duplicate"),
+        (&[("sql", "SELECT 1"), ("table", "x")], columns, "table", "valid options: sql"),
         (&[("sql", "SELECT ${x}")], columns, "sql", "x"),
-        (&[("cert", "x")], columns, "key", "needed"),
+        (&[("cert", "x")], columns, "key", "required"),
     ] {
         for url in ["postgres://u@h/d", "mysql://u@h/d"] {
             let error = table(url, options, columns).err().unwrap_or_else(|| panic!("{options:?} is taken"));

@@ -88,7 +88,7 @@ async fn text_of_users_stays_text() {
         lane(&url(&server, "/of/${who}"), &[]).deliver(&items(rows.iter().map(String::as_str))).await;
     let rejected = rejected(&report);
     assert_eq!(rejected.iter().map(|(row, _)| *row).collect::<Vec<_>>(), [0, 1, 2, 3, 4]);
-    assert!(rejected[0].1.contains("another folder"), "{report:?}");
+    assert!(rejected[0].1.contains(".. segment"), "{report:?}");
     assert_eq!(server.seen().len(), 1);
     assert_eq!(server.seen()[0].line, "POST /of/a..b%2Fc");
 }
@@ -229,7 +229,7 @@ async fn a_service_that_hangs_or_ends_early() {
     let mut lane = lane(&url(&server, "/"), &[]);
     let rows = items([HOT]);
     let hung = failure(hung.deliver(&rows).await);
-    assert!(hung.ends_with("no answer in 1000 ms"), "{hung}");
+    assert!(hung.ends_with("no response in 1000 ms"), "{hung}");
     for _ in 0..2 {
         // The second time, the kept connection ends, and another one takes the row.
         assert_eq!(lane.deliver(&rows).await, Report::delivered(1));
@@ -367,8 +367,8 @@ fn bad_targets_are_refused() {
     let columns = ["t"];
     for (address, options, part, named) in [
         ("https:///hook", vec![], "url", "host"),
-        ("https://${t}.example/", vec![], "url", "host must be written out"),
-        ("https://${secret.h}/", vec![], "url", "host must be written out"),
+        ("https://${t}.example/", vec![], "url", "host must be a literal"),
+        ("https://${secret.h}/", vec![], "url", "host must be a literal"),
         ("https://h/#${t}", vec![], "url", "%23"),
         ("https://h/${other}", vec![], "url", "other"),
         ("https://h/a/%2e./b", vec![], "url", ".."),
@@ -387,10 +387,10 @@ fn bad_targets_are_refused() {
             "${secret.NAME}",
         ),
         ("https://h/", vec![("header.content-type", "x")], "header.content-type", "content_type"),
-        ("https://h/", vec![("header.host", "x")], "header.host", "cannot be set"),
+        ("https://h/", vec![("header.host", "x")], "header.host", "cannot be overridden"),
         ("https://h/", vec![("header.a b", "x")], "header.a b", "header"),
         ("https://h/", vec![("cert", "c")], "key", "cert"),
-        ("http://h/", vec![("ca", "c")], "ca", "no such option"),
+        ("http://h/", vec![("ca", "c")], "ca", "unknown option"),
         ("https://h/", vec![("timeout", "1")], "timeout", "timeout_ms"),
     ] {
         let target = crate::testing::target(address, &options);

@@ -55,8 +55,8 @@ pub async fn outages_lose_nothing(server: &mut Server) {
 
     server.process.hang();
     // First on the open connection, then on a new one.
-    refused(action.attempt(&rows(20, 10)).await, &[&place, "no answer in 1000 ms"]);
-    refused(action.attempt(&rows(20, 10)).await, &[&place, "no answer"]);
+    refused(action.attempt(&rows(20, 10)).await, &[&place, "no response in 1000 ms"]);
+    refused(action.attempt(&rows(20, 10)).await, &[&place, "no response"]);
     server.process.resume();
     deliver(&mut *action, &rows(20, 10)).await;
     assert_eq!(server.query("SELECT count(*), sum(t) FROM survivor").await, ["30|435"]);
@@ -134,9 +134,9 @@ pub async fn errors_have_remedies(server: &Server) {
     assert!(server.try_query("SELECT * FROM told").await.is_err(), "the check created the table");
     refused_by_check(&Flow::new(server, "told", &["t"]).ending("_not"), "create the database").await;
     let careful = Flow::new(server, "told", &["t"]).with("create", "false");
-    refused_by_check(&careful, "there is no table").await;
+    refused_by_check(&careful, "does not exist").await;
     let mut careful = careful.open();
-    refused(careful.attempt(&rows(0, 1)).await, &["there is no table", "CREATE TABLE", "create=true"]);
+    refused(careful.attempt(&rows(0, 1)).await, &["does not exist", "CREATE TABLE", "create=true"]);
     // A table that people made is not changed.
     server.query("CREATE TABLE told (id varchar(20) PRIMARY KEY, site int NOT NULL)").await;
     refused(action.attempt(&rows(0, 1)).await, &["no column t", "ALTER TABLE"]);

@@ -79,7 +79,7 @@ async fn a_missing_topic_fails_only_its_rows(kafka: &Kafka, node: &Node) {
     kafka.create_topic("site-a", 1);
     let error = node.action(&format!("{}/site-b", kafka.url()), &[("create", "false")]).check().await;
     assert!(
-        error.as_ref().is_err_and(|why| why.ends_with("there is no topic site-b: create it")),
+        error.as_ref().is_err_and(|why| why.ends_with("topic site-b does not exist: create it")),
         "{error:?}"
     );
     // A check creates nothing.
@@ -96,7 +96,7 @@ async fn a_missing_topic_fails_only_its_rows(kafka: &Kafka, node: &Node) {
         panic!("{found:?}");
     };
     assert!(
-        missing.ends_with("there is no topic site-b: create it") && invalid.contains("site-a/b"),
+        missing.ends_with("topic site-b does not exist: create it") && invalid.contains("site-a/b"),
         "{found:?}"
     );
     kafka.create_topic("site-b", 1);
@@ -117,7 +117,7 @@ async fn outages_cause_no_duplicates(kafka: &mut Kafka, node: &Node) {
     deliver_all(&mut *action, items(0..10)).await;
 
     kafka.server.hang();
-    unavailable(&mut *action, &items(10..300), "no answer in 1500 ms").await;
+    unavailable(&mut *action, &items(10..300), "no response in 1500 ms").await;
     // The flow may come back with any subset, and with new rows.
     unavailable(&mut *action, &items(200..400), "kafka 127.0.0.1").await;
     kafka.server.resume();

@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::{Node, deliver_all, eventually, item, items, outcomes, payloads, read, read_fails, unavailable};
 
-const GUARD: &str = "is this machine: if flows may reach it, name it in flows.allowed_networks";
+const GUARD: &str = "is a local address: to allow it, add it to flows.allowed_networks";
 
 /// Sessions of the listener SASL are short, so that changed credentials matter without a restart.
 const PROPERTIES: &str = r#"

@@ -68,7 +68,7 @@ fn fail_over(kafka: &Kafka, node: &Node, topic: &str, source: Box<dyn Source>) -
 async fn a_successor_goes_on_behind_what_is_done(kafka: &Kafka, node: &Node) {
     let mut first = node.source(&kafka.url(), "orders", &EARLIEST);
     let error = first.check().await.expect_err("no topic").to_string();
-    assert!(error.ends_with("there is no topic orders: create it"), "{error}");
+    assert!(error.ends_with("topic orders does not exist: create it"), "{error}");
     kafka.create_topic("orders", 1);
     assert_eq!(first.check().await, Ok(()));
     kafka.run(&json!({"do": "produce", "topic": "orders", "values": ["0"], "headers": {"a": "b"}}));
@@ -128,7 +128,7 @@ async fn new_partitions_and_topics_are_read_from_their_start(kafka: &Kafka, node
         kafka.produce("grows", partitions - 1, [partitions]);
     };
     let mut source = node.source(&kafka.url(), "grows", &[("create", "false")]);
-    read_fails(&mut *source, "there is no topic grows").await;
+    read_fails(&mut *source, "topic grows does not exist").await;
     kafka.create_topic("grows", 1);
     kafka.produce("grows", 0, [1]);
     assert_eq!(payloads(&read(&mut *source, 1).await), ["1"]);

@@ -34,7 +34,7 @@ async fn a_dead_broker_is_an_error_and_a_lost_session_a_loss() {
     assert_eq!(source.checkpoint(), None);
     assert_eq!((source.next(1).await, source.take_loss()), (Ok(Vec::new()), None));
     mosquitto.0.kill();
-    until(&mut *source, |error| error.is_some_and(|why| why.contains("no connection"))).await;
+    until(&mut *source, |error| error.is_some_and(|why| why.contains("cannot connect"))).await;
     assert!(source.next(1).await.is_err());
     mosquitto.0.restart();
     assert_eq!(source.next(1).await, Ok(Vec::new()));
@@ -193,7 +193,7 @@ async fn a_wrong_password_and_a_revoked_subscription_are_errors_until_repaired()
         )
     };
     administer(&mosquitto, &allow(false)).await;
-    until(&mut *source, |error| error.is_some_and(|why| why.contains("refuses the subscription to s/+/ü")))
+    until(&mut *source, |error| error.is_some_and(|why| why.contains("rejected the subscription to s/+/ü")))
         .await;
     assert!(source.next(1).await.is_err() && source.check().await.is_err());
     administer(&mosquitto, &allow(true)).await;

@@ -97,8 +97,8 @@ async fn a_dead_or_hanging_server_is_an_outage() {
 
     redis.server.hang();
     let report = action.deliver(&items(20..21)).await;
-    assert!(matches!(&*report.outcomes, [Outcome::Failed(why)] if why.ends_with("no answer in 1500 ms")));
-    assert!(outage(&mut *action).await.ends_with("no answer in 1500 ms"));
+    assert!(matches!(&*report.outcomes, [Outcome::Failed(why)] if why.ends_with("no response in 1500 ms")));
+    assert!(outage(&mut *action).await.ends_with("no response in 1500 ms"));
     redis.server.resume();
     deliver_all(&mut *action, &items(20..21)).await;
 }

@@ -110,7 +110,7 @@ async fn announced_addresses_pass_the_guard() {
         let node = Node::new();
         let source = node.source(url, options).next(1).await.expect_err("refused").to_string();
         for why in [outage(&mut *node.action(url, options)).await, source] {
-            assert!(why.contains("127.0.0.2 is this machine"), "{why}");
+            assert!(why.contains("127.0.0.2 is a local address"), "{why}");
         }
     };
     assert_eq!(b.run(&["CONFIG", "SET", "bind", "127.0.0.1 127.0.0.2"]), ["OK"]);

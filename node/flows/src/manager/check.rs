@@ -36,6 +36,6 @@ impl Flows {
 
 async fn warning(what: &str, check: impl Future<Output = Result<(), String>>) -> Option<String> {
     let checked = timeout(TIMEOUT, check).await;
-    let why = checked.unwrap_or_else(|_| Err(format!("no answer within {} s", TIMEOUT.as_secs()))).err()?;
+    let why = checked.unwrap_or_else(|_| Err(format!("no response within {} s", TIMEOUT.as_secs()))).err()?;
     Some(format!("connection check of the {what}: {why}"))
 }

@@ -15,7 +15,7 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 /// The log hears of dropped messages less often, since many flows may drop some.
 const LOG_EVERY_MS: u64 = 10_000;
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-const QUEUE_FULL: &str = "the queue in the cluster is full";
+const QUEUE_FULL: &str = "the flow's replicated queue is full";
 
 impl Flows {
     /// Starts a worker for each queue that has messages: redriven or handed over, or of an earlier guarantee. Also counts

@@ -132,14 +132,14 @@ pub fn scan(folder: &Path) -> io::Result<Found> {
             Ok((segment, End::Clean)) => found.segments.push(segment),
             Ok((segment, End::Damaged)) => {
                 let bytes = segment.bytes;
-                tracing::warn!(path = %shown, "waiting messages of a flow are damaged: skipping all after byte {bytes}");
+                tracing::warn!(path = %shown, "flow buffer is corrupt: skipping everything after byte {bytes}");
                 found.segments.push(segment);
             }
             Ok((_, End::Newer)) => {
-                tracing::warn!(path = %shown, "a newer release has written these waiting messages: leaving them to it");
+                tracing::warn!(path = %shown, "skipping a flow buffer written by a newer release");
             }
             Err(error) => {
-                tracing::warn!(path = %shown, %error, "cannot read waiting messages of a flow: the next start tries again");
+                tracing::warn!(path = %shown, %error, "cannot read a flow buffer: will retry on the next start");
             }
         }
     }

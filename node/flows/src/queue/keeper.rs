@@ -188,7 +188,7 @@ impl Keeper {
         self.hold_up();
         if let Some(suppressed) = self.warnings.permit() {
             let path = path.display();
-            tracing::warn!(%path, %error, suppressed, "cannot write waiting messages of flows");
+            tracing::warn!(%path, %error, suppressed, "cannot write flow buffers");
         }
     }
 

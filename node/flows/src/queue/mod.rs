@@ -29,10 +29,9 @@ use super::{Amount, Backlog, Waiting};
 use index::{Next, QueueIndex};
 
 /// Why messages are dropped.
-const MEMORY_FULL: &str =
-    "the node's memory for flows is full, because its disk does not take them fast enough";
-const DISK_FULL: &str = "the node's disk space for flows is full";
-const UNREADABLE: &str = "files of waiting messages are damaged";
+const MEMORY_FULL: &str = "the node's in-memory flow buffer is full because the disk cannot keep up";
+const DISK_FULL: &str = "the node's flow buffer on disk is full";
+const UNREADABLE: &str = "flow buffer files are corrupt";
 
 /// Pause before a file that cannot be read is tried again.
 const READ_PAUSE: Duration = Duration::from_secs(1);
@@ -77,7 +76,7 @@ impl Queue {
     pub fn open(self: &Arc<Self>) {
         let found = files::scan(&self.folder).unwrap_or_else(|error| {
             let path = self.folder.display();
-            tracing::warn!(%path, %error, "cannot read the waiting messages of a flow");
+            tracing::warn!(%path, %error, "cannot read a flow buffer");
             index::Found::default()
         });
         self.with(|inner| {
@@ -157,7 +156,7 @@ impl Queue {
                 Ok(chunk) => chunk,
                 Err(error) if attempts < READ_ATTEMPTS => {
                     attempts += 1;
-                    self.counters.trouble(&format!("cannot read waiting messages: {error}"));
+                    self.counters.trouble(&format!("cannot read buffered messages: {error}"));
                     tokio::time::sleep(READ_PAUSE).await;
                     continue;
                 }
@@ -168,7 +167,7 @@ impl Queue {
             let Some((messages, lost)) = took else { continue };
             if lost > 0 {
                 let path = self.folder.display();
-                tracing::warn!(%path, lost, "waiting messages of a flow are damaged");
+                tracing::warn!(%path, lost, "flow buffer is corrupt");
                 self.counters.dropped(lost, UNREADABLE);
             }
             if !messages.is_empty() {
@@ -210,7 +209,7 @@ impl Queue {
                 }),
                 Err(error) => {
                     self.keeper.cannot_write(&self.folder, &error);
-                    self.counters.trouble(&format!("cannot write waiting messages to the disk: {error}"));
+                    self.counters.trouble(&format!("cannot write buffered messages to disk: {error}"));
                     return true;
                 }
             }

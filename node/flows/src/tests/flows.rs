@@ -119,7 +119,7 @@ async fn messages_pass_through_flows_and_not_in_circles() {
     }
     assert_eq!(seen, 2 * (8 + 1), "eight hops and a dead letter, in each direction");
     let status = node.flows.status("loop").expect("there");
-    assert!(status.failed > 0 && status.last_error.is_some_and(|error| error.contains("circle")));
+    assert!(status.failed > 0 && status.last_error.is_some_and(|error| error.contains("loop")));
     node.flows.stop().await;
 }
 

@@ -19,7 +19,7 @@ pub(super) const BATCH_BYTES: usize = 512 << 10;
 /// Each failed row has a published letter. Only the first of a message repeat its payload, or one message could
 /// multiply into gigabytes.
 const LETTERS_WITH_PAYLOAD: usize = 16;
-const STORE_FULL: &str = "the dead letters of the flow have reached their limit: redrive or purge them";
+const STORE_FULL: &str = "the flow's dead letters have reached their limit: redrive or purge them";
 
 /// Returns when the cluster has stored one letter for each message, and published one for each row.
 pub(super) async fn record(flow: &Flow, services: &Services, topic: &str, failed: &[Failed]) {

@@ -145,7 +145,8 @@ impl Worker {
             messages.iter().map(|(_, waiting)| envelope::seal(&flow.client_id, waiting, None)).collect();
         let mut backoff = Backoff::default();
         while let Err(why) = self.services.cluster.enqueue(&flow.name, sealed.clone()).await {
-            flow.counters.trouble(&format!("cannot hand waiting messages over to the cluster yet: {why}"));
+            flow.counters
+                .trouble(&format!("cannot move buffered messages to the replicated queue yet: {why}"));
             sleep(backoff.next(None)).await;
         }
         messages.into_iter().for_each(|(number, _)| window.finish(number));

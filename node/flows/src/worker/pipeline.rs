@@ -221,10 +221,10 @@ impl<'a> Pipeline<'a> {
         let (counters, flow) = (&self.flow.counters, &self.flow.name);
         match (report.error(), &report.outage) {
             (Some(why), Some(_)) if counters.set_away(true) => {
-                tracing::warn!(%flow, %why, "the target is unavailable: messages wait");
+                tracing::warn!(%flow, %why, "the target is unavailable: buffering messages");
             }
             (Some(why), None) if self.services.warnings.permit().is_some() => {
-                tracing::warn!(%flow, %why, "the target fails rows: they are retried");
+                tracing::warn!(%flow, %why, "rows are failing at the target: retrying");
             }
             (None, _) if counters.set_away(false) => tracing::info!(%flow, "the target is available again"),
             _ => {}

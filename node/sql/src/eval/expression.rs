@@ -82,7 +82,9 @@ impl Context<'_> {
                 Val::Null => Val::Null,
                 Val::Int(number) => number.checked_neg().map_or(Val::Null, Val::Int),
                 Val::Float(number) => Val::Float(-number),
-                other => return Err(self.failed(*span, &format!("- needs a number, not {}", other.kind()))),
+                other => {
+                    return Err(self.failed(*span, &format!("- requires a number, not {}", other.kind())));
+                }
             },
             Expr::Not(inner, span) => self.truth(inner, *span, frame)?.map_or(Val::Null, |is| Val::Bool(!is)),
             Expr::And(parts) => self.join_truths(parts, false, frame)?,
@@ -139,7 +141,7 @@ impl Context<'_> {
         match self.eval(expr, frame)? {
             Val::Bool(is) => Ok(Some(is)),
             Val::Null => Ok(None),
-            other => Err(self.failed(span, &format!("this is {}, and not true or false", other.kind()))),
+            other => Err(self.failed(span, &format!("expected a boolean, got {}", other.kind()))),
         }
     }
 

@@ -151,7 +151,7 @@ impl<'a> Context<'a> {
         match self.eval(condition, frame)? {
             Val::Bool(is) => Ok(is),
             Val::Null => Ok(false),
-            other => Err(Failed(format!("{name} is {}, and not true or false", other.kind()))),
+            other => Err(Failed(format!("{name} is {}, not a boolean", other.kind()))),
         }
     }
 
@@ -179,7 +179,10 @@ impl<'a> Context<'a> {
             Ok(found) => Ok(members.get(number, found, budget)),
             Err(error) => {
                 budget.check()?;
-                Err(Failed(format!("payload{}: the payload is no JSON: {error}", members.name(number))))
+                Err(Failed(format!(
+                    "payload{}: the payload is not valid JSON: {error}",
+                    members.name(number)
+                )))
             }
         }
     }

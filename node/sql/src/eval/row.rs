@@ -62,7 +62,7 @@ impl Context<'_> {
             Val::Map(members) => members,
             Val::Null => return Ok(()),
             other => {
-                return Err(self.failed(span, &format!(".* needs an object, and this is {}", other.kind())));
+                return Err(self.failed(span, &format!(".* requires an object, got {}", other.kind())));
             }
         };
         let earlier = row.len();
@@ -80,7 +80,7 @@ impl Context<'_> {
     pub(super) fn owned(&self, expr: &Expr, frame: &Frame<'_>) -> Result<Value, Failed> {
         let value = self.budget.own(self.eval(expr, frame)?)?;
         if is_too_deep(&value, 0) {
-            return Err(Failed(format!("a value has more than {LEVELS_MAX} levels")));
+            return Err(Failed(format!("a value is nested more than {LEVELS_MAX} levels deep")));
         }
         Ok(value)
     }

@@ -12,7 +12,7 @@ pub const FUNCTIONS: &[Function] = &[
         let (number, by) = (a.int(0)?, a.size(1)?);
         let shifted = u32::try_from(by).ok().and_then(|by| number.checked_shl(by));
         let back = shifted.filter(|shifted| shifted >> by == number);
-        back.map(Val::Int).ok_or_else(|| "the result is too large for a number".to_owned())
+        back.map(Val::Int).ok_or_else(|| "the result overflows".to_owned())
     }),
     function("bitsr", 2, 2, |mut a| {
         let (number, by) = (a.int(0)?, a.size(1)?);
@@ -42,14 +42,14 @@ fn subbits<'s>(mut a: Arguments<'_, 's>) -> Result<Val<'s>, String> {
     let groups = (first..first + length).step_by(8).map(group);
     if kind == "bits" {
         if length % 8 != 0 {
-            return Err("'bits' gives whole bytes: take 8, 16, 24 … bits".to_owned());
+            return Err("'bits' requires a length that is a multiple of 8".to_owned());
         }
         a.budget.hold(length / 8)?;
         a.budget.spend(length.saturating_mul(2))?;
         return Ok(Val::of_vec(groups.map(|(byte, _)| byte).collect()));
     }
     if length > 64 {
-        return Err("a number has at most 64 bits here".to_owned());
+        return Err("numbers are limited to 64 bits here".to_owned());
     }
     let mut number: u64 = 0;
     let mut above = 0;
@@ -70,7 +70,7 @@ fn subbits<'s>(mut a: Arguments<'_, 's>) -> Result<Val<'s>, String> {
         ("float", 64) => float(f64::from_bits(number)),
         ("float", 32) => float(f32::from_bits(number as u32).into()),
         ("float", 16) => float(half(number as u16)),
-        ("float", _) => Err("'float' has 16, 32 or 64 bits".to_owned()),
+        ("float", _) => Err("'float' requires 16, 32 or 64 bits".to_owned()),
         _ => Err("argument 4 must be 'integer', 'float' or 'bits'".to_owned()),
     }
 }

@@ -105,7 +105,7 @@ fn get<'s>(mut arguments: Arguments<'_, 's>, way: &[Step]) -> Val<'s> {
 fn way(key: &str, budget: &Budget) -> Result<Vec<Step>, String> {
     budget.allocate(key.len() + 64 * key.len().min(KEYS_MAX))?;
     let steps: Vec<_> = key.split('.').take(KEYS_MAX + 1).map(|key| Step::Key(key.into())).collect();
-    if steps.len() > KEYS_MAX { Err(format!("a key has at most {KEYS_MAX} parts")) } else { Ok(steps) }
+    if steps.len() > KEYS_MAX { Err(format!("a key can have at most {KEYS_MAX} parts")) } else { Ok(steps) }
 }
 
 /// One key, or an array of keys that go deeper.
@@ -113,7 +113,7 @@ fn keys(key: Val<'_>, budget: &Budget) -> Result<Vec<Step>, String> {
     budget.allocate(key.heap_bytes())?;
     let step = |key: Val<'_>| match key {
         Val::Text(key) => Ok(Step::Key((*key).into())),
-        other => Err(format!("a key must be text, and is {}", other.kind())),
+        other => Err(format!("a key must be text, got {}", other.kind())),
     };
     match key {
         Val::List(keys) if keys.len() <= KEYS_MAX => keys.iter().map(|key| step(key.into())).collect(),

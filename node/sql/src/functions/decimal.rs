@@ -10,7 +10,7 @@ const EXACT_DIGITS: usize = 15;
 
 fn charge(number: f64, decimals: usize, budget: &Budget) -> Result<(), String> {
     if decimals > DECIMALS_MAX {
-        return Err(format!("a number has at most {DECIMALS_MAX} decimals"));
+        return Err(format!("at most {DECIMALS_MAX} decimal places are supported"));
     }
     // Extreme magnitudes and precisions are formatted with big integers.
     let magnitude = if number == 0.0 { 0 } else { number.abs().log10().abs() as usize };

@@ -31,13 +31,13 @@ pub const FUNCTIONS: &[Function] = &[
         Ok(out.finish().into_document())
     }),
     function("json_decode", 1, 1, |mut a| {
-        json::parse(&a.bytes(0)?, a.budget).map(Val::from).map_err(|error| format!("no JSON: {error}"))
+        json::parse(&a.bytes(0)?, a.budget).map(Val::from).map_err(|error| format!("invalid JSON: {error}"))
     })
     .metered(),
     function("base64_encode", 1, 3, |mut a| Ok(base64(&mut a)?.encode(a.bytes(0)?).into())),
     function("base64_decode", 1, 3, |mut a| {
         let decoded = base64(&mut a)?.decode(a.bytes(0)?);
-        decoded.map(Val::of_vec).map_err(|_| "the text is no base64".to_owned())
+        decoded.map(Val::of_vec).map_err(|_| "invalid base64".to_owned())
     }),
     function("bin2hexstr", 1, 2, |mut a| {
         let prefix = a.text_or(1, "")?;
@@ -158,7 +158,9 @@ fn fixed_blocks_max(data: &[u8]) -> usize {
 fn read<'s>(mut from: impl Read, budget: &Budget) -> Result<Val<'s>, String> {
     let (mut out, mut chunk) = (Buffer::new(budget), [0; 4096]);
     loop {
-        let count = from.read(&mut chunk).map_err(|_| "the data is damaged, or packed in another way")?;
+        let count = from
+            .read(&mut chunk)
+            .map_err(|_| "the data is corrupt or uses a different compression format")?;
         if count == 0 {
             return Ok(out.finish());
         }

@@ -25,19 +25,19 @@ fn sprintf<'s>(mut arguments: Arguments<'_, 's>) -> Result<Val<'s>, String> {
     let mut rest = &*format;
     while let Some(at) = rest.find('~') {
         out.push(&rest[..at])?;
-        let (control, after) = control(&rest[at + 1..]).ok_or("argument 1 has a ~ that means nothing")?;
+        let (control, after) = control(&rest[at + 1..]).ok_or("argument 1 has an invalid ~ directive")?;
         rest = after;
         match control.kind {
             '~' => out.push("~")?,
             'n' => out.push("\n")?,
             _ => {
                 if next >= arguments.count() {
-                    return Err("argument 1 names more values than there are".to_owned());
+                    return Err("too few arguments for the format string".to_owned());
                 }
                 let value = arguments.take(next);
                 next += 1;
                 let text = written(&control, &value, budget).ok_or_else(|| {
-                    format!("argument {next} is {}, which ~{} cannot write", value.kind(), control.kind)
+                    format!("argument {next} is {}, which ~{} cannot format", value.kind(), control.kind)
                 })?;
                 let missing = control.width.unsigned_abs().saturating_sub(text.chars().count() as u64);
                 let missing = usize::try_from(missing).unwrap_or(usize::MAX);
@@ -52,7 +52,7 @@ fn sprintf<'s>(mut arguments: Arguments<'_, 's>) -> Result<Val<'s>, String> {
     }
     out.push(rest)?;
     if next < arguments.count() {
-        return Err("there are more values than argument 1 names".to_owned());
+        return Err("too many arguments for the format string".to_owned());
     }
     Ok(out.finish())
 }

@@ -88,7 +88,7 @@ const ALL: [&[Function]; 9] = [
 
 /// Functions that people know from elsewhere, and what to do instead.
 const REFUSED: [(&str, &str); 26] = [
-    ("jq", "name members, such as payload.a[1].b, or expand arrays with UNNEST"),
+    ("jq", "use member paths, such as payload.a[1].b, or expand arrays with UNNEST"),
     ("schema_decode", NO_SCHEMAS),
     ("schema_encode", NO_SCHEMAS),
     ("schema_check", NO_SCHEMAS),
@@ -96,8 +96,8 @@ const REFUSED: [(&str, &str); 26] = [
     ("avro_encode", NO_SCHEMAS),
     ("sparkplug_decode", NO_SCHEMAS),
     ("sparkplug_encode", NO_SCHEMAS),
-    ("getenv", "a statement does not see the node's environment"),
-    ("mongo_date", "there is no action for MongoDB; format_date makes any text of a time"),
+    ("getenv", "statements cannot read the node's environment"),
+    ("mongo_date", "there is no MongoDB target; use format_date to format a time"),
     ("kv_store_get", NO_MEMORY),
     ("kv_store_put", NO_MEMORY),
     ("kv_store_del", NO_MEMORY),
@@ -106,17 +106,17 @@ const REFUSED: [(&str, &str); 26] = [
     ("proc_dict_del", NO_MEMORY),
     ("term_encode", "use json_encode"),
     ("term_decode", "use json_decode"),
-    ("join_to_sql_values_string", "actions pass values to databases by themselves"),
-    ("contains_topic", "use =~ in an event of subscribers"),
-    ("contains_topic_match", "use =~ in an event of subscribers"),
+    ("join_to_sql_values_string", "database targets bind values automatically"),
+    ("contains_topic", "use =~ on a subscription event"),
+    ("contains_topic_match", "use =~ on a subscription event"),
     ("count", NO_MEMORY),
     ("sum", NO_MEMORY),
     ("avg", NO_MEMORY),
     ("min", NO_MEMORY),
     ("max", NO_MEMORY),
 ];
-const NO_SCHEMAS: &str = "there are no schemas; let a program that subscribes decode such payloads";
-const NO_MEMORY: &str = "a flow sees one message at a time, and keeps nothing";
+const NO_SCHEMAS: &str = "there is no schema registry; decode such payloads in a subscriber";
+const NO_MEMORY: &str = "flows are stateless and process one message at a time";
 
 /// # Errors
 /// There is none of this name.
@@ -126,7 +126,7 @@ pub fn find(name: &str) -> Result<&'static Function, String> {
     }
     Err(match REFUSED.iter().find(|(refused, _)| *refused == name) {
         Some((_, instead)) => format!("{name} is not supported: {instead}"),
-        None => format!("there is no function {name}"),
+        None => format!("unknown function {name}"),
     })
 }
 
@@ -181,8 +181,8 @@ impl<'s> Arguments<'_, 's> {
         match self.take(at) {
             Val::Int(number) => Ok(number),
             Val::Float(number) if number.fract() == 0.0 => Ok(number as i128),
-            Val::Float(_) => Err(format!("argument {} is no whole number", at + 1)),
-            other => Err(wrong(at, "a whole number", &other)),
+            Val::Float(_) => Err(format!("argument {} is not an integer", at + 1)),
+            other => Err(wrong(at, "an integer", &other)),
         }
     }
 
@@ -222,7 +222,7 @@ impl<'s> Arguments<'_, 's> {
 }
 
 fn wrong(at: usize, expected: &str, found: &Val<'_>) -> String {
-    format!("argument {} must be {expected}, and is {}", at + 1, found.kind())
+    format!("argument {} must be {expected}, got {}", at + 1, found.kind())
 }
 
 /// An array of copies of the values.

@@ -55,14 +55,14 @@ pub const FUNCTIONS: &[Function] = &[
 ];
 
 fn too_large() -> String {
-    "the result is too large for a number".to_owned()
+    "the result overflows".to_owned()
 }
 
 /// # Errors
 /// There is no such number.
 pub fn finite(number: f64) -> Result<Val<'static>, String> {
     if number.is_nan() {
-        Err("there is no result for this number".to_owned())
+        Err("the result is undefined for this number".to_owned())
     } else if number.is_infinite() {
         Err(too_large())
     } else {
@@ -134,7 +134,7 @@ pub fn calculate(
     let float = |value: &Val<'_>| match value {
         Val::Int(number) => Ok(*number as f64),
         Val::Float(number) => Ok(*number),
-        other => Err(format!("{} needs numbers, not {}", operator.sign(), other.kind())),
+        other => Err(format!("{} requires numbers, not {}", operator.sign(), other.kind())),
     };
     let divides = matches!(operator, Operator::Divide | Operator::Div | Operator::Mod);
     if float(right)? == 0.0 && divides {

@@ -180,9 +180,9 @@ fn unescape(text: &str) -> Result<String, String> {
                 let (digits, after) = rest.split_at(end);
                 rest = after;
                 let code = u32::from_str_radix(digits, 16).ok().and_then(char::from_u32);
-                code.ok_or_else(|| "\\x needs the hexadecimal number of a character".to_owned())?
+                code.ok_or_else(|| "\\x must be followed by a hexadecimal character code".to_owned())?
             }
-            Some(other) => return Err(format!("\\{other} is no escape sequence")),
+            Some(other) => return Err(format!("\\{other} is not a valid escape sequence")),
             None => return Err("the text ends with a backslash".to_owned()),
         });
     }

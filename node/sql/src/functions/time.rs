@@ -26,7 +26,8 @@ pub const FUNCTIONS: &[Function] = &[
     function("rfc3339_to_unix_ts", 1, 2, |mut a| {
         let unit = unit(&mut a, 1)?;
         let text = a.text(0)?;
-        let at = from_rfc3339(&text, a.budget).ok_or("the text is no time such as 2030-01-01T00:00:00Z")?;
+        let at = from_rfc3339(&text, a.budget)
+            .ok_or("expected an RFC 3339 timestamp such as 2030-01-01T00:00:00Z")?;
         Ok(Val::Int(at.div_euclid(unit)))
     }),
     function("format_date", 3, 4, |mut a| {
@@ -47,7 +48,7 @@ pub const FUNCTIONS: &[Function] = &[
         }
         let at = read(&text, &items, zone);
         at.map(|at| Val::Int(at.div_euclid(unit)))
-            .ok_or_else(|| "the text does not fit the format".to_owned())
+            .ok_or_else(|| "the text does not match the format".to_owned())
     }),
     function("timezone_to_offset_seconds", 1, 1, |mut a| offset(a.take(0)).map(|zone| Val::Int(zone.into()))),
     function("timezone_to_second", 1, 1, |mut a| offset(a.take(0)).map(|zone| Val::Int(zone.into()))),
@@ -101,7 +102,7 @@ fn offset(zone: Val<'_>) -> Result<i32, String> {
         Val::Text(zone) => zone_offset(zone),
         _ => None,
     };
-    seconds.ok_or_else(|| "a time zone is written as +08:00, or Z".to_owned())
+    seconds.ok_or_else(|| "expected a time zone such as +08:00 or Z".to_owned())
 }
 
 /// `+08`, `+0800`, `+08:00` or `+08:00:00`.

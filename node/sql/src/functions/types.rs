@@ -115,7 +115,7 @@ fn float(value: Val<'_>) -> Result<Option<f64>, String> {
 }
 
 fn no_number() -> String {
-    "the text is no number".to_owned()
+    "the text is not a number".to_owned()
 }
 
 /// Concatenates values as text, in which numbers have at most ten decimals.

@@ -98,7 +98,7 @@ impl Names {
         let is_regex =
             text.starts_with('^') || text.ends_with('$') || text.contains(".*") || text.contains('\\');
         if is_regex || topic::valid_filter(text, usize::MAX).is_err() {
-            let what = "=~ compares with a topic filter, and this is none. For regular expressions there is regex_match";
+            let what = "=~ requires a valid topic filter; use regex_match for regular expressions";
             self.warnings.push(Warning { at: filter.span.start, what: what.to_owned() });
         }
     }
@@ -153,7 +153,7 @@ impl Names {
                 return Ok(Some(Expr::Get(Expr::Call(levels.into()).into(), [level].into())));
             }
             _ => {
-                let what = format!("{name}() takes no such argument");
+                let what = format!("invalid argument for {name}()");
                 return Err(SyntaxError::new(span.start, what));
             }
         };
@@ -177,7 +177,7 @@ fn check_count(function: &Function, count: usize, span: Span) -> Lowered<()> {
 
 fn range(from: i64, to: i64, at: usize) -> Lowered<Expr> {
     if from <= to && from.abs_diff(to) >= RANGE_MAX {
-        return Err(SyntaxError::new(at, format!("a range has at most {RANGE_MAX} elements")));
+        return Err(SyntaxError::new(at, format!("a range can have at most {RANGE_MAX} elements")));
     }
     Ok(Expr::Range(from, to))
 }

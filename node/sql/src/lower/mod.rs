@@ -74,7 +74,7 @@ pub fn lower(text: &str, query: Query, mut warnings: Vec<Warning>) -> Lowered<Pl
 }
 
 fn too_deep(at: usize) -> SyntaxError {
-    SyntaxError::new(at, "too many columns that are made of other columns")
+    SyntaxError::new(at, "too many columns derived from other columns")
 }
 
 /// The last item of FOREACH.
@@ -90,7 +90,7 @@ impl Names {
         for item in items {
             let (value, name) = match item {
                 Written::Members(Ast { span: Span { start: at, .. }, .. }) | Written::All(at) => {
-                    return Err(SyntaxError::new(at, "FOREACH needs an array, not *"));
+                    return Err(SyntaxError::new(at, "FOREACH requires an array, not *"));
                 }
                 Written::One { value, name } => (value, name),
             };
@@ -98,7 +98,7 @@ impl Names {
                 None => None,
                 Some([Put::Key(name)]) => Some(name.clone()),
                 Some(_) => {
-                    let what = "a name within FOREACH has no dots and brackets";
+                    let what = "an alias in FOREACH cannot contain dots or brackets";
                     return Err(SyntaxError::new(value.span.end, what));
                 }
             };

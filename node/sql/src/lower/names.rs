@@ -144,13 +144,13 @@ impl Names {
             return Expr::Named(name.clone());
         }
         if quoted && is_alone {
-            let what = format!("no field is called {name}, so this is read as text: write '{name}'");
+            let what = format!("unknown field {name} is treated as a string: write '{name}'");
             self.warnings.push(Warning { at: span.start, what });
             return Expr::Literal(Value::Text((**name).into()));
         }
         let what = format!(
-            "there is no field {name}, so this is null: write payload.{name} for a member of the payload, and '{name}' \
-             for text"
+            "unknown field {name} is always null: write payload.{name} for a payload member, or \
+             '{name}' for a string"
         );
         self.warnings.push(Warning { at: span.start, what });
         Expr::Named(name.clone())
@@ -227,7 +227,7 @@ fn of_field(field: Field) -> Expr {
 }
 
 fn too_many(span: Span) -> SyntaxError {
-    SyntaxError::new(span.start, format!("more than {STEPS_MAX} members within each other"))
+    SyntaxError::new(span.start, format!("a path is nested more than {STEPS_MAX} members deep"))
 }
 
 /// Whether a column has to do with a name. True: it holds all of it; false: a part, or it cannot be told.

@@ -21,7 +21,7 @@ impl Parser<'_> {
     /// Reads a part that may hold others like it.
     fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         if self.depth == DEPTH_MAX {
-            return Err(SyntaxError::new(self.start(), format!("more than {DEPTH_MAX} levels of brackets")));
+            return Err(SyntaxError::new(self.start(), format!("more than {DEPTH_MAX} levels of nesting")));
         }
         self.depth += 1;
         let found = read(self);
@@ -90,7 +90,7 @@ impl Parser<'_> {
             if *self.token() != Token::Sign("(") {
                 return Err(SyntaxError::new(
                     self.start(),
-                    "IN needs values in round brackets; for arrays there is contains(VALUE, ARRAY)",
+                    "IN requires a parenthesized list; for arrays, use contains(VALUE, ARRAY)",
                 ));
             }
             self.at += 1;
@@ -206,7 +206,7 @@ impl Parser<'_> {
     /// The name after a dot. `DS18B20-1.Temperature` cannot be a subtraction, since a number has no members.
     fn key(&mut self) -> Parsed<Arc<str>> {
         let start = self.start();
-        let key = self.takes_name().ok_or_else(|| self.unexpected("the name of a member"))?;
+        let key = self.takes_name().ok_or_else(|| self.unexpected("a member name"))?;
         let is_numbered = self.after_dash().is_some_and(|next| matches!(next.token, Token::Int(_)))
             && self
                 .tokens
@@ -245,7 +245,7 @@ impl Parser<'_> {
             if members.len() > STEPS_MAX {
                 return Err(SyntaxError::new(
                     self.start(),
-                    format!("more than {STEPS_MAX} members within each other"),
+                    format!("a path is nested more than {STEPS_MAX} members deep"),
                 ));
             }
             if !self.is_wildcard() && self.takes(".") {
@@ -261,7 +261,7 @@ impl Parser<'_> {
             return Ok(value);
         }
         if *self.token() == Token::Sign("(") {
-            let what = format!("there is no function {}", &self.text[start..self.start()]);
+            let what = format!("unknown function {}", &self.text[start..self.start()]);
             return Err(SyntaxError::new(start, what));
         }
         Ok(self.ast(start, Kind::Member(value.into(), members)))
@@ -363,7 +363,7 @@ impl Parser<'_> {
             "NULL" | "UNDEFINED" if !is_call => Kind::Literal(Value::Null),
             "CASE" => return self.case(start),
             "CAST" if is_call => return self.cast(start),
-            "SELECT" => return Err(SyntaxError::new(start, "there is no SELECT within another")),
+            "SELECT" => return Err(SyntaxError::new(start, "subqueries are not supported")),
             _ if is_call => {
                 self.at += 2;
                 let name = word.to_ascii_lowercase();

@@ -86,7 +86,7 @@ fn skip_space(text: &str, mut at: usize) -> Result<usize, SyntaxError> {
         } else if let Some(comment) = rest.strip_prefix("/*") {
             let end = comment
                 .find("*/")
-                .ok_or_else(|| SyntaxError::new(at, "this comment has no end: */ is missing"))?;
+                .ok_or_else(|| SyntaxError::new(at, "unterminated comment: */ is missing"))?;
             end + 4
         } else {
             return Ok(at);
@@ -100,9 +100,9 @@ fn next(rest: &str, after: After) -> Result<(Token<'_>, usize), String> {
     match first {
         '\'' => quoted(rest, '\'').map(|(text, length)| (Token::Text(text), length)),
         '"' | '`' => quoted(rest, first).map(|(name, length)| (Token::Name(name), length)),
-        '‘' | '’' | '“' | '”' | '„' => Err(format!(
-            "{first} is a quotation mark of printed text: write ' around text and \" around names"
-        )),
+        '‘' | '’' | '“' | '”' | '„' => {
+            Err(format!("{first} is a typographic quote: write ' around strings and \" around names"))
+        }
         _ if first.is_alphabetic() || first == '_' || (after == After::Dot && first.is_ascii_digit()) => {
             let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '$' | '@');
             let end = rest.find(|c| !is_part(c)).unwrap_or(rest.len());
@@ -115,9 +115,9 @@ fn next(rest: &str, after: After) -> Result<(Token<'_>, usize), String> {
         _ => match SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
             Some(&"&&") => Err("write AND instead of &&".to_owned()),
             Some(&"!") => Err("write NOT instead of !".to_owned()),
-            Some(&"{") => Err("there are no objects in braces: write map('{\"a\": 1}')".to_owned()),
+            Some(&"{") => Err("object literals are not supported: write map('{\"a\": 1}')".to_owned()),
             Some(sign) => Ok((Token::Sign(sign), sign.len())),
-            None => Err(format!("{first:?} has no meaning here")),
+            None => Err(format!("unexpected character {first:?}")),
         },
     }
 }

@@ -43,15 +43,15 @@ const REFUSED: [(&str, &str); 20] = [
     ("DELETE", ONE_SELECT),
     ("CREATE", ONE_SELECT),
 ];
-const ONE_MESSAGE: &str = "a flow sees one message at a time";
-const ONLY_UNNEST: &str = "a flow joins only CROSS JOIN UNNEST(ARRAY) AS NAME";
+const ONE_MESSAGE: &str = "a flow processes one message at a time";
+const ONLY_UNNEST: &str = "the only supported join is CROSS JOIN UNNEST(ARRAY) AS NAME";
 const ONE_SELECT: &str = "a flow is one SELECT … FROM … WHERE …";
 
 /// # Errors
 /// Points at the first mistake.
 pub fn parse(text: &str) -> Result<(Query, Vec<Warning>), SyntaxError> {
     if text.len() > LENGTH_MAX {
-        let what = format!("a statement has at most {LENGTH_MAX} bytes, and this one {}", text.len());
+        let what = format!("the statement exceeds {LENGTH_MAX} bytes ({} bytes)", text.len());
         return Err(SyntaxError::new(text.floor_char_boundary(LENGTH_MAX), what));
     }
     let tokens = lexer::tokens(text)?;
@@ -154,10 +154,13 @@ impl<'a> Parser<'a> {
     fn target(&mut self) -> Parsed<Vec<Put>> {
         let is_missing = self.is_word("FROM") && matches!(self.second(), Token::Name(_) | Token::Text(_));
         let first = if is_missing { None } else { self.takes_name() };
-        let mut target = vec![Put::Key(first.ok_or_else(|| self.unexpected("a name for the column"))?)];
+        let mut target = vec![Put::Key(first.ok_or_else(|| self.unexpected("a column alias"))?)];
         loop {
             if target.len() > STEPS_MAX {
-                return Err(SyntaxError::new(self.start(), format!("a name has at most {STEPS_MAX} parts")));
+                return Err(SyntaxError::new(
+                    self.start(),
+                    format!("a name can have at most {STEPS_MAX} parts"),
+                ));
             }
             if self.takes(".") {
                 target.push(Put::Key(self.takes_name().ok_or_else(|| self.unexpected("a name"))?));
@@ -178,7 +181,7 @@ impl<'a> Parser<'a> {
 
     /// The whole number that comes next.
     fn index(&mut self, is_negative: bool) -> Parsed<i64> {
-        let Token::Int(number) = *self.token() else { return Err(self.unexpected("a whole number")) };
+        let Token::Int(number) = *self.token() else { return Err(self.unexpected("an integer")) };
         let number = i64::try_from(number).map_err(|_| self.unexpected("a smaller number"))?;
         self.at += 1;
         Ok(if is_negative { -number } else { number })

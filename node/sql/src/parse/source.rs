@@ -51,7 +51,7 @@ impl Parser<'_> {
                 (*source).to_owned()
             }
             _ => {
-                let what = "a topic filter needs quotation marks: FROM \"sensors/+/data\"";
+                let what = "a topic filter must be quoted: FROM \"sensors/+/data\"";
                 return Err(SyntaxError::new(start, what));
             }
         };
@@ -63,7 +63,7 @@ impl Parser<'_> {
         if query.unnest.len() == UNNEST_MAX {
             return Err(SyntaxError::new(
                 self.start(),
-                format!("a statement has at most {UNNEST_MAX} UNNEST"),
+                format!("a statement can have at most {UNNEST_MAX} UNNEST clauses"),
             ));
         }
         self.at += 1;
@@ -75,10 +75,10 @@ impl Parser<'_> {
             self.takes_word("AS") || (!ends && matches!(self.token(), Token::Word(_) | Token::Name(_)));
         let mut name = Arc::from(ITEM);
         if is_named {
-            name = self.takes_name().ok_or_else(|| self.unexpected("a name for the element"))?;
+            name = self.takes_name().ok_or_else(|| self.unexpected("an alias for the element"))?;
             // `AS t(item)`, as PostgreSQL has it.
             if self.takes("(") {
-                name = self.takes_name().ok_or_else(|| self.unexpected("a name for the element"))?;
+                name = self.takes_name().ok_or_else(|| self.unexpected("an alias for the element"))?;
                 self.expect(")")?;
             }
         }

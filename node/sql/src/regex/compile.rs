@@ -19,7 +19,7 @@ impl Regex {
     /// # Errors
     /// The pattern is invalid or too large, or the budget is exceeded.
     pub fn new(pattern: &str, budget: &Budget) -> Compiled<Self> {
-        Self::compile(pattern, budget).map_err(|why| format!("not a regular expression: {why}"))
+        Self::compile(pattern, budget).map_err(|why| format!("invalid regular expression: {why}"))
     }
 
     fn compile(pattern: &str, budget: &Budget) -> Compiled<Self> {

@@ -9,12 +9,12 @@ const MISTAKES: &[(&str, &str)] = &[
     ("^INSERT INTO a VALUES (1)", "INSERT is not supported"),
     ("SELECT ^FROM \"a\"", "expected a value, not FROM"),
     ("SELECT a^, FROM \"a\"", "between this comma and FROM"),
-    ("SELECT payload.a AS ^FROM \"a\"", "a name for the column"),
+    ("SELECT payload.a AS ^FROM \"a\"", "a column alias"),
     ("SELECT payload.a ^payload.b FROM \"a\"", "a comma is missing"),
-    ("SELECT ^DISTINCT topic FROM \"a\"", "DISTINCT is not supported: a flow sees one message"),
+    ("SELECT ^DISTINCT topic FROM \"a\"", "DISTINCT is not supported: a flow processes one message"),
     ("SELECT topic^", "FROM is missing"),
-    ("SELECT topic FROM ^", "quotation marks"),
-    ("SELECT topic FROM ^sensors/+/data", "quotation marks"),
+    ("SELECT topic FROM ^", "must be quoted"),
+    ("SELECT topic FROM ^sensors/+/data", "must be quoted"),
     ("SELECT topic FROM ^\"a/#/b\"", "topic filter"),
     ("SELECT topic FROM ^\"$events/client_ping\"", "$events/connected, $events/disconnected"),
     ("SELECT topic FROM ^\"$share/g/a\"", "shared subscription"),
@@ -23,7 +23,7 @@ const MISTAKES: &[(&str, &str)] = &[
     ("SELECT topic FROM ^\"$bridges/mqtt:a\"", "$bridges/mqtt:a"),
     ("SELECT topic FROM ^\"$SYS/#\"", "$SYS/#"),
     ("SELECT topic FROM \"a\" ^JOIN b", "JOIN is not supported"),
-    ("SELECT topic FROM \"a\" ^GROUP BY topic", "GROUP is not supported: a flow sees one message"),
+    ("SELECT topic FROM \"a\" ^GROUP BY topic", "GROUP is not supported: a flow processes one message"),
     ("SELECT topic FROM \"a\" ^LIMIT 1", "LIMIT is not supported"),
     ("SELECT topic FROM \"a\" CROSS JOIN ^b", "CROSS JOIN UNNEST"),
     ("SELECT topic FROM \"a\" WHERE ^", "expected a value, not the end"),
@@ -32,15 +32,15 @@ const MISTAKES: &[(&str, &str)] = &[
     ("SELECT topic FROM \"a\" WHERE qos = 1 ^&& retain", "AND instead of &&"),
     ("SELECT topic FROM \"a\" WHERE ^!retain", "NOT instead of !"),
     ("SELECT topic FROM \"a\" WHERE topic = ^'a", "closing ' is missing"),
-    ("SELECT topic FROM \"a\" WHERE topic = ^‘a’", "quotation mark of printed text"),
-    ("SELECT topic FROM \"a\" WHERE topic = ^§", "has no meaning"),
+    ("SELECT topic FROM \"a\" WHERE topic = ^‘a’", "typographic quote"),
+    ("SELECT topic FROM \"a\" WHERE topic = ^§", "unexpected character"),
     ("SELECT topic FROM \"a\" ^/* a", "*/ is missing"),
     ("SELECT topic FROM \"a\" WHERE qos IN ^payload.list", "contains("),
     ("SELECT topic FROM \"a\" WHERE qos IN (1, 2^", "a comma or )"),
     ("SELECT topic FROM \"a\" WHERE topic LIKE 'a' ESCAPE ^'ab'", "one character"),
     ("SELECT topic FROM \"a\" WHERE qos IS ^1", "NULL"),
-    ("SELECT ^foo(1) AS a FROM \"a\"", "there is no function foo"),
-    ("SELECT ^my.own(1) AS a FROM \"a\"", "there is no function my.own"),
+    ("SELECT ^foo(1) AS a FROM \"a\"", "unknown function foo"),
+    ("SELECT ^my.own(1) AS a FROM \"a\"", "unknown function my.own"),
     ("SELECT ^jq('.', payload) AS a FROM \"a\"", "jq is not supported"),
     ("SELECT ^count(*) FROM \"a\"", "count(*) is not supported"),
     ("SELECT ^abs() AS a FROM \"a\"", "abs takes 1 arguments, not 0"),
@@ -48,10 +48,10 @@ const MISTAKES: &[(&str, &str)] = &[
     ("SELECT regex_match(topic, ^'(') AS a FROM \"a\"", "regular expression"),
     ("SELECT CAST(qos AS ^date) AS a FROM \"a\"", "int, float, text or bool"),
     ("SELECT CASE qos ^END AS a FROM \"a\"", "expected WHEN, not END"),
-    ("SELECT (^SELECT 1) AS a FROM \"a\"", "no SELECT within another"),
+    ("SELECT (^SELECT 1) AS a FROM \"a\"", "subqueries are not supported"),
     ("SELECT ^[1..1000000] AS a FROM \"a\"", "10000 elements"),
     ("SELECT ^{} AS a FROM \"a\"", "map("),
-    ("FOREACH ^* FROM \"a\"", "needs an array"),
+    ("FOREACH ^* FROM \"a\"", "requires an array"),
     ("FOREACH payload.a AS x DO x.b^, INCASE x.b > 1 FROM \"a\"", "between this comma and INCASE"),
 ];
 
@@ -98,23 +98,23 @@ fn failures_name_their_part() {
             "SELECT payload.n / (payload.n - 7) AS a FROM \"#\"",
             "payload.n / (payload.n - 7): division by zero",
         ),
-        ("SELECT payload.name * 2 AS a FROM \"#\"", "payload.name * 2: * needs numbers, not text"),
+        ("SELECT payload.name * 2 AS a FROM \"#\"", "payload.name * 2: * requires numbers, not text"),
         (
             "SELECT upper(payload.n) AS a FROM \"#\"",
-            "upper(payload.n): argument 1 must be text, and is a number",
+            "upper(payload.n): argument 1 must be text, got a number",
         ),
-        ("SELECT int(payload.name) AS a FROM \"#\"", "int(payload.name): the text is no number"),
+        ("SELECT int(payload.name) AS a FROM \"#\"", "int(payload.name): the text is not a number"),
         ("SELECT nth(9, payload.tags) AS a FROM \"#\"", "nth(9, payload.tags): the array has 3 elements"),
         ("SELECT topic FROM \"#\" WHERE payload.n", "number"),
-        ("SELECT topic FROM \"#\" WHERE payload.on AND payload.name", "payload.name: this is text"),
+        ("SELECT topic FROM \"#\" WHERE payload.on AND payload.name", "payload.name: expected a boolean"),
         ("SELECT log(0) AS a FROM \"#\"", "log(0)"),
-        ("SELECT sqrt(-1) AS a FROM \"#\"", "no result"),
+        ("SELECT sqrt(-1) AS a FROM \"#\"", "undefined"),
         ("SELECT pad(topic, 1000000000) AS a FROM \"#\"", "64 MiB"),
-        ("SELECT json_decode('{') AS a FROM \"#\"", "no JSON"),
-        ("SELECT sprintf('~s') AS a FROM \"#\"", "more values than there are"),
+        ("SELECT json_decode('{') AS a FROM \"#\"", "invalid JSON"),
+        ("SELECT sprintf('~s') AS a FROM \"#\"", "too few arguments"),
         (
             "SELECT date_to_unix_ts('second', '%Y-%m-%d', '2023-02-29') AS a FROM \"#\"",
-            "does not fit the format",
+            "does not match the format",
         ),
     ] {
         let why = rows(sql, SAMPLE).expect_err(sql);
@@ -122,7 +122,7 @@ fn failures_name_their_part() {
     }
     for payload in ["21.5 C", "", "{\"n\": 1", "{} {}"] {
         let why = rows("SELECT payload.n AS n FROM \"#\"", payload).expect_err(payload);
-        assert!(why.starts_with("payload.n: the payload is no JSON"), "{why}");
+        assert!(why.starts_with("payload.n: the payload is not valid JSON"), "{why}");
         assert!(
             rows("SELECT topic FROM \"#\" WHERE qos = 0 AND payload.n = 1", payload).is_ok(),
             "it is not read"
@@ -143,7 +143,7 @@ fn everything_is_bounded() {
     }
     let sums = (0..300).map(|n| format!(", c{n} + 1 AS c{}", n + 1)).collect::<String>();
     let sql = format!("SELECT 1 AS c0{sums} FROM \"a\"");
-    assert!(Statement::parse(&sql).expect_err("deep").what.contains("made of other columns"));
+    assert!(Statement::parse(&sql).expect_err("deep").what.contains("derived from other columns"));
     let nested = |levels: usize| {
         let (open, close) = ("(".repeat(levels), ")".repeat(levels));
         Statement::parse(&format!("SELECT {open}1{close} AS a FROM \"a\""))

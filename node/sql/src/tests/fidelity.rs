@@ -115,7 +115,7 @@ fn members_become_columns() {
         rows("FOREACH payload AS e DO e.* FROM \"#\"", r#"[{"a": 1}, {"b": 2}]"#),
         Ok(vec![json!({"a": 1}), json!({"b": 2})])
     );
-    assert!(rows("SELECT payload.* FROM \"#\"", "[1]").is_err_and(|why| why.contains("needs an object")));
+    assert!(rows("SELECT payload.* FROM \"#\"", "[1]").is_err_and(|why| why.contains("requires an object")));
     assert!(rows("SELECT upper(payload.*) FROM \"#\"", "").is_err_and(|why| why.contains("end of a column")));
 }
 

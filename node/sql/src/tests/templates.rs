@@ -76,5 +76,5 @@ fn columns_are_checked() {
     let check = |columns| Template::checked("${a.b} ${.} ${c}", columns).map(drop).map_err(|e| e.to_string());
     assert_eq!(check(Some(&["a", "c"])), Ok(()));
     assert_eq!(check(None), Ok(()));
-    assert_eq!(check(Some(&["a", "b"])), Err("there is no column c: the SELECT has a, b".to_owned()));
+    assert_eq!(check(Some(&["a", "b"])), Err("unknown column c: the SELECT has a, b".to_owned()));
 }

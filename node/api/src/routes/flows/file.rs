@@ -26,7 +26,7 @@ use crate::reply::Text;
 use crate::request::{Query, Reply, TextBody, run_to_completion};
 use crate::routes::settings::change_shown;
 
-const HEAD: &str = "# Flows of Rookery. `rookery flow import` reads this file.\n";
+const HEAD: &str = "# Rookery flows. `rookery flow import` reads this file.\n";
 /// Changes under way at the same time.
 const AT_A_TIME: usize = 64;
 /// Most errors of a file that are told.
@@ -62,10 +62,10 @@ fn written(flows: &All) -> Result<String, ApiError> {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Importing {
-    /// Also remove the flows that the file does not have.
+    /// Also remove flows that are not in the file.
     #[serde(default)]
     prune: bool,
-    /// Only say what would change.
+    /// Report the changes without applying them.
     #[serde(default)]
     dry_run: bool,
 }
@@ -80,7 +80,9 @@ pub async fn import(
     run_to_completion(async move {
         let wanted = env::blocking(move || parsed(&text)).await?;
         if prune && wanted.is_empty() {
-            return Err(ApiError::invalid("the file has no flows, and would remove all of the cluster"));
+            return Err(ApiError::invalid(
+                "the file has no flows; refusing to remove every flow in the cluster",
+            ));
         }
         let before = all(&node)?;
         let is_same = |name: &str, text: &str| before.get(name).is_some_and(|flow| *flow.text == *text);

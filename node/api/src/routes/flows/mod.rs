@@ -92,7 +92,7 @@ fn find(node: &Node, name: &str) -> Result<(Definition, u64), ApiError> {
 
 fn read(name: &str, text: &str) -> Result<Definition, ApiError> {
     serde_json::from_str(text).map_err(|error| {
-        let what = format!("this release cannot read the flow {name}, which a newer one has set: {error}");
+        let what = format!("flow {name} was saved by a newer release and cannot be read: {error}");
         ApiError::new(ErrorKind::Conflict, what)
     })
 }
@@ -100,7 +100,7 @@ fn read(name: &str, text: &str) -> Result<Definition, ApiError> {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Expected {
-    /// Set the flow only if it still has this revision; 0: only if there is none of this name.
+    /// Save the flow only if its current revision matches. 0: only if it does not exist.
     revision: Option<u64>,
 }
 
@@ -178,7 +178,7 @@ fn checked(name: &str, definition: &Definition) -> Result<String, ApiError> {
     definition.check(name)?;
     let text = definition.to_text();
     if text.len() > FLOW_BYTES_MAX {
-        let what = format!("a flow has at most {FLOW_BYTES_MAX} bytes as JSON, not {}", text.len());
+        let what = format!("the flow exceeds {FLOW_BYTES_MAX} bytes as JSON ({} bytes)", text.len());
         return Err(ApiError::invalid(what));
     }
     Ok(text)
@@ -224,7 +224,7 @@ struct Changed {
 /// bridges then get the retained messages from before.
 async fn in_force(node: &Arc<Node>, flows: &[Changed]) -> Result<(), ApiError> {
     let member = member_of(node)?;
-    let late = || ApiError::new(ErrorKind::Timeout, "the flow is stored, but not yet in force on all nodes");
+    let late = || ApiError::new(ErrorKind::Timeout, "the flow is stored, but not yet active on all nodes");
     let (live, revision) = {
         let state = member.broker.state();
         (

@@ -51,7 +51,7 @@ pub async fn test(
     let samples = request.samples;
     if !SAMPLES.contains(&samples.len()) {
         let (min, max) = SAMPLES.into_inner();
-        return Err(ApiError::invalid(format!("a test has {min} to {max} samples, not {}", samples.len())));
+        return Err(ApiError::invalid(format!("expected {min} to {max} samples, got {}", samples.len())));
     }
     let (name, definition, has_target) = match (request.flow, request.definition, request.sql) {
         (Some(name), None, None) => {
@@ -64,7 +64,7 @@ pub async fn test(
             let to = "topic:test".to_owned();
             (UNNAMED.to_owned(), Definition { sql, to, ..Definition::default() }, false)
         }
-        _ => return Err(ApiError::invalid("set one of flow, definition and sql")),
+        _ => return Err(ApiError::invalid("set exactly one of flow, definition and sql")),
     };
     // Functions of the statement may take long.
     let permit = RUNNING.acquire().await;
@@ -74,9 +74,7 @@ pub async fn test(
         let tested = samples.iter().zip(1..).map(|(sample, number): (_, usize)| {
             let result = match env::now() < deadline {
                 true => result(&checked, has_target, &node.info().name, sample, number, &mut room),
-                false => {
-                    Err(format!("the test has taken more than {} s: use fewer samples", TIME_MAX.as_secs()))
-                }
+                false => Err(format!("the test timed out after {} s: use fewer samples", TIME_MAX.as_secs())),
             };
             result.map_err(|what| ApiError::invalid(format!("sample {number}: {what}")))
         });
@@ -107,7 +105,7 @@ fn result(
         topic,
         // The sample's payload has the fields of an event.
         payload: if event.is_some() { &[] } else { &payload },
-        qos: QoS::from_u8(sample.qos).ok_or("qos is 0, 1 or 2")?,
+        qos: QoS::from_u8(sample.qos).ok_or("qos must be 0, 1 or 2")?,
         retain: sample.retain,
         properties: &properties,
         client_id: &sample.client_id,
@@ -118,12 +116,12 @@ fn result(
         event: event.as_ref().map(|(_, fields)| fields),
     };
     if !checked.statement.takes(&input) {
-        return Ok(nothing(format!("FROM does not name {topic}")));
+        return Ok(nothing(format!("FROM does not match {topic}")));
     }
     Ok(match checked.items(&input) {
         Err(failed) => nothing(failed.to_string()),
         Ok(items) if items.is_empty() => {
-            nothing("the condition is not true, or there is nothing in the array".to_owned())
+            nothing("the condition is not true, or the array is empty".to_owned())
         }
         Ok(items) => {
             spend(room, items.iter().map(|item| item.row.size_bytes()).sum())?;
@@ -172,7 +170,7 @@ fn event_of(sample: &FlowSample) -> Result<Option<(String, sql::Value)>, String>
     let fields = match &sample.payload {
         Value::Null => sql::Value::Map(Vec::new()),
         fields @ Value::Object(_) => value_of(fields),
-        _ => return Err("the payload of an event is an object with its fields".to_owned()),
+        _ => return Err("an event's payload must be an object containing its fields".to_owned()),
     };
     Ok(Some((name.unwrap_or_else(|| sample.topic.clone()), fields)))
 }
@@ -198,8 +196,7 @@ fn value_of(json: &Value) -> sql::Value {
 fn properties_of(sample: &FlowSample) -> Result<Vec<u8>, String> {
     let mut wire = Vec::new();
     for (name, value) in &sample.user_properties {
-        encode::user_property(&mut wire, name, value)
-            .map_err(|_| "a property has a text of more than 65,535 bytes")?;
+        encode::user_property(&mut wire, name, value).map_err(|_| "a property exceeds 65,535 bytes")?;
     }
     // JSON allows characters that MQTT strings do not.
     ForwardProperties::from_wire(&wire).map_err(|error| error.to_string())?;

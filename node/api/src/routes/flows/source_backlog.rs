@@ -30,8 +30,8 @@ pub async fn check(node: &Arc<Node>, name: &str, new: &Definition) -> Result<(),
         return Ok(());
     }
     let what = format!(
-        "{} messages from the source of {name} are waiting, and another source or FROM would abandon them: repair or \
-         change the target first, or remove the flow to discard them",
+        "{} messages from the source of {name} are waiting, and changing the source or FROM would \
+         abandon them: fix or change the target first, or remove the flow to discard them",
         status.waiting
     );
     Err(ApiError::new(ErrorKind::Conflict, what))

@@ -25,7 +25,7 @@ async fn flows_are_changed_at_the_expected_revision() {
     assert_eq!(status, 200, "{first}");
     assert_has(&first, &json!({ "name": "hot", "revision": 1, "definition": definition("topic:a") }));
     let (status, answer) = set("?revision=0", "topic:b").await;
-    assert!(status == 409 && answer.to_string().contains("one of this name already"), "{answer}");
+    assert!(status == 409 && answer.to_string().contains("already exists"), "{answer}");
     assert_has(&set("?revision=1", "topic:b").await.1, &json!({ "revision": 2 }));
     assert_eq!(set("?revision=1", "topic:c").await.0, 409);
 
@@ -48,7 +48,7 @@ async fn what_is_wrong_is_named_with_its_field() {
     let here = Here::serving().await;
     for (name, definition, field, what) in [
         ("a%20b", definition("topic:a"), "name", "letters, digits"),
-        ("hot", definition("nowhere://a"), "to", "there is no action"),
+        ("hot", definition("nowhere://a"), "to", "unsupported target"),
         ("hot", definition("postgres://app:secret@db/plant"), "to", "${secret.NAME}"),
         (
             "hot",
@@ -123,7 +123,7 @@ async fn samples_are_tested_without_sending_anything() {
     let sample = json!({ "topic": "elsewhere", "payload": { "temp": 31 } });
     let (status, answer) = test(json!({ "sql": sql, "samples": [sample, sample] })).await;
     assert_eq!(status, 200, "{answer}");
-    let nothing = json!({ "rows": [], "sent": [], "why": "FROM does not name elsewhere" });
+    let nothing = json!({ "rows": [], "sent": [], "why": "FROM does not match elsewhere" });
     assert_eq!(answer["results"], json!([nothing, nothing]));
     for (body, status, what) in [
         (json!({ "samples": [sample] }), 400, "one of flow, definition and sql"),

@@ -90,7 +90,7 @@ impl Positions {
             (self.is_recreated, self.is_out_of_range) = (true, false);
             self.lose(
                 0,
-                format!("topic {} was recreated, and what was unread in the old one is gone", self.topic),
+                format!("topic {} was recreated; any unread records in the old topic are lost", self.topic),
             );
         }
         is_recreated
