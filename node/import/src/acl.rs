@@ -178,8 +178,8 @@ impl Acl {
         }
         if merged.len() > RULES_MAX {
             let what = format!(
-                "this makes {} rules, and a cluster stores {RULES_MAX}: replace per-user ACLs by rules with %u or %c, \
-                 or return each client's ACL from its authentication",
+                "this produces {} rules, but the maximum is {RULES_MAX}: replace per-user ACLs \
+                 with rules with %u or %c, or return each client's ACL from its authentication",
                 merged.len()
             );
             notes.error(at, what);
@@ -193,8 +193,8 @@ impl Acl {
         let denials = self.entries.iter().enumerate().filter(|(_, (_, entry))| entry.effect == Effect::Deny);
         for (index, (at, deny)) in denials {
             if self.entries[index..].iter().take(RULES_MAX).any(|(_, allow)| deny.narrows(allow)) {
-                let what = "a subscription that overlaps this denial is refused as a whole: let clients subscribe to \
-                            filters that avoid it";
+                let what = "a subscription that overlaps this deny rule is refused entirely: have clients \
+                 subscribe to filters that avoid it";
                 notes.stricter(at, what);
             }
         }
@@ -207,7 +207,7 @@ fn is_valid(at: &Location, entry: &Entry, notes: &mut Notes) -> bool {
     match entry.effect {
         Effect::Allow => notes.skipped(at, format!("{error}; write a rule for it by hand")),
         Effect::Deny => {
-            notes.error(at, format!("a denial cannot be carried over: {error}; correct or remove it"))
+            notes.error(at, format!("a deny rule cannot be imported: {error}; correct or remove it"))
         }
     }
     false
@@ -218,11 +218,11 @@ pub(crate) fn accepts_name(name: &str, effect: Effect, at: &Location, notes: &mu
     if !name.contains('*') {
         return true;
     }
-    let why = format!("in a rule, the '*' of {name:?} stands for any text");
+    let why = format!("the '*' in {name:?} would be a wildcard in an ACL rule");
     match effect {
         Effect::Allow => notes.skipped(at, format!("{why}, so it is granted nothing: rename it")),
         Effect::Deny => {
-            notes.stricter(at, format!("{why}, so the denial applies to more clients: rename it"))
+            notes.stricter(at, format!("{why}, so the deny rule applies to more clients: rename it"))
         }
     }
     effect == Effect::Deny
@@ -239,7 +239,7 @@ pub(crate) fn without_false_placeholders(
     if !topic.split('/').any(&is_false) {
         return Some(topic.to_owned());
     }
-    let why = format!("{topic:?} has plain text that would be a placeholder in a rule");
+    let why = format!("{topic:?} contains literal text that would be a placeholder in a rule");
     if effect == Effect::Allow {
         notes.skipped(at, format!("{why}: add a rule by hand if a placeholder is meant"));
         return None;

@@ -53,7 +53,10 @@ pub fn plan(paths: &[PathBuf], options: &Options) -> Plan {
     }
     match (of_mosquitto.first(), of_emqx.first()) {
         (Some((other, _)), Some((source, _))) => {
-            let what = format!("is of EMQX, but {} is of mosquitto: import one broker", other.path.display());
+            let what = format!(
+                "is an EMQX file, but {} is a mosquitto file: import one broker at a time",
+                other.path.display()
+            );
             plan.notes.error(&source.whole(), what);
         }
         (Some(_), None) => mosquitto::import(of_mosquitto, options, &mut plan),

@@ -11,7 +11,7 @@ use serde::Serialize;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 pub struct Location {
     pub file: String,
-    /// From 1; `null`: the whole file.
+    /// 1-based line number; `null` for the whole file.
     pub line: Option<usize>,
 }
 
@@ -33,9 +33,9 @@ impl fmt::Display for Location {
 pub enum NoteKind {
     /// Nothing can be imported until it is fixed.
     Error,
-    /// It is not carried over.
+    /// Not imported.
     Skipped,
-    /// It is carried over, but allows less than the original.
+    /// Imported, but more restrictive than the original.
     Stricter,
     /// An assumption, or a step that is left to the operator.
     Note,
@@ -46,7 +46,7 @@ pub struct Note {
     #[serde(flatten)]
     pub at: Location,
     pub kind: NoteKind,
-    /// What is the matter, and what to do.
+    /// The problem and how to fix it.
     pub message: String,
 }
 

@@ -95,7 +95,7 @@ impl Plan {
             Some(first) if first.credential == credential => {}
             Some(first) => {
                 let what =
-                    format!("the user {name:?} has another password at {}: remove one of them", first.at);
+                    format!("the user {name:?} has a different password at {}: remove one of them", first.at);
                 self.notes.error(at, what);
             }
             None => drop(self.users.insert(prepared, User { at: at.clone(), credential })),

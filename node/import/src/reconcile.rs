@@ -28,8 +28,8 @@ pub struct Overrides {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Conflict {
     #[error(
-        "the cluster has other rules ({0}), and two lists cannot be merged because the first match decides: save them \
-         with `rookery rules ls`, then add --replace-rules"
+        "the cluster has other rules ({0}), and two lists cannot be merged because the first \
+         match wins: save them with `rookery rules ls`, then add --replace-rules"
     )]
     Rules(usize),
     #[error(

@@ -138,7 +138,7 @@ impl AuthzRule {
             known.iter().fold(level.to_owned(), |rest, known| rest.replace(known, "")).contains("${")
         };
         if let Some(widened) = truncate(&topic, is_unknown) {
-            let why = format!("{topic:?} has a placeholder that rules do not have");
+            let why = format!("{topic:?} has an unsupported placeholder");
             if *effect == Effect::Allow {
                 notes.skipped(at, format!("{why}: write a rule for each value, or use ${{group}}"));
                 return Vec::new();
@@ -172,7 +172,7 @@ impl AuthzRule {
                     let factor = self.alternatives(condition, notes);
                     if product.len() * factor.len() > ALTERNATIVES_MAX {
                         return self.approximate(
-                            "a condition with so many alternatives",
+                            "a condition with this many alternatives",
                             Who::default(),
                             notes,
                         );
@@ -227,7 +227,10 @@ impl AuthzRule {
             );
             return Vec::new();
         }
-        notes.stricter(&self.at, format!("{why}, so the denial applies without it: narrow the rule by hand"));
+        notes.stricter(
+            &self.at,
+            format!("{why}, so the deny rule applies without it: narrow the rule by hand"),
+        );
         vec![wider]
     }
 }

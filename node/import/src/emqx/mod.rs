@@ -89,7 +89,8 @@ pub(crate) fn import(sources: &[(Source, Format)], options: &Options, plan: &mut
     } else {
         notes.note(
             &at,
-            "what no rule matches is denied: add --no-match allow if that is EMQX's authorization.no_match",
+            "requests that match no rule are denied: add --no-match allow if that is EMQX's \
+             authorization.no_match",
         );
     }
     plan.rules = Some(acl.finish(&at, notes));

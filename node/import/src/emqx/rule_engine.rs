@@ -27,8 +27,8 @@ pub(super) fn import(source: &Source, rule: &Json, plan: &mut Plan) {
         let Some(args) = action.get("args").filter(|_| action.str("function") == Some("republish")) else {
             let action = action.text().or_else(|| action.get("function")?.text()).unwrap_or_default();
             let what = format!(
-                "the export of the rule {name:?} does not say where {action:?} sends to: use its statement in \
-                 `rookery flow add NAME SQL --to URL`"
+                "the export of the rule {name:?} does not include the destination of {action:?}: \
+                 use its statement in `rookery flow add NAME SQL --to URL`"
             );
             plan.notes.skipped(&at, what);
             continue;

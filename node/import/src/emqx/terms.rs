@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<(usize, Term)>, SyntaxError> {
     let mut terms = Vec::new();
     while parser.peek().is_some() {
         terms.push((parser.line, parser.term(0)?));
-        parser.expect('.', "a full stop after the rule")?;
+        parser.expect('.', "a period after the rule")?;
     }
     Ok(terms)
 }

@@ -100,9 +100,9 @@ impl Users {
                     Some(scheme) => PasswordHash::from_columns(scheme, salt.as_bytes(), &hash),
                     None if hash.starts_with('$') => hash.parse(),
                     None => {
-                        let what = "does not say how its passwords are hashed: add --password-hash with the \
-                                    password_hash_algorithm of EMQX's authenticator, such as sha256:suffix, \
-                                    sha256:prefix or pbkdf2-sha256:4096";
+                        let what = "does not specify a password hash algorithm: add --password-hash with the \
+                         password_hash_algorithm of EMQX's authenticator, such as sha256:suffix, \
+                         sha256:prefix or pbkdf2-sha256:4096";
                         return plan.notes.error(&Location { line: None, ..at.clone() }, what);
                     }
                 };

@@ -68,11 +68,11 @@ fn remote(
     notes: &mut Notes,
 ) -> Option<(String, FlowOptions)> {
     if let Some(psk) = bridge.any_of(&["bridge_psk", "bridge_identity"]) {
-        notes.skipped(&psk.at, "this bridge is left out: TLS-PSK is not supported, use a certificate");
+        notes.skipped(&psk.at, "this bridge is skipped: TLS-PSK is not supported, use a certificate");
         return None;
     }
     let Some(addresses) = bridge.any_of(&["address", "addresses"]) else {
-        notes.skipped(&connection.at, "this bridge is left out: it has no address");
+        notes.skipped(&connection.at, "this bridge is skipped: it has no address");
         return None;
     };
     if addresses.words().count() > 1 {
@@ -118,7 +118,10 @@ fn remote(
         options.insert("version".into(), "3.1.1".into());
     }
     if let Some(version) = version.filter(|version| version.word() == "mqttv31") {
-        notes.skipped(&version.at, "flows do not speak MQTT 3.1: check that the remote broker accepts 3.1.1");
+        notes.skipped(
+            &version.at,
+            "flows do not support MQTT 3.1: check that the remote broker accepts 3.1.1",
+        );
     }
     Some((format!("{}://{login}{host}:{port}", if is_tls { "mqtts" } else { "mqtt" }), options))
 }

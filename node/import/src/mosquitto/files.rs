@@ -14,35 +14,35 @@ pub type Line = (usize, LineError);
 /// Why a line cannot be converted. Never contains a hash.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LineError {
-    #[error("skipped, since it is not of the form NAME:HASH")]
+    #[error("skipped: expected NAME:HASH")]
     NoSeparator,
-    #[error("skipped, since it has no name")]
+    #[error("skipped: the username is empty")]
     NoName,
-    #[error("skipped, since an earlier line has the same user")]
+    #[error("skipped: duplicate of an earlier user")]
     DuplicateUser,
     #[error(
-        "what follows the name {name:?} {error}; `mosquitto_passwd FILE NAME` sets a new password, or take the \
-         line away and use `rookery users add` (not mosquitto_passwd -U, which would hash the hashes of the \
-         other users)"
+        "the password hash of {name:?} {error}; set a new password with `mosquitto_passwd FILE \
+         NAME`, or remove the line and use `rookery users add` (not mosquitto_passwd -U, which \
+         would rehash the other users' hashes)"
     )]
     Hash { name: String, error: BadHash },
     /// Does not quote the line: the file may be a password file.
     #[error("expected user, topic or pattern")]
     UnknownKeyword,
-    #[error("nothing after {0:?}")]
+    #[error("missing value after {0:?}")]
     NoValue(String),
-    #[error("the user {0:?}: in a rule '*' stands for any text")]
+    #[error("the user {0:?}: '*' would be a wildcard in an ACL rule")]
     WildcardUser(String),
-    #[error("{0:?} is not an access type of mosquitto: read, write, readwrite or deny")]
+    #[error("{0:?} is not a mosquitto access type: expected read, write, readwrite or deny")]
     UnknownAccess(String),
     #[error(
-        "{0:?} is skipped: to mosquitto this is plain text, but in a rule it would stand for the client's name \
-         or id, as after \"pattern\" (%u, %c)"
+        "{0:?} is skipped: mosquitto treats it literally, but an ACL rule would expand it to the \
+         username or client ID, as after \"pattern\" (%u, %c)"
     )]
     LiteralPlaceholder(String),
     #[error(
-        "{0:?} is plain text to mosquitto, but has a placeholder of rules, so {1:?} is denied: edit the rule if \
-         that is too wide"
+        "{0:?} is literal in mosquitto, but contains an ACL placeholder, so {1:?} is denied: edit \
+         the rule if that is too broad"
     )]
     WidenedDenial(String, String),
     #[error(transparent)]
@@ -233,10 +233,10 @@ mod tests {
         for (text, wrong) in [
             (
                 "topic a\ntopics b\nuser",
-                vec![(2, "expected user, topic or pattern"), (3, "nothing after \"user\"")],
+                vec![(2, "expected user, topic or pattern"), (3, "missing value after \"user\"")],
             ),
-            ("topic read a/#/b", vec![(1, "is not a topic filter")]),
-            ("user a*", vec![(1, "stands for any text")]),
+            ("topic read a/#/b", vec![(1, "is not a valid topic filter")]),
+            ("user a*", vec![(1, "would be a wildcard")]),
             (
                 "topic Deny a\ntopic a b\npattern rw a",
                 vec![(1, "\"Deny\" is not"), (2, "\"a\" is"), (3, "\"rw\" is")],

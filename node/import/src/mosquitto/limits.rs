@@ -48,8 +48,10 @@ fn set(setting: &Setting, key: &str, range: &RangeInclusive<i64>, unlimited: i64
         }
         _ => {
             let (name, min, max) = (&setting.name, range.start(), range.end());
-            plan.notes
-                .skipped(&setting.at, format!("{name} does not fit {key}, {min} to {max}: set that by hand"));
+            plan.notes.skipped(
+                &setting.at,
+                format!("{name} is out of range for {key} ({min} to {max}): set it manually"),
+            );
         }
     }
     false

@@ -84,7 +84,8 @@ impl<'a> Listener<'a> {
             (has("certfile") != has("keyfile"), "TLS needs both certfile and keyfile"),
             (
                 self.section.is_set("use_subject_as_username", notes),
-                "a user is named by the common name, not the subject: add it by hand, and rename its users in the rules",
+                "the username comes from the common name, not the subject: add it by hand, and \
+                 rename its users in the rules",
             ),
             (
                 self.requires_certificate(notes) && !(has("cafile") && has("certfile")),
@@ -184,7 +185,7 @@ pub(super) fn import(conf: &Conf, port: Option<u16>, plan: &mut Plan) -> Option<
         let notes = &mut plan.notes;
         let verifies = listener.requires_certificate(notes);
         let endpoint = if !listener.access.equals(access) {
-            Err("it has other access settings: move its clients to the imported users and rules")
+            Err("it has different access settings: move its clients to the imported users and rules")
         } else if by_certificate && verifies && !listener.names_users_by_certificate(notes) {
             Err("a certificate alone would log a client in, as on the listener with use_identity_as_username")
         } else {
@@ -193,15 +194,15 @@ pub(super) fn import(conf: &Conf, port: Option<u16>, plan: &mut Plan) -> Option<
         let (kind, address) = match endpoint {
             Ok(endpoint) => endpoint,
             Err(why) => {
-                notes.skipped(listener.at, format!("this listener is left out, with its options; {why}"));
+                notes.skipped(listener.at, format!("this listener and its options are skipped; {why}"));
                 continue;
             }
         };
         if let Some((_, table)) = bound.iter().find(|(other, _)| conflict(*other, address)) {
             let port = address.port();
             let what = format!(
-                "this listener is left out, with its options; {table} has its port already. For IPv4 and IPv6, set \
-                 {table}.bind to \"[::]:{port}\""
+                "this listener and its options are skipped; {table} already uses its port. For \
+                 IPv4 and IPv6, set {table}.bind to \"[::]:{port}\""
             );
             notes.skipped(listener.at, what);
             continue;
@@ -233,15 +234,15 @@ fn choose(conf: &Conf, listeners: &[Listener<'_>], port: Option<u16>, notes: &mu
     let ports = listeners.iter().map(|listener| listener.port.to_string()).collect::<Vec<_>>().join(", ");
     let is_candidate = |listener: &Listener<'_>| port.is_none_or(|port| listener.port == port);
     let Some(chosen) = listeners.iter().position(is_candidate) else {
-        notes.error(&conf.at, format!("--listener names none of its ports: {ports}"));
+        notes.error(&conf.at, format!("--listener matches none of its ports: {ports}"));
         return None;
     };
     let differs =
         |other: &&Listener<'_>| is_candidate(other) && !other.access.equals(&listeners[chosen].access);
     let Some(other) = listeners.iter().find(differs) else { return Some(chosen) };
     let what = format!(
-        "this listener has other access settings than the one at {}, but users and rules apply to all listeners \
-         here: choose the settings of one with --listener PORT ({ports})",
+        "this listener has different access settings from the one at {}, but users and rules \
+         apply to all listeners here: choose the settings of one with --listener PORT ({ports})",
         listeners[chosen].at
     );
     notes.error(other.at, what);

@@ -29,7 +29,7 @@ pub(crate) enum Format {
 pub(crate) fn import(sources: Vec<(Source, Format)>, options: &Options, plan: &mut Plan) {
     match sources.iter().find(|(_, format)| *format == Format::Conf) {
         Some((source, _)) if sources.len() > 1 => {
-            plan.notes.error(&source.whole(), "names the files that belong to it: import it alone");
+            plan.notes.error(&source.whole(), "already references its related files: import it on its own");
         }
         Some((source, _)) => import_conf(source, options, plan),
         None => import_files(sources, options, plan),

@@ -57,7 +57,7 @@ impl Security {
                 "password_file" => security.password_file = read(setting, plan),
                 "acl_file" => security.acl_file = read(setting, plan),
                 "config_file" if dynsec_plugin.take().is_some() => security.dynsec = read(setting, plan),
-                _ if option.is_some() => plan.notes.skipped(at, format!("{name} is an option of a plugin")),
+                _ if option.is_some() => plan.notes.skipped(at, format!("{name} is a plugin option")),
                 "use_username_as_clientid" => {
                     let what = "a client must use its user name as its client id itself: auth.client_ids refuses others";
                     plan.notes.stricter(at, what);
@@ -90,7 +90,7 @@ impl Security {
         if let Some(setting) = conf.global.get("clientid_prefixes") {
             if setting.value.contains('*') {
                 plan.notes
-                    .error(&setting.at, "in a rule, '*' stands for any text: choose a prefix without it");
+                    .error(&setting.at, "'*' would be a wildcard in an ACL rule: choose a prefix without it");
             }
             security.client_id_prefix = Some(setting.value.clone());
         }

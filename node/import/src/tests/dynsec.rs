@@ -116,6 +116,6 @@ fn too_many_rules_stop_the_import() {
         &import(&json!({"clients": clients})),
         NoteKind::Error,
         "dynsec.json",
-        "a cluster stores 10000",
+        "the maximum is 10000",
     );
 }

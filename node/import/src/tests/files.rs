@@ -54,7 +54,7 @@ fn bad_rows_are_reported_by_line_without_their_secrets() {
     assert_note(&plan, NoteKind::Error, "u.csv:5", "more fields");
     assert_note(&plan, NoteKind::Skipped, "u.csv:6", "neither password");
     assert_note(&plan, NoteKind::Stricter, "u.csv:7", "not a superuser");
-    assert_note(&plan, NoteKind::Error, "u.csv:8", "another password");
+    assert_note(&plan, NoteKind::Error, "u.csv:8", "a different password");
     assert_note(&plan, NoteKind::Error, "u.csv:9", "quote");
     assert!(!format!("{:?}", plan.notes).contains("s3cret"));
 }

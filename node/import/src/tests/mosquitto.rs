@@ -81,7 +81,7 @@ fn listeners_with_different_access_are_never_merged() {
     let files = [("mosquitto.conf", text), ("passwd", ANN), ("acl", "user ann\ntopic a\n")];
     let plan = plan_of(1, &files, &Options { listener: Some(1884), ..Options::default() });
     assert_decisions(&plan, &["ann c publish a"], &["- c connect", "ann c publish b"]);
-    assert_note(&plan, NoteKind::Skipped, "mosquitto.conf:2", "other access settings");
+    assert_note(&plan, NoteKind::Skipped, "mosquitto.conf:2", "different access settings");
     assert!(!plan.config().contains("1883"));
 }
 
@@ -96,7 +96,7 @@ fn a_listener_that_would_accept_more_clients_is_left_out() {
         format!("{tls}\ncafile /ca\nlistener 2\n{tls}\ncafile /ca\nuse_identity_as_username true"),
     ] {
         let plan = conf(&format!("listener 4711\n{options}"));
-        assert_note(&plan, NoteKind::Skipped, "mosquitto.conf:1", "left out");
+        assert_note(&plan, NoteKind::Skipped, "mosquitto.conf:1", "skipped");
         assert!(!plan.config().contains("4711"), "{options}");
     }
 }
