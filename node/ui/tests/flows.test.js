@@ -98,3 +98,17 @@ test('flows go to a file and come back', async () => {
   faultless(faults);
   await close();
 });
+
+test('a Kafka record key works with and without TLS', async () => {
+  for (const scheme of ['kafka', 'kafkas']) {
+    const { page, faults, close } = await open(`${nodes[0].url}#/flows?new=1`);
+    await page.getByLabel('SQL statement', { exact: true }).fill('SELECT topic FROM "#"');
+    await page.getByLabel('Target', { exact: true }).selectOption('kafka');
+    await page.getByLabel('Servers', { exact: true }).fill('localhost');
+    await page.getByLabel('Connection', { exact: true }).selectOption(scheme);
+    await page.getByLabel('Record key').fill('site-1');
+    await page.getByText('key "site-1"').waitFor();
+    faultless(faults);
+    await close();
+  }
+});

@@ -2,7 +2,7 @@
   import { untrack } from 'svelte';
   import { language } from '../../lib/i18n/index.svelte';
   import { Field } from '../../lib/ui';
-  import { choices, nameOf, type System } from './systems';
+  import { choices, type System } from './systems';
 
   interface Props {
     system: System;
@@ -11,13 +11,11 @@
   }
   let { system, options = $bindable(), wrong }: Props = $props();
   const t = $derived(language.texts.flows);
-  const known = $derived(Object.keys({ ...system.options, ...system.more }).map(nameOf));
+  const known = $derived(Object.keys({ ...system.options, ...system.more }));
   const others = $derived(Object.entries(options).filter(([name]) => !known.includes(name)));
   let lines = $state(untrack(() => others.map(([name, value]) => `${name} = ${value}`).join('\n')));
   const otherError = $derived(others.map(([name]) => wrong(name)).find(Boolean));
-  const moreError = $derived(
-    Object.keys(system.more ?? {}).some((name) => wrong(nameOf(name))) || otherError,
-  );
+  const moreError = $derived(Object.keys(system.more ?? {}).some((name) => wrong(name)) || otherError);
 
   const set = (name: string, value: string) => (options = { ...options, [name]: value });
   /** A line each: `name = value`. */
@@ -32,19 +30,18 @@
 </script>
 
 {#snippet fields(usual: Record<string, string>)}
-  {#each Object.entries(usual) as [option, value] (option)}
-    {@const name = nameOf(option)}
-    {@const [label = '', hint = ''] = t.options[option as keyof typeof t.options]}
+  {#each Object.entries(usual) as [name, value] (name)}
+    {@const [label = '', hint = ''] = t.options[name as keyof typeof t.options]}
     <Field {label} {hint} error={wrong(name)}>
       {#snippet children(field)}
-        {#if choices[option]}
+        {#if choices[name]}
           <select
             {...field}
             value={options[name] ?? ''}
             onchange={(event) => set(name, event.currentTarget.value)}
           >
             <option value="">{t.usual(t.values[value as keyof typeof t.values] ?? value)}</option>
-            {#each [...choices[option], ...(option === 'qos' && 'retain' in system.options ? ['message'] : [])] as choice (choice)}
+            {#each [...choices[name], ...(name === 'qos' && 'retain' in system.options ? ['message'] : [])] as choice (choice)}
               {#if choice !== value || options[name] === choice}
                 <option value={choice}>{t.values[choice as keyof typeof t.values] ?? choice}</option>
               {/if}

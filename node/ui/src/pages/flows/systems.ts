@@ -115,9 +115,6 @@ export const choices: Record<string, string[]> = {
 };
 export const sslmodes = ['', 'disable', 'prefer', 'require', 'verify-ca', 'verify-full'];
 
-/** The API's name of an option. Kafka's `key` is another one than that of a certificate. */
-export const nameOf = (option: string) => (option === 'record_key' ? 'key' : option);
-
 export function kindOf(url: string, systems: Record<string, System>): string | undefined {
   const scheme = url.slice(0, url.indexOf(':'));
   return Object.keys(systems).find((kind) => scheme in systems[kind]!.schemes);
