@@ -37,9 +37,11 @@ fn each_example_gives_what_the_page_says() {
     let mut wrong = Vec::new();
     let mut count = 0;
     for (heading, table) in tables() {
-        let Some(gives) = heading.iter().position(|cell| cell == "gives") else { continue };
+        let Some(at) = heading.iter().position(|cell| cell == "Expression" || cell == "Example") else {
+            continue;
+        };
         for cells in table {
-            let (expression, expected) = (codes(&cells[gives - 1])[0], codes(&cells[gives])[0]);
+            let (expression, expected) = (codes(&cells[at])[0], codes(&cells[at + 1])[0]);
             count += 1;
             match value(expression) {
                 Ok(found) if found == parsed(expected) => {}
@@ -53,7 +55,7 @@ fn each_example_gives_what_the_page_says() {
 #[test]
 fn columns_are_called_as_the_page_says() {
     let tables = tables();
-    let table = &tables[&vec!["column".to_owned(), "in the row".to_owned()]];
+    let table = &tables[&vec!["Column".to_owned(), "Output".to_owned()]];
     for cells in table {
         let [columns, row] = [&cells[0], &cells[1]].map(|cell| codes(cell)[0]);
         if row.starts_with('{') {
@@ -67,14 +69,14 @@ fn columns_are_called_as_the_page_says() {
 #[test]
 fn fields_exist() {
     let tables = tables();
-    for cells in &tables[&vec!["field".to_owned(), "what it is".to_owned()]] {
+    for cells in &tables[&vec!["Field".to_owned(), "Description".to_owned()]] {
         for field in codes(&cells[0]) {
             let statement = Statement::parse(&format!("SELECT {field} AS v FROM \"#\"")).expect(field);
             assert_eq!(statement.warnings(), [], "{field}");
         }
     }
-    for cells in &tables[&["source", "when", "fields"].map(str::to_owned).to_vec()] {
-        let fields = cells[2].split(':').next().unwrap_or_default();
+    for cells in &tables[&["Source", "When", "Fields"].map(str::to_owned).to_vec()] {
+        let fields = cells[2].split([':', ';']).next().unwrap_or_default();
         let (source, fields) = (codes(&cells[0])[0], codes(fields).join(", "));
         let statement = Statement::parse(&format!("SELECT {fields}, event FROM \"{source}\"")).expect(source);
         assert_eq!(statement.warnings(), [], "{source}");
@@ -85,7 +87,7 @@ fn fields_exist() {
 fn templates_give_what_the_page_says() {
     let tables = tables();
     let (heading, table) =
-        tables.iter().find(|(heading, _)| heading[0] == "template").expect("a table of templates");
+        tables.iter().find(|(heading, _)| heading[0] == "Template").expect("a table of templates");
     let Value::Map(columns) = Value::from_json(codes(&heading[1])[0].as_bytes()).expect("a row") else {
         panic!("a row is an object")
     };
