@@ -87,7 +87,7 @@ impl Service for Front {
         ticket: Option<AckTicket>,
         packet_id: u16,
     ) -> usize {
-        if let Some(ticket) = ticket.filter(|ticket| ticket.is_timed()) {
+        if let Some(ticket) = ticket {
             self.broker.observers.publish_timer.begin(conn, ticket);
         }
         if conn.context().is_traced() {
@@ -219,7 +219,7 @@ fn received<'a>(publication: &Publication<'a>, packet_id: u16) -> Event<'a> {
         packet_id: (qos != QoS::AtMostOnce).then_some(packet_id),
         payload: Some(payload),
         properties,
-        ..Event::received("PUBLISH").saying(if retain { "to be retained" } else { "" })
+        ..Event::received("PUBLISH").saying(if retain { "retain flag set" } else { "" })
     }
 }
 

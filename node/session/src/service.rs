@@ -75,17 +75,6 @@ pub struct SubscribeItem<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckTicket(pub u64);
 
-impl AckTicket {
-    /// One publish of so many is timed: a clock costs more than many of them. So is a client's first one, also after a
-    /// rest: its ticket is a multiple of this.
-    const TIMED_EVERY: u64 = 32;
-
-    /// Whether to time how long this publish takes.
-    pub fn is_timed(self) -> bool {
-        self.0.is_multiple_of(Self::TIMED_EVERY)
-    }
-}
-
 /// Why a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
@@ -155,7 +144,7 @@ pub trait Service: Send + Sync + 'static {
         packet_id: u16,
     ) -> usize;
 
-    /// A publish has been answered. Called for those that are [timed](AckTicket::is_timed), and perhaps twice.
+    /// A publish has been answered. May be called twice for one ticket.
     fn acknowledged(&self, _conn: &Conn, _ticket: AckTicket) {}
 
     /// PUBREL of a persistent session's QoS 2 publish, answered by [`Acks::pubcomp`](super::Acks::pubcomp).

@@ -39,6 +39,11 @@ impl Observers {
         self.publish_timer.took()
     }
 
+    /// Times the next few publishes, so that the next reading of [`Self::publish_times`] has samples at any rate.
+    pub fn request_publish_samples(&self) {
+        self.publish_timer.request_samples();
+    }
+
     /// Writes to the audit log that a connected client was refused something.
     pub(crate) fn audit_refusal(&self, conn: &Conn, event: &'static str, topic: &str, reason: &dyn Display) {
         self.refusals.note(|| Refusal {

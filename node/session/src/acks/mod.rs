@@ -52,9 +52,7 @@ impl Acks<'_> {
             self.conn.close(Cause::Server, code);
             return;
         }
-        if ticket.is_timed() {
-            self.conn.context().service.acknowledged(self.conn, ticket);
-        }
+        self.conn.context().service.acknowledged(self.conn, ticket);
         let stalled = self.conn.with_out(|out| {
             if let Some(receiving) = out.try_receiving_mut() {
                 receiving.answer(ticket, code);

@@ -78,14 +78,14 @@ impl Vitals {
             at_ms: env::boot_ms(),
             started_at_s: node.lifecycle().started_at_s(),
             api: api_url(node, &node.info().api_addr),
-            clients: node.mqtt().counters().map_or(0, |counters| counters.get(Metric::Connections)),
+            clients: clients(node),
             sessions,
             waiting: waiting(node, member),
             memory_bytes: node.overload().memory_bytes().0,
             disk_free_bytes: node.disk().free_bytes(),
             applied: member.raft.applied_index(),
             totals: Totals::of(node, member),
-            publishes: buckets(member.broker.observers.publish_times()),
+            publishes: publish_times(member),
             log_writes: buckets(&member.log_writes),
             alarms: alarms::of_node(node, member),
         }
@@ -102,7 +102,7 @@ fn waiting(node: &Arc<Node>, member: &Arc<Member>) -> Option<u64> {
 }
 
 impl Totals {
-    fn of(node: &Node, member: &Member) -> Self {
+    pub fn of(node: &Node, member: &Member) -> Self {
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let (forward, drops) = (member.forwarder.stats(), &member.broker.node.drops);
         let mut totals = Self {
@@ -133,7 +133,17 @@ impl Totals {
     }
 }
 
-fn buckets(durations: &Durations) -> Buckets {
+pub fn clients(node: &Node) -> u64 {
+    node.mqtt().counters().map_or(0, |counters| counters.get(Metric::Connections))
+}
+
+/// Reads the latency histogram, and requests samples for the next reading.
+pub fn publish_times(member: &Member) -> Buckets {
+    member.broker.observers.request_publish_samples();
+    buckets(member.broker.observers.publish_times())
+}
+
+pub fn buckets(durations: &Durations) -> Buckets {
     let metric = durations.histogram().metric();
     let histogram = metric.get_histogram();
     let bounded = histogram.get_bucket().iter();
