@@ -13,26 +13,25 @@ pub struct NodeList {
     pub nodes: Vec<NodeInfo>,
 }
 
-/// A member and the number of its clients.
+/// A member and its client count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeInfo {
     /// 16 hexadecimal digits.
     pub id: String,
     pub name: String,
     pub role: Role,
-    /// The state that the cluster has agreed on. If the answering node is cut off from the majority: whether the member
-    /// answers it.
+    /// The committed state of the member. If the responding node has lost quorum: whether it can reach the member.
     pub state: MemberState,
-    /// Seconds since the member last answered the answering node, which asks every five seconds. Absent for the
-    /// answering node itself, and for a member that has not answered since that node started.
+    /// Seconds since the member last replied to the responding node, which probes it every five seconds. Absent for
+    /// the responding node itself, and for a member that has not replied since that node started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heard_s_ago: Option<u64>,
     pub leader: bool,
-    /// The drain in progress; `null`: the node does not drain.
+    /// The drain in progress; `null` if the node is not draining.
     pub draining: Option<DrainInfo>,
     /// Number of connected clients.
     pub clients: u64,
-    /// HOST:PORT; empty: it does not listen.
+    /// HOST:PORT; empty if disabled.
     pub mqtt_addr: String,
     pub api_addr: String,
     /// Server Reference that redirects clients to this node; empty: none are redirected.
@@ -42,7 +41,7 @@ pub struct NodeInfo {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrainInfo {
-    /// Clients disconnected per second, at most.
+    /// Maximum number of clients disconnected per second.
     pub rate_per_s: u32,
     /// The node will be removed from the cluster.
     pub for_good: bool,
@@ -52,7 +51,7 @@ pub struct DrainInfo {
 pub struct ListenerList {
     /// Sorted by node and name.
     pub listeners: Vec<ListenerInfo>,
-    /// Names of nodes that did not answer.
+    /// Names of nodes that did not respond.
     pub unanswered: Vec<String>,
 }
 
@@ -66,23 +65,27 @@ pub struct ListenerInfo {
     pub name: String,
     /// IP:PORT.
     pub address: String,
+    /// The URL for clients. With TLS, its host is a name from the certificate. Empty if the node runs an older version.
+    pub url: String,
+    /// Clients must present a certificate (mutual TLS).
+    pub require_client_cert: bool,
     /// Clients connected through this listener.
     pub connections: u64,
     /// `null`: only the node's limit applies.
     pub connections_max: Option<u32>,
-    /// Connections accepted per second, at most; `null`: only the node's limit applies.
+    /// Maximum number of connections accepted per second; `null`: only the node's limit applies.
     pub accept_rate_per_s: Option<u64>,
-    /// What an acknowledgement of a publish promises on this listener.
+    /// The durability level of publishes on this listener.
     pub durability: String,
     /// Only proxies may connect, and must send the client's address in a PROXY header.
     pub proxy_protocol: bool,
 }
 
-/// Body of `POST /api/v1/nodes/{node}/drain`, which may be left out.
+/// Optional body of `POST /api/v1/nodes/{node}/drain`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DrainRequest {
-    /// Clients to disconnect per second, at most; without it, `drain.rate` of the answering node.
+    /// Maximum number of clients to disconnect per second. Defaults to the responding node's `drain.rate`.
     #[serde(default)]
     pub rate_per_s: Option<u32>,
 }
@@ -91,9 +94,9 @@ pub struct DrainRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DecommissionRequest {
-    /// Clients to disconnect per second, at most; without it, `drain.rate` of the answering node.
+    /// Maximum number of clients to disconnect per second. Defaults to the responding node's `drain.rate`.
     #[serde(default)]
     pub rate_per_s: Option<u32>,
-    /// How long the drain may take, seconds: up to a day.
+    /// Drain timeout in seconds, up to a day.
     pub timeout_s: u64,
 }

@@ -1,5 +1,6 @@
 //! Nodes and their listeners; draining and decommissioning.
 
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use broker::{ChangeFailed, audit};
 use cluster::raft::Change;
+use net::{Kind, ListenerOptions};
 use server::{Ended, Member, Node};
 use state::{Drain, NodeId, Unchanged};
 use util::env::{self, Instant};
@@ -242,8 +244,8 @@ async fn wait_until_handed_over(
         if env::now() >= deadline && !was_empty {
             let count = waiting.map_or_else(|| "an unknown number of".to_owned(), |count| count.to_string());
             let message = format!(
-                "{count} messages of flows still wait on {name}, and would be lost with it; `rookery flow ls` shows \
-                 which. Repeat the request, after repairing the target if the flow reports an error"
+                "{count} flow messages are still buffered on {name} and would be lost with it; see `rookery \
+                 flow ls`. Fix the target if a flow reports an error, then repeat the request"
             );
             return Err(ApiError::new(ErrorKind::Unsafe, message));
         }
@@ -288,10 +290,16 @@ pub async fn listeners(State(node): State<Arc<Node>>) -> Reply<ListenerList> {
 
 /// The listeners for clients on this node.
 pub fn listeners_here(node: &Node) -> Vec<ListenerInfo> {
+    let config = node.config();
     let listeners = node.mqtt().listeners().into_iter().map(|(address, options)| ListenerInfo {
         node: node.info().name.clone(),
         name: options.name().to_owned(),
         address: address.to_string(),
+        url: client_url(node, address, &options),
+        require_client_cert: config
+            .listeners
+            .all()
+            .any(|listener| listener.name() == options.name() && listener.requires_client_cert()),
         connections: options.share.clients().into(),
         connections_max: options.share.connections_max(),
         accept_rate_per_s: options.share.accept_rate().map(|rate| rate.per_s()),
@@ -299,4 +307,20 @@ pub fn listeners_here(node: &Node) -> Vec<ListenerInfo> {
         proxy_protocol: options.proxies.is_some(),
     });
     listeners.collect()
+}
+
+fn client_url(node: &Node, bound: SocketAddr, options: &ListenerOptions) -> String {
+    let mut address = node.config().advertised(bound);
+    let alias = if bound.ip().is_loopback() { "localhost" } else { node.info().name.as_str() };
+    // Clients verify the host against the certificate, which rarely lists the bind address.
+    if let Some(host) =
+        options.acceptor.as_ref().and_then(|tls| tls.valid_host(&[address.host.as_str(), alias]))
+    {
+        address.host = host;
+    }
+    let secure = if options.acceptor.is_some() { "s" } else { "" };
+    match options.kind {
+        Kind::Tcp => format!("mqtt{secure}://{address}"),
+        Kind::WebSocket => format!("ws{secure}://{address}/mqtt"),
+    }
 }

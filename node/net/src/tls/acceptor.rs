@@ -1,17 +1,16 @@
 //! The TLS settings for new connections of a listener.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs::{self, Ticketer};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::files::Written;
 use super::session::{Session, fragment_size};
+use super::summary::CertificateSummary;
 use super::{TlsFileError, TlsFiles};
 use crate::Kind;
 
@@ -22,8 +21,7 @@ pub struct Acceptor {
     section: &'static str,
     kind: Kind,
     config: RwLock<Arc<ServerConfig>>,
-    /// When the listener's own certificate expires, Unix time in seconds.
-    expires_at_s: AtomicI64,
+    summary: RwLock<CertificateSummary>,
     /// The files that were read last, whether or not they could be used.
     read: Mutex<(TlsFiles, Written)>,
 }
@@ -34,15 +32,15 @@ pub struct Loaded {
     files: TlsFiles,
     written: Written,
     config: Arc<ServerConfig>,
-    expires_at_s: i64,
+    summary: CertificateSummary,
 }
 
 impl Loaded {
     fn read(files: TlsFiles, kind: Kind) -> Result<Self, TlsFileError> {
         // Noted before the files are read, so that a change meanwhile is found.
         let written = files.written();
-        let (config, expires_at_s) = build(&files, kind)?;
-        Ok(Self { files, written, config, expires_at_s })
+        let (config, summary) = build(&files, kind)?;
+        Ok(Self { files, written, config, summary })
     }
 }
 
@@ -52,12 +50,12 @@ impl Acceptor {
     /// # Errors
     /// A file is missing or unreadable, or does not hold what it should.
     pub fn load(files: TlsFiles, kind: Kind) -> Result<Arc<Self>, TlsFileError> {
-        let Loaded { files, written, config, expires_at_s } = Loaded::read(files, kind)?;
+        let Loaded { files, written, config, summary } = Loaded::read(files, kind)?;
         Ok(Arc::new(Self {
             section: files.section,
             kind,
             config: RwLock::new(config),
-            expires_at_s: AtomicI64::new(expires_at_s),
+            summary: RwLock::new(summary),
             read: Mutex::new((files, written)),
         }))
     }
@@ -71,10 +69,10 @@ impl Acceptor {
     }
 
     /// Uses these files for new connections.
-    pub fn put(&self, Loaded { files, written, config, expires_at_s }: Loaded) {
+    pub fn put(&self, Loaded { files, written, config, summary }: Loaded) {
         *self.read.lock() = (files, written);
         *self.config.write() = config;
-        self.expires_at_s.store(expires_at_s, Ordering::Relaxed);
+        *self.summary.write() = summary;
     }
 
     /// Reads the files again, for new connections. Blocks.
@@ -110,7 +108,12 @@ impl Acceptor {
 
     /// When the certificate for new connections expires, Unix time in seconds.
     pub fn expires_at_s(&self) -> i64 {
-        self.expires_at_s.load(Ordering::Relaxed)
+        self.summary.read().expires_at_s
+    }
+
+    /// A host that the certificate is valid for: one of `preferred`, if possible.
+    pub fn valid_host(&self, preferred: &[&str]) -> Option<String> {
+        self.summary.read().valid_host(preferred)
     }
 
     /// The cipher state of a new connection.
@@ -119,14 +122,14 @@ impl Acceptor {
     }
 }
 
-/// The settings for new connections, and when the listener's certificate expires.
-fn build(files: &TlsFiles, kind: Kind) -> Result<(Arc<ServerConfig>, i64), TlsFileError> {
+/// The settings for new connections, and a summary of the listener's certificate.
+fn build(files: &TlsFiles, kind: Kind) -> Result<(Arc<ServerConfig>, CertificateSummary), TlsFileError> {
     // Set explicitly, because a process-wide default would depend on what else is linked.
     let provider = Arc::new(aws_lc_rs::default_provider());
     let certified = files.certified_key(&provider)?;
-    let expires_at_s = certified.end_entity_cert().map_or(0, |certificate| expiry_s(certificate));
+    let summary = certified.end_entity_cert().map(|der| CertificateSummary::parse(der)).unwrap_or_default();
     let verifier = files.client_verifier(&provider)?;
-    let unusable = |error: rustls::Error| files.error("bind", format!("TLS cannot be offered: {error}"));
+    let unusable = |error: rustls::Error| files.error("bind", format!("cannot configure TLS: {error}"));
     let builder = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(unusable)?;
@@ -150,10 +153,5 @@ fn build(files: &TlsFiles, kind: Kind) -> Result<(Arc<ServerConfig>, i64), TlsFi
     } else {
         config.ticketer = Ticketer::new().map_err(unusable)?;
     }
-    Ok((Arc::new(config), expires_at_s))
-}
-
-/// When a certificate expires, Unix time in seconds; 0: unknown.
-fn expiry_s(certificate: &[u8]) -> i64 {
-    X509Certificate::from_der(certificate).map_or(0, |(_, parsed)| parsed.validity().not_after.timestamp())
+    Ok((Arc::new(config), summary))
 }

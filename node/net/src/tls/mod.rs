@@ -5,6 +5,7 @@ mod files;
 mod handshake;
 pub mod hello;
 mod session;
+mod summary;
 mod transport;
 
 pub use acceptor::{Acceptor, Loaded};
