@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The cluster in this second.
+/// A snapshot of the cluster's metrics and alarms.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Live {
     /// Unix time in milliseconds.
@@ -11,17 +11,17 @@ pub struct Live {
     pub cluster: LiveCluster,
     /// All members, sorted by name.
     pub nodes: Vec<LiveNode>,
-    /// What needs somebody's attention, the critical first.
+    /// Active alarms, critical ones first.
     pub alarms: Vec<Alarm>,
 }
 
-/// What belongs to no single node.
+/// Cluster-wide counts.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LiveCluster {
     /// Clients that are connected or have a session.
     pub sessions: u64,
     pub retained_messages: u64,
-    /// Deliveries that wait for offline persistent sessions. It lags by a second or two.
+    /// Messages queued for offline persistent sessions. Lags by a second or two.
     pub queued_messages: u64,
 }
 
@@ -31,54 +31,54 @@ pub struct LiveNode {
     pub name: String,
     pub up: bool,
     pub leader: bool,
-    /// It votes, and counts for the majority.
+    /// Whether it votes and counts toward the quorum.
     pub voter: bool,
     pub version: String,
     pub draining: bool,
-    /// URL of its HTTP API; empty: it does not listen.
+    /// URL of its HTTP API; empty if it is not listening.
     pub api: String,
     /// Connected clients.
     pub clients: Option<u64>,
     /// Sessions of clients that are connected to the node.
     pub sessions: Option<u64>,
-    /// Messages that clients publish, per second.
+    /// Messages received from clients, per second.
     pub received_per_s: Option<f64>,
-    /// Messages that are sent to clients, per second.
+    /// Messages sent to clients, per second.
     pub sent_per_s: Option<f64>,
-    /// Messages that are discarded for any reason, including denied publishes, per second.
+    /// Messages dropped for any reason, including denied publishes, per second.
     pub dropped_per_s: Option<f64>,
     pub connects_per_s: Option<f64>,
-    /// Deliveries at QoS 1 and 2 that the node's clients have not acknowledged yet. With very many clients, the number is
-    /// some seconds old.
+    /// Unacknowledged QoS 1 and 2 deliveries to the node's clients. With many clients, the value can be
+    /// several seconds old.
     pub waiting: Option<u64>,
-    /// How long clients wait for PUBACK or PUBREC: the half of them at most so long; `null`: nobody has published at
-    /// QoS 1 or 2 in the last seconds.
+    /// p50 latency from PUBLISH to PUBACK or PUBREC, in microseconds; `null` if nothing was published at
+    /// QoS 1 or 2 in the last 10 seconds.
     pub publish_p50_us: Option<u64>,
-    /// The same for 99 of 100.
+    /// p99 of the same latency.
     pub publish_p99_us: Option<u64>,
-    /// 100: one core.
+    /// CPU usage; 100 is one core.
     pub cpu_percent: Option<f64>,
     pub memory_bytes: Option<u64>,
     pub disk_free_bytes: Option<u64>,
-    /// Log entries that the node has not applied yet.
+    /// Raft log entries that the node has not applied yet.
     pub log_lag: Option<u64>,
 }
 
-/// Something that needs somebody's attention.
+/// A problem that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Alarm {
     pub severity: Severity,
-    /// What it is about, for programs, such as `node_down`.
+    /// Machine-readable alarm kind, such as `node_down`.
     pub code: String,
-    /// Name of the node; `null`: the whole cluster.
+    /// Name of the node; `null` for a cluster-wide alarm.
     pub node: Option<String>,
-    /// The flow, the work queue, the listener, the other node or the drop reason that it is about.
+    /// The affected flow, work queue, listener or peer, or the drop reason.
     pub subject: Option<String>,
-    /// The number in `text`, in the unit of the code: a rate per second, a share in percent, bytes, seconds or messages.
+    /// The number in `text`. Depending on `code`: a rate per second, a percentage, bytes, seconds or messages.
     pub value: Option<f64>,
-    /// What is wrong.
+    /// Description of the problem.
     pub text: String,
-    /// What to do.
+    /// Suggested action.
     pub help: String,
 }
 

@@ -87,8 +87,8 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
     alarms.extend(flows(node));
     if !node.configuration().last_read().1 {
         let name = &node.info().name;
-        let text = format!("the configuration of {name} was wrong when it was last reloaded");
-        let help = "see what is wrong with `rookery config reload`; the node would not start with it";
+        let text = format!("the last configuration reload on {name} failed");
+        let help = "run `rookery config reload` to see the error; the node cannot restart until it is fixed";
         alarms.push(warning("config_refused", text, help));
     }
     alarms.into_iter().map(|alarm| alarm.on(&node.info().name)).collect()
@@ -96,13 +96,13 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
 
 fn disk(node: &Node) -> Option<Alarm> {
     let (name, free_bytes) = (&node.info().name, node.disk().free_bytes());
-    let help = "make room on the disk, or enlarge the volume of node.data_dir";
+    let help = "free up disk space, or expand the volume that holds node.data_dir";
     if let Some(trouble) = node.disk().trouble() {
         return Some(critical("disk_full", format!("{name}: {trouble}"), help).at(free_bytes as f64));
     }
     let is_low = free_bytes > 0 && free_bytes < DISK_LOW * node.config().node.disk_free_min_bytes;
     is_low.then(|| {
-        let text = format!("the disk of {name} has only {} MiB left", free_bytes >> 20);
+        let text = format!("{name} is low on disk space: {} MiB free", free_bytes >> 20);
         warning("disk_low", text, help).at(free_bytes as f64)
     })
 }
@@ -111,14 +111,14 @@ fn backlog(name: &str, stats: &BacklogStats) -> Vec<Alarm> {
     let mut alarms = Vec::new();
     let share = stats.bytes as f64 / stats.budget_bytes.max(1) as f64;
     if stats.budget_bytes > 0 && share >= BACKLOG_HIGH {
-        let text = format!("backlogs use {:.0} % of the disk budget of {name}", share * 100.0);
-        let help = "find the largest with `rookery clients ls`, and drain or end them; or raise \
+        let text = format!("backlogs use {:.0}% of the disk budget on {name}", share * 100.0);
+        let help = "find the largest with `rookery clients ls`, and drain or delete them; or raise \
                     limits.max_backlog_bytes";
         alarms.push(warning("backlog_budget", text, help).at(share * 100.0));
     }
     if stats.missing > 0 {
-        let text = format!("{} stored messages are damaged or missing on {name}", stats.missing);
-        let help = "it repairs them from its peers: make sure that they are up, and check its disk";
+        let text = format!("{} stored messages are corrupt or missing on {name}", stats.missing);
+        let help = "the node repairs them from its peers: make sure they are up, and check its disk";
         alarms.push(critical("backlog_damaged", text, help).at(stats.missing as f64));
     }
     alarms
@@ -129,16 +129,16 @@ fn drops(name: &str, recent: impl Fn(DropReason) -> u64) -> Vec<Alarm> {
     let alarms = DropReason::ALL.into_iter().filter_map(|reason| {
         let help = match reason {
             DropReason::QueueFull => {
-                "its log names a client: drain or end that session, or raise limits.max_backlog_bytes or \
+                "find the client in the logs: drain or delete its session, or raise limits.max_backlog_bytes or \
                  limits.max_session_queued_messages"
             }
             DropReason::Denied => {
-                "its log names a client and a topic: check them with `rookery acl check`; 3.x publishers get \
+                "find the client and topic in the logs, and test them with `rookery acl check`; 3.x publishers get \
                  no error"
             }
-            DropReason::TooLarge => "its log names a client: raise the Maximum Packet Size of that client",
+            DropReason::TooLarge => "find the client in the logs, and raise its Maximum Packet Size",
             DropReason::NoMember => {
-                "its log names the shared subscription: give its members persistent sessions"
+                "find the shared subscription in the logs, and give its members persistent sessions"
             }
             DropReason::Overloaded => {
                 "see rookery_publishes_refused_total and rookery_forwards_refused_total for the bottleneck"
@@ -163,22 +163,22 @@ fn load(node: &Node) -> Vec<Alarm> {
     let name = &node.info().name;
     let mut alarms = Vec::new();
     if node.overload().level() >= Level::Pause {
-        let text = format!("{name} is overloaded and accepts no new clients");
-        let help = "see the cause in its log; add nodes, or lower limits.accept_rate";
+        let text = format!("{name} is overloaded and is not accepting connections");
+        let help = "check its logs for the cause; add nodes, or lower limits.accept_rate";
         alarms.push(critical("overloaded", text, help));
     }
     let (used, limit) = node.overload().memory_bytes();
     let share = used as f64 / limit.max(1) as f64;
     if limit > 0 && share > MEMORY_HIGH {
-        let text = format!("{name} uses {:.0} % of the memory that it may use", share * 100.0);
+        let text = format!("{name} is at {:.0}% of its memory limit", share * 100.0);
         let help = "add nodes or memory; see limits.max_memory_bytes";
         alarms.push(warning("memory_high", text, help).at(share * 100.0));
     }
     let clients = node.mqtt().counters().map_or(0, |counters| counters.get(session::Metric::Connections));
     let share = clients as f64 / f64::from(node.mqtt().connections_max().max(1));
     if share > CONNECTIONS_HIGH {
-        let text = format!("{name} has {:.0} % of the clients that it may have", share * 100.0);
-        let help = "add a node, or raise limits.max_connections and the limit of open files";
+        let text = format!("{name} is at {:.0}% of its connection limit", share * 100.0);
+        let help = "add a node, or raise limits.max_connections and the open file limit";
         alarms.push(warning("connections_high", text, help).at(share * 100.0));
     }
     alarms
@@ -188,15 +188,15 @@ fn access_to_cluster(node: &Node, member: &Member) -> Vec<Alarm> {
     let name = &node.info().name;
     let mut alarms = Vec::new();
     if node.mqtt().is_listening() && member.broker.gate.without_lease_ms() >= CUT_OFF_MS {
-        let text = format!("{name} is cut off from the majority and acknowledges nothing");
-        let help = "check its network to the cluster ports of the others, and its load";
+        let text = format!("{name} has lost contact with the quorum and cannot acknowledge requests");
+        let help = "check its load, and its connectivity to the other nodes' cluster ports";
         alarms.push(critical("no_lease", text, help));
     }
     let status = member.raft.status();
     let behind = status.committed.unwrap_or(0).saturating_sub(member.raft.applied_index());
     if behind > LAG_MAX {
-        let text = format!("{name} still has to apply {behind} log entries");
-        let help = "it catches up after a start, or is too slow: check its CPU and disk";
+        let text = format!("{name} is {behind} Raft log entries behind");
+        let help = "it is catching up after a restart, or is overloaded: check its CPU and disk";
         alarms.push(warning("node_lags", text, help).at(behind as f64));
     }
     let heard = node.reach().heard();
@@ -204,8 +204,9 @@ fn access_to_cluster(node: &Node, member: &Member) -> Vec<Alarm> {
         let is_up = member.broker.state().cluster().node(other.node).is_some_and(|other| other.up);
         let is_silent = heard.get(&other.node).is_some_and(|heard| heard.round_trip.is_none());
         if is_up && is_silent {
-            let text = format!("{name} does not reach {}", other.name);
-            let help = "check the network and firewalls between the two: they use each other's cluster port";
+            let text = format!("{name} cannot reach {}", other.name);
+            let help =
+                "check the network and firewalls between them: the cluster port must be open both ways";
             alarms.push(warning("peer_unreachable", text, help).about(&other.name));
         }
     }
@@ -216,15 +217,15 @@ fn certificates(node: &Node) -> Vec<Alarm> {
     let (name, now_s) = (&node.info().name, (env::wall_ms() / 1_000) as i64);
     let soon = node.acceptors().iter().filter_map(|acceptor| {
         let (section, left_s) = (acceptor.section(), acceptor.expires_at_s() - now_s);
-        let help = "replace the file: the node loads the new one by itself, and connections stay";
+        let help = "replace the file: the node reloads it automatically, without dropping connections";
         let alarm = if left_s <= 0 {
-            let text = format!("the certificate of {section} on {name} has expired");
+            let text = format!("the {section} certificate on {name} has expired");
             critical("certificate_expired", text, help)
         } else if left_s < CERTIFICATE_S {
             let left = lasting(left_s.unsigned_abs());
             warning(
                 "certificate_expires",
-                format!("the certificate of {section} on {name} expires in {left}"),
+                format!("the {section} certificate on {name} expires in {left}"),
                 help,
             )
         } else {
@@ -242,9 +243,9 @@ fn flows(node: &Node) -> Vec<Alarm> {
     waiting.sort_by(|(one, _), (other, _)| one.cmp(other));
     let alarms = waiting.into_iter().take(FLOWS_MAX).map(|(flow, status)| {
         let seconds = status.oldest_ms / 1_000;
-        let text = format!("messages have waited {} for the target of the flow {flow}", lasting(seconds));
+        let text = format!("flow {flow} is lagging by {}", lasting(seconds));
         let help =
-            format!("see why with `rookery flow show {flow}`: it may be paused, too slow or out of reach");
+            format!("run `rookery flow show {flow}`: it may be paused, or its target slow or unreachable");
         warning("flow_waits", text, help).about(flow).at(seconds as f64)
     });
     alarms.collect()
@@ -259,13 +260,11 @@ pub fn of_queues(queues: &[QueueInfo]) -> Vec<Alarm> {
 fn queue_full(queue: &QueueInfo) -> Option<Alarm> {
     let (name, ratio) = (&queue.name, usage_ratio(queue));
     is_nearly_full(queue).then(|| {
-        let text = format!("the work queue {name} is {:.0} % full", ratio * 100.0);
+        let text = format!("work queue {name} is {:.0}% full", ratio * 100.0);
         let help = match flow_of_queue(name) {
-            Some(_) => {
-                "a full queue refuses publishes: repair the flow's target, or raise flows.buffer_bytes"
-            }
+            Some(_) => "a full queue rejects publishes: fix the flow's target, or raise flows.buffer_bytes",
             None => {
-                "a full queue refuses publishes: add workers, purge its dead letters, or raise its limits"
+                "a full queue rejects publishes: add workers, purge its dead letters, or raise its limits"
             }
         };
         warning("queue_full", text, help).about(name).at(ratio * 100.0)
@@ -277,9 +276,9 @@ fn queue_stalled(queue: &QueueInfo) -> Option<Alarm> {
     let age_ms = queue.oldest_age_ms.filter(|_| flow_of_queue(&queue.name).is_none());
     let age_ms = age_ms.filter(|age_ms| *age_ms > QUEUE_STALLED_MS.max(queue.ack_timeout_ms))?;
     let (name, seconds) = (&queue.name, age_ms / 1_000);
-    let text = format!("the oldest job of the work queue {name} has waited {}", lasting(seconds));
+    let text = format!("the oldest job in work queue {name} has been pending for {}", lasting(seconds));
     let help = format!(
-        "check its workers with `rookery queue show {name}`: they may be absent, failing or too slow"
+        "check its workers with `rookery queue show {name}`: they may be offline, failing or too slow"
     );
     Some(warning("queue_stalled", text, help).about(name).at(seconds as f64))
 }
@@ -291,7 +290,7 @@ fn queue_dead_letters(queue: &QueueInfo) -> Option<Alarm> {
             Some(flow) => ("flow_dead_letters", "flow", flow),
             None => ("queue_dead_letters", "work queue", &**name),
         };
-        let text = format!("the {kind} {owner} has {count} dead letter{}", if count == 1 { "" } else { "s" });
+        let text = format!("{kind} {owner} has {count} dead letter{}", if count == 1 { "" } else { "s" });
         let help = format!("inspect them with `rookery queue dead ls {name}`, then redrive or purge them");
         warning(code, text, help).about(owner).at(count as f64)
     })
@@ -307,70 +306,70 @@ pub fn of_track(name: &str, track: &Track) -> Vec<Alarm> {
         }
     };
     let per_s = rate(|totals| totals.dropped_for_slow);
-    let text = format!("{name} drops {per_s} messages a second for clients that are too slow");
-    let help = "the dashboard lists them (Clients, Slow); make them faster, or use shared subscriptions";
+    let text = format!("{name} is dropping {per_s} messages/s for slow consumers");
+    let help = "find them on the dashboard's Clients page; speed them up, or use shared subscriptions";
     check(per_s, 1.0, "messages_dropped", text, help);
     let per_s = rate(|totals| totals.dropped_by_flows);
-    let text = format!("flows on {name} lose {per_s} messages a second, because too many wait");
+    let text = format!("flows on {name} are dropping {per_s} messages/s: buffer full");
     check(
         per_s,
         0.0,
         "flow_loses",
         text,
-        "see `rookery flow ls`; raise flows.buffer_bytes if the disk has room",
+        "see `rookery flow ls`; raise flows.buffer_bytes if disk space allows",
     );
     let per_s = rate(|totals| totals.failed_logins);
-    let text = format!("{name} refuses {per_s} log-ins a second");
+    let text = format!("{name} has {per_s} authentication failures/s");
     check(
         per_s,
         1.0,
         "logins_refused",
         text,
-        "the audit lines of its log name addresses and users: correct the clients, or ban them",
+        "find the addresses and usernames in its audit log, then fix or ban those clients",
     );
     let per_s = rate(|totals| totals.key_failures);
-    let text = format!("{name} cannot read the keys for tokens (auth.jwt)");
-    check(per_s, 0.0, "token_keys", text, "its log says why; clients with tokens of a new key are refused");
+    let text = format!("{name} cannot load the JWT verification keys (auth.jwt)");
+    check(per_s, 0.0, "token_keys", text, "check its logs; tokens signed with a new key are rejected");
     let per_s = rate(|totals| totals.forwards_refused);
-    let text = format!("{name} has no room for {per_s} messages a second to another node");
+    let text = format!("{name} is failing to forward {per_s} messages/s to other nodes: buffer full");
     check(
         per_s,
         0.0,
         "forwards_refused",
         text,
-        "look at the network between the nodes, and at the load of the slower one",
+        "check the network between the nodes, and the load on the slower one",
     );
     let per_s = rate(|totals| totals.connects);
     let clients = track.last().map_or(0, |last| last.clients) as f64;
     if per_s * 300.0 > clients {
-        let text = format!("clients of {name} connect again and again, {per_s} a second");
+        let text = format!("high connection churn on {name}: {per_s} connections/s");
         check(
             per_s,
             50.0,
             "reconnects",
             text,
-            "see why their connections end; two clients with one client id disconnect each other",
+            "check the disconnect reasons; clients that share a client ID disconnect each other",
         );
     }
     let (asked, failed) = (rate(|totals| totals.auth_requests), rate(|totals| totals.auth_failures));
     if failed > 0.1 * asked {
         let percent = 100.0 * failed / asked.max(failed);
-        let text = format!("the service of auth.http fails {percent:.0} % of the requests of {name}");
-        let help = "these clients are refused; the node's log says what is wrong with the answers";
+        let text = format!("{percent:.0}% of auth.http requests from {name} are failing");
+        let help = "affected clients are rejected; check the node's logs for the error";
         alarms.push(critical("auth_service", text, help).on(name).at(percent));
     }
     let (lookups, failed) =
         (rate(|totals| totals.database_requests), rate(|totals| totals.database_failures));
     if failed > 0.1 * lookups {
         let percent = 100.0 * failed / lookups.max(failed);
-        let text = format!("{percent:.0} % of the lookups of {name} in auth.database fail");
-        let help = "these clients are refused; the node's log has the error";
+        let text = format!("{percent:.0}% of auth.database lookups from {name} are failing");
+        let help = "affected clients are rejected; check the node's logs for the error";
         alarms.push(critical("auth_database", text, help).on(name).at(percent));
     }
     let slowest_us = track.quantile_us(|vitals| &vitals.log_writes, 0.99, 60_000).unwrap_or(0);
     if slowest_us > WRITE_SLOW_US {
-        let text = format!("the disk of {name} takes {} ms for a write", slowest_us / 1_000);
-        let help = "give node.data_dir a faster disk, or one of its own";
+        let text = format!("p99 disk write latency on {name} is {} ms", slowest_us / 1_000);
+        let help = "move node.data_dir to a faster or dedicated disk";
         alarms.push(warning("disk_slow", text, help).on(name).at(slowest_us as f64 / 1e6));
     }
     alarms
@@ -387,23 +386,22 @@ pub struct Standing<'a> {
 pub fn of_cluster(members: &[Standing<'_>], has_leader: bool) -> Vec<Alarm> {
     let mut alarms = Vec::new();
     if !has_leader {
-        let text =
-            "no leader has a majority: nobody can connect, subscribe or publish at QoS 1 and 2".to_owned();
-        let help = "start nodes until more than half of the voters are up, and check that they reach each other's \
+        let text = "no quorum: clients cannot connect, subscribe, or publish at QoS 1 or 2".to_owned();
+        let help = "start nodes until a majority of voters is up, and check that they can reach each other's \
                     cluster port";
         alarms.push(critical("no_quorum", text, help));
     }
     for member in members.iter().filter(|member| !member.up) {
         let name = member.name;
         let help =
-            format!("see its log and start it again, or remove it with `rookery cluster forget {name}`");
+            format!("check its logs and restart it, or remove it with `rookery cluster forget {name}`");
         alarms.push(critical("node_down", format!("{name} is down"), help).on(name));
     }
     let voters = members.iter().filter(|member| member.voter).count();
     let up = members.iter().filter(|member| member.voter && member.up).count();
     if has_leader && up < voters && up == voters / 2 + 1 {
-        let text = format!("{up} of {voters} voters are up: if one more fails, the cluster stops");
-        alarms.push(critical("quorum_at_risk", text, "start the others again, or add nodes").at(up as f64));
+        let text = format!("{up} of {voters} voters are up: one more failure will lose quorum");
+        alarms.push(critical("quorum_at_risk", text, "restart the failed nodes, or add nodes").at(up as f64));
     }
     alarms
 }
@@ -454,7 +452,7 @@ mod tests {
             track.add(vitals.clone());
         }
         let alarms = of_track("n1", &track);
-        assert_eq!(alarms[0].text, "n1 drops 100 messages a second for clients that are too slow");
+        assert_eq!(alarms[0].text, "n1 is dropping 100 messages/s for slow consumers");
         assert_eq!(
             codes(alarms),
             ["messages_dropped", "reconnects", "auth_service", "auth_database", "disk_slow"]
