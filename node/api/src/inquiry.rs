@@ -15,6 +15,7 @@ use util::env;
 
 use super::clients::ClientFilter;
 use super::routes::flows::counters;
+use super::routes::live::history;
 use super::routes::live::vitals::Vitals;
 use super::routes::{clients, nodes, presubscriptions, queues, streams, subscriptions};
 use super::subscriptions::SubscriptionFilter;
@@ -71,6 +72,10 @@ pub(super) enum Question {
     },
     /// Its values for who watches the cluster.
     Vitals,
+    /// Its recorded samples.
+    History {
+        window: history::Window,
+    },
     /// Its clients that keep up worst.
     Worst {
         lag: Lag,
@@ -178,6 +183,7 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
         Question::Forbidden { client, incarnation, filters } => {
             json(&presubscriptions::forbidden_here(&member, &client, incarnation, &filters))
         }
+        Question::History { window } => json(&history::here(&node, window)?),
         Question::Listeners => json(&nodes::listeners_here(&node)),
         Question::Flows { flows } => json(&counters::here(&node, &flows)),
         Question::Readers { stream, limit } => json(&streams::readers_here(&node, &member, &stream, limit)),

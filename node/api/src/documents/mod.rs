@@ -6,6 +6,7 @@ pub mod configuration;
 pub mod delayed;
 mod error;
 pub mod flows;
+pub mod history;
 pub mod keys;
 pub mod live;
 mod log;

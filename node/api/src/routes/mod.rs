@@ -76,131 +76,131 @@ pub(super) static ROUTES: LazyLock<[(&str, Vec<Route>); 11]> = LazyLock::new(|| 
 
 fn probes() -> Vec<Route> {
     vec![
-        get(ANYBODY, "/livez", probes::livez).named("getLiveness", "Whether the process is alive"),
-        get(ANYBODY, "/startupz", probes::startupz).named("getStartup", "Whether the node has started"),
+        get(ANYBODY, "/livez", probes::livez).named("getLiveness", "Liveness probe"),
+        get(ANYBODY, "/startupz", probes::startupz).named("getStartup", "Startup probe"),
         get(ANYBODY, "/readyz", probes::readyz)
-            .named("getReadiness", "Whether the node is ready for clients"),
+            .named("getReadiness", "Readiness probe: whether the node accepts clients"),
         get(ANYBODY, "/cluster/healthz", probes::cluster_healthz)
-            .named("getHealth", "Whether the cluster is healthy, with all members up"),
+            .named("getHealth", "Cluster health check: whether all members are up"),
         // Needs no key while `api.metrics_public` is true.
         get(VIEWER, "/metrics", metrics::show)
-            .named("getMetrics", "Metrics for Prometheus; public unless configured otherwise"),
+            .named("getMetrics", "Get Prometheus metrics; public by default"),
     ]
 }
 
 fn cluster() -> Vec<Route> {
     vec![
-        get(VIEWER, "/api/v1/cluster", cluster::status).named("getCluster", "The cluster and its members"),
-        get(VIEWER, "/api/v1/live", live::show).named(
-            "watchCluster",
-            "What the cluster does right now, and what needs attention; an event each second",
-        ),
+        get(VIEWER, "/api/v1/cluster", cluster::status)
+            .named("getCluster", "Get the cluster's status and members"),
+        get(VIEWER, "/api/v1/live", live::show)
+            .named("watchCluster", "Stream live metrics and alarms, one event per second"),
+        get(VIEWER, "/api/v1/history", live::history::show)
+            .named("getHistory", "Get up to 24 hours of message rates, client counts and latency")
+            .fails(&[NotFound]),
         post(ADMIN, "/api/v1/cluster/init", cluster::init)
-            .named("initCluster", "Forms a cluster with this node as its only member")
+            .named("initCluster", "Initialize a cluster with this node as its only member")
             .fails(&[Conflict, Timeout]),
         post(ADMIN, "/api/v1/cluster/restore", backup::restore)
-            .named("restoreCluster", "Forms a cluster from a backup")
+            .named("restoreCluster", "Restore a cluster from a backup")
             .fails(&[Conflict, Timeout]),
-        post(ADMIN, "/api/v1/cluster/token", cluster::token)
-            .named("addJoinToken", "Creates a token that lets nodes join"),
+        post(ADMIN, "/api/v1/cluster/token", cluster::token).named("addJoinToken", "Create a join token"),
         post(ADMIN, "/api/v1/cluster/join", cluster::join)
-            .named("joinCluster", "Joins this node to a cluster")
+            .named("joinCluster", "Join this node to a cluster")
             .fails(&[Conflict, Timeout]),
         post(ADMIN, "/api/v1/cluster/leave", cluster::leave)
-            .named("leaveCluster", "Removes this node from its cluster permanently")
+            .named("leaveCluster", "Remove this node from its cluster permanently")
             .fails(&[Unsafe, Timeout]),
         post(ADMIN, "/api/v1/cluster/forget", cluster::forget)
-            .named("forgetNode", "Removes another node from the cluster permanently")
+            .named("forgetNode", "Remove another node from the cluster permanently")
             .fails(&[NotFound, Unsafe, Timeout]),
         post(OPERATOR, "/api/v1/cluster/transfer-leader", cluster::transfer_leader)
-            .named("transferLeader", "Transfers leadership to another node")
+            .named("transferLeader", "Transfer leadership to another node")
             .fails(&[NotFound, Unsafe, Timeout]),
         get(VIEWER, "/api/v1/cluster/ca", cluster::ca::show)
-            .named("getCa", "The CA that each member uses and trusts"),
+            .named("getCa", "Get the CAs that each member uses and trusts"),
         post(ADMIN, "/api/v1/cluster/rotate-ca", cluster::ca::rotate)
-            .named("rotateCa", "Replaces the cluster's CA and secret")
+            .named("rotateCa", "Rotate the cluster's CA and secret")
             .fails(&[Unsafe, Timeout]),
         get(ADMIN, "/api/v1/backup", backup::make)
-            .named("getBackup", "A backup of the cluster, as a file")
+            .named("getBackup", "Download a backup of the cluster")
             .fails(&[Conflict]),
     ]
 }
 
 fn nodes() -> Vec<Route> {
     vec![
-        get(VIEWER, "/api/v1/nodes", nodes::nodes)
-            .named("listNodes", "Nodes, with the number of their clients"),
-        get(VIEWER, "/api/v1/nodes/{node}", nodes::node)
-            .named("getNode", "A node, with the number of its clients"),
+        get(VIEWER, "/api/v1/nodes", nodes::nodes).named("listNodes", "List nodes and their client counts"),
+        get(VIEWER, "/api/v1/nodes/{node}", nodes::node).named("getNode", "Get a node and its client count"),
         post(OPERATOR, "/api/v1/nodes/{node}/drain", nodes::drain)
-            .named("drainNode", "Disconnects a node's clients and refuses new ones")
+            .named("drainNode", "Drain a node: disconnect its clients and reject new ones")
             .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/nodes/{node}/undrain", nodes::undrain)
-            .named("undrainNode", "Ends a drain: the node accepts clients again")
+            .named("undrainNode", "Undrain a node, so that it accepts clients again")
             .fails(&[Conflict, Timeout]),
         post(ADMIN, "/api/v1/nodes/{node}/decommission", nodes::decommission)
-            .named("decommissionNode", "Drains a node and removes it from the cluster")
+            .named("decommissionNode", "Drain a node and remove it from the cluster")
             .fails(&[Conflict, Unsafe, Timeout]),
         get(VIEWER, "/api/v1/listeners", nodes::listeners)
-            .named("listListeners", "Listeners for clients, on all nodes"),
+            .named("listListeners", "List the MQTT listeners of all nodes"),
         get(OPERATOR, "/api/v1/config", configuration::show)
-            .named("getConfig", "This node's configuration, and where each value comes from"),
+            .named("getConfig", "Get this node's running configuration, with the source of each value"),
         post(ADMIN, "/api/v1/config/reload", configuration::reload)
-            .named("reloadConfig", "Reloads this node's configuration"),
-        get(VIEWER, "/api/v1/log", log::get).named("getLog", "This node's log filter"),
+            .named("reloadConfig", "Reload this node's configuration"),
+        get(VIEWER, "/api/v1/log", log::get).named("getLog", "Get this node's log filter"),
         put(OPERATOR, "/api/v1/log", log::put)
-            .named("setLog", "Changes this node's log filter, also for a limited time"),
+            .named("setLog", "Set this node's log filter, optionally for a limited time"),
         delete(OPERATOR, "/api/v1/log", log::delete)
-            .named("resetLog", "Restores this node's configured log filter"),
+            .named("resetLog", "Restore this node's configured log filter"),
     ]
 }
 
 fn clients() -> Vec<Route> {
     vec![
         get(VIEWER, "/api/v1/clients", clients::list)
-            .named("listClients", "Clients that are connected or have a session"),
-        get(VIEWER, "/api/v1/clients/{id}", clients::show).named("getClient", "A client and its connection"),
+            .named("listClients", "List connected clients and offline sessions"),
+        get(VIEWER, "/api/v1/clients/{id}", clients::show)
+            .named("getClient", "Get a client and its connection"),
         delete(OPERATOR, "/api/v1/clients/{id}", clients::kick::one)
-            .named("kickClient", "Disconnects a client and ends its session")
+            .named("kickClient", "Disconnect a client and end its session")
             .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/clients/{id}", clients::kick::some)
-            .named("kickClients", "Disconnects the clients that match a filter and ends their sessions")
+            .named("kickClients", "Disconnect the clients that match a filter and end their sessions")
             .fails(&[Timeout]),
         get(VIEWER, "/api/v1/clients/{id}/events", clients::events::list)
-            .named("listClientEvents", "What has happened to a client lately, the newest first"),
+            .named("listClientEvents", "List a client's recent events, newest first"),
         get(VIEWER, "/api/v1/clients/{id}/subscriptions", subscriptions::of_client)
-            .named("listClientSubscriptions", "A client's subscriptions"),
+            .named("listClientSubscriptions", "List a client's subscriptions"),
         post(OPERATOR, "/api/v1/clients/{id}/subscriptions", presubscriptions::subscribe)
-            .named("subscribeClient", "Subscribes a client, connected or away")
+            .named("subscribeClient", "Add subscriptions to a connected or offline client")
             .fails(&[Conflict, Timeout]),
         delete(OPERATOR, "/api/v1/clients/{id}/subscriptions", presubscriptions::unsubscribe)
-            .named("unsubscribeClient", "Removes a subscription of a client")
+            .named("unsubscribeClient", "Remove a client's subscription")
             .fails(&[Conflict, Timeout]),
         // The content of messages is private.
         get(OPERATOR, "/api/v1/clients/{id}/queue", clients::queue::list)
-            .named("listClientQueue", "Messages queued for a client"),
+            .named("listClientQueue", "List messages queued for a client"),
         get(VIEWER, "/api/v1/users/{name}/presence", clients::presence::show)
-            .named("getUserPresence", "Whether a user is online, and from which clients"),
+            .named("getUserPresence", "Get a user's online status and connected clients"),
         get(VIEWER, "/api/v1/subscriptions", subscriptions::list)
-            .named("listSubscriptions", "Subscriptions of all clients"),
+            .named("listSubscriptions", "List subscriptions of all clients"),
         get(VIEWER, "/api/v1/topics", topics::list)
-            .named("listTopics", "Topic filters that have subscribers"),
+            .named("listTopics", "List topic filters that have subscribers"),
         get(VIEWER, "/api/v1/topics/tree", topics::tree::show)
-            .named("getTopicTree", "The next level below a topic, of retained messages and of subscriptions"),
+            .named("getTopicTree", "List one level of the topic tree of retained messages and subscriptions"),
         // Names of users are private.
         get(GROUPS, "/api/v1/groups", groups::list)
-            .named("listGroups", "Groups of users, with their subscriptions"),
-        get(GROUPS, "/api/v1/groups/{name}", groups::show).named("getGroup", "A group of users"),
+            .named("listGroups", "List user groups and their subscriptions"),
+        get(GROUPS, "/api/v1/groups/{name}", groups::show).named("getGroup", "Get a user group"),
         put(GROUPS, "/api/v1/groups/{name}", groups::set)
-            .named("setGroup", "Adds a group of users, or replaces its subscriptions")
+            .named("setGroup", "Add a user group, or replace its subscriptions")
             .fails(&[Conflict, Timeout]),
         delete(GROUPS, "/api/v1/groups/{name}", groups::remove)
-            .named("removeGroup", "Removes a group of users, and its subscriptions from their clients")
+            .named("removeGroup", "Remove a user group, and its subscriptions from their clients")
             .fails(&[Conflict, Timeout]),
         get(GROUPS, "/api/v1/groups/{name}/members", groups::members)
-            .named("listMembers", "The users of a group"),
+            .named("listMembers", "List a group's members"),
         post(GROUPS, "/api/v1/groups/{name}/members", groups::change_members)
-            .named("changeMembers", "Lets users join and leave a group")
+            .named("changeMembers", "Add and remove group members")
             .fails(&[Conflict, Timeout]),
     ]
 }
@@ -209,26 +209,26 @@ fn clients() -> Vec<Route> {
 fn messages() -> Vec<Route> {
     vec![
         post(PUBLISHER, "/api/v1/publish", messages::publish)
-            .named("publish", "Publishes one or more messages, now or later")
+            .named("publish", "Publish one or more messages, optionally with a delay")
             .fails(&[Conflict, Timeout])
             .max_body(MAX_PUBLISH_BYTES),
-        get(OPERATOR, "/api/v1/retained", messages::list).named("listRetained", "Retained messages"),
+        get(OPERATOR, "/api/v1/retained", messages::list).named("listRetained", "List retained messages"),
         delete(OPERATOR, "/api/v1/retained", messages::clear)
-            .named("clearRetained", "Removes the retained messages of all topics that a filter matches")
+            .named("clearRetained", "Remove the retained messages that match a topic filter")
             .fails(&[Conflict, Timeout]),
         get(OPERATOR, "/api/v1/retained/{*topic}", messages::show)
-            .named("getRetained", "The retained message of a topic"),
+            .named("getRetained", "Get the retained message of a topic"),
         delete(OPERATOR, "/api/v1/retained/{*topic}", messages::remove)
-            .named("removeRetained", "Removes the retained message of a topic")
+            .named("removeRetained", "Remove the retained message of a topic")
             .fails(&[Timeout]),
         get(OPERATOR, "/api/v1/delayed", delayed::list)
-            .named("listDelayed", "Delayed messages, without their payloads"),
+            .named("listDelayed", "List delayed messages, without their payloads"),
         delete(OPERATOR, "/api/v1/delayed", delayed::clear)
-            .named("clearDelayed", "Cancels the delayed messages of a user, a client or a topic filter")
+            .named("clearDelayed", "Cancel the delayed messages of a user, a client or a topic filter")
             .fails(&[Timeout]),
-        get(OPERATOR, "/api/v1/delayed/{id}", delayed::show).named("getDelayed", "A delayed message"),
+        get(OPERATOR, "/api/v1/delayed/{id}", delayed::show).named("getDelayed", "Get a delayed message"),
         delete(OPERATOR, "/api/v1/delayed/{id}", delayed::cancel)
-            .named("cancelDelayed", "Cancels a delayed message")
+            .named("cancelDelayed", "Cancel a delayed message")
             .fails(&[Timeout]),
     ]
 }
@@ -237,25 +237,25 @@ fn messages() -> Vec<Route> {
 fn streams() -> Vec<Route> {
     vec![
         get(VIEWER, "/api/v1/streams", streams::list)
-            .named("listStreams", "Streams, with their sizes and offsets"),
+            .named("listStreams", "List streams, with their sizes and offsets"),
         post(ADMIN, "/api/v1/streams", streams::add)
-            .named("addStream", "Creates a stream")
+            .named("addStream", "Create a stream")
             .fails(&[Conflict, Timeout]),
-        get(VIEWER, "/api/v1/streams/{name}", streams::show).named("getStream", "A stream"),
+        get(VIEWER, "/api/v1/streams/{name}", streams::show).named("getStream", "Get a stream"),
         put(ADMIN, "/api/v1/streams/{name}", streams::set)
-            .named("setStream", "Creates a stream, or replaces its whole configuration")
+            .named("setStream", "Create a stream, or replace its whole configuration")
             .fails(&[Conflict, Timeout]),
         delete(ADMIN, "/api/v1/streams/{name}", streams::remove)
-            .named("removeStream", "Removes a stream with its messages, and disconnects its readers")
+            .named("removeStream", "Remove a stream with its messages, and disconnect its readers")
             .fails(&[Conflict, Timeout]),
         get(VIEWER, "/api/v1/streams/{name}/readers", streams::readers)
-            .named("listStreamReaders", "Connected and offline readers of a stream, the highest lag first"),
+            .named("listStreamReaders", "List a stream's connected and offline readers, highest lag first"),
         get(OPERATOR, "/api/v1/streams/{name}/messages", streams::messages).named(
             "readStream",
-            "A page of a stream's messages; pass `next_offset` as `start=offset:N` to continue",
+            "Read a page of a stream's messages; pass `next_offset` as `start=offset:N` to continue",
         ),
         delete(OPERATOR, "/api/v1/streams/{name}/messages", streams::purge)
-            .named("purgeStream", "Discards all messages of a stream; its offsets continue")
+            .named("purgeStream", "Purge a stream's messages without resetting its offsets")
             .fails(&[Conflict, Timeout]),
     ]
 }
@@ -263,37 +263,38 @@ fn streams() -> Vec<Route> {
 /// The content of dead letters is private.
 fn queues() -> Vec<Route> {
     vec![
-        get(VIEWER, "/api/v1/queues", queues::list).named("listQueues", "Work queues, with their job counts"),
+        get(VIEWER, "/api/v1/queues", queues::list)
+            .named("listQueues", "List work queues, with their job counts"),
         post(ADMIN, "/api/v1/queues", queues::add)
-            .named("addQueue", "Creates a work queue")
+            .named("addQueue", "Create a work queue")
             .fails(&[Conflict, Timeout]),
-        get(VIEWER, "/api/v1/queues/{name}", queues::show).named("getQueue", "A work queue"),
+        get(VIEWER, "/api/v1/queues/{name}", queues::show).named("getQueue", "Get a work queue"),
         put(ADMIN, "/api/v1/queues/{name}", queues::set)
-            .named("setQueue", "Creates a work queue, or replaces its whole configuration")
+            .named("setQueue", "Create a work queue, or replace its whole configuration")
             .fails(&[Conflict, Timeout]),
         delete(ADMIN, "/api/v1/queues/{name}", queues::remove)
-            .named("removeQueue", "Removes a work queue, and disconnects its workers")
+            .named("removeQueue", "Remove a work queue, and disconnect its workers")
             .fails(&[Conflict, Timeout]),
         delete(OPERATOR, "/api/v1/queues/{name}/jobs", queues::purge)
-            .named("purgeQueue", "Discards all jobs of a work queue, but not its dead letters")
+            .named("purgeQueue", "Purge a work queue's jobs, keeping its dead letters")
             .fails(&[Conflict, Timeout]),
         get(VIEWER, "/api/v1/queues/{name}/workers", queues::workers)
-            .named("listQueueWorkers", "The workers of a work queue, on all nodes"),
+            .named("listQueueWorkers", "List the workers of a work queue, on all nodes"),
         get(OPERATOR, "/api/v1/queues/{name}/dead-letters", dead_letters::list)
-            .named("listDeadLetters", "Dead letters, without their payloads"),
+            .named("listDeadLetters", "List dead letters, without their payloads"),
         delete(OPERATOR, "/api/v1/queues/{name}/dead-letters", dead_letters::purge_all)
-            .named("purgeDeadLetters", "Discards all dead letters")
+            .named("purgeDeadLetters", "Purge all dead letters")
             .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/queues/{name}/dead-letters/redrive", dead_letters::redrive_all)
-            .named("redriveDeadLetters", "Enqueues all dead letters again, as new jobs")
+            .named("redriveDeadLetters", "Redrive all dead letters as new jobs")
             .fails(&[Conflict, Timeout]),
         get(OPERATOR, "/api/v1/queues/{name}/dead-letters/{letter}", dead_letters::show)
-            .named("getDeadLetter", "A dead letter"),
+            .named("getDeadLetter", "Get a dead letter"),
         delete(OPERATOR, "/api/v1/queues/{name}/dead-letters/{letter}", dead_letters::purge_one)
-            .named("purgeDeadLetter", "Discards a dead letter")
+            .named("purgeDeadLetter", "Purge a dead letter")
             .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/queues/{name}/dead-letters/{letter}/redrive", dead_letters::redrive_one)
-            .named("redriveDeadLetter", "Enqueues a dead letter again, as a new job")
+            .named("redriveDeadLetter", "Redrive a dead letter as a new job")
             .fails(&[Conflict, Timeout]),
     ]
 }
@@ -301,31 +302,31 @@ fn queues() -> Vec<Route> {
 /// Statements and targets are private.
 fn flows() -> Vec<Route> {
     vec![
-        get(VIEWER, "/api/v1/flows", flows::list).named("listFlows", "Names of flows, with their counters"),
+        get(VIEWER, "/api/v1/flows", flows::list).named("listFlows", "List flows and their counters"),
         get(OPERATOR, "/api/v1/flows/{name}", flows::show)
-            .named("getFlow", "A flow, and what it does on each node")
+            .named("getFlow", "Get a flow and its status on each node")
             .fails(&[Conflict]),
         put(ADMIN, "/api/v1/flows/{name}", flows::set)
-            .named("setFlow", "Adds or replaces a flow")
+            .named("setFlow", "Add or replace a flow")
             .fails(&[NotFound, Conflict, Timeout]),
         delete(ADMIN, "/api/v1/flows/{name}", flows::remove)
-            .named("removeFlow", "Removes a flow, and the messages that wait for its target")
+            .named("removeFlow", "Remove a flow and its buffered messages")
             .fails(&[Timeout]),
         post(ADMIN, "/api/v1/flows/{name}/pause", flows::pause)
-            .named("pauseFlow", "Lets the messages of a flow wait")
+            .named("pauseFlow", "Pause a flow; its messages are buffered")
             .fails(&[Conflict, Timeout]),
         post(ADMIN, "/api/v1/flows/{name}/resume", flows::resume)
-            .named("resumeFlow", "Ends the pause of a flow")
+            .named("resumeFlow", "Resume a paused flow")
             .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/flows/{name}", flows::samples::test)
-            .named("testFlow", "What a flow would send for samples of messages; sends nothing")
+            .named("testFlow", "Dry-run a flow on sample messages")
             .fails(&[NotFound, Conflict])
             .max_body(MAX_PUBLISH_BYTES),
         get(OPERATOR, "/api/v1/flows.toml", flows::file::export)
-            .named("exportFlows", "All flows, as a text file (TOML)")
+            .named("exportFlows", "Export all flows as TOML")
             .fails(&[Conflict]),
         put(ADMIN, "/api/v1/flows.toml", flows::file::import)
-            .named("importFlows", "Sets the flows of a text file (TOML)")
+            .named("importFlows", "Import flows from TOML")
             .fails(&[Conflict, Timeout])
             .max_body(MAX_FLOWS_BYTES),
     ]
@@ -333,63 +334,63 @@ fn flows() -> Vec<Route> {
 
 fn traces() -> Vec<Route> {
     vec![
-        get(OPERATOR, "/api/v1/traces", traces::list).named("listTraces", "Running and ended traces"),
+        get(OPERATOR, "/api/v1/traces", traces::list).named("listTraces", "List running and stopped traces"),
         post(OPERATOR, "/api/v1/traces", traces::start)
-            .named("startTrace", "Traces a client, a topic or an address")
+            .named("startTrace", "Trace a client, a topic or an address")
             .fails(&[Conflict]),
         post(OPERATOR, "/api/v1/traces/{name}/stop", traces::stop)
-            .named("stopTrace", "Ends a trace and keeps its lines"),
+            .named("stopTrace", "Stop a trace and keep its output"),
         delete(OPERATOR, "/api/v1/traces/{name}", traces::remove)
-            .named("removeTrace", "Ends a trace and deletes its lines"),
+            .named("removeTrace", "Stop a trace and delete its output"),
         get(OPERATOR, "/api/v1/traces/{name}/lines", traces::page)
-            .named("listTraceLines", "The lines of a trace, in pages"),
+            .named("listTraceLines", "Get a page of a trace's output"),
         get(OPERATOR, "/api/v1/traces/{name}/text", traces::text)
-            .named("getTraceText", "All lines of a trace, as a text file"),
+            .named("getTraceText", "Download a trace as text"),
     ]
 }
 
 /// Users and their permissions are private.
 fn access() -> Vec<Route> {
     vec![
-        get(ADMIN, "/api/v1/users", settings::users::list).named("listUsers", "Users that clients log in as"),
+        get(ADMIN, "/api/v1/users", settings::users::list).named("listUsers", "List MQTT users"),
         put(ADMIN, "/api/v1/users/{name}", settings::users::set)
-            .named("setUser", "Adds or replaces a user")
+            .named("setUser", "Add or replace a user")
             .fails(&[Conflict, Timeout]),
         delete(ADMIN, "/api/v1/users/{name}", settings::users::remove)
-            .named("removeUser", "Removes a user")
+            .named("removeUser", "Remove a user")
             .fails(&[Timeout]),
-        get(ADMIN, "/api/v1/rules", settings::rules::show)
-            .named("getRules", "Rules for what clients may publish and subscribe to"),
+        get(ADMIN, "/api/v1/rules", settings::rules::show).named("getRules", "Get the ACL rules"),
         put(ADMIN, "/api/v1/rules", settings::rules::set)
-            .named("setRules", "Replaces all rules")
+            .named("setRules", "Replace all ACL rules")
             .fails(&[Conflict, Timeout])
             .max_body(MAX_RULES_BYTES),
         post(ADMIN, "/api/v1/acl/check", settings::rules::check)
-            .named("checkRules", "Checks whether the rules allow a publish or a subscription"),
+            .named("checkRules", "Check whether the ACL allows a publish or subscription"),
         get(ADMIN, "/api/v1/bans", settings::bans::list)
-            .named("listBans", "Bans of clients, users and addresses"),
+            .named("listBans", "List banned clients, users and addresses"),
         put(ADMIN, "/api/v1/bans/{kind}/{value}", settings::bans::set)
-            .named("ban", "Bans a client, a user or an address")
+            .named("ban", "Ban a client, a user or an address")
             .fails(&[Conflict, Timeout]),
         delete(ADMIN, "/api/v1/bans/{kind}/{value}", settings::bans::lift)
-            .named("liftBan", "Lifts a ban")
+            .named("liftBan", "Lift a ban")
             .fails(&[Timeout]),
     ]
 }
 
 fn api() -> Vec<Route> {
     vec![
-        get(ANYBODY, "/api/v1/me", keys::me).named("getMe", "Who the caller is, and what it may do"),
-        get(ADMIN, "/api/v1/apikeys", keys::list).named("listApiKeys", "API keys, without their secrets"),
+        get(ANYBODY, "/api/v1/me", keys::me).named("getMe", "Get the caller's identity and role"),
+        get(ADMIN, "/api/v1/apikeys", keys::list)
+            .named("listApiKeys", "List API keys, without their secrets"),
         post(ADMIN, "/api/v1/apikeys", keys::add)
-            .named("addApiKey", "Creates an API key and returns its secret")
+            .named("addApiKey", "Create an API key and return its secret")
             .fails(&[Conflict, Timeout]),
         delete(ADMIN, "/api/v1/apikeys/{name}", keys::remove)
-            .named("removeApiKey", "Removes an API key")
+            .named("removeApiKey", "Remove an API key")
             .fails(&[Conflict, Timeout]),
         // The document is public, but the answer would tell strangers which release the node runs.
         get(VIEWER, "/api/v1/openapi.json", openapi::show)
-            .named("getOpenApi", "The OpenAPI document of this API"),
+            .named("getOpenApi", "Get the OpenAPI document of this API"),
     ]
 }
 

@@ -2,6 +2,7 @@
 //! somebody does.
 
 mod alarms;
+pub mod history;
 mod track;
 pub mod vitals;
 
@@ -54,7 +55,7 @@ const LATENCY_OVER_MS: u64 = 10_000;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Asked {
-    /// Ends the stream after so many events; without it, the stream does not end.
+    /// End the stream after this many events. Default: unlimited.
     events: Option<u64>,
 }
 
@@ -112,7 +113,8 @@ impl Watch {
     fn join(self: &Arc<Self>, node: &Arc<Node>) -> Result<watch::Receiver<Bytes>, ApiError> {
         let mut is_running = self.is_running.lock();
         if self.event.receiver_count() >= WATCHERS_MAX {
-            let what = format!("{WATCHERS_MAX} others watch this node already; ask another one");
+            let what =
+                format!("too many live streams on this node (maximum {WATCHERS_MAX}); try another node");
             return Err(ApiError::new(ErrorKind::Unavailable, what));
         }
         let mut seen = self.event.subscribe();
@@ -151,7 +153,7 @@ impl Watch {
             let live = look(&node, &member, &mut tracks).await;
             match serde_json::to_string(&live) {
                 Ok(json) => drop(self.event.send_replace(format!("data: {json}\n\n").into())),
-                Err(error) => tracing::error!(%error, "cannot describe the cluster"),
+                Err(error) => tracing::error!(%error, "cannot serialize the live metrics"),
             }
         }
     }

@@ -58,18 +58,21 @@ fn growth(before: &Vitals, now: &Vitals, total: fn(&Totals) -> u64) -> Option<f6
     Some((grown as f64 * 10_000.0 / ms as f64).round() / 10.0)
 }
 
-/// Takes the values of a bucket as evenly spread.
 fn quantile_us(before: &Buckets, now: &Buckets, share: f64) -> Option<u64> {
     if before.len() != now.len() {
         return None;
     }
     let grown =
         before.iter().zip(now).map(|((_, before), (bound, now))| (*bound, now.saturating_sub(*before)));
-    let grown: Buckets = grown.collect();
-    let all = grown.last()?.1;
+    interpolate_us(&grown.collect(), share)
+}
+
+/// A quantile of a histogram. Takes the values of a bucket as evenly spread.
+pub fn interpolate_us(buckets: &Buckets, share: f64) -> Option<u64> {
+    let all = buckets.last()?.1;
     let wanted = (all as f64 * share).ceil() as u64;
     let (mut lower, mut below) = (0, 0);
-    for (bound, upto) in grown {
+    for &(bound, upto) in buckets {
         if upto >= wanted && upto > below {
             let part = (wanted - below) as f64 / (upto - below) as f64;
             let is_last = bound == u64::MAX;
