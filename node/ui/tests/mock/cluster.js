@@ -57,7 +57,7 @@ function live() {
       subject: null,
       value: null,
       text: `${name} is down`,
-      help: `see its log and start it again, or remove it with \`rookery cluster forget ${name}\``,
+      help: `check its logs and restart it, or remove it with \`rookery cluster forget ${name}\``,
     }));
   const cluster = { sessions: mode === 'empty' ? 0 : 20_114, retained_messages: 3210, queued_messages: 40 };
   return { at_ms: Date.now(), cluster, nodes, alarms };
@@ -78,6 +78,22 @@ export const routes = {
     const timer = setInterval(send, 1000);
     response.on('close', () => clearInterval(timer));
   },
+  'GET /api/v1/history': () => ({ step_s: 10, points: [], unanswered: mode === 'trouble' ? ['n3'] : [] }),
+  'GET /api/v1/listeners': () => ({
+    listeners: members.map(({ name, mqtt_addr }) => ({
+      node: name,
+      name: 'tcp',
+      address: mqtt_addr,
+      url: `mqtt://${mqtt_addr}`,
+      require_client_cert: false,
+      connections: mode === 'empty' ? 0 : 4000,
+      connections_max: null,
+      accept_rate_per_s: null,
+      durability: 'quorum',
+      proxy_protocol: false,
+    })),
+    unanswered: [],
+  }),
   'GET /api/v1/cluster': () => ({
     cluster_id: 'd256b70aa0ef2c7d',
     node: 'n1',

@@ -2,22 +2,24 @@
   import { untrack, type Snippet } from 'svelte';
   import uPlot from 'uplot';
   import 'uplot/dist/uPlot.min.css';
+  import { time } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
   import { Panel } from '../../lib/ui';
+  import { split, type Metric, type Point } from './values';
 
   interface Props {
     title: string;
-    /** Unix time, seconds. */
-    times: number[];
+    points: Point[];
+    /** The length of the time axis. */
+    seconds: number;
     /** One or two lines. */
-    lines: { label: string; values: (number | null)[] }[];
+    lines: { label: string; metric: Metric }[];
     format: (value: number | null | undefined) => string;
     aside?: Snippet;
   }
-  let { title, times, lines, format, aside }: Props = $props();
+  let { title, points, seconds, lines, format, aside }: Props = $props();
 
-  /** A new page shows its first minute, then up to five. */
-  const SHOWN_S = [60, 300] as const;
+  const TICKS_S = [1, 2, 5, 10, 15, 30, 60, 120, 240, 360, 480, 720].map((minutes) => minutes * 60);
   const HEIGHT = 150;
   let place = $state<HTMLElement>();
   let marks = $state<HTMLElement[]>([]);
@@ -25,7 +27,7 @@
   let chart = $state.raw<uPlot>();
   /** What the pointer is at, in any of the charts. */
   let pointed = $state<number | null>(null);
-  const at = $derived(pointed ?? times.length - 1);
+  const point = $derived(points.at(pointed ?? -1));
 
   // A canvas knows no CSS variables, so it takes the colours of elements.
   const colour = (of: () => Element | undefined) => () => {
@@ -33,11 +35,22 @@
     return element ? getComputedStyle(element).color : 'gray';
   };
 
-  function clock(seconds: number) {
-    return new Date(seconds * 1000).toLocaleTimeString(language.code, {
-      timeStyle: 'medium',
-      hourCycle: 'h23',
-    });
+  function clock(at_s: number) {
+    return new Date(at_s * 1000).toLocaleTimeString(language.code, { timeStyle: 'short', hourCycle: 'h23' });
+  }
+
+  /** Values between two gaps, which a line would not show. */
+  function isolated(self: uPlot, series: number): number[] {
+    const has = (at: number) => typeof self.data[series]?.[at] === 'number';
+    return [...self.data[0].keys()].filter((at) => has(at) && !has(at - 1) && !has(at + 1));
+  }
+
+  /** uPlot follows only the mouse. */
+  function touch(event: PointerEvent) {
+    if (!chart || event.pointerType === 'mouse') return;
+    const left =
+      event.type === 'pointerleave' ? -10 : event.clientX - chart.over.getBoundingClientRect().left;
+    chart.setCursor({ left, top: 0 });
   }
 
   function make(target: HTMLElement): uPlot {
@@ -51,11 +64,18 @@
         legend: { show: false },
         cursor: { sync: { key: 'time' }, drag: { x: false, y: false }, y: false },
         scales: {
-          x: { range: (_, min, max) => [max - Math.min(SHOWN_S[1], Math.max(SHOWN_S[0], max - min)), max] },
+          x: { range: (_, __, max) => (max ? [max - seconds, max] : [null, null]) },
           y: { range: (_, __, max) => [0, Math.max(4, (max ?? 0) * 1.1)] },
         },
         axes: [
-          { ...axis, grid: { show: false }, size: 24, space: 100, values: (_, all) => all.map(clock) },
+          {
+            ...axis,
+            grid: { show: false },
+            size: 24,
+            space: 56,
+            incrs: TICKS_S,
+            values: (_, all) => all.map(clock),
+          },
           {
             ...axis,
             size: 56,
@@ -66,15 +86,19 @@
         ],
         series: [
           {},
-          ...lines.map((_, line) => ({
-            stroke: colour(() => marks[line]),
-            width: 2,
-            points: { show: false },
-          })),
+          ...lines.flatMap((_, line) => {
+            const stroke = colour(() => marks[line]);
+            const solid = {
+              stroke,
+              width: 2,
+              points: { show: false, filter: isolated, size: 4, fill: stroke },
+            };
+            return [solid, { ...solid, width: 1, dash: [4 * devicePixelRatio, 4 * devicePixelRatio] }];
+          }),
         ],
         hooks: { setCursor: [(self) => (pointed = self.cursor.idx ?? null)] },
       },
-      [[], ...lines.map(() => [])],
+      [[], ...lines.flatMap(() => [[], []])],
       target,
     );
   }
@@ -90,21 +114,34 @@
     if (chart && width > 0) chart.setSize({ width, height: HEIGHT });
   });
   $effect(() => {
-    chart?.setData([times, ...lines.map((line) => line.values)]);
+    chart?.setData([
+      points.map(({ at_ms }) => at_ms / 1000),
+      ...lines.flatMap(({ metric }) => split(points, metric)),
+    ]);
   });
 </script>
 
 <Panel {title} {aside}>
   <ul>
     {#each lines as line, number (number)}
+      {@const value = point?.[line.metric] ?? null}
       <li>
         <span class="mark" class:second={number === 1} bind:this={marks[number]}></span>
         <span class="soft">{line.label}</span>
-        <strong>{format(line.values[at])}</strong>
+        <strong>{value === null || point?.complete ? '' : '≥ '}{format(value)}</strong>
       </li>
     {/each}
   </ul>
-  <div class="chart" aria-hidden="true" bind:this={place} bind:clientWidth={width}></div>
+  <p class="soft">{pointed === null ? '' : time(point?.at_ms)}</p>
+  <div
+    class="chart"
+    aria-hidden="true"
+    onpointerdown={touch}
+    onpointermove={touch}
+    onpointerleave={touch}
+    bind:this={place}
+    bind:clientWidth={width}
+  ></div>
 </Panel>
 
 <style>
@@ -112,7 +149,11 @@
     display: flex;
     flex-wrap: wrap;
     gap: 0.25rem 1.5rem;
-    margin-bottom: 0.5rem;
+  }
+  p {
+    height: 1lh;
+    font-size: 0.8rem;
+    text-align: right;
   }
   li {
     display: flex;
@@ -136,6 +177,7 @@
   .chart {
     min-height: 150px;
     overflow: hidden;
+    touch-action: pan-y pinch-zoom;
     color: var(--soft);
   }
 </style>

@@ -8,43 +8,55 @@ export default {
   status: (up: number, all: number, leader: string | null) =>
     (up === all
       ? all === 1
-        ? 'One node, which is up.'
+        ? '1 node is up.'
         : `All ${all} nodes are up.`
-      : `${up} of ${all} nodes are up.`) + (leader ? ` ${leader} leads.` : ' There is no leader.'),
+      : `${up} of ${all} nodes are up.`) + (leader ? ` ${leader} is the leader.` : ' There is no leader.'),
   alarms: 'Alarms',
   /** By the code of the alarm. Without an entry, the node's own words are shown, which are English. */
   alarmWords: {} as Record<string, Words | undefined>,
   severity: { critical: 'critical', warning: 'warning' },
 
   connect: 'Connect a client',
-  connectFirst: 'Nobody is connected yet. Give your client one of these addresses:',
-  connectText: 'Give your client one of these addresses. Each node serves all topics.',
-  overTcp: 'MQTT',
-  overWebSocket: 'MQTT over WebSocket',
-  local:
-    'These addresses work on this machine only. For other machines, add users, then set listeners.tcp.bind on each node.',
-  tryIt: 'Or try it in two terminals. The first one waits for messages:',
-  thenPublish: 'The second one publishes:',
+  connectFirst: 'No clients are connected. Connect to any of these URLs:',
+  connectText: 'Connect to any of these URLs. Every node serves all topics.',
+  listener: 'Listener',
+  transports: { mqtts: 'MQTT over TLS', wss: 'Secure WebSocket', mqtt: 'MQTT', ws: 'WebSocket' },
+  noListeners: 'No node reports a listener URL.',
+  local: (listener: string) =>
+    `This listener accepts local connections only. For remote clients, add users, then set \`listeners.${listener}.bind\` on each node.`,
+  proxied: 'This listener requires the PROXY protocol. Connect through your load balancer.',
+  tryIt: 'To test it, subscribe in one terminal:',
+  thenPublish: 'Then publish in another:',
+  caFile:
+    '`ca.pem` is your CA certificate, or the server certificate if it is self-signed. With a public CA, omit `--ca-file`.',
+  clientCert: 'This listener requires a client certificate.',
+  credentials:
+    'If authentication is enabled, set `ROOKERY_USERNAME` and `ROOKERY_PASSWORD`, and use a topic that the ACL allows.',
 
-  scope: 'Charts of',
+  range: 'Time range',
+  ranges: { live: 'Live', '1h': '1 h', '6h': '6 h', '24h': '24 h' },
+  liveStep: 'Last 5 minutes, updated every second.',
+  step: (step: string) => `Averaged over ${step}.`,
+  noHistory: 'No samples in this range.',
+  historyFailed: 'Could not load the history. Retrying…',
+  unanswered: (nodes: string[]) => `History is unavailable for ${nodes.join(', ')}.`,
+  incomplete: 'Dashed lines are lower bounds: some samples are missing.',
+  scope: 'Node filter',
   all: 'All nodes',
   messages: 'Messages per second',
   received: 'Received',
   sent: 'Sent',
   clients: 'Clients',
   connected: 'Connected',
-  latency: 'Time until a publish is acknowledged',
-  half: 'Half of them',
-  most: '99 of 100',
-  slow: 'Unacknowledged and dropped messages',
+  latency: 'Publish latency (QoS 1 and 2)',
+  slow: 'Unacknowledged and dropped',
   waiting: 'Unacknowledged',
-  dropped: 'Dropped per second',
-  which: 'Which clients?',
+  which: 'Slow consumers',
 
-  kept: 'In the cluster',
+  kept: 'Cluster totals',
   sessions: 'Sessions',
   retained: 'Retained messages',
-  queued: 'Messages for offline clients',
+  queued: 'Queued for offline clients',
 
   nodes: 'Nodes',
   node: 'Node',
@@ -55,7 +67,7 @@ export default {
   sentShort: 'Sent/s',
   waitingShort: 'Unacknowledged',
   droppedShort: 'Dropped/s',
-  latencyShort: 'Latency (99%)',
+  latencyShort: 'p99 latency',
   cpu: 'CPU',
   memory: 'Memory',
   disk: 'Free disk',

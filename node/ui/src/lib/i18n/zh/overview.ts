@@ -4,13 +4,16 @@ import type en from '../en/overview';
 const drops: Record<string, [cause: string, help: string] | undefined> = {
   queue_full: [
     '队列或磁盘配额已满',
-    '其日志记录了客户端：请排空或结束该会话，或调高 limits.max_backlog_bytes 或 limits.max_session_queued_messages',
+    '节点日志记录了相关客户端：请排空或结束该会话，或调高 limits.max_backlog_bytes 或 limits.max_session_queued_messages',
   ],
-  denied: ['被 ACL 拒绝', '其日志记录了客户端和主题：请用 `rookery acl check` 检查；3.x 发布者不会收到错误'],
-  too_large: ['超过订阅者的最大报文长度', '其日志记录了客户端：请调高该客户端的 Maximum Packet Size'],
-  no_member: ['共享订阅没有可用的成员', '其日志记录了共享订阅：请让其成员使用持久会话'],
+  denied: [
+    '被 ACL 拒绝',
+    '节点日志记录了相关客户端和主题：请用 `rookery acl check` 检查；3.x 发布者不会收到错误',
+  ],
+  too_large: ['超过订阅者的最大报文长度', '节点日志记录了相关客户端：请调高该客户端的 Maximum Packet Size'],
+  no_member: ['共享订阅没有可用的成员', '节点日志记录了相关共享订阅：请让其成员使用持久会话'],
   overloaded: [
-    '集群没有空间容纳 QoS 0 消息',
+    '集群过载，无法缓冲 QoS 0 消息',
     '请通过 rookery_publishes_refused_total 和 rookery_forwards_refused_total 查找瓶颈',
   ],
 };
@@ -27,17 +30,20 @@ const texts: typeof en = {
       `请查看其日志并重新启动，或用 \`rookery cluster forget ${node}\` 将其移除`,
     ],
     no_quorum: () => [
-      '没有主节点拥有多数票：客户端无法连接、订阅，也无法以 QoS 1 和 2 发布',
+      '集群已失去多数派：客户端无法连接、订阅，也无法以 QoS 1 和 2 发布',
       '请启动节点，直到半数以上的投票节点在线，并检查它们能否互相访问集群端口',
     ],
-    quorum_at_risk: () => ['再有一个投票节点宕机，集群就会停止服务', '请重新启动其余节点，或添加节点'],
+    quorum_at_risk: ({ value }) => [
+      `仅剩 ${value} 个投票节点在线：再有一个故障，集群将失去多数派`,
+      '请重新启动其余节点，或添加节点',
+    ],
     disk_full: ({ node }) => [`${node} 的磁盘已满`, '请清理磁盘，或扩大 node.data_dir 所在的卷'],
     disk_low: ({ node, value }) => [
       `${node} 的磁盘仅剩 ${Math.floor((value ?? 0) / 2 ** 20)} MiB`,
       '请清理磁盘，或扩大 node.data_dir 所在的卷',
     ],
     disk_slow: ({ node, value }) => [
-      `${node} 的磁盘每次写入需要 ${Math.round((value ?? 0) * 1000)} 毫秒`,
+      `${node} 的磁盘写入 p99 延迟为 ${Math.round((value ?? 0) * 1000)} 毫秒`,
       '请为 node.data_dir 使用更快的磁盘或独立的磁盘',
     ],
     overloaded: ({ node }) => [
@@ -45,31 +51,31 @@ const texts: typeof en = {
       '原因见其日志；请添加节点，或调低 limits.accept_rate',
     ],
     memory_high: ({ node, value }) => [
-      `${node} 已使用其可用内存的 ${Math.round(value ?? 0)}%`,
+      `${node} 的内存用量已达上限的 ${Math.round(value ?? 0)}%`,
       '请添加节点或内存；参见 limits.max_memory_bytes',
     ],
     connections_high: ({ node, value }) => [
-      `${node} 的客户端数已达上限的 ${Math.round(value ?? 0)}%`,
+      `${node} 的连接数已达上限的 ${Math.round(value ?? 0)}%`,
       '请添加节点，或调高 limits.max_connections 和打开文件数的限制',
     ],
     no_lease: ({ node }) => [
-      `${node} 与多数节点失去联系，不再确认任何消息`,
+      `${node} 与多数派失联，无法确认请求`,
       '请检查它到其他节点集群端口的网络，以及它的负载',
     ],
     node_lags: ({ node, value }) => [
-      `${node} 还有 ${value} 条日志尚未应用`,
+      `${node} 还有 ${value} 条 Raft 日志尚未应用`,
       '它可能刚刚启动、正在追赶，也可能过慢：请检查其 CPU 和磁盘',
     ],
     peer_unreachable: ({ node, subject }) => [
       `${node} 无法访问 ${subject}`,
-      '请检查两者之间的网络和防火墙：它们使用对方的集群端口',
+      '请检查两者之间的网络和防火墙：集群端口须双向可达',
     ],
     certificate_expired: ({ node, subject }) => [
       `${node} 上 ${subject} 的证书已过期`,
       '请替换证书文件：节点会自动加载新证书，现有连接不受影响',
     ],
     certificate_expires: ({ node, subject, value }) => [
-      `${node} 上 ${subject} 的证书将在 ${Math.floor((value ?? 0) / 86_400)} 天内过期`,
+      `${node} 上 ${subject} 的证书将在 ${Math.ceil((value ?? 0) / 86_400)} 天内过期`,
       '请替换证书文件：节点会自动加载新证书，现有连接不受影响',
     ],
     config_refused: ({ node }) => [
@@ -78,10 +84,10 @@ const texts: typeof en = {
     ],
     flow_waits: ({ subject, value }) => [
       `数据流 ${subject} 的消息已等待 ${Math.floor((value ?? 0) / 60)} 分钟`,
-      `用 \`rookery flow show ${subject}\` 查看原因：可能已暂停、过慢或无法访问`,
+      `用 \`rookery flow show ${subject}\` 查看原因：可能已暂停，或目标过慢、不可达`,
     ],
     flow_loses: ({ node, value }) => [
-      `${node} 上的数据流因积压过多，每秒丢失 ${value} 条消息`,
+      `${node} 上的数据流因缓冲区已满，每秒丢弃 ${value} 条消息`,
       '用 `rookery flow ls` 查看；如果磁盘有空间，请调高 flows.buffer_bytes',
     ],
     flow_dead_letters: ({ subject, value }) => [
@@ -94,7 +100,9 @@ const texts: typeof en = {
     ],
     queue_full: ({ subject, value }) => [
       `工作队列 ${subject} 已达到其上限的 ${Math.round(value ?? 0)}%`,
-      '队列已满时会拒绝发布：请增加消费者、清除死信，或调高其上限',
+      subject?.startsWith('flow:')
+        ? '队列已满时会拒绝发布：请修复数据流的目标，或调高 flows.buffer_bytes'
+        : '队列已满时会拒绝发布：请增加消费者、清除死信，或调高其上限',
     ],
     queue_stalled: ({ subject, value }) => [
       `工作队列 ${subject} 最早的任务已等待 ${Math.floor((value ?? 0) / 60)} 分钟`,
@@ -117,24 +125,24 @@ const texts: typeof en = {
       '节点会从其他节点修复这些消息：请确保其他节点在线，并检查该节点的磁盘',
     ],
     logins_refused: ({ node, value }) => [
-      `${node} 每秒拒绝 ${value} 次登录`,
-      '其日志中的 audit 行记录了地址和用户：请修正这些客户端，或将其封禁',
+      `${node} 每秒有 ${value} 次认证失败`,
+      '审计日志记录了地址和用户名：请修正这些客户端，或将其封禁',
     ],
     reconnects: ({ node, value }) => [
       `${node} 的客户端反复重连，每秒 ${value} 次`,
-      '请查看连接断开的原因；使用同一客户端标识的两个客户端会互相挤掉对方',
+      '请查看连接断开的原因；使用相同客户端 ID 的客户端会互踢下线',
     ],
     auth_service: ({ node, value }) => [
-      `auth.http 的服务使 ${node} 的 ${Math.round(value ?? 0)}% 的请求失败`,
-      '相关客户端会被拒绝；节点的日志说明了应答的问题',
+      `${node} 的 auth.http 请求有 ${Math.round(value ?? 0)}% 失败`,
+      '相关客户端会被拒绝；错误见节点的日志',
     ],
     auth_database: ({ node, value }) => [
       `${node} 对 auth.database 的查询有 ${Math.round(value ?? 0)}% 失败`,
       '相关客户端会被拒绝；错误见节点的日志',
     ],
     token_keys: ({ node }) => [
-      `${node} 无法读取令牌的密钥（auth.jwt）`,
-      '原因见其日志；使用新密钥令牌的客户端会被拒绝',
+      `${node} 无法加载 JWT 验签密钥（auth.jwt）`,
+      '原因见其日志；由新密钥签发的令牌会被拒绝',
     ],
     forwards_refused: ({ node, value }) => [
       `${node} 每秒有 ${value} 条消息无法转发到其他节点`,
@@ -144,33 +152,44 @@ const texts: typeof en = {
   severity: { critical: '严重', warning: '警告' },
 
   connect: '连接客户端',
-  connectFirst: '还没有客户端连接。请在客户端中填写以下任一地址：',
-  connectText: '请在客户端中填写以下任一地址。每个节点都提供全部主题。',
-  overTcp: 'MQTT',
-  overWebSocket: 'MQTT over WebSocket',
-  local: '这些地址只能在本机使用。要让其他机器连接，请先添加用户，再在每个节点上设置 listeners.tcp.bind。',
-  tryIt: '也可以用两个终端试一试。第一个终端等待消息：',
-  thenPublish: '第二个终端发布消息：',
+  connectFirst: '暂无客户端连接。可使用以下任一地址接入：',
+  connectText: '可使用以下任一地址接入。任意节点均可收发所有主题的消息。',
+  listener: '监听器',
+  transports: { mqtts: 'MQTT over TLS', wss: '加密 WebSocket', mqtt: 'MQTT', ws: 'WebSocket' },
+  noListeners: '没有节点上报监听器地址。',
+  local: (listener) =>
+    `该监听器仅接受本机连接。如需远程接入，请先添加用户，再在每个节点上设置 \`listeners.${listener}.bind\`。`,
+  proxied: '该监听器要求使用 PROXY 协议，请通过负载均衡器连接。',
+  tryIt: '如需测试，先在一个终端中订阅：',
+  thenPublish: '再在另一个终端中发布：',
+  caFile: '`ca.pem` 为 CA 证书；自签名时即服务器证书本身。使用公共 CA 时请省略 `--ca-file`。',
+  clientCert: '该监听器要求提供客户端证书。',
+  credentials: '如已启用认证，请设置 `ROOKERY_USERNAME` 和 `ROOKERY_PASSWORD`，并使用 ACL 允许的主题。',
 
-  scope: '图表范围',
+  range: '时间范围',
+  ranges: { live: '实时', '1h': '1 小时', '6h': '6 小时', '24h': '24 小时' },
+  liveStep: '最近 5 分钟，每秒更新。',
+  step: (step) => `每个点为 ${step}内的平均值。`,
+  noHistory: '该时间范围内暂无数据。',
+  historyFailed: '历史数据加载失败，正在重试…',
+  unanswered: (nodes) => `无法获取 ${nodes.join('、')} 的历史数据。`,
+  incomplete: '虚线表示部分采样缺失，数值仅为下限。',
+  scope: '节点筛选',
   all: '全部节点',
   messages: '每秒消息数',
   received: '接收',
   sent: '发送',
   clients: '客户端',
   connected: '已连接',
-  latency: '发布到确认的时间',
-  half: '半数以内',
-  most: '99% 以内',
+  latency: '发布延迟（QoS 1 和 2）',
   slow: '未确认和已丢弃的消息',
-  waiting: '等待确认',
-  dropped: '每秒丢弃',
-  which: '是哪些客户端？',
+  waiting: '未确认',
+  which: '慢消费者',
 
-  kept: '集群中',
+  kept: '集群汇总',
   sessions: '会话',
   retained: '保留消息',
-  queued: '等待离线客户端的消息',
+  queued: '离线消息',
 
   nodes: '节点',
   node: '节点',
@@ -179,9 +198,9 @@ const texts: typeof en = {
   draining: '排空中',
   receivedShort: '接收/秒',
   sentShort: '发送/秒',
-  waitingShort: '等待确认',
+  waitingShort: '未确认',
   droppedShort: '丢弃/秒',
-  latencyShort: '延迟 (99%)',
+  latencyShort: 'p99 延迟',
   cpu: 'CPU',
   memory: '内存',
   disk: '可用磁盘',
