@@ -114,11 +114,12 @@ impl Access {
         let mut offered = self.mechanisms.iter().filter(|mechanism| mechanism.is_offered());
         let Some(mechanism) = offered.find(|mechanism| mechanism.name() == method) else {
             let reason = ReasonCode::BadAuthenticationMethod;
-            return Err(Failure::new(reason, "an authentication method that is not offered"));
+            return Err(Failure::new(reason, "unsupported authentication method"));
         };
         let mut nonce = [0; NONCE_BYTES];
-        aws_lc_rs::rand::fill(&mut nonce)
-            .map_err(|_| Failure::new(ReasonCode::UnspecifiedError, "the system gives no random numbers"))?;
+        aws_lc_rs::rand::fill(&mut nonce).map_err(|_| {
+            Failure::new(ReasonCode::UnspecifiedError, "the system random number generator failed")
+        })?;
         Ok(mechanism.begin(Nonce(nonce)))
     }
 

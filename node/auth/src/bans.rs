@@ -20,9 +20,9 @@ pub enum Banned {
 /// Why a ban cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BanError {
-    #[error("{0:?} cannot be banned, but client, user and address can")]
+    #[error("invalid ban kind {0:?}: expected client, user or address")]
     UnknownKind(String),
-    #[error("a {kind} has a name")]
+    #[error("the {kind} to ban must not be empty")]
     EmptyName { kind: String },
     #[error(transparent)]
     Address(#[from] Unexpected),

@@ -18,7 +18,7 @@ pub struct Certificate {
 
 /// The bytes are no certificate [RFC 5280, 4.1].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a certificate that can be read")]
+#[error("invalid certificate")]
 pub struct UnreadableCertificate;
 
 impl Certificate {

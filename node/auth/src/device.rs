@@ -15,13 +15,13 @@ const EXPECTED_RULE: &str = "expected KIND=PATTERN such as \"web=web-*\"";
 /// Why a kind of device, or a [`DeviceRule`], cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeviceError {
-    #[error("a kind of device is a word of at most {DEVICE_MAX_BYTES} letters, digits, '.', '_' and '-'")]
+    #[error("a device kind must be 1 to {DEVICE_MAX_BYTES} letters, digits, '.', '_' or '-'")]
     BadKind,
     #[error("{why} in {0:?}: {EXPECTED_RULE}", why = Self::BadKind)]
     BadKindInRule(String),
-    #[error("no '=' in {0:?}: {EXPECTED_RULE}")]
+    #[error("missing '=' in {0:?}: {EXPECTED_RULE}")]
     NoSeparator(String),
-    #[error("no pattern of client ids in {0:?}: {EXPECTED_RULE}")]
+    #[error("missing client ID pattern in {0:?}: {EXPECTED_RULE}")]
     NoPattern(String),
 }
 
@@ -89,8 +89,12 @@ mod tests {
             assert_eq!(DeviceRule::find(&rules, client).as_deref(), kind, "{client}");
         }
         assert_eq!(rules[0].to_string(), "web=web-*");
-        for (wrong, why) in [("web", "no '='"), ("web=", "no pattern"), ("=x", "a word"), ("a b=x", "a word")]
-        {
+        for (wrong, why) in [
+            ("web", "missing '='"),
+            ("web=", "missing client ID"),
+            ("=x", "device kind"),
+            ("a b=x", "device kind"),
+        ] {
             let error = wrong.parse::<DeviceRule>().expect_err(wrong).to_string();
             assert!(error.contains(why), "{error}");
         }

@@ -24,7 +24,7 @@ const DELAYS_MAX: u32 = 10;
 /// The answer to a throttled log-in, whose password is not tried.
 pub const TOO_MANY: Failure = Failure::new(
     ReasonCode::ConnectionRateExceeded,
-    "too many failed log-ins as this user from this address",
+    "too many failed logins for this user from this address",
 );
 
 /// How failed log-ins are throttled.

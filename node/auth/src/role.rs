@@ -12,15 +12,15 @@ use util::settings::Unexpected;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Looks at what is not private.
+    /// Read-only access to non-sensitive data.
     Viewer,
-    /// Deals with clients, messages and running nodes.
+    /// Manages clients, messages and running nodes.
     Operator,
-    /// Everything.
+    /// Full access.
     Admin,
-    /// Only publishes.
+    /// Can only publish.
     Publisher,
-    /// Only manages groups of users.
+    /// Can only manage user groups.
     Groups,
 }
 

@@ -23,9 +23,9 @@ pub enum ScopeError {
     Filter(#[from] TopicError),
     #[error("the filter is longer than {FILTER_MAX_BYTES} bytes")]
     TooLong,
-    #[error("leave out $share/NAME/ and $delayed/SECONDS/: the filter applies to what follows them")]
+    #[error("omit $share/NAME/ and $delayed/SECONDS/: the filter applies to what follows them")]
     Prefixed,
-    #[error("a key has no user or client id, so its filter cannot have placeholders")]
+    #[error("an API key has no username or client ID, so its filter cannot contain placeholders")]
     Placeholder,
 }
 

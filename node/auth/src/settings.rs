@@ -17,76 +17,71 @@ use super::{CertificateName, ClientIds, Denied, HashScheme, Network, Password};
 section! {
     /// `auth.jwt.*`
     JwtConfig {
-        /// The field of CONNECT that clients put their JSON Web Token into: password or username.
+        /// The CONNECT field that carries the JSON Web Token: password or username.
         #[applies(NewConnections)]
         from: TokenField = TokenField::Password;
-        /// A file with the secret that tokens are signed with (HS256, HS384, HS512): at least 32
-        /// bytes; blanks and line breaks around a text do not count. One of secret_file, secret,
-        /// public_key_file, jwks_file and jwks_url makes tokens count.
+        /// File with the HMAC secret (HS256, HS384, HS512), at least 32 bytes. Whitespace around a text secret is
+        /// ignored. Setting one of secret_file, secret, public_key_file, jwks_file or jwks_url enables JWT
+        /// authentication.
         #[applies(NewConnections)]
         secret_file: Option<PathBuf> = None;
-        /// That secret itself, for the environment: ROOKERY__AUTH__JWT__SECRET.
+        /// The HMAC secret itself, intended for the environment variable ROOKERY__AUTH__JWT__SECRET.
         #[applies(NewConnections)]
         secret: Option<Password> = None;
-        /// PEM file with the public key that tokens are signed with: RSA, EC (P-256, P-384) or
-        /// Ed25519.
+        /// PEM file with the public key that verifies tokens: RSA, EC (P-256, P-384) or Ed25519.
         #[applies(NewConnections)]
         public_key_file: Option<PathBuf> = None;
-        /// A file with a JWKS, the public keys that tokens may be signed with, which is read again
-        /// and again.
+        /// JWKS file with the public keys that verify tokens. It is reloaded periodically.
         #[applies(NewConnections)]
         jwks_file: Option<PathBuf> = None;
-        /// Where to fetch the JWKS from.
+        /// URL of the JWKS.
         #[applies(NewConnections)]
         jwks_url: Option<Url> = None;
-        /// PEM file with the authorities that the server of jwks_url is trusted by. Empty: those
-        /// that this machine trusts.
+        /// PEM file with the CA certificates for jwks_url. Empty: the system trust store.
         #[applies(NewConnections)]
         ca_file: Option<PathBuf> = None;
-        /// How often the JWKS is read, seconds. The keys known before stay when it fails.
+        /// JWKS refresh interval, in seconds. If a refresh fails, the previous keys are kept.
         #[applies(NewConnections)]
         jwks_refresh_s: u32 = 300, range(1..=86_400);
-        /// A token with an unknown key makes the node read the JWKS at once, but not earlier than
-        /// this after it last did, seconds.
+        /// Minimum time since the last JWKS refresh before a token with an unknown key triggers another, in
+        /// seconds.
         #[applies(NewConnections)]
         jwks_cooldown_s: u32 = 10, range(1..=3_600);
-        /// How long the JWKS may take, and how long a log-in waits for it, milliseconds.
+        /// Timeout for fetching the JWKS, and for a login that is waiting for it, in milliseconds.
         #[applies(NewConnections)]
         jwks_timeout_ms: u32 = 5_000, range(100..=60_000);
-        /// The algorithms that tokens may be signed with. Empty: all that the keys are for.
+        /// Allowed signature algorithms. Empty: all that the keys support.
         #[applies(NewConnections)]
         algorithms: Vec<AllowedAlgorithm> = Vec::new();
-        /// Longest token, bytes.
+        /// Maximum token size, in bytes.
         #[applies(NewConnections)]
         token_max_bytes: u32 = 8_192, range(256..=65_535);
         /// Refuse tokens that do not expire.
         #[applies(NewConnections)]
         require_exp: bool = true;
-        /// How far the clock of who signs may differ from this node's, seconds.
+        /// Allowed clock skew between the issuer and this node, in seconds.
         #[applies(NewConnections)]
         leeway_s: u32 = 30, range(0..=3_600);
-        /// What a token's iss has to say. Empty: it does not matter.
+        /// Required value of the iss claim. Empty: not checked.
         #[applies(NewConnections)]
         issuer: Option<String> = None;
-        /// What a token's aud has to name, one of these. Empty: it does not matter.
+        /// Accepted values of the aud claim; one must match. Empty: not checked.
         #[applies(NewConnections)]
         audience: Vec<String> = Vec::new();
-        /// The claim with the user's name.
+        /// The claim with the username.
         #[applies(NewConnections)]
         username_claim: String = "sub".to_owned(), rule(not_empty);
-        /// The claim with rules for this client, which come before the cluster's.
+        /// The claim with the client's ACL rules, which take precedence over the cluster's.
         #[applies(NewConnections)]
         acl_claim: String = "acl".to_owned(), rule(not_empty);
-        /// The claim with the kind of the client's device, a word such as phone; see clients.device_kinds.
-        /// Empty: none.
+        /// The claim with the client's device kind, such as phone; see clients.device_kinds. Empty: none.
         #[applies(NewConnections)]
         device_claim: Option<String> = None;
-        /// The claim with subscriptions that the server makes for this client, a list like
-        /// clients.subscriptions. Empty: none.
+        /// The claim with the client's auto-subscribe list, in the format of clients.subscriptions. Empty: none.
         #[applies(NewConnections)]
         subscriptions_claim: Option<String> = None;
-        /// Claims that have to say the same as CONNECT or the certificate, as "client_id=CLAIM",
-        /// "username=CLAIM" or "common_name=CLAIM".
+        /// Claims that must match CONNECT or the client certificate: "client_id=CLAIM", "username=CLAIM" or
+        /// "common_name=CLAIM".
         #[applies(NewConnections)]
         verify: Vec<Requirement> = Vec::new();
     }
@@ -103,37 +98,35 @@ impl JwtConfig {
 section! {
     /// `auth.http.*`
     HttpAuthConfig {
-        /// A service that is asked about clients by POST, http or https. Empty: none is.
+        /// HTTP or HTTPS URL of the authentication service, which is called with POST. Empty: disabled.
         #[applies(NewConnections)]
         url: Option<Url> = None;
-        /// A file with one line that every request has as a header, such as
-        /// "Authorization: Bearer TOKEN".
+        /// File with one header line to send with every request, such as "Authorization: Bearer TOKEN".
         #[applies(NewConnections)]
         header_file: Option<PathBuf> = None;
-        /// That line itself, for the environment: ROOKERY__AUTH__HTTP__HEADER.
+        /// The header line itself, intended for the environment variable ROOKERY__AUTH__HTTP__HEADER.
         #[applies(NewConnections)]
         header: Option<Password> = None;
-        /// PEM file with the authorities that the service is trusted by. Empty: those that this
-        /// machine trusts.
+        /// PEM file with the CA certificates for the service. Empty: the system trust store.
         #[applies(NewConnections)]
         ca_file: Option<PathBuf> = None;
-        /// How long an answer may take, and how long a log-in waits for its turn, milliseconds.
-        /// Without an answer the client is refused.
+        /// Timeout for a request, and for a login's wait in the queue, in milliseconds. On a timeout the client is
+        /// refused.
         #[applies(NewConnections)]
         timeout_ms: u32 = 5_000, range(100..=60_000);
-        /// Most requests at a time.
+        /// Maximum number of concurrent requests.
         #[applies(NewConnections)]
         concurrency_max: u32 = 64, range(1..=4_096);
-        /// Most log-ins that wait; those beyond are refused.
+        /// Maximum number of queued logins; further logins are refused.
         #[applies(NewConnections)]
         queue_max: u32 = 16_384, range(0..=1_000_000);
-        /// How long a client that was let in is let in again without asking, seconds. 0: not.
+        /// How long a successful login is cached, in seconds. 0: disabled.
         #[applies(NewConnections)]
         cache_ttl_s: u32 = 60, range(0..=86_400);
-        /// How long one that was not is refused again without asking, seconds. 0: not.
+        /// How long a denied login is cached, in seconds. 0: disabled.
         #[applies(NewConnections)]
         deny_cache_ttl_s: u32 = 5, range(0..=3_600);
-        /// Most answers that are remembered.
+        /// Maximum number of cached responses.
         #[applies(NewConnections)]
         cache_max: u32 = 50_000, range(0..=10_000_000);
     }
@@ -142,24 +135,24 @@ section! {
 section! {
     /// `auth.database.*`
     DatabaseConfig {
-        /// The database with the users, without a password: postgres://USER@HOST/DATABASE,
-        /// mysql://USER@HOST/DATABASE, redis://HOST or rediss://HOST. Empty: none.
+        /// URL of the user database, without a password: postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE,
+        /// redis://HOST or rediss://HOST. Empty: disabled.
         #[applies(NewConnections)]
         url: Option<DatabaseUrl> = None;
-        /// A file with the password for the database.
+        /// File with the database password.
         #[applies(NewConnections)]
         password_file: Option<PathBuf> = None;
-        /// That password itself, for the environment: ROOKERY__AUTH__DATABASE__PASSWORD.
+        /// The password itself, intended for the environment variable ROOKERY__AUTH__DATABASE__PASSWORD.
         #[applies(NewConnections)]
         password: Option<Password> = None;
-        /// PEM file with the CAs that the server's certificate is verified against. Empty: those that this
-        /// machine trusts, if the URL asks for verification.
+        /// PEM file with the CA certificates for the database server. Empty: the system trust store, if the URL
+        /// enables verification.
         #[applies(NewConnections)]
         ca_file: Option<PathBuf> = None;
         /// PEM file with a client certificate for the database.
         #[applies(NewConnections)]
         cert_file: Option<PathBuf> = None;
-        /// PEM file with the key of that certificate.
+        /// PEM file with the private key for cert_file.
         #[applies(NewConnections)]
         key_file: Option<PathBuf> = None;
         /// For Redis Sentinel: the name of the master. The URL then lists the sentinels.
@@ -169,8 +162,8 @@ section! {
         /// and username. ${username}, ${clientid}, ${peerhost} and ${cert_common_name} are bound parameters.
         #[applies(NewConnections)]
         user_query: Option<String> = None;
-        /// A query whose only value is true or 1 for a user who may do everything. Empty: only the column
-        /// is_superuser counts.
+        /// A query that returns a single value, true or 1 for a superuser. Empty: only the is_superuser column is
+        /// used.
         #[applies(NewConnections)]
         superuser_query: Option<String> = None;
         /// A query for the user's ACL, which comes before the cluster's rules: topic, action, and optionally
@@ -182,23 +175,23 @@ section! {
         /// their algorithm do not need it.
         #[applies(NewConnections)]
         hash: Option<HashScheme> = None;
-        /// Timeout for all queries of a login, including connecting, and for its wait in the queue before
-        /// that, milliseconds. On a timeout the client is refused.
+        /// Timeout for all queries of a login, including connecting, and for its wait in the queue before that, in
+        /// milliseconds. On a timeout the client is refused.
         #[applies(NewConnections)]
         timeout_ms: u32 = 3_000, range(100..=60_000);
-        /// Most concurrent queries, and so most connections, of this node.
+        /// Maximum number of concurrent queries, and therefore connections, per node.
         #[applies(NewConnections)]
         concurrency_max: u32 = 8, range(1..=1_024);
-        /// Most logins that wait for a connection; those beyond are refused.
+        /// Maximum number of logins waiting for a connection; further logins are refused.
         #[applies(NewConnections)]
         queue_max: u32 = 16_384, range(0..=1_000_000);
-        /// How long a successful login and its ACL are cached, seconds. 0: not at all.
+        /// How long a successful login and its ACL are cached, in seconds. 0: disabled.
         #[applies(NewConnections)]
         cache_ttl_s: u32 = 60, range(0..=86_400);
-        /// How long a wrong password or an unknown user is cached, seconds. 0: not at all.
+        /// How long a wrong password or an unknown user is cached, in seconds. 0: disabled.
         #[applies(NewConnections)]
         deny_cache_ttl_s: u32 = 5, range(0..=3_600);
-        /// Most logins in the cache.
+        /// Maximum number of cached logins.
         #[applies(NewConnections)]
         cache_max: u32 = 50_000, range(0..=10_000_000);
     }
@@ -252,7 +245,7 @@ impl Setting for AllowedAlgorithm {
     }
 
     fn read(input: &Input<'_>) -> Result<Self, SettingError> {
-        let name = text_of(input, "the name of an algorithm in quotes")?;
+        let name = text_of(input, "an algorithm name in quotes")?;
         algorithm_of(name)
             .map(Self)
             .ok_or_else(|| Unexpected::text("an algorithm such as RS256", name).into())

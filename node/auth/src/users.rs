@@ -77,13 +77,13 @@ pub struct UsersFileError {
 pub enum UserLineError {
     #[error("expected NAME:{}$ITERATIONS:SALT$STOREDKEY:SERVERKEY", scram::NAME)]
     Syntax,
-    #[error("the user name {0}")]
+    #[error("the username {0}")]
     Name(NotPrepared),
-    #[error("a user name cannot begin with '#', which makes the line a comment")]
+    #[error("a username cannot begin with '#', which makes the line a comment")]
     NameIsComment,
-    #[error("the user {name:?}: {error}")]
+    #[error("user {name:?}: {error}")]
     Verifier { name: String, error: BadVerifier },
-    #[error("the user {name:?} is in line {first} already")]
+    #[error("user {name:?} is already defined on line {first}")]
     Duplicate { name: String, first: usize },
 }
 
@@ -188,11 +188,11 @@ mod tests {
     fn errors_name_the_line_but_no_secret() {
         let weak = VERIFIER.replace("$4096:", "$1000:");
         for (text, line, what) in [
-            (format!("a:{VERIFIER}\n#\na:{VERIFIER}"), 3, "is in line 1 already"),
+            (format!("a:{VERIFIER}\n#\na:{VERIFIER}"), 3, "is already defined on line 1"),
             (format!("a:{VERIFIER}\nWG5d8oPm"), 2, "expected NAME:SCRAM-SHA-256$"),
             (format!("a:{weak}"), 1, "iterations must be from 4096"),
-            (format!(":{VERIFIER}"), 1, "the user name is empty"),
-            (format!("\u{7}:{VERIFIER}"), 1, "the user name has characters"),
+            (format!(":{VERIFIER}"), 1, "the username is empty"),
+            (format!("\u{7}:{VERIFIER}"), 1, "the username has characters"),
             (format!("a:{VERIFIER}="), 1, "ServerKey must"),
         ] {
             let (number, said) = UserTable::parse(&text).expect_err(&text);

@@ -48,7 +48,7 @@ impl Directory {
         let this = Self { dir: dir.to_owned(), index: Mutex::new(Index::Unopened) };
         let is_damaged = this.index_path().exists() && !this.has_intact_manifests().unwrap_or(false);
         if is_damaged || this.opening_marker().exists() {
-            warn!("discarding the index of the message store, which may be damaged");
+            warn!("discarding the message store index, which may be corrupt");
             this.reset_index()?;
         }
         Ok(this)

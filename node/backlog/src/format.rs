@@ -48,7 +48,7 @@ pub(crate) fn decode(frame: &[u8]) -> io::Result<Record> {
     }
     let (header, body) = frame.split_at(FRAME_HEADER_LEN);
     if header[4..] != checksum([header[0], header[1], header[2], header[3]], body) {
-        return Err(damaged("a stored message has a wrong checksum"));
+        return Err(damaged("stored message checksum mismatch"));
     }
     let malformed = |error| damaged(&format!("a stored message is malformed: {error}"));
     let (mut record, rest) = postcard::take_from_bytes::<Record>(body).map_err(malformed)?;

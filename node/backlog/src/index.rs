@@ -180,7 +180,7 @@ pub(crate) fn key(kind: u8, parts: &[u64]) -> Vec<u8> {
 
 pub(crate) fn parts<const N: usize>(key: &[u8]) -> io::Result<[u64; N]> {
     let (chunks, _) = key.get(1..).unwrap_or_default().as_chunks::<8>();
-    let chunks: &[[u8; 8]; N] = chunks.try_into().map_err(|_| damaged("a key of the index is malformed"))?;
+    let chunks: &[[u8; 8]; N] = chunks.try_into().map_err(|_| damaged("malformed index key"))?;
     Ok(chunks.map(u64::from_be_bytes))
 }
 
@@ -194,5 +194,5 @@ fn encode(value: &impl Serialize) -> io::Result<Option<Vec<u8>>> {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(value: &[u8]) -> io::Result<T> {
-    postcard::from_bytes(value).map_err(|_| damaged("a value of the index is malformed"))
+    postcard::from_bytes(value).map_err(|_| damaged("malformed index value"))
 }

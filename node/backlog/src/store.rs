@@ -137,14 +137,14 @@ impl MessageStore {
             }
         }
         if entries.info.is_damaged {
-            error!(file = self.disk.describe(file), "a message file is damaged");
+            error!(file = self.disk.describe(file), "a message file is corrupt");
         }
         self.register(file, entries.info);
         self.index().insert(file, &entries, next_file)
     }
 
     pub(crate) fn rebuild_index(&self, next_file: &mut FileId, why: &io::Error) -> io::Result<()> {
-        warn!(error = %why, "rebuilding the index of the message store from its files");
+        warn!(error = %why, "rebuilding the message store index from its files");
         self.is_index_damaged.store(true, Ordering::Relaxed);
         self.suspect();
         self.disk.reset_index()?;
@@ -274,7 +274,7 @@ impl MessageStore {
         // A file that is not listed was compacted meanwhile.
         let mark = |info: &mut FileInfo| !std::mem::replace(&mut info.is_damaged, true);
         if is_damage(why) && self.files.lock().get_mut(&file).is_some_and(mark) {
-            error!(file = self.disk.describe(file), error = %why, "a message file is damaged");
+            error!(file = self.disk.describe(file), error = %why, "a message file is corrupt");
             self.suspect();
         }
     }

@@ -238,7 +238,7 @@ impl Applier {
                 local.report_wall_clock();
             }
             Effect::ClockAdvanced { by_ms } => {
-                tracing::info!(by_ms, "all nodes were down; the cluster's clock is advanced by that time");
+                tracing::info!(by_ms, "all nodes were down; advancing the cluster clock by the downtime");
             }
             Effect::NodeDown { node, epoch } => {
                 local.forwarder.peer_down(node, epoch);

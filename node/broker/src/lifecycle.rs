@@ -105,7 +105,7 @@ impl Broker {
     /// Called when the cluster has declared this epoch down.
     pub(crate) fn end_epoch(&self) {
         if !self.node.is_stopping() {
-            tracing::warn!(epoch = self.node.epoch(), "the cluster declared this node's life over");
+            tracing::warn!(epoch = self.node.epoch(), "the cluster declared this node down");
         }
         self.restart_epoch();
     }

@@ -12,14 +12,14 @@ use crate::node::log::ChangeFailed;
 pub enum SinkError {
     #[error(transparent)]
     Invalid(#[from] SyntaxError),
-    #[error("streams and work queues need feature level {STREAMS_LEVEL}: upgrade all nodes first")]
+    #[error("streams and work queues require feature level {STREAMS_LEVEL}: upgrade all nodes first")]
     Unsupported,
     /// `NotFound`, `Exists`, `Full`, or `Conflict` for a work queue that is not empty.
     #[error(transparent)]
     Unchanged(#[from] Unchanged),
     #[error("offset {offset} is beyond the end of the stream, whose next offset is {next}")]
     BeyondEnd { offset: u64, next: u64 },
-    #[error("no topic of the stream matches {0:?}: give whole topics, such as those of its filter {1:?}")]
+    #[error("no topic of the stream matches {0:?}: use full topics, such as those of its filter {1:?}")]
     Disjoint(String, String),
     #[error("this node cannot read the message store: {0}")]
     Unreadable(#[from] io::Error),

@@ -35,7 +35,7 @@ pub(super) fn read(header_flags: u8, mut body: Reader<'_>) -> Result<Connect<'_>
 /// Protocol name and level [MQTT-3.1.2-1], [MQTT-3.1.2-2].
 fn protocol(body: &mut Reader<'_>) -> Result<(Version, bool), DecodeError> {
     const UNKNOWN: DecodeError =
-        DecodeError::new(ReasonCode::UnsupportedProtocolVersion, "an unsupported protocol level");
+        DecodeError::new(ReasonCode::UnsupportedProtocolVersion, "unsupported protocol level");
     let name = body.binary()?;
     let level = body.u8();
     match (name, level) {
@@ -47,7 +47,7 @@ fn protocol(body: &mut Reader<'_>) -> Result<(Version, bool), DecodeError> {
         // 5.0 does not use, can only be 3.x.
         (b"MQTT", Ok(6..)) => Err(UNKNOWN.refusable(Version::V5)),
         (b"MQTT" | b"MQIsdp", _) => Err(UNKNOWN.refusable(Version::V311)),
-        _ => Err(DecodeError::new(ReasonCode::UnsupportedProtocolVersion, "an unknown protocol name")),
+        _ => Err(DecodeError::new(ReasonCode::UnsupportedProtocolVersion, "unknown protocol name")),
     }
 }
 
@@ -63,7 +63,7 @@ fn fields<'a>(connect: &mut Connect<'a>, header_flags: u8, body: &mut Reader<'a>
     }
     let has_will = flags & flag::WILL != 0;
     // [MQTT-3.1.2-12]
-    let will_qos = QoS::from_u8(flags >> 3 & 3).ok_or(DecodeError::malformed("a will with QoS 3"))?;
+    let will_qos = QoS::from_u8(flags >> 3 & 3).ok_or(DecodeError::malformed("invalid will QoS 3"))?;
     let will_retain = flags & flag::WILL_RETAIN != 0;
     if !has_will && (will_qos != QoS::AtMostOnce || will_retain) {
         // [MQTT-3.1.2-11], [MQTT-3.1.2-13]
@@ -73,7 +73,7 @@ fn fields<'a>(connect: &mut Connect<'a>, header_flags: u8, body: &mut Reader<'a>
     let has_username = flags & flag::USERNAME != 0;
     if has_password && !has_username && !v5 {
         // [MQTT-3.1.2-22] of 3.1.1
-        return Err(DecodeError::malformed("a password without a user name"));
+        return Err(DecodeError::malformed("password without a username"));
     }
     connect.clean_start = flags & flag::CLEAN_START != 0;
     connect.keep_alive_s = body.u16()?;
@@ -109,7 +109,7 @@ fn connect_properties<'a>(connect: &mut Connect<'a>, body: &mut Reader<'a>) -> R
         Ok(())
     })?;
     if connect.auth_data.is_some() && connect.auth_method.is_none() {
-        return Err(DecodeError::protocol("authentication data without authentication method"));
+        return Err(DecodeError::protocol("authentication data without an authentication method"));
     }
     Ok(())
 }
@@ -146,13 +146,13 @@ pub(super) fn read_ack(mut body: Reader<'_>, version: Version) -> Result<ConnAck
         reason_code(code, CodeUse::ConnAck)?
     } else {
         ReasonCode::from_connect_return_code(code)
-            .ok_or(DecodeError::malformed("an undefined CONNACK return code"))?
+            .ok_or(DecodeError::malformed("invalid CONNACK return code"))?
     };
     let mut ack = ConnAck::new(reason);
     ack.session_present = flags == 1;
     if ack.session_present && reason != ReasonCode::Success {
         // [MQTT-3.2.2-6]
-        return Err(DecodeError::protocol("a refusing CONNACK with session present"));
+        return Err(DecodeError::protocol("Session Present is set in an unsuccessful CONNACK"));
     }
     if version == Version::V5 {
         ack_properties(&mut ack, &mut body)?;
@@ -185,7 +185,7 @@ fn ack_properties<'a>(ack: &mut ConnAck<'a>, body: &mut Reader<'a>) -> Result<()
         Ok(())
     })?;
     if ack.auth_data.is_some() && ack.auth_method.is_none() {
-        return Err(DecodeError::protocol("authentication data without authentication method"));
+        return Err(DecodeError::protocol("authentication data without an authentication method"));
     }
     Ok(())
 }

@@ -62,12 +62,12 @@ pub fn is_subscription(first: u8) -> bool {
 pub fn frame_len(buf: &[u8], max_packet: u32) -> Result<Option<usize>, DecodeError> {
     let Some((first, rest)) = buf.split_first() else { return Ok(None) };
     if first >> 4 == 0 {
-        return Err(DecodeError::malformed("packet type 0"));
+        return Err(DecodeError::malformed("invalid packet type 0"));
     }
     let Some((remaining, len_bytes)) = reader::padded_varint(rest)? else { return Ok(None) };
     let total = 1 + len_bytes + remaining as usize;
     if total > max_packet as usize {
-        return Err(DecodeError::new(ReasonCode::PacketTooLarge, "a packet above the maximum packet size"));
+        return Err(DecodeError::new(ReasonCode::PacketTooLarge, "packet exceeds the maximum packet size"));
     }
     Ok(Some(total))
 }
@@ -100,7 +100,7 @@ pub fn decode(packet: &[u8], version: Option<Version>) -> Result<Packet<'_>, Dec
     let v5 = version == Version::V5;
     match first >> 4 {
         kind::PUBLISH => publish(first, body, v5, false).map(Packet::Publish),
-        kind::CONNECT => Err(DecodeError::protocol("a second CONNECT")),
+        kind::CONNECT => Err(DecodeError::protocol("duplicate CONNECT")),
         kind::SUBSCRIBE => {
             check_flags(first, version)?;
             subscribe(&mut body, v5).map(Packet::Subscribe)
@@ -115,7 +115,7 @@ pub fn decode(packet: &[u8], version: Option<Version>) -> Result<Packet<'_>, Dec
             Ok(Packet::PingReq)
         }
         kind::CONNACK | kind::SUBACK | kind::UNSUBACK | kind::PINGRESP => {
-            Err(DecodeError::protocol("a packet that only servers send"))
+            Err(DecodeError::protocol("packet type is only valid from a server"))
         }
         _ => either(first, body, version, false),
     }
@@ -148,7 +148,7 @@ pub fn decode_from_server(packet: &[u8], version: Version) -> Result<Packet<'_>,
             Ok(Packet::PingResp)
         }
         kind::CONNECT | kind::SUBSCRIBE | kind::UNSUBSCRIBE | kind::PINGREQ => {
-            Err(DecodeError::protocol("a packet that only clients send"))
+            Err(DecodeError::protocol("packet type is only valid from a client"))
         }
         _ => either(first, body, version, true),
     }
@@ -162,7 +162,7 @@ fn split(packet: &[u8], version: Option<Version>) -> Result<(u8, Reader<'_>), De
     let first = body.u8()?;
     let remaining = if version == Some(Version::V5) { body.varint()? } else { body.padded_varint()? };
     if remaining as usize != body.len() {
-        return Err(DecodeError::malformed("the packet's length is not what its header says"));
+        return Err(DecodeError::malformed("packet length does not match its header"));
     }
     Ok((first, body))
 }
@@ -182,14 +182,16 @@ fn either<'a>(
         kind::PUBREL => ack(&mut body, v5, CodeUse::SecondAck).map(Packet::PubRel),
         kind::PUBCOMP => ack(&mut body, v5, CodeUse::SecondAck).map(Packet::PubComp),
         kind::DISCONNECT if v5 => disconnect(&mut body, from_server).map(Packet::Disconnect),
-        kind::DISCONNECT if from_server => Err(DecodeError::protocol("a DISCONNECT that only clients send")),
+        kind::DISCONNECT if from_server => {
+            Err(DecodeError::protocol("DISCONNECT is only valid from a client"))
+        }
         kind::DISCONNECT => {
             body.finish()?;
             Ok(Packet::Disconnect(Disconnect::default()))
         }
         kind::AUTH if v5 => auth(&mut body, from_server).map(Packet::Auth),
-        kind::AUTH => Err(DecodeError::malformed("packet type 15, which is reserved before MQTT 5.0")),
-        _ => Err(DecodeError::malformed("packet type 0")),
+        kind::AUTH => Err(DecodeError::malformed("packet type 15 is reserved before MQTT 5.0")),
+        _ => Err(DecodeError::malformed("invalid packet type 0")),
     }
 }
 
@@ -206,10 +208,10 @@ fn check_flags(first: u8, version: Version) -> Result<(), DecodeError> {
 #[inline]
 fn publish(first: u8, mut body: Reader<'_>, v5: bool, from_server: bool) -> Result<Publish<'_>, DecodeError> {
     let dup = first & 0x08 != 0;
-    let qos = QoS::from_u8(first >> 1 & 3).ok_or(DecodeError::malformed("a PUBLISH with QoS 3"))?;
+    let qos = QoS::from_u8(first >> 1 & 3).ok_or(DecodeError::malformed("invalid QoS 3 in PUBLISH"))?;
     if dup && qos == QoS::AtMostOnce {
         // [MQTT-3.3.1-2]
-        return Err(DecodeError::malformed("a PUBLISH with QoS 0 and DUP"));
+        return Err(DecodeError::malformed("DUP is set in a QoS 0 PUBLISH"));
     }
     let name = body.str()?;
     let packet_id = if qos == QoS::AtMostOnce { 0 } else { body.packet_id()? };
@@ -223,9 +225,9 @@ fn publish(first: u8, mut body: Reader<'_>, v5: bool, from_server: bool) -> Resu
     }
     if name.is_empty() && found.topic_alias == 0 {
         return Err(if v5 {
-            DecodeError::protocol("a PUBLISH with neither a topic name nor a topic alias")
+            DecodeError::protocol("PUBLISH with neither a topic name nor a topic alias")
         } else {
-            DecodeError::new(ReasonCode::TopicNameInvalid, "an empty topic name")
+            DecodeError::new(ReasonCode::TopicNameInvalid, "empty topic name")
         });
     }
     Ok(Publish {
@@ -274,9 +276,9 @@ fn ack<'a>(body: &mut Reader<'a>, v5: bool, usage: CodeUse) -> Result<Ack<'a>, D
 
 pub(super) fn reason_code(value: u8, usage: CodeUse) -> Result<ReasonCode, DecodeError> {
     match ReasonCode::from_u8(value) {
-        None => Err(DecodeError::malformed("an undefined reason code")),
+        None => Err(DecodeError::malformed("unknown reason code")),
         Some(code) if code.is_defined_for(usage) => Ok(code),
-        Some(_) => Err(DecodeError::protocol("a reason code that this packet cannot carry")),
+        Some(_) => Err(DecodeError::protocol("invalid reason code for this packet type")),
     }
 }
 
@@ -327,12 +329,12 @@ fn suback<'a>(body: &mut Reader<'a>, v5: bool, usage: CodeUse) -> Result<SubAck<
     }
     let bytes = body.rest();
     if bytes.is_empty() && (v5 || usage == CodeUse::SubAck) {
-        return Err(DecodeError::protocol("an acknowledgement without reason codes"));
+        return Err(DecodeError::protocol("acknowledgement without reason codes"));
     }
     for code in bytes {
         reason_code(*code, usage)?;
         if !v5 && !matches!(code, 0..=2 | 0x80) {
-            return Err(DecodeError::malformed("a SUBACK return code that 3.1.1 does not define"));
+            return Err(DecodeError::malformed("invalid SUBACK return code for MQTT 3.1.1"));
         }
     }
     Ok(SubAck { packet_id, codes: Codes { bytes }, reason_string, user_properties })
@@ -383,7 +385,7 @@ fn auth<'a>(body: &mut Reader<'a>, from_server: bool) -> Result<Auth<'a>, Decode
     })?;
     body.finish()?;
     if auth.method.is_none() {
-        return Err(DecodeError::protocol("an AUTH without authentication method"));
+        return Err(DecodeError::protocol("AUTH without an authentication method"));
     }
     Ok(auth)
 }

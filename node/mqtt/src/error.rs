@@ -40,5 +40,5 @@ impl DecodeError {
 /// A packet to be sent cannot be written in MQTT: a string or binary field above 65,535 bytes,
 /// or more than [`super::MAX_REMAINING_LEN`] bytes after the fixed header. Nothing was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the packet does not fit the limits of MQTT's length fields")]
+#[error("packet exceeds the limits of MQTT's length fields")]
 pub struct Oversize;

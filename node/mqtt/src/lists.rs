@@ -35,13 +35,13 @@ impl<'a> SubscribeFilters<'a> {
             let options = SubOptions::from_byte(rest.u8()?, v5)?;
             if options.no_local && topic::parse_share(text).is_some() {
                 // [MQTT-3.8.3-4]
-                return Err(DecodeError::protocol("no local on a shared subscription"));
+                return Err(DecodeError::protocol("No Local is not allowed on a shared subscription"));
             }
             count += 1;
         }
         if count == 0 {
             // [MQTT-3.8.3-2]
-            return Err(DecodeError::protocol("a SUBSCRIBE without topic filters"));
+            return Err(DecodeError::protocol("SUBSCRIBE without topic filters"));
         }
         Ok(SubscribeFilters { bytes, count })
     }
@@ -75,7 +75,7 @@ impl<'a> Filters<'a> {
         }
         if count == 0 {
             // [MQTT-3.10.3-2]
-            return Err(DecodeError::protocol("an UNSUBSCRIBE without topic filters"));
+            return Err(DecodeError::protocol("UNSUBSCRIBE without topic filters"));
         }
         Ok(Filters { bytes, count })
     }
@@ -124,7 +124,7 @@ impl SubOptions {
         };
         let retain_handling = byte >> 4 & 3;
         if retain_handling == 3 {
-            return Err(DecodeError::protocol("retain handling 3"));
+            return Err(DecodeError::protocol("invalid Retain Handling 3"));
         }
         Ok(SubOptions { qos, no_local: byte & 4 != 0, retain_as_published: byte & 8 != 0, retain_handling })
     }

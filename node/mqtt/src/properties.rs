@@ -207,10 +207,10 @@ fn next<'a>(
 ) -> Result<Property<'a>, DecodeError> {
     let id = block.u8()?;
     if !allowed.has(id) {
-        return Err(DecodeError::malformed("a property that is unknown or not allowed in this packet"));
+        return Err(DecodeError::malformed("property is unknown or not allowed in this packet"));
     }
     if seen.has(id) && !repeatable.has(id) {
-        return Err(DecodeError::protocol("a property that may come only once is repeated"));
+        return Err(DecodeError::protocol("duplicate property"));
     }
     seen.insert(id);
     Property::read(id, block)
@@ -279,7 +279,7 @@ fn read_message_block(
                     // [MQTT-3.3.4-6]
                     return Err(DecodeError::new(
                         ReasonCode::ProtocolError,
-                        "a subscription identifier in a client's PUBLISH",
+                        "subscription identifier in a client's PUBLISH",
                     ));
                 }
             }

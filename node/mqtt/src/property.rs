@@ -175,14 +175,14 @@ impl<'a> Property<'a> {
         use Property::*;
         Ok(match id {
             id::PAYLOAD_FORMAT_INDICATOR => {
-                PayloadFormatIndicator(flag(from, "payload format indicator above 1")?)
+                PayloadFormatIndicator(flag(from, "Payload Format Indicator must be 0 or 1")?)
             }
             id::MESSAGE_EXPIRY_INTERVAL => MessageExpiryInterval(from.u32()?),
             id::CONTENT_TYPE => ContentType(from.str()?),
             id::RESPONSE_TOPIC => ResponseTopic(response_topic(from.str()?)?),
             id::CORRELATION_DATA => CorrelationData(from.binary()?),
             id::SUBSCRIPTION_IDENTIFIER => match from.varint()? {
-                0 => return Err(DecodeError::protocol("subscription identifier 0")),
+                0 => return Err(DecodeError::protocol("Subscription Identifier must not be 0")),
                 id => SubscriptionIdentifier(id),
             },
             id::SESSION_EXPIRY_INTERVAL => SessionExpiryInterval(from.u32()?),
@@ -191,45 +191,48 @@ impl<'a> Property<'a> {
             id::AUTHENTICATION_METHOD => AuthenticationMethod(from.str()?),
             id::AUTHENTICATION_DATA => AuthenticationData(from.binary()?),
             id::REQUEST_PROBLEM_INFORMATION => {
-                RequestProblemInformation(flag(from, "request problem information above 1")?)
+                RequestProblemInformation(flag(from, "Request Problem Information must be 0 or 1")?)
             }
             id::WILL_DELAY_INTERVAL => WillDelayInterval(from.u32()?),
             id::REQUEST_RESPONSE_INFORMATION => {
-                RequestResponseInformation(flag(from, "request response information above 1")?)
+                RequestResponseInformation(flag(from, "Request Response Information must be 0 or 1")?)
             }
             id::RESPONSE_INFORMATION => ResponseInformation(from.str()?),
             id::SERVER_REFERENCE => ServerReference(from.str()?),
             id::REASON_STRING => ReasonString(from.str()?),
             id::RECEIVE_MAXIMUM => match from.u16()? {
-                0 => return Err(DecodeError::protocol("receive maximum 0")),
+                0 => return Err(DecodeError::protocol("Receive Maximum must not be 0")),
                 max => ReceiveMaximum(max),
             },
             id::TOPIC_ALIAS_MAXIMUM => TopicAliasMaximum(from.u16()?),
             id::TOPIC_ALIAS => match from.u16()? {
-                0 => return Err(DecodeError::new(ReasonCode::TopicAliasInvalid, "topic alias 0")),
+                0 => {
+                    return Err(DecodeError::new(ReasonCode::TopicAliasInvalid, "Topic Alias must not be 0"));
+                }
                 alias => TopicAlias(alias),
             },
             id::MAXIMUM_QOS => match from.u8()? {
                 0 => MaximumQoS(QoS::AtMostOnce),
                 1 => MaximumQoS(QoS::AtLeastOnce),
-                _ => return Err(DecodeError::protocol("maximum QoS above 1")),
+                _ => return Err(DecodeError::protocol("Maximum QoS must be 0 or 1")),
             },
-            id::RETAIN_AVAILABLE => RetainAvailable(flag(from, "retain available above 1")?),
+            id::RETAIN_AVAILABLE => RetainAvailable(flag(from, "Retain Available must be 0 or 1")?),
             id::USER_PROPERTY => UserProperty(from.str()?, from.str()?),
             id::MAXIMUM_PACKET_SIZE => match from.u32()? {
-                0 => return Err(DecodeError::protocol("maximum packet size 0")),
+                0 => return Err(DecodeError::protocol("Maximum Packet Size must not be 0")),
                 max => MaximumPacketSize(max),
             },
             id::WILDCARD_SUBSCRIPTION_AVAILABLE => {
-                WildcardSubscriptionAvailable(flag(from, "wildcard subscription available above 1")?)
+                WildcardSubscriptionAvailable(flag(from, "Wildcard Subscription Available must be 0 or 1")?)
             }
-            id::SUBSCRIPTION_IDENTIFIER_AVAILABLE => {
-                SubscriptionIdentifierAvailable(flag(from, "subscription identifier available above 1")?)
-            }
+            id::SUBSCRIPTION_IDENTIFIER_AVAILABLE => SubscriptionIdentifierAvailable(flag(
+                from,
+                "Subscription Identifier Available must be 0 or 1",
+            )?),
             id::SHARED_SUBSCRIPTION_AVAILABLE => {
-                SharedSubscriptionAvailable(flag(from, "shared subscription available above 1")?)
+                SharedSubscriptionAvailable(flag(from, "Shared Subscription Available must be 0 or 1")?)
             }
-            _ => return Err(DecodeError::malformed("an unknown property")),
+            _ => return Err(DecodeError::malformed("unknown property")),
         })
     }
 }
@@ -247,8 +250,8 @@ fn response_topic(text: &str) -> Result<&str, DecodeError> {
     match topic::valid_name(text, usize::MAX) {
         Ok(()) => Ok(text),
         Err(topic::TopicError::WildcardInName) => {
-            Err(DecodeError::new(ReasonCode::TopicNameInvalid, "a wildcard in the response topic"))
+            Err(DecodeError::new(ReasonCode::TopicNameInvalid, "wildcard in the response topic"))
         }
-        Err(_) => Err(DecodeError::new(ReasonCode::TopicNameInvalid, "an empty response topic")),
+        Err(_) => Err(DecodeError::new(ReasonCode::TopicNameInvalid, "empty response topic")),
     }
 }

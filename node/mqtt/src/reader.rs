@@ -8,7 +8,7 @@ pub(super) struct Reader<'a> {
     rest: &'a [u8],
 }
 
-const SHORT: DecodeError = DecodeError::malformed("the packet ends inside a field");
+const SHORT: DecodeError = DecodeError::malformed("truncated packet");
 
 impl<'a> Reader<'a> {
     #[inline]
@@ -88,9 +88,9 @@ impl<'a> Reader<'a> {
     #[inline]
     pub fn str(&mut self) -> Result<&'a str, DecodeError> {
         let text = std::str::from_utf8(self.binary()?)
-            .map_err(|_| DecodeError::malformed("a string is not valid UTF-8"))?;
+            .map_err(|_| DecodeError::malformed("string is not valid UTF-8"))?;
         if has_nul(text.as_bytes()) {
-            return Err(DecodeError::malformed("a string contains U+0000"));
+            return Err(DecodeError::malformed("string contains U+0000"));
         }
         Ok(text)
     }
@@ -99,7 +99,7 @@ impl<'a> Reader<'a> {
     #[inline]
     pub fn packet_id(&mut self) -> Result<u16, DecodeError> {
         match self.u16()? {
-            0 => Err(DecodeError::protocol("packet identifier 0")),
+            0 => Err(DecodeError::protocol("packet identifier must not be 0")),
             id => Ok(id),
         }
     }
@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
         if self.rest.is_empty() {
             Ok(())
         } else {
-            Err(DecodeError::malformed("bytes after the end of the packet's last field"))
+            Err(DecodeError::malformed("trailing bytes after the packet's last field"))
         }
     }
 }
@@ -127,7 +127,7 @@ fn has_nul(bytes: &[u8]) -> bool {
 pub(super) fn varint(bytes: &[u8]) -> Result<Option<(u32, usize)>, DecodeError> {
     match padded_varint(bytes)? {
         Some((_, len)) if len > 1 && bytes[len - 1] == 0 => {
-            Err(DecodeError::malformed("a variable byte integer is not in its shortest form"))
+            Err(DecodeError::malformed("variable byte integer is not minimally encoded"))
         }
         read => Ok(read),
     }
@@ -144,7 +144,7 @@ pub(super) fn padded_varint(bytes: &[u8]) -> Result<Option<(u32, usize)>, Decode
         }
     }
     if bytes.len() >= 4 {
-        return Err(DecodeError::malformed("a variable byte integer takes more than four bytes"));
+        return Err(DecodeError::malformed("variable byte integer exceeds four bytes"));
     }
     Ok(None)
 }

@@ -62,11 +62,11 @@ impl Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tls(error) => error.fmt(f),
-            Self::ProxySource => f.write_str("it is not in proxy_trusted of the listener"),
+            Self::ProxySource => f.write_str("source address is not in the listener's proxy_trusted"),
             Self::ProxyHeader(malformed) => malformed.fmt(f),
             Self::ForwardedHeader(invalid) => invalid.fmt(f),
-            Self::Address | Self::ForwardedAddress => f.write_str("its address is not admitted"),
-            Self::Origin(origin) => write!(f, "its page is from {origin}"),
+            Self::Address | Self::ForwardedAddress => f.write_str("source address is not allowed"),
+            Self::Origin(origin) => write!(f, "origin {origin} is not allowed"),
         }
     }
 }

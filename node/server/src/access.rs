@@ -75,7 +75,7 @@ pub(super) async fn access(
         None => None,
         Some(path) => {
             let users = env::blocking(move || UserTable::load(&path)).await?;
-            info!(users = users.len(), "clients may authenticate themselves by SCRAM-SHA-256");
+            info!(users = users.len(), "SCRAM-SHA-256 authentication is enabled");
             Some(users)
         }
     };

@@ -17,11 +17,11 @@ use util::env;
 /// The header of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Header {
-    /// The id of the cluster.
+    /// The ID of the cluster.
     pub cluster: String,
-    /// When it was made, by the clock of the node that made it: milliseconds since 1970.
+    /// Creation time by the originating node's clock, as Unix time in milliseconds.
     pub made_at_ms: u64,
-    /// The version of the node that made it.
+    /// The version of the node that created the backup.
     pub version: String,
     /// The feature level that a node needs to read it.
     pub feature_level: u32,
@@ -75,7 +75,8 @@ impl<R: Read> Backup<R> {
         })?;
         if header.feature_level > FEATURE_LEVEL {
             let what = format!(
-                "the backup was made by version {}, and this version is too old to read it; use that one or a newer",
+                "the backup was made by version {}, and this version is too old to read it; use that \
+                 version or later",
                 header.version
             );
             return Err(io::Error::new(ErrorKind::Unsupported, what));

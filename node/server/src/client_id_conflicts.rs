@@ -30,7 +30,7 @@ pub(super) async fn log(node: Arc<Node>, member: Arc<Member>) {
             ?client,
             address = address.map(tracing::field::display),
             other = other.map(tracing::field::display),
-            "clients with one client id throw each other out: give each an id of its own"
+            "clients with the same client ID keep disconnecting each other: give each a unique ID"
         );
     }
 }

@@ -50,8 +50,8 @@ pub fn room_for_clients(config: &Config) -> u32 {
     if room < wanted {
         let bound = if matches!(config.limits.max_connections, AutoOr::Auto) { "at least " } else { "" };
         tracing::warn!(
-            "limits.max_connections allows {bound}{wanted}, but with {descriptors} descriptors there is room for {room} \
-             connections; raise the limit of open files (ulimit -n, LimitNOFILE=)"
+            "limits.max_connections allows {bound}{wanted}, but {descriptors} file descriptors only allow \
+             {room} connections; raise the open file limit (ulimit -n, LimitNOFILE=)"
         );
     }
     room

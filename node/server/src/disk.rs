@@ -55,9 +55,9 @@ impl Disk {
     pub fn trouble(&self) -> Option<String> {
         let free_mib = self.free_bytes() >> 20;
         if self.is_waiting() {
-            Some(format!("its disk is full ({free_mib} MiB free): the log waits for room"))
+            Some(format!("its disk is full ({free_mib} MiB free): Raft log writes are blocked"))
         } else if self.is_short() {
-            Some(format!("its disk is full ({free_mib} MiB free): it refuses writes"))
+            Some(format!("its disk is full ({free_mib} MiB free): refusing writes"))
         } else {
             None
         }
@@ -73,8 +73,8 @@ impl Disk {
         self.waiting.store(waiting, Ordering::Relaxed);
         self.short.store(short, Ordering::Relaxed);
         match (was_short, short) {
-            (false, true) => warn!(free_bytes, min_bytes, "the disk is full: refusing writes of clients"),
-            (true, false) => info!(free_bytes, "the disk has room again"),
+            (false, true) => warn!(free_bytes, min_bytes, "the disk is full: refusing client writes"),
+            (true, false) => info!(free_bytes, "disk space is available again"),
             _ => {}
         }
     }
@@ -120,7 +120,7 @@ pub(super) async fn watch(
                 let min_bytes = node.configuration().now().node.disk_free_min_bytes;
                 node.disk().measured(stat.f_bavail * stat.f_frsize, min_bytes, log.is_waiting());
             }
-            Err(error) => warn!(%error, dir = %dir.display(), "cannot read the free space of the disk"),
+            Err(error) => warn!(%error, dir = %dir.display(), "cannot determine free disk space"),
         }
         member.raft.set_trouble(node.trouble());
         let lately = handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_PAUSE);
@@ -131,8 +131,8 @@ pub(super) async fn watch(
         {
             handed_over = Some(env::now());
             match member.raft.leadership().transfer(None).await {
-                Ok(to) => info!("handed leadership over to node {to:016x} because the disk is full"),
-                Err(error) => warn!(%error, "the disk is full, but leadership cannot be handed over"),
+                Ok(to) => info!("transferred leadership to node {to:016x} because the disk is full"),
+                Err(error) => warn!(%error, "the disk is full, but leadership cannot be transferred"),
             }
         }
     }
@@ -148,13 +148,13 @@ mod tests {
         disk.measured(100, 100, false);
         assert_eq!((disk.is_short(), disk.trouble()), (false, None));
         disk.measured(99, 100, false);
-        assert!(disk.is_short() && disk.trouble().expect("told").contains("refuses writes"));
+        assert!(disk.is_short() && disk.trouble().expect("told").contains("refusing writes"));
         disk.measured(124, 100, false);
         assert!(disk.is_short());
         disk.measured(125, 100, false);
         assert!(!disk.is_short());
         disk.measured(1 << 30, 100, true);
-        assert!(disk.is_short() && disk.trouble().expect("told").contains("waits for room"));
+        assert!(disk.is_short() && disk.trouble().expect("told").contains("writes are blocked"));
     }
 
     #[test]

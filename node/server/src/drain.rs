@@ -96,9 +96,9 @@ pub(super) async fn run(broker: Arc<Broker>, raft: raft::Node, mut stop: watch::
 async fn hand_over(broker: &Broker, raft: &raft::Node) {
     let Some(to) = successor(&raft.status(), &broker.state()) else { return };
     match tokio::time::timeout(HAND_OVER, raft.leadership().transfer(Some(to))).await {
-        Ok(Ok(to)) => info!("handed leadership over to node {to:016x} because this node drains"),
-        Ok(Err(error)) => warn!(%error, "this node drains, but leadership cannot be handed over"),
-        Err(_) => warn!("this node drains, but no other node took over leadership in time"),
+        Ok(Ok(to)) => info!("transferred leadership to node {to:016x} because this node is draining"),
+        Ok(Err(error)) => warn!(%error, "this node is draining, but leadership cannot be transferred"),
+        Err(_) => warn!("this node is draining, but the leadership transfer timed out"),
     }
 }
 

@@ -13,7 +13,10 @@ use state::NodeId;
 /// Why a node does not start, or cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("{key}: cannot listen on {address}: {source}; stop what uses it, or choose another address")]
+    #[error(
+        "{key}: cannot listen on {address}: {source}; stop the process that is using it, or choose another \
+         address"
+    )]
     Bind { address: SocketAddr, key: &'static str, source: io::Error },
     #[error(transparent)]
     Mqtt(#[from] BindError),
@@ -46,16 +49,17 @@ pub enum StartError {
     #[error("cannot restore this backup: {0}")]
     Backup(io::Error),
     #[error(
-        "another process runs as this node ({id:016x}), at {at}: {dir} is a copy of its data directory, or this \
-         machine is a clone of its machine. To run this one as a separate node, empty the directory, set another \
-         node.name and cluster.advertise, and join it with a new token. To replace the other process, stop that \
-         one first"
+        "another process is running as this node ({id:016x}), at {at}: {dir} is a copy of its data \
+         directory, or this machine is a clone of its machine. To run this one as a separate node, empty \
+         the directory, set another node.name and cluster.advertise, and join it with a new token. To \
+         replace the other process, stop that one first"
     )]
     Twin { id: NodeId, at: String, dir: String },
     #[error("{0}")]
     Change(String),
     #[error(
-        "this node was forgotten by its cluster: {0}; empty its data directory and join it again with a new token to use it as a new node"
+        "this node was removed from its cluster: {0}; empty its data directory and join it again with a new \
+         token to use it as a new node"
     )]
     Removed(String),
 }

@@ -279,7 +279,7 @@ impl Member {
                     drop(self.raft.proposer().begin_epoch(epoch, self.info.clone()));
                     return self.lease.poke();
                 }
-                Err(error) => error!(%error, "cannot start an epoch: it cannot be stored on disk"),
+                Err(error) => error!(%error, "cannot persist a new epoch"),
             }
             tokio::select! {
                 () = tokio::time::sleep(EPOCH_RETRY_PAUSE) => {}

@@ -146,7 +146,7 @@ impl Watched {
         }
         let (resident_bytes, limit_bytes) = self.overload.memory_bytes();
         if is_short {
-            warn!(resident_bytes, limit_bytes, "memory is short: refusing new retained and delayed messages");
+            warn!(resident_bytes, limit_bytes, "low on memory: refusing new retained and delayed messages");
         } else {
             info!(resident_bytes, limit_bytes, "accepting new retained and delayed messages again");
         }
@@ -170,7 +170,7 @@ impl Watched {
         } else if now == Level::Normal {
             info!(measured, "this node is no longer overloaded");
         } else {
-            info!(level = now.name(), measured, "this node is less overloaded");
+            info!(level = now.name(), measured, "overload level decreased");
         }
     }
 }

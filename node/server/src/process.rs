@@ -24,7 +24,8 @@ use super::{Configuration, Frontend, StartError, reload, service_manager};
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a node that was removed is still running.
-pub const REMOVED: &str = "this node was removed from its cluster; it joins again as a new node when it is restarted (cluster.rejoin)";
+pub const REMOVED: &str =
+    "this node was removed from its cluster; it will rejoin as a new node on restart (cluster.rejoin)";
 
 /// Everything a node listens on, bound before anything is started.
 struct Listeners {
@@ -274,8 +275,8 @@ async fn bind(config: &Config, loops: usize) -> Result<Listeners, StartError> {
     if api_tls.is_none() && !config.api.bind.ip().to_canonical().is_loopback() {
         warn!(
             address = %config.api.bind,
-            "api.bind can be reached from other machines, and keys are sent unencrypted: set api.cert_file and \
-             api.key_file"
+            "api.bind is reachable from other machines, and API keys are sent unencrypted: set \
+             api.cert_file and api.key_file"
         );
     }
     let peer = tcp(config.cluster.bind, "cluster.bind").await?;

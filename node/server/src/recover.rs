@@ -25,7 +25,7 @@ impl Survivor {
     /// # Errors
     /// The node is running, was never in a cluster, or its data cannot be read.
     pub fn open(dir: DataDir) -> Result<Self, StartError> {
-        let none = || StartError::Change(format!("{} holds no cluster's data", dir.root().display()));
+        let none = || StartError::Change(format!("{} contains no cluster data", dir.root().display()));
         if !dir.meta().exists() {
             return Err(none());
         }

@@ -49,7 +49,7 @@ pub async fn reload(node: &Node, by: &str) -> Result<Reload, ReloadError> {
             audit::operator(by, "config_reloaded", &changed, Ok(()));
             let waiting = in_force.config().changed(read.config());
             if !waiting.is_empty() {
-                warn!("these changed keys need a restart: {}", waiting.join(", "));
+                warn!("these changed keys require a restart: {}", waiting.join(", "));
             }
         }
         Err(error) => {
@@ -58,7 +58,7 @@ pub async fn reload(node: &Node, by: &str) -> Result<Reload, ReloadError> {
             // One line for one event.
             let why = why.replace('\n', "; ");
             audit::operator(by, "config_reloaded", &"", Err(&why));
-            warn!("the configuration was not reloaded, and nothing has changed: {why}");
+            warn!("configuration reload failed; nothing was changed: {why}");
         }
     }
     outcome
@@ -149,13 +149,13 @@ async fn renew_certificates(node: &Node) {
         match env::blocking(move || reading.is_outdated().then(|| reading.reload())).await {
             None => {}
             Some(Ok(())) => renewed(acceptor),
-            Some(Err(error)) => error!(%error, "cannot reload certificates; the old ones stay in use"),
+            Some(Err(error)) => error!(%error, "cannot reload certificates; keeping the previous ones"),
         }
     }
 }
 
 fn renewed(acceptor: &Acceptor) {
-    info!("{}: the certificates were read again", acceptor.section());
+    info!("{}: certificates reloaded", acceptor.section());
 }
 
 /// Reloads at every SIGHUP, and renews changed certificates, until the node has stopped. Connections stay.

@@ -26,13 +26,13 @@ pub(super) fn check(packet: &Packet<'_>, limits: &Limits) -> Result<(), DecodeEr
 
 fn check_connect(connect: &Connect<'_>, limits: &Limits) -> Result<(), DecodeError> {
     if connect.client_id.len() > usize::from(limits.client_id_max_bytes) {
-        return Err(DecodeError::new(ReasonCode::ClientIdentifierNotValid, "a client id that is too long"));
+        return Err(DecodeError::new(ReasonCode::ClientIdentifierNotValid, "client ID is too long"));
     }
     let mut of_will = UserProperties::NONE;
     if let Some(will) = &connect.will {
         check_topic(will.topic, limits)?;
         if will.payload.len() > usize::from(limits.will_max_bytes) {
-            return Err(DecodeError::new(ReasonCode::QuotaExceeded, "a will that is too large"));
+            return Err(DecodeError::new(ReasonCode::QuotaExceeded, "will message is too large"));
         }
         check_format(&will.properties, will.payload, limits)?;
         of_will = will.properties.user_properties();
@@ -50,7 +50,7 @@ pub(super) fn check_format(
     let checked = limits.check_payload_format && properties.payload_is_text();
     if checked && std::str::from_utf8(payload).is_err() {
         let reason = ReasonCode::PayloadFormatInvalid;
-        return Err(DecodeError::new(reason, "a payload that is marked as text and is not UTF-8"));
+        return Err(DecodeError::new(reason, "payload is marked as text but is not valid UTF-8"));
     }
     Ok(())
 }
@@ -60,10 +60,10 @@ pub(super) fn check_format(
 pub(super) fn check_topic(name: &str, limits: &Limits) -> Result<(), DecodeError> {
     let levels_max = usize::from(limits.topic_levels_max);
     if name.len() > levels_max && topic::level_count(name) > levels_max {
-        return Err(DecodeError::new(ReasonCode::TopicNameInvalid, "more topic levels than allowed"));
+        return Err(DecodeError::new(ReasonCode::TopicNameInvalid, "too many topic levels"));
     }
     if name.len() > usize::from(limits.topic_max_bytes) {
-        return Err(DecodeError::new(ReasonCode::TopicNameInvalid, "a topic that is longer than allowed"));
+        return Err(DecodeError::new(ReasonCode::TopicNameInvalid, "topic is too long"));
     }
     Ok(())
 }
@@ -82,7 +82,7 @@ fn check_properties(all: [UserProperties<'_>; 2], limits: &Limits) -> Result<(),
         bytes += UserProperties::MIN_BYTES + name.len() + value.len();
     }
     if count > most || bytes > most_bytes {
-        return Err(DecodeError::new(ReasonCode::QuotaExceeded, "more user properties than allowed"));
+        return Err(DecodeError::new(ReasonCode::QuotaExceeded, "too many user properties"));
     }
     Ok(())
 }

@@ -134,7 +134,7 @@ impl Conn {
         self.trace(|| {
             let event = packet.map_or_else(|| Event::here("closing"), Event::sent);
             let taken_over =
-                (cause == Cause::TakenOver).then_some("another connection has the client id now");
+                (cause == Cause::TakenOver).then_some("session taken over by another connection");
             Event { reason: Some(code), ..event.saying(text.or(taken_over).unwrap_or_default()) }
         });
         self.writer().finish_if_written();

@@ -324,8 +324,8 @@ impl Inbound {
                 (Some(_), _) => "by the client",
                 (None, Some(Cause::TakenOver)) => "taken over",
                 (None, Some(Cause::Server)) => "by this node",
-                (None, Some(Cause::Lost)) => "by this node, for what the client did",
-                (None, None) => "the client ended the connection without DISCONNECT, or it was lost",
+                (None, Some(Cause::Lost)) => "by this node, after a client error",
+                (None, None) => "connection lost or closed without DISCONNECT",
             })
         });
         if !std::mem::take(&mut self.known) {
@@ -561,16 +561,18 @@ impl Inbound {
                 self.connect(conn, &connect, bytes, batch.now_ms)
             }
             // [MQTT-3.1.0-2]
-            Packet::Connect(_) => Err(DecodeError::protocol("a second CONNECT")),
+            Packet::Connect(_) => Err(DecodeError::protocol("duplicate CONNECT")),
             Packet::Auth(auth) => self.auth(conn, &auth, batch.now_ms),
-            _ => Err(DecodeError::protocol("a packet that only servers send")),
+            _ => Err(DecodeError::protocol("packet type is only valid from a server")),
         }
     }
 
     fn disconnect(&mut self, conn: &Arc<Conn>, disconnect: &Disconnect<'_>) -> Result<(), DecodeError> {
         if self.expires_at_once && disconnect.session_expiry_s.is_some_and(|s| s != 0) {
             // [MQTT-3.14.2.2.2]
-            return Err(DecodeError::protocol("a session expiry in DISCONNECT after none in CONNECT"));
+            return Err(DecodeError::protocol(
+                "DISCONNECT cannot set a session expiry if it was 0 in CONNECT",
+            ));
         }
         conn.trace(|| Event { reason: Some(disconnect.reason), ..Event::received("DISCONNECT") });
         let expiry_max_s = conn.limits().session_expiry_max_s;
@@ -618,7 +620,7 @@ fn client_ack(
     let wants_more = conn
         .deliveries()
         .acknowledged(kind, ack, &mut batch.steps)
-        .map_err(|reason| DecodeError::new(reason, "an acknowledgement that the delivery does not await"))?;
+        .map_err(|reason| DecodeError::new(reason, "unexpected acknowledgement type for this delivery"))?;
     batch.wants_more |= wants_more;
     Ok(())
 }
@@ -671,7 +673,7 @@ fn unsubscribe_from(
     let too_many = filters.len() > usize::from(conn.limits().filters_max);
     if too_many && conn.version() != Version::V5 {
         // UNSUBACK of 3.x has no error code.
-        return Err(DecodeError::new(ReasonCode::QuotaExceeded, "more filters than allowed"));
+        return Err(DecodeError::new(ReasonCode::QuotaExceeded, "too many topic filters"));
     }
     batch.check_stall |= conn.acks().begin_subscription(filters.len());
     if too_many {

@@ -12,17 +12,17 @@ const COMMAND_KINDS: u32 = 44;
 /// Why bytes are not a pack.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PackError {
-    #[error("the pack has format version {0}, this node knows {VERSION}")]
+    #[error("the pack has format version {0}, this node supports {VERSION}")]
     Version(u8),
-    #[error("the pack has a command of kind {0}, this node knows {COMMAND_KINDS} kinds; upgrade it")]
+    #[error("the pack has a command of kind {0}, this node supports {COMMAND_KINDS} kinds; upgrade it")]
     UnknownCommand(u32),
-    #[error("the pack is damaged: {0}")]
+    #[error("the pack is corrupt: {0}")]
     Damaged(#[from] postcard::Error),
-    #[error("the pack is damaged: {0} bytes follow its end")]
+    #[error("the pack is corrupt: {0} trailing bytes")]
     TrailingBytes(usize),
-    #[error("the pack is damaged: a command in parts is itself a part")]
+    #[error("the pack is corrupt: nested multipart command")]
     NestedParts,
-    #[error("this build understands feature level {understood}, the cluster uses {used}; start a newer one")]
+    #[error("this build supports feature level {understood}, but the cluster uses {used}; upgrade this node")]
     Outdated { understood: u32, used: u32 },
 }
 

@@ -76,7 +76,7 @@ impl DropReason {
             Self::SlowSubscriber => "the subscriber is too slow",
             Self::NoMember => "no member of the shared subscription was available",
             Self::Disconnected => "the subscriber disconnected",
-            Self::Overloaded => "the cluster had no room for a QoS 0 publish",
+            Self::Overloaded => "the cluster had no capacity for a QoS 0 publish",
             Self::Purged => "an operator purged the work queue",
         }
     }

@@ -23,31 +23,29 @@ pub enum BadPem {
     #[error(transparent)]
     NotText(#[from] NotText),
     #[error(
-        "is not PEM: its line breaks are missing or written as \\n; -----BEGIN …----- and -----END …----- must \
-         be lines of their own"
+        "is not PEM: its line breaks are missing or written as \\n; -----BEGIN …----- and -----END …----- \
+         must be on separate lines"
     )]
     NoLineBreaks,
     #[error(
-        "is not PEM: line {0} is damaged; it should be -----BEGIN KIND----- or -----END KIND-----, with five \
-             dashes on either side"
+        "is not PEM: line {0} is malformed; expected -----BEGIN KIND----- or -----END KIND-----, with five \
+         dashes on either side"
     )]
     Marker(usize),
-    #[error("is not PEM: the block that begins in line {0} has no end")]
+    #[error("is not PEM: the block that begins on line {0} has no END line")]
     NoEnd(usize),
-    #[error("is not PEM: the block that ends in line {0} has no beginning")]
+    #[error("is not PEM: the block that ends on line {0} has no BEGIN line")]
     NoBeginning(usize),
-    #[error("is not PEM: the content of the block that begins in line {0} is damaged")]
+    #[error("is not PEM: the block that begins on line {0} is corrupt")]
     Damaged(usize),
     #[error(
-        "is encrypted, and a node cannot ask for the passphrase: decrypt it with `openssl pkey -in FILE -out \
-         NEW_FILE`"
+        "is encrypted, and a node cannot prompt for the passphrase: decrypt it with `openssl pkey -in FILE \
+         -out NEW_FILE`"
     )]
     Encrypted,
-    #[error(
-        "has a block in line {line} that begins with -----BEGIN {label}-----, which cannot be read: {remedy}"
-    )]
+    #[error("has an unsupported -----BEGIN {label}----- block on line {line}: {remedy}")]
     Unread { line: usize, label: String, remedy: &'static str },
-    #[error("holds no {what}: it needs a block that begins with -----BEGIN {label}-----")]
+    #[error("contains no {what}: expected a block that begins with -----BEGIN {label}-----")]
     None { what: &'static str, label: &'static str },
 }
 
@@ -72,37 +70,37 @@ const CERTIFICATE: Kind = Kind {
     unread: &[
         (
             "TRUSTED CERTIFICATE",
-            "save it alone, and `openssl x509 -in FILE -out NEW_FILE` writes a plain certificate",
+            "save it to a separate file and convert it with `openssl x509 -in FILE -out NEW_FILE`",
         ),
-        ("X509 CERTIFICATE", "write CERTIFICATE in its first and last line"),
-        ("PKCS7", "`openssl pkcs7 -in FILE -print_certs -out NEW_FILE` writes its certificates"),
+        ("X509 CERTIFICATE", "change the label to CERTIFICATE in its first and last lines"),
+        ("PKCS7", "extract its certificates with `openssl pkcs7 -in FILE -print_certs -out NEW_FILE`"),
         (
             "PKCS #7 SIGNED DATA",
-            "`openssl pkcs7 -in FILE -print_certs -out NEW_FILE` writes its certificates",
+            "extract its certificates with `openssl pkcs7 -in FILE -print_certs -out NEW_FILE`",
         ),
-        ("CMS", "`openssl pkcs7 -in FILE -print_certs -out NEW_FILE` writes its certificates"),
+        ("CMS", "extract its certificates with `openssl pkcs7 -in FILE -print_certs -out NEW_FILE`"),
     ],
 };
 
 const REVOCATION_LIST: Kind = Kind {
     what: "revocation list",
     label: "X509 CRL",
-    unread: &[("CRL", "write X509 CRL in its first and last line")],
+    unread: &[("CRL", "change the label to X509 CRL in its first and last lines")],
 };
 
 const PRIVATE_KEY: Kind = Kind {
     what: "private key",
     label: "PRIVATE KEY",
     unread: &[
-        ("OPENSSH PRIVATE KEY", "`ssh-keygen -p -m PKCS8 -f FILE` converts it"),
-        ("DSA PRIVATE KEY", "TLS needs an RSA, EC or Ed25519 key"),
+        ("OPENSSH PRIVATE KEY", "convert it with `ssh-keygen -p -m PKCS8 -f FILE`"),
+        ("DSA PRIVATE KEY", "TLS requires an RSA, EC or Ed25519 key"),
     ],
 };
 
 const PUBLIC_KEY: Kind = Kind {
     what: "public key",
     label: "PUBLIC KEY",
-    unread: &[("RSA PUBLIC KEY", "`openssl rsa -RSAPublicKey_in -in FILE -pubout` converts it")],
+    unread: &[("RSA PUBLIC KEY", "convert it with `openssl rsa -RSAPublicKey_in -in FILE -pubout`")],
 };
 
 /// All certificates of a file, at least one.
@@ -298,8 +296,8 @@ mod tests {
         }
         let trusted = b.replace("CERTIFICATE", "TRUSTED CERTIFICATE");
         let error = certificates(format!("{a}{trusted}").as_bytes()).expect_err("not read").to_string();
-        assert!(error.contains(&format!("in line {second}")) && error.contains("openssl x509"), "{error}");
-        let error = revocation_lists(a.as_bytes()).expect_err("there is none").to_string();
+        assert!(error.contains(&format!("on line {second}")) && error.contains("openssl x509"), "{error}");
+        let error = revocation_lists(a.as_bytes()).expect_err("not found").to_string();
         assert!(error.ends_with("-----BEGIN X509 CRL-----"), "{error}");
     }
 

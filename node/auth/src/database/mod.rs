@@ -151,7 +151,7 @@ fn identity(database: &dyn Database) -> Result<Placeholder, BadSetting> {
     candidates.find(|placeholder| database.binds(Query::User, *placeholder)).ok_or_else(|| {
         BadSetting::new(
             Query::User.key(),
-            "has to select the user by ${username}, ${clientid} or ${cert_common_name}",
+            "must select the user by ${username}, ${clientid} or ${cert_common_name}",
         )
     })
 }
@@ -286,7 +286,7 @@ impl Shared {
     fn warn(&self, error: &LookupError) {
         if let Some(more) = self.log.permit() {
             let what: String = error.to_string().chars().take(ERROR_MAX_CHARS).collect();
-            tracing::warn!(what, more, "the authentication database cannot be used; clients are refused");
+            tracing::warn!(what, more, "authentication database lookup failed; refusing clients");
         }
     }
 }

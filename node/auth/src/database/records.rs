@@ -28,9 +28,9 @@ pub struct UserRecord {
 /// Why a result cannot be used. Never contains a hash.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadRecord {
-    #[error("several rows match: the query has to select one user")]
+    #[error("multiple rows match: the query must select one user")]
     Ambiguous,
-    #[error("there is no column {0}: name it with AS")]
+    #[error("missing column {0}: alias it with AS")]
     MissingColumn(&'static str),
     #[error("the column {0} is not text")]
     NotText(&'static str),
@@ -39,7 +39,7 @@ pub enum BadRecord {
     Padded(&'static str),
     #[error("the password hash {0}")]
     Hash(#[from] BadHash),
-    #[error("the password hash does not name its algorithm: set auth.database.hash")]
+    #[error("the password hash does not identify its algorithm: set auth.database.hash")]
     NoScheme,
     #[error("more than {RULES_MAX} rows")]
     TooManyRules,

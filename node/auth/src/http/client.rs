@@ -60,7 +60,7 @@ pub enum UrlError {
     Syntax(http::uri::InvalidUri),
     #[error("{EXPECTED_URL}, with a host")]
     NoAuthority,
-    #[error("a URL must not hold a user or a password")]
+    #[error("the URL must not contain a username or password")]
     Credentials,
     #[error("{EXPECTED_URL}")]
     NotHttp,
@@ -91,9 +91,9 @@ impl fmt::Display for Url {
 /// Why there is no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoAnswer {
-    #[error("no answer in {} ms", .0.as_millis())]
+    #[error("timed out after {} ms", .0.as_millis())]
     TimedOut(Duration),
-    #[error("an answer of more than {0} bytes")]
+    #[error("response exceeds {0} bytes")]
     TooLarge(usize),
     #[error("{0}")]
     Failed(String),
@@ -177,7 +177,7 @@ pub fn connector(
 pub fn trusting(roots: RootCertStore) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, BadSetting> {
     let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
-        .map_err(|error| BadSetting::new("ca_file", format!("TLS cannot be used: {error}")))?;
+        .map_err(|error| BadSetting::new("ca_file", format!("cannot configure TLS: {error}")))?;
     Ok(builder.with_root_certificates(roots))
 }
 
@@ -220,7 +220,7 @@ pub fn roots(ca_file: Option<&Path>) -> Result<RootCertStore, BadSetting> {
         let found = rustls_native_certs::load_native_certs();
         roots.add_parsable_certificates(found.certs);
         if roots.is_empty() {
-            let what = "is needed: this machine has no trusted authorities";
+            let what = "is required: this machine has no trusted CA certificates";
             return Err(BadSetting::new(KEY, what));
         }
         return Ok(roots);
@@ -276,7 +276,7 @@ mod tests {
         let client = |path: &Path| Client::new(&url, Some(path), IDLE, 1).map(|_| ());
         let file = tempfile::NamedTempFile::new().expect("a file");
         for (text, what) in [
-            ("", "holds no certificate"),
+            ("", "contains no certificate"),
             ("-----BEGIN CERTIFICATE-----\n!\n-----END CERTIFICATE-----\n", "is not PEM"),
             ("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n", "cannot be used"),
         ] {

@@ -26,7 +26,7 @@ const FORBIDDEN: Failure = Failure::new(ReasonCode::NotAuthorized, "forbidden by
 
 const EXPIRED: Failure = Failure::new(
     ReasonCode::BadUserNameOrPassword,
-    "let in by the authentication service until a time that has passed",
+    "the authentication service returned an expiry time in the past",
 );
 
 /// The body of a request, without fields that have no value.
@@ -115,7 +115,7 @@ pub fn verdict(status: StatusCode, body: &[u8], login: &Login, now_ms: u64) -> R
     let answer = match status {
         StatusCode::OK => text::json::<Map<String, Value>>(body)
             .and_then(|answer| Ok(serde_json::from_value(Value::Object(answer))?))
-            .map_err(|error| format!("an answer that cannot be read: {error}"))?,
+            .map_err(|error| format!("invalid response: {error}"))?,
         StatusCode::NO_CONTENT => Answer::default(),
         StatusCode::UNAUTHORIZED => return Ok(Verdict::Deny(REFUSED)),
         StatusCode::FORBIDDEN => return Ok(Verdict::Deny(FORBIDDEN)),
@@ -127,13 +127,11 @@ pub fn verdict(status: StatusCode, body: &[u8], login: &Login, now_ms: u64) -> R
         Decision::Ignore => return Ok(Verdict::Pass),
     }
     let rules = match &answer.acl {
-        Some(acl) => read_acl(acl).map_err(|error| format!("rules that cannot be read: {error}"))?,
+        Some(acl) => read_acl(acl).map_err(|error| format!("invalid ACL rules: {error}"))?,
         None => Rules::default(),
     };
     let subscriptions = match &answer.subscriptions {
-        Some(list) => {
-            read_subscriptions(list).map_err(|error| format!("subscriptions that cannot be read: {error}"))?
-        }
+        Some(list) => read_subscriptions(list).map_err(|error| format!("invalid subscriptions: {error}"))?,
         None => Arc::default(),
     };
     let device = answer.device.as_deref().map(read_device).transpose().map_err(|error| error.to_string())?;
@@ -144,13 +142,13 @@ pub fn verdict(status: StatusCode, body: &[u8], login: &Login, now_ms: u64) -> R
     let name: Arc<str> = named
         .or_else(|| login.common_name().map(Into::into))
         .filter(|name: &Arc<str>| !name.is_empty() && !name.contains(char::is_control))
-        .ok_or("a client is let in, but neither it nor the service names a user")?;
+        .ok_or("the client was allowed, but neither it nor the service provided a username")?;
     let expire_at_ms = answer.expire_at.map(|s| s.saturating_mul(1000));
     if expire_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
         return Ok(Verdict::Deny(EXPIRED));
     }
     if answer.expire_at.is_some_and(|s| s >= now_ms) {
-        return Err("expire_at has to be in seconds since 1970".to_owned());
+        return Err("expire_at must be a Unix time in seconds".to_owned());
     }
     let expires_in_ms = answer.expires_in_s.map(|s| now_ms.saturating_add(s.saturating_mul(1000)));
     let expires_at_ms = expires_in_ms.into_iter().chain(expire_at_ms).min();

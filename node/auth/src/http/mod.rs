@@ -35,7 +35,7 @@ const HEADER_FILE_MAX_BYTES: usize = 16 << 10;
 const REST_MAX: Duration = Duration::from_secs(60);
 
 const UNAVAILABLE: Failure =
-    Failure::new(ReasonCode::ServerUnavailable, "the authentication service does not answer");
+    Failure::new(ReasonCode::ServerUnavailable, "the authentication service is unavailable");
 
 /// Asks the service named in `auth.http`.
 pub struct HttpCallback {
@@ -69,7 +69,7 @@ impl HttpCallback {
     pub fn new(config: &HttpAuthConfig, node: &str, runtime: &Handle) -> Result<Self, BadSetting> {
         let service = Service::new(config, node)?;
         if service.url.is_exposed() {
-            tracing::warn!("auth.http.url is not encrypted: others on the network can read passwords");
+            tracing::warn!("auth.http.url is not encrypted: passwords are sent in cleartext");
         }
         let patience = Duration::from_millis(config.timeout_ms.into());
         let limits = Limits {
@@ -128,7 +128,7 @@ impl Authenticator for HttpCallback {
             if let Err(what) = &answer
                 && let Some(more) = shared.log.permit()
             {
-                tracing::warn!(%what, more, "the authentication service cannot be used; clients are refused");
+                tracing::warn!(%what, more, "authentication service request failed; refusing clients");
             }
             answer.ok()
         });
@@ -158,7 +158,7 @@ impl Shared {
         let now_ms = env::wall_ms();
         if let Some(rest) = exchange::retry_after(answer.status(), answer.headers(), now_ms) {
             *self.rests_until.lock() = Some(env::now() + rest.min(REST_MAX));
-            return Err(Unanswered::Later(format!("status {}, with a time to retry", answer.status())));
+            return Err(Unanswered::Later(format!("status {} with Retry-After", answer.status())));
         }
         exchange::verdict(answer.status(), answer.body(), login, now_ms).map_err(failed)
     }
@@ -172,7 +172,7 @@ impl Shared {
             let until = *self.rests_until.lock();
             let Some(until) = until.filter(|until| *until > env::now()) else { return Ok(()) };
             if until > deadline {
-                return Err("it asked not to be called for a while".to_owned());
+                return Err("backing off as requested by Retry-After".to_owned());
             }
             tokio::time::sleep_until(until).await;
         }
@@ -189,7 +189,7 @@ enum Unanswered {
 impl Service {
     fn new(config: &HttpAuthConfig, node: &str) -> Result<Self, BadSetting> {
         let Some(url) = config.url.clone() else {
-            return Err(BadSetting::new("url", "is needed: the address of the authentication service"));
+            return Err(BadSetting::new("url", "is required: the URL of the authentication service"));
         };
         let timeout = Duration::from_millis(config.timeout_ms.into());
         let client = Client::new(&url, config.ca_file.as_deref(), timeout, exchange::ANSWER_MAX_BYTES)?;
@@ -197,11 +197,11 @@ impl Service {
             (None, None) => None,
             (Some(path), None) => {
                 let line = read_secret("header_file", path, HEADER_FILE_MAX_BYTES)?;
-                let shown = format!("{} has to hold", path.display());
+                let shown = format!("{} must contain", path.display());
                 Some(parse_header(&line).ok_or_else(|| wrong_header("header_file", &shown))?)
             }
             (None, Some(line)) => {
-                Some(parse_header(line.expose()).ok_or_else(|| wrong_header("header", "has to be"))?)
+                Some(parse_header(line.expose()).ok_or_else(|| wrong_header("header", "must be"))?)
             }
             (Some(_), Some(_)) => return Err(BadSetting::new("header", "and header_file are both set")),
         };

@@ -311,19 +311,19 @@ async fn only_trusted_tls_servers_are_used() {
 #[test]
 fn settings() {
     let refused = |config: &HttpAuthConfig| HttpCallback::check(config).expect_err("refused").to_string();
-    assert!(refused(&HttpAuthConfig::default()).starts_with("url: is needed"));
+    assert!(refused(&HttpAuthConfig::default()).starts_with("url: is required"));
     let local = HttpAuthConfig { url: "http://localhost/".parse().ok(), ..HttpAuthConfig::default() };
     HttpCallback::check(&local).expect("good");
     for text in ["", "secret", "Authorization", "a b: secret", "X: secret\nY: secret", "X: secret\u{1}"] {
         let (_dir, path) = file(text);
         let error = refused(&HttpAuthConfig { header_file: Some(path), ..local.clone() });
-        assert!(error.starts_with("header_file: ") && error.contains("has to hold one line"), "{error}");
+        assert!(error.starts_with("header_file: ") && error.contains("must contain one line"), "{error}");
         assert!(!error.contains("secret"), "{error}");
     }
     let line = |line: &str| HttpAuthConfig { header: Some(Password::new(line.as_bytes())), ..local.clone() };
     HttpCallback::check(&line("X-Key: secret")).expect("good");
     let error = refused(&line("secret"));
-    assert!(error.starts_with("header: has to be one line") && !error.contains("secret"), "{error}");
+    assert!(error.starts_with("header: must be one line") && !error.contains("secret"), "{error}");
     let both = HttpAuthConfig { header_file: Some("/nonexistent".into()), ..line("X: y") };
     assert!(refused(&both).starts_with("header: and header_file are both set"));
     let error = refused(&HttpAuthConfig { header_file: Some("/nonexistent".into()), ..local });

@@ -16,17 +16,17 @@ const fn no(what: &'static str) -> Failure {
     Failure::new(ReasonCode::NotAuthorized, what)
 }
 
-pub const EXPIRED: Failure = no("an expired token");
-pub const NOT_YET_VALID: Failure = no("a token that is not valid yet");
-pub const NO_EXPIRY: Failure = no("a token that does not expire");
-pub const BAD_TIME: Failure = no("a token with a time that is not a number");
-pub const ISSUER: Failure = no("a token of another issuer");
-pub const AUDIENCE: Failure = no("a token for another audience");
-pub const NO_USER: Failure = no("a token that names no user");
-pub const ANOTHER: Failure = no("a token for another client");
-pub const BAD_RULES: Failure = no("a token with rules that cannot be read");
-pub const BAD_DEVICE: Failure = no("a token whose kind of device is not a plain word");
-pub const BAD_SUBSCRIPTIONS: Failure = no("a token with subscriptions that cannot be read");
+pub const EXPIRED: Failure = no("token has expired");
+pub const NOT_YET_VALID: Failure = no("token is not valid yet");
+pub const NO_EXPIRY: Failure = no("token has no expiry");
+pub const BAD_TIME: Failure = no("token has a non-numeric time claim");
+pub const ISSUER: Failure = no("token issuer mismatch");
+pub const AUDIENCE: Failure = no("token audience mismatch");
+pub const NO_USER: Failure = no("token has no username claim");
+pub const ANOTHER: Failure = no("token was issued for another client");
+pub const BAD_RULES: Failure = no("token has invalid ACL rules");
+pub const BAD_DEVICE: Failure = no("token has an invalid device kind");
+pub const BAD_SUBSCRIPTIONS: Failure = no("token has invalid subscriptions");
 
 /// The end of the year 9999; later times are taken for this one.
 const LATEST_MS: f64 = 253_402_300_799_000.0;
@@ -55,7 +55,10 @@ impl FromStr for Requirement {
     fn from_str(text: &str) -> Result<Self, Unexpected> {
         let wrong = || {
             let fields = FIELDS.map(|(name, _)| name).join(", ");
-            Unexpected::text(format!("FIELD=CLAIM such as client_id=sub, with a field of {fields}"), text)
+            Unexpected::text(
+                format!("FIELD=CLAIM such as client_id=sub, where FIELD is one of {fields}"),
+                text,
+            )
         };
         let (field, claim) = text.split_once('=').ok_or_else(wrong)?;
         let (_, field) = *FIELDS.iter().find(|(name, _)| *name == field.trim()).ok_or_else(wrong)?;

@@ -55,7 +55,7 @@ impl Source {
                 if answer.status() != StatusCode::OK {
                     return Err(format!("status {}", answer.status()));
                 }
-                KeySet::from_jwks(answer.body()).map_err(|what| format!("the answer {what}"))
+                KeySet::from_jwks(answer.body()).map_err(|what| format!("the response {what}"))
             }
         }
     }
@@ -214,13 +214,13 @@ async fn refresh(shared: Arc<Shared>, source: Source) {
         match fetched {
             Ok(keys) => {
                 if keys.keys().is_empty() {
-                    tracing::warn!("the JWKS has no key that tokens can be verified with");
+                    tracing::warn!("the JWKS has no usable verification key");
                 }
                 shared.known.store(Arc::new(keys));
             }
             Err(what) => {
                 shared.failures.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!(%what, "cannot read the JWKS; the earlier keys stay in use");
+                tracing::warn!(%what, "cannot load the JWKS; keeping the previous keys");
             }
         }
         ended += 1;

@@ -73,8 +73,8 @@ impl Key {
         let material = DecodingKey::from_secret(secret).ok().filter(|_| !algorithms.is_empty());
         let Some(material) = material else {
             return Err(format!(
-                "holds {} bytes, but a secret needs at least {SECRET_MIN_BYTES} that nobody can guess: make one \
-                 with `openssl rand -hex 32`",
+                "contains {} bytes, but a secret requires at least {SECRET_MIN_BYTES} random bytes: \
+                 generate one with `openssl rand -hex 32`",
                 secret.len()
             ));
         };
@@ -88,25 +88,26 @@ impl Key {
     pub fn from_pem(file: &[u8]) -> Result<Self, String> {
         if pem::has_private_key(file) {
             return Err(
-                "holds a private key, which the node must not have: `openssl pkey -in FILE -pubout` \
-                        gives the public one"
+                "contains a private key, which the node must not have: extract the public key with `openssl \
+                 pkey -in FILE -pubout`"
                     .to_owned(),
             );
         }
         let keys = match pem::public_keys(file) {
             Err(BadPem::None { .. }) if pem::certificates(file).is_ok() => {
-                let what = "holds a certificate: `openssl x509 -in FILE -pubkey -noout` gives its key";
+                let what = "contains a certificate: extract its public key with `openssl x509 -in FILE -pubkey \
+                     -noout`";
                 return Err(what.to_owned());
             }
             keys => keys.map_err(|error| error.to_string())?,
         };
         match keys.as_slice() {
             [key] => Self::from_spki(key).ok_or_else(|| {
-                "holds a key that cannot be used: it has to be RSA with 2048 to 8192 bits, EC on the curve \
-                 P-256 or P-384, or Ed25519"
+                "contains an unsupported key: expected RSA with 2048 to 8192 bits, EC on the curve P-256 or \
+                 P-384, or Ed25519"
                     .to_owned()
             }),
-            _ => Err("holds several public keys: put them into a JWKS, where each has a name".to_owned()),
+            _ => Err("contains multiple public keys: use a JWKS, with a key ID for each".to_owned()),
         }
     }
 

@@ -39,14 +39,13 @@ const WAITING_MAX: usize = 16_384;
 /// How long one of them waits.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-const SIGNATURE: Failure =
-    Failure::new(ReasonCode::BadUserNameOrPassword, "a token whose signature is wrong");
+const SIGNATURE: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "invalid token signature");
 const UNKNOWN_KEY: Failure =
-    Failure::new(ReasonCode::BadUserNameOrPassword, "a token that is signed with an unknown key");
-const UNNAMED_KEY: Failure =
-    Failure::new(ReasonCode::BadUserNameOrPassword, "a token that does not say which key it is signed with");
-const NO_KEYS: Failure = Failure::new(ReasonCode::ServerUnavailable, "the keys for tokens cannot be read");
-const BUSY: Failure = Failure::new(ReasonCode::ServerBusy, "too many clients are being authenticated");
+    Failure::new(ReasonCode::BadUserNameOrPassword, "token is signed with an unknown key");
+const UNNAMED_KEY: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "token has no key ID (kid)");
+const NO_KEYS: Failure =
+    Failure::new(ReasonCode::ServerUnavailable, "token verification keys are unavailable");
+const BUSY: Failure = Failure::new(ReasonCode::ServerBusy, "too many pending authentications");
 
 /// The field of CONNECT that the token is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +100,9 @@ impl Jwt {
         let (keys, mut rules) = prepare(config)?;
         rules.expected.kept = kept.to_vec();
         if config.jwks_url.as_ref().is_some_and(Url::is_exposed) {
-            tracing::warn!("auth.jwt.jwks_url is not encrypted: others on the network can replace the keys");
+            tracing::warn!(
+                "auth.jwt.jwks_url is not encrypted: an attacker on the network could replace the keys"
+            );
         }
         let keys = match keys {
             Keys::Fixed(key) => Keyring::fixed(KeySet::of(key)),
@@ -259,11 +260,11 @@ fn prepare(config: &JwtConfig) -> Result<(Keys, TokenRules), BadSetting> {
     match set.as_slice() {
         [] => {
             let all = sources.map(|(key, _)| key).join(", ");
-            return Err(BadSetting::new("secret_file", format!("one of {all} is needed")));
+            return Err(BadSetting::new("secret_file", format!("one of {all} is required")));
         }
         [_] => {}
         [first, .., last] => {
-            return Err(BadSetting::new(last, format!("and {first} are both set: keys come from one place")));
+            return Err(BadSetting::new(last, format!("and {first} are both set: use only one key source")));
         }
     }
     let keys = read_keys(config)?;
@@ -316,12 +317,12 @@ fn read_keys(config: &JwtConfig) -> Result<Keys, BadSetting> {
         let document = read_file("jwks_file", path, JWKS_MAX_BYTES)?;
         let known = KeySet::from_jwks(&document).map_err(error)?;
         if known.keys().is_empty() {
-            return Err(error("has no key that tokens can be verified with".to_owned()));
+            return Err(error("has no usable verification key".to_owned()));
         }
         return Ok(Keys::Fetched(Source::File(path.clone()), known));
     }
     let Some(url) = config.jwks_url.clone() else {
-        return Err(BadSetting::new("jwks_url", "is needed"));
+        return Err(BadSetting::new("jwks_url", "is required"));
     };
     let timeout = Duration::from_millis(config.jwks_timeout_ms.into());
     let client = Client::new(&url, config.ca_file.as_deref(), timeout, JWKS_MAX_BYTES)?;

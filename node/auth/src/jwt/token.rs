@@ -13,10 +13,10 @@ const fn bad(what: &'static str) -> Failure {
     Failure::new(ReasonCode::BadUserNameOrPassword, what)
 }
 
-pub const MALFORMED: Failure = bad("a token that is malformed");
-pub const TOO_LONG: Failure = bad("a token that is too long");
-pub const ALGORITHM: Failure = bad("a token with an algorithm that is not allowed");
-pub const CRITICAL: Failure = bad("a token that needs an extension");
+pub const MALFORMED: Failure = bad("malformed token");
+pub const TOO_LONG: Failure = bad("token is too long");
+pub const ALGORITHM: Failure = bad("token algorithm is not allowed");
+pub const CRITICAL: Failure = bad("token requires an unsupported extension");
 
 /// A token whose signature is still to be checked.
 pub struct Token<'a> {

@@ -12,8 +12,8 @@ use super::{PasswordHash, SALT_BYTES, no_randomness};
 use crate::recent::Recent;
 use crate::{Failure, FailureHistory, Judge, Login, Principal, TOO_MANY, Verdict};
 
-pub const WRONG: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "a wrong user name or password");
-const BUSY: Failure = Failure::new(ReasonCode::ServerBusy, "too many passwords are being checked");
+pub const WRONG: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "invalid username or password");
+const BUSY: Failure = Failure::new(ReasonCode::ServerBusy, "too many pending password checks");
 
 /// Slow hashes run on separate threads; a client that returns with the same password is accepted at once.
 pub struct PasswordChecker {

@@ -31,10 +31,10 @@ pub struct PasswordHash(Box<str>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadHash {
     #[error(
-        "is not a known password hash: Argon2id, bcrypt, PBKDF2, salted SHA, or $7$… or $6$… of mosquitto"
+        "is not a supported password hash: Argon2id, bcrypt, PBKDF2, salted SHA, or mosquitto's $7$… or $6$…"
     )]
     Form,
-    #[error("needs more memory or time than is allowed")]
+    #[error("exceeds the maximum memory or time cost")]
     TooMuch,
 }
 

@@ -44,7 +44,7 @@ impl Passwords {
 }
 
 fn no_randomness() -> std::io::Error {
-    std::io::Error::other("the system gives no random numbers")
+    std::io::Error::other("the system random number generator failed")
 }
 
 impl Authenticator for Passwords {

@@ -25,7 +25,7 @@ pub const FAILURE_LOG_INTERVAL_MS: u64 = 10_000;
 /// From this [`FailureHistory::crowd`] on, the server is not asked about logins from the address.
 const CROWD_MAX: u32 = 10;
 
-pub const BUSY: Failure = Failure::new(ReasonCode::ServerBusy, "too many clients are being authenticated");
+pub const BUSY: Failure = Failure::new(ReasonCode::ServerBusy, "too many pending authentications");
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -99,7 +99,7 @@ impl Dispatcher {
     /// The system gives no random numbers.
     pub fn new(limits: Limits, unavailable: Failure, runtime: &Handle) -> io::Result<Arc<Self>> {
         let mut secret = [0; 32];
-        rand::fill(&mut secret).map_err(|_| io::Error::other("the system gives no random numbers"))?;
+        rand::fill(&mut secret).map_err(|_| io::Error::other("the system random number generator failed"))?;
         Ok(Arc::new(Self {
             gate: ConcurrencyLimit::new(limits.concurrency_max, limits.queue_max),
             limits,

@@ -12,74 +12,72 @@ const FORM: &str = "allow|deny [user NAME] [client ID] [address NETWORK] [anonym
 /// What is wrong with a rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
-    #[error("a quote is not closed in {0:?}")]
+    #[error("unclosed quote in {0:?}")]
     UnclosedQuote(String),
     #[error("{error} in {line:?}; a rule is {FORM}")]
     Syntax { line: String, error: RuleSyntaxError },
-    #[error("{0:?} is not a topic filter: {1}")]
+    #[error("{0:?} is not a valid topic filter: {1}")]
     BadFilter(String, TopicError),
-    #[error(
-        "{0:?}: a rule names topics; shared subscriptions are matched by their filter, without \"$share/GROUP/\""
-    )]
+    #[error("{0:?}: omit \"$share/GROUP/\"; rules match shared subscriptions by their topic filter")]
     SharedFilter(String),
     #[error(
-        "{0:?} has an unknown placeholder; known are {known}, and {GROUP} as a whole level",
+        "{0:?} has an unknown placeholder; expected {known}, or {GROUP} as an entire level",
         known = known_placeholders()
     )]
     UnknownPlaceholder(String),
-    #[error("rules are a list or an object with pub, sub and all")]
+    #[error("rules must be a list or an object with pub, sub and all")]
     NotAnAcl,
     #[error("{0} rules; at most {RULES_MAX} are allowed")]
     TooMany(usize),
-    #[error("{0:?} has a condition on the client, but it applies to this client alone")]
+    #[error("{0:?} cannot have a client condition: it already applies to this client only")]
     ClientCondition(String),
-    #[error("{0:?} is about connecting, which only the cluster's rules decide")]
+    #[error("{0:?} is a connect rule, which is only allowed in the cluster's ACL")]
     ConnectInClientAcl(String),
-    #[error("a rule is a line or an object")]
+    #[error("a rule must be a string or an object")]
     NotARule,
     /// The message of the JSON deserializer.
     #[error("{0}")]
     Json(String),
-    #[error("a rule without a topic")]
+    #[error("the rule has no topic")]
     NoTopic,
-    #[error("there is no QoS {0}")]
+    #[error("invalid QoS {0}")]
     Qos(serde_json::Value),
-    #[error("retain is true, false or all, not {0}")]
+    #[error("retain must be true, false or all, not {0}")]
     Retain(serde_json::Value),
 }
 
 /// What is wrong with the words of a rule. Each `String` is the offending word.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleSyntaxError {
-    #[error("neither allow nor deny but {0:?}")]
+    #[error("expected allow or deny, not {0:?}")]
     Effect(String),
-    #[error("no action")]
+    #[error("missing action")]
     NoAction,
-    #[error("nothing after {0:?}")]
+    #[error("missing value after {0:?}")]
     NoValue(String),
     #[error(transparent)]
     Address(Unexpected),
     #[error("{0:?} is neither a condition nor an action")]
     UnknownWord(String),
-    #[error("{0:?} twice")]
+    #[error("duplicate {0:?}")]
     DuplicateCondition(String),
-    #[error("a user who is anonymous")]
+    #[error("user and anonymous are mutually exclusive")]
     AnonymousUser,
     #[error("{0:?} is not a list of QoS levels")]
     Qos(String),
     #[error(
-        "{0:?} begins or ends with a comma: lists such as publish,subscribe have no blanks, and topics no \
-         commas between them; in quotes, it belongs to the word"
+        "{0:?} begins or ends with a comma: write lists such as publish,subscribe without spaces, and \
+         separate topics with spaces; quote the value for a literal comma"
     )]
     StrayComma(String),
-    #[error("{0:?} has ${{group}} as a part of a level; it is a whole one")]
+    #[error("${{group}} must occupy an entire level of {0:?}")]
     PartialGroupLevel(String),
-    #[error("{0:?} is among the topics: it comes before them; a topic of that name is written in quotes")]
+    #[error("{0:?} must come before the topics; quote it to use it as a topic")]
     KeywordAsTopic(String),
-    #[error("connect takes no topics, and neither share nor exact")]
+    #[error("connect cannot be combined with topics, share or exact")]
     ConnectWithTopics,
-    #[error("share needs subscribe as the only action")]
+    #[error("share requires subscribe as the only action")]
     ShareWithoutSubscribe,
-    #[error("no topic")]
+    #[error("missing topic")]
     NoTopic,
 }

@@ -396,7 +396,7 @@ mod tests {
             "${group}/a${group}",
         ] {
             let error = TopicPattern::read(text).expect_err(text).to_string();
-            assert!(error.contains("has an unknown placeholder; known are %c"), "{error}");
+            assert!(error.contains("has an unknown placeholder; expected %c"), "{error}");
         }
         for text in ["${clientid}-${username}/${group}/${cert.cn}", "a/$b/{c}"] {
             assert!(TopicPattern::read(text).is_ok(), "{text}");

@@ -11,8 +11,9 @@ use super::{Decoys, Verifier};
 use crate::{Exchange, Failure, Outcome, Principal, Reply, Users, prepare};
 
 /// An unknown user and a wrong password get the same answer, so that neither is revealed.
-const WRONG: Failure = Failure::new(ReasonCode::NotAuthorized, "a wrong user name or password");
-const FOR_ANOTHER: Failure = Failure::new(ReasonCode::NotAuthorized, "a user that wants to act as another");
+const WRONG: Failure = Failure::new(ReasonCode::NotAuthorized, "invalid username or password");
+const FOR_ANOTHER: Failure =
+    Failure::new(ReasonCode::NotAuthorized, "SCRAM authorization identity differs from the username");
 
 /// Waits for client-first-message.
 pub(super) struct AwaitFirst {

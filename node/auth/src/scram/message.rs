@@ -14,11 +14,11 @@ const CLIENT_NONCE_MAX_BYTES: usize = 512;
 
 /// The message does not follow the grammar.
 pub(super) const MALFORMED: Failure =
-    Failure::new(ReasonCode::ImplementationSpecificError, "authentication data that is not SCRAM");
+    Failure::new(ReasonCode::ImplementationSpecificError, "malformed SCRAM authentication data");
 const CHANNEL_BINDING: Failure =
-    Failure::new(ReasonCode::ImplementationSpecificError, "SCRAM with channel binding, which is not offered");
+    Failure::new(ReasonCode::ImplementationSpecificError, "SCRAM channel binding is not supported");
 const EXTENSION: Failure =
-    Failure::new(ReasonCode::ImplementationSpecificError, "a mandatory extension of SCRAM");
+    Failure::new(ReasonCode::ImplementationSpecificError, "unsupported mandatory SCRAM extension");
 
 /// client-first-message.
 #[derive(Debug, PartialEq, Eq)]

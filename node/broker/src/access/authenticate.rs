@@ -14,13 +14,13 @@ use super::Acl;
 use crate::observe::audit::Refusal;
 
 const BANNED: Failure = Failure::new(ReasonCode::Banned, "banned");
-const NOT_PROVED: Failure = Failure::new(ReasonCode::NotAuthorized, "the client has not proved who it is");
-const UNKNOWN: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "a wrong user name or password");
+const NOT_PROVED: Failure = Failure::new(ReasonCode::NotAuthorized, "authentication required");
+const UNKNOWN: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "invalid username or password");
 const EXPIRED: Failure = Failure::new(ReasonCode::NotAuthorized, "the authorization has expired");
 const NOT_ITS_ID: Failure =
-    Failure::new(ReasonCode::ClientIdentifierNotValid, "a client id that the user may not have");
-const CONNECT_DENIED: Failure = Failure::new(ReasonCode::NotAuthorized, "a rule denies the connection");
-const WILL_DENIED: Failure = Failure::new(ReasonCode::NotAuthorized, "a will that no rule allows");
+    Failure::new(ReasonCode::ClientIdentifierNotValid, "client ID is not allowed for this user");
+const CONNECT_DENIED: Failure = Failure::new(ReasonCode::NotAuthorized, "connection denied by the ACL");
+const WILL_DENIED: Failure = Failure::new(ReasonCode::NotAuthorized, "will topic denied by the ACL");
 
 /// Runs the configured authentication methods for connections.
 pub(crate) struct Authentication {
@@ -135,7 +135,7 @@ impl Authentication {
                 let reason = "too many failed log-ins".into();
                 let change = Change::Ban { banned, reason, for_ms: Some(for_ms) };
                 if let Err(error) = node.change_settings(change).await {
-                    tracing::warn!(%error, "cannot ban an address from which too many log-ins failed");
+                    tracing::warn!(%error, "cannot ban an address after too many failed logins");
                 }
             }
             // A client that guesses passwords waits for each answer.
@@ -167,7 +167,7 @@ impl Authentication {
         }
         conn.trace(|| {
             let who = match conn.principal() {
-                Some(principal) => format!("as {:?}, by {}", principal.name, principal.method),
+                Some(principal) => format!("as {:?} via {}", principal.name, principal.method),
                 None => "anonymous".to_owned(),
             };
             Event { client: Some(request.client_id), ..Event::here("authenticated").saying(who) }

@@ -177,7 +177,7 @@ impl Acl {
         let (allowed, why) = self.evaluate(conn, conn.client(), ask, |allowed, rule| {
             let why = match (rule, allowed) {
                 (Some(rule), _) => format!("by the rule {:?}", rule.to_string()),
-                (None, true) => "no rule is needed here".to_owned(),
+                (None, true) => "no rule is required".to_owned(),
                 (None, false) => "no rule allows it".to_owned(),
             };
             (allowed, why)

@@ -36,13 +36,13 @@ enum Segment {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoticeError {
     #[error(
-        "an unknown placeholder in {0:?}; known are {known}, ${{claim.NAME}}",
+        "unknown placeholder in {0:?}; expected one of {known}, ${{claim.NAME}}",
         known = PLACEHOLDERS.map(|(word, _)| word).join(", ")
     )]
     UnknownPlaceholder(Box<str>),
-    #[error("a '\\' in {0:?} that is neither \\xNN nor \\\\")]
+    #[error("invalid escape sequence in {0:?}: expected \\xNN or \\\\")]
     BadEscape(Box<str>),
-    #[error("{0:?} is not a topic name that a server may use")]
+    #[error("{0:?} is not a topic name that the broker can publish to")]
     NotATopic(Box<str>),
 }
 
@@ -234,7 +234,7 @@ mod tests {
             assert_eq!(template.to_string(), text);
         }
         for (text, why) in [
-            ("${user}", "known are ${clientid}"),
+            ("${user}", "expected one of ${clientid}"),
             ("\\n", "neither"),
             ("\\x+1", "neither"),
             ("\\x1", "neither"),

@@ -91,7 +91,7 @@ impl Janitor {
                 continue;
             }
             if let Err(error) = self.round().await {
-                warn!(%error, "cannot maintain the message store, trying again");
+                warn!(%error, "message store maintenance failed; retrying");
                 self.surveyed = None;
                 tokio::time::sleep(PAUSE_MIN).await;
             }

@@ -172,7 +172,7 @@ impl Backlogs {
             while self.store.is_flush_due() {
                 let store = self.store.clone();
                 if let Err(error) = env::blocking(move || store.flush_full()).await {
-                    tracing::warn!(%error, "cannot write a message file, trying again; the log has its messages");
+                    tracing::warn!(%error, "cannot write a message file; retrying (the messages are still in the Raft log)");
                     tokio::time::sleep(FLUSH_RETRY).await;
                 }
             }

@@ -43,7 +43,7 @@ impl Backlogs {
         }
         let missing = missing.records();
         if missing < before {
-            info!(messages = before - missing, "fetched stored messages that this node lacked");
+            info!(messages = before - missing, "fetched missing stored messages from a peer");
         }
         self.stats.lock().missing = missing;
         Ok(missing)
@@ -58,7 +58,7 @@ impl Backlogs {
 pub(super) fn report_unrepaired(missing: u64) {
     error!(
         missing,
-        "stored messages are missing on this node, and no reachable peer has them; their consumers wait here. Start \
-         the nodes that are down, or restore a backup"
+        "stored messages are missing on this node, and no reachable peer has them; their consumers on this \
+         node are blocked. Start the nodes that are down, or restore a backup"
     );
 }

@@ -36,7 +36,7 @@ impl Drainer {
             self.requested.send_if_modified(|requested| std::mem::replace(requested, drain) != drain);
         match drain {
             Some(Drain { rate_per_s, for_good }) if changed => {
-                tracing::info!(rate_per_s, for_good, "draining: disconnecting the clients");
+                tracing::info!(rate_per_s, for_good, "draining: disconnecting clients");
             }
             None if changed => tracing::info!("draining has ended"),
             _ => {}

@@ -42,7 +42,7 @@ const ASSIGNED_PREFIX: &str = "rk-";
 /// node had not applied yet. Later, the client has probably given up and connected elsewhere, and a close is not always
 /// visible before CONNACK.
 pub(crate) const RETRY_WINDOW: Duration = Duration::from_secs(1);
-const SUPERSEDED: &str = "a newer connection of this client was accepted in the meantime";
+const SUPERSEDED: &str = "superseded by a newer connection with the same client ID";
 
 /// A connection that waits for its client id.
 struct PendingConnect {
@@ -116,7 +116,7 @@ impl ConnectHandler {
         if self.node.refuses_writes() {
             return conn
                 .handshake()
-                .refuse(Reason::new(ReasonCode::QuotaExceeded, "the disk of this node is full"));
+                .refuse(Reason::new(ReasonCode::QuotaExceeded, "this node's disk is full"));
         }
         let lease = self.gate.check();
         if lease == LeaseCheck::Refuse {
@@ -327,7 +327,7 @@ impl ConnectHandler {
 fn refuse_conflict(conn: &Arc<Conn>, conflict: Conflict) {
     conn.handshake().refuse(match conflict {
         Conflict::ClientId => {
-            Reason::new(ReasonCode::ClientIdentifierNotValid, "a connected client has this client id")
+            Reason::new(ReasonCode::ClientIdentifierNotValid, "client ID is already in use")
         }
         Conflict::Device => {
             Reason::new(ReasonCode::QuotaExceeded, "the user is connected from another device of this kind")

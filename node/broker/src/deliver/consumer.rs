@@ -34,7 +34,7 @@ const NO_RETAINED: u8 = 2;
 
 /// This consumer no longer owns its session: another node does, or this node's epoch has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this node no longer owns the session of the flow")]
+#[error("this node no longer owns the flow's session")]
 pub struct Ended;
 
 /// Why a node cannot read a session.
@@ -44,7 +44,7 @@ pub enum ConsumeError {
     Ended(#[from] Ended),
     #[error(transparent)]
     Abandoned(#[from] Abandoned),
-    #[error("the limit of subscriptions refuses {0}")]
+    #[error("cannot subscribe to {0}: subscription limit reached")]
     Refused(Box<str>),
 }
 

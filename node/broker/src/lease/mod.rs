@@ -27,8 +27,7 @@ const DEFERRED_MAX: usize = 65_536;
 /// Most bytes that these requests hold.
 const DEFERRED_MAX_BYTES: usize = 64 << 20;
 /// The reason string for 5.0 clients.
-pub(crate) const NO_QUORUM: &str =
-    "this node has lost the majority of its cluster; another one may serve you";
+pub(crate) const NO_QUORUM: &str = "this node has lost quorum; try another node";
 
 /// What a node does for its clients while it is cut off from the majority of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -63,24 +63,24 @@ impl Happened {
                     Version::V311 => "3.1.1",
                     Version::V5 => "5.0",
                 };
-                let session = if *resumed { "goes on with its session" } else { "has a new session" };
+                let session = if *resumed { "session resumed" } else { "new session" };
                 format!("MQTT {version}{} over {listener}; {session}", from(address))
             }
             Self::Ended { why, closed_for } => {
                 let what = match why {
                     Ended::Disconnect { .. } => return "the client sent DISCONNECT".to_owned(),
                     Ended::Closed(Cause::TakenOver) => {
-                        return "another connection has the client id now".to_owned();
+                        return "session taken over by another connection".to_owned();
                     }
                     Ended::Closed(Cause::Server) => "this node closed the connection",
                     Ended::Closed(Cause::Lost) if closed_for.is_some() => {
-                        "this node closed the connection for what the client did"
+                        "this node closed the connection after a client error"
                     }
                     Ended::Closed(Cause::Lost) => "the connection was lost",
                 };
                 closed_for.map_or_else(|| what.to_owned(), |reason| format!("{what}: {}", reason.name()))
             }
-            Self::Refused { address, why } => format!("a log-in{}: {why}", from(address)),
+            Self::Refused { address, why } => format!("login{}: {why}", from(address)),
         }
     }
 }
@@ -160,10 +160,10 @@ mod tests {
     fn the_newest_events_are_kept_in_bounded_memory() {
         let log = ClientLog::default();
         for _ in 0..3 {
-            log.refused("a", None, "a wrong user name or password");
+            log.refused("a", None, "invalid username or password");
         }
         let texts = |client| log.of(client, 2).into_iter().map(|event| event.what.text()).collect::<Vec<_>>();
-        assert_eq!(texts("a"), ["a log-in: a wrong user name or password"; 2]);
+        assert_eq!(texts("a"), ["login: invalid username or password"; 2]);
         assert!(texts("b").is_empty());
         for _ in 0..EVENTS_MAX {
             log.refused("b", None, "banned");

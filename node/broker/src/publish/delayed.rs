@@ -50,9 +50,9 @@ impl Default for DelayPolicy {
 pub enum NotDelayed {
     #[error(transparent)]
     Topic(#[from] DelayError),
-    #[error("some member runs a release without delayed messages: upgrade all members first")]
+    #[error("a member runs a release without delayed messages: upgrade all members first")]
     Release,
-    #[error("the delay exceeds limits.max_delay_s, {max_s} s")]
+    #[error("the delay exceeds limits.max_delay_s ({max_s} s)")]
     TooLong { max_s: u32 },
 }
 
@@ -211,7 +211,7 @@ impl DelayedMessages {
         let sender = delayed.sender.as_ref()?;
         let Message { topic, qos, retain, publisher, .. } = &*delayed.message;
         if self.node.state().cluster().is_banned(publisher, sender.user.as_deref(), None) {
-            return Some("the client of a delayed message was banned meanwhile");
+            return Some("the publisher of a delayed message has since been banned");
         }
         let is_member = |group: &str| {
             sender.user.as_ref().is_some_and(|user| self.node.state().cluster().is_member(user, group))
@@ -232,7 +232,7 @@ impl DelayedMessages {
                 None => policy.permits_unmatched(),
             },
         };
-        (!is_allowed).then_some("no rule allows a delayed message any more")
+        (!is_allowed).then_some("the ACL no longer allows a delayed message")
     }
 
     fn note_forbidden(&self, delayed: &Delayed, reason: &'static str) {

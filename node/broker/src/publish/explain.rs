@@ -30,7 +30,7 @@ impl Publisher {
             return;
         }
         if let Some(Ok(delay)) = delay {
-            let wait = format!("published in {} s, if the rules allow it then", delay.seconds);
+            let wait = format!("will be published in {} s if the ACL still allows it", delay.seconds);
             return conn.trace(|| Event { topic: Some(topic), ..Event::here("delayed").saying(wait) });
         }
         let found = self.node.state().routing().recipients(topic, conn.client(), qos, SESSIONS_MAX);
@@ -40,7 +40,7 @@ impl Publisher {
             let detail = match (session.qos, session.connected) {
                 (QoS::AtMostOnce, true) => continue,
                 (QoS::AtMostOnce, false) => "not queued: QoS 0, and the client is not connected".to_owned(),
-                _ => format!("behind {} others; {} were dropped so far", session.queued, session.dropped),
+                _ => format!("behind {} messages; {} dropped so far", session.queued, session.dropped),
             };
             let what = if session.qos == QoS::AtMostOnce { "dropped" } else { "queued" };
             conn.trace(|| Event {
@@ -60,7 +60,7 @@ impl Publisher {
         nodes.sort_unstable();
         let groups = [
             ("the sessions of", listed(found.sessions.iter().map(|session| format!("{:?}", session.client)))),
-            ("clean subscribers on", listed(nodes.into_iter())),
+            ("clean-session subscribers on", listed(nodes.into_iter())),
             ("the shared subscriptions", listed(found.shared.iter().map(|full| format!("{full:?}")))),
             ("stored in", listed(found.sinks.iter().map(|sink| format!("{:?}", sink.label())))),
         ];
@@ -69,7 +69,7 @@ impl Publisher {
             .filter(|(_, names)| !names.is_empty())
             .map(|(of, names)| format!("{of} {names}"))
             .collect();
-        if groups.is_empty() { "nobody subscribes to it".to_owned() } else { groups.join(", ") }
+        if groups.is_empty() { "no matching subscribers".to_owned() } else { groups.join(", ") }
     }
 }
 

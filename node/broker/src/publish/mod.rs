@@ -153,7 +153,7 @@ impl Publisher {
         if let Some(ask) = self.acl.publish_denial(conn, topic, qos, retain) {
             self.acl.note_denied(conn, ask);
             self.node.drops.publish(conn, DropReason::Denied, Some(topic));
-            let why = Reason::new(ReasonCode::NotAuthorized, "a publish that no rule allows");
+            let why = Reason::new(ReasonCode::NotAuthorized, "publish denied by the ACL");
             deny(conn, ticket, why, denied());
             return 0;
         }

@@ -81,7 +81,7 @@ impl Sources {
             return Err(Refusal { code: ReasonCode::SharedSubscriptionsNotSupported, text });
         }
         if filter.starts_with(QUEUE_PREFIX) && options.qos == QoS::AtMostOnce {
-            return Err(Refusal::unsupported("a worker has to acknowledge its jobs: subscribe with QoS 1"));
+            return Err(Refusal::unsupported("a worker must acknowledge its jobs: subscribe with QoS 1"));
         }
         let Some(parsed) = StreamFilter::parse(filter) else { return Ok(()) };
         let StreamFilter { name, start, filter } = parsed.map_err(Refusal::invalid)?;
@@ -94,7 +94,7 @@ impl Sources {
         match self.node.state().streams().get(name) {
             Some(stream) => check_reading(stream, start, filter).map_err(Refusal::invalid),
             None => Err(Refusal::invalid(format!(
-                "there is no stream {name:?}: create it with `rookery stream add`"
+                "stream {name:?} not found: create it with `rookery stream add`"
             ))),
         }
     }

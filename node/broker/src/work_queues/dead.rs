@@ -92,7 +92,7 @@ impl WorkQueues {
         let records = self.read(queue.dead.feed, present.take(max).collect(), bytes).await?;
         let letter = |(id, record): (u64, Arc<Record>)| {
             let failure = record.annotation.as_ref().and_then(|annotation| annotation.failure);
-            let failure = failure.ok_or_else(|| io::Error::other("a dead letter lacks its reason"))?;
+            let failure = failure.ok_or_else(|| io::Error::other("a dead letter has no reason"))?;
             Ok(DeadLetter { id, failed_ms: record.timestamp_ms(), failure, message: record.message.clone() })
         };
         records.into_iter().map(letter).collect()

@@ -216,7 +216,7 @@ fn send(
         let ask = Ask::Subscribe { filter: &message.topic, qos: QoS::AtLeastOnce };
         if !acl.permits(&worker.conn, ask) {
             acl.note_denied(&worker.conn, ask);
-            let why = Reason::new(ReasonCode::NotAuthorized, "the rules deny a topic of the work queue");
+            let why = Reason::new(ReasonCode::NotAuthorized, "the ACL denies a topic of the work queue");
             worker.conn.close(Cause::Server, why);
             continue;
         }

@@ -78,7 +78,7 @@ impl fmt::Debug for Secret {
 
 /// The system's generator of random numbers failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the system gives no random numbers")]
+#[error("the system random number generator failed")]
 pub struct NoRandomness;
 
 pub(super) fn fill_random(bytes: &mut [u8]) -> Result<(), NoRandomness> {
@@ -134,7 +134,7 @@ impl FromStr for ClusterId {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a cluster id is 32 hexadecimal digits")]
+#[error("a cluster ID must be 32 hexadecimal digits")]
 pub struct BadClusterId;
 
 /// This node's identity towards its peers.
@@ -236,7 +236,7 @@ impl tonic::service::Interceptor for Credentials {
 
 /// An address that cannot be used in a URI or a header.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not usable as a peer address: {0:?}")]
+#[error("invalid peer address: {0:?}")]
 pub struct BadAddress(pub String);
 
 /// The verified sender, in the extensions of a request.
@@ -253,7 +253,7 @@ impl PeerId {
             .extensions()
             .get::<Self>()
             .map(|p| p.0)
-            .ok_or_else(|| Status::unauthenticated("the caller was not identified"))
+            .ok_or_else(|| Status::unauthenticated("the caller is not authenticated"))
     }
 }
 
@@ -365,11 +365,11 @@ impl tonic::service::Interceptor for Verifier {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum Refusal {
-    #[error("no credentials of this cluster ({0} is missing or malformed)")]
+    #[error("no cluster credentials ({0} is missing or malformed)")]
     Missing(&'static str),
-    #[error("the caller has no certificate of this cluster; without one a node can only join")]
+    #[error("the caller has no cluster certificate; only join requests are allowed without one")]
     NoCertificate,
-    #[error("the caller claims to be node {sender:016x}, but its certificate is that of {certified:016x}")]
+    #[error("the caller claims to be node {sender:016x}, but its certificate belongs to {certified:016x}")]
     AnothersCertificate { sender: NodeId, certified: NodeId },
     #[error("the caller belongs to cluster {theirs}, this node to {ours}")]
     OtherCluster { theirs: ClusterId, ours: ClusterId },
@@ -378,7 +378,8 @@ enum Refusal {
     #[error("the call is for node {target:016x}, but this is {me:016x}")]
     NotMe { target: NodeId, me: NodeId },
     #[error(
-        "node {sender:016x} was removed from this cluster; empty its data folder and join it again with a new token"
+        "node {sender:016x} was removed from this cluster; empty its data directory and join it again with \
+         a new token"
     )]
     Removed { sender: NodeId },
 }

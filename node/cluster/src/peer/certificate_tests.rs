@@ -90,7 +90,7 @@ async fn a_node_without_a_certificate_can_only_join() {
     let credentials = Credentials::new(identity(2, "b:1"), 1, Purpose::Consensus, 5).expect("an address");
     let error = look(InterceptedService::new(stranger.clone(), credentials)).await.expect_err("refused");
     assert_eq!(error.code(), Code::Unauthenticated, "{error:?}");
-    assert!(error.message().contains("no certificate"), "{error:?}");
+    assert!(error.message().contains("no cluster certificate"), "{error:?}");
     // The service for joining nodes answers on the same connection, even if it refuses.
     let error = MembershipClient::new(stranger).join(pb::JoinRequest::default()).await.expect_err("no token");
     assert_ne!(error.code(), Code::Unauthenticated, "{error:?}");
@@ -120,7 +120,7 @@ async fn a_members_certificate_does_not_let_it_speak_as_another() {
     let impostor = Identity { node: 2, ..identity(3, "b:1") };
     let error = server.called_by(&impostor, 1).await.expect_err("refused");
     assert_eq!(error.code(), Code::Unauthenticated, "{error:?}");
-    assert!(error.message().contains("its certificate is that of"), "{error:?}");
+    assert!(error.message().contains("its certificate belongs to"), "{error:?}");
 }
 
 #[tokio::test]

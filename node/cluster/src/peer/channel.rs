@@ -285,7 +285,7 @@ impl Channels {
             }
             Code::Unauthenticated => {
                 if let Some(suppressed) = self.0.refusals.permit() {
-                    warn!(suppressed, "node {peer:016x} refuses this node: {}", status.message());
+                    warn!(suppressed, "node {peer:016x} rejected this node: {}", status.message());
                 }
             }
             _ => {}

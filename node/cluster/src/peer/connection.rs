@@ -135,9 +135,9 @@ impl PeerStream {
         let ready = keyring.ready();
         let io = tls::connect(to, ready.client.clone()).await?;
         let proven = proven(io.get_ref().1.peer_certificates(), &ready, Side::Server)
-            .ok_or_else(|| io::Error::other("no certificate of this cluster"))?;
+            .ok_or_else(|| io::Error::other("no cluster certificate"))?;
         if target != ANYONE && proven.node != target {
-            let message = format!("node {:016x} answers where {target:016x} was expected", proven.node);
+            let message = format!("reached node {:016x}, but expected {target:016x}", proven.node);
             return Err(io::Error::other(message));
         }
         if ready.standing.next == Some(proven.authority) {
@@ -145,7 +145,7 @@ impl PeerStream {
             // and the one that signed this node's certificate may already be forgotten.
             let (keyring, authority) = (keyring.clone(), proven.authority);
             env::blocking(move || keyring.follow(authority)).await.map_err(io::Error::other)?;
-            return Err(io::Error::other("the cluster's CA was replaced; this node now uses the new one"));
+            return Err(io::Error::other("the cluster's CA was rotated; this node now uses the new one"));
         }
         Self::linked(TlsStream::Client(io), None, target, Some(proven), &ready, keyring, None)
     }
@@ -165,7 +165,8 @@ impl PeerStream {
         let unproven = match proven {
             Some(_) => None,
             None => {
-                let permit = permit().ok_or_else(|| io::Error::other("too many uncertified connections"))?;
+                let permit =
+                    permit().ok_or_else(|| io::Error::other("too many unauthenticated connections"))?;
                 let ends = Box::pin(tokio::time::sleep(UNPROVEN_LIFE));
                 Some(Unproven { ends, _among_few: permit })
             }
@@ -194,7 +195,7 @@ impl PeerStream {
         keyring.links().add(&link);
         // The keys may have been replaced during the handshake, and the connections renewed before this one was added.
         if link.is_stale(&keyring.ready()) {
-            return Err(io::Error::other("the keys were replaced during the handshake"));
+            return Err(io::Error::other("the keys were rotated during the handshake"));
         }
         Ok(Self { io, caller, target, link, keyring: keyring.clone(), unproven })
     }
@@ -219,9 +220,9 @@ impl PeerStream {
 pub(super) fn warn_of_rejection(target: NodeId, suppressed: u64, error: &io::Error) {
     warn!(
         suppressed,
-        "node {target:016x} and this one do not accept each other's certificates ({error}): was the cluster's \
-         CA replaced while this node was away? Then let it in again: `rookery cluster token` on a member, \
-         `rookery cluster join` on this node. If that node has lost its disk, it has to join anew"
+        "node {target:016x} and this node do not accept each other's certificates ({error}). If the \
+         cluster's CA was rotated while this node was offline, run `rookery cluster token` on a member and \
+         `rookery cluster join` on this node. If the other node has lost its disk, it must rejoin"
     );
 }
 

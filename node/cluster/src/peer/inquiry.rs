@@ -48,11 +48,11 @@ impl Channels {
         question: &impl Serialize,
     ) -> Result<T, Status> {
         let json = serde_json::to_vec(question).map_err(|error| Status::internal(error.to_string()))?;
-        let channel = self.bulk(node).ok_or_else(|| Status::unavailable("its address is not known"))?;
+        let channel = self.bulk(node).ok_or_else(|| Status::unavailable("its address is unknown"))?;
         let mut client = InquiryClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let asked = client.ask(Question { json: json.into() });
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, asked).await;
-        let answer = answer.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
+        let answer = answer.map_err(|_| Status::deadline_exceeded("timed out"))??;
         let json = answer.into_inner().json;
         serde_json::from_slice(&json).map_err(|error| Status::data_loss(error.to_string()))
     }

@@ -99,7 +99,7 @@ impl Introductions {
             return Ok(());
         }
         let mut status =
-            Status::unavailable("the caller has not greeted this node since one of them started");
+            Status::unavailable("the caller has not completed a handshake since either node restarted");
         status.metadata_mut().insert(GREET, MetadataValue::from_static("1"));
         Err(status)
     }

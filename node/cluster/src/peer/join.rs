@@ -62,18 +62,18 @@ pub struct Joined {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
-    #[error("the join token has expired; make a new one on a member with `rookery cluster token`")]
+    #[error("the join token has expired; create a new one on a member with `rookery cluster token`")]
     Expired,
-    #[error("the cluster does not let this node in: {0}")]
+    #[error("the cluster rejected this node: {0}")]
     Refused(String),
     /// The token is valid, but the node cannot become a member as it is.
-    #[error("the cluster does not let this node in: {0}")]
+    #[error("the cluster rejected this node: {0}")]
     Unfit(String),
     #[error("no member could be reached: {0}")]
     Unreachable(String),
     #[error(
-        "{0} answered, but is no member of the cluster that the token is for, or the cluster's CA was replaced \
-         since: compare the address, or make a new token on a member with `rookery cluster token`"
+        "{0} is not a member of the cluster that issued the token, or the cluster's CA has since been \
+         rotated: check the address, or create a new token on a member with `rookery cluster token`"
     )]
     NotAMember(String),
     #[error(transparent)]
@@ -96,7 +96,7 @@ pub async fn join(token: &JoinToken, me: &Member, runtime: &Handle) -> Result<Jo
         }
     }
     if unreachable.is_empty() {
-        unreachable.push("the token names none".to_owned());
+        unreachable.push("the token contains no addresses".to_owned());
     }
     Err(JoinError::Unreachable(unreachable.join("; ")))
 }
@@ -123,7 +123,7 @@ async fn ask(token: &JoinToken, me: &Member, runtime: &Handle, seed: &str) -> Re
     request.proof = hmac::sign(&key, &request_bytes(&request)).as_ref().to_vec().into();
     let mut client = MembershipClient::new(channel);
     let answer = match tokio::time::timeout(ATTEMPT_TIMEOUT, client.join(request.clone())).await {
-        Err(_) => return Err(JoinError::Unreachable("no answer in time".to_owned())),
+        Err(_) => return Err(JoinError::Unreachable("timed out".to_owned())),
         Ok(Ok(answer)) => answer.into_inner(),
         Ok(Err(status)) if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) => {
             return Err(JoinError::Unreachable(status.message().to_owned()));
@@ -168,7 +168,7 @@ pub(super) async fn speak_over(
 ) -> Result<Channel, tonic::transport::Error> {
     let mut once = Some(TokioIo::new(connection));
     let connector = tower::service_fn(move |_| {
-        std::future::ready(once.take().ok_or_else(|| io::Error::other("the other side ended the connection")))
+        std::future::ready(once.take().ok_or_else(|| io::Error::other("connection closed by peer")))
     });
     endpoint.connect_with_connector(connector).await
 }
@@ -191,24 +191,24 @@ impl JoinService {
         protocol::check(request.wire, request.group)?;
         if request.cluster[..] != self.member.cluster.0 {
             return Err(Status::permission_denied(format!(
-                "the join token is for another cluster than this node's, {}",
+                "the join token is for another cluster; this node belongs to {}",
                 self.member.cluster
             )));
         }
         if self.member.keyring.standing().is_rotating() {
             return Err(Status::unavailable(
-                "the cluster's CA is being replaced; try again when that is done, with a new token, or \
-                 finish it with `rookery cluster rotate-ca`",
+                "a CA rotation is in progress; wait for it or complete it with `rookery cluster rotate-ca`, \
+                 then retry with a new token",
             ));
         }
-        let forged = || Status::permission_denied("the join token is not genuine");
+        let forged = || Status::permission_denied("the join token is invalid");
         let id = request.token_id[..].try_into().map_err(|_| forged())?;
         let key = member_key(&self.member, &id, request.expires_s);
         // A comparison in constant time.
         hmac::verify(&key, &request_bytes(request), &request.proof).map_err(|_| forged())?;
         if request.expires_s <= env::wall_ms() / 1000 {
             return Err(Status::permission_denied(
-                "the join token has expired; make a new one on a member with `rookery cluster token`",
+                "the join token has expired; create a new one on a member with `rookery cluster token`",
             ));
         }
         let joiner: Member = request.joiner.clone().map(Member::from).unwrap_or_else(|| Member {
@@ -223,7 +223,7 @@ impl JoinService {
             || joiner.name.len() > MAX_TEXT
             || request.nonce.len() != NONCE_LEN
         {
-            return Err(Status::invalid_argument("the newcomer does not say who and where it is"));
+            return Err(Status::invalid_argument("the join request has no node identity or address"));
         }
         Ok((key, joiner))
     }
@@ -236,10 +236,10 @@ impl Membership for JoinService {
         let request = request.into_inner();
         let (key, joiner) = self.check(&request).inspect_err(|status| {
             if let Some(suppressed) = self.log.permit() {
-                warn!(%from, suppressed, "refused to let a node join: {}", status.message());
+                warn!(%from, suppressed, "rejected a join request: {}", status.message());
             }
         })?;
-        info!("node {:016x} ({}) at {} joins with a token", joiner.node, joiner.name, joiner.peer_addr);
+        info!("node {:016x} ({}) at {} is joining with a token", joiner.node, joiner.name, joiner.peer_addr);
         let members = (self.admit)(joiner).await.map_err(|why| match why {
             NotAdmitted::Unavailable(why) => Status::unavailable(why),
             NotAdmitted::Unfit(why) => Status::failed_precondition(why),

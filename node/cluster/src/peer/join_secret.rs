@@ -13,7 +13,8 @@ const FILE_MAX_BYTES: usize = 4 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinSecretError {
     #[error(
-        "holds {0} characters, but at least {min} random ones are needed: `openssl rand -hex 32` makes some",
+        "contains {0} characters, but at least {min} random characters are required: generate a secret with \
+         `openssl rand -hex 32`",
         min = JoinSecret::MIN_BYTES
     )]
     TooShort(usize),
@@ -42,10 +43,9 @@ impl JoinSecret {
     pub fn configured(file: Option<&Path>, secret: Option<&Password>) -> Result<Option<Self>, BadSetting> {
         match (file, secret) {
             (None, None) => Ok(None),
-            (Some(_), Some(_)) => Err(BadSetting::new(
-                "join_secret_file",
-                "and join_secret are both set: take one of them away",
-            )),
+            (Some(_), Some(_)) => {
+                Err(BadSetting::new("join_secret_file", "and join_secret are both set: remove one"))
+            }
             (Some(path), None) => {
                 let key = "join_secret_file";
                 let read = read_secret(key, path, FILE_MAX_BYTES)?;
@@ -90,6 +90,6 @@ mod tests {
         let short = proof(&format!("{}\n", &secret[1..])).expect_err("too short").what;
         // Longer than the random part of the path that the message may have.
         let shown = short.contains(&"z".repeat(8));
-        assert!(short.contains("holds 31 characters") && !shown, "{short}");
+        assert!(short.contains("contains 31 characters") && !shown, "{short}");
     }
 }

@@ -87,7 +87,9 @@ impl TrustState {
 
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
-    #[error("a leader of term {promised} rotates the cluster's CA, but this call is of term {term}")]
+    #[error(
+        "the leader of term {promised} is rotating the cluster's CA, but this request is from term {term}"
+    )]
     Superseded { term: u64, promised: u64 },
     #[error("this node still trusts the CA before {current}: complete that rotation first")]
     Unfinished { current: Fingerprint },
@@ -95,7 +97,7 @@ pub enum StepError {
     Unknown(Fingerprint),
     #[error(transparent)]
     Authority(#[from] AuthorityError),
-    #[error("the new keys cannot be written: {0}")]
+    #[error("cannot write the new keys: {0}")]
     Disk(#[from] io::Error),
 }
 
@@ -222,7 +224,8 @@ impl Keyring {
     /// # Errors
     /// It is damaged, or written by a newer version.
     pub fn load(cluster: ClusterId, node: NodeId, saved: &[u8], save: Save) -> Result<Self, AuthorityError> {
-        let damaged = || AuthorityError::Unusable("the file is damaged, or of a newer version".to_owned());
+        let damaged =
+            || AuthorityError::Unusable("the file is corrupt or was written by a newer version".to_owned());
         Self::of(cluster, node, open(saved).ok_or_else(damaged)?, save)
     }
 

@@ -8,9 +8,9 @@ pub const GROUP: u32 = 0;
 /// A request for a version or group that this node does not have.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsupported {
-    #[error("the message is of wire version {0}, this node speaks {WIRE_VERSION}")]
+    #[error("unsupported wire version {0}; this node supports {WIRE_VERSION}")]
     Version(u32),
-    #[error("the message is for group {0}, which this node does not have")]
+    #[error("the message is for unknown Raft group {0}")]
     Group(u32),
 }
 

@@ -66,7 +66,7 @@ pub async fn fetch_records(
     store: &Arc<MessageStore>,
     mut imported: impl FnMut(u64),
 ) -> Result<(), Status> {
-    let stalled = |_| Status::deadline_exceeded("no answer in time");
+    let stalled = |_| Status::deadline_exceeded("timed out");
     let mut client = RepairClient::new(peer);
     for ranges in missing.ranges().chunks(RANGES_MAX) {
         let range =
@@ -81,7 +81,9 @@ pub async fn fetch_records(
             if chunk.ends_batch {
                 let (store, batch) = (store.clone(), std::mem::take(&mut batch));
                 let count = env::blocking(move || store.import(&batch)).await;
-                imported(count.map_err(|error| Status::internal(format!("cannot store them: {error}")))?);
+                imported(
+                    count.map_err(|error| Status::internal(format!("cannot store the messages: {error}")))?,
+                );
             }
         }
     }

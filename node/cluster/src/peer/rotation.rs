@@ -52,9 +52,9 @@ impl Keyring {
 
 fn said(standing: TrustState) -> &'static str {
     match (standing.next, standing.old) {
-        (Some(_), _) => "this node trusts the cluster's next CA as well",
+        (Some(_), _) => "this node now also trusts the cluster's new CA",
         (None, Some(_)) => "this node uses the cluster's new CA",
-        (None, None) => "this node has forgotten the cluster's old CA",
+        (None, None) => "this node no longer trusts the cluster's old CA",
     }
 }
 
@@ -125,7 +125,7 @@ impl Keys for KeysService {
     async fn step(&self, request: Request<pb::KeysStep>) -> Result<Response<pb::KeysStanding>, Status> {
         let pb::KeysStep { wire, group, term, step } = request.into_inner();
         protocol::check(wire, group)?;
-        let step = step.and_then(step_in).ok_or_else(|| Status::invalid_argument("not a rotation step"))?;
+        let step = step.and_then(step_in).ok_or_else(|| Status::invalid_argument("invalid rotation step"))?;
         self.keyring.carry_out(step, term).await?;
         Ok(Response::new(standing_out(&self.keyring, false)))
     }

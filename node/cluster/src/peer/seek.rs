@@ -60,13 +60,15 @@ pub type Receive = Arc<dyn Fn(Sought) -> BoxFuture<'static, Found> + Send + Sync
 pub enum SeekError {
     #[error("does not resolve")]
     Unresolved,
-    #[error("does not answer ({0})")]
+    #[error("is unreachable ({0})")]
     Unreachable(String),
-    #[error("does not accept this node's join secret: it must be the same on all nodes")]
+    #[error("rejected this node's join secret: it must be the same on all nodes")]
     Refused,
-    #[error("does not prove that it has the join secret: it must be the same on all nodes")]
+    #[error("failed to prove that it has the join secret: it must be the same on all nodes")]
     Unproven,
-    #[error("takes no join secret: cluster.join_secret_file is not set there, or its version knows none")]
+    #[error(
+        "has no join secret: cluster.join_secret_file is not set there, or its version does not support it"
+    )]
     Unable,
 }
 
@@ -91,7 +93,7 @@ pub async fn seek(secret: &JoinSecret, asked: &Sought, seed: &str) -> Result<(No
         Ok((binding, channel))
     };
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
-    let (binding, channel) = connected.map_err(|_| unreachable(&"not in time"))??;
+    let (binding, channel) = connected.map_err(|_| unreachable(&"timed out"))??;
     let mut request = pb::SeekRequest {
         wire: protocol::WIRE_VERSION,
         group: protocol::GROUP,
@@ -102,7 +104,7 @@ pub async fn seek(secret: &JoinSecret, asked: &Sought, seed: &str) -> Result<(No
     request.proof = hmac::sign(secret.key(), &request_bytes(&binding, &request)).as_ref().to_vec().into();
     let mut client = FormationClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
     let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.seek(request.clone())).await;
-    let answer = match answer.map_err(|_| unreachable(&"not in time"))? {
+    let answer = match answer.map_err(|_| unreachable(&"timed out"))? {
         Ok(answer) => answer.into_inner(),
         // The rest of the answer is not authenticated, so it is not logged.
         Err(status) => {
@@ -119,7 +121,7 @@ pub async fn seek(secret: &JoinSecret, asked: &Sought, seed: &str) -> Result<(No
         Some(Answer::Alone(_)) => Found::Alone,
         Some(Answer::Token(token)) => Found::Cluster(token.parse().map_err(|e| unreachable(&e))?),
         Some(Answer::Refused(why)) => Found::Refused(why),
-        None => Found::Refused("gives an answer that this version does not understand".to_owned()),
+        None => Found::Refused("sent a response that this version cannot parse".to_owned()),
     };
     Ok((answer.node, found))
 }
@@ -142,13 +144,14 @@ impl SeekService {
         protocol::check(request.wire, request.group)?;
         // A comparison in constant time.
         hmac::verify(self.secret.key(), &request_bytes(binding, request), &request.proof)
-            .map_err(|_| Status::permission_denied("it has another join secret than this node"))?;
+            .map_err(|_| Status::permission_denied("join secret mismatch"))?;
         let seeker = request.seeker.clone().map(Member::from);
         let seeker = seeker.filter(|seeker| {
             let is_short = |text: &str| !text.is_empty() && text.len() <= MAX_TEXT;
             seeker.node != 0 && is_short(&seeker.name) && is_short(&seeker.peer_addr)
         });
-        let seeker = seeker.ok_or_else(|| Status::invalid_argument("the seeker does not say who it is"))?;
+        let seeker =
+            seeker.ok_or_else(|| Status::invalid_argument("the discovery request has no node identity"))?;
         Ok(Sought { seeker, seeds: request.seeds.clone() })
     }
 }
@@ -158,11 +161,11 @@ impl Formation for SeekService {
     async fn seek(&self, request: Request<pb::SeekRequest>) -> Result<Response<pb::SeekResponse>, Status> {
         let from = Caller::shown(&request);
         let binding = Caller::of(&request).map(|caller| caller.binding);
-        let binding = binding.ok_or_else(|| Status::unavailable("only over encrypted connections"))?;
+        let binding = binding.ok_or_else(|| Status::unavailable("an encrypted connection is required"))?;
         let request = request.into_inner();
         let sought = self.check(&binding, &request).inspect_err(|status| {
             if let Some(suppressed) = self.log.permit() {
-                warn!(%from, suppressed, "refused a node that seeks a cluster: {}", status.message());
+                warn!(%from, suppressed, "rejected a cluster discovery request: {}", status.message());
             }
         })?;
         let answer = match (self.receive)(sought).await {

@@ -80,7 +80,7 @@ pub fn incoming(
                     },
                     Err(e) => {
                         if let Some(suppressed) = log.permit() {
-                            warn!(suppressed, "cannot accept a peer's connection: {e}");
+                            warn!(suppressed, "cannot accept a peer connection: {e}");
                         }
                         tokio::time::sleep(Duration::from_millis(ACCEPT_PAUSE_MS)).await;
                     }

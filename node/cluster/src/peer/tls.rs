@@ -266,5 +266,5 @@ impl ClientCertVerifier for TrustedCertificates {
 }
 
 fn too_old() -> Error {
-    Error::General("nodes use only TLS 1.3 among each other".to_owned())
+    Error::General("peer connections require TLS 1.3".to_owned())
 }

@@ -104,7 +104,7 @@ impl fmt::Display for JoinToken {
 pub enum BadToken {
     #[error("not a join token: it does not begin with {PREFIX}")]
     Prefix,
-    #[error("the join token is damaged; was it copied whole?")]
+    #[error("the join token is malformed; check that it was copied in full")]
     Damaged,
 }
 

@@ -10,7 +10,7 @@ use tonic::Status;
 pub enum Unreachable {
     #[error("no valid address is known")]
     NoAddress,
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("timed out after {} ms", .0.as_millis())]
     Timeout(Duration),
     #[error("{0}")]
     Failed(String),

@@ -103,7 +103,7 @@ pub(super) async fn forward(channels: &Channels, leader: NodeId, change: Change)
     let request = pb::ChangeRequest { wire: WIRE_VERSION, group: GROUP, change: Some(change.into()) };
     let answer = tokio::time::timeout(timeout, client.change(request))
         .await
-        .map_err(|_| ChangeError::Unknown("the leader did not answer in time".to_owned()))?;
+        .map_err(|_| ChangeError::Unknown("timed out waiting for the leader".to_owned()))?;
     match answer.map(tonic::Response::into_inner) {
         Ok(answer) if answer.not_leader => {
             Err(ChangeError::NotLeader((answer.leader != 0).then_some(answer.leader)))

@@ -43,7 +43,7 @@ fn check_version(from: &mut Bytes, what: &'static str) -> io::Result<()> {
     if version == VERSION {
         return Ok(());
     }
-    let why = format!("cannot decode {what} of version {version}; this program knows {VERSION}");
+    let why = format!("cannot decode {what} of version {version}; this build supports {VERSION}");
     Err(io::Error::new(io::ErrorKind::Unsupported, why))
 }
 
@@ -82,11 +82,11 @@ fn put_string(out: &mut BytesMut, text: &str) {
 }
 
 fn get_string(from: &mut Bytes) -> io::Result<String> {
-    let len = from.try_get_u32_le().map_err(short("a text"))? as usize;
+    let len = from.try_get_u32_le().map_err(short("a string"))? as usize;
     if from.remaining() < len {
-        return Err(bad("a text"));
+        return Err(bad("a string"));
     }
-    String::from_utf8(from.split_to(len).into()).map_err(|_| bad("a text"))
+    String::from_utf8(from.split_to(len).into()).map_err(|_| bad("a string"))
 }
 
 fn put_membership(out: &mut BytesMut, membership: &Membership) {
@@ -237,7 +237,7 @@ pub fn encode_snapshot_meta(meta: &SnapshotMeta) -> Bytes {
 /// # Errors
 /// As [`decode_entry`].
 pub fn decode_snapshot_meta(mut from: Bytes) -> io::Result<SnapshotMeta> {
-    let what = "a snapshot's header";
+    let what = "a snapshot header";
     check_version(&mut from, what)?;
     let last_log_id = get_optional_log_id(&mut from)?;
     let membership_log_id = get_optional_log_id(&mut from)?;

@@ -73,7 +73,7 @@ pub(super) async fn run(discovery: Weak<Discovery>) {
         }
         let unreachable = discovery.round(&mut answered, &mut failed).await;
         if !unreachable.is_empty() && group.leader().is_none() && seed_log.permit().is_some() {
-            warn!("no leader is known, and these cluster.seeds do not answer: {}", unreachable.join(", "));
+            warn!("no leader is known, and these cluster.seeds are unreachable: {}", unreachable.join(", "));
         }
         drop(discovery);
         // A change of leader makes the next round urgent or needless.
@@ -123,7 +123,8 @@ impl Discovery {
     async fn ask_seed(&self, seed: &str) -> Result<NodeId, Unreachable> {
         let channel = self.group.channels.dial(seed).map_err(|_| Unreachable::NoAddress)?;
         let answer = probe::ask(channel).await.map_err(|status| Unreachable::from(&status))?;
-        let member = answer.me.ok_or_else(|| Unreachable::Failed("the answer names no node".to_owned()))?;
+        let member =
+            answer.me.ok_or_else(|| Unreachable::Failed("the response identifies no node".to_owned()))?;
         self.group.channels.learn(member.node, &member.peer_addr);
         Ok(member.node)
     }

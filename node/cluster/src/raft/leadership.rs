@@ -148,7 +148,7 @@ impl Leadership {
         match tokio::time::timeout(limit, seen).await {
             Ok(Ok(now)) => now.ok_or(ChangeError::NoLeader),
             Ok(Err(_)) => Err(ChangeError::Stopped),
-            Err(_) => Err(ChangeError::Unknown(format!("node {to:016x} did not take over in time"))),
+            Err(_) => Err(ChangeError::Unknown(format!("leadership transfer to node {to:016x} timed out"))),
         }
     }
 }

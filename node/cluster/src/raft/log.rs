@@ -77,7 +77,7 @@ impl RaftLog {
             // The waiter is gone only if its task was cancelled.
             let _ = tx.send(result);
         }))?;
-        rx.await.map_err(|_| io::Error::other("the log was closed"))?
+        rx.await.map_err(|_| io::Error::other("the Raft log was closed"))?
     }
 }
 

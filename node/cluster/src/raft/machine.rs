@@ -255,7 +255,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             match written {
                 Ok(finished) => break finished,
                 // Not fatal: the log has everything, and only grows meanwhile.
-                Err(error) => warn!(%error, "cannot write a snapshot, trying again"),
+                Err(error) => warn!(%error, "cannot write a snapshot; retrying"),
             }
             view = kept;
             tokio::time::sleep(WRITE_RETRY).await;

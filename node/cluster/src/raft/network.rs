@@ -93,7 +93,7 @@ impl Peer {
 
     fn unknown(&self) -> Error {
         RPCError::Unreachable(Unreachable::from_string(format!(
-            "no address of node {:016x} is known",
+            "no known address for node {:016x}",
             self.target
         )))
     }
@@ -117,7 +117,7 @@ impl Peer {
         match tokio::time::timeout(limit, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.failed(&status)),
-            Err(_) => Err(self.failed(&Status::deadline_exceeded("no answer in time"))),
+            Err(_) => Err(self.failed(&Status::deadline_exceeded("timed out"))),
         }
     }
 
@@ -132,7 +132,7 @@ impl Peer {
         let ended = |_| self.failed(&Status::unavailable("the append stream has ended"));
         exchange.requests.send(wire::append_out(request)).await.map_err(ended)?;
         let answer = exchange.answers.message().await.transpose();
-        let answer = answer.unwrap_or_else(|| Err(Status::unavailable("no answer to a heartbeat")));
+        let answer = answer.unwrap_or_else(|| Err(Status::unavailable("heartbeat timed out")));
         let answer = self.answered(answer, Some(sent))?;
         if answer.is_ok() {
             self.exchange = Some(exchange);

@@ -92,28 +92,28 @@ impl Default for NodeConfig {
 /// Raft could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("the settings of Raft do not fit together: {0}")]
+    #[error("inconsistent Raft settings: {0}")]
     Config(String),
     #[error("Raft cannot start with the data on disk: {0}")]
     Storage(String),
-    #[error("the runtime of Raft has stopped")]
+    #[error("the Raft runtime has stopped")]
     Runtime,
 }
 
 /// Why a change of membership or leadership was not made, or may not have been made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    #[error("the cluster has no leader at present")]
+    #[error("the cluster has no leader")]
     NoLeader,
     /// Ask the leader, if one is named.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader(Option<NodeId>),
     #[error("{0}")]
     Refused(String),
     /// A part of it was made. Asking again continues it.
     #[error("{0}")]
     Unfinished(String),
-    #[error("it is not known whether the change was made: {0}")]
+    #[error("the outcome of the change is unknown: {0}")]
     Unknown(String),
     #[error("Raft has stopped on this node")]
     Stopped,
@@ -383,7 +383,7 @@ impl Node {
         if status.is_leader() && status.voters.len() > 1 {
             match self.0.leadership.transfer_within(None, STOP_TRANSFER_TIMEOUT).await {
                 Ok(to) => info!("leadership was transferred to node {to:016x}"),
-                Err(e) => warn!("stopping without handing over leadership: {e}"),
+                Err(e) => warn!("stopping without transferring leadership: {e}"),
             }
         }
         self.stop().await;
@@ -416,9 +416,7 @@ impl Node {
         let deadline = env::now() + PAUSE_TIMEOUT;
         while self.0.proposer.waiting() > 0 {
             if env::now() >= deadline {
-                return Err(ChangeError::Unfinished(
-                    "this node's commands were not applied in time".to_owned(),
-                ));
+                return Err(ChangeError::Unfinished("timed out applying this node's commands".to_owned()));
             }
             tokio::time::sleep(PAUSE_POLL_INTERVAL).await;
         }
@@ -440,7 +438,7 @@ impl Node {
                 return fatal.to_string();
             }
             if metrics.changed().await.is_err() {
-                return "Raft has ended".to_owned();
+                return "Raft has stopped".to_owned();
             }
             ticks.tick().await;
         }

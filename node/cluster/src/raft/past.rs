@@ -63,12 +63,12 @@ impl fmt::Display for Forgotten {
         match self {
             Self::LaterEpoch(epoch) => write!(
                 f,
-                "the other nodes know of a later start of this node (its epoch {epoch}) than its data directory \
-                 does, which must be an older copy"
+                "this node's data directory is an older copy: its peers have seen a later start (epoch \
+                 {epoch})"
             ),
             Self::Entries { index, next } => write!(
                 f,
-                "this node has acknowledged the log up to entry {index}, and now has it only up to {}",
+                "this node acknowledged the Raft log up to entry {index}, but its log now ends at {}",
                 next.saturating_sub(1)
             ),
         }

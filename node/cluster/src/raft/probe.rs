@@ -84,6 +84,6 @@ pub(super) async fn hello(
     };
     match tokio::time::timeout(HELLO_TIMEOUT, client.hello(request)).await {
         Ok(answer) => answer.map(tonic::Response::into_inner),
-        Err(_) => Err(tonic::Status::deadline_exceeded("no answer in time")),
+        Err(_) => Err(tonic::Status::deadline_exceeded("timed out")),
     }
 }

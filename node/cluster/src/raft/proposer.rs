@@ -191,14 +191,14 @@ impl Proposer {
                 () = self.0.wake.notified() => {}
                 changed = route.changed() => if changed.is_err() { return },
                 () = sender.ended() => {
-                    debug!("the leader takes no more packs for now");
+                    debug!("the leader is temporarily not accepting packs");
                     sender.disconnect();
                     self.0.backlog.lock().send_all_again(env::now());
                     retry_at = Some(env::now() + RETRY_PAUSE);
                 }
                 () = env::until(wait_until) => {
                     if self.0.backlog.lock().stalled(env::now()) {
-                        debug!("no pack was applied for {STALL:?}, sending all again");
+                        debug!("no pack was applied for {STALL:?}; resending all");
                         sender.disconnect();
                         self.0.backlog.lock().send_all_again(env::now());
                     }
@@ -226,7 +226,7 @@ impl Proposer {
         let Some(waiters) = waiters else { return };
         if waiters.len() != outcomes.len() {
             error!(
-                "pack {seq} has {} commands but {} outcomes; the commands' fate is reported as unknown",
+                "pack {seq} has {} commands but {} outcomes; reporting the outcomes as unknown",
                 waiters.len(),
                 outcomes.len()
             );
@@ -371,7 +371,7 @@ impl Sender {
                 Err(status) => status,
             };
             channels.note_refusal(leader, &refused);
-            debug!("node {leader:016x} takes no more proposals: {}", refused.message());
+            debug!("node {leader:016x} is no longer accepting proposals: {}", refused.message());
         });
         Some(Stream { packs, task })
     }

@@ -36,7 +36,7 @@ impl fmt::Display for Incomplete {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.waits_for.as_str() {
             "" => f.write_str(&self.why),
-            waits_for => write!(f, "{}; it waits for {waits_for}", self.why),
+            waits_for => write!(f, "{}; waiting for {waits_for}", self.why),
         }
     }
 }
@@ -148,7 +148,7 @@ impl Rejoin {
         });
         self.group.raft.runtime_config().elect(false);
         if is_first {
-            error!("{forgotten}: it neither votes nor acknowledges until the others have let it in again");
+            error!("{forgotten}: it cannot vote or acknowledge until the cluster readmits it");
         }
         let epoch = match forgotten {
             Forgotten::LaterEpoch(epoch) => Some(epoch),
@@ -156,13 +156,13 @@ impl Rejoin {
         };
         // `run` tries this again.
         if let Err(why) = self.persist_incomplete(epoch).await {
-            warn!("this node waits for {why}");
+            warn!("this node is waiting for {why}");
         }
         if is_first
             && self.group.is_leader()
             && let Err(error) = self.leadership.transfer(None).await
         {
-            warn!("cannot hand over leadership: {error}");
+            warn!("cannot transfer leadership: {error}");
         }
     }
 
@@ -192,9 +192,9 @@ impl Rejoin {
         let read = identity.clone();
         if env::blocking(move || read.incomplete().is_some()).await {
             self.request_readmission().await?;
-            info!("the others have readmitted this node: it follows, and votes when it has caught up");
+            info!("the cluster has readmitted this node: it is a learner until it has caught up");
         } else {
-            warn!("log.incomplete was removed: this node continues with what is left of its log");
+            warn!("log.incomplete was removed: continuing with the remaining Raft log");
         }
         let mut is_persisted = self.is_persisted.lock().await;
         env::blocking(move || identity.set_incomplete(None)).await.map_err(|e| format!("its disk: {e}"))?;
@@ -212,7 +212,8 @@ impl Rejoin {
             let name = status.members().find(|m| m.node == id).map(|m| m.name.clone());
             name.unwrap_or_else(|| format!("{id:016x}"))
         };
-        let mut waits_for = "a leader: a majority of the voting nodes has to run without this one".to_owned();
+        let mut waits_for =
+            "a leader: a majority of the voters must be running, not counting this node".to_owned();
         for leader in leaders.into_iter().filter(|leader| *leader != 0 && *leader != self.group.me) {
             match answers.iter().find(|(member, _)| *member == leader) {
                 Some((_, answer)) if answer.run == 0 => {
@@ -225,7 +226,7 @@ impl Rejoin {
                         Err(error) => waits_for = format!("the leader {}: {error}", named(leader)),
                     }
                 }
-                None => waits_for = format!("the leader {} to answer", named(leader)),
+                None => waits_for = format!("the leader {} to respond", named(leader)),
             }
         }
         Err(waits_for)

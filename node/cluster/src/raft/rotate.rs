@@ -63,7 +63,7 @@ pub(super) async fn rotate(
     let reports = rotation.query_all().await?;
     let Some(target) = rotation.target(&reports, from)? else { return Ok(()) };
     let new = target.fingerprint();
-    info!(ca = %new, "replacing the cluster's CA");
+    info!(ca = %new, "rotating the cluster's CA");
     let mut told: Vec<NodeId> = Vec::new();
     loop {
         let members = rotation.others();
@@ -80,7 +80,7 @@ pub(super) async fn rotate(
     for step in [Step::Use(new), Step::KeepOnly(new)] {
         rotation.step(step, rotation.others()).await?;
     }
-    info!(ca = %new, "the cluster's CA is replaced");
+    info!(ca = %new, "CA rotation complete");
     Ok(())
 }
 
@@ -94,14 +94,14 @@ async fn query(group: &Group, node: NodeId, term: u64) -> Result<TrustReport, St
     let answer = match tokio::time::timeout(QUERY_TIMEOUT, client.look(request)).await {
         Ok(Ok(answer)) => answer.into_inner(),
         Ok(Err(status)) => return Err(status.message().to_owned()),
-        Err(_) => return Err("it does not answer".to_owned()),
+        Err(_) => return Err("timed out".to_owned()),
     };
-    let standing = rotation::standing_in(&answer).ok_or("its answer is malformed")?;
+    let standing = rotation::standing_in(&answer).ok_or("malformed response")?;
     Ok(TrustReport { standing, target: Authority::decode(&answer.target) })
 }
 
 fn keys_client(group: &Group, node: NodeId) -> Result<KeysClient<PeerChannel>, String> {
-    let channel = group.channels.consensus(node).ok_or("its address is not known")?;
+    let channel = group.channels.consensus(node).ok_or("its address is unknown")?;
     Ok(KeysClient::new(channel))
 }
 
@@ -136,8 +136,8 @@ impl Rotation<'_> {
                 Err(why) if self.force => self.leave_behind(member, why),
                 Err(why) => {
                     return Err(ChangeError::Refused(format!(
-                        "{} does not answer ({why}) and would be left behind: start it, or forget it if it \
-                         does not come back; nothing was changed",
+                        "{} is unreachable ({why}) and would be left behind: start it, or forget it if it \
+                         is permanently lost; nothing was changed",
                         member.name
                     )));
                 }
@@ -147,7 +147,7 @@ impl Rotation<'_> {
     }
 
     fn leave_behind(&mut self, member: &Member, why: String) {
-        warn!("{} is left behind while the cluster's CA is replaced: {why}", member.name);
+        warn!("{} is left behind by the CA rotation: {why}", member.name);
         self.behind.insert(member.node, why);
     }
 
@@ -158,7 +158,7 @@ impl Rotation<'_> {
                 let own = self.keyring.authority(wanted);
                 let known = reports.iter().filter_map(|report| report.target.clone());
                 let found = own.or_else(|| known.into_iter().find(|target| target.fingerprint() == wanted));
-                let lost = || ChangeError::Refused(format!("no member that answers has the CA {wanted}"));
+                let lost = || ChangeError::Refused(format!("no reachable member has the CA {wanted}"));
                 found.map(Some).ok_or_else(lost)
             }
             None if self.keyring.standing().current != from => Ok(None),
@@ -200,7 +200,7 @@ impl Rotation<'_> {
                     return Err(status.message().to_owned());
                 }
                 Ok(Err(status)) => last = status.message().to_owned(),
-                Err(_) => last = "it does not answer".to_owned(),
+                Err(_) => last = "timed out".to_owned(),
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -210,8 +210,8 @@ impl Rotation<'_> {
 
 fn unfinished_by(name: &str, why: &str) -> ChangeError {
     ChangeError::Unfinished(format!(
-        "{name} did not take part ({why}). Until the rotation is complete, the cluster works with both CAs; run it \
-         again to continue"
+        "{name} did not take part ({why}). The cluster trusts both CAs until the rotation is complete; run \
+         the command again to resume"
     ))
 }
 

@@ -102,7 +102,7 @@ impl Handler {
 }
 
 fn incomplete() -> Status {
-    Status::unavailable("this node neither votes nor appends: its log is incomplete")
+    Status::unavailable("this node cannot vote or append: its Raft log is incomplete")
 }
 
 fn stopped(e: impl std::fmt::Display) -> Status {
@@ -175,7 +175,7 @@ impl Service for Handler {
         let size = header.size;
         let (vote, meta) = wire::snapshot_header_in(header)?;
         if self.needs_no_snapshot(vote, meta.last_log_id).await? {
-            info!("this node has everything that the snapshot of node {from:016x} covers");
+            info!("this node is already up to date with the snapshot from node {from:016x}");
             return Ok(Response::new(pb::SnapshotResponse { vote: Some(wire::vote_out(&vote)) }));
         }
         info!("receiving a snapshot of {size} bytes from node {from:016x}");
@@ -330,7 +330,7 @@ async fn take_proposals(
     node: Node,
     mut proposals: Streaming<pb::Proposal>,
 ) -> Result<pb::ProposalTaken, Status> {
-    let moved = || Status::unavailable("this node does not lead");
+    let moved = || Status::unavailable("this node is not the leader");
     let mut count = 0;
     let route = node.route();
     let mut writes = Writes::new(node.raft().clone());

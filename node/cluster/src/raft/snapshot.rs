@@ -156,7 +156,7 @@ impl Snapshots {
                 let aside = folder.rename_damaged(&path).map_err(|source| OpenError::Io { path, source })?;
                 tracing::warn!(
                     %error, path = %aside.display(),
-                    "renamed a damaged snapshot; an older one and the log have the same content"
+                    "renamed a corrupt snapshot; recovering from an older snapshot and the Raft log"
                 );
             }
         }

@@ -61,7 +61,7 @@ impl Source {
             match reading.next().await {
                 Ok(chunk) => Some((chunk, reading)),
                 Err(e) => {
-                    warn!("sending a snapshot stopped: {e}");
+                    warn!("snapshot transfer aborted: {e}");
                     None
                 }
             }
@@ -147,9 +147,9 @@ enum To {
 /// Why a received snapshot cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Damaged {
-    #[error("a chunk of the snapshot is damaged or out of place")]
+    #[error("a snapshot chunk is corrupt or out of order")]
     Chunk,
-    #[error("the snapshot as a whole is damaged")]
+    #[error("the received snapshot is corrupt")]
     Whole,
     #[error("the snapshot ended early")]
     Early,

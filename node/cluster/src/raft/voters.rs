@@ -148,19 +148,19 @@ impl VoterTracker {
 fn waits_for(committed: Committed, expected: Option<usize>) -> Option<String> {
     let Committed { has_me, members, voters, changing } = committed;
     let Some(expected) = expected else {
-        return Some("no leader says how many nodes are to vote".to_owned());
+        return Some("waiting for a leader to report the number of voters".to_owned());
     };
     if !has_me {
-        return Some("the log does not say yet that this node is a member".to_owned());
+        return Some("this node's membership is not committed yet".to_owned());
     }
     if voters >= expected && !changing {
         return None;
     }
     let why = match expected.saturating_sub(members) {
-        _ if changing => "the change is under way".to_owned(),
-        0 => "learners have to catch up".to_owned(),
-        1 => "one more node has to join".to_owned(),
-        missing => format!("{missing} more nodes have to join"),
+        _ if changing => "a membership change is in progress".to_owned(),
+        0 => "waiting for learners to catch up".to_owned(),
+        1 => "waiting for one more node to join".to_owned(),
+        missing => format!("waiting for {missing} more nodes to join"),
     };
     Some(format!("{voters} of {expected} voters: {why}"))
 }
@@ -175,13 +175,13 @@ mod tests {
         assert_eq!(waits_for(three, Some(3)), None);
         assert_eq!(waits_for(three, Some(1)), None, "more than there have to be");
         for (committed, expected, why) in [
-            (three, None, "no leader says"),
-            (Committed { has_me: false, ..three }, Some(3), "is a member"),
-            (Committed { voters: 1, changing: true, ..three }, Some(3), "1 of 3 voters: the change is"),
-            (Committed { changing: true, ..three }, Some(3), "3 of 3 voters: the change is"),
-            (Committed { voters: 1, ..three }, Some(3), "1 of 3 voters: learners have to catch up"),
-            (Committed { voters: 1, members: 2, ..three }, Some(3), "one more node has to join"),
-            (Committed { voters: 1, members: 1, ..three }, Some(3), "2 more nodes have to join"),
+            (three, None, "waiting for a leader"),
+            (Committed { has_me: false, ..three }, Some(3), "not committed yet"),
+            (Committed { voters: 1, changing: true, ..three }, Some(3), "1 of 3 voters: a membership change"),
+            (Committed { changing: true, ..three }, Some(3), "3 of 3 voters: a membership change"),
+            (Committed { voters: 1, ..three }, Some(3), "1 of 3 voters: waiting for learners"),
+            (Committed { voters: 1, members: 2, ..three }, Some(3), "waiting for one more node to join"),
+            (Committed { voters: 1, members: 1, ..three }, Some(3), "2 more nodes to join"),
         ] {
             let waits = waits_for(committed, expected).expect("waits");
             assert!(waits.contains(why), "{waits}");

@@ -186,10 +186,11 @@ fn more_voters(voters: usize, ready: usize, target: usize) -> usize {
 /// Why a voter cannot be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemovalError {
-    #[error("it is the last voter, which cannot leave the cluster")]
+    #[error("the last voter cannot leave the cluster")]
     LastVoter,
     #[error(
-        "of the {staying} voters that would stay only {living} answer, {quorum} are needed for a quorum; bring back the others first"
+        "only {living} of the {staying} remaining voters are reachable, and a quorum requires {quorum}; \
+         bring the others back first"
     )]
     NoQuorum { staying: usize, living: usize, quorum: usize },
 }

@@ -25,7 +25,7 @@ type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
 /// A message that no node of this version sends.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    #[error("the message lacks {0}")]
+    #[error("the message is missing {0}")]
     Missing(&'static str),
     #[error(transparent)]
     Unsupported(#[from] Unsupported),

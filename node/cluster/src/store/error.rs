@@ -9,14 +9,14 @@ pub enum OpenError {
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{} is damaged at byte {offset}: {what}. Nothing was changed. This node may have lost writes it \
+        "{} is corrupt at byte {offset}: {what}. Nothing was changed. This node may have lost writes it \
          acknowledged, so it must not rejoin with this data: keep a copy, remove its data directory, forget \
          the node in the cluster and let it join again; the other nodes still hold the data",
         path.display()
     )]
     Damaged { path: PathBuf, offset: u64, what: String },
     #[error(
-        "{} has format {found}, written by a newer version; this program knows formats up to {known}. \
+        "{} has format {found}, written by a newer version; this build supports formats up to {known}. \
          Start the newer version",
         path.display()
     )]
@@ -26,19 +26,19 @@ pub enum OpenError {
     #[error("{} is in use by another process{}", path.display(), holder.map(|pid| format!(" (pid {pid})")).unwrap_or_default())]
     Locked { path: PathBuf, holder: Option<u32> },
     #[error(
-        "{why}. No other node can make up for it, as far as this one knows. To continue with what is left, \
-         remove {}: anything else that was acknowledged is lost, unless a backup has it",
+        "{why}. No known peer has a copy. To continue with the remaining data, remove {}: any other \
+         acknowledged writes are lost unless they are in a backup",
         path.display()
     )]
     Incomplete { path: PathBuf, why: String },
     #[error(
-        "{} has a log but no identity. Restore the whole data directory from one backup, or remove it and let \
-         the node join again",
+        "{} has a Raft log but no identity. Restore the whole data directory from one backup, or remove it \
+         and let the node join again",
         path.display()
     )]
     IdentityLost { path: PathBuf },
     #[error(
-        "{}: `rookery cluster recover` was interrupted while it replaced this node's data. Run it again to \
+        "{}: `rookery cluster recover` was interrupted while replacing this node's data. Run it again to \
          finish",
         path.display()
     )]

@@ -49,7 +49,7 @@ impl Flusher {
 /// in the queue, and none is reported as durable.
 fn wait_for_room(shared: &Shared, error: &io::Error) -> bool {
     if !shared.waiting.swap(true, Ordering::Relaxed) {
-        tracing::error!(%error, "the disk is full; the log waits for room");
+        tracing::error!(%error, "the disk is full; Raft log writes are blocked");
     }
     let until = env::now() + RETRY;
     let mut state = shared.state.lock();
@@ -75,7 +75,7 @@ impl Worker {
         while let Some((jobs, hint)) = self.next_group() {
             let result = self.write(&jobs, hint);
             if let Err(error) = &result {
-                tracing::error!(%error, "the log cannot be written; this node can acknowledge nothing any more");
+                tracing::error!(%error, "cannot write the Raft log; this node can no longer acknowledge writes");
             }
             for job in jobs {
                 // In a statement of its own, so that the lock is not held during the callback.
@@ -84,7 +84,7 @@ impl Worker {
             }
         }
         if let Err(error) = self.mark.sync() {
-            tracing::warn!(%error, "cannot sync the note of how far the log was written");
+            tracing::warn!(%error, "cannot sync the Raft log's high-water mark");
         }
     }
 
@@ -117,7 +117,7 @@ impl Worker {
         let outcome = self.segments.write(&records, &|error| wait_for_room(shared, error));
         shared.stats.writes.observe(begun.elapsed());
         if shared.waiting.swap(false, Ordering::Relaxed) && outcome.is_ok() {
-            tracing::info!("the disk has room again; the log continues");
+            tracing::info!("disk space is available again; resuming Raft log writes");
         }
         match outcome {
             Ok(written) => {
@@ -141,7 +141,7 @@ impl Worker {
         if let Err(error) = &noted
             && self.is_marked
         {
-            tracing::warn!(%error, "cannot note how far the log was written");
+            tracing::warn!(%error, "cannot record the Raft log's high-water mark");
         }
         self.is_marked = noted.is_ok();
     }
@@ -168,7 +168,7 @@ impl Worker {
                     entries += 1;
                     let pushed =
                         locations.next().map(|location| state.durable.locations.push(*index, location));
-                    debug_assert!(matches!(pushed, Some(Ok(()))), "the log has a gap");
+                    debug_assert!(matches!(pushed, Some(Ok(()))), "the Raft log has a gap");
                 }
                 Record::Truncate { from } => state.durable.locations.truncate(*from),
                 Record::Purge { upto, .. } => {

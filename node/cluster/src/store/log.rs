@@ -100,11 +100,10 @@ impl fmt::Display for Missing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (from, to) = (self.from.saturating_sub(1), self.to.saturating_sub(1));
         match from == to {
-            true => write!(f, "the end of this node's log is missing, after entry {to}"),
-            false => write!(
-                f,
-                "the end of this node's log is missing: it reached entry {to}, and now ends with {from}"
-            ),
+            true => write!(f, "this node's Raft log is truncated after entry {to}"),
+            false => {
+                write!(f, "this node's Raft log is truncated: it reached entry {to}, but now ends at {from}")
+            }
         }
     }
 }
@@ -260,7 +259,7 @@ impl LogStore {
             let _ = done.send(result);
         });
         self.submit(done, |_| Ok(Vec::new()))?;
-        synced.await.unwrap_or_else(|_| Err(io::Error::other("the log was closed")))
+        synced.await.unwrap_or_else(|_| Err(io::Error::other("the Raft log was closed")))
     }
 
     /// Replaces the vote.
@@ -372,7 +371,7 @@ impl LogStore {
         {
             let mut state = shared.state.lock();
             if state.closed {
-                return Err(io::Error::new(io::ErrorKind::BrokenPipe, "the log is closed"));
+                return Err(io::Error::new(io::ErrorKind::BrokenPipe, "the Raft log is closed"));
             }
             let records = change(&mut state.view)?;
             state.queue.push(Job { records, done });

@@ -61,7 +61,7 @@ pub(super) fn read(wanted: &[EntryRef], max_bytes: usize) -> io::Result<Vec<Byte
     for entry in wanted {
         let damaged = || {
             let Location { segment, offset } = entry.location;
-            let what = format!("log entry {} in file {segment} at byte {offset} is damaged", entry.index);
+            let what = format!("log entry {} in file {segment} at byte {offset} is corrupt", entry.index);
             io::Error::new(io::ErrorKind::InvalidData, what)
         };
         if window.slice(entry.location).len() < HEADER_LEN {

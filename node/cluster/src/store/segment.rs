@@ -56,10 +56,10 @@ pub fn head(number: u32, owner: u64, capacity: u32) -> [u8; HEAD_LEN] {
 /// Checks the header and returns the capacity.
 fn check_head(path: &Path, bytes: &[u8], number: u32, owner: u64) -> Result<u32, OpenError> {
     let Some(head) = bytes.get(..HEAD_LEN) else {
-        return Err(OpenError::damaged(path, 0, "it is shorter than its header"));
+        return Err(OpenError::damaged(path, 0, "truncated header"));
     };
     if head[..8] != MAGIC {
-        return Err(OpenError::damaged(path, 0, "it is not a log segment"));
+        return Err(OpenError::damaged(path, 0, "not a log segment"));
     }
     let format = u16::from_le_bytes([head[8], head[9]]);
     if format > FORMAT {
@@ -70,7 +70,7 @@ fn check_head(path: &Path, bytes: &[u8], number: u32, owner: u64) -> Result<u32,
         });
     }
     if crc32c::crc32c(&head[..28]).to_le_bytes() != head[28..32] {
-        return Err(OpenError::damaged(path, 28, "the checksum of its header is wrong"));
+        return Err(OpenError::damaged(path, 28, "header checksum mismatch"));
     }
     let found =
         u64::from_le_bytes([head[16], head[17], head[18], head[19], head[20], head[21], head[22], head[23]]);
@@ -78,7 +78,11 @@ fn check_head(path: &Path, bytes: &[u8], number: u32, owner: u64) -> Result<u32,
         return Err(OpenError::Foreign { path: path.to_owned(), found, expected: owner });
     }
     if head[12..16] != number.to_le_bytes() {
-        return Err(OpenError::damaged(path, 12, "its name and its header have different numbers"));
+        return Err(OpenError::damaged(
+            path,
+            12,
+            "the segment number in the header does not match the file name",
+        ));
     }
     Ok(u32::from_le_bytes([head[24], head[25], head[26], head[27]]))
 }
@@ -131,14 +135,19 @@ pub fn scan_bytes(
         at += len;
     }
     if !last {
-        return Err(OpenError::damaged(path, at as u64, "a bad record, but a later file continues the log"));
+        return Err(OpenError::damaged(
+            path,
+            at as u64,
+            "invalid record, but a later file continues the log",
+        ));
     }
     // Each group is synced before the next is written. So a valid record of a later group proves that the broken group
     // was complete once.
     let broken = if progress.group_whole { progress.group + 1 } else { progress.group };
     let rest = &bytes[at..];
     if let Some(offset) = later_group(rest, number, broken) {
-        let what = format!("a bad record, but valid records of later writes follow at byte {}", at + offset);
+        let what =
+            format!("invalid record, but valid records of later writes follow at byte {}", at + offset);
         return Err(OpenError::damaged(path, at as u64, what));
     }
     let dirty = bytes.len() < capacity as usize || rest.iter().any(|b| *b != 0);

@@ -147,7 +147,7 @@ impl Segments {
             let path = dir.join(file_name(number));
             if i > 0 && numbers[i - 1] + 1 != number {
                 let missing = dir.join(file_name(number - 1));
-                return Err(OpenError::damaged(&missing, 0, "the file is missing, later ones exist"));
+                return Err(OpenError::damaged(&missing, 0, "the file is missing, but later segments exist"));
             }
             let mut last_entry = None;
             let is_last = i + 1 == numbers.len();

@@ -51,13 +51,13 @@ impl StateFile {
     }
 
     fn damaged(self, what: &str) -> io::Error {
-        io::Error::new(ErrorKind::InvalidData, format!("the {} is damaged: {what}", self.name()))
+        io::Error::new(ErrorKind::InvalidData, format!("the {} is corrupt: {what}", self.name()))
     }
 
     fn array<const N: usize>(self, from: &mut impl Read) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
         from.read_exact(&mut bytes).map_err(|e| match e.kind() {
-            ErrorKind::UnexpectedEof => self.damaged("it ends too early"),
+            ErrorKind::UnexpectedEof => self.damaged("unexpected end of file"),
             _ => e,
         })?;
         Ok(bytes)
@@ -66,7 +66,7 @@ impl StateFile {
     fn counted(self, from: &mut impl Read, len: u32) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         from.take(len.into()).read_to_end(&mut bytes)?;
-        if bytes.len() == len as usize { Ok(bytes) } else { Err(self.damaged("it ends too early")) }
+        if bytes.len() == len as usize { Ok(bytes) } else { Err(self.damaged("unexpected end of file")) }
     }
 }
 
@@ -161,23 +161,23 @@ impl<R: Read> SnapshotReader<R> {
     pub fn new(kind: StateFile, mut from: R) -> io::Result<Self> {
         let fixed: [u8; 14] = kind.array(&mut from)?;
         if fixed[..8] != *kind.magic() {
-            return Err(kind.damaged(&format!("it does not begin like a {}", kind.name())));
+            return Err(kind.damaged(&format!("not a {} file", kind.name())));
         }
         let format = u16::from_le_bytes([fixed[8], fixed[9]]);
         if format > FORMAT {
             let name = kind.name();
             let what =
-                format!("the {name} has format {format}, written by a newer version (known: {FORMAT})");
+                format!("the {name} has format {format}, written by a newer version (supported: {FORMAT})");
             return Err(io::Error::new(ErrorKind::Unsupported, what));
         }
         let len = u32::from_le_bytes([fixed[10], fixed[11], fixed[12], fixed[13]]);
         if len > MAX_HEADER_LEN {
-            return Err(kind.damaged("its header is too long"));
+            return Err(kind.damaged("the header is too long"));
         }
         let header = kind.counted(&mut from, len)?;
         let crc = crc32c::crc32c_append(crc32c::crc32c(&fixed), &header);
         if kind.array(&mut from)? != crc.to_le_bytes() {
-            return Err(kind.damaged("the checksum of its header is wrong"));
+            return Err(kind.damaged("header checksum mismatch"));
         }
         Ok(Self { kind, from, header, chunk: Vec::new(), at: 0, chunks: 0, bytes: 0, ended: false })
     }
@@ -198,10 +198,10 @@ impl<R: Read> SnapshotReader<R> {
             let (bytes, chunks) = trailer.split_at(8);
             let counted = bytes == self.bytes.to_le_bytes() && chunks == self.chunks.to_le_bytes();
             if crc32c::crc32c(&trailer) != crc || !counted {
-                return Err(self.kind.damaged("its trailer is wrong"));
+                return Err(self.kind.damaged("invalid trailer"));
             }
             if self.from.read(&mut [0])? != 0 {
-                return Err(self.kind.damaged("more bytes follow its end"));
+                return Err(self.kind.damaged("unexpected trailing bytes"));
             }
             self.ended = true;
             return Ok(());
@@ -209,7 +209,7 @@ impl<R: Read> SnapshotReader<R> {
         self.chunk = self.kind.counted(&mut self.from, len)?;
         self.at = 0;
         if crc32c::crc32c(&self.chunk) != crc {
-            return Err(self.kind.damaged("the checksum of a chunk is wrong"));
+            return Err(self.kind.damaged("chunk checksum mismatch"));
         }
         self.chunks += 1;
         self.bytes += u64::from(len);

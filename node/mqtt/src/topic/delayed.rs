@@ -13,13 +13,13 @@ pub struct Delay<'a> {
 /// Why a topic below `$delayed` says nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DelayError {
-    #[error("a delayed message needs the topic $delayed/SECONDS/TOPIC")]
+    #[error("a delayed topic must have the form $delayed/SECONDS/TOPIC")]
     Incomplete,
-    #[error("the delay in $delayed/SECONDS/TOPIC is not a number from 0 to 4294967295")]
+    #[error("the delay in $delayed/SECONDS/TOPIC must be a number from 0 to 4294967295")]
     Seconds,
-    #[error("a delayed message for a topic with a wildcard")]
+    #[error("wildcard in the topic of a delayed message")]
     Wildcard,
-    #[error("a delayed message for a topic below $SYS, $presence or $delayed")]
+    #[error("a delayed message cannot target $SYS, $presence or $delayed")]
     Reserved,
 }
 

@@ -22,27 +22,27 @@ const SHARE_PREFIX: &str = "$share/";
 /// Why a topic name or filter is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicError {
-    #[error("an empty topic")]
+    #[error("empty topic")]
     Empty,
-    #[error("a topic longer than 65535 bytes")]
+    #[error("topic is longer than 65535 bytes")]
     TooLong,
     #[error("U+0000 in a topic")]
     Nul,
-    #[error("a wildcard in a topic name")]
+    #[error("wildcard in a topic name")]
     WildcardInName,
-    #[error("a control character in a topic name")]
+    #[error("control character in a topic name")]
     ControlInName,
-    #[error("a topic filter whose # is not its whole last level")]
+    #[error("# must occupy the entire last level of a topic filter")]
     MisplacedHash,
-    #[error("a topic filter whose + does not fill its level")]
+    #[error("+ must occupy an entire level of a topic filter")]
     MisplacedPlus,
-    #[error("more topic levels than allowed")]
+    #[error("too many topic levels")]
     TooManyLevels,
-    #[error("a shared subscription without a share name")]
+    #[error("shared subscription without a share name")]
     EmptyShareName,
-    #[error("a wildcard in a share name")]
+    #[error("wildcard in a share name")]
     WildcardInShareName,
-    #[error("a shared subscription without a topic filter")]
+    #[error("shared subscription without a topic filter")]
     NoSharedFilter,
 }
 
@@ -50,17 +50,17 @@ impl TopicError {
     /// The same text as `Display`, for where no formatting is wanted.
     pub const fn what(self) -> &'static str {
         match self {
-            TopicError::Empty => "an empty topic",
-            TopicError::TooLong => "a topic longer than 65535 bytes",
+            TopicError::Empty => "empty topic",
+            TopicError::TooLong => "topic is longer than 65535 bytes",
             TopicError::Nul => "U+0000 in a topic",
-            TopicError::WildcardInName => "a wildcard in a topic name",
-            TopicError::ControlInName => "a control character in a topic name",
-            TopicError::MisplacedHash => "a topic filter whose # is not its whole last level",
-            TopicError::MisplacedPlus => "a topic filter whose + does not fill its level",
-            TopicError::TooManyLevels => "more topic levels than allowed",
-            TopicError::EmptyShareName => "a shared subscription without a share name",
-            TopicError::WildcardInShareName => "a wildcard in a share name",
-            TopicError::NoSharedFilter => "a shared subscription without a topic filter",
+            TopicError::WildcardInName => "wildcard in a topic name",
+            TopicError::ControlInName => "control character in a topic name",
+            TopicError::MisplacedHash => "# must occupy the entire last level of a topic filter",
+            TopicError::MisplacedPlus => "+ must occupy an entire level of a topic filter",
+            TopicError::TooManyLevels => "too many topic levels",
+            TopicError::EmptyShareName => "shared subscription without a share name",
+            TopicError::WildcardInShareName => "wildcard in a share name",
+            TopicError::NoSharedFilter => "shared subscription without a topic filter",
         }
     }
 }

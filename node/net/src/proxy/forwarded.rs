@@ -35,7 +35,7 @@ pub struct ForwardedPolicy {
 
 /// A trusted proxy reported something that is not an address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("its forwarded_header has the invalid element \"{0}\"")]
+#[error("invalid element \"{0}\" in forwarded_header")]
 pub(crate) struct InvalidHop(String);
 
 /// One element of the header.

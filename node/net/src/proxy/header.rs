@@ -35,7 +35,7 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Header, usize)>, Malformed> {
     } else if begins_like(bytes, v2::SIGNATURE) {
         v2::parse(bytes)
     } else {
-        Err(Malformed("there is no PROXY protocol header"))
+        Err(Malformed("missing PROXY protocol header"))
     }
 }
 

@@ -13,13 +13,13 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Header, usize)>, Malformed> 
     let line = &bytes[..bytes.len().min(LINE_MAX_BYTES)];
     let Some(end) = line.iter().position(|byte| *byte == b'\n') else {
         return match line.len() {
-            LINE_MAX_BYTES => Err(Malformed("a PROXY line longer than 107 bytes")),
+            LINE_MAX_BYTES => Err(Malformed("PROXY line exceeds 107 bytes")),
             _ => Ok(None),
         };
     };
-    let line = line[..end].strip_suffix(b"\r").ok_or(Malformed("a PROXY line that does not end in CR LF"))?;
-    let rest = line.strip_prefix(PREFIX).ok_or(Malformed("a PROXY line that names no protocol"))?;
-    let source = source(rest).ok_or(Malformed("a PROXY line whose addresses cannot be read"))?;
+    let line = line[..end].strip_suffix(b"\r").ok_or(Malformed("PROXY line does not end in CRLF"))?;
+    let rest = line.strip_prefix(PREFIX).ok_or(Malformed("PROXY line has no valid protocol"))?;
+    let source = source(rest).ok_or(Malformed("PROXY line has invalid addresses"))?;
     Ok(Some((Header { source, certificate: None }, end + 1)))
 }
 

@@ -31,12 +31,12 @@ mod client {
 
 pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Header, usize)>, Malformed> {
     if bytes.get(12).is_some_and(|byte| byte >> 4 != 2) {
-        return Err(Malformed("a PROXY header of an unknown version"));
+        return Err(Malformed("unknown PROXY header version"));
     }
     let Some(fixed) = bytes.first_chunk::<FIXED_BYTES>() else { return Ok(None) };
     let end = FIXED_BYTES + usize::from(u16::from_be_bytes([fixed[14], fixed[15]]));
     if end > HEADER_MAX_BYTES {
-        return Err(Malformed("a PROXY header longer than 4096 bytes"));
+        return Err(Malformed("PROXY header exceeds 4096 bytes"));
     }
     let Some(header) = bytes.get(..end) else { return Ok(None) };
     let block = &header[FIXED_BYTES..];
@@ -44,21 +44,21 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Header, usize)>, Malformed> 
         // The proxy speaks for itself. The rest is ignored.
         0 => return Ok(Some((Header::default(), end))),
         1 => {}
-        _ => return Err(Malformed("a PROXY header with an unknown command")),
+        _ => return Err(Malformed("unknown PROXY header command")),
     }
     let (source, addresses) = match fixed[13] {
         0x00 => (None, 0),
         0x11 => (Some(ipv4(block)?), IPV4_BYTES),
         0x21 => (Some(ipv6(block)?), IPV6_BYTES),
         0x31 => (None, UNIX_BYTES),
-        _ => return Err(Malformed("a PROXY header for a protocol that is not a stream")),
+        _ => return Err(Malformed("PROXY header specifies a non-stream protocol")),
     };
     let more = block.get(addresses..).ok_or(TOO_SHORT)?;
     let certificate = certificate(header, more)?;
     Ok(Some((Header { source, certificate }, end)))
 }
 
-const TOO_SHORT: Malformed = Malformed("a PROXY header too short for its addresses");
+const TOO_SHORT: Malformed = Malformed("PROXY header is too short for its addresses");
 
 fn ipv4(block: &[u8]) -> Result<SocketAddr, Malformed> {
     let block: &[u8; IPV4_BYTES] = block.first_chunk().ok_or(TOO_SHORT)?;
@@ -83,7 +83,7 @@ fn certificate(header: &[u8], more: &[u8]) -> Result<Option<Arc<Certificate>>, M
             _ => continue,
         };
         if place.replace((header.len() - rest.len() - value.len(), value)).is_some() {
-            return Err(Malformed("a PROXY header with an item that must not be repeated"));
+            return Err(Malformed("duplicate TLV in the PROXY header"));
         }
     }
     if let Some((at, value)) = sum {
@@ -97,7 +97,7 @@ fn certificate(header: &[u8], more: &[u8]) -> Result<Option<Arc<Certificate>>, M
 
 /// Checks the sum at `at`. It covers the whole header, with zeros in its own place.
 fn check(header: &[u8], at: usize, value: &[u8]) -> Result<(), Malformed> {
-    const WRONG: Malformed = Malformed("a PROXY header with a wrong checksum");
+    const WRONG: Malformed = Malformed("PROXY header checksum mismatch");
     let wanted = value.try_into().map(u32::from_be_bytes).map_err(|_| WRONG)?;
     let sum = crc32c::crc32c(&header[..at]);
     let sum = crc32c::crc32c_append(sum, &[0; 4]);
@@ -108,12 +108,12 @@ fn check(header: &[u8], at: usize, value: &[u8]) -> Result<(), Malformed> {
 /// Reads what the proxy reports about the client's TLS: flags, zero if the certificate was verified, names.
 fn of_ssl(value: &[u8]) -> Result<Option<Arc<Certificate>>, Malformed> {
     let Some((&[client, verify @ ..], mut rest)) = value.split_first_chunk::<5>() else {
-        return Err(Malformed("a PROXY header with an incomplete item about TLS"));
+        return Err(Malformed("truncated SSL TLV in the PROXY header"));
     };
     let mut name = None;
     while let Some((kind, value)) = next(&mut rest)? {
         if kind == kind::SSL_CN && name.replace(value).is_some() {
-            return Err(Malformed("a PROXY header with an item that must not be repeated"));
+            return Err(Malformed("duplicate TLV in the PROXY header"));
         }
     }
     let is_shown = client & client::SSL != 0 && client & client::CERTIFICATE != 0;
@@ -129,7 +129,7 @@ fn next<'a>(rest: &mut &'a [u8]) -> Result<Option<(u8, &'a [u8])>, Malformed> {
     if rest.is_empty() {
         return Ok(None);
     }
-    let torn = Malformed("a PROXY header that ends within an item");
+    let torn = Malformed("truncated TLV in the PROXY header");
     let (&[kind, high, low], after) = rest.split_first_chunk::<3>().ok_or(torn)?;
     let length = usize::from(u16::from_be_bytes([high, low]));
     let (value, after) = after.split_at_checked(length).ok_or(torn)?;

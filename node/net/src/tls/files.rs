@@ -68,13 +68,14 @@ impl TlsFiles {
         let Some(cert_file) = &self.cert_file else {
             return Err(self.error(
                 "cert_file",
-                "is needed: a PEM file with the server's certificate, followed by those between it and the root",
+                "is required: a PEM file with the server certificate, followed by any intermediate \
+                 certificates",
             ));
         };
         let Some(key_file) = &self.key_file else {
             return Err(self.error(
                 "key_file",
-                format!("is needed: a PEM file with the private key of {}", cert_file.display()),
+                format!("is required: a PEM file with the private key of {}", cert_file.display()),
             ));
         };
         let chain = self.read("cert_file", cert_file, pem::certificates)?;
@@ -83,9 +84,8 @@ impl TlsFiles {
         let first = chain.first().and_then(|first| X509Certificate::from_der(first).ok());
         if first.is_some_and(|(_, first)| first.version() == X509Version::V1) {
             let what = format!(
-                "{cert} has a certificate of version 1, which TLS no longer accepts: make one of version 3, which \
-                 has extensions, such as its names (`openssl x509 -req … -extfile FILE`, and in FILE \
-                 subjectAltName=DNS:HOST)"
+                "{cert} contains an X.509 version 1 certificate, which is not supported: create a version 3 \
+                 certificate (`openssl x509 -req … -extfile FILE`, with subjectAltName=DNS:HOST in FILE)"
             );
             return Err(self.error("cert_file", what));
         }
@@ -93,14 +93,14 @@ impl TlsFiles {
             Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => self.error(
                 "key_file",
                 format!(
-                    "{key_shown} is not the key of the first certificate in {cert}: name the key that the \
-                     certificate was made for, and put that certificate first"
+                    "{key_shown} does not match the first certificate in {cert}: use the matching private \
+                     key, and put the server certificate first"
                 ),
             ),
             Error::InvalidCertificate(why) => {
-                self.error("cert_file", format!("{cert} has a certificate that cannot be read: {why:?}"))
+                self.error("cert_file", format!("{cert} contains an invalid certificate: {why:?}"))
             }
-            other => self.error("key_file", format!("{key_shown} has a key that cannot be used: {other}")),
+            other => self.error("key_file", format!("{key_shown} contains an unusable key: {other}")),
         })
     }
 
@@ -111,13 +111,13 @@ impl TlsFiles {
     ) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsFileError> {
         let Some(ca_file) = &self.ca_file else {
             if self.require_client_cert {
-                let what = "is needed by require_client_cert: a PEM file with the certificates of the \
-                            authorities that sign the clients'";
+                let what = "is required by require_client_cert: a PEM file with the CA certificates that sign \
+                     client certificates";
                 return Err(self.error("ca_file", what));
             }
             if self.crl_file.is_some() {
-                let what = "is needed by crl_file: a PEM file with the certificates of the authorities that \
-                            sign the clients' and their revocation lists";
+                let what = "is required by crl_file: a PEM file with the CA certificates that sign client \
+                     certificates and revocation lists";
                 return Err(self.error("ca_file", what));
             }
             return Ok(None);
@@ -141,7 +141,7 @@ impl TlsFiles {
         builder.build().map(Some).map_err(|error| match (&error, &self.crl_file) {
             (VerifierBuilderError::InvalidCrl(why), Some(crl_file)) => self.error(
                 "crl_file",
-                format!("{} has a revocation list that cannot be used: {why:?}", crl_file.display()),
+                format!("{} contains an invalid revocation list: {why:?}", crl_file.display()),
             ),
             _ => unusable(&error),
         })
@@ -163,8 +163,8 @@ impl TlsFiles {
                 tracing::warn!(
                     authority = %list.issuer(),
                     next_update = %outdated,
-                    "{}.{KEY}: a revocation list is outdated, and the clients of its authority are refused \
-                     until there is a newer one",
+                    "{}.{KEY}: a revocation list has expired; client certificates from its CA are refused \
+                     until it is updated",
                     self.section
                 );
             }
@@ -181,7 +181,7 @@ impl TlsFiles {
     ) -> Result<T, TlsFileError> {
         let shown = path.display();
         let file = fs::read(path).map(Zeroizing::new).map_err(|error| {
-            let what = "correct the path, or let the user of this program read it";
+            let what = "check the path and the file's permissions";
             self.error(key, format!("cannot read {shown}: {error}; {what}"))
         })?;
         parse(&file).map_err(|error| self.error(key, format!("{shown} {error}")))

@@ -55,16 +55,16 @@ impl Control {
     fn status(&self) -> Result<Option<u16>, Violation> {
         let (status, reason) = match self.payload() {
             [] => return Ok(None),
-            [_] => return Err(Violation::protocol("a Close frame with an incomplete status")),
+            [_] => return Err(Violation::protocol("truncated status code in a Close frame")),
             [high, low, reason @ ..] => (u16::from_be_bytes([*high, *low]), reason),
         };
         // Statuses of the standard that may be sent, those registered since, and those for libraries and
         // applications.
         if !matches!(status, 1000..=1003 | 1007..=1014 | 3000..=4999) {
-            return Err(Violation::protocol("a Close frame with an invalid status"));
+            return Err(Violation::protocol("invalid status code in a Close frame"));
         }
         if str::from_utf8(reason).is_err() {
-            return Err(Violation::new(Violation::NOT_UTF8, "a Close frame whose reason is not UTF-8"));
+            return Err(Violation::new(Violation::NOT_UTF8, "Close frame reason is not UTF-8"));
         }
         Ok(Some(status))
     }
@@ -180,23 +180,23 @@ impl FrameReader {
     fn check_first(&self, byte: u8) -> Result<(), Violation> {
         let (is_last, opcode) = (byte & 0x80 != 0, byte & 0x0F);
         let fault = match opcode {
-            _ if byte & 0x70 != 0 => "a reserved bit, which no extension defines",
-            CONTINUATION if !self.fragmented => "a continuation without a message",
-            TEXT | BINARY if self.fragmented => "a message inside a fragmented one",
-            TEXT => return Err(Violation::new(Violation::UNSUPPORTED, "a text frame")),
-            CLOSE | PING | PONG if !is_last => "a fragmented control frame",
+            _ if byte & 0x70 != 0 => "reserved bit set without an extension",
+            CONTINUATION if !self.fragmented => "unexpected continuation frame",
+            TEXT | BINARY if self.fragmented => "new message inside a fragmented message",
+            TEXT => return Err(Violation::new(Violation::UNSUPPORTED, "text frames are not allowed")),
+            CLOSE | PING | PONG if !is_last => "fragmented control frame",
             CONTINUATION | BINARY | CLOSE | PING | PONG => return Ok(()),
-            _ => "a reserved opcode",
+            _ => "reserved opcode",
         };
         Err(Violation::protocol(fault))
     }
 
     fn check_second(&self, byte: u8) -> Result<(), Violation> {
         if byte & 0x80 == 0 {
-            return Err(Violation::protocol("a frame without a mask"));
+            return Err(Violation::protocol("unmasked frame"));
         }
         if self.is_control() && usize::from(byte & 0x7F) > CONTROL_MAX {
-            return Err(Violation::protocol("a control frame of more than 125 bytes"));
+            return Err(Violation::protocol("control frame exceeds 125 bytes"));
         }
         Ok(())
     }
@@ -209,13 +209,13 @@ impl FrameReader {
             _ => 1 << 16,
         };
         if len < least {
-            return Err(Violation::protocol("a length that is not in its shortest form"));
+            return Err(Violation::protocol("frame length is not minimally encoded"));
         }
         if len >> 63 != 0 {
-            return Err(Violation::protocol("a length with its top bit set"));
+            return Err(Violation::protocol("frame length has its most significant bit set"));
         }
         if !self.is_control() && len > u64::from(self.message_max - self.message) {
-            return Err(Violation::new(Violation::TOO_BIG, "a message above the largest packet"));
+            return Err(Violation::new(Violation::TOO_BIG, "message exceeds the maximum packet size"));
         }
         Ok(())
     }

@@ -111,8 +111,8 @@ pub enum AllowedOrigin {
 /// The text is neither `*` nor the origin of a web page.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "expected an origin: scheme, host and perhaps a port, but no path, such as \"https://chat.example.org\", \
-     or \"*\" for any page; not {text:?}"
+    "expected an origin (scheme, host and optional port, without a path) such as \
+     \"https://chat.example.org\", or \"*\" for any origin; not {text:?}"
 )]
 pub struct BadOrigin {
     text: String,

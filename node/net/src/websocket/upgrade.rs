@@ -43,27 +43,27 @@ impl Refusal {
         "The request has too many or too large header fields.",
     );
     pub(super) const NOT_HTTP: Self =
-        Self::bad("This is not an HTTP/1.1 request. MQTT over plain TCP has another port.");
+        Self::bad("This is not an HTTP/1.1 request. MQTT over plain TCP uses a different port.");
     pub(super) const ORIGIN: Self = Self::new(
         "403 Forbidden",
-        "This page may not talk to the broker: its origin is neither the host that the request is for nor \
-         listed in listeners.ws.allowed_origins (over TLS, listeners.wss.allowed_origins). A proxy has to pass on \
-         the Host that it was asked for: nginx does with \"proxy_set_header Host $host;\".",
+        "Origin not allowed: it neither matches the Host header nor is listed in \
+         listeners.ws.allowed_origins (for TLS, listeners.wss.allowed_origins). A proxy must forward the \
+         original Host header; in nginx, use \"proxy_set_header Host $host;\".",
     );
     pub(super) const FORWARDED: Self =
-        Self::bad("The proxy's X-Forwarded-For or Forwarded header does not name a valid client address.");
+        Self::bad("The proxy's X-Forwarded-For or Forwarded header does not contain a valid client address.");
     pub(super) const BANNED: Self = Self::new("403 Forbidden", "This address is banned.");
     const METHOD: Self = Self {
         fields: "Allow: GET\r\n",
-        ..Self::new("405 Method Not Allowed", "A WebSocket is opened by GET.")
+        ..Self::new("405 Method Not Allowed", "A WebSocket handshake must use GET.")
     };
     const NO_UPGRADE: Self = Self {
         fields: "Upgrade: websocket\r\n",
-        ..Self::new("426 Upgrade Required", "This is a WebSocket for MQTT clients, and nothing else.")
+        ..Self::new("426 Upgrade Required", "This endpoint only accepts MQTT over WebSocket.")
     };
     const VERSION: Self = Self {
         fields: "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n",
-        ..Self::new("426 Upgrade Required", "Only version 13 of the WebSocket protocol is spoken.")
+        ..Self::new("426 Upgrade Required", "Only version 13 of the WebSocket protocol is supported.")
     };
 
     const fn new(status: &'static str, text: &'static str) -> Self {
@@ -110,7 +110,7 @@ pub fn answer(request: &[u8], origins: &OriginPolicy) -> Result<String, Refusal>
     };
     let fields = request.headers();
     let Some(host) = only(fields, HOST).filter(|host| is_host(host)) else {
-        return Err(Refusal::bad("The request has to name one Host."));
+        return Err(Refusal::bad("Exactly one Host header is required."));
     };
     let mut lengths = fields.get_all(CONTENT_LENGTH).into_iter();
     if fields.contains_key(TRANSFER_ENCODING) || lengths.any(|length| length != "0") {
@@ -125,11 +125,11 @@ pub fn answer(request: &[u8], origins: &OriginPolicy) -> Result<String, Refusal>
     }
     let key = only(fields, SEC_WEBSOCKET_KEY).filter(|key| is_key(key));
     let Some(key) = key else {
-        return Err(Refusal::bad("Sec-WebSocket-Key has to be there once: 16 bytes in base64."));
+        return Err(Refusal::bad("Exactly one Sec-WebSocket-Key header is required: 16 bytes in base64."));
     };
     if !fields.contains_key(SEC_WEBSOCKET_PROTOCOL) {
         // The client has to offer it [MQTT-6.0.0-3].
-        return Err(Refusal::bad("Sec-WebSocket-Protocol is missing; an MQTT client offers mqtt."));
+        return Err(Refusal::bad("Sec-WebSocket-Protocol is missing; an MQTT client must offer mqtt."));
     }
     let is_offered = |known: &&str| tokens(fields, SEC_WEBSOCKET_PROTOCOL).any(|offered| offered == *known);
     let Some(chosen) = SUBPROTOCOLS.into_iter().find(is_offered) else {

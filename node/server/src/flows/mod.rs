@@ -162,7 +162,7 @@ impl Publish for Publisher {
         Box::pin(async move {
             match published.await {
                 Ok(Published { reason: ReasonCode::NotAuthorized, .. }) => Err(NotPublished::Never(
-                    "topics below $SYS and $presence belong to the servers".to_owned(),
+                    "topics under $SYS and $presence are reserved for the broker".to_owned(),
                 )),
                 Ok(Published { reason: ReasonCode::TopicNameInvalid, .. }) => Err(NotPublished::Never(
                     "the topic is not $delayed/SECONDS/TOPIC with a delay within limits.max_delay_s"

@@ -185,7 +185,7 @@ impl Queues {
         Box::pin(async move {
             applied.await.map(drop).map_err(|error| match error {
                 ChangeFailed::Unchanged(Unchanged::Full) => {
-                    "the flow's queue is full: repair the target, or raise flows.buffer_bytes".to_owned()
+                    "the flow's queue is full: fix the target, or raise flows.buffer_bytes".to_owned()
                 }
                 other => other.to_string(),
             })
@@ -247,7 +247,7 @@ impl Cluster for Queues {
             if broker.node.is_chosen_for(&client)
                 && let Err(error) = broker.disconnect.end_session(&client).await
             {
-                warn!(%error, %client, "the session of a removed flow may still be there");
+                warn!(%error, %client, "cannot confirm that a removed flow's session was deleted");
             }
         });
         let mut all = self.0.closing.lock();

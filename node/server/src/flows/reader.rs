@@ -170,7 +170,7 @@ impl QueueReader {
             Ok(records) => Step::Messages(cursor.take(&self.session.client, &records)),
             Err(error) => {
                 if self.warnings.permit().is_some() {
-                    warn!(flow = %self.session.flow, %error, "cannot read the queue of a flow until it is repaired");
+                    warn!(flow = %self.session.flow, %error, "cannot read a flow's queue until it is repaired");
                 }
                 sleep(CHECK_INTERVAL).await;
                 Step::Again

@@ -17,7 +17,7 @@ const PAGE_BYTES: usize = 512 << 10;
 /// Appends the retained messages that match `filters` to the flow's queue.
 pub(super) async fn enqueue(queues: Queues, flow: String, filters: Vec<Box<str>>) {
     if !has_level(&queues.0.broker.state()) {
-        return warn!(%flow, "earlier retained messages are not sent until all nodes are upgraded");
+        return warn!(%flow, "existing retained messages are not sent until all nodes are upgraded");
     }
     let (client, now_ms, mut count) = (client_of(&flow), env::wall_ms(), 0);
     for (at, filter) in filters.iter().enumerate() {
@@ -48,9 +48,9 @@ pub(super) async fn enqueue(queues: Queues, flow: String, filters: Vec<Box<str>>
             if messages.is_empty() {
                 tokio::task::yield_now().await;
             } else if let Err(why) = queues.append(&flow, FlowAction::EnqueueRetained { messages }).await {
-                return warn!(%flow, %why, "not all earlier retained messages are sent");
+                return warn!(%flow, %why, "some existing retained messages were not sent");
             }
         }
     }
-    info!(%flow, count, "earlier retained messages are queued");
+    info!(%flow, count, "queued existing retained messages");
 }

@@ -70,11 +70,11 @@ impl Session {
         self.filters = self.queues.session_filters(&self.flow);
         match self.broker().consumers.consume(&self.client, self.filters.as_deref()).await {
             Ok(consumer) => {
-                info!(client = %self.client, "this node reads for the flow");
+                info!(client = %self.client, "this node is now the flow's consumer");
                 self.consumer = Some(consumer);
             }
             Err(error) => {
-                warn!(client = %self.client, %error, "cannot read for a flow yet");
+                warn!(client = %self.client, %error, "cannot start a flow's consumer yet");
                 sleep(RETRY_PAUSE).await;
             }
         }

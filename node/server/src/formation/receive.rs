@@ -25,7 +25,7 @@ async fn answer(member: Weak<Member>, joining: peer::Member) -> Found {
     };
     match admitted.await {
         Ok(token) => Found::Cluster(token),
-        Err(why) => Found::Refused(format!("is in a cluster, but does not admit this node: {why}")),
+        Err(why) => Found::Refused(format!("is in a cluster, but rejected this node: {why}")),
     }
 }
 
@@ -42,7 +42,7 @@ async fn make_room(member: &Member, joining: &peer::Member) -> Result<(), String
         let removed = member.raft.change(Change::Remove(lost.node)).await;
         let by = format!("the node at {}", joining.peer_addr);
         audit::noted(&by, "node_replace", &lost.name, removed).map_err(|why| {
-            format!("its member {}, which is down, cannot be replaced by this node now: {why}", lost.name)
+            format!("member {} is down, but this node cannot replace it yet: {why}", lost.name)
         })?;
         info!("node {:016x} replaces {:016x}, which had the same name", joining.node, lost.node);
     }

@@ -27,8 +27,8 @@ const MAX_BACKOFF_MS: u64 = 2_000;
 /// The join secret cannot be read.
 pub(crate) async fn start_search(node: &Arc<Node>) -> Result<(), StartError> {
     let search = Search::new(node).await?;
-    info!("this node is not in a cluster yet: it asks the seeds for one, or forms one with them");
-    node.formation.set_waits_for("asking the seeds for a cluster");
+    info!("this node is not in a cluster yet: contacting the seeds to join or form one");
+    node.formation.set_waits_for("contacting the seeds");
     env::spawn(search.run());
     Ok(())
 }
@@ -41,7 +41,7 @@ pub(crate) async fn start_search(node: &Arc<Node>) -> Result<(), StartError> {
 pub async fn why_not_restore(node: &Arc<Node>) -> Result<Option<String>, StartError> {
     Ok(match Search::new(node).await?.ask_seeds().await {
         Step::Found => None,
-        Step::Join(_) => Some("has a seed that is in a cluster, and joins that".to_owned()),
+        Step::Join(_) => Some("joining the existing cluster of a seed".to_owned()),
         Step::Wait(why) => Some(why),
     })
 }
@@ -54,7 +54,7 @@ struct Search {
 impl Search {
     async fn new(node: &Arc<Node>) -> Result<Self, StartError> {
         // The configuration was checked, but the file may have gone since.
-        let missing = || StartError::Change("cluster.expect needs a join secret".to_owned());
+        let missing = || StartError::Change("cluster.expect requires a join secret".to_owned());
         let secret = join_secret(&node.config()).await?.ok_or_else(missing)?;
         Ok(Self { node: node.clone(), secret })
     }
@@ -68,7 +68,7 @@ impl Search {
                 Ok(Some(why)) => why,
                 Err(error) if self.node.cluster_id().is_some() => {
                     // The disk already has the membership, and the next start continues from there.
-                    error!(%error, "cannot take part in the cluster");
+                    error!(%error, "cannot join or form the cluster");
                     return self.node.lifecycle().end(Ended::Failed(error.to_string()));
                 }
                 Err(error) => error.to_string(),
@@ -89,14 +89,14 @@ impl Search {
         // A restore stops the answering. Resuming it meanwhile would take connections from the new member.
         if !self.node.formation.is_answering() {
             let Some(answering) = self.while_outside(|| self.answer_others()) else {
-                return Ok(Some("forms or joins a cluster".to_owned()));
+                return Ok(Some("forming or joining a cluster".to_owned()));
             };
             answering?;
         }
         match self.ask_seeds().await {
             Step::Join(token) => Bootstrap::lock(&self.node).await?.join(&token).await.map(|()| None),
             Step::Found if self.node.config().cluster.wait_for_restore => {
-                Ok(Some("waits for `rookery cluster init --restore` (cluster.wait_for_restore)".to_owned()))
+                Ok(Some("waiting for `rookery cluster init --restore` (cluster.wait_for_restore)".to_owned()))
             }
             Step::Found => Bootstrap::lock(&self.node).await?.init(None).await.map(|_| None),
             Step::Wait(why) => Ok(Some(why)),
@@ -116,7 +116,7 @@ impl Search {
             async move { asking.await.ok() }
         });
         let answers: Vec<_> = futures::future::join_all(answers).await.into_iter().flatten().collect();
-        debug!(?answers, "asked the seeds");
+        debug!(?answers, "queried the seeds");
         step::next(&answers, seeds.first() == Some(&me.peer_addr), self.node.config().cluster.expect as usize)
     }
 
@@ -149,7 +149,7 @@ impl Search {
                 Err(error) => Err(error.to_string()),
             };
             if let Err(error) = served {
-                error!(error, "the peer listener ended");
+                error!(error, "the peer listener stopped");
             }
         }));
         Ok(())
@@ -170,12 +170,12 @@ fn seeds(node: &Node) -> Vec<String> {
 /// alone: the first seed founds a cluster when all seeds say so.
 fn answer_alone(node: &Node, sought: &Sought) -> Found {
     if node.cluster_id().is_some() || node.formation.is_forming() {
-        return Found::Refused("is just joining a cluster".to_owned());
+        return Found::Refused("is joining a cluster".to_owned());
     }
     let seeds = seeds(node);
     if sought.seeds != seeds {
         return Found::Refused(format!(
-            "has other cluster.seeds ({}): they must be the same, in the same order, on all nodes",
+            "has different cluster.seeds ({}): they must be the same, in the same order, on all nodes",
             seeds.join(", ")
         ));
     }

@@ -21,12 +21,12 @@ impl Answer {
         let is_own = seed == me.peer_addr;
         match outcome {
             Ok((node, _)) if is_own && node != me.node => {
-                Self::Unclear("is this node's address, but another node answers there".to_owned())
+                Self::Unclear("is this node's address, but another node responds there".to_owned())
             }
             // In some networks, a node cannot reach itself by the address that others use.
             _ if is_own => Self::Alone,
             Ok((node, _)) if node == me.node => Self::Unclear(format!(
-                "is this node itself, which calls itself {}: cluster.advertise must be what cluster.seeds says",
+                "is this node, which advertises {}: cluster.advertise must match its entry in cluster.seeds",
                 me.peer_addr
             )),
             Ok((_, Found::Alone)) => Self::Alone,
@@ -67,21 +67,21 @@ pub(super) fn next(seeds: &[(String, Answer)], is_first: bool, expected: usize) 
         .collect();
     if !unclear.is_empty() {
         return Step::Wait(format!(
-            "waits for {} of {} seeds: {}",
+            "waiting for {} of {} seeds: {}",
             unclear.len(),
             seeds.len(),
             unclear.join("; ")
         ));
     }
     if seeds.len() < expected {
-        return Step::Wait(format!("waits for {expected} seeds, and knows {}", seeds.len()));
+        return Step::Wait(format!("waiting for {expected} seeds, but found only {}", seeds.len()));
     }
     match seeds.first() {
         Some(_) if is_first => Step::Found,
         Some((first, _)) => {
-            Step::Wait(format!("waits for {first}, the first of the seeds, to found the cluster"))
+            Step::Wait(format!("waiting for the first seed, {first}, to initialize the cluster"))
         }
-        None => Step::Wait("knows no seeds".to_owned()),
+        None => Step::Wait("no seeds found".to_owned()),
     }
 }
 
@@ -109,14 +109,14 @@ mod tests {
         assert_eq!(next(&all, true, 3), Step::Found);
         assert_eq!(
             next(&all, false, 3),
-            Step::Wait("waits for a:1, the first of the seeds, to found the cluster".to_owned())
+            Step::Wait("waiting for the first seed, a:1, to initialize the cluster".to_owned())
         );
-        let text = "waits for 1 of 3 seeds: c:1 does not resolve";
+        let text = "waiting for 1 of 3 seeds: c:1 does not resolve";
         for is_first in [true, false] {
             assert_eq!(next(&answered([Alone, Alone, unclear()]), is_first, 3), Step::Wait(text.to_owned()));
         }
         let two = answered([Alone, unclear(), unclear()]);
-        let text = "waits for 2 of 3 seeds: b:1 does not resolve; c:1 does not resolve";
+        let text = "waiting for 2 of 3 seeds: b:1 does not resolve; c:1 does not resolve";
         assert_eq!(next(&two, true, 3), Step::Wait(text.to_owned()));
         assert!(matches!(next(&all[..2], true, 3), Step::Wait(_)));
         assert!(matches!(next(&[], true, 0), Step::Wait(_)));

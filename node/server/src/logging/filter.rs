@@ -39,11 +39,11 @@ struct Now {
     changes: u64,
 }
 
-/// The log filter in force.
+/// The active log filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct InForce {
     pub filter: String,
-    /// The filter of the configuration.
+    /// The configured filter.
     pub configured: String,
     /// Seconds until the configured filter applies again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,7 +53,7 @@ pub struct InForce {
 /// Why a filter cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
-    #[error("a filter has at most {FILTER_MAX_BYTES} bytes")]
+    #[error("a log filter must be at most {FILTER_MAX_BYTES} bytes")]
     TooLong,
     #[error("{0}")]
     Unusable(String),
@@ -121,7 +121,7 @@ fn parse(text: &str) -> Result<(String, EnvFilter), FilterError> {
     // Otherwise an operator who can change the filter could act without being logged.
     if text.split(',').any(|part| part.split('=').next().is_some_and(|name| name.trim() == audit::TARGET)) {
         return Err(FilterError::Unusable(format!(
-            "what operators do is always logged: leave out {}",
+            "administrative actions are always logged: omit {}",
             audit::TARGET
         )));
     }

@@ -34,7 +34,7 @@ pub fn init(config: &LogConfig) {
         }
     };
     if started.is_err() || FILTER.set(Filter::new(configured, apply)).is_err() {
-        tracing::debug!("logging was started before");
+        tracing::debug!("logging is already initialized");
     }
 }
 
@@ -53,8 +53,8 @@ pub fn abort_on_panic() {
         // If stderr cannot be written, nothing can be done about it.
         let _ = writeln!(
             std::io::stderr().lock(),
-            "rookery {}: a bug: thread {:?} panicked{place}: {message}\n\
-             This process stops now. Please report this.\n{backtrace}",
+            "rookery {}: thread {:?} panicked{place}: {message}\nThis is a bug, and the process will exit. \
+             Please report it.\n{backtrace}",
             env!("CARGO_PKG_VERSION"),
             thread.name().unwrap_or("unnamed"),
         );

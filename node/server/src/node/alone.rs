@@ -28,9 +28,9 @@ fn held(state: &State, others: usize) -> Option<String> {
 
 fn refusal(held: &str) -> String {
     format!(
-        "this node is a cluster of its own, with {held}, which would be lost. To keep that, join the other nodes to \
-         this one with a token of `rookery cluster token`; to give it up, stop this node, empty its data directory \
-         and start it again"
+        "this node already has its own cluster, with {held}, which would be lost. To keep the data, join \
+         the other nodes to this one with a token from `rookery cluster token`; to discard it, stop this \
+         node, empty its data directory and restart it"
     )
 }
 
@@ -72,7 +72,8 @@ impl<'a> Replacement<'a> {
         self.restart_with_successor().await.map_err(|error| {
             let name = &self.node.info.name;
             StartError::Change(format!(
-                "{error}. The other cluster has admitted it already: remove it there by `rookery cluster forget {name}`"
+                "{error}. The other cluster has already admitted it: remove it there with `rookery cluster \
+                 forget {name}`"
             ))
         })
     }
@@ -110,7 +111,7 @@ impl<'a> Replacement<'a> {
             }
             return Err(error);
         }
-        info!("this node leaves its own cluster and starts again");
+        info!("leaving the standalone cluster and restarting");
         self.node.lifecycle.end(Ended::Replaced);
         let mut next = self.node.next.subscribe();
         // This cannot fail: the node holds the sender.
@@ -168,16 +169,16 @@ pub(crate) async fn leave_for_configured_cluster(
     let dir = dir.clone();
     env::blocking(move || match held_by_stopped(&dir, &identity) {
         Ok(None) => {
-            info!("this node leaves its own cluster, which is empty, for the configured one");
+            info!("leaving the empty standalone cluster to join the configured one");
             seal_empty_successor(&dir, identity.node_id())?;
             identity.open_successor(&dir).map(Arc::new).map_err(StartError::Open)
         }
         Ok(Some(held)) => {
-            error!("this node joins no other cluster, and continues to serve: {}", refusal(&held));
+            error!("not joining another cluster; continuing to serve: {}", refusal(&held));
             Ok(identity)
         }
         Err(why) => {
-            warn!("this node joins no other cluster, because its data cannot be read: {why}");
+            warn!("not joining another cluster: cannot read this node's data: {why}");
             Ok(identity)
         }
     })

@@ -38,7 +38,7 @@ pub(crate) async fn resume(node: &Arc<Node>) -> Result<(), StartError> {
         if !node.configuration.names_a_cluster() {
             return Bootstrap::lock(node).await?.found_alone().await;
         }
-        info!("this node is not in a cluster yet: `rookery cluster init` or `rookery cluster join`");
+        info!("this node is not in a cluster yet: run `rookery cluster init` or `rookery cluster join`");
         return Ok(());
     };
     let file = std::fs::read(path)
@@ -59,7 +59,7 @@ async fn join_until_member(node: Arc<Node>, token: JoinToken) {
         let attempt = async { Bootstrap::lock(&node).await?.join(&token).await };
         match attempt.await {
             Ok(()) => return,
-            Err(error) => warn!(%error, "cannot join yet; trying again"),
+            Err(error) => warn!(%error, "cannot join yet; retrying"),
         }
         tokio::select! {
             () = tokio::time::sleep(JOIN_RETRY_INTERVAL) => {}
@@ -131,8 +131,8 @@ impl<'a> Bootstrap<'a> {
         if self.node.identity.cluster_id().is_none() {
             self.begin_cluster_of_one(None, true).await?;
             info!(
-                "no cluster is configured: this node has formed its own; while that is empty, `rookery cluster join` \
-                 can move the node to another one"
+                "no cluster is configured: formed a standalone cluster; while it is empty, `rookery cluster \
+                 join` can move this node to another cluster"
             );
         }
         Ok(())
@@ -195,7 +195,7 @@ impl<'a> Bootstrap<'a> {
         let replaced = keyring.clone();
         env::blocking(move || replaced.replace(joined.grant)).await?;
         keyring.renew_connections().await;
-        info!(ca = %token.ca, "joined again, with the cluster's new CA");
+        info!(ca = %token.ca, "rejoined with the cluster's new CA");
         Ok(())
     }
 

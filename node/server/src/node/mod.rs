@@ -285,7 +285,7 @@ impl Node {
             .disk
             .trouble()
             .or_else(incomplete)
-            .or_else(|| starting.then(|| "does not listen for clients yet".to_owned()))
+            .or_else(|| starting.then(|| "not listening for clients yet".to_owned()))
     }
 
     pub(super) fn runtime(&self) -> &Handle {
@@ -295,7 +295,7 @@ impl Node {
     /// Why this node is not a member yet.
     pub fn why_not_member(&self) -> String {
         if self.cluster_id().is_some() {
-            return "opening its data".to_owned();
+            return "loading its data".to_owned();
         }
         self.formation.waits_for().unwrap_or_else(|| "not in a cluster yet".to_owned())
     }
@@ -307,7 +307,7 @@ impl Node {
         use_it: impl FnOnce(&TcpListener) -> std::io::Result<T>,
     ) -> std::io::Result<T> {
         let listeners = self.listeners.lock();
-        let taken = || std::io::Error::other("the peer port is in use already");
+        let taken = || std::io::Error::other("the peer port is already in use");
         listeners.as_ref().ok_or_else(taken).and_then(|(_, peer)| use_it(peer))
     }
 
@@ -339,11 +339,11 @@ impl Node {
             // Without a farewell, the others wait for this node's lease to expire.
             let said = tokio::time::timeout(FAREWELL_TIMEOUT, member.broker.node.farewell()).await;
             if said.is_err() {
-                warn!("the farewell was not committed in time; stopping without it");
+                warn!("timed out committing the shutdown notice; stopping anyway");
             }
             // The log may be waiting for disk space.
             if tokio::time::timeout(RAFT_STOP_TIMEOUT, member.stop()).await.is_err() {
-                warn!("Raft shutdown timed out; stopping as after a crash");
+                warn!("Raft shutdown timed out; forcing an unclean stop");
             }
         }
         // Write the trace lines recorded so far.
@@ -360,8 +360,7 @@ impl Node {
     pub(super) async fn release(&self) -> Result<(), StartError> {
         let Some(member) = self.member() else { return Ok(()) };
         let closed = env::blocking(move || member.raft.close_log());
-        let unclosed =
-            |_| StartError::Change("the log did not close in time: start this node again".to_owned());
+        let unclosed = |_| StartError::Change("timed out closing the Raft log: restart this node".to_owned());
         tokio::time::timeout(RAFT_STOP_TIMEOUT, closed).await.map_err(unclosed)
     }
 

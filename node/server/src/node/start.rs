@@ -97,7 +97,7 @@ impl Node {
             };
             let incoming = peer::pausable(peer::incoming(peer, keyring), paused);
             if let Err(error) = peer::serve(routes, incoming, stopped).await {
-                error!(%error, "the peer listener ended");
+                error!(%error, "the peer listener stopped");
             }
         });
         member.start_epoch();
@@ -161,7 +161,7 @@ impl Node {
 
     async fn wait_for_voters(&self, member: &Member) {
         member.raft.voters().wait_for_expected(|why| self.mqtt.set_waits_for(Some(why))).await;
-        self.mqtt.set_waits_for(Some("the members are agreeing on a feature level".to_owned()));
+        self.mqtt.set_waits_for(Some("the members are negotiating a feature level".to_owned()));
         member.feature_level_agreed().await;
         self.mqtt.set_waits_for(None);
         member.raft.voters().set_founded();
@@ -277,7 +277,7 @@ fn open_log(dir: &DataDir, identity: &Identity) -> Result<LogStore, OpenError> {
     let log = LogStore::open(&dir.log(), &dir.log_mark(), LogOptions::new(identity.node_id()))?;
     let path = dir.incomplete();
     if let Some(missing) = log.missing() {
-        error!("{missing}: this node neither votes nor acknowledges until the others have readmitted it");
+        error!("{missing}: this node cannot vote or acknowledge until the cluster readmits it");
         let noted = identity.set_incomplete(Some(&missing.to_string())).and_then(|()| log.accept_missing());
         noted.map_err(|source| OpenError::Io { path: path.clone(), source })?;
     }

@@ -49,7 +49,7 @@ impl SteadyClock {
                 mark
             }
             Some(None) => {
-                warn!("the stored clock is unreadable: the time before this start is not counted");
+                warn!("the stored clock is unreadable: downtime before this start is not counted");
                 Mark::lost(now)
             }
             None => Mark::first(now),
@@ -136,15 +136,13 @@ fn clocks(boot: Option<u128>) -> Clocks {
 fn report(elapsed: Elapsed) {
     match elapsed {
         Elapsed::Counted => {}
-        Elapsed::Set { by_ms } => info!(by_ms, "the wall clock was set; nothing expires because of that"),
+        Elapsed::Set { by_ms } => info!(by_ms, "the wall clock jumped; expiry times are not affected"),
         Elapsed::Undated => {
-            warn!(
-                "the date was wrong before the machine was off, or is now: the time that it was off is not counted"
-            );
+            warn!("the wall clock was wrong before shutdown, or is wrong now: downtime is not counted");
         }
         Elapsed::TooLong { ms } => {
             let days = ms / 86_400_000;
-            warn!(days, "by its date, the machine was off for implausibly long: that time is not counted");
+            warn!(days, "the wall clock shows an implausibly long downtime, which is not counted");
         }
     }
 }

@@ -78,10 +78,10 @@ fn is_expired(expires_at_ms: u64, now_ms: u64) -> bool {
 pub fn drop_reason(metric: Metric) -> &'static str {
     match metric {
         Metric::DroppedExpired => "the message has expired",
-        Metric::DroppedOutboxFull => "the client does not read: its outbox is full",
-        Metric::DroppedQueueFull => "the client does not acknowledge: its queue is full",
-        Metric::DroppedTooLarge => "it is larger than the client takes",
-        Metric::DroppedDenied => "the rules do not let the client read the topic",
+        Metric::DroppedOutboxFull => "slow subscriber: its outbox is full",
+        Metric::DroppedQueueFull => "the client is not acknowledging: its queue is full",
+        Metric::DroppedTooLarge => "larger than the client's Maximum Packet Size",
+        Metric::DroppedDenied => "denied by the ACL",
         _ => "the connection is not open",
     }
 }
@@ -111,7 +111,7 @@ impl Deliveries<'_> {
     /// The message was not delivered. The metric says why, and is not incremented.
     pub fn offer(self, delivery: &Delivery<'_>, copies: &Copies, now_ms: u64) -> Result<Delivered, Metric> {
         let delivered = self.attempt(delivery, copies, now_ms).inspect_err(|why| {
-            let detail = format!("{}; another member is asked", drop_reason(*why));
+            let detail = format!("{}; trying another member", drop_reason(*why));
             self.conn.trace(|| delivery.event("not taken").saying(detail));
         })?;
         Ok(record(self.conn, delivery, Ok(delivered)))

@@ -14,9 +14,8 @@ use crate::{AuthStep, AuthenticationWait, Conn, Limits, Metric, Reason};
 
 /// [MQTT-3.1.2-30]
 pub(super) const TOO_EARLY: DecodeError =
-    DecodeError::protocol("a packet other than AUTH or DISCONNECT during an authentication, before CONNACK");
-pub(super) const STALLED: Failure =
-    Failure::new(ReasonCode::NotAuthorized, "a re-authentication that was not completed in time");
+    DecodeError::protocol("only AUTH or DISCONNECT is allowed during authentication, before CONNACK");
+pub(super) const STALLED: Failure = Failure::new(ReasonCode::NotAuthorized, "re-authentication timed out");
 
 const EXPIRED: &str = "the authorization has expired";
 
@@ -127,7 +126,7 @@ impl Inbound {
         if auth.method != Some(&*method) {
             // [MQTT-4.12.0-5], [MQTT-4.12.1-1]
             let reason = ReasonCode::BadAuthenticationMethod;
-            return Err(DecodeError::new(reason, "AUTH with another authentication method than CONNECT"));
+            return Err(DecodeError::new(reason, "authentication method in AUTH differs from CONNECT"));
         }
         let data = auth.data.unwrap_or_default();
         let mut begins = false;
@@ -142,9 +141,9 @@ impl Inbound {
                 AuthStep::Begin { method: &method, data }
             }
             (ReasonCode::ReAuthenticate, _) => {
-                return Err(DecodeError::protocol("a re-authentication during another authentication"));
+                return Err(DecodeError::protocol("authentication is already in progress"));
             }
-            _ => return Err(DecodeError::protocol("AUTH that was not asked for")),
+            _ => return Err(DecodeError::protocol("unexpected AUTH")),
         };
         conn.context().service.authenticate(conn, step);
         self.unchecked |= begins;
@@ -182,7 +181,7 @@ impl Inbound {
                     self.expire_after(valid_for_ms, now_ms);
                     self.send_auth(conn, ReasonCode::Success, &data);
                 } else {
-                    let what = "a re-authentication as another user";
+                    let what = "cannot re-authenticate as another user";
                     self.turn_away(conn, Failure::new(ReasonCode::NotAuthorized, what));
                 }
             }
@@ -213,7 +212,7 @@ impl Inbound {
         let Some(Authentication { method: Some(method), .. }) = self.authentication() else { return };
         let data = (!data.is_empty()).then_some(data);
         if !conn.handshake().send_auth(&Auth { reason, method: Some(method), data, ..Auth::default() }) {
-            let what = "an AUTH above the client's maximum packet size";
+            let what = "AUTH exceeds the client's maximum packet size";
             self.turn_away(conn, Failure::new(ReasonCode::ImplementationSpecificError, what));
         }
     }

@@ -29,13 +29,13 @@ impl Inbound {
             Version::V31 => false,
         };
         if connect.client_id.is_empty() && !may_be_empty {
-            return Err(refusal(ReasonCode::ClientIdentifierNotValid, "an empty client id"));
+            return Err(refusal(ReasonCode::ClientIdentifierNotValid, "empty client ID"));
         }
         if connect.will.is_some_and(|will| topic::is_delayed(will.topic)) {
             // The publisher's rights at that time would be unknown.
             return Err(refusal(
                 ReasonCode::TopicNameInvalid,
-                "a will on $delayed: set its Will Delay Interval",
+                "a will cannot use $delayed: set its Will Delay Interval instead",
             ));
         }
         let is_v5 = connect.version == Version::V5;
@@ -140,7 +140,7 @@ fn refusal_text(conn: &Conn, connect: &Connect<'_>) -> Option<&'static str> {
     {
         None
     } else {
-        Some("this node has reached its limit of clients")
+        Some("this node has reached its connection limit")
     }
 }
 
@@ -170,6 +170,6 @@ fn traced<'a>(conn: &Conn, connect: &Connect<'a>) -> Event<'a> {
     };
     add("user", connect.username);
     add("authentication", connect.auth_method);
-    add("will on", connect.will.map(|will| will.topic));
+    add("will topic", connect.will.map(|will| will.topic));
     Event { client: Some(connect.client_id), ..Event::received("CONNECT").saying(detail) }
 }

@@ -36,7 +36,7 @@ impl Inbound {
             0 => publish.topic,
             alias => match self.aliased(alias) {
                 "" if alias > limits.topic_alias_max => return Err(bad_alias()),
-                "" => return Err(DecodeError::protocol("a topic alias that was not defined")),
+                "" => return Err(DecodeError::protocol("unknown topic alias")),
                 topic => topic,
             },
         };
@@ -51,7 +51,7 @@ impl Inbound {
                 Receive::Duplicate => {
                     conn.trace(|| {
                         let (topic, packet_id) = (Some(topic), Some(publish.packet_id));
-                        let event = Event::received("PUBLISH").saying("a repeat, not published again");
+                        let event = Event::received("PUBLISH").saying("duplicate, not published again");
                         Event { topic, packet_id, qos: Some(qos), ..event }
                     });
                     return Ok(());
@@ -59,7 +59,7 @@ impl Inbound {
                 Receive::Closed => return Ok(()),
                 Receive::Exceeded => {
                     let reason = ReasonCode::ReceiveMaximumExceeded;
-                    return Err(DecodeError::new(reason, "more unacknowledged publishes than announced"));
+                    return Err(DecodeError::new(reason, "unacknowledged publishes exceed Receive Maximum"));
                 }
             },
         };
@@ -111,7 +111,7 @@ impl Inbound {
 
 fn bad_alias() -> DecodeError {
     // [MQTT-3.3.2-9]
-    DecodeError::new(ReasonCode::TopicAliasInvalid, "a topic alias above the announced maximum")
+    DecodeError::new(ReasonCode::TopicAliasInvalid, "topic alias exceeds Topic Alias Maximum")
 }
 
 impl Inbound {

@@ -338,7 +338,7 @@ fn reason_string(h: &Harness) -> Option<String> {
 fn a_5_0_client_gets_a_reason_string() {
     let mut h = Harness::new(Limits::default());
     h.connect(&Connect { client_id: &"x".repeat(2000), ..Connect::new(Version::V5) });
-    assert!(reason_string(&h).is_some_and(|text| text.contains("client id")));
+    assert!(reason_string(&h).is_some_and(|text| text.contains("client ID")));
     // Malformed, but its protocol name and level say how to answer.
     let mut h = Harness::new(Limits::default());
     h.send(b"\x10\x0D\0\x04MQTT\x05\x01\0\0\0\0\0");

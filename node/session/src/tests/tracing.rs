@@ -78,7 +78,7 @@ fn events_say_why_a_client_was_refused_or_a_message_dropped() {
         traced[full - 2..],
         [
             "Here waiting t: for the client's earlier messages",
-            "Here dropped t: the client does not acknowledge: its queue is full",
+            "Here dropped t: the client is not acknowledging: its queue is full",
         ]
     );
     h.send(&[0xC0, 1, 0]);

@@ -50,14 +50,14 @@ impl DelayedQuota {
 /// The limit that one more delayed message would exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DelayedLimit {
-    #[error("the store of delayed messages is full: see limits.max_delayed_messages and max_delayed_bytes")]
+    #[error("the delayed message store is full: see limits.max_delayed_messages and max_delayed_bytes")]
     Store,
     #[error(
-        "the quota of delayed messages is used up: see limits.max_delayed_messages_per_user and \
+        "delayed message quota exceeded: see limits.max_delayed_messages_per_user and \
          max_delayed_bytes_per_user"
     )]
     User,
-    #[error("anonymous clients have used up their common quota of delayed messages")]
+    #[error("the shared delayed message quota for anonymous clients is exceeded")]
     Anonymous,
 }
 

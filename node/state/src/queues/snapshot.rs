@@ -206,8 +206,7 @@ impl QueueDecoder {
 
     fn entry(&mut self, item: EntryItem) -> io::Result<Entry> {
         let message = self.messages.get(item.message as usize).cloned();
-        let message =
-            message.ok_or_else(|| damaged("the snapshot refers to a message that it does not have"))?;
+        let message = message.ok_or_else(|| damaged("the snapshot refers to a missing message"))?;
         let group = item.group.map(|group| Arc::clone(self.groups.get_or_insert(group)));
         let mut entry = Entry::with(
             message,

@@ -16,11 +16,11 @@ use crate::{Ban, Body, FeedId, Flow, Record, Stream, WorkQueue};
 /// Numbers of what a new cluster gets from a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Contents {
-    /// Persistent ones, connected or not.
+    /// Persistent sessions, connected or offline.
     pub sessions: u64,
     /// Messages in the queues of sessions and of shared subscriptions, each counted once.
     pub queued_messages: u64,
-    /// Their topics, payloads and properties.
+    /// Total size of the queued messages' topics, payloads and properties.
     pub queued_bytes: u64,
     pub retained_messages: u64,
     pub retained_bytes: u64,
@@ -29,7 +29,7 @@ pub struct Contents {
     pub bans: u64,
     #[serde(default)]
     pub flows: u64,
-    /// Messages that wait for their time.
+    /// Pending delayed messages.
     #[serde(default)]
     pub delayed_messages: u64,
     #[serde(default)]

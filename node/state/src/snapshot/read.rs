@@ -45,11 +45,11 @@ pub(super) fn check_head(from: &mut dyn Read) -> io::Result<()> {
     let mut head = [0; 12];
     from.read_exact(&mut head)?;
     if head[..8] != MAGIC {
-        return Err(damaged("these bytes are not a snapshot of the state"));
+        return Err(damaged("not a state snapshot"));
     }
     let version = u32::from_le_bytes([head[8], head[9], head[10], head[11]]);
     if version != VERSION {
-        let text = format!("the snapshot has format version {version}, this node knows {VERSION}");
+        let text = format!("the snapshot has format version {version}, this node supports {VERSION}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
     Ok(())
@@ -62,16 +62,16 @@ pub(super) fn record(from: &mut dyn Read) -> io::Result<(u8, Vec<u8>)> {
     let len = u32::from_le_bytes([head[1], head[2], head[3], head[4]]);
     let crc = u32::from_le_bytes([head[5], head[6], head[7], head[8]]);
     if len > RECORD_BYTES_MAX {
-        return Err(damaged("a record of the snapshot has an impossible length"));
+        return Err(damaged("invalid snapshot record length"));
     }
     // Grows with the data that arrives, not with what a damaged length claims.
     let mut body = Vec::new();
     from.take(u64::from(len)).read_to_end(&mut body)?;
     if body.len() < len as usize {
-        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the snapshot is cut short"));
+        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the snapshot is truncated"));
     }
     if crc32c::crc32c_append(crc32c::crc32c(&head[..5]), &body) != crc {
-        return Err(damaged("a record of the snapshot has a wrong checksum"));
+        return Err(damaged("snapshot record checksum mismatch"));
     }
     Ok((head[0], body))
 }
@@ -117,7 +117,7 @@ impl Loader {
             kind::NODES => {
                 let nodes = take(bytes)?;
                 if std::mem::replace(&mut self.has_nodes, true) {
-                    return Err(damaged("the snapshot lists the nodes twice"));
+                    return Err(damaged("duplicate node list in the snapshot"));
                 }
                 cluster.nodes = nodes;
             }
@@ -133,7 +133,7 @@ impl Loader {
             kind::FEED => {
                 let (filter, feed) = take(bytes)?;
                 if !queues.feeds.restore(filter, feed) {
-                    return Err(damaged("the snapshot has a feed twice"));
+                    return Err(damaged("duplicate feed in the snapshot"));
                 }
             }
             kind::PRESSURE => {
@@ -155,7 +155,7 @@ impl Loader {
                 let (client, login): (Arc<str>, Box<[u8]>) = take(bytes)?;
                 let login: Login = take(&mut &*login)?;
                 if sessions.get(&client).is_none() {
-                    return Err(damaged("the snapshot says who is behind a client id that it does not have"));
+                    return Err(damaged("the snapshot has a login for an unknown client ID"));
                 }
                 sessions.set_login(&client, &login);
             }
@@ -242,12 +242,12 @@ impl Loader {
             kind::FLOW_STATE => {
                 let (name, flow): (Arc<str>, _) = take(bytes)?;
                 let queue = routing.work_queues.get_mut(&name);
-                queue.ok_or_else(|| damaged("the state of a flow lacks its queue"))?.flow = flow;
+                queue.ok_or_else(|| damaged("the snapshot has flow state without a queue"))?.flow = flow;
             }
             kind::END => {
                 let end: End = take(bytes)?;
                 if end.items != self.items {
-                    return Err(damaged("the snapshot lacks records"));
+                    return Err(damaged("the snapshot is missing records"));
                 }
             }
             other => return Err(unknown(other)),
@@ -258,7 +258,7 @@ impl Loader {
     fn claim(&mut self, item: ClaimItem, overflow: Option<OverflowItem>) -> io::Result<()> {
         let ClaimItem { client, incarnation, owner, will, session } = item;
         if self.state.sessions.get(&client).is_some() {
-            return Err(damaged("the snapshot has a client id twice"));
+            return Err(damaged("duplicate client ID in the snapshot"));
         }
         if let Some(owner) = owner {
             check_epoch_id(&self.state.cluster, owner)?;
@@ -308,14 +308,14 @@ impl Loader {
 fn check_epoch_id(cluster: &Cluster, epoch_id: EpochId) -> io::Result<()> {
     match cluster.nodes.record(epoch_id) {
         Some(_) => Ok(()),
-        None => Err(damaged("the snapshot refers to a node's epoch that it does not have")),
+        None => Err(damaged("the snapshot refers to an unknown node epoch")),
     }
 }
 
 /// Decodes the item at the start of `bytes`, and advances past it.
 pub(super) fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> io::Result<T> {
-    let (item, rest) = postcard::take_from_bytes(bytes)
-        .map_err(|e| damaged(&format!("a record of the snapshot is damaged: {e}")))?;
+    let (item, rest) =
+        postcard::take_from_bytes(bytes).map_err(|e| damaged(&format!("corrupt snapshot record: {e}")))?;
     *bytes = rest;
     Ok(item)
 }

@@ -21,13 +21,13 @@ pub enum SyntaxError {
          letter or digit"
     )]
     Name(String),
-    #[error("give 1 to {SINK_FILTERS_MAX} topic filters, not {0}")]
+    #[error("expected 1 to {SINK_FILTERS_MAX} topic filters, not {0}")]
     FilterCount(usize),
     #[error("invalid topic filter {0:?}: {1}")]
     Filter(String, TopicError),
     #[error("the topic filter {0:?} is longer than {SINK_FILTER_BYTES_MAX} bytes")]
     LongFilter(String),
-    #[error("the topic filter {0:?} has a reserved prefix: give the topics that clients publish to")]
+    #[error("the topic filter {0:?} has a reserved prefix: use the topics that clients publish to")]
     ReservedFilter(String),
     #[error(
         "invalid start position {0:?}: use earliest, latest, offset:N, last:N, ago:10m, an RFC 3339 time such as \

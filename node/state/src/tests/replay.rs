@@ -393,7 +393,7 @@ fn a_snapshot_with_a_duplicate_is_an_error() {
     let mut rig = Rig::new(2);
     rig.claim(2, persistent("c"));
     let good = bytes(&rig.state);
-    for (kind, what) in [(NODES, "lists the nodes twice"), (CLAIM, "a client id twice")] {
+    for (kind, what) in [(NODES, "duplicate node list"), (CLAIM, "duplicate client ID")] {
         let error = State::read(&mut doubled(&good, kind).as_slice(), Arc::default()).expect_err(what);
         assert!(error.to_string().contains(what), "{error}");
     }

@@ -36,7 +36,7 @@ impl PauseWitnesses {
             Ok(marker) => Some(marker),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
-                info!(%error, "cannot read {VMCLOCK}: a live migration of this machine is not noticed at once");
+                info!(%error, "cannot read {VMCLOCK}: live migration of this machine will not be detected immediately");
                 None
             }
         };

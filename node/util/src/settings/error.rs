@@ -30,7 +30,7 @@ pub enum SettingError {
     OutOfBounds { allowed: String, found: String },
     #[error("must not be empty")]
     Empty,
-    #[error("at most {max} {items} are possible, not {count}")]
+    #[error("at most {max} {items} are allowed, not {count}")]
     TooMany { max: usize, items: &'static str, count: usize },
     #[error("expected a path, not an empty string")]
     EmptyPath,
@@ -38,11 +38,11 @@ pub enum SettingError {
     #[error("expected the path of a file, not its content")]
     ContentAsPath,
     #[error(
-        "{0:?} begins or ends with a blank or a quote, which would be part of the path: remove it, and move \
-         what was stored there"
+        "{0:?} begins or ends with whitespace or a quote, which would be part of the path: remove it, and \
+         move any data stored there"
     )]
     PaddedPath(String),
-    #[error("only a shell expands {tilde}: write the whole path (or ./{path}, if a folder has that name)")]
+    #[error("only a shell expands {tilde}: use the full path (or ./{path} for a directory with that name)")]
     UnexpandedTilde { tilde: String, path: String },
     /// The error of a type or rule that a higher crate defines.
     #[error(transparent)]

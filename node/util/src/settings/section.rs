@@ -6,16 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use super::{Input, SettingError, Values};
 
-/// When a change of a key takes effect.
+/// When a change to a key takes effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Applies {
-    /// When the node starts again.
+    /// On restart.
     #[default]
     Restart,
-    /// At a reload, for clients that connect from then on.
+    /// On reload, for new connections.
     NewConnections,
-    /// At a reload, for everybody.
+    /// On reload, for all connections.
     Reload,
 }
 

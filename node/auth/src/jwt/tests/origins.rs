@@ -56,14 +56,14 @@ fn public_key_files() {
     let p256 = Signer::p256();
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     for (text, what) in [
-        (String::new(), "holds no public key"),
-        ("secret".to_owned(), "holds no public key"),
-        (format!("{0}{0}", p256.pem()), "holds several public keys"),
+        (String::new(), "contains no public key"),
+        ("secret".to_owned(), "contains no public key"),
+        (format!("{0}{0}", p256.pem()), "contains multiple public keys"),
         (own.cert.pem(), "openssl x509"),
         (own.signing_key.serialize_pem(), "openssl pkey"),
         (format!("{}{}", p256.pem(), own.signing_key.serialize_pem()), "a private key"),
-        (signer::pem("PUBLIC KEY", b"whatever"), "cannot be used"),
-        (signer::pem("PUBLIC KEY", &p256.spki()[1..]), "cannot be used"),
+        (signer::pem("PUBLIC KEY", b"whatever"), "unsupported key"),
+        (signer::pem("PUBLIC KEY", &p256.spki()[1..]), "unsupported key"),
         ("-----BEGIN PUBLIC KEY-----\n*\n-----END PUBLIC KEY-----\n".to_owned(), "is not PEM"),
     ] {
         let (_dir, path) = file(&text);
@@ -86,7 +86,7 @@ fn keys_come_from_one_place() {
     let (_dir, path) = file([7; 32]);
     let both = JwtConfig { secret_file: Some(path.clone()), jwks_file: Some(path), ..JwtConfig::default() };
     assert!(refused(&both).contains("jwks_file: and secret_file are both set"));
-    let all = "one of secret_file, secret, public_key_file, jwks_file, jwks_url is needed";
+    let all = "one of secret_file, secret, public_key_file, jwks_file, jwks_url is required";
     assert!(refused(&JwtConfig::default()).contains(all));
     let absent = JwtConfig { jwks_file: Some("/nonexistent".into()), ..JwtConfig::default() };
     assert!(refused(&absent).starts_with("jwks_file: /nonexistent: "));

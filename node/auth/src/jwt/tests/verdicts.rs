@@ -111,14 +111,14 @@ async fn required_claims() {
     // Expired, but within the leeway.
     let just = json!({"exp": now_s - 2});
     for (claim, what) in [
-        (json!({"exp": now_s - 3600}), "an expired token"),
+        (json!({"exp": now_s - 3600}), "token has expired"),
         (json!({"exp": null}), claims::BAD_TIME.what),
-        (json!({"nbf": now_s + 3600}), "a token that is not valid yet"),
-        (json!({"iss": "https://other"}), "a token of another issuer"),
-        (json!({"aud": "other"}), "a token for another audience"),
-        (json!({"device": "c2"}), "a token for another client"),
-        (json!({"sub": ""}), "a token that names no user"),
-        (json!({"acl": ["allow any"]}), "a token with rules that cannot be read"),
+        (json!({"nbf": now_s + 3600}), "token is not valid yet"),
+        (json!({"iss": "https://other"}), "token issuer mismatch"),
+        (json!({"aud": "other"}), "token audience mismatch"),
+        (json!({"device": "c2"}), "token was issued for another client"),
+        (json!({"sub": ""}), "token has no username claim"),
+        (json!({"acl": ["allow any"]}), "token has invalid ACL rules"),
         (just, ""),
     ] {
         let mut claims = good.clone();

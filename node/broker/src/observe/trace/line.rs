@@ -6,17 +6,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use session::Event;
 
-/// One event, as in files and in the API. Fields that do not apply are left out.
+/// A trace event. Fields that do not apply are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Line {
-    /// Time of the node's wall clock, RFC 3339 with milliseconds, UTC. Sorted as text, it is in order.
+    /// The node's wall-clock time: RFC 3339 in UTC with milliseconds, which sorts lexicographically.
     pub time: String,
-    /// The name of the node that writes.
+    /// The node that recorded the event.
     pub node: String,
-    /// The client id that it concerns, or that the client asked for.
+    /// The client ID, as assigned or requested.
     pub client: String,
     pub way: Direction,
-    /// The packet's name, or a lower-case word for what was decided.
+    /// The packet type, or a lowercase word for a broker decision.
     pub what: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
@@ -45,7 +45,7 @@ pub enum Direction {
     In,
     /// To the client.
     Out,
-    /// No packet.
+    /// An event within the node.
     #[default]
     Here,
 }

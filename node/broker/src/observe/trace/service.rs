@@ -64,7 +64,7 @@ impl Service for TracesService {
     async fn read(&self, request: Request<pb::TraceRead>) -> Result<Response<pb::TraceLines>, Status> {
         let pb::TraceRead { name, from } = request.into_inner();
         if !is_name(&name) {
-            return Err(Status::invalid_argument("not a valid name of a trace"));
+            return Err(Status::invalid_argument("invalid trace name"));
         }
         let chunk = self.0.read(&name, from).await.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(pb::TraceLines { lines: chunk.lines.into(), left: chunk.left }))

@@ -23,13 +23,13 @@ pub enum Target {
 /// Why a target cannot be traced.
 #[derive(Debug, thiserror::Error)]
 pub enum TargetError {
-    #[error("the target of a trace has at most {VALUE_MAX_BYTES} bytes")]
+    #[error("a trace target must be at most {VALUE_MAX_BYTES} bytes")]
     TooLong,
-    #[error("the client id is empty")]
+    #[error("the client ID is empty")]
     EmptyClientId,
     #[error("trace the topics of a shared subscription, without $share/GROUP/")]
     SharedSubscription,
-    #[error("{filter:?} is not a topic filter: {source}")]
+    #[error("{filter:?} is not a valid topic filter: {source}")]
     Filter { filter: Box<str>, source: topic::TopicError },
     #[error(transparent)]
     Address(#[from] util::settings::Unexpected),

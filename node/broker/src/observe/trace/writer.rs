@@ -37,7 +37,7 @@ fn known(dir: &Path) -> io::Result<BTreeMap<String, Trace>> {
         }
         match serde_json::from_slice::<Trace>(&fs::read(&path)?) {
             Ok(trace) if is_name(&trace.name) => drop(traces.insert(trace.name.clone(), trace)),
-            _ => warn!("{} does not describe a trace, and is ignored", path.display()),
+            _ => warn!("ignoring invalid trace file {}", path.display()),
         }
     }
     Ok(traces)
@@ -50,7 +50,7 @@ impl Writer {
             Ok(traces) => traces,
             Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeMap::new(),
             Err(error) => {
-                warn!(%error, "cannot read the earlier traces");
+                warn!(%error, "cannot load existing traces");
                 BTreeMap::new()
             }
         };
@@ -150,7 +150,7 @@ impl Writer {
             pending.lines.push('\n');
         };
         if pending.lost > 0 {
-            remark("lost", format!("{} lines, for lack of room", pending.lost));
+            remark("lost", format!("{} lines: the trace buffer was full", pending.lost));
         }
         let path = log_of(&self.dir, &active.trace.name);
         let size = fs::metadata(&path).map_or(0, |file| file.len());
@@ -158,7 +158,7 @@ impl Writer {
             active.set_full();
             pending.lines.clear();
             let mib = FILE_MAX_BYTES >> 20;
-            let line = self.tracer.remark("full", format!("{mib} MiB are written: the trace ends here"));
+            let line = self.tracer.remark("full", format!("trace stopped at the size limit of {mib} MiB"));
             pending.lines = serde_json::to_string(&line).unwrap_or_default() + "\n";
         }
         let append = || {

@@ -91,7 +91,7 @@ pub type Done = Box<dyn FnOnce(Result<(), PeerGone>) + Send>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// More is waiting for this node than the bound allows.
-    #[error("too much is waiting for the node")]
+    #[error("the forwarding queue for the node is full")]
     Congested,
     /// The node is not live, or this node is not.
     #[error("the node is not live")]

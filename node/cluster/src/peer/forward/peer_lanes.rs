@@ -144,13 +144,13 @@ struct LaneTask {
 enum Broken {
     #[error("the node's address is unknown")]
     NoAddress,
-    #[error("no answer in {} ms", OPEN_TIMEOUT.as_millis())]
+    #[error("timed out after {} ms", OPEN_TIMEOUT.as_millis())]
     TimedOut,
     #[error("{}", .0.message())]
     Refused(Box<Status>),
-    #[error("the receiver ended the stream")]
+    #[error("the receiver closed the stream")]
     Ended,
-    #[error("the node neither acknowledges nor answers, but another node can reach it")]
+    #[error("the node is not responding, but another node can reach it")]
     Silent(StreamPath),
     #[error("the node can be reached directly again")]
     Direct,
@@ -184,7 +184,7 @@ impl LaneTask {
             if matches!(broken, Broken::Direct) {
                 info!("lane {} to node {peer:016x} epoch {peer_epoch}: {broken}", self.number);
             } else if welcomed {
-                warn!("lane {} to node {peer:016x} epoch {peer_epoch} broke: {broken}", self.number);
+                warn!("lane {} to node {peer:016x} epoch {peer_epoch} failed: {broken}", self.number);
             } else {
                 debug!("lane {} to node {peer:016x} epoch {peer_epoch}: {broken}", self.number);
             }
@@ -255,8 +255,8 @@ impl LaneTask {
         *welcomed = true;
         if let StreamPath::Over(between) = way {
             warn!(
-                "lane {} to node {peer:016x} epoch {peer_epoch} goes through node {between:016x}, since there is no \
-                 direct path",
+                "lane {} to node {peer:016x} epoch {peer_epoch} is relayed through node {between:016x}, \
+                 since there is no direct path",
                 self.number
             );
         }

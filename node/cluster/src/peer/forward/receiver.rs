@@ -206,10 +206,10 @@ impl ForwardService {
 async fn hello(requests: &mut Streaming<LaneRequest>) -> Result<LaneHello, Status> {
     let first = tokio::time::timeout(HELLO_TIMEOUT, requests.message())
         .await
-        .map_err(|_| Status::deadline_exceeded("no hello"))??;
+        .map_err(|_| Status::deadline_exceeded("missing hello"))??;
     match first {
         Some(LaneRequest { part: Some(Part::Hello(hello)) }) => Ok(hello),
-        _ => Err(Status::invalid_argument("a lane begins with its hello")),
+        _ => Err(Status::invalid_argument("a lane must begin with a hello")),
     }
 }
 

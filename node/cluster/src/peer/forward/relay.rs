@@ -45,7 +45,7 @@ impl Relay {
         hello: LaneHello,
         requests: Streaming<LaneRequest>,
     ) -> Result<Acks, Status> {
-        let unknown = || Status::unavailable(format!("no address of node {:016x} is known", hello.receiver));
+        let unknown = || Status::unavailable(format!("no known address for node {:016x}", hello.receiver));
         let channel = self.dial.bulk(hello.receiver).ok_or_else(unknown)?;
         let first = LaneRequest { part: Some(Part::Hello(hello)) };
         let rest = tokio_stream::StreamExt::map_while(requests, Result::ok);

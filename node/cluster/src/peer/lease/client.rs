@@ -335,7 +335,7 @@ impl RenewalTask {
             Ok(Err(status)) => {
                 // A removed learner holds no elections and may have nothing to propose. Then this is its only call.
                 self.dial.note_refusal(leader, &status);
-                debug!("node {leader:016x} grants no leases: {}", status.message());
+                debug!("node {leader:016x} is not granting leases: {}", status.message());
                 None
             }
             Err(_) => None,
@@ -361,7 +361,7 @@ impl RenewalTask {
             let now = self.lease.deadline.now();
             let now_ms = now.ms;
             if asked.renewals.front().is_some_and(|(_, _, sent)| now_ms > sent.ms + ANSWER_TIMEOUT_MS) {
-                debug!("node {leader:016x} does not answer renewals");
+                debug!("node {leader:016x} is not responding to lease renewals");
                 return answered;
             }
             let epoch = self.current_epoch();
@@ -436,9 +436,9 @@ impl RenewalTask {
         }
         match answer {
             LeaseAnswer::DeclaredDown | LeaseAnswer::Lagging => {
-                warn!("the leader refuses to renew this node's lease: {}", answer.as_str_name());
+                warn!("the leader refused to renew this node's lease: {}", answer.as_str_name());
             }
-            _ => debug!("the leader refuses to renew this node's lease: {}", answer.as_str_name()),
+            _ => debug!("the leader refused to renew this node's lease: {}", answer.as_str_name()),
         }
         Some(RETRY_PAUSE)
     }

@@ -150,13 +150,14 @@ impl Deadline {
     fn doubt(&self, now_ms: u64) {
         match self.course.lock().paused(now_ms) {
             Paused::Before => {}
-            Paused::Now => warn!(
-                "this virtual machine was paused, which its clock does not show: the lease has expired meanwhile"
-            ),
+            Paused::Now => {
+                warn!("this virtual machine was paused without its clock advancing: the lease has expired")
+            }
             Paused::TooOften => {
                 self.only_clock.store(true, Ordering::Relaxed);
                 warn!(
-                    "this virtual machine seems to be paused all the time, which cannot be: from now on only its clock counts"
+                    "implausibly frequent virtual machine pauses reported; relying on the clock only from \
+                     now on"
                 );
             }
         }

@@ -249,7 +249,7 @@ impl Core {
             return None;
         };
         if lead.as_ref().is_none_or(|lead| lead.term != term) {
-            info!("leases are granted here in term {term}");
+            info!("granting leases in term {term}");
             let heard_ms = self.host.heard_leaders(term).unwrap_or(view.now_ms);
             *lead = Some(Lead {
                 term,
@@ -332,7 +332,7 @@ impl LeaseRpc for LeaseService {
         let node = PeerId::of(&request)?;
         let mut requests = request.into_inner();
         let (stream, grants) =
-            self.core.open(node).ok_or_else(|| Status::unavailable("this node does not lead"))?;
+            self.core.open(node).ok_or_else(|| Status::unavailable("this node is not the leader"))?;
         let core = self.core.clone();
         let mut shutdown = self.shutdown.clone();
         env::spawn(async move {

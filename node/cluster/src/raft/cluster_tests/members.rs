@@ -126,7 +126,7 @@ async fn nodes_join_with_a_token_and_become_voters() {
     let mut prolonged = token(1, &[seed]);
     prolonged.expires_s = in_an_hour;
     let refused = peer::join(&prolonged, &late, &runtime).await.expect_err("refused");
-    assert!(matches!(&refused, JoinError::Refused(why) if why.contains("not genuine")), "{refused}");
+    assert!(matches!(&refused, JoinError::Refused(why) if why.contains("token is invalid")), "{refused}");
     // A token made by somebody else names another CA. With the right CA, its key is still wrong.
     let strangers = identity_by(Authority::generate(CLUSTER).expect("randomness"), 8, "x:1");
     let mut forged = JoinToken::issue(&strangers, in_an_hour, vec![seed.to_owned()]).expect("randomness");
@@ -134,7 +134,7 @@ async fn nodes_join_with_a_token_and_become_voters() {
     assert!(matches!(&refused, JoinError::NotAMember(who) if who == seed), "{refused}");
     forged.ca = token(1, &[]).ca;
     let refused = peer::join(&forged, &late, &runtime).await.expect_err("refused");
-    assert!(matches!(&refused, JoinError::Refused(why) if why.contains("not genuine")), "{refused}");
+    assert!(matches!(&refused, JoinError::Refused(why) if why.contains("token is invalid")), "{refused}");
     let mut foreign = forged.clone();
     foreign.cluster = ClusterId([1; 16]);
     let refused = peer::join(&foreign, &late, &runtime).await.expect_err("refused");

@@ -53,7 +53,7 @@ impl Membership {
             ChangeMembers::AddVoterIds(add.iter().copied().collect()),
         ]);
         match self.commit(change, true).await {
-            Ok(()) => info!("now voting: {}; no longer: {}", ids(&add), ids(&remove)),
+            Ok(()) => info!("voters added: {}; removed: {}", ids(&add), ids(&remove)),
             Err(e) => debug!("cannot change the voters (add {}, remove {}): {e}", ids(&add), ids(&remove)),
         }
     }
@@ -76,7 +76,7 @@ impl Membership {
         if let Some(moved) = moved
             && let Err(e) = self.add_learner(moved).await
         {
-            debug!("cannot write a member's new address to the log: {e}");
+            debug!("cannot write a member's new address to the Raft log: {e}");
         }
     }
 }

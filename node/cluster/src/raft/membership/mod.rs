@@ -172,9 +172,7 @@ impl Membership {
             // A leader that was replaced may not know that the node votes by now.
             self.leadership.quorum_round().await?;
         }
-        info!(
-            "node {node:016x} has lost a part of its log: it follows without a vote until it has caught up"
-        );
+        info!("node {node:016x} has lost part of its Raft log: it is a learner until it has caught up");
         Ok(())
     }
 
@@ -221,7 +219,7 @@ impl Membership {
             let result = self.group.on_runtime(async move { raft.change_membership(change, retain).await });
             let result = tokio::time::timeout_at(deadline, result)
                 .await
-                .map_err(|_| ChangeError::Unknown("no quorum confirmed it in time".to_owned()))??;
+                .map_err(|_| ChangeError::Unknown("timed out waiting for a quorum".to_owned()))??;
             match result {
                 Ok(_) => return Ok(()),
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(E::InProgress(_))))
@@ -251,7 +249,7 @@ fn replace_voter(node: NodeId, replacement: Option<NodeId>) -> ChangeMembers<Nod
 /// Explains to an operator why a joining node with this member's name is refused.
 pub fn name_is_taken(member: &Member) -> String {
     format!(
-        "its member {} at {} counts as up; unless this node replaces it, give this one another node.name \
+        "member {} at {} is still considered up; unless this node replaces it, set a different node.name \
          (or ROOKERY__NODE__NAME)",
         member.name, member.peer_addr
     )

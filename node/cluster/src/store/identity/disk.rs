@@ -79,7 +79,7 @@ impl Disk {
             None => 0,
         };
         let cluster_id = match get(CLUSTER_ID)? {
-            Some(bytes) => Some(<[u8; 16]>::try_from(&*bytes).map_err(|_| damaged("the cluster's id"))?),
+            Some(bytes) => Some(<[u8; 16]>::try_from(&*bytes).map_err(|_| damaged("the cluster ID"))?),
             None => None,
         };
         // An empty value means `None`.
@@ -97,7 +97,7 @@ impl Disk {
             Err(_) => Some(Vec::new()),
         };
         let name = match get(NAME)? {
-            Some(bytes) => String::from_utf8(bytes.to_vec()).map_err(|_| damaged("the node's name"))?,
+            Some(bytes) => String::from_utf8(bytes.to_vec()).map_err(|_| damaged("the node name"))?,
             None => String::new(),
         };
         let peers = match get(PEERS)? {
@@ -105,7 +105,7 @@ impl Disk {
             None => BTreeMap::new(),
         };
         Ok(Stored {
-            node_id: node_id.ok_or_else(|| damaged("the node's id"))?,
+            node_id: node_id.ok_or_else(|| damaged("the node ID"))?,
             epoch: epoch + 1,
             is_taken: false,
             incomplete: None,

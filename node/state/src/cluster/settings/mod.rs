@@ -135,14 +135,14 @@ pub enum Change {
 /// Why a [`Change`] changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unchanged {
-    #[error("there is none")]
+    #[error("not found")]
     NotFound,
     /// The rules or the flow have another revision than expected.
-    #[error("somebody else has changed this meanwhile; read it again")]
+    #[error("modified concurrently; reload and try again")]
     Conflict,
-    #[error("there are as many as there can be")]
+    #[error("the maximum number has been reached")]
     Full,
-    #[error("there is one of this name already")]
+    #[error("the name already exists")]
     Exists,
 }
 

@@ -64,17 +64,17 @@ impl FromStr for GroupRule {
 
     fn from_str(text: &str) -> Result<Self, SharingError> {
         let wrong = |reason| SharingError::MalformedRule { rule: text.to_owned(), reason };
-        let (pattern, strategy) = text.rsplit_once('=').ok_or_else(|| wrong("no '='"))?;
+        let (pattern, strategy) = text.rsplit_once('=').ok_or_else(|| wrong("missing '='"))?;
         let (pattern, strategy) = (pattern.trim(), strategy.trim());
         let name = pattern.split('/').next().unwrap_or_default();
         if pattern.starts_with("$share/") {
-            return Err(wrong("a group's name is written without \"$share/\""));
+            return Err(wrong("omit \"$share/\" from the group name"));
         }
         if name.is_empty() || pattern.ends_with('/') {
-            return Err(wrong("no group name"));
+            return Err(wrong("missing group name"));
         }
         if name.contains(['+', '#']) {
-            return Err(wrong("a group's name cannot have '+' or '#'; '*' matches any text"));
+            return Err(wrong("a group name cannot contain '+' or '#'; '*' matches any text"));
         }
         Ok(Self { pattern: pattern.into(), strategy: strategy.parse()? })
     }

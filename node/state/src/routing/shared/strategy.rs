@@ -81,7 +81,7 @@ impl Setting for Strategy {
     }
 
     fn read(input: &Input<'_>) -> Result<Self, SettingError> {
-        text_of(input, "the name of a strategy in quotes")?.parse().map_err(SettingError::invalid)
+        text_of(input, "a strategy name in quotes")?.parse().map_err(SettingError::invalid)
     }
 
     fn show(&self) -> String {

@@ -250,13 +250,13 @@ fn the_first_rule_that_names_a_group_counts() {
 #[test]
 fn an_invalid_rule_is_refused_with_a_reason() {
     for (text, what) in [
-        ("orders", "no '='"),
+        ("orders", "missing '='"),
         ("orders=roundrobin", "expected one of random, round_robin"),
-        ("=sticky", "no group name"),
-        ("/a=sticky", "no group name"),
-        ("a/=sticky", "no group name"),
-        ("$share/orders=sticky", "without \"$share/\""),
-        ("a#=sticky", "cannot have '+' or '#'"),
+        ("=sticky", "missing group name"),
+        ("/a=sticky", "missing group name"),
+        ("a/=sticky", "missing group name"),
+        ("$share/orders=sticky", "omit \"$share/\""),
+        ("a#=sticky", "cannot contain '+' or '#'"),
     ] {
         let error = text.parse::<GroupRule>().expect_err("refused").to_string();
         assert!(error.contains(what), "{text}: {error}");
