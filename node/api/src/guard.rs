@@ -27,7 +27,7 @@ const METRICS: &str = "/metrics";
 const API: &str = "/api/v1/";
 /// Tells callers who they are, also unauthenticated ones.
 const ME: &str = "/api/v1/me";
-const WRONG_KEY: &str = "the API key is wrong, expired or revoked";
+const WRONG_KEY: &str = "the API key is invalid, expired or revoked";
 /// How long a node that has just started may take to apply what was committed while it was down.
 const CATCH_UP: Duration = Duration::from_secs(3);
 /// How often to check whether it has.
@@ -143,7 +143,7 @@ impl Guard {
                 return Ok(Caller { name, is_local: true, admission: Admission::Socket });
             }
             Some(Via::Tcp(from)) => *from,
-            None => return Err(ApiError::new(ErrorKind::Internal, "the request has no source")),
+            None => return Err(ApiError::new(ErrorKind::Internal, "the request has no source address")),
         };
         let headers = &request.headers;
         // Behind a proxy on this machine everyone would look local.
@@ -178,7 +178,7 @@ impl Guard {
         };
         let name = admission.key().unwrap_or_default();
         if let Some(role) = admission.role().filter(|role| !asks_who && !role.includes(needed)) {
-            let message = format!("this needs the role {needed}, but the key {name} has the role {role}");
+            let message = format!("the role {needed} is required, but the key {name} has the role {role}");
             self.refusals.note_request(from.ip(), Some(name), path, &message);
             return Err(forbidden(message));
         }
@@ -211,14 +211,14 @@ impl Guard {
     /// Admits a caller without a key. Programs on this machine may do everything until the first key exists.
     fn admit_anonymous(&self, headers: &HeaderMap, caller: Caller) -> Result<Caller, ApiError> {
         if !caller.is_local || self.access.token.is_some() || has_keys(&self.node) {
-            let what = "this needs an API key: `Authorization: Bearer KEY`, or --api-token-file or \
-                        ROOKERY_API_TOKEN of the command line; on the node's machine --api unix:PATH, with the \
-                        path of api.socket, does without";
+            let what = "an API key is required: send `Authorization: Bearer KEY`, or use --api-token-file or \
+                 ROOKERY_API_TOKEN with the CLI; on the node's machine, --api unix:PATH (the path of \
+                 api.socket) needs no key";
             return Err(ApiError::new(ErrorKind::Unauthenticated, what));
         }
         let host = text(headers, header::HOST).unwrap_or_default();
         if !self.access.hosts.allows(host) {
-            return Err(forbidden(format!("this node does not answer to the host name {host:?}")));
+            return Err(forbidden(format!("the host name {host:?} is not allowed")));
         }
         Ok(Caller { admission: Admission::Open, ..caller })
     }
@@ -261,7 +261,7 @@ impl Guard {
         };
         let _ = tokio::time::timeout(CATCH_UP, caught_up).await;
         if member_of(node)?.broker.state().cluster().node(node.id()).is_none() {
-            let what = "this node has just joined the cluster and does not know its API keys yet";
+            let what = "this node has just joined the cluster and has not replicated its API keys yet";
             return Err(ApiError::new(ErrorKind::Unavailable, what));
         }
         Ok(())

@@ -34,8 +34,8 @@ pub(super) fn find(member: &Member, wanted: &str) -> Result<NodeId, ApiError> {
         .collect();
     match found.as_slice() {
         [one] => Ok(*one),
-        [] => Err(ApiError::new(ErrorKind::NotFound, format!("no member is called {wanted:?}"))),
-        _ => Err(ApiError::invalid(format!("several members are called {wanted:?}; name one by its id"))),
+        [] => Err(ApiError::new(ErrorKind::NotFound, format!("member {wanted:?} not found"))),
+        _ => Err(ApiError::invalid(format!("multiple members are named {wanted:?}; specify one by ID"))),
     }
 }
 
@@ -76,7 +76,7 @@ pub(super) async fn wait_committed<T, E: Into<ApiError>>(
     change: impl Future<Output = Result<T, E>>,
 ) -> Result<T, ApiError> {
     let unfinished = || {
-        let what = "the change was not committed in time, but may be later";
+        let what = "timed out waiting for the change to commit; it may still take effect";
         ApiError::new(ErrorKind::Timeout, what)
     };
     tokio::time::timeout(COMMIT_TIMEOUT, change).await.map_err(|_| unfinished())?.map_err(Into::into)
@@ -94,8 +94,9 @@ pub fn check_copies(member: &Member, leaving: NodeId) -> Result<(), ApiError> {
         return Ok(());
     };
     let what = format!(
-        "{} lacks stored messages, and the node to be removed may have the only copy; keep that node running until \
-         rookery_backlog_missing_messages is 0. If its data is lost for good, use `rookery cluster forget --force`",
+        "{} is missing stored messages, and the node to be removed may have the only copy; keep that node \
+         running until rookery_backlog_missing_messages is 0. If its data is permanently lost, use `rookery \
+         cluster forget --force`",
         info.name
     );
     Err(ApiError::new(ErrorKind::Unsafe, what))

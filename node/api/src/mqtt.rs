@@ -58,8 +58,8 @@ pub(super) fn check_origin(
         context.counters.increment(Metric::OriginsRefused);
     }
     Err(forbidden(format!(
-        "pages of {origin:?} may not use MQTT here: add the origin to listeners.ws.allowed_origins, or open the page by \
-         the node's IP address"
+        "origin {origin:?} is not allowed to use MQTT: add it to listeners.ws.allowed_origins, or open the \
+         page by the node's IP address"
     )))
 }
 
@@ -89,17 +89,18 @@ fn upgrade(
     mut request: Request,
 ) -> Result<Response<Body>, ApiError> {
     let Some(Via::Tcp(address)) = request.extensions().get::<Via>().copied() else {
-        return Err(ApiError::invalid("MQTT is not spoken over this socket"));
+        return Err(ApiError::invalid("MQTT is not available on this socket"));
     };
     if !caller.is_local && !is_open_to_others(&node.config()) {
         return Err(forbidden(
-            "MQTT over WebSocket is closed to other machines: listeners.ws does not listen for them either",
+            "MQTT over WebSocket is restricted to this machine, because listeners.ws does not accept remote \
+             connections",
         ));
     }
     let unavailable = |what: &str| ApiError::new(ErrorKind::Unavailable, what);
     let context =
         node.mqtt().context().filter(|_| node.mqtt().is_listening() && !node.lifecycle().is_stopping());
-    let context = context.ok_or_else(|| unavailable("this node does not serve clients"))?.clone();
+    let context = context.ok_or_else(|| unavailable("this node is not serving clients"))?.clone();
     if !context.service.admits_address(address.ip().to_canonical()) {
         return Err(forbidden("this address is banned"));
     }
@@ -112,7 +113,7 @@ fn upgrade(
             return Ok((status.unwrap_or(StatusCode::BAD_REQUEST), refusal.text).into_response());
         }
     };
-    let full = || unavailable("this node has no room for one more client");
+    let full = || unavailable("this node has reached its connection limit");
     let permit = room.0.clone().try_acquire_owned().map_err(|_| full())?;
     if is_full(&context) {
         return Err(full());

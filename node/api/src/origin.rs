@@ -47,7 +47,7 @@ pub(super) fn other_member(node: &Node, request: &Parts) -> Result<Option<Header
     if is_member(node, origin) {
         return Ok(Some(value.clone()));
     }
-    Err(forbidden(format!("requests from pages of {origin:?} are refused")))
+    Err(forbidden(format!("origin {origin:?} is not allowed")))
 }
 
 /// Whether a page of this origin comes from the API of a member, under its advertised address.

@@ -55,11 +55,11 @@ fn error(status: StatusCode, error: ErrorDetail) -> Response {
 }
 
 pub(super) async fn no_such_path() -> Response {
-    ApiError::new(ErrorKind::NotFound, "there is no such path").into_response()
+    ApiError::new(ErrorKind::NotFound, "no such endpoint").into_response()
 }
 
 pub(super) async fn no_such_method() -> Response {
-    let message = "this path does not support this method".to_owned();
+    let message = "method not allowed for this endpoint".to_owned();
     let detail = ErrorDetail { code: ErrorKind::Invalid, message, field: None, at: None };
     error(StatusCode::METHOD_NOT_ALLOWED, detail)
 }

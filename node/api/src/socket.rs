@@ -18,11 +18,11 @@ const BACKLOG: i32 = 128;
 /// Why the socket cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    #[error("another process listens on {}; stop it, or set api.socket to another path", .0.display())]
+    #[error("another process is listening on {}; stop it, or set api.socket to another path", .0.display())]
     InUse(PathBuf),
     #[error("{} exists and is not a socket; remove it, or set api.socket to another path", .0.display())]
     NoSocket(PathBuf),
-    #[error("cannot listen on {}: {source}; set api.socket to a path that the node may use", .path.display())]
+    #[error("cannot listen on {}: {source}; set api.socket to a writable path", .path.display())]
     Io { path: PathBuf, source: io::Error },
 }
 

@@ -44,7 +44,7 @@ impl AdminToken {
                     info!("api.token_file has changed: the previous token is no longer accepted");
                 }
                 Err(why) if logged.as_ref() != Some(why) => {
-                    error!("api.{why}; the previous token stays in force")
+                    error!("api.{why}; keeping the previous token")
                 }
                 _ => {}
             }

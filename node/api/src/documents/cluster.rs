@@ -8,15 +8,15 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterStatus {
     /// `null`: the node is not in a cluster yet.
     pub cluster_id: Option<String>,
-    /// The answering node formed a cluster of its own because no other was configured. While it stores nothing, it can
-    /// join another cluster; `cluster init` makes it keep its own.
+    /// The responding node formed a standalone cluster because none was configured. While it is empty, it can join
+    /// another cluster; `cluster init` makes the standalone cluster permanent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub alone: bool,
-    /// Name of the answering node.
+    /// Name of the responding node.
     pub node: String,
-    /// Name of the leader; `null`: this node knows of none.
+    /// Name of the leader; `null` if unknown.
     pub leader: Option<String>,
-    /// The Raft term, which grows with every election.
+    /// The Raft term, which increases with every election.
     pub term: u64,
     /// The newest feature level that all members support; 0: not agreed on yet.
     pub feature_level: u32,
@@ -59,33 +59,32 @@ pub struct Member {
     pub id: String,
     pub name: String,
     pub role: Role,
-    /// The state that the cluster has agreed on. If the answering node is cut off from the majority: whether the member
-    /// answers it.
+    /// The committed state of the member. If the responding node has lost quorum: whether it can reach the member.
     pub state: MemberState,
-    /// Seconds since the member last answered the answering node, which asks every five seconds. Absent for the
-    /// answering node itself, and for a member that has not answered since that node started.
+    /// Seconds since the member last replied to the responding node, which probes it every five seconds. Absent for
+    /// the responding node itself, and for a member that has not replied since that node started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heard_s_ago: Option<u64>,
-    /// The node disconnects its clients and accepts no new ones.
+    /// The node is disconnecting its clients and refusing new ones.
     #[serde(default)]
     pub draining: bool,
-    /// Address for other nodes, HOST:PORT.
+    /// Peer address, HOST:PORT.
     pub peer_addr: String,
-    /// Address of the HTTP API, HOST:PORT; empty: it does not listen.
+    /// Address of the HTTP API, HOST:PORT; empty if disabled.
     pub api_addr: String,
-    /// Address for MQTT clients, HOST:PORT; empty: it does not listen.
+    /// Address for MQTT clients, HOST:PORT; empty if disabled.
     pub mqtt_addr: String,
-    /// Address for MQTT over WebSocket, HOST:PORT; empty: it does not listen.
+    /// Address for MQTT over WebSocket, HOST:PORT; empty if disabled.
     pub ws_addr: String,
-    /// The last log index known to be applied by the member.
+    /// The last Raft log index that the member is known to have applied.
     pub applied: u64,
-    /// How many entries `applied` is behind the end of the log that the answering node knows.
+    /// Number of entries by which `applied` trails the responding node's Raft log.
     pub lag: u64,
     /// Version of Rookery that the member runs.
     pub version: String,
     /// Whether it is the leader.
     pub leader: bool,
-    /// A problem that the member reports, or that it does not answer.
+    /// A problem reported by the member, or a note that it is unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
 }
@@ -94,9 +93,9 @@ pub struct Member {
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "MemberRole")]
 pub enum Role {
-    /// Votes, and counts for the quorum.
+    /// Votes and counts toward the quorum.
     Voter,
-    /// Receives the log, and has no vote.
+    /// Replicates the Raft log, but does not vote.
     Learner,
 }
 
@@ -107,7 +106,7 @@ pub enum MemberState {
     Down,
 }
 
-/// A token that lets nodes join.
+/// A join token.
 // Not `Debug`: it must not reach a log.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JoinToken {
@@ -122,12 +121,12 @@ pub struct NewLeader {
     pub leader: String,
 }
 
-/// The cluster's CA, as each member knows it.
+/// The CA status of each member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CaStatus {
-    /// SHA-256 fingerprint of the CA certificate that the answering node uses, hexadecimal.
+    /// SHA-256 fingerprint of the CA certificate that the responding node uses, hexadecimal.
     pub fingerprint: String,
-    /// Some member trusts two CAs: a rotation is running, or was interrupted and must be continued.
+    /// A member trusts two CAs: a rotation is in progress, or was interrupted and must be resumed.
     pub rotating: bool,
     /// Sorted by name.
     pub members: Vec<CaMember>,
@@ -137,7 +136,7 @@ pub struct CaStatus {
 pub struct CaMember {
     pub name: String,
     pub state: CaState,
-    /// Fingerprint of the CA certificate that it uses; `null`: it does not answer.
+    /// Fingerprint of the member's CA certificate; `null` if the member is unreachable.
     pub fingerprint: Option<String>,
 }
 
@@ -158,7 +157,7 @@ pub enum CaState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
-    /// For how many seconds nodes may join with the token: a minute to a month.
+    /// Token lifetime in seconds, from one minute to one month.
     pub ttl_s: u64,
 }
 
@@ -167,11 +166,10 @@ pub struct TokenRequest {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinRequest {
-    /// Addresses of members for other nodes, HOST:PORT; one that answers is enough. Without them, those in the token
-    /// are used.
+    /// Peer addresses of members, HOST:PORT; one must be reachable. Defaults to the addresses in the token.
     #[serde(default)]
     pub seeds: Vec<String>,
-    /// A join token made by a member.
+    /// A join token issued by a member.
     pub token: String,
 }
 
@@ -179,27 +177,27 @@ pub struct JoinRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ForgetRequest {
-    /// Name or id of the node.
+    /// Name or ID of the node.
     pub node: String,
     /// Remove the node even if it is up.
     #[serde(default)]
     pub force: bool,
 }
 
-/// Body of `POST /api/v1/cluster/transfer-leader`, which may be left out.
+/// Optional body of `POST /api/v1/cluster/transfer-leader`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
-    /// Name or id of the new leader; without it, the voter with the most recent log.
+    /// Name or ID of the new leader. Defaults to the most up-to-date voter.
     #[serde(default)]
     pub to: Option<String>,
 }
 
-/// Body of `POST /api/v1/cluster/rotate-ca`, which may be left out.
+/// Optional body of `POST /api/v1/cluster/rotate-ca`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateRequest {
-    /// Continue without members that do not answer. They must join again afterwards.
+    /// Skip unreachable members. They must rejoin afterwards.
     #[serde(default)]
     pub force: bool,
 }

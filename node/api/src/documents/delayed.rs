@@ -7,7 +7,7 @@ use super::messages::MessageProperties;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DelayedPage {
-    /// The one that is due first comes first.
+    /// Sorted by due time, earliest first.
     pub messages: Vec<DelayedInfo>,
     /// The cursor of the next page; `null` on the last page.
     pub next: Option<String>,
@@ -17,13 +17,13 @@ pub struct DelayedPage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DelayedInfo {
     pub id: String,
-    /// Where it will be published.
+    /// The target topic.
     pub topic: String,
-    /// Whole seconds until then.
+    /// Seconds until the message is due.
     pub due_in_s: u64,
-    /// Client id of the publisher; empty: an operator or a flow.
+    /// Client ID of the publisher; empty: an operator or a flow.
     pub publisher: String,
-    /// The user as whom the publisher was logged in.
+    /// The publisher's username.
     pub username: Option<String>,
     /// Size of the payload.
     pub bytes: u64,
@@ -36,7 +36,7 @@ pub struct DelayedInfo {
 pub struct DelayedMessage {
     #[serde(flatten)]
     pub info: DelayedInfo,
-    /// Seconds until it expires, from when it is published; `null`: never.
+    /// Message expiry in seconds, counted from publication; `null`: never.
     pub expiry_s: Option<u64>,
     #[serde(flatten)]
     pub properties: MessageProperties,

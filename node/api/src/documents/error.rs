@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Kinds of failure; each has one HTTP status and one exit code of the command line.
+/// Error codes. Each maps to one HTTP status and one CLI exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorKind {
@@ -11,19 +11,19 @@ pub enum ErrorKind {
     Invalid,
     /// The named object does not exist.
     NotFound,
-    /// The state of the node or cluster does not allow it.
+    /// The request conflicts with the state of the node or cluster.
     Conflict,
-    /// It would lose the quorum or acknowledged data, or leave a member behind.
+    /// The operation would lose quorum or acknowledged data, or leave a member behind.
     Unsafe,
     /// There is no leader or no quorum, or the node has not started yet.
     Unavailable,
-    /// It was not done in time, and may still happen.
+    /// The operation timed out, but may still take effect.
     Timeout,
-    /// Credentials are missing or wrong.
+    /// Credentials are missing or invalid.
     Unauthenticated,
-    /// The caller's role does not allow it, or a join token was refused.
+    /// The caller's role does not permit the operation, or a join token was rejected.
     Unauthorized,
-    /// An internal error; the node's log may say more.
+    /// An internal error; check the node's logs.
     Internal,
 }
 
@@ -52,12 +52,12 @@ pub struct ErrorBody {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorDetail {
     pub code: ErrorKind,
-    /// For people.
+    /// Human-readable description.
     pub message: String,
-    /// The field of the request that is wrong, if it is one of a flow.
+    /// For flow errors, the invalid field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
-    /// Where in the text of `field` the error is: an offset in bytes.
+    /// Byte offset of the error within `field`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<u64>,
 }

@@ -26,13 +26,13 @@ pub struct ApiKeyInfo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApiKeyRequest {
-    /// Must not be in use by another key.
+    /// Must be unique.
     pub name: String,
     pub role: Role,
     /// Restricts a key with the role `publisher` or `groups` to this topic filter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// Seconds until it expires; without it, the key does not expire.
+    /// Lifetime in seconds. By default, the key does not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_s: Option<u64>,
 }
@@ -47,14 +47,14 @@ pub struct NewApiKey {
     pub secret: String,
 }
 
-/// Who sends the request.
+/// The caller's identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Me {
-    /// Name of the answering node; `null` for strangers, like `version`.
+    /// Name of the responding node. Like `version`, it is `null` for unauthenticated callers.
     pub name: Option<String>,
     /// The version that the node runs.
     pub version: Option<String>,
-    /// `null`: a stranger, who has to show an API key.
+    /// `null` if the caller is unauthenticated and needs an API key.
     pub role: Option<Role>,
     /// The topic filter to which the key is restricted; `null`: none.
     pub topic: Option<String>,

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct LogRequest {
     /// Levels and `TARGET=LEVEL`, separated by commas.
     pub filter: String,
-    /// Seconds until the configured filter applies again, up to a day; without it, until the next change.
+    /// Seconds until the configured filter is restored, up to a day. By default, the filter stays until the next
+    /// change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_s: Option<u64>,
 }

@@ -10,7 +10,7 @@ pub struct RetainedPage {
     pub next: Option<String>,
 }
 
-/// A retained message. Only with `payloads=true` it is whole: with its payload and its properties.
+/// A retained message. Its payload and properties are included only with `payloads=true`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RetainedItem {
     #[serde(flatten)]
@@ -52,7 +52,7 @@ pub struct RetainedInfo {
 pub struct RetainedMessage {
     #[serde(flatten)]
     pub info: RetainedInfo,
-    /// Client id of the publisher; empty: published through the API.
+    /// Client ID of the publisher; empty: published through the API.
     pub publisher: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
@@ -65,7 +65,7 @@ pub struct RetainedMessage {
 /// Properties of MQTT 5.0 that subscribers get. Only those that the message has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MessageProperties {
-    /// 1: the payload is text in UTF-8.
+    /// 1: the payload is UTF-8 text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_format_indicator: Option<u8>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -95,11 +95,11 @@ pub struct PublishRequest {
     /// Seconds until the message is published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_s: Option<u32>,
-    /// Seconds until the message expires, and is no longer delivered or retained. A delayed message has them from
-    /// when it is published.
+    /// Seconds until the message expires and is no longer delivered or retained. For a delayed message, counted
+    /// from publication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiry_s: Option<u32>,
-    /// 1: the payload is text in UTF-8; 0: it is not said what it is.
+    /// 1: the payload is UTF-8 text; 0: unspecified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_format_indicator: Option<u8>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -128,7 +128,7 @@ pub struct PublishedInfo {
     pub code: u8,
     /// Name of the reason code in MQTT 5.0.
     pub reason: String,
-    /// Of a delayed message: names it in `/api/v1/delayed`.
+    /// For a delayed message, its ID in `/api/v1/delayed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
 }

@@ -9,9 +9,9 @@ pub struct UserPresence {
     pub username: String,
     /// At least one client of the user is connected.
     pub online: bool,
-    /// The kinds of devices from which the user is connected.
+    /// The device kinds from which the user is connected.
     pub devices: Vec<String>,
-    /// Those that are connected or have a session, the connected ones first; at most 1,000.
+    /// Connected clients, followed by offline sessions; at most 1,000.
     pub clients: Vec<UserClient>,
 }
 
@@ -20,14 +20,14 @@ pub struct UserPresence {
 pub struct UserClient {
     pub clientid: String,
     pub online: bool,
-    /// The kind of its device; `null`: unknown.
+    /// Device kind; `null` if unknown.
     pub device: Option<String>,
     /// The name of the node that it is connected to.
     pub node: Option<String>,
-    /// Where it connected from last.
+    /// Source address of the most recent connection.
     pub ipaddress: Option<String>,
-    /// The listener that it connected to last.
+    /// Listener of the most recent connection.
     pub listener: Option<String>,
-    /// When it connected, milliseconds since the Unix epoch; `null`: it is away.
+    /// Connection time, as Unix time in milliseconds; `null` if the client is offline.
     pub since_ms: Option<u64>,
 }

@@ -13,7 +13,7 @@ pub struct Liveness {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Readiness {
     pub ready: bool,
-    /// Why it is not ready, for people; empty when ready.
+    /// Human-readable reasons; empty when ready.
     pub reasons: Vec<String>,
 }
 
@@ -21,7 +21,7 @@ pub struct Readiness {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Startup {
     pub started: bool,
-    /// Why it has not started, for people; empty when started.
+    /// Human-readable reasons; empty when started.
     pub reasons: Vec<String>,
 }
 
@@ -29,6 +29,6 @@ pub struct Startup {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
     pub healthy: bool,
-    /// Why it is not healthy, for people; empty when healthy.
+    /// Human-readable reasons; empty when healthy.
     pub reasons: Vec<String>,
 }

@@ -22,23 +22,23 @@ pub struct QueueInfo {
     pub max_attempts: u32,
     /// How long a worker has to acknowledge a job.
     pub ack_timeout_ms: u64,
-    /// The delay before the second attempt. It doubles with each further one.
+    /// The delay before the first retry. It doubles with each retry.
     pub backoff_ms: u64,
     /// Unacknowledged jobs per worker.
     pub prefetch: u32,
-    /// Limit of `jobs`; `null`: unlimited.
+    /// Maximum for `jobs`; `null`: unlimited.
     pub max_messages: Option<u64>,
-    /// Limit of `bytes`; `null`: unlimited.
+    /// Maximum for `bytes`; `null`: unlimited.
     pub max_bytes: Option<u64>,
     /// Unfinished jobs: the sum of `waiting`, `in_flight` and `retrying`.
     pub jobs: u64,
     /// Size of the unfinished jobs and the dead letters.
     pub bytes: u64,
-    /// Jobs that wait for their first delivery.
+    /// Jobs awaiting their first delivery.
     pub waiting: u64,
-    /// Jobs that wait for a worker's acknowledgement.
+    /// Jobs awaiting a worker's acknowledgement.
     pub in_flight: u64,
-    /// Jobs that wait for another attempt.
+    /// Jobs awaiting a retry.
     pub retrying: u64,
     pub dead_letters: u64,
     /// Age of the oldest unfinished job; `null`: there is none, or the node has not looked it up yet.
@@ -50,7 +50,7 @@ pub struct QueueInfo {
     pub dead_lettered: u64,
 }
 
-/// The whole configuration of a work queue. An omitted field gets its default, also when a queue is replaced.
+/// The full configuration of a work queue. An omitted field gets its default, also when a queue is replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QueueRequest {
@@ -65,16 +65,16 @@ pub struct QueueRequest {
     /// How long a worker has to acknowledge a job.
     #[serde(default = "default_ack_timeout_ms")]
     pub ack_timeout_ms: u64,
-    /// The delay before the second attempt. It doubles with each further one.
+    /// The delay before the first retry. It doubles with each retry.
     #[serde(default = "default_backoff_ms")]
     pub backoff_ms: u64,
     /// Unacknowledged jobs per worker.
     #[serde(default = "default_prefetch")]
     pub prefetch: u32,
-    /// Limit of unfinished jobs; `null`, the default: unlimited. A full queue refuses publishes.
+    /// Maximum number of unfinished jobs; `null` (default): unlimited. A full queue refuses publishes.
     #[serde(default)]
     pub max_messages: Option<u64>,
-    /// Limit of the size of unfinished jobs and dead letters; `null`: unlimited.
+    /// Maximum total size of unfinished jobs and dead letters; `null`: unlimited.
     #[serde(default = "default_max_bytes")]
     pub max_bytes: Option<u64>,
 }
@@ -109,7 +109,7 @@ pub struct WorkerList {
     pub workers: Vec<WorkerInfo>,
     /// The number of workers, including any beyond the limit.
     pub total: u64,
-    /// Nodes that did not answer: their workers are missing.
+    /// Nodes that did not respond: their workers are missing.
     pub unanswered: Vec<String>,
 }
 
@@ -126,7 +126,7 @@ pub struct WorkerInfo {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeadLetterPage {
-    /// The oldest first.
+    /// Oldest first.
     pub dead_letters: Vec<DeadLetterInfo>,
     /// The cursor of the next page; `null` on the last page.
     pub next: Option<String>,
@@ -163,14 +163,14 @@ pub struct DeadLetter {
     pub info: DeadLetterInfo,
     /// QoS of the original publish.
     pub qos: u8,
-    /// Client id of the publisher; empty: the API or a flow.
+    /// Client ID of the publisher; empty: the API or a flow.
     pub publisher: String,
     #[serde(flatten)]
     pub properties: MessageProperties,
     pub payload_base64: String,
 }
 
-/// How many dead letters became jobs again.
+/// The number of dead letters redriven.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Redriven {
     pub redriven: u64,

@@ -23,7 +23,7 @@ pub struct StreamInfo {
     /// Retention by size; `null`: only the disk budget limits it.
     pub max_bytes: Option<u64>,
     pub messages: u64,
-    /// Size of their topics, payloads, properties and publishers.
+    /// Total size of the messages' topics, payloads, properties and publisher IDs.
     pub bytes: u64,
     /// Offset of the oldest message; equal to `next_offset` if the stream is empty.
     pub first_offset: u64,
@@ -33,7 +33,7 @@ pub struct StreamInfo {
     pub oldest_age_ms: Option<u64>,
 }
 
-/// The whole configuration of a stream. An omitted field gets its default, also when a stream is replaced.
+/// The full configuration of a stream. An omitted field gets its default, also when a stream is replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StreamRequest {
@@ -56,11 +56,11 @@ fn default_max_age_ms() -> Option<u64> {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReaderList {
-    /// The highest lag first.
+    /// Highest lag first.
     pub readers: Vec<ReaderInfo>,
     /// The number of readers, including any beyond the limit.
     pub total: u64,
-    /// Nodes that did not answer: their connected readers are missing.
+    /// Nodes that did not respond: their connected readers are missing.
     pub unanswered: Vec<String>,
 }
 
@@ -101,7 +101,7 @@ pub struct StreamMessage {
     pub topic: String,
     /// QoS of the original publish.
     pub qos: u8,
-    /// Client id of the publisher; empty: the API or a flow.
+    /// Client ID of the publisher; empty: the API or a flow.
     pub publisher: String,
     #[serde(flatten)]
     pub properties: MessageProperties,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SubscriptionFilter {
-    /// Client id.
+    /// Client ID.
     pub client: Option<String>,
     /// Name or id of the node that the client is connected to.
     pub node: Option<String>,
@@ -31,7 +31,7 @@ pub struct SubscriptionPage {
     pub subscriptions: Vec<SubscriptionInfo>,
     /// The cursor of the next page; `null` on the last page.
     pub next: Option<String>,
-    /// Names of nodes that did not answer: subscriptions of their clean sessions are missing.
+    /// Names of nodes that did not respond: subscriptions of their clean sessions are missing.
     #[serde(default)]
     pub unanswered: Vec<String>,
 }
@@ -46,10 +46,10 @@ pub struct SubscriptionInfo {
     pub qos: u8,
     pub no_local: bool,
     pub retain_as_published: bool,
-    /// Retained messages are sent 0: at every subscribe; 1: only for a new subscription; 2: never.
+    /// When to send retained messages. 0: on every subscribe; 1: only for a new subscription; 2: never.
     pub retain_handling: u8,
-    /// Who made it: `client`; `connect`: the server, when the client connected; `group`: the server, for a group of the
-    /// client's user; `api`: an operator.
+    /// Origin of the subscription. `client`: the client; `connect`: auto-subscribe on connect; `group`: a user
+    /// group; `api`: an operator.
     #[serde(default)]
     pub made_by: String,
     /// Subscription Identifier.
@@ -65,7 +65,7 @@ pub struct TopicPage {
     pub topics: Vec<TopicInfo>,
     /// The cursor of the next page; `null` on the last page.
     pub next: Option<String>,
-    /// Names of nodes that did not answer: their clean sessions are not counted.
+    /// Names of nodes that did not respond: their clean sessions are not counted.
     #[serde(default)]
     pub unanswered: Vec<String>,
 }
@@ -81,11 +81,11 @@ pub struct TopicInfo {
     pub nodes: Vec<String>,
     /// Number of clean sessions that subscribe to it.
     pub clean: u64,
-    /// Number of persistent sessions that subscribe to it. Their messages go through the log to all nodes.
+    /// Number of persistent sessions that subscribe to it. Their messages go through the Raft log to all nodes.
     pub persistent: u64,
 }
 
-/// A level of the tree of topics.
+/// One level of the topic tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TopicTree {
     pub children: Vec<TopicChild>,
@@ -99,10 +99,10 @@ pub struct TopicChild {
     /// The last level of the topic.
     pub level: String,
     pub topic: String,
-    /// It has a retained message.
+    /// Whether the topic has a retained message.
     pub retained: bool,
-    /// Somebody gets messages that are published to it.
+    /// Whether the topic has subscribers.
     pub subscribed: bool,
-    /// There are topics below it.
+    /// Whether the topic has subtopics.
     pub more: bool,
 }

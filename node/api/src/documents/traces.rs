@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 pub struct TraceRequest {
     /// `client`, `topic` or `address`.
     pub kind: String,
-    /// A client id, a topic filter, or an address or network.
+    /// A client ID, a topic filter, or an address or network.
     pub value: String,
-    /// Without it, a name is made from kind and value.
+    /// Defaults to a name derived from `kind` and `value`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// How long it runs, seconds.
+    /// Duration in seconds.
     #[serde(default = "for_default_s")]
     pub for_s: u64,
     /// Bytes of each payload to record; 0: none.
@@ -41,7 +41,7 @@ pub struct TraceInfo {
     /// Seconds until the trace ends or, if it has ended, until its lines are deleted.
     pub left_s: u64,
     pub payload_bytes: u32,
-    /// Members that did not answer. They are told when they can be reached.
+    /// Members that did not respond. They are notified once they are reachable.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached: Vec<String>,
 }
@@ -49,13 +49,13 @@ pub struct TraceInfo {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TracePage {
     pub lines: Vec<Line>,
-    /// The cursor for the lines that follow, now or later.
+    /// The cursor for subsequent lines, including those not written yet.
     pub next: String,
     /// More lines are available now.
     pub more: bool,
     /// The trace is running: more lines may follow.
     pub running: bool,
-    /// Members that did not answer: their lines are missing, and may follow later.
+    /// Members that did not respond: their lines are missing, and may follow later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached: Vec<String>,
 }

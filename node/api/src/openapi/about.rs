@@ -4,41 +4,44 @@ use crate::request::{DEFAULT_PAGE, MAX_PAGE};
 
 /// The introduction, in Markdown.
 pub(super) const ABOUT: &str = "\
-Every node answers for the whole cluster, on port 18083 (`api.bind`) and on a Unix socket, `api.sock` in its data
-directory. Bodies are JSON unless a route says otherwise. Requests with unknown fields or parameters are refused. New
+Every node serves the API for the whole cluster, on port 18083 (`api.bind`) and on the Unix socket `api.sock` in its data
+directory. Bodies are JSON unless noted otherwise. Requests with unknown fields or parameters are rejected. New
 releases may add fields to responses.
 
 Path parameters are percent-encoded: the client `a/b` is `/api/v1/clients/a%2Fb`.
 
 ## Authentication
 
-Send an API key as `Authorization: Bearer KEY`, or by HTTP Basic with the key's name as user and the key as password.
-Each route needs a role: a `viewer` reads what is not private, an `operator` also manages clients, messages and running
-nodes, an `admin` may do everything. The service roles `publisher` and `groups` may use only the routes that name them,
-optionally within a topic filter; an `operator` may use those too. Probes need no key. Neither does the Unix socket, nor,
-until the first key or token exists, a program on the node's machine.
+Send an API key as `Authorization: Bearer KEY`, or use HTTP Basic authentication with the key's name as the username and
+the key as the password. Each endpoint requires a role: `viewer` reads non-sensitive data, `operator` also manages clients,
+messages and running nodes, and `admin` has full access. The service roles `publisher` and `groups` are limited to the
+endpoints that list them, optionally within a topic filter; `operator` includes both. Health probes and the Unix socket
+require no key. Neither do requests from the node's own machine, until the first key or token exists.
 
-## Pages
+## Pagination
 
-Listings are split into pages. `next` is the `cursor` of the next page, and `null` on the last page. A page may have few
-items, or none, even if more follow. `unanswered` names nodes that did not answer: what only they know is missing.
+To get the next page of a listing, pass its `next` value as `cursor`; `next` is `null` on the last page. A page may be
+short or empty even if more follow. `unanswered` lists the nodes that did not respond, whose local data is missing.
 
 ## Errors
 
-Error responses have the body `{\"error\": {\"code\": \"not_found\", \"message\": \"there is no client a\"}}`: `code` is
-for programs, `message` for people. Only a failed probe has a body of its own, with the reasons.
+Error responses have the body `{\"error\": {\"code\": \"not_found\", \"message\": \"no such endpoint\"}}`: `code` is
+machine-readable, and `message` is human-readable. Failed health probes return their own body, with the reasons.
+
+An error in a list identifies the item by its value, by a zero-based JSON path such as `[41].qos`, or by a number counted
+from 1, such as `message 42: qos`.
 ";
 
 /// The description of a parameter by name, unless its type has one.
 pub(super) fn parameter_description(parameter: &str) -> Option<String> {
     let text = match parameter {
-        "cursor" => "`next` of the previous page; without it, the first page.",
-        "id" => "Client id.",
-        "letter" => "Id of a dead letter.",
+        "cursor" => "The `next` value of the previous page. Omit it for the first page.",
+        "id" => "Client ID.",
+        "letter" => "Dead letter ID.",
         "limit" => {
-            return Some(format!("Most items on the page: {DEFAULT_PAGE} by default, at most {MAX_PAGE}."));
+            return Some(format!("Page size: {DEFAULT_PAGE} by default, at most {MAX_PAGE}."));
         }
-        "node" => "Name or id of a node, or `@self` for the answering node.",
+        "node" => "Node name or ID, or `@self` for the node that handles the request.",
         "topic" => "Topic, with its slashes percent-encoded.",
         _ => return None,
     };

@@ -33,7 +33,7 @@ pub(super) fn document() -> Map<String, Value> {
             "responses": responses,
             "securitySchemes": {
                 "bearer": { "type": "http", "scheme": "bearer", "description": "An API key" },
-                "basic": { "type": "http", "scheme": "basic", "description": "The name of an API key, and the key" },
+                "basic": { "type": "http", "scheme": "basic", "description": "The API key's name as the username, and the key as the password" },
             },
         },
     });
@@ -115,5 +115,5 @@ fn failures(schemas: &mut Schemas) -> Map<String, Value> {
         let code = kind["const"].as_str()?;
         Some((code.to_owned(), answer(&kind["description"])))
     });
-    named.chain([("error".to_owned(), answer(&json!("Any other failure")))]).collect()
+    named.chain([("error".to_owned(), answer(&json!("Any other error")))]).collect()
 }

@@ -104,7 +104,7 @@ impl<'a> Operation<'a> {
         let event = self.schemas.answers.subschema_for::<T>();
         let schema = json!({
             "type": "string",
-            "description": "Events; the `data` of each is such a document",
+            "description": "Server-sent events; the `data` of each event follows this schema",
             "contentMediaType": JSON,
             "contentSchema": event,
         });

@@ -7,11 +7,12 @@ use serde_json::Value;
 
 use super::document::document;
 
-const HEAD: &str = "# The HTTP API
+const HEAD: &str = "# HTTP API reference
 
-Generated from the code, like [openapi.json](openapi.json), which has every parameter and field for programs and client
-generators. After a change, run `WRITE_PAGE=1 cargo test -p rookery-api openapi::page`. A node serves the same document at
-`GET /api/v1/openapi.json`. [Who may use the API](../how-to/api-access.md) is about keys and TLS.
+<!-- Generated. To update: WRITE_PAGE=1 cargo test -p rookery-api openapi::page -->
+
+[openapi.json](openapi.json) describes every parameter and field; each node also serves it at `GET /api/v1/openapi.json`.
+For API keys and TLS, see [API access](../how-to/api-access.md).
 ";
 
 /// In the order of the page.
@@ -26,7 +27,8 @@ fn page(document: &Value) -> String {
     let mut page = format!("{HEAD}{}", text(&document["info"]["description"]));
     errors(&mut page, document);
     for tag in document["tags"].as_array().expect("tags") {
-        let _ = write!(page, "\n## {}\n\n| route | role | |\n|---|---|---|\n", text(&tag["name"]));
+        let _ =
+            write!(page, "\n## {}\n\n| Endpoint | Role | Description |\n|---|---|---|\n", text(&tag["name"]));
         for (path, operations) in document["paths"].as_object().expect("paths") {
             let named = METHODS.map(|method| (method, &operations[method]));
             for (method, operation) in named.into_iter().filter(|(_, it)| it["tags"][0] == tag["name"]) {
@@ -45,11 +47,11 @@ fn query(operation: &Value) -> String {
     let names = parameters.filter(|it| it["in"] == "query").map(|it| text(&it["name"]));
     let names: Vec<_> =
         names.filter(|name| !["cursor", "limit"].contains(name)).map(|name| format!("`{name}`")).collect();
-    if names.is_empty() { String::new() } else { format!("; by {}", names.join(", ")) }
+    if names.is_empty() { String::new() } else { format!(". Query: {}", names.join(", ")) }
 }
 
 fn errors(page: &mut String, document: &Value) {
-    page.push_str("\n| status | code | |\n|---|---|---|\n");
+    page.push_str("\n| Status | Code | Description |\n|---|---|---|\n");
     let mut rows = BTreeSet::new();
     for (code, answer) in document["components"]["responses"].as_object().expect("answers") {
         if let Ok(kind) = serde_json::from_value::<crate::ErrorKind>(code.as_str().into()) {

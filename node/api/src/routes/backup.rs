@@ -43,12 +43,11 @@ pub async fn make(
 ) -> Result<Octets, ApiError> {
     let member = member_of(&node)?;
     let turn = node.backup_turn().ok_or_else(|| {
-        ApiError::new(ErrorKind::Conflict, "this node is making another backup; ask another node")
+        ApiError::new(ErrorKind::Conflict, "a backup is already in progress on this node; try another node")
     })?;
     let frozen = tokio::time::timeout(COMMIT_TIMEOUT, member.broker.backlogs.freeze()).await;
     let (state, pin) = frozen.ok().and_then(Result::ok).ok_or_else(|| {
-        let what =
-            "the cluster did not commit the start of the backup in time; check whether it has a quorum";
+        let what = "timed out committing the start of the backup; check that the cluster has a quorum";
         ApiError::new(ErrorKind::Unavailable, what)
     })?;
     let header = Header {
@@ -119,7 +118,7 @@ impl Write for Outgoing {
                 Ok(bytes.len())
             }
             Ok(Err(_)) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the caller has disconnected")),
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the caller does not read the backup")),
+            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the caller stopped reading the backup")),
         }
     }
 

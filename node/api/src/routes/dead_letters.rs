@@ -31,8 +31,9 @@ pub async fn list(
     Path(name): Path<String>,
     Query(Paging { cursor, limit }): Query<Paging>,
 ) -> Reply<DeadLetterPage> {
-    let from =
-        cursor.map_or(Ok(0), |cursor| cursor.parse()).map_err(|_| ApiError::invalid("cursor: unknown"))?;
+    let from = cursor
+        .map_or(Ok(0), |cursor| cursor.parse())
+        .map_err(|_| ApiError::invalid("cursor: invalid value"))?;
     let member = member_of(&node)?;
     let letters = member.broker.work_queues.dead_letters(&name, from, page_limit(limit)).await;
     let letters = letters.map_err(|error| Sink::Queue(&name).error(error))?;
@@ -148,7 +149,7 @@ async fn redrive(
         match tokio::time::timeout(REDRIVE_TIMEOUT, member.broker.work_queues.redrive(&name, id)).await {
             Ok(redriven) => redriven.map_err(|error| explain(&member, &name, id, error)),
             Err(_) => {
-                let what = "the redrive did not finish in time; repeat it for the remaining dead letters";
+                let what = "the redrive timed out; repeat it for the remaining dead letters";
                 Err(ApiError::new(ErrorKind::Timeout, what))
             }
         };

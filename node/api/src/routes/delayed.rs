@@ -31,7 +31,8 @@ pub async fn list(
     State(node): State<Arc<Node>>,
     Query(Paging { cursor, limit }): Query<Paging>,
 ) -> Reply<DelayedPage> {
-    let after = cursor.map(|cursor| position(&cursor).ok_or_else(|| ApiError::invalid("cursor: unknown")));
+    let after =
+        cursor.map(|cursor| position(&cursor).ok_or_else(|| ApiError::invalid("cursor: invalid value")));
     let (after, limit) = (after.transpose()?, page_limit(limit));
     let member = member_of(&node)?;
     let mut found = member.broker.state().delayed().after(after, limit);
@@ -82,7 +83,7 @@ fn info(id: DelayedId, delayed: &Delayed, now_ms: u64) -> DelayedInfo {
 }
 
 fn none_with(id: &str) -> ApiError {
-    ApiError::new(ErrorKind::NotFound, format!("no delayed message has the id {id:?}"))
+    ApiError::new(ErrorKind::NotFound, format!("delayed message {id:?} not found"))
 }
 
 /// Returns when no live node has the message any more.
@@ -107,9 +108,9 @@ pub async fn cancel(
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Selection {
-    /// Only messages of this user.
+    /// Only messages from this user.
     user: Option<String>,
-    /// Only messages of this client id.
+    /// Only messages from this client ID.
     client: Option<String>,
     /// Only messages for topics that this filter matches.
     filter: Option<String>,
@@ -119,13 +120,17 @@ impl Selection {
     fn check(&self, levels_max: usize) -> Result<(), ApiError> {
         let Some(filter) = &self.filter else {
             let is_empty = self.user.is_none() && self.client.is_none();
-            return if is_empty { Err(ApiError::invalid("give user, client or filter")) } else { Ok(()) };
+            return if is_empty {
+                Err(ApiError::invalid("user, client or filter is required"))
+            } else {
+                Ok(())
+            };
         };
         topic::valid_filter(filter, levels_max)
             .map_err(|error| ApiError::invalid(format!("filter: {error}")))?;
         if topic::is_delayed(filter) || topic::parse_share(filter).is_some() {
             return Err(ApiError::invalid(
-                "filter: name the target topics, without $delayed/SECONDS/ or $share/",
+                "filter: use the target topics, without $delayed/SECONDS/ or $share/",
             ));
         }
         Ok(())

@@ -66,7 +66,7 @@ pub async fn add(
     let scope = topic.as_deref().map(|filter| scope_of(role, filter)).transpose()?;
     run_to_completion(async move {
         if role.is_service() {
-            until_understood(&node, SERVICE_KEYS_LEVEL, "API keys for services").await?;
+            until_understood(&node, SERVICE_KEYS_LEVEL, "service API keys").await?;
         } else {
             until_understood(&node, API_KEYS_LEVEL, "API keys").await?;
         }
@@ -109,13 +109,13 @@ fn name_of(name: String) -> Result<Arc<str>, ApiError> {
     if (1..=NAME_MAX_BYTES).contains(&name.len()) && name.bytes().all(good) {
         return Ok(name.into());
     }
-    let what = format!("a key's name has 1 to {NAME_MAX_BYTES} letters, digits, '.', '_', '-' and '@'");
+    let what = format!("a key name must be 1 to {NAME_MAX_BYTES} letters, digits, '.', '_', '-' or '@'");
     Err(ApiError::invalid(what))
 }
 
 fn new_secret() -> Result<String, ApiError> {
     let mut random = [0; SECRET_BYTES];
     aws_lc_rs::rand::fill(&mut random)
-        .map_err(|_| ApiError::new(ErrorKind::Internal, "the system gives no random numbers"))?;
+        .map_err(|_| ApiError::new(ErrorKind::Internal, "the system random number generator failed"))?;
     Ok(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(random)))
 }

@@ -20,7 +20,8 @@ impl From<FilterError> for ApiError {
 }
 
 fn filter() -> Result<&'static Filter, ApiError> {
-    logging::filter().ok_or_else(|| ApiError::new(ErrorKind::Unavailable, "this process logs nothing"))
+    logging::filter()
+        .ok_or_else(|| ApiError::new(ErrorKind::Unavailable, "logging is not enabled in this process"))
 }
 
 fn note(by: &str, what: &dyn std::fmt::Debug, outcome: &Result<(), ApiError>) {
@@ -47,7 +48,7 @@ fn set(LogRequest { filter: text, for_s }: &LogRequest) -> Result<(), ApiError> 
         env::spawn(async move {
             tokio::time::sleep(lasting).await;
             if let Ok(true) = filter.expire(change) {
-                note("the time it was set for", &"configured", &Ok(()));
+                note("expiry timer", &"configured", &Ok(()));
             }
         });
     }

@@ -36,10 +36,10 @@ pub async fn subscribe(
     refuse_flow_queue(&id)?;
     let templates = templates(&request.subscriptions)?;
     if templates.is_empty() || id.is_empty() || id.len() > CLIENT_ID_MAX_BYTES || id.contains('\0') {
-        return Err(ApiError::invalid("a client id and at least one subscription are needed"));
+        return Err(ApiError::invalid("a client ID and at least one subscription are required"));
     }
     run_to_completion(async move {
-        until_understood(&node, PRESUBSCRIPTION_LEVEL, "subscriptions by the server").await?;
+        until_understood(&node, PRESUBSCRIPTION_LEVEL, "auto-subscribe").await?;
         let (member, longest_s) = (member_of(&node)?, node.config().limits.session_expiry_max_s);
         let expiry_s = request.session_expiry_s.map(|expiry_s| expiry_s.min(longest_s));
         let filled = fill(&member, &id, &templates, levels_max(&node))?;
@@ -68,7 +68,7 @@ pub async fn subscribe(
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Unsubscribing {
-    /// Exactly this filter.
+    /// The exact topic filter.
     filter: String,
 }
 
@@ -80,7 +80,7 @@ pub async fn unsubscribe(
 ) -> Reply<()> {
     refuse_flow_queue(&id)?;
     run_to_completion(async move {
-        until_understood(&node, PRESUBSCRIPTION_LEVEL, "subscriptions by the server").await?;
+        until_understood(&node, PRESUBSCRIPTION_LEVEL, "auto-subscribe").await?;
         let member = member_of(&node)?;
         let filters = vec![filter.as_str().into()];
         let ended = wait_committed(member.broker.presubscriptions.unsubscribe_client(&id, filters)).await;
@@ -107,7 +107,8 @@ pub fn templates(requested: &[SubscriptionRequest]) -> Result<Arc<[SubscriptionT
     // Nodes answer these to their own clients, not by the log.
     match templates.iter().find(|template| template.filter().split('/').next() == Some("$SYS")) {
         Some(template) => {
-            let what = "only clients themselves, and clients.subscriptions, subscribe to $SYS";
+            let what =
+                "$SYS subscriptions can only be created by the client itself or by clients.subscriptions";
             Err(ApiError::invalid(format!("{:?}: {what}", template.filter())))
         }
         None => Ok(templates),
@@ -197,8 +198,8 @@ pub fn forbidden(
 
 fn not_allowed(who: &str, filter: &str, rule: Option<String>) -> String {
     match rule {
-        Some(rule) => format!("the rule {rule:?} does not let {who:?} subscribe to {filter:?}"),
-        None => format!("no rule lets {who:?} subscribe to {filter:?}"),
+        Some(rule) => format!("the rule {rule:?} does not allow {who:?} to subscribe to {filter:?}"),
+        None => format!("no rule allows {who:?} to subscribe to {filter:?}"),
     }
 }
 

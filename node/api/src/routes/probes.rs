@@ -77,7 +77,10 @@ fn not_ready(node: &Node) -> Vec<String> {
         Some(member) => {
             reasons.extend(member.raft.rejoin().incomplete().map(|incomplete| incomplete.to_string()));
             let checks = [
-                (member.raft.leadership().present_leader().is_some(), "this node hears no leader"),
+                (
+                    member.raft.leadership().present_leader().is_some(),
+                    "this node has no contact with a leader",
+                ),
                 (member.broker.node.is_alive(), "this node has not applied the start of its epoch yet"),
                 (member.broker.node.is_clock_known(), "determining how long the cluster was down"),
                 (member.lease.is_valid(), NO_LEASE),

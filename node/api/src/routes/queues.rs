@@ -148,8 +148,10 @@ pub async fn remove(
 ) -> Reply<Purged> {
     let (member, force) = (member_of(&node)?, force.unwrap_or(false));
     if let Some(flow) = flow_of_queue(&name) {
-        let what =
-            format!("the queue {name:?} is removed with its flow: purge it, or use `rookery flow rm {flow}`");
+        let what = format!(
+            "the queue {name:?} can only be removed with its flow: purge it, or use `rookery flow rm \
+                 {flow}`"
+        );
         return Err(ApiError::new(ErrorKind::Conflict, what));
     }
     run_to_completion(async move {

@@ -34,7 +34,7 @@ impl<'a> Sink<'a> {
 
     pub fn not_found(self) -> ApiError {
         let (kind, name) = self.parts();
-        ApiError::new(ErrorKind::NotFound, format!("there is no {kind} {name:?}"))
+        ApiError::new(ErrorKind::NotFound, format!("{kind} {name:?} not found"))
     }
 
     pub fn error(self, error: SinkError) -> ApiError {
@@ -50,14 +50,14 @@ impl<'a> Sink<'a> {
             )),
             SinkError::Unchanged(Unchanged::Full) => {
                 let max = if matches!(self, Self::Stream(_)) { STREAMS_MAX } else { WORK_QUEUES_MAX };
-                conflict(format!("the cluster has {max} {kind}s, which is the limit"))
+                conflict(format!("the cluster has reached the maximum of {max} {kind}s"))
             }
             SinkError::Unsupported => conflict(error.to_string()),
             SinkError::Invalid(_) | SinkError::BeyondEnd { .. } | SinkError::Disjoint(..) => {
                 ApiError::invalid(error)
             }
             SinkError::Unreadable(_) => {
-                ApiError::new(ErrorKind::Unavailable, format!("{error}; retry, or ask another node"))
+                ApiError::new(ErrorKind::Unavailable, format!("{error}; retry, or use another node"))
             }
             SinkError::Abandoned(_) => ApiError::new(ErrorKind::Unavailable, error.to_string()),
         }

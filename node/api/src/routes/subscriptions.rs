@@ -25,13 +25,13 @@ use crate::subscriptions::{SubscriptionFilter, SubscriptionInfo, SubscriptionPag
 pub struct Listing {
     /// Only subscriptions of this client.
     client: Option<String>,
-    /// Only subscriptions of clients that are connected to this node, by name or id.
+    /// Only subscriptions of clients that are connected to this node, by name or ID.
     node: Option<String>,
-    /// Only exactly this filter.
+    /// Only this exact topic filter.
     filter: Option<String>,
     /// Only filters that match this topic.
     matches: Option<String>,
-    /// Only filters of this group of shared subscriptions.
+    /// Only filters of this shared subscription group.
     group: Option<String>,
     cursor: Option<String>,
     limit: Option<usize>,
@@ -158,7 +158,7 @@ impl Position {
 }
 
 pub fn bad_cursor() -> ApiError {
-    ApiError::invalid("cursor: not the `next` of a page of this listing")
+    ApiError::invalid("cursor: expected a `next` value from this listing")
 }
 
 impl TopicFilter {

@@ -83,7 +83,7 @@ pub async fn remove(
 async fn known(node: &Node, name: &str) -> Result<Trace, ApiError> {
     let known = node.traces().exchange(Vec::new()).await;
     let found = known.into_iter().find(|trace| trace.name == name && trace.phase != Phase::Removed);
-    found.ok_or_else(|| ApiError::new(ErrorKind::NotFound, format!("there is no trace {name:?}")))
+    found.ok_or_else(|| ApiError::new(ErrorKind::NotFound, format!("trace {name:?} not found")))
 }
 
 /// Checks a request and makes its trace, unless there are too many.
@@ -99,18 +99,20 @@ async fn trace_of(node: &Node, request: TraceRequest) -> Result<Trace, ApiError>
     let name = name.unwrap_or_else(|| trace::name_for(&target, there));
     if !trace::is_name(&name) {
         return Err(ApiError::invalid(
-            "a name has 1 to 64 letters, digits, '-', '_' or '.', and does not begin with '.'",
+            "a trace name must be 1 to 64 letters, digits, '-', '_' or '.', and must not begin with '.'",
         ));
     }
     let conflict = |what: String| Err(ApiError::new(ErrorKind::Conflict, what));
     if there(&name) {
-        return conflict(format!("there is a trace {name:?}; choose another name, or remove it"));
+        return conflict(format!("trace {name:?} already exists; choose another name, or remove it"));
     }
     if known.iter().filter(|trace| trace.phase == Phase::Running).count() >= RUNNING_MAX {
-        return conflict(format!("{RUNNING_MAX} traces are running; stop one"));
+        return conflict(format!("{RUNNING_MAX} traces are already running; stop one first"));
     }
     if known.len() >= KNOWN_MAX && known.iter().all(|trace| trace.name != name) {
-        return conflict(format!("{KNOWN_MAX} traces are kept, for a day after their end"));
+        return conflict(format!(
+            "the maximum of {KNOWN_MAX} traces has been reached; traces are kept for a day after they end"
+        ));
     }
     let now_ms = env::wall_ms();
     let before_ms = known.iter().find(|trace| trace.name == name).map_or(0, |trace| trace.began_ms);
@@ -148,7 +150,7 @@ fn info(trace: Trace, unreached: Vec<String>) -> TraceInfo {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PageQuery {
-    /// `next` of the previous page; without it, from the beginning.
+    /// The `next` value of the previous page. Omit it to start at the beginning.
     cursor: Option<String>,
 }
 
@@ -161,7 +163,7 @@ pub async fn page(
     let is_first = cursor.is_none();
     let cursor = Cursor::parse(&cursor.unwrap_or_default());
     let mut cursor =
-        cursor.ok_or_else(|| ApiError::invalid("cursor: not the `next` of a page of this trace"))?;
+        cursor.ok_or_else(|| ApiError::invalid("cursor: expected a `next` value from this trace"))?;
     let page = page_of(&node, &name, &mut cursor).await;
     // A command that follows a trace asks every second: record only its first request.
     let page = if is_first { audit::noted(&caller.name, "trace_read", &name, page) } else { page };

@@ -57,19 +57,16 @@ pub async fn form(node: &Arc<Node>, backup: Option<BackupStream>) -> Result<Clus
     let config = node.config();
     if config.cluster.expect > 0 && !node.is_alone() {
         if backup.is_none() || !config.cluster.wait_for_restore || node.cluster_id().is_some() {
-            let message = "this node forms its cluster with its seeds, or joins theirs (cluster.expect); \
-                           /readyz says what it waits for";
+            let message = "this node forms or joins a cluster through its seeds (cluster.expect); see /readyz for its \
+                 progress";
             return Err(ApiError::new(ErrorKind::Conflict, message));
         }
         if let Some(why) = server::why_not_restore(node).await? {
-            return Err(ApiError::new(
-                ErrorKind::Unavailable,
-                format!("cannot restore now: this node {why}"),
-            ));
+            return Err(ApiError::new(ErrorKind::Unavailable, format!("cannot restore now: {why}")));
         }
     }
     if !Bootstrap::lock(node).await?.init(backup).await? {
-        return Err(ApiError::new(ErrorKind::Conflict, "this node is in a cluster already"));
+        return Err(ApiError::new(ErrorKind::Conflict, "this node is already in a cluster"));
     }
     wait_until_serving(&node.current()).await
 }
@@ -85,7 +82,8 @@ async fn wait_until_serving(node: &Node) -> Result<ClusterStatus, ApiError> {
             (true, false) => NO_LEASE.to_owned(),
         };
         if env::now() >= deadline {
-            let what = "the node is a member but does not serve clients yet; it continues on its own";
+            let what =
+                "the node is a member but is not serving clients yet; startup continues in the background";
             return Err(ApiError::new(ErrorKind::Timeout, format!("{what}: {why}")));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -178,7 +176,7 @@ async fn wait_until_down(member: &Member, node: NodeId, name: &str) -> Result<()
             return Err(ApiError::new(ErrorKind::Unsafe, what));
         }
         if env::now() >= deadline {
-            let what = format!("{name} does not answer, but no majority has declared it down");
+            let what = format!("{name} is not responding, but no quorum has declared it down");
             return Err(ApiError::new(ErrorKind::Unavailable, what));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -10,7 +10,7 @@ use crate::sight::MemberView;
 use crate::{ClusterStatus, Member as MemberInfo, MemberState, Role};
 
 /// The trouble of a node that could not renew its lease, for example without a quorum.
-pub const NO_LEASE: &str = "no lease: it may acknowledge nothing";
+pub const NO_LEASE: &str = "no lease: cannot acknowledge requests";
 
 /// The cluster as this node sees it, after asking each member for its state.
 pub async fn cluster_health(node: &Node) -> ClusterStatus {
@@ -68,7 +68,7 @@ fn build_status(
         let is_silent = is_up && matches!(says, Some(None));
         let MemberReport { mut trouble, applied } = says.flatten().unwrap_or_default();
         if is_silent {
-            trouble = Some(format!("does not answer {}", node.info().name));
+            trouble = Some(format!("unreachable from {}", node.info().name));
         }
         let matched = || status.followers.iter().find(|f| f.node == peer.node)?.matched;
         let applied = if peer.node == node.id() { status.applied } else { applied.or_else(matched) };

@@ -41,19 +41,18 @@ type Entry = Family<Counters>;
 
 pub(super) const FAMILIES: &[Entry] = &[
     Entry::gauge("rookery_connections", "Connected clients", |c, to| to.set(c.get(Metric::Connections))),
-    Entry::gauge("rookery_sockets", "Sockets of clients", |c, to| to.set(c.get(Metric::Sockets))),
-    Entry::gauge("rookery_handshakes", "Sockets that have not become clients yet", |c, to| {
+    Entry::gauge("rookery_sockets", "Open client sockets", |c, to| to.set(c.get(Metric::Sockets))),
+    Entry::gauge("rookery_handshakes", "Sockets that have not completed the MQTT handshake", |c, to| {
         to.set(c.get(Metric::Handshakes));
     }),
-    Entry::counter("rookery_sockets_accepted_total", "Sockets accepted from clients", |c, to| {
+    Entry::counter("rookery_sockets_accepted_total", "Client sockets accepted", |c, to| {
         to.set(c.get(Metric::SocketsAccepted));
     }),
     Entry::counter(
         "rookery_sockets_refused_total",
-        "Sockets closed before their CONNECT. no_room: too many sockets; tls: the TLS handshake failed; \
-         address: the address is not allowed; origin: a WebSocket from a web page that is not allowed; \
-         proxy_source, proxy_header: a connection to a listener for proxies that came from another \
-         address, or without a valid PROXY, X-Forwarded-For or Forwarded header",
+        "Sockets closed before CONNECT. no_room: too many sockets; tls: TLS handshake failed; address: \
+         address not allowed; origin: WebSocket origin not allowed; proxy_source: not from a trusted proxy; \
+         proxy_header: missing or invalid PROXY, X-Forwarded-For or Forwarded header",
         |c, to| {
             let reasons = [
                 ("no_room", Metric::SocketsRefused),
@@ -67,20 +66,19 @@ pub(super) const FAMILIES: &[Entry] = &[
         },
     )
     .by(&["reason"]),
-    Entry::counter("rookery_connects_accepted_total", "CONNECTs that were accepted", |c, to| {
+    Entry::counter("rookery_connects_accepted_total", "CONNECT packets accepted", |c, to| {
         to.set(c.get(Metric::ConnectAccepted));
     }),
     Entry::counter(
         "rookery_connects_refused_total",
-        "CONNECTs that were refused, by the reason code of MQTT 5.0, also for clients of 3.x",
+        "CONNECT packets refused, by MQTT 5.0 reason code (also for 3.x clients)",
         |c, to| by_reason(to, c.connects_refused()),
     )
     .by(&["reason"]),
     Entry::counter(
         "rookery_connections_ended_total",
-        "Connections of clients that ended. disconnect: the client sent DISCONNECT; lost: the connection \
-         failed, or was closed because of what the client did; taken_over: another connection took the \
-         client id; server: this node closed it",
+        "Client connections closed. disconnect: the client sent DISCONNECT; lost: connection failure or \
+         client error; taken_over: session takeover; server: closed by this node",
         |c, to| {
             let reasons = [
                 ("disconnect", Metric::EndedByClient),
@@ -94,8 +92,8 @@ pub(super) const FAMILIES: &[Entry] = &[
     .by(&["reason"]),
     Entry::counter(
         "rookery_timeouts_total",
-        "Sockets closed by a timeout. connect: no CONNECT arrived; keep_alive: the client was silent; \
-         stall: the client did not read what was sent",
+        "Sockets closed by a timeout. connect: no CONNECT received; keep_alive: keep-alive expired; stall: \
+         the client stopped reading",
         |c, to| {
             let kinds = [
                 ("connect", Metric::ConnectTimeouts),
@@ -108,23 +106,23 @@ pub(super) const FAMILIES: &[Entry] = &[
     .by(&["kind"]),
     Entry::counter(
         "rookery_protocol_errors_total",
-        "Connections closed because of what the client sent, by reason code",
+        "Connections closed because of a client error, by reason code",
         |c, to| by_reason(to, c.protocol_errors()),
     )
     .by(&["reason"]),
     Entry::counter(
         "rookery_authentication_failures_total",
-        "Clients refused because they did not prove who they are",
+        "Clients refused because authentication failed",
         |c, to| to.set(c.get(Metric::AuthenticationFailures)),
     ),
     Entry::counter(
         "rookery_authorizations_expired_total",
-        "Connections whose authorization ran out",
+        "Connections whose authorization expired",
         |c, to| to.set(c.get(Metric::AuthorizationsExpired)),
     ),
     Entry::counter(
         "rookery_authorizations_denied_total",
-        "PUBLISH packets and subscriptions that no rule allows",
+        "Publishes and subscriptions denied by the ACL",
         |c, to| {
             by(to, c, &[("publish", Metric::PublishDenied), ("subscribe", Metric::SubscribeDenied)]);
         },
@@ -154,10 +152,10 @@ pub(super) const FAMILIES: &[Entry] = &[
     .by(&["qos"]),
     Entry::counter(
         "rookery_publishes_refused_total",
-        "PUBLISH packets that were refused: with a reason code at QoS 1 and 2 in MQTT 5.0, by closing the \
-         connection in 3.x, silently at QoS 0. log_full: too much waits for the log; disk_short: this \
-         node's disk is nearly full; no_lease: this node has no lease; limit: a limit of retained or \
-         queued messages is reached; node_behind: too much waits for another node",
+        "PUBLISH packets refused: with a reason code at QoS 1 and 2 in MQTT 5.0, by closing the connection \
+         in 3.x, silently at QoS 0. log_full: too many pending Raft proposals; disk_short: this node's disk \
+         is nearly full; no_lease: this node has no lease; limit: retained or queued message limit reached; \
+         node_behind: the forwarding queue for another node is full",
         |c, to| {
             PublishRefusal::ALL.into_iter().for_each(|why| to.set_of([why.name()], c.publishes_refused(why)))
         },
@@ -171,10 +169,9 @@ pub(super) const FAMILIES: &[Entry] = &[
     .by(&["qos"]),
     Entry::counter(
         "rookery_messages_dropped_total",
-        "Deliveries to clients that were dropped. outbox_full: QoS 0 to a slow client; queue_full: the \
-         queue of a clean session was full; expired: the message had expired; too_large: larger than the \
-         client accepts; closed: the connection was closing; denied: the rules deny a subscription that the \
-         server made",
+        "Deliveries dropped. outbox_full: QoS 0 to a slow client; queue_full: a clean session's queue was \
+         full; expired: the message expired; too_large: exceeded the client's Maximum Packet Size; closed: \
+         the connection was closing; denied: the ACL denies a subscription that the broker created",
         |c, to| {
             let reasons = [
                 ("outbox_full", Metric::DroppedOutboxFull),
@@ -190,17 +187,17 @@ pub(super) const FAMILIES: &[Entry] = &[
     .by(&["reason"]),
     Entry::counter(
         "rookery_unknown_packet_ids_total",
-        "Acknowledgements of packet ids that were not in use",
+        "Acknowledgements with an unknown packet ID",
         |c, to| to.set(c.get(Metric::UnknownPacketIds)),
     ),
     Entry::counter(
         "rookery_publishers_slowed_total",
-        "Times that reading from a client was paused because it published too fast",
+        "Times a client was throttled by the publish rate limit",
         |c, to| to.set(c.get(Metric::PublishersSlowed)),
     ),
     Entry::counter(
         "rookery_accepts_throttled_total",
-        "Times that an accept rate made a listener pause",
+        "Times a listener was paused by an accept rate limit",
         |c, to| to.set(c.get(Metric::AcceptsThrottled)),
     ),
 ];

@@ -65,13 +65,13 @@ impl Cluster {
 type Entry = Family<Cluster>;
 
 pub(super) const FAMILIES: &[Entry] = &[
-    Entry::gauge("rookery_members", "Members of the cluster, as this node sees them", |c, to| {
+    Entry::gauge("rookery_members", "Cluster members known to this node", |c, to| {
         let up = c.members.iter().filter(|(_, up)| *up).count();
         to.set_of(["up"], up);
         to.set_of(["down"], c.members.len() - up);
     })
     .by(&["state"]),
-    Entry::gauge("rookery_member_up", "1 while the member is up, as this node sees it", |c, to| {
+    Entry::gauge("rookery_member_up", "1 if this node considers the member up", |c, to| {
         // After a node has lost its disk, its old and its new self may both be members, with the same name.
         let mut all_up = BTreeMap::new();
         for (name, up) in &c.members {
@@ -84,34 +84,34 @@ pub(super) const FAMILIES: &[Entry] = &[
     .by(&["member"]),
     Entry::gauge(
         "rookery_epoch",
-        "This node's epoch, which grows with every start and when the cluster has declared the node down",
+        "This node's epoch; increases on every start and whenever the node is declared down",
         |c, to| to.set(c.member.broker.node.epoch()),
     ),
-    Entry::gauge("rookery_leader", "1 on the leader", |c, to| to.set(c.member.raft.is_leader())),
+    Entry::gauge("rookery_leader", "1 if this node is the leader", |c, to| to.set(c.member.raft.is_leader())),
     Entry::gauge("rookery_leader_known", "1 while this node knows the leader", |c, to| {
         to.set(c.member.raft.leadership().present_leader().is_some());
     }),
-    Entry::gauge("rookery_term", "The Raft term, which grows with every election", |c, to| {
+    Entry::gauge("rookery_term", "Current Raft term; increases with every election", |c, to| {
         to.set(c.status.term);
     }),
-    Entry::gauge("rookery_lease_valid", "1 while this node has a lease, and may acknowledge", |c, to| {
+    Entry::gauge("rookery_lease_valid", "1 while this node holds a lease and can acknowledge requests", |c, to| {
         to.set(c.member.lease.is_valid());
     }),
-    Entry::gauge("rookery_draining", "1 while this node drains", |c, to| {
+    Entry::gauge("rookery_draining", "1 while this node is draining", |c, to| {
         to.set(c.member.broker.drain.is_draining());
     }),
     Entry::counter(
         "rookery_connections_drained_total",
-        "Connections closed because this node drains",
+        "Connections closed by a drain",
         |c, to| to.set(c.member.broker.drain.drained_clients()),
     ),
-    Entry::gauge("rookery_peer_up", "1 if the other node answered this one when last asked", |c, to| {
+    Entry::gauge("rookery_peer_up", "1 if the peer responded to this node's last probe", |c, to| {
         for other in &c.others {
             to.set_of([&other.name], other.round_trip.is_some());
         }
     })
     .by(&["peer"]),
-    Entry::gauge("rookery_peer_round_trip_seconds", "How long the other node took to answer", |c, to| {
+    Entry::gauge("rookery_peer_round_trip_seconds", "Round-trip time to the peer", |c, to| {
         for other in &c.others {
             if let Some(took) = other.round_trip {
                 to.set_of([&other.name], took);
@@ -119,47 +119,47 @@ pub(super) const FAMILIES: &[Entry] = &[
         }
     })
     .by(&["peer"]),
-    Entry::gauge("rookery_committed_index", "Last log position known to be committed", |c, to| {
+    Entry::gauge("rookery_committed_index", "Last Raft log index known to be committed", |c, to| {
         to.set(c.status.committed.unwrap_or(0));
     }),
-    Entry::gauge("rookery_applied_index", "Last log position applied here", |c, to| {
+    Entry::gauge("rookery_applied_index", "Last Raft log index applied on this node", |c, to| {
         to.set(c.member.raft.applied_index());
     }),
     Entry::gauge(
         "rookery_proposals_waiting",
-        "Commands of this node that wait to be committed and applied",
+        "Commands proposed by this node and not yet applied",
         |c, to| {
             to.set(c.member.raft.proposer().waiting());
         },
     ),
     Entry::histogram(
         "rookery_publish_duration_seconds",
-        "Time from a PUBLISH at QoS 1 or 2 until it is acknowledged: a sample of them",
+        "Latency from a QoS 1 or 2 PUBLISH to its acknowledgement (sampled)",
         |c, to| to.set_durations(c.member.broker.observers.publish_times()),
     ),
     Entry::histogram(
         "rookery_commit_duration_seconds",
-        "Time from proposing a command of this node until it is applied here",
+        "Latency from proposing a command to applying it on this node",
         |c, to| to.set_durations(&c.member.raft.proposer().commits()),
     ),
     Entry::histogram(
         "rookery_applied_everywhere_duration_seconds",
-        "Time from applying a command here until every live node has applied it. SUBACKs and PUBACKs of \
-         retained messages wait for it",
+        "Latency from applying a command on this node until every live node has applied it. Delays SUBACKs, \
+         and PUBACKs for retained messages",
         |c, to| to.set_durations(c.member.lease.waits()),
     ),
     Entry::histogram(
         "rookery_log_write_duration_seconds",
-        "Duration of log writes, including fsync",
+        "Duration of Raft log writes, including fsync",
         |c, to| to.set_durations(&c.member.log_writes),
     ),
-    Entry::gauge("rookery_snapshot_bytes", "Size of the newest snapshot of the state", |c, to| {
+    Entry::gauge("rookery_snapshot_bytes", "Size of the latest snapshot", |c, to| {
         to.set(c.snapshots.bytes);
     }),
-    Entry::gauge("rookery_snapshot_writing", "1 while a snapshot is written", |c, to| {
+    Entry::gauge("rookery_snapshot_writing", "1 while a snapshot is being written", |c, to| {
         to.set(c.snapshots.writing);
     }),
-    Entry::counter("rookery_snapshots_written_total", "Snapshots of the state that were written", |c, to| {
+    Entry::counter("rookery_snapshots_written_total", "Snapshots written", |c, to| {
         to.set(c.snapshots.written);
     }),
     Entry::counter(
@@ -169,8 +169,7 @@ pub(super) const FAMILIES: &[Entry] = &[
     ),
     Entry::gauge(
         "rookery_sessions",
-        "Client ids in the whole cluster. connected: connected to some node; offline: a session without a \
-         connection",
+        "Client IDs, cluster-wide. connected: connected to any node; offline: a session without a connection",
         |c, to| {
             to.set_of(["connected"], c.counts.connected);
             to.set_of(["offline"], c.counts.claims - c.counts.connected);
@@ -179,21 +178,20 @@ pub(super) const FAMILIES: &[Entry] = &[
     .by(&["state"]),
     Entry::gauge(
         "rookery_persistent_sessions",
-        "Persistent sessions in the whole cluster, connected or not",
+        "Persistent sessions, connected or offline, cluster-wide",
         |c, to| to.set(c.counts.persistent_sessions),
     ),
     Entry::counter(
         "rookery_sessions_expired_total",
-        "Sessions that expired, in the whole cluster",
+        "Expired sessions, cluster-wide",
         |c, to| to.set(c.seen.sessions_expired),
     ),
-    Entry::counter("rookery_wills_published_total", "Wills published in the whole cluster", |c, to| {
+    Entry::counter("rookery_wills_published_total", "Wills published, cluster-wide", |c, to| {
         to.set(c.seen.wills_published);
     }),
     Entry::gauge(
         "rookery_subscriptions",
-        "Subscriptions. clean: those of clean sessions on this node; persistent: those of persistent \
-         sessions in the whole cluster",
+        "Subscriptions. clean: clean sessions on this node; persistent: persistent sessions, cluster-wide",
         |c, to| {
             to.set_of(["clean"], c.member.broker.subscriptions.local_subscriptions());
             to.set_of(["persistent"], c.counts.subscriptions);
@@ -202,12 +200,12 @@ pub(super) const FAMILIES: &[Entry] = &[
     .by(&["session"]),
     Entry::gauge(
         "rookery_local_filters",
-        "Filters that clean sessions on this node subscribe to",
+        "Topic filters of clean sessions on this node",
         |c, to| {
             to.set(c.member.broker.subscriptions.local_filters());
         },
     ),
-    Entry::gauge("rookery_routes", "Filters that clean sessions on any node subscribe to", |c, to| {
+    Entry::gauge("rookery_routes", "Topic filters of clean sessions, cluster-wide", |c, to| {
         to.set(c.counts.routes);
     }),
     Entry::gauge("rookery_retained_messages", "Retained messages", |c, to| {
@@ -218,10 +216,10 @@ pub(super) const FAMILIES: &[Entry] = &[
     }),
     Entry::counter(
         "rookery_retained_refused_total",
-        "Publishes in the whole cluster that were not retained because of a limit",
+        "Publishes not retained because of a limit, cluster-wide",
         |c, to| to.set(c.counts.retained_refused),
     ),
-    Entry::gauge("rookery_delayed_messages", "Delayed messages that are not due yet", |c, to| {
+    Entry::gauge("rookery_delayed_messages", "Pending delayed messages", |c, to| {
         to.set(c.counts.delayed_messages);
     }),
     Entry::gauge("rookery_delayed_message_bytes", "Bytes of delayed messages", |c, to| {
@@ -229,9 +227,8 @@ pub(super) const FAMILIES: &[Entry] = &[
     }),
     Entry::counter(
         "rookery_delayed_dropped_total",
-        "Delayed messages in the whole cluster that are never published. limit: there was no room for them; \
-         quota: their publisher had used up its quota; \
-         rules: their client might not publish them any more when they were due",
+        "Delayed messages dropped, cluster-wide. limit: the store was full; quota: the publisher's quota \
+         was exceeded; rules: the publisher was no longer authorized when they were due",
         |c, to| {
             to.set_of(["limit"], c.seen.delayed_refused);
             to.set_of(["quota"], c.seen.delayed_over_quota);
@@ -241,19 +238,18 @@ pub(super) const FAMILIES: &[Entry] = &[
     .by(&["reason"]),
     Entry::gauge(
         "rookery_shared_waiting",
-        "Messages that wait for a member of a shared subscription, in the whole cluster",
+        "Messages queued for shared subscriptions, cluster-wide",
         |c, to| to.set(c.counts.shared_waiting),
     ),
     Entry::gauge(
         "rookery_queued_messages",
-        "Messages queued for persistent sessions in the whole cluster; each counts once in memory, and once \
-         per matching filter on disk",
+        "Messages queued for persistent sessions, cluster-wide; each counts once in memory, and once per \
+         matching filter on disk",
         |c, to| to.set(c.member.broker.node.queue_memory.messages() + c.backlog.stored_messages),
     ),
     Entry::counter(
         "rookery_session_messages_dropped_total",
-        "Deliveries to persistent sessions in the whole cluster that were dropped because the queue was \
-         full",
+        "Deliveries to persistent sessions dropped because the queue was full, cluster-wide",
         |c, to| to.set(c.member.broker.node.drops.queue_overflows()),
     ),
     Entry::counter(
@@ -268,17 +264,17 @@ pub(super) const FAMILIES: &[Entry] = &[
         },
     )
     .by(&["reason"]),
-    Entry::gauge("rookery_backlog_bytes", "Disk space that stored messages use on this node", |c, to| {
+    Entry::gauge("rookery_backlog_bytes", "Disk space used by stored messages on this node", |c, to| {
         to.set(c.backlog.bytes);
     }),
     Entry::gauge(
         "rookery_backlog_budget_bytes",
-        "Disk space that stored messages may use on this node: limits.max_backlog_bytes",
+        "Disk budget for stored messages on this node: limits.max_backlog_bytes",
         |c, to| to.set(c.backlog.budget_bytes),
     ),
     Entry::gauge(
         "rookery_backlog_missing_messages",
-        "Stored messages that are damaged or missing on this node, and not repaired yet",
+        "Stored messages that are corrupt or missing on this node, and not repaired yet",
         |c, to| to.set(c.backlog.missing),
     ),
     Entry::counter(
@@ -296,7 +292,7 @@ pub(super) const FAMILIES: &[Entry] = &[
     }),
     Entry::gauge(
         "rookery_forward_lanes_relayed",
-        "Streams to other nodes that go through a third node because there is no direct connection",
+        "Peer streams relayed through a third node because there is no direct connection",
         |c, to| to.set(c.forward.relayed_lanes),
     ),
     Entry::counter("rookery_forwards_sent_total", "Publishes sent to other nodes", |c, to| {
@@ -307,7 +303,7 @@ pub(super) const FAMILIES: &[Entry] = &[
     }),
     Entry::counter(
         "rookery_forwards_refused_total",
-        "Publishes to other nodes that did not fit into the queue: dropped at QoS 0, refused at 1 and 2",
+        "Publishes that overflowed a forwarding queue: dropped at QoS 0, refused at QoS 1 and 2",
         |c, to| {
             to.set_of(["0"], c.forward.dropped_qos0);
             to.set_of(["1, 2"], c.forward.congested);

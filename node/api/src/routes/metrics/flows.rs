@@ -31,39 +31,39 @@ impl Flows {
 type Entry = Family<Flows>;
 
 pub(super) const FAMILIES: &[Entry] = &[
-    Entry::counter("rookery_flow_received_total", "Messages and events that FROM names", |flows, to| {
+    Entry::counter("rookery_flow_received_total", "Messages and events matched by FROM", |flows, to| {
         flows.each(to, |flow| flow.received);
     })
     .by(&["flow"]),
-    Entry::counter("rookery_flow_matched_total", "Those of them for which WHERE is true", |flows, to| {
+    Entry::counter("rookery_flow_matched_total", "Messages and events that passed WHERE", |flows, to| {
         flows.each(to, |flow| flow.matched);
     })
     .by(&["flow"]),
-    Entry::counter("rookery_flow_sent_total", "Rows that the target has taken", |flows, to| {
+    Entry::counter("rookery_flow_sent_total", "Rows accepted by the target", |flows, to| {
         flows.each(to, |flow| flow.sent);
     })
     .by(&["flow"]),
     Entry::counter(
         "rookery_flow_failed_total",
-        "Messages that the statement cannot be evaluated for, and rows that the target refuses for good",
+        "Messages that failed SQL evaluation, and rows permanently rejected by the target",
         |flows, to| flows.each(to, |flow| flow.failed),
     )
     .by(&["flow"]),
     Entry::counter(
         "rookery_flow_dropped_total",
-        "Messages that were lost because there was no room for them",
+        "Messages dropped because the buffer was full",
         |flows, to| flows.each(to, |flow| flow.dropped),
     )
     .by(&["flow"]),
-    Entry::gauge("rookery_flow_waiting", "Messages that wait for the target", |flows, to| {
+    Entry::gauge("rookery_flow_waiting", "Messages buffered for the target", |flows, to| {
         flows.each(to, |flow| flow.waiting);
     })
     .by(&["flow"]),
-    Entry::gauge("rookery_flow_waiting_bytes", "Their size, roughly", |flows, to| {
+    Entry::gauge("rookery_flow_waiting_bytes", "Approximate size of the buffered messages", |flows, to| {
         flows.each(to, |flow| flow.waiting_bytes);
     })
     .by(&["flow"]),
-    Entry::gauge("rookery_flow_oldest_seconds", "How long the oldest of them has waited", |flows, to| {
+    Entry::gauge("rookery_flow_oldest_seconds", "Age of the oldest buffered message", |flows, to| {
         flows.each(to, |flow| flow.oldest_ms as f64 / 1_000.0);
     })
     .by(&["flow"]),

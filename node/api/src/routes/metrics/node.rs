@@ -31,11 +31,11 @@ fn open_descriptors() -> Option<u64> {
 type Entry = Family<Node>;
 
 pub(super) const FAMILIES: &[Entry] = &[
-    Entry::gauge("rookery_build_info", "1, with the running version as a label", |_, to| {
+    Entry::gauge("rookery_build_info", "Always 1, with the running version as a label", |_, to| {
         to.set_of([env!("CARGO_PKG_VERSION")], true);
     })
     .by(&["version"]),
-    Entry::gauge("process_start_time_seconds", "When the node was started, Unix time", |node, to| {
+    Entry::gauge("process_start_time_seconds", "Node start time, as a Unix timestamp", |node, to| {
         to.set(node.lifecycle().started_at_s());
     }),
     Entry::counter("process_cpu_seconds_total", "CPU time of all threads", |_, to| {
@@ -47,32 +47,32 @@ pub(super) const FAMILIES: &[Entry] = &[
             to.set(bytes);
         }
     }),
-    Entry::gauge("process_open_fds", "Open descriptors: sockets and files", |_, to| {
+    Entry::gauge("process_open_fds", "Open file descriptors, including sockets", |_, to| {
         if let Some(open) = open_descriptors() {
             to.set(open);
         }
     }),
-    Entry::gauge("process_max_fds", "Limit of open descriptors", |_, to| {
+    Entry::gauge("process_max_fds", "Maximum number of open file descriptors", |_, to| {
         if let Some(most) = getrlimit(Resource::Nofile).current {
             to.set(most);
         }
     }),
-    Entry::gauge("rookery_connections_limit", "Limit of connected clients", |node, to| {
+    Entry::gauge("rookery_connections_limit", "Maximum number of connected clients", |node, to| {
         to.set(u64::from(node.mqtt().connections_max()));
     }),
     Entry::gauge(
         "rookery_config_last_reload_successful",
-        "0 if the configuration was invalid when it was last read, and nothing was changed",
+        "0 if the last configuration reload failed and was not applied",
         |node, to| to.set(node.configuration().last_read().1),
     ),
     Entry::gauge(
         "rookery_config_last_reload_success_timestamp_seconds",
-        "When a valid configuration was last read, at the start or by a reload, Unix time",
+        "Time of the last successful configuration load or reload, as a Unix timestamp",
         |node, to| to.set(node.configuration().last_read().0),
     ),
     Entry::gauge(
         "rookery_tls_certificate_expiry_timestamp_seconds",
-        "When the certificate of a listener expires, Unix time",
+        "Expiry time of the listener's certificate, as a Unix timestamp",
         |node, to| {
             for acceptor in node.acceptors() {
                 to.set_of([acceptor.section()], acceptor.expires_at_s() as f64);
@@ -82,51 +82,59 @@ pub(super) const FAMILIES: &[Entry] = &[
     .by(&["listener"]),
     Entry::gauge(
         "rookery_overload_level",
-        "0 normal, 1 windows shrink, 2 accepting pauses, 3 clients are refused",
+        "Overload level. 0: normal; 1: shrinking windows; 2: accepts paused; 3: refusing clients",
         |node, to| to.set(node.overload().level() as u64),
     ),
-    Entry::counter("rookery_accept_pauses_total", "Times that overload paused accepting", |node, to| {
-        to.set(node.overload().reached(Level::Pause));
-    }),
+    Entry::counter(
+        "rookery_accept_pauses_total",
+        "Times accepting connections was paused by overload",
+        |node, to| {
+            to.set(node.overload().reached(Level::Pause));
+        },
+    ),
     Entry::gauge(
         "rookery_memory_bytes",
-        "Resident memory as the overload controller measures it",
+        "Resident memory as measured by the overload controller",
         |node, to| {
             to.set(node.overload().memory_bytes().0);
         },
     ),
-    Entry::gauge("rookery_memory_limit_bytes", "Memory that this node may use; 0: unknown", |node, to| {
+    Entry::gauge("rookery_memory_limit_bytes", "Memory limit of this node; 0 if unknown", |node, to| {
         to.set(node.overload().memory_bytes().1);
     }),
     Entry::gauge(
         "rookery_event_loop_lag_seconds",
-        "Longest turn of an event loop in the last 100 ms",
+        "Longest event loop iteration in the last 100 ms",
         |node, to| to.set(node.overload().lag().0),
     ),
     Entry::gauge(
         "rookery_consensus_lag_seconds",
-        "Longest delay of a task on the Raft runtime in the last 100 ms",
+        "Longest scheduling delay on the Raft runtime in the last 100 ms",
         |node, to| to.set(node.overload().lag().1),
     ),
     Entry::histogram(
         "rookery_event_loop_lag_duration_seconds",
-        "Longest turns of event loops, one of each 100 ms",
+        "Longest event loop iteration per 100 ms interval",
         |node, to| to.set_durations(node.overload().lags().0),
     ),
     Entry::histogram(
         "rookery_consensus_lag_duration_seconds",
-        "Longest delays of tasks on the Raft runtime, one for each 100 ms",
+        "Longest scheduling delay on the Raft runtime per 100 ms interval",
         |node, to| to.set_durations(node.overload().lags().1),
     ),
-    Entry::gauge("rookery_disk_free_bytes", "Bytes free for this node's data", |node, to| {
+    Entry::gauge("rookery_disk_free_bytes", "Free disk space for this node's data", |node, to| {
         to.set(node.disk().free_bytes());
     }),
-    Entry::gauge("rookery_disk_short", "1 while the disk has too little free space", |node, to| {
+    Entry::gauge("rookery_disk_short", "1 while disk space is low", |node, to| {
         to.set(node.disk().is_short());
     }),
-    Entry::gauge("rookery_log_waits_for_disk", "1 while the log waits for free space", |node, to| {
-        to.set(node.disk().is_waiting());
-    }),
+    Entry::gauge(
+        "rookery_log_waits_for_disk",
+        "1 while Raft log writes are blocked by a full disk",
+        |node, to| {
+            to.set(node.disk().is_waiting());
+        },
+    ),
     Entry::counter(
         "rookery_auth_http_requests_total",
         "Requests to the HTTP authentication service",
@@ -134,20 +142,20 @@ pub(super) const FAMILIES: &[Entry] = &[
     ),
     Entry::counter(
         "rookery_auth_http_failures_total",
-        "Requests to the HTTP authentication service without a valid answer",
+        "Requests to the HTTP authentication service without a valid response",
         |node, to| counted(node, Count::HttpFailures, to),
     ),
-    Entry::counter("rookery_auth_http_cached_total", "Log-ins decided by a cached answer", |node, to| {
+    Entry::counter("rookery_auth_http_cached_total", "Logins decided by a cached response", |node, to| {
         counted(node, Count::HttpCached, to);
     }),
     Entry::counter(
         "rookery_auth_http_joined_total",
-        "Log-ins that shared the request of another log-in",
+        "Logins coalesced with another login's request",
         |node, to| counted(node, Count::HttpJoined, to),
     ),
     Entry::counter(
         "rookery_auth_http_busy_total",
-        "Log-ins refused because too many waited for the HTTP authentication service",
+        "Logins refused because too many were waiting for the HTTP authentication service",
         |node, to| counted(node, Count::HttpBusy, to),
     ),
     Entry::counter(
@@ -167,18 +175,19 @@ pub(super) const FAMILIES: &[Entry] = &[
     ),
     Entry::counter(
         "rookery_auth_database_joined_total",
-        "Logins that shared the database lookup of another login",
+        "Logins coalesced with another login's database lookup",
         |node, to| counted(node, Count::DatabaseJoined, to),
     ),
     Entry::counter(
         "rookery_auth_database_busy_total",
-        "Logins refused because too many waited for the authentication database or for a password check",
+        "Logins refused because too many were waiting for the authentication database or for a password \
+         check",
         |node, to| counted(node, Count::DatabaseBusy, to),
     ),
-    Entry::counter("rookery_auth_jwks_refreshes_total", "Times that the JWKS was fetched", |node, to| {
+    Entry::counter("rookery_auth_jwks_refreshes_total", "JWKS fetches", |node, to| {
         counted(node, Count::KeyRefreshes, to);
     }),
-    Entry::counter("rookery_auth_jwks_failures_total", "Fetches of the JWKS that failed", |node, to| {
+    Entry::counter("rookery_auth_jwks_failures_total", "Failed JWKS fetches", |node, to| {
         counted(node, Count::KeyFailures, to);
     }),
 ];

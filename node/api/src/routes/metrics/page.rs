@@ -7,15 +7,16 @@ use prometheus::proto::MetricType;
 use super::family::Family;
 use super::{clients, cluster, flows, node, queues, streams};
 
-const HEAD: &str = "# Metrics
+const HEAD: &str = "# Metrics reference
 
-The metrics that each node serves at `GET /metrics` of its HTTP API, in the text format of Prometheus. This page is
-generated: after a change, run `WRITE_PAGE=1 cargo test -p rookery-api metrics::page`. [Monitoring](../how-to/monitoring.md)
-says what to watch, and has alerts and a dashboard.
+<!-- Generated. To update: WRITE_PAGE=1 cargo test -p rookery-api metrics::page -->
 
-Metrics of the whole cluster are the same on all nodes: do not add them up. A metric appears once it has a value: those
-by reason with the first case, those of an authentication method where it is configured, most others when the node
-serves clients.
+Each node serves these metrics at `GET /metrics` on its HTTP API, in the Prometheus text format. See
+[Monitoring](../how-to/monitoring.md) for key metrics, alerts and a dashboard.
+
+Cluster-wide metrics have the same value on every node: do not sum them. A series appears once it has a value: per-reason
+counters on the first occurrence, authentication metrics if their method is configured, and most others once the node
+is serving clients.
 ";
 
 /// The expected content of the page.
@@ -31,7 +32,7 @@ fn page() -> String {
 }
 
 fn section<R>(page: &mut String, title: &str, families: &[Family<R>]) {
-    let _ = write!(page, "\n## {title}\n\n| name | type | labels | |\n|---|---|---|---|\n");
+    let _ = write!(page, "\n## {title}\n\n| Name | Type | Labels | Description |\n|---|---|---|---|\n");
     for Family { name, kind, labels, help, .. } in families {
         let kind = match kind {
             MetricType::COUNTER => "counter",

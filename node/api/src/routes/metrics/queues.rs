@@ -46,8 +46,8 @@ type Entry = Family<Queues>;
 pub(super) const FAMILIES: &[Entry] = &[
     Entry::gauge(
         "rookery_queue_jobs",
-        "Unfinished jobs in the whole cluster. waiting: not delivered yet; in_flight: delivered but not acknowledged; \
-         retrying: waiting for another attempt",
+        "Unfinished jobs, cluster-wide. waiting: not delivered yet; in_flight: delivered but not \
+         acknowledged; retrying: waiting for another attempt",
         |all, to| {
             for queue in &all.queues {
                 to.set_of([&queue.name, "waiting"], queue.waiting);
@@ -59,47 +59,48 @@ pub(super) const FAMILIES: &[Entry] = &[
     .by(&["queue", "state"]),
     Entry::gauge(
         "rookery_queue_bytes",
-        "Size of the unfinished jobs and dead letters, in the whole cluster",
+        "Size of the unfinished jobs and dead letters, cluster-wide",
         |all, to| all.each(to, |queue| queue.bytes),
     )
     .by(&["queue"]),
     Entry::gauge(
         "rookery_queue_usage_ratio",
-        "Usage of the nearer of the queue's limits, in the whole cluster; a full queue refuses publishes",
+        "Utilization of the queue's message or size limit, whichever is higher, cluster-wide; a full queue \
+         refuses publishes",
         |all, to| all.each(to, usage_ratio),
     )
     .by(&["queue"]),
     Entry::gauge(
         "rookery_queue_oldest_age_seconds",
-        "Age of the oldest unfinished job, in the whole cluster; 0 if there is none",
+        "Age of the oldest unfinished job, cluster-wide; 0 if there is none",
         |all, to| all.each(to, |queue| Duration::from_millis(queue.oldest_age_ms.unwrap_or(0))),
     )
     .by(&["queue"]),
-    Entry::gauge("rookery_queue_dead_letters", "Dead letters that the queue holds, in the whole cluster", |all, to| {
+    Entry::gauge("rookery_queue_dead_letters", "Dead letters in the queue, cluster-wide", |all, to| {
         all.each(to, |queue| queue.dead_letters);
     })
     .by(&["queue"]),
     Entry::counter(
         "rookery_queue_enqueued_total",
-        "Jobs enqueued in the whole cluster, including redriven dead letters",
+        "Jobs enqueued cluster-wide, including redriven dead letters",
         |all, to| all.each(to, |queue| queue.enqueued),
     )
     .by(&["queue"]),
-    Entry::counter("rookery_queue_acknowledged_total", "Jobs acknowledged in the whole cluster", |all, to| {
+    Entry::counter("rookery_queue_acknowledged_total", "Jobs acknowledged, cluster-wide", |all, to| {
         all.each(to, |queue| queue.acknowledged);
     })
     .by(&["queue"]),
-    Entry::counter("rookery_queue_failed_attempts_total", "Failed attempts in the whole cluster", |all, to| {
+    Entry::counter("rookery_queue_failed_attempts_total", "Failed attempts, cluster-wide", |all, to| {
         all.each(to, |queue| queue.failed_attempts);
     })
     .by(&["queue"]),
     Entry::counter(
         "rookery_queue_dead_lettered_total",
-        "Jobs that became dead letters, in the whole cluster",
+        "Jobs that became dead letters, cluster-wide",
         |all, to| all.each(to, |queue| queue.dead_lettered),
     )
     .by(&["queue"]),
-    Entry::gauge("rookery_queue_workers", "Workers that are connected to this node", |all, to| {
+    Entry::gauge("rookery_queue_workers", "Workers connected to this node", |all, to| {
         all.workers.iter().for_each(|(name, count)| to.set_of([name], *count));
     })
     .by(&["queue"]),

@@ -41,37 +41,33 @@ impl Streams {
 type Entry = Family<Streams>;
 
 pub(super) const FAMILIES: &[Entry] = &[
-    Entry::gauge(
-        "rookery_stream_messages",
-        "Messages that the stream retains, in the whole cluster",
-        |all, to| {
-            all.each(to, |stream| stream.info.messages);
-        },
-    )
+    Entry::gauge("rookery_stream_messages", "Messages in the stream, cluster-wide", |all, to| {
+        all.each(to, |stream| stream.info.messages);
+    })
     .by(&["stream"]),
-    Entry::gauge("rookery_stream_bytes", "Size of the retained messages, in the whole cluster", |all, to| {
+    Entry::gauge("rookery_stream_bytes", "Size of the messages in the stream, cluster-wide", |all, to| {
         all.each(to, |stream| stream.info.bytes);
     })
     .by(&["stream"]),
     Entry::counter(
         "rookery_stream_appended_total",
-        "Messages recorded since the stream was created, in the whole cluster",
+        "Messages recorded since the stream was created, cluster-wide",
         |all, to| all.each(to, |stream| stream.info.next_offset),
     )
     .by(&["stream"]),
     Entry::gauge(
         "rookery_stream_oldest_age_seconds",
-        "Age of the oldest message, in the whole cluster; 0 if the stream is empty",
+        "Age of the oldest message, cluster-wide; 0 if the stream is empty",
         |all, to| all.each(to, |stream| Duration::from_millis(stream.info.oldest_age_ms.unwrap_or(0))),
     )
     .by(&["stream"]),
-    Entry::gauge("rookery_stream_readers", "Readers that are connected to this node", |all, to| {
+    Entry::gauge("rookery_stream_readers", "Readers connected to this node", |all, to| {
         all.each(to, |stream| stream.readers);
     })
     .by(&["stream"]),
     Entry::gauge(
         "rookery_stream_reader_lag_max",
-        "Highest lag among the readers that are connected to this node, in messages",
+        "Highest lag among the readers connected to this node, in messages",
         |all, to| all.each(to, |stream| stream.lag_max),
     )
     .by(&["stream"]),
