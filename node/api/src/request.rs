@@ -142,6 +142,9 @@ pub(super) async fn run_to_completion<T: Send + 'static>(
 }
 
 #[cfg(test)]
+mod batch_tests;
+
+#[cfg(test)]
 mod tests {
     use serde_json::json;
 

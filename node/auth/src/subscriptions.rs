@@ -31,38 +31,40 @@ const FORM: &str =
 pub enum SubscriptionError {
     #[error(transparent)]
     Quoting(#[from] RuleError),
-    #[error("no topic filter in {0:?}: expected {FORM}")]
+    #[error("missing topic filter in {0:?}: expected {FORM}")]
     NoFilter(String),
-    #[error("an unknown QoS in {0:?}: expected {FORM}")]
+    #[error("invalid QoS in {0:?}: expected {FORM}")]
     Qos(String),
-    #[error("an unknown retain_handling in {0:?}: expected {FORM}")]
+    #[error("invalid retain_handling in {0:?}: expected {FORM}")]
     RetainHandling(String),
-    #[error("an unknown option {option:?} in {text:?}: expected {FORM}")]
+    #[error("unknown option {option:?} in {text:?}: expected {FORM}")]
     UnknownOption { option: String, text: String },
-    #[error("{0:?} is not a topic filter: {1}")]
+    #[error("{0:?} is not a valid topic filter: {1}")]
     BadFilter(String, TopicError),
     #[error("{0:?} is a shared subscription, which cannot have no_local")]
     SharedNoLocal(String),
     #[error(
-        "{0:?} has an unknown placeholder; known are {known}, ${{claim.NAME}}",
+        "{0:?} has an unknown placeholder; expected one of {known}, ${{claim.NAME}}",
         known = PLACEHOLDERS.map(|(written, _)| written).join(", ")
     )]
     UnknownPlaceholder(String),
     #[error("{placeholder} has no value")]
     NoValue { placeholder: String },
-    #[error("the value {value:?} of {placeholder} is not a plain topic level")]
+    #[error("the value {value:?} of {placeholder} is not a single literal topic level")]
     NotALevel { placeholder: String, value: String },
-    #[error("{0:?} begins with a value with '$'")]
+    #[error("{0:?} must not begin with a placeholder value that starts with '$'")]
     ReservedPrefix(String),
-    #[error("subscriptions are a list")]
+    #[error("subscriptions must be a list")]
     NotAList,
     #[error("{0} subscriptions; at most {SUBSCRIPTIONS_MAX} are allowed")]
     TooMany(usize),
+    #[error("subscription {number}: {error}")]
+    Item { number: usize, error: Box<Self> },
     #[error(transparent)]
     Entry(JsonError),
-    #[error("a subscription with an unknown QoS")]
+    #[error("qos must be 0, 1 or 2")]
     EntryQos,
-    #[error("retain_handling is 0, 1 or 2")]
+    #[error("retain_handling must be 0, 1 or 2")]
     EntryRetainHandling,
 }
 
@@ -359,7 +361,10 @@ pub fn read_subscriptions(list: &Value) -> Result<Arc<[SubscriptionTemplate]>, S
     if items.len() > SUBSCRIPTIONS_MAX {
         return Err(SubscriptionError::TooMany(items.len()));
     }
-    items.iter().map(read_one).collect()
+    let read = |(item, number)| {
+        read_one(item).map_err(|error| SubscriptionError::Item { number, error: Box::new(error) })
+    };
+    items.iter().zip(1..).map(read).collect()
 }
 
 fn read_one(item: &Value) -> Result<SubscriptionTemplate, SubscriptionError> {
@@ -412,13 +417,13 @@ mod tests {
         }
         assert_eq!(template("a qos=1 retain_handling=1").to_string(), "a");
         for (text, what) in [
-            ("", "no topic filter"),
-            ("a/#/b", "not a topic filter"),
+            ("", "missing topic filter"),
+            ("a/#/b", "not a valid topic filter"),
             ("a qos=3", "QoS"),
             ("a qos", "\"qos\""),
             ("a retain_handling=3", "retain_handling"),
             ("a b", "unknown option \"b\""),
-            ("a/${user}", "unknown placeholder; known are %c"),
+            ("a/${user}", "unknown placeholder; expected one of %c"),
             ("a/${claim.}", "unknown placeholder"),
             ("a/${claim.x", "unknown placeholder"),
             ("$share/g/a no_local", "no_local"),

@@ -58,16 +58,17 @@ pub async fn set(
 ) -> Reply<GroupInfo> {
     let is_level = !name.contains(['/', '+', '#']) && !name.contains(char::is_control);
     if name.is_empty() || name.len() > NAME_MAX_BYTES || !is_level {
-        let what = format!("the name of a group is one topic level of at most {NAME_MAX_BYTES} bytes");
+        let what = format!("a group name must be one topic level of at most {NAME_MAX_BYTES} bytes");
         return Err(ApiError::invalid(what));
     }
     let subscriptions = templates(&request.subscriptions)?;
     if let Some(template) = subscriptions.iter().find(|template| !template.suits_groups()) {
-        let what = "a group also concerns clients that are away, whose certificate and token nobody knows";
+        let what = "group subscriptions also apply to offline clients, so they cannot use certificate or token \
+             placeholders";
         return Err(ApiError::invalid(format!("{:?}: {what}", template.filter())));
     }
     run_to_completion(async move {
-        until_understood(&node, PRESUBSCRIPTION_LEVEL, "groups of users").await?;
+        until_understood(&node, PRESUBSCRIPTION_LEVEL, "user groups").await?;
         let member = member_of(&node)?;
         let set = GroupChange::Set { subscriptions: subscriptions.clone() };
         let wanted = authorize(&caller, &member, "group_set", &name, set)?;
@@ -91,7 +92,7 @@ pub async fn remove(
     Path(name): Path<String>,
 ) -> Reply<()> {
     run_to_completion(async move {
-        until_understood(&node, PRESUBSCRIPTION_LEVEL, "groups of users").await?;
+        until_understood(&node, PRESUBSCRIPTION_LEVEL, "user groups").await?;
         let member = member_of(&node)?;
         find(&member, &name)?;
         let wanted = authorize(&caller, &member, "group_removed", &name, GroupChange::Remove)?;
@@ -122,16 +123,20 @@ pub async fn change_members(
 ) -> Reply<GroupInfo> {
     if add.len() + remove.len() > MEMBERS_PER_REQUEST {
         return Err(ApiError::invalid(format!(
-            "at most {MEMBERS_PER_REQUEST} users may join and leave at a time"
+            "at most {MEMBERS_PER_REQUEST} users can be added and removed per request"
         )));
     }
     let is_name =
         |user: &String| !user.is_empty() && user.len() <= NAME_MAX_BYTES && !user.contains(char::is_control);
-    if let Some(wrong) = add.iter().chain(&remove).find(|user| !is_name(user)) {
-        return Err(ApiError::invalid(format!("{wrong:?} is not the name of a user")));
+    for (field, users) in [("add", &add), ("remove", &remove)] {
+        if let Some(index) = users.iter().position(|user| !is_name(user)) {
+            return Err(ApiError::invalid(format!(
+                "{field}[{index}]: a username must be 1 to {NAME_MAX_BYTES} bytes, without control characters"
+            )));
+        }
     }
     run_to_completion(async move {
-        until_understood(&node, PRESUBSCRIPTION_LEVEL, "groups of users").await?;
+        until_understood(&node, PRESUBSCRIPTION_LEVEL, "user groups").await?;
         let member = member_of(&node)?;
         let group = find(&member, &name)?;
         // Names of other authenticators are not normalized at login, so they are stored as given.
@@ -164,7 +169,7 @@ fn in_all_forms(group: &UserGroup, leaving: &[String], joining: &[Arc<str>]) -> 
 
 fn find(member: &Member, name: &str) -> Result<UserGroup, ApiError> {
     let group = member.broker.state().settings().user_group(name).cloned();
-    group.ok_or_else(|| ApiError::new(ErrorKind::NotFound, format!("there is no group {name:?}")))
+    group.ok_or_else(|| ApiError::new(ErrorKind::NotFound, format!("group {name:?} not found")))
 }
 
 /// As [`find`], if the group is within the caller's scope.
@@ -196,7 +201,8 @@ fn authorize(
 }
 
 fn out_of_scope(name: &str, scope: &TopicScope, why: OutOfScope) -> ApiError {
-    let what = format!("this key is restricted to {scope}, and the group {name:?} is not: {why}");
+    let what =
+        format!("this key is restricted to {scope}, and the group {name:?} is outside that scope: {why}");
     ApiError::new(ErrorKind::Unauthorized, what)
 }
 

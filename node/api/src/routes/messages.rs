@@ -1,6 +1,7 @@
 //! Retained messages, and publishing by operators.
 
 use std::borrow::Cow;
+use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -11,8 +12,9 @@ use base64::engine::general_purpose::STANDARD;
 use broker::{ChangeFailed, NotDelayed, audit};
 use mqtt::{ForwardProperties, Message, Property, QoS, encode, topic};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::Deserialize;
-use serde_json::Value;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use server::{Member, Node};
 use state::DELAYED_LEVEL;
 
@@ -52,7 +54,7 @@ pub fn levels_max(node: &Node) -> usize {
 pub struct Listing {
     /// Only topics that this filter matches.
     filter: Option<String>,
-    /// With their payloads and properties.
+    /// Include payloads and properties.
     payloads: Option<bool>,
     cursor: Option<String>,
     limit: Option<usize>,
@@ -75,7 +77,7 @@ async fn page(
 ) -> Result<RetainedPage, ApiError> {
     topic::valid_filter(filter, levels_max(node)).map_err(|e| ApiError::invalid(format!("filter: {e}")))?;
     if topic::parse_share(filter).is_some() {
-        return Err(ApiError::invalid("filter: a shared subscription gets no retained messages"));
+        return Err(ApiError::invalid("filter: shared subscriptions do not receive retained messages"));
     }
     let member = member_of(node)?;
     let (mut found, mut room_bytes) = (Vec::new(), PAGE_BYTES_MAX);
@@ -172,7 +174,7 @@ pub(super) fn properties_shown(wire: &[u8]) -> MessageProperties {
 }
 
 fn none_on(topic: &str) -> ApiError {
-    ApiError::new(ErrorKind::NotFound, format!("no message is retained on {topic:?}"))
+    ApiError::new(ErrorKind::NotFound, format!("no retained message on {topic:?}"))
 }
 
 /// Publishes an empty retained message. Returns when all live nodes have applied it.
@@ -198,7 +200,7 @@ pub async fn remove(
 #[serde(deny_unknown_fields)]
 pub struct Clearing {
     filter: String,
-    /// How many messages the caller has seen there. If there are more or fewer, none is removed.
+    /// The expected number of matching messages. If the actual number differs, nothing is removed.
     expected: usize,
 }
 
@@ -226,7 +228,10 @@ async fn remove_all(node: &Node, filter: &str, expected: usize) -> Result<Cleare
     }
     if topics.len() != expected {
         let more = if topics.len() > expected { "more than " } else { "" };
-        let what = format!("{filter:?} has {more}{} messages by now: look again", topics.len().min(expected));
+        let what = format!(
+            "{filter:?} now matches {more}{} messages: review them and try again",
+            topics.len().min(expected)
+        );
         return Err(ApiError::new(ErrorKind::Conflict, what));
     }
     for some in topics.chunks(CLEARED_AT_ONCE) {
@@ -237,19 +242,30 @@ async fn remove_all(node: &Node, filter: &str, expected: usize) -> Result<Cleare
 }
 
 /// One message or an array of them. An untagged enum would not say what is wrong with a body.
-#[derive(Deserialize)]
-#[serde(try_from = "Value")]
 pub struct Batch(Vec<PublishRequest>);
 
-impl TryFrom<Value> for Batch {
-    type Error = serde_json::Error;
+impl<'de> Deserialize<'de> for Batch {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(BatchVisitor).map(Self)
+    }
+}
 
-    fn try_from(body: Value) -> Result<Self, serde_json::Error> {
-        match body {
-            Value::Array(all) => all.into_iter().map(serde_json::from_value).collect(),
-            one => serde_json::from_value(one).map(|one| vec![one]),
-        }
-        .map(Self)
+/// Reads straight from the body: an intermediate `Value` would lose the JSON path of an error.
+struct BatchVisitor;
+
+impl<'de> Visitor<'de> for BatchVisitor {
+    type Value = Vec<PublishRequest>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a message or an array of messages")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, messages: A) -> Result<Self::Value, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(messages))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<Self::Value, A::Error> {
+        PublishRequest::deserialize(MapAccessDeserializer::new(fields)).map(|message| vec![message])
     }
 }
 
@@ -280,7 +296,7 @@ pub async fn publish(
     if !MESSAGES.contains(&messages.len()) {
         let (min, max) = MESSAGES.into_inner();
         return Err(ApiError::invalid(format!(
-            "a request has {min} to {max} messages, not {}",
+            "a request must contain {min} to {max} messages, not {}",
             messages.len()
         )));
     }
@@ -308,8 +324,8 @@ pub async fn publish(
 
 /// Checks a request and converts it to a message.
 fn message_of(node: &Node, member: &Member, request: PublishRequest) -> Result<Arc<Message>, String> {
-    topic::valid_new_name(&request.topic, levels_max(node)).map_err(|e| e.to_string())?;
-    let qos = QoS::from_u8(request.qos).ok_or("qos is 0, 1 or 2")?;
+    topic::valid_new_name(&request.topic, levels_max(node)).map_err(|e| format!("topic: {e}"))?;
+    let qos = QoS::from_u8(request.qos).ok_or("qos: must be 0, 1 or 2")?;
     let properties = properties_of(&request, levels_max(node))?;
     let payload = match (request.payload, request.payload_base64) {
         (Some(_), Some(_)) => return Err("set payload or payload_base64, not both".to_owned()),
@@ -317,7 +333,7 @@ fn message_of(node: &Node, member: &Member, request: PublishRequest) -> Result<A
         (None, Some(base64)) => STANDARD.decode(base64).map_err(|e| format!("payload_base64: {e}"))?,
     };
     if request.payload_format_indicator == Some(1) && std::str::from_utf8(&payload).is_err() {
-        return Err("payload_format_indicator is 1, and the payload is not UTF-8".to_owned());
+        return Err("payload_format_indicator is 1, but the payload is not UTF-8".to_owned());
     }
     let topic = match request.delay_s {
         Some(delay_s) => format!("$delayed/{delay_s}/{}", request.topic),
@@ -326,11 +342,14 @@ fn message_of(node: &Node, member: &Member, request: PublishRequest) -> Result<A
     match member.broker.delayed.check(&topic) {
         // The caller waits for the feature level.
         Ok(()) | Err(NotDelayed::Release) => {}
-        Err(error) => return Err(error.to_string()),
+        Err(error @ NotDelayed::TooLong { .. }) if request.delay_s.is_some() => {
+            return Err(format!("delay_s: {error}"));
+        }
+        Err(error) => return Err(format!("topic: {error}")),
     }
     let bytes_max = node.config().limits.max_packet_size_bytes as usize;
     if topic.len() + properties.len() + payload.len() + PUBLISH_OVERHEAD_BYTES > bytes_max {
-        return Err(format!("the packet would exceed limits.max_packet_size_bytes, {bytes_max}"));
+        return Err(format!("payload: the packet would exceed limits.max_packet_size_bytes ({bytes_max})"));
     }
     Ok(Arc::new(Message {
         topic: topic.into(),
@@ -353,23 +372,32 @@ fn properties_of(request: &PublishRequest, levels_max: usize) -> Result<Vec<u8>,
     let format = match request.payload_format_indicator {
         None => None,
         Some(indicator @ 0..=1) => Some(Property::PayloadFormatIndicator(indicator == 1)),
-        Some(_) => return Err("payload_format_indicator is 0 or 1".to_owned()),
+        Some(_) => return Err("payload_format_indicator: must be 0 or 1".to_owned()),
     };
     let named = [
-        format,
-        request.content_type.as_deref().map(Property::ContentType),
-        request.response_topic.as_deref().map(Property::ResponseTopic),
-        correlation.as_deref().map(Property::CorrelationData),
+        ("payload_format_indicator", format),
+        ("content_type", request.content_type.as_deref().map(Property::ContentType)),
+        ("response_topic", request.response_topic.as_deref().map(Property::ResponseTopic)),
+        ("correlation_data_base64", correlation.as_deref().map(Property::CorrelationData)),
     ];
-    let of_user = request.user_properties.iter().map(|(name, value)| Property::UserProperty(name, value));
     let mut wire = Vec::new();
-    for property in named.into_iter().flatten().chain(of_user) {
-        encode::property(&mut wire, property)
-            .map_err(|_| "a property has a text of more than 65,535 bytes")?;
+    for (field, property) in named {
+        if let Some(property) = property {
+            append_property(&mut wire, property).map_err(|why| format!("{field}: {why}"))?;
+        }
     }
-    // JSON allows characters that MQTT strings do not.
-    ForwardProperties::from_wire(&wire).map_err(|e| e.to_string())?;
+    for (index, (name, value)) in request.user_properties.iter().enumerate() {
+        append_property(&mut wire, Property::UserProperty(name, value))
+            .map_err(|why| format!("user_properties[{index}]: {why}"))?;
+    }
     Ok(broker::stamps::strip(&wire).unwrap_or(wire))
+}
+
+fn append_property(wire: &mut Vec<u8>, property: Property<'_>) -> Result<(), String> {
+    let start = wire.len();
+    encode::property(wire, property).map_err(|_| "longer than 65,535 bytes")?;
+    // JSON allows characters that MQTT strings do not.
+    ForwardProperties::from_wire(&wire[start..]).map(|_| ()).map_err(|error| error.what.to_owned())
 }
 
 async fn publish_all(member: &Member, messages: Vec<Arc<Message>>) -> Result<PublishedList, ApiError> {
