@@ -22,7 +22,7 @@ test('a new user connects a client with what the page says', async () => {
     command.replaceAll("'", '').split(' ').slice(1),
   );
   await page.getByText('Connected 1', { exact: false }).waitFor();
-  await page.getByText('Nobody is connected yet', { exact: false }).waitFor({ state: 'detached' });
+  await page.getByText('No clients are connected', { exact: false }).waitFor({ state: 'detached' });
   assert.deepEqual(faults, []);
   subscriber.kill();
   await close();
@@ -31,24 +31,24 @@ test('a new user connects a client with what the page says', async () => {
 test('leadership moves by keyboard, and a drain begins and ends', async () => {
   const { page, faults, close } = await open(`${nodes[0].url}#/cluster`);
   await ready(page);
-  const lead = page.getByRole('button', { name: 'Make it the leader' });
+  const lead = page.getByRole('button', { name: 'Make leader' });
   const name = await page
     .getByRole('listitem')
     .filter({ has: lead })
     .first()
     .getByRole('heading')
     .textContent();
-  await member(page, name).getByRole('button', { name: 'Make it the leader' }).focus();
+  await member(page, name).getByRole('button', { name: 'Make leader' }).focus();
   await page.keyboard.press('Enter');
   await page.getByRole('dialog').waitFor();
-  await page.getByRole('dialog').getByRole('button', { name: 'Make it the leader' }).focus();
+  await page.getByRole('dialog').getByRole('button', { name: 'Make leader' }).focus();
   await page.keyboard.press('Enter');
   await member(page, name).getByText('leader', { exact: true }).waitFor();
 
   await member(page, 'n3').getByRole('button', { name: 'Drain' }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'Drain' }).click();
   await member(page, 'n3').getByText('draining').waitFor();
-  await member(page, 'n3').getByRole('button', { name: 'End the drain' }).click();
+  await member(page, 'n3').getByRole('button', { name: 'Undrain' }).click();
   await member(page, 'n3').getByText('draining').waitFor({ state: 'detached' });
   assert.deepEqual(faults, []);
   await close();
@@ -56,8 +56,8 @@ test('leadership moves by keyboard, and a drain begins and ends', async () => {
 
 test('a token to join with comes with the command to type', async () => {
   const { page, close } = await open(`${nodes[0].url}#/cluster`);
-  await page.getByRole('button', { name: 'Add a node' }).click();
-  await page.getByRole('button', { name: 'Make a token' }).click();
+  await page.getByRole('button', { name: 'Add node' }).click();
+  await page.getByRole('button', { name: 'Create token' }).click();
   const command = await page.getByRole('dialog').locator('pre').textContent();
   assert.match(command, /^rookery cluster join --token-file - <<END\nrkj\S{40,}\nEND$/);
   await page.keyboard.press('Escape');

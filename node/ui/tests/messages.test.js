@@ -57,7 +57,7 @@ test('the client in the page publishes and subscribes', async () => {
 
   await page.getByLabel('Topic', { exact: true }).fill('nobody/listens');
   await press();
-  await page.getByText('Nobody subscribes to this topic.').waitFor();
+  await page.getByText('no matching subscribers').waitFor();
   // It goes on while other pages are looked at.
   await page.getByRole('link', { name: 'Clients' }).click();
   await page.getByRole('link', { name: /^page-/ }).click();
@@ -77,14 +77,14 @@ test('a message is delayed, and never published', async () => {
   await page.getByLabel('Topic', { exact: true }).fill('later/on');
   await page.getByLabel('Payload', { exact: true }).fill('not yet');
   await page.getByText('More options').click();
-  await page.getByLabel('Publish it later').fill('3600');
+  await page.getByLabel('Delay (seconds)').fill('3600');
   await page.getByRole('button', { name: 'Publish', exact: true }).click();
-  await page.getByText('Accepted. It is published later.').waitFor();
+  await page.getByText('Message scheduled.').waitFor();
   await page.getByRole('link', { name: 'Delayed' }).click();
   const row = page.getByRole('row').filter({ hasText: 'later/on' });
-  await row.getByRole('button', { name: 'Look' }).click();
+  await row.getByRole('button', { name: 'Inspect' }).click();
   await page.getByRole('dialog').getByText('not yet').waitFor();
-  await page.getByRole('button', { name: 'Never publish it' }).click();
+  await page.getByRole('button', { name: 'Delete message' }).click();
   await page.getByText('No delayed messages').waitFor();
   alone(faults);
   await close();
@@ -107,7 +107,7 @@ test('a branch of retained messages is cleared, and brought back', async () => {
 
   await page.getByRole('link', { name: 'Messages' }).click();
   for (const topic of ['', '/shop', '/shop/7']) {
-    await page.getByRole('button', { name: `Topics below ${topic}`, exact: true }).click();
+    await page.getByRole('button', { name: `Subtopics of ${topic}`, exact: true }).click();
   }
   await page.getByRole('button', { name: 'price', exact: true }).click();
   await page.getByText('"cents": 7').waitFor();
@@ -115,13 +115,13 @@ test('a branch of retained messages is cleared, and brought back', async () => {
   await page.getByRole('link', { name: 'Retained' }).click();
   await page.getByLabel('Topic filter').fill('/shop/#');
   await page.getByRole('button', { name: 'Search' }).click();
-  await page.getByRole('button', { name: 'Remove these…' }).click();
+  await page.getByRole('button', { name: 'Remove matching…' }).click();
   await page.getByRole('button', { name: 'Remove 120 messages' }).click();
   await page.getByText('No retained messages').waitFor();
   // A newer message stays.
   assert.equal(await send([{ ...messages[7], payload: '{"cents":8}' }]), 200);
-  await page.getByRole('button', { name: 'Bring back' }).click();
-  await page.getByText('Brought back: 119 of 120.').waitFor();
+  await page.getByRole('button', { name: 'Undo' }).click();
+  await page.getByText('Restored 119 of 120.').waitFor();
   await page.getByRole('link', { name: '/shop/7/price' }).click();
   await page.getByText('"cents": 8').waitFor();
   await page.getByText('application/json').waitFor();

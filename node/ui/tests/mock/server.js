@@ -45,7 +45,7 @@ async function answer(request, response) {
   if (!found) {
     const name = url.pathname === '/' ? 'index.html' : url.pathname;
     const file = await readFile(join(dist, name)).catch(() => null);
-    if (!file) throw { status: 404, code: 'not_found', message: 'there is no such path' };
+    if (!file) throw { status: 404, code: 'not_found', message: 'not found' };
     response.writeHead(200, { 'content-type': types[extname(name)], 'content-security-policy': policy });
     return response.end(file);
   }

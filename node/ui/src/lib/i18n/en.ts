@@ -6,6 +6,7 @@ import flows from './en/flows';
 import messages from './en/messages';
 import overview from './en/overview';
 import queues from './en/queues';
+import reasons from './en/reasons';
 import streams from './en/streams';
 
-export default { access, clients, cluster, common, flows, messages, overview, queues, streams };
+export default { access, clients, cluster, common, flows, messages, overview, queues, reasons, streams };

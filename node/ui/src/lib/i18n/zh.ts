@@ -6,6 +6,7 @@ import flows from './zh/flows';
 import messages from './zh/messages';
 import overview from './zh/overview';
 import queues from './zh/queues';
+import reasons from './zh/reasons';
 import streams from './zh/streams';
 
-export default { access, clients, cluster, common, flows, messages, overview, queues, streams };
+export default { access, clients, cluster, common, flows, messages, overview, queues, reasons, streams };

@@ -11,6 +11,8 @@
   }
   let { error, retry }: Props = $props();
   const t = $derived(language.texts.common);
+  const titles: Record<string, string> = $derived(t.errors);
+  const title = $derived(error instanceof ApiError ? titles[error.code] : undefined);
   const text = $derived.by(() => {
     if (error instanceof ApiError && error.code === 'unreachable') return t.unreachable;
     if (error instanceof ApiError && error.code === 'unsure') return t.unsure;
@@ -19,8 +21,8 @@
 </script>
 
 <div role="alert">
-  <p><strong>{t.failed}</strong></p>
-  <p class="text"><Words {text} /></p>
+  <p><strong>{title ?? t.failed}</strong></p>
+  <p class="text" lang={title ? 'en' : undefined}><Words {text} /></p>
   {#if retry}<Button onclick={retry}>{t.retry}</Button>{/if}
 </div>
 

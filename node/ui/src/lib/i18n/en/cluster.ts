@@ -1,65 +1,63 @@
 export default {
   title: 'Cluster',
   lead: (nodes: number, voters: number, spare: number) =>
-    `${nodes === 1 ? 'One node' : `${nodes} nodes`}, ${voters === 1 ? 'one with a vote' : `${voters} with a vote`}. ` +
+    `${nodes === 1 ? '1 node' : `${nodes} nodes`}, ${voters === 1 ? '1 voter' : `${voters} voters`}. ` +
     (spare < 0
-      ? 'Too few of them are up.'
+      ? 'The cluster has lost quorum.'
       : spare === 0
-        ? `It stops when ${voters === 1 ? 'it' : 'one more'} dies.`
-        : `It goes on when ${spare === 1 ? 'one of these dies' : `${spare} of these die`}.`),
+        ? 'The cluster cannot tolerate a voter failure.'
+        : `The cluster can tolerate ${spare === 1 ? '1 voter failure' : `${spare} voter failures`}.`),
   members: 'Nodes',
   up: 'up',
   down: 'down',
   leader: 'leader',
-  learner: 'without a vote',
+  learner: 'learner',
   draining: 'draining',
   address: 'MQTT',
   version: 'Version',
   clients: 'Clients',
   disk: 'Free disk',
-  lag: 'Behind the leader',
+  lag: 'Replication lag',
   entries: (count: string) => `${count} entries`,
   upToDate: 'up to date',
-  heard: (ago: string) => `last heard of ${ago} ago`,
+  heard: (ago: string) => `last seen ${ago} ago`,
 
   drain: 'Drain',
   drainTitle: (node: string) => `Drain ${node}`,
   drainText: (clients: string) =>
-    `The node disconnects its clients (${clients} now) and refuses new ones, so that it can be stopped. They go to ` +
-    'other nodes, and keep their sessions. It stays a member.',
-  rate: 'Clients a second, at most',
-  rateHint: 'Empty: what the node is configured to do.',
-  drained: (node: string) => `${node} drains.`,
+    `The node disconnects its clients (currently ${clients}) and refuses new ones, so that it can be stopped. ` +
+    'Clients resume their sessions on other nodes. The node remains a member.',
+  rate: 'Maximum disconnects per second',
+  rateHint: 'Leave empty to use the configured rate.',
+  drained: (node: string) => `Draining ${node}.`,
 
-  undrain: 'End the drain',
-  undrained: (node: string) => `${node} accepts clients again.`,
+  undrain: 'Undrain',
+  undrained: (node: string) => `${node} is accepting clients again.`,
 
-  makeLeader: 'Make it the leader',
-  leadTitle: (node: string) => `Make ${node} the leader`,
-  leadText: 'The leader orders all changes. Clients stay connected; what they send waits for a moment.',
-  leads: (node: string) => `${node} is the leader.`,
+  makeLeader: 'Make leader',
+  leadTitle: (node: string) => `Transfer leadership to ${node}`,
+  leadText: 'Clients stay connected. Their requests are briefly delayed during the transfer.',
+  leads: (node: string) => `${node} is now the leader.`,
 
-  remove: 'Take out',
-  removeTitle: (node: string) => `Take ${node} out of the cluster`,
+  remove: 'Decommission',
+  removeTitle: (node: string) => `Decommission ${node}`,
   removeUp:
-    'The node disconnects its clients, leaves the cluster for good, and its process ends. To bring it back, it has to ' +
-    'join anew, with an empty data directory.',
+    'The node drains, leaves the cluster permanently and exits. It can rejoin only with an empty data directory.',
   removeDown:
-    'The cluster forgets this node, which is down. If it comes back, nobody lets it in: it has to join anew, with an ' +
-    'empty data directory.',
+    'This node is down, and will be removed from the cluster permanently. It can rejoin only with an empty data directory.',
   removed: (node: string) => `${node} is no longer a member.`,
 
-  add: 'Add a node',
-  addTitle: 'Add a node',
-  addText: 'Install Rookery on the new machine and start it. Then make a token, which lets it in.',
-  valid: 'The token is good for',
-  hours: { 3600: 'an hour', 86400: 'a day', 604800: 'a week' },
-  makeToken: 'Make a token',
-  typeThere: 'Type this on the new machine. Who has the token can join: treat it like a password.',
-  joins: 'The node appears here as soon as it is in.',
+  add: 'Add node',
+  addTitle: 'Add node',
+  addText: 'Install and start Rookery on the new machine, then create a join token.',
+  valid: 'Token lifetime',
+  hours: { 3600: '1 hour', 86400: '1 day', 604800: '1 week' },
+  makeToken: 'Create token',
+  typeThere: 'Run this on the new machine. Anyone with the token can join, so keep it secret.',
+  joins: 'The node appears here once it has joined.',
 
-  alone: 'This node is alone. It can still join another cluster while it stores nothing.',
+  alone: 'This is a standalone node. It can join another cluster as long as it stores no data.',
   noLeader: 'No leader',
   noLeaderText:
-    'A majority of the voters is missing. Nobody can connect, subscribe, or publish at QoS 1 and 2.',
+    'A majority of voters is unavailable. Clients cannot connect, subscribe, or publish at QoS 1 or 2.',
 };

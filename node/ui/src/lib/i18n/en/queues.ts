@@ -18,7 +18,7 @@ export default {
   prefetchHint: 'Jobs in flight per worker',
   ackTimeout: 'Ack timeout',
   backoff: 'Backoff',
-  backoffHint: 'The delay before the first retry. It doubles with each further one, up to 5 minutes.',
+  backoffHint: 'The delay before the first retry. It doubles with each retry, up to 5 minutes.',
   maxJobs: 'Max jobs',
   maxBytesHint: 'Includes dead letters. A full queue refuses publishes.',
 

@@ -19,7 +19,7 @@ export default {
   maxAge: 'Max age',
   maxBytes: 'Max size',
   retentionHint:
-    'Beyond either limit, the oldest messages are deleted. Lowering a limit takes effect at once.',
+    'Beyond either limit, the oldest messages are deleted. Lowering a limit takes effect immediately.',
   unlimited: 'Unlimited',
   unitOf: (label: string) => `${label}: unit`,
   /** Without an entry, the symbol is shown. */
@@ -33,7 +33,7 @@ export default {
   purge: 'Purge',
   purgeTitle: (name: string) => `Purge ${name}`,
   purgeText: (count: string) =>
-    `This permanently deletes all messages of the stream (currently ${count}). The stream keeps recording.`,
+    `This permanently deletes all messages in the stream (currently ${count}). The stream keeps recording.`,
   purged: (name: string) => `Purged ${name}.`,
   remove: 'Remove',
   removeTitle: (name: string) => `Remove ${name}`,
