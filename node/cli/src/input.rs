@@ -2,16 +2,18 @@
 
 use std::borrow::Cow;
 use std::fmt::Display;
-use std::io::Read as _;
+use std::io::{self, BufRead, Read as _};
 use std::path::Path;
 
-use util::text;
+use util::text::{self, NotText};
 
 use super::exit::{Exit, Failure};
 use super::out;
 
 /// Largest file that is read, bytes.
 const MAX_BYTES: u64 = 64 << 20;
+/// Longest line of a [`LineReader`], bytes.
+const LINE_MAX_BYTES: usize = 8 << 20;
 
 /// Reads a text file, or stdin for `-`, in which lines that begin with `#` are comments.
 ///
@@ -45,4 +47,46 @@ pub fn note(path: &Path, lines: &[(usize, impl Display)]) {
 
 fn about(path: &Path, lines: &[(usize, impl Display)]) -> Vec<String> {
     lines.iter().map(|(number, what)| format!("{}:{number}: {what}", path.display())).collect()
+}
+
+/// Reads UTF-8 or UTF-16 text incrementally, so that it can come from a pipe that stays open.
+pub struct LineReader<R> {
+    bytes: io::Bytes<R>,
+    /// The byte-order mark if the text is UTF-16, otherwise empty.
+    bom: &'static [u8],
+    newline: &'static [u8],
+    lines_read: usize,
+}
+
+impl<R: BufRead> LineReader<R> {
+    pub fn new(reader: R) -> Self {
+        Self { bytes: reader.bytes(), bom: b"", newline: b"\n", lines_read: 0 }
+    }
+
+    /// The numbered lines up to the next LF: several if they end in a bare CR, none at the end. Blocks.
+    pub fn read(&mut self) -> io::Result<Vec<(usize, String)>> {
+        let number = self.lines_read + 1;
+        let mut line = self.bom.to_vec();
+        for byte in &mut self.bytes {
+            line.push(byte?);
+            match (number, line.as_slice()) {
+                (1, b"\xff\xfe") => (self.bom, self.newline) = (b"\xff\xfe".as_slice(), b"\n\0".as_slice()),
+                (1, b"\xfe\xff") => (self.bom, self.newline) = (b"\xfe\xff".as_slice(), b"\0\n".as_slice()),
+                _ => {}
+            }
+            if line.ends_with(self.newline) && line.len().is_multiple_of(self.newline.len()) {
+                break;
+            }
+            if line.len() > LINE_MAX_BYTES {
+                return Err(io::Error::other(format!("line {number} exceeds {LINE_MAX_BYTES} bytes")));
+            }
+        }
+        let text = text::decode(&line).map_err(|error| match error {
+            NotText::Line(line) => io::Error::other(NotText::Line(self.lines_read + line)),
+            NotText::Binary => io::Error::other(error),
+        })?;
+        let lines: Vec<_> = (number..).zip(text.lines().map(str::to_owned)).collect();
+        self.lines_read += lines.len();
+        Ok(lines)
+    }
 }

@@ -1,7 +1,7 @@
 //! `rookery flow test`
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read as _, stdin};
+use std::io::{BufRead, BufReader, stdin};
 use std::ops::ControlFlow;
 use std::path::Path;
 
@@ -15,11 +15,10 @@ use util::env;
 use super::super::args::{FlowOptions, Format};
 use super::super::client::Api;
 use super::super::exit::{Exit, Failure};
+use super::super::input::LineReader;
 use super::super::out;
 use super::{change, path, pointed, warn};
 
-/// Longest sample, bytes.
-const LINE_MAX_BYTES: u64 = 8 << 20;
 /// Names of events begin with it.
 const EVENTS: &str = "$events/";
 
@@ -67,7 +66,7 @@ impl Tested {
         let payload = match payload {
             None => Value::Null,
             Some(fields) if topic.starts_with(EVENTS) => serde_json::from_str(&fields)
-                .map_err(|error| usage(format!("--payload: the fields of an event as JSON: {error}")))?,
+                .map_err(|error| usage(format!("--payload: expected the event's fields as JSON: {error}")))?,
             Some(text) => text.into(),
         };
         let sample = FlowSample { topic, payload, client_id, ..FlowSample::default() };
@@ -77,32 +76,33 @@ impl Tested {
     /// Tests with each line as soon as it comes, so that live messages can be piped in.
     pub async fn with_file(self, api: &Api, file: &Path, format: Format) -> Result<(), Failure> {
         let shown = file.display();
-        let mut from: Box<dyn BufRead + Send> = if file == Path::new("-") {
+        let from: Box<dyn BufRead + Send> = if file == Path::new("-") {
             Box::new(BufReader::new(stdin()))
         } else {
             Box::new(BufReader::new(File::open(file).map_err(|error| usage(format!("{shown}: {error}")))?))
         };
-        for number in 1_u64.. {
+        let mut reader = LineReader::new(from);
+        let mut is_first = true;
+        loop {
             // Not on this thread: the connection to the node may end meanwhile.
-            let (read, line, rest) = env::blocking(move || {
-                let mut line = Vec::new();
-                let read = from.by_ref().take(LINE_MAX_BYTES).read_until(b'\n', &mut line);
-                (read, line, from)
-            })
-            .await;
-            from = rest;
-            if read.map_err(|error| usage(format!("{shown}: {error}")))? == 0 {
-                break;
+            let (lines, rest) = env::blocking(move || (reader.read(), reader)).await;
+            reader = rest;
+            let lines = lines.map_err(|error| usage(format!("{shown}: {error}")))?;
+            if lines.is_empty() {
+                return Ok(());
             }
-            if line.trim_ascii().is_empty() {
-                continue;
-            }
-            let sample = sample(&line).map_err(|error| usage(format!("{shown}:{number}: {error}")))?;
-            if self.with_sample(api, sample, number == 1, format).await?.is_break() {
-                break;
+            for (number, line) in lines {
+                if line.trim().is_empty() {
+                    continue;
+                }
+                let sample =
+                    sample(line.as_bytes()).map_err(|error| usage(format!("{shown}:{number}: {error}")))?;
+                if self.with_sample(api, sample, is_first, format).await?.is_break() {
+                    return Ok(());
+                }
+                is_first = false;
             }
         }
-        Ok(())
     }
 
     /// `Break`: nobody reads the output any more.
@@ -134,12 +134,15 @@ fn usage(what: String) -> Failure {
 
 /// Reads a line, as `mqtt sub -o json` prints it too.
 fn sample(line: &[u8]) -> Result<FlowSample, String> {
-    let mut fields: Map<String, Value> = serde_json::from_slice(line).map_err(|error| error.to_string())?;
+    let mut fields: Map<String, Value> = serde_json::from_slice(line)
+        .map_err(|error| format!("expected one JSON object per line: {error}"))?;
     // A subscriber's own: a flow gets each message once.
     fields.remove("dup");
     if let Some(digits) = fields.remove("payload_hex") {
-        let bytes =
-            digits.as_str().and_then(bytes_of).ok_or("payload_hex has no pairs of hexadecimal digits")?;
+        let bytes = digits
+            .as_str()
+            .and_then(bytes_of)
+            .ok_or("payload_hex must be an even number of hexadecimal digits")?;
         fields.insert("payload_base64".to_owned(), STANDARD.encode(bytes).into());
     }
     serde_json::from_value(Value::Object(fields)).map_err(|error| error.to_string())
