@@ -1,6 +1,7 @@
 //! `rookery config …`, and how commands read a configuration.
 
 use std::fmt::Write as _;
+use std::path::Path;
 
 use api::configuration::{ChangedKey, ConfigKey, Reloaded, RunningConfig};
 use config::{Config, ConfigError, Effective, EffectiveKey, Sources};
@@ -12,7 +13,7 @@ use util::settings::Applies;
 use super::args::{ConfigCommand, Format, SourceArgs};
 use super::client::Api;
 use super::exit::{Exit, Failure};
-use super::out;
+use super::{local, out};
 
 /// A valid configuration.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -21,6 +22,8 @@ pub(super) struct Good {
     ok: bool,
     /// The node's name.
     node: String,
+    /// The file that was checked; null if none was read.
+    file: Option<String>,
 }
 
 impl From<SourceArgs> for Sources {
@@ -32,12 +35,18 @@ impl From<SourceArgs> for Sources {
 pub async fn run(command: ConfigCommand, format: Format) -> Result<(), Failure> {
     match command {
         ConfigCommand::Check(sources) => {
-            let loaded = load(&sources.into())?;
+            let sources = Sources::from(sources);
+            warn_of_unread_files(&sources);
+            let loaded = load(&sources)?;
             for warning in loaded.warnings() {
                 out::say(&format!("warning: {}", out::escaped(&warning)));
             }
-            out::show(format, &Good { ok: true, node: loaded.config().node_name() }, |_| {
-                "the configuration is good\n".to_owned()
+            let file = sources.file.map(|file| file.display().to_string());
+            out::show(format, &Good { ok: true, node: loaded.config().node_name(), file }, |good| match &good
+                .file
+            {
+                Some(file) => format!("{}: configuration is valid\n", out::escaped(file)),
+                None => "no configuration file was read; the defaults and overrides are valid\n".to_owned(),
             })
         }
         ConfigCommand::Show { sources, origin } => show(&sources.into(), origin, format),
@@ -50,6 +59,18 @@ pub async fn run(command: ConfigCommand, format: Format) -> Result<(), Failure> 
         ConfigCommand::Reload(api) => {
             let reloaded: Reloaded = Api::new(api.api).post("/api/v1/config/reload", &()).await?;
             out::show(format, &reloaded, describe_changes)
+        }
+    }
+}
+
+/// Without `--config` no file is read, which surprises users who have one in a conventional place.
+pub fn warn_of_unread_files(sources: &Sources) {
+    if sources.file.is_some() {
+        return;
+    }
+    for file in ["rookery.toml", local::SERVICE] {
+        if Path::new(file).is_file() {
+            out::say(&format!("warning: {file} exists but was not read: pass --config {file} to use it"));
         }
     }
 }
@@ -77,6 +98,7 @@ fn wrong(error: ConfigError) -> Failure {
 
 /// Errors come after the values, whose origins help to fix them.
 fn show(sources: &Sources, with_origin: bool, format: Format) -> Result<(), Failure> {
+    warn_of_unread_files(sources);
     let effective = sources.read().map_err(wrong)?;
     match format {
         Format::Table => out::print(&as_file(&effective, with_origin))?,
@@ -147,7 +169,7 @@ fn describe(running: &RunningConfig) -> String {
     });
     let mut text = out::table(["KEY", "VALUE", "AFTER RESTART", "A CHANGE TAKES", "ORIGIN"], rows);
     if let Some(error) = &running.error {
-        let _ = writeln!(text, "\nthe last reload changed nothing:");
+        let _ = writeln!(text, "\nthe last reload failed:");
         for line in error.lines() {
             let _ = writeln!(text, "{}", out::escaped(line));
         }
@@ -167,7 +189,7 @@ fn describe_changes(reloaded: &Reloaded) -> String {
     let waiting = reloaded.needs_restart.iter().map(|key| row(key, "after a restart"));
     let rows: Vec<_> = in_force.chain(waiting).collect();
     if rows.is_empty() {
-        return "nothing has changed\n".to_owned();
+        return "no changes\n".to_owned();
     }
     out::table(["KEY", "BEFORE", "AFTER", "IN FORCE"], rows)
 }

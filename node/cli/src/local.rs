@@ -11,7 +11,7 @@ use super::args::API_PORT;
 use super::dev;
 
 /// The configuration of the service that the packages install.
-const SERVICE: &str = "/etc/rookery/rookery.toml";
+pub const SERVICE: &str = "/etc/rookery/rookery.toml";
 
 /// A socket on which a node may listen.
 #[derive(Debug, PartialEq, Eq)]

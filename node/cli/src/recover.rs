@@ -12,7 +12,7 @@ use super::args::{Format, SourceArgs};
 use super::exit::{Exit, Failure};
 use super::{backup, config, out};
 
-/// What a stopped node has of its cluster, and the new cluster made from it.
+/// The state of a stopped node's data, and the cluster recovered from it.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(super) struct Recovery {
     /// The node's name.
@@ -46,7 +46,9 @@ pub(super) struct Recovery {
 }
 
 pub fn run(sources: SourceArgs, dry_run: bool, yes: bool, format: Format) -> Result<(), Failure> {
-    let loaded = config::load(&sources.into())?;
+    let sources = sources.into();
+    config::warn_of_unread_files(&sources);
+    let loaded = config::load(&sources)?;
     let config = loaded.config();
     let dir = DataDir::new(&config.node.data_dir);
     if let Some(note) = dir.sealed_recovery()? {
@@ -63,7 +65,7 @@ pub fn run(sources: SourceArgs, dry_run: bool, yes: bool, format: Format) -> Res
     if format == Format::Table {
         out::print(&describe(&recovery))?;
     }
-    out::confirm("Make a new cluster from this node's data? The old one must never run again.", yes)?;
+    out::confirm("Create a new cluster from this node's data? The old cluster must never run again.", yes)?;
     let address = config.advertised_peer().to_string();
     let (cluster, missing) = survivor.found_successor(config.node_name(), address).map_err(failed)?;
     if missing > 0 {
@@ -85,9 +87,9 @@ fn finish(dir: &DataDir, recovery: &Recovery, format: Format) -> Result<(), Fail
     let kept = recovery.kept.as_deref().unwrap_or(Path::new("before"));
     dir.install_successor(kept).map_err(|e| failed(StartError::Open(e)))?;
     out::say(&format!(
-        "{} is a cluster of its own now. Start it; other nodes join it with empty data directories, with a token from \
-         `rookery cluster token` or through the seeds in their configuration.\nIts old data is kept in {}: remove it \
-         when you are sure that nothing is missing.",
+        "{} is now a single-node cluster. Start it, then join other nodes with empty data directories, \
+         using a token from `rookery cluster token` or their configured seeds.\nIts old data is kept in \
+         {}: remove it once you have verified that nothing is missing.",
         out::printable(&recovery.node),
         kept.display()
     ));
@@ -109,7 +111,7 @@ fn check_owner(dir: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let what = format!(
-        "{} belongs to user {}, and this is user {me}: run this as its owner (sudo -u '#{}' …)",
+        "{} belongs to user {}, but you are user {me}: run this command as the owner (sudo -u '#{}' …)",
         dir.display(),
         metadata.uid(),
         metadata.uid()
@@ -171,12 +173,12 @@ fn describe(recovery: &Recovery) -> String {
     ];
     let table: String = rows.iter().map(|(name, value)| format!("{name:<9} {value}\n")).collect();
     let missing = if recovery.voted {
-        "What the other voters acknowledged after that without this node is missing."
+        "Any later writes that the other voters acknowledged without this node are missing."
     } else {
-        "This node was no voter: the latest acknowledged data may be missing."
+        "This node was not a voter: the latest acknowledged data may be missing."
     };
     format!(
-        "{table}\n{missing}\nIf other nodes are left, run this with --dry-run on each, and recover the one whose log \
-         ends in the\nhighest term and, if terms are equal, at the highest index. Clean sessions end.\n"
+        "{table}\n{missing}\nIf other nodes survive, run this with --dry-run on each, and recover the one \
+         with the highest term,\nthen the highest index. Clean sessions are discarded.\n"
     )
 }
