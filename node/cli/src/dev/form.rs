@@ -54,7 +54,7 @@ pub async fn form(nodes: &[Ports], folder: &Folder, timeout: Duration) -> Result
                 if peer.api.is_ready().await {
                     Ok(())
                 } else {
-                    Err(Failure::new(Exit::Unhealthy, "it does not serve yet"))
+                    Err(Failure::new(Exit::Unhealthy, "still starting"))
                 }
             })
             .await?;

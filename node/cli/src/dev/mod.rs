@@ -119,15 +119,15 @@ impl Cluster {
             let node = &mut self.nodes[exit.index];
             node.forget();
             let name = node.ports.name.clone();
-            let stays = if self.args.restart { "" } else { "; with --restart it would come back" };
-            out::say(&format!("{name} (pid {}) is gone: {}{stays}", exit.pid, exit.how));
+            let stays = if self.args.restart { "" } else { "; use --restart to restart nodes automatically" };
+            out::say(&format!("{name} (pid {}) exited: {}{stays}", exit.pid, exit.how));
             if self.args.restart {
                 tokio::time::sleep(RESTART_DELAY).await;
                 self.start(exit.index)?;
                 let pid = self.nodes[exit.index].pid().unwrap_or_default();
-                out::say(&format!("{name} was started again (pid {pid})"));
+                out::say(&format!("{name} restarted (pid {pid})"));
             } else if self.nodes.iter().all(|node| node.pid().is_none()) {
-                out::say("no node is left; Ctrl-C ends this");
+                out::say("all nodes have exited; press Ctrl-C to quit");
             }
         }
         Ok(())
@@ -166,11 +166,11 @@ impl Cluster {
         })?;
         if let (Format::Table, Some(first), Some(last)) = (format, ready.nodes.first(), ready.nodes.last()) {
             out::say(&format!(
-                "\nThe cluster serves. Try it from another terminal:\n  \
+                "\nDashboard: http://{}/\n\nThe cluster is ready. Try it from another terminal:\n  \
                  rookery mqtt sub --url mqtt://{} 'demo/#'\n  \
                  rookery mqtt pub --url mqtt://{} demo/hello world\n  \
                  rookery cluster status --api {}\nCtrl-C stops all nodes.",
-                first.mqtt, last.mqtt, first.api
+                first.api, first.mqtt, last.mqtt, first.api
             ));
         }
         Ok(())
@@ -180,14 +180,14 @@ impl Cluster {
         let node = &mut self.nodes[exit.index];
         node.forget();
         let log = self.folder.log_tail(&node.ports.name);
-        let message = format!("{} ended before the cluster served: {}\n{log}", node.ports.name, exit.how);
+        let message = format!("{} exited before the cluster was ready: {}\n{log}", node.ports.name, exit.how);
         Failure::new(Exit::Error, message)
     }
 
     fn explain(&self, failure: Failure) -> Failure {
         let logs = self.nodes.iter().map(|node| {
             let name = &node.ports.name;
-            format!("\nend of the log of {name}:\n{}", self.folder.log_tail(name))
+            format!("\nlast log lines from {name}:\n{}", self.folder.log_tail(name))
         });
         Failure::new(failure.exit, failure.message + &logs.collect::<String>())
     }
@@ -214,7 +214,7 @@ impl Cluster {
     }
 }
 
-/// What is printed when the cluster serves; programs rely on the names of its fields.
+/// Printed when the cluster is ready. Field names are stable.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct Ready {
     nodes: Vec<ReadyNode>,

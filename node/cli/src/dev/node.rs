@@ -49,8 +49,7 @@ impl Node {
         exits: mpsc::UnboundedSender<NodeExit>,
     ) -> Result<(), Failure> {
         let name = &self.ports.name;
-        let fail =
-            |error: std::io::Error| Failure::new(Exit::Error, format!("{name} cannot be started: {error}"));
+        let fail = |error: std::io::Error| Failure::new(Exit::Error, format!("cannot start {name}: {error}"));
         let mut command = Command::new(std::env::current_exe().map_err(fail)?);
         command.args(["serve", "--stop-on-stdin-close"]);
         for assignment in settings {
