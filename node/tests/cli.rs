@@ -1,9 +1,9 @@
 //! The program as users and scripts see it: what it prints to stdout and stderr, and its exit code.
 
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 fn rookery(args: &[&str]) -> Output {
@@ -40,6 +40,85 @@ fn free_address() -> String {
     listener.local_addr().expect("bound").to_string()
 }
 
+/// A running single-node `rookery dev`.
+struct Dev {
+    process: Child,
+    /// The dashboard's URL, as printed.
+    url: String,
+}
+
+impl Dev {
+    fn start(settings: &[String]) -> Self {
+        let process = command(&["dev", "--nodes", "1"])
+            .args(["mqtt", "ws", "api", "peer"].map(|kind| format!("--{kind}-port=0")))
+            .args(settings.iter().map(|setting| format!("--set={setting}")))
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("it runs");
+        let mut dev = Self { process, url: String::new() };
+        let lines = BufReader::new(dev.process.stderr.as_mut().expect("piped")).lines().map_while(Result::ok);
+        let banner: Vec<_> = lines.take_while(|line| !line.contains("Ctrl-C")).collect();
+        let url = banner.iter().find_map(|line| line.strip_prefix("Dashboard: "));
+        dev.url.push_str(url.unwrap_or_else(|| panic!("no dashboard in {banner:#?}")));
+        dev
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        Command::new("kill").arg(self.process.id().to_string()).status().expect("kill runs");
+        self.process.wait().expect("it exits");
+    }
+}
+
+#[test]
+fn dev_prints_the_url_of_the_dashboard() {
+    let dev = Dev::start(&[]);
+    let address = dev.url.strip_prefix("http://").expect("a URL").trim_end_matches('/');
+    let mut stream = std::net::TcpStream::connect(address).expect("connected");
+    write!(stream, "GET / HTTP/1.0\r\nHost: {address}\r\nAccept: text/html\r\n\r\n").expect("sent");
+    let response = std::io::read_to_string(stream).expect("a response");
+    assert!(response.contains("<html"), "{response}");
+}
+
+#[test]
+fn flow_test_reads_samples_in_common_encodings() {
+    let dev = Dev::start(&[]);
+    let samples = file("");
+    let path = samples.path().to_str().expect("a path");
+    let test = |bytes: &[u8]| {
+        std::fs::write(path, bytes).expect("written");
+        rookery(&["flow", "test", "SELECT topic FROM \"#\"", path, "--api", &dev.url])
+    };
+    // In UTF-16, the first topic contains the bytes of a line feed at an odd offset.
+    let rows = "{\"topic\":\"一ਅ一\"}\n{\"topic\":\"b\"}\n";
+    for newline in ["\n", "\r\n", "\r", "\n\n"] {
+        let text = format!("\u{feff}{}", rows.trim_end().replace('\n', newline));
+        let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<_>>();
+        for bytes in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            let output = test(&bytes);
+            assert_eq!((code(&output), stdout(&output)), (Some(0), rows), "{}", stderr(&output));
+        }
+    }
+    assert!(stderr(&test(b"\n\n{\"topic\":\"\xe4\"}")).contains("line 3 is not UTF-8"));
+    assert!(stderr(&test(&vec![b' '; 9 << 20])).contains("line 1 exceeds"));
+}
+
+#[test]
+fn a_configuration_file_that_is_not_read_is_pointed_out() {
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::write(dir.path().join("rookery.toml"), "not [ toml").expect("written");
+    let run = |args: &[&str]| command(args).current_dir(&dir).output().expect("it runs");
+    assert!(stdout(&run(&["config", "check"])).starts_with("no configuration file was read"));
+    for args in [&["config", "check"][..], &["config", "show"], &["cluster", "recover", "--dry-run"]] {
+        assert!(stderr(&run(args)).contains("pass --config rookery.toml"), "{args:?}");
+        let named = run(&[args, &["--config", "rookery.toml"]].concat());
+        assert_eq!(code(&named), Some(2));
+        assert!(!stderr(&named).contains("not read"), "{}", stderr(&named));
+    }
+}
+
 #[test]
 fn the_example_is_a_valid_configuration() {
     let example = rookery(&["config", "example"]);
@@ -48,9 +127,12 @@ fn the_example_is_a_valid_configuration() {
     let file = file(stdout(&example));
     let path = file.path().to_str().expect("a path");
     let check = rookery(&["config", "check", "--config", path]);
-    assert_eq!((code(&check), stdout(&check)), (Some(0), "the configuration is good\n"));
+    assert_eq!(
+        (code(&check), stdout(&check)),
+        (Some(0), format!("{path}: configuration is valid\n").as_str())
+    );
     let json = rookery(&["config", "check", "--config", path, "--set", "node.name=n7", "-o", "json"]);
-    assert_eq!(stdout(&json), "{\"ok\":true,\"node\":\"n7\"}\n");
+    assert_eq!(stdout(&json), format!("{{\"ok\":true,\"node\":\"n7\",\"file\":\"{path}\"}}\n"));
 }
 
 #[test]
@@ -135,7 +217,7 @@ fn a_scram_user_is_made_from_a_password_in_a_file_or_on_stdin() {
     assert!(stdout(&output).starts_with(start), "{}", stdout(&output));
 
     for (name, password, said) in [
-        ("", "x", "the user name is empty"),
+        ("", "x", "the username is empty"),
         ("#a", "x", "cannot begin with '#'"),
         ("a", "\n", "the password is empty"),
         ("a", "a\tb", "the password has characters"),
@@ -152,7 +234,7 @@ fn a_scram_user_is_made_from_a_password_in_a_file_or_on_stdin() {
 fn the_long_help_documents_the_exit_codes() {
     let output = rookery(&["--help"]);
     assert_eq!(code(&output), Some(0));
-    assert!(stdout(&output).contains("5  refused, because it would cost quorum"), "{}", stdout(&output));
+    assert!(stdout(&output).contains("5  refused: would lose quorum"), "{}", stdout(&output));
 }
 
 #[test]
@@ -199,7 +281,7 @@ fn dev_says_what_it_ignores() {
         "warning: the environment variable ROOKERY_LISTENERS_TCP_BIND has no effect",
         "warning: the environment variable ROOKERY__API__BIND is ignored: use --api-port",
         "warning: --set node.data_dir is ignored: use --data-dir",
-        "auth.chain: names jwt",
+        "auth.chain: includes jwt",
     ] {
         assert!(stderr(&output).contains(said), "{said}: {}", stderr(&output));
     }
@@ -325,7 +407,7 @@ fn every_command_has_a_manual_page() {
     let read = |name: &str| std::fs::read_to_string(dir.join(name)).expect(name);
     let main = rookery(&["man"]);
     assert_eq!(stdout(&main), read("rookery.1"));
-    assert!(stdout(&main).contains("5  refused, because it would cost quorum"), "{}", stdout(&main));
+    assert!(stdout(&main).contains("5  refused: would lose quorum"), "{}", stdout(&main));
     assert!(stdout(&main).contains("rookery\\-cluster(1)"), "{}", stdout(&main));
     assert!(read("rookery-cluster-token.1").contains("[default: 1h]"));
     assert!(read("rookery-cluster-status.1").contains("ROOKERY_API"));

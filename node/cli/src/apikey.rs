@@ -21,7 +21,7 @@ pub async fn run(command: ApiKeyCommand, format: Format) -> Result<(), Failure> 
             let request = ApiKeyRequest { name, role, topic, for_s: r#for.map(|time| time.as_secs().max(1)) };
             let made: NewApiKey = Api::new(api.api).post(PATH, &request).await?;
             out::say(&format!(
-                "added the API key {} with the role {role}; it is shown only this once:",
+                "added API key {} with role {role}; it will not be shown again:",
                 made.key.name
             ));
             out::show(format, &made, |made| format!("{}\n", made.secret))

@@ -55,7 +55,7 @@ pub async fn run(args: BackupArgs, format: Format) -> Result<(), Failure> {
             out::say(&format!("{}: {bytes} bytes", file.display()));
             out::done(format, &Saved { file, bytes })
         }
-        (None, None) => Err(Failure::new(Exit::Usage, "name the file to write, or - for stdout")),
+        (None, None) => Err(Failure::new(Exit::Usage, "specify an output file, or - for stdout")),
     }
 }
 
@@ -94,7 +94,7 @@ async fn download(api: &Api, file: &Path) -> Result<(Partial, Header, u64), Fail
     let partial = Partial(path);
     let mut backup = api.download("/api/v1/backup").await?;
     let bytes = copy(&mut backup, &mut to).await.map_err(|failure| Failure {
-        message: format!("no backup was made: {}: {}", partial.0.display(), failure.message),
+        message: format!("backup failed: {}: {}", partial.0.display(), failure.message),
         ..failure
     })?;
     to.sync_all().map_err(with_path(&partial.0))?;
@@ -109,9 +109,10 @@ async fn download(api: &Api, file: &Path) -> Result<(Partial, Header, u64), Fail
 async fn save(api: &Api, file: &Path, overwrite: bool) -> Result<u64, Failure> {
     let is_free = || match overwrite || fs::symlink_metadata(file).is_err() {
         true => Ok(()),
-        false => {
-            Err(Failure::new(Exit::Usage, format!("{} exists; --overwrite replaces it", file.display())))
-        }
+        false => Err(Failure::new(
+            Exit::Usage,
+            format!("{} exists; use --overwrite to replace it", file.display()),
+        )),
     };
     is_free()?;
     let (partial, _, bytes) = download(api, file).await?;

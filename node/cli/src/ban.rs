@@ -12,7 +12,7 @@ use super::out;
 /// Bans per request.
 const PAGE: usize = 1_000;
 
-/// Who is banned, or was.
+/// The subject of a ban.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Who {
     /// client, user or address.

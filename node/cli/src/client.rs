@@ -129,8 +129,9 @@ impl Api {
         let way = self.node().await;
         if way.endpoint.stands_in && method != Method::GET && changes_one_node(path) {
             let meant = self.given.endpoint.address();
-            let what =
-                format!("no node answers at {meant}, and this changes a single node: name it with --api");
+            let what = format!(
+                "cannot reach {meant}, and this command affects a single node: specify it with --api"
+            );
             return Err(Failure::new(Exit::Unhealthy, what));
         }
         let (status, bytes) = self.send(way, method, path, body).await?;
@@ -163,7 +164,7 @@ impl Api {
         let found = match tokio::time::timeout(PROBE, self.given.is_closed()).await {
             Ok(Ok(true)) => Some(Endpoint::from(socket).into()),
             Ok(Err(_)) => {
-                out::say(&format!("no node answers at {asked}: asking {}", socket.path.display()));
+                out::say(&format!("cannot reach {asked}: falling back to {}", socket.path.display()));
                 Some(Endpoint::from(socket).into())
             }
             // It answers without a key, or is slow: asking another node would not help.
@@ -187,7 +188,7 @@ impl Api {
 
     fn timed_out(&self, way: &NodeEndpoint) -> Failure {
         let address = way.endpoint.address();
-        let message = format!("{address} did not answer in {} s", self.timeout.as_secs());
+        let message = format!("request to {address} timed out after {} s", self.timeout.as_secs());
         Failure::new(Exit::Timeout, message)
     }
 
@@ -233,7 +234,8 @@ impl NodeEndpoint {
     }
 
     fn unexpected_response(&self, status: StatusCode) -> Failure {
-        let message = format!("{} does not answer like a Rookery node ({status})", self.endpoint.address());
+        let message =
+            format!("unexpected response from {} ({status}): is it a Rookery node?", self.endpoint.address());
         Failure::new(Exit::Error, message)
     }
 
@@ -244,7 +246,7 @@ impl NodeEndpoint {
         }
         Failure::new(
             Exit::Unhealthy,
-            format!("no answer from the node at {}: {cause}", self.endpoint.address()),
+            format!("cannot reach the node at {}: {cause}", self.endpoint.address()),
         )
     }
 }
@@ -269,7 +271,7 @@ impl Download {
     pub async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         match tokio::time::timeout(STALL, self.body.next()).await {
             Ok(piece) => piece.transpose().map_err(|error| {
-                let message = format!("the response of {} is incomplete: {error}", self.from);
+                let message = format!("incomplete response from {}: {error}", self.from);
                 Failure::new(Exit::Unhealthy, message)
             }),
             Err(_) => {

@@ -33,7 +33,7 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
     match command {
         ClusterCommand::Init { api, restore, wait, timeout } => {
             if wait {
-                wait_until(&Api::new(api.api.clone()), "started", timeout, |_| None).await?;
+                wait_until(&Api::new(api.api.clone()), "the node has started", timeout, |_| None).await?;
             }
             let status = match restore {
                 None => Api::new(api.api).post("/api/v1/cluster/init", &json!({})).await?,
@@ -56,7 +56,8 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
         ClusterCommand::Status { api, wait, nodes, timeout } => {
             let api = Api::new(api.api);
             let status = if wait {
-                wait_until(&api, "healthy", timeout, |status| unhealthy_reason(status, nodes)).await?
+                wait_until(&api, "the cluster is healthy", timeout, |status| unhealthy_reason(status, nodes))
+                    .await?
             } else {
                 fetch(&api).await?
             };
@@ -76,7 +77,7 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
             let status = fetch(&api).await?;
             warn_of_two_voters(&status, &status.node);
             let question =
-                format!("Remove {} from its cluster for good, and end all its connections?", status.node);
+                format!("Permanently remove {} from its cluster and close all its connections?", status.node);
             out::confirm(&question, yes)?;
             api.post::<()>("/api/v1/cluster/leave", &json!({})).await?;
             out::say(&format!("{} has left the cluster", status.node));
@@ -89,7 +90,7 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
             warn_of_two_voters(&fetch(&api).await?, &found.name);
             let name = out::printable(&found.name);
             let at_risk = if force { ", even if that loses acknowledged data" } else { "" };
-            out::confirm(&format!("Remove {name} from the cluster for good{at_risk}?"), yes)?;
+            out::confirm(&format!("Permanently remove {name} from the cluster{at_risk}?"), yes)?;
             api.post::<()>("/api/v1/cluster/forget", &ForgetRequest { node, force }).await?;
             out::say(&format!("{name} is no longer a member"));
             out::done(format, &out::Removed { removed: found.name })
@@ -97,17 +98,17 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
         ClusterCommand::Recover { sources, dry_run, yes } => recover::run(sources, dry_run, yes, format),
         ClusterCommand::RotateCa { api, force, yes } => {
             if force {
-                out::confirm("Continue without members that do not answer?", yes)?;
+                out::confirm("Continue without unreachable members?", yes)?;
             }
             let ca = rotate(&api.api, force).await?;
-            out::say("the cluster's CA is replaced; older tokens are no longer valid");
+            out::say("rotated the cluster CA; older tokens are no longer valid");
             out::show(format, &ca, ca_table)
         }
         ClusterCommand::TransferLeader { api, to } => {
             let request = TransferRequest { to };
             let leader: NewLeader =
                 Api::new(api.api).post("/api/v1/cluster/transfer-leader", &request).await?;
-            out::say(&format!("{} is the leader now", leader.leader));
+            out::say(&format!("{} is now the leader", leader.leader));
             out::show(format, &leader, |leader| format!("{}\n", leader.leader))
         }
     }
@@ -169,8 +170,8 @@ pub(super) async fn fetch(api: &Api) -> Result<ClusterStatus, Failure> {
 /// Why the cluster is not healthy with at least `nodes` members; `None` if it is.
 fn unhealthy_reason(status: &ClusterStatus, nodes: usize) -> Option<String> {
     if status.cluster_id.is_none() {
-        let what =
-            "use `rookery cluster init` or `join`; if it forms one by itself, /readyz says what it waits for";
+        let what = "use `rookery cluster init` or `join`; with automatic formation, /readyz shows what it is waiting \
+             for";
         return Some(format!("{} is not in a cluster yet: {what}", status.node));
     }
     if status.members.len() < nodes {
@@ -199,7 +200,7 @@ async fn wait_until(
             Err(failure) => failure.message,
         };
         if env::now() >= deadline {
-            return Err(Failure::new(Exit::Timeout, format!("not {wanted} in time: {why}")));
+            return Err(Failure::new(Exit::Timeout, format!("timed out waiting until {wanted}: {why}")));
         }
         tokio::time::sleep(POLL).await;
     }
@@ -220,7 +221,8 @@ fn read_token(file: Option<&Path>) -> Result<String, Failure> {
     }
     match &*String::from_utf8_lossy(&text::secret(&token)) {
         "" => {
-            let message = format!("no token: give --token-file FILE, --token-file - or {TOKEN_VARIABLE}");
+            let message =
+                format!("a token is required: use --token-file FILE, --token-file - or {TOKEN_VARIABLE}");
             Err(Failure::new(Exit::Usage, message))
         }
         token => Ok(token.to_owned()),
@@ -242,8 +244,8 @@ fn describe(status: &ClusterStatus) -> String {
     )
 }
 
-const TWO_VOTERS: &str =
-    "while either is down, nothing is acknowledged. With a third node, any one may fail.";
+const TWO_VOTERS: &str = "if either is down, quorum is lost and nothing is acknowledged. Add a third node to tolerate one \
+     failure.";
 
 /// Warns if two voters are left without `leaving`. (A cluster that grows to two nodes has one voter.)
 pub(super) fn warn_of_two_voters(status: &ClusterStatus, leaving: &str) {
@@ -276,8 +278,8 @@ fn advice(status: &ClusterStatus) -> Option<String> {
     let asked = out::printable(&status.node);
     if up.len() >= majority {
         return Some(format!(
-            "{asked} knows no leader. An election takes a second or two; if this persists, ask another node (--api) \
-             whether it knows one, and repair the network between them."
+            "{asked} sees no leader. An election takes a second or two; if this persists, query another node \
+             (--api) and check the network between them."
         ));
     }
     let names: Vec<String> = down.iter().map(|m| out::printable(&m.name)).collect();
@@ -286,10 +288,10 @@ fn advice(status: &ClusterStatus) -> Option<String> {
         more => more.to_string(),
     };
     Some(format!(
-        "There is no leader: {asked} reaches {} of {} voters, itself included, and a majority is {majority}. Until \
-         then nothing is acknowledged.\nStart {missing} of the others again ({}) with their data, or repair the \
-         network to them.\nOnly if most disks are lost for good: `rookery cluster recover` makes a new cluster from \
-         one node's data.",
+        "There is no leader: {asked} reaches {} of {} voters, including itself, but a quorum is \
+         {majority}. Nothing is acknowledged without a quorum.\nRestart {missing} of the others ({}) with \
+         their data, or restore connectivity.\nOnly if most disks are permanently lost: `rookery cluster \
+         recover` creates a new cluster from one node's data.",
         up.len(),
         voters.len(),
         names.join(", "),
@@ -299,7 +301,7 @@ fn advice(status: &ClusterStatus) -> Option<String> {
 /// For listings that do not show it themselves.
 pub(super) fn warn_without_leader(has_leader: bool) {
     if !has_leader {
-        out::say("no leader is known; `rookery cluster status` says what to do");
+        out::say("no leader is known; see `rookery cluster status`");
     }
 }
 
@@ -420,19 +422,19 @@ mod tests {
         assert_eq!(advice(&status(None, &[])), None, "not in a cluster yet");
         assert_eq!(advice(&status(Some("n2"), &[("n1", up), ("n2", up), ("n3", down)])), None);
         let two = advice(&status(Some("n2"), &[("n1", up), ("n2", up)])).expect("advice");
-        assert!(two.contains("while either is down, nothing is acknowledged"), "{two}");
+        assert!(two.contains("if either is down, quorum is lost"), "{two}");
         let mut grown = status(Some("n2"), &[("n1", up), ("n2", up)]);
         grown.members[0].role = Role::Learner;
         assert_eq!(advice(&grown), None, "only one of them votes");
         assert_eq!(advice(&status(Some("n1"), &[("n1", up)])), None, "a single node");
         let two_dead = advice(&status(None, &[("n1", up), ("n2", down), ("n3", down)])).expect("advice");
         assert!(
-            two_dead.contains("n1 reaches 1 of 3 voters, itself included, and a majority is 2"),
+            two_dead.contains("n1 reaches 1 of 3 voters, including itself, but a quorum is 2"),
             "{two_dead}"
         );
-        assert!(two_dead.contains("Start one of the others again (n2, n3)"), "{two_dead}");
+        assert!(two_dead.contains("Restart one of the others (n2, n3)"), "{two_dead}");
         let cut_off = advice(&status(None, &[("n1", up), ("n2", up), ("n3", down)])).expect("advice");
-        assert!(cut_off.contains("n1 knows no leader"), "{cut_off}");
+        assert!(cut_off.contains("n1 sees no leader"), "{cut_off}");
     }
 
     #[test]

@@ -99,7 +99,7 @@ impl Service<Uri> for UnixConnector {
         Box::pin(async move {
             let stream = UnixStream::connect(path).await?;
             if owner.is_some_and(|owner| stream.peer_cred().map_or(true, |peer| peer.uid() != owner)) {
-                return Err(std::io::Error::other("another user listens on the socket now"));
+                return Err(std::io::Error::other("the socket is now owned by another user"));
             }
             Ok(TokioIo::new(stream))
         })

@@ -28,19 +28,16 @@ pub enum Exit {
 impl Exit {
     /// Every code with its meaning.
     pub const ALL: [(Self, &str); 10] = [
-        (Self::Ok, "done"),
+        (Self::Ok, "success"),
         (Self::Error, "error"),
-        (Self::Usage, "wrong usage or configuration"),
+        (Self::Usage, "invalid usage or configuration"),
         (Self::NotFound, "not found"),
         (Self::Unhealthy, "unhealthy: node unreachable, no leader, no quorum, or members down"),
-        (
-            Self::Unsafe,
-            "refused, because it would cost quorum or acknowledged data, or leave a member behind",
-        ),
+        (Self::Unsafe, "refused: would lose quorum or acknowledged data, or leave a member behind"),
         (Self::Timeout, "timed out"),
         (Self::Unauthorized, "unauthorized"),
-        (Self::Broken, "a check found something acknowledged that was lost, duplicated or out of order"),
-        (Self::Removed, "this node was removed from its cluster, and has to join it anew"),
+        (Self::Broken, "a check found acknowledged messages lost, duplicated or out of order"),
+        (Self::Removed, "this node was removed from its cluster and must rejoin"),
     ];
 
     /// The table in the long help.

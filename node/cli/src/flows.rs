@@ -58,7 +58,7 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
             {
                 warn(&[format!("discarded {waiting} waiting messages and {dead_letters} dead letters")]);
             }
-            out::say(&format!("{} is removed", out::printable(&name)));
+            out::say(&format!("removed {}", out::printable(&name)));
             out::done(format, &out::Removed { removed: name })
         }
         FlowCommand::Test { api, flow, file, topic, payload, client_id, to, options } => {
@@ -288,7 +288,7 @@ fn describe(details: &FlowDetails) -> String {
 
 fn changes(FlowsImported { set, removed, .. }: &FlowsImported) -> String {
     if set.is_empty() && removed.is_empty() {
-        return "nothing has changed\n".to_owned();
+        return "no changes\n".to_owned();
     }
     let row = |name: &String, change: &str| [name.clone(), change.to_owned()];
     let set = set.iter().map(|name| row(name, "set"));

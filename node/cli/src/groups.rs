@@ -15,7 +15,7 @@ use super::out;
 pub(super) struct Group {
     name: String,
     subscriptions: Vec<String>,
-    /// Names of users.
+    /// Usernames.
     members: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ pub async fn run(command: GroupsCommand, format: Format) -> Result<(), Failure> 
         }
         GroupsCommand::Rm { api, group } => {
             Api::new(api.api).delete::<()>(&path(&group)).await?;
-            out::say(&format!("{} is removed", out::printable(&group)));
+            out::say(&format!("removed {}", out::printable(&group)));
             out::done(format, &out::Removed { removed: group })
         }
         GroupsCommand::Join { api, group, users } => {

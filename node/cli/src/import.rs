@@ -37,7 +37,7 @@ pub(super) struct Report {
     flows: Vec<FlowReport>,
     /// TOML for each node's configuration file, which the import does not change.
     config: String,
-    /// What is not carried over as it is.
+    /// Items that cannot be imported unchanged.
     notes: Vec<Note>,
     /// Why --apply would be refused.
     conflicts: Vec<String>,
@@ -84,7 +84,7 @@ pub async fn run(args: ImportArgs, format: Format) -> Result<(), Failure> {
     let existing = match existing(&api, &flows).await {
         // The preview is most useful before a cluster exists.
         Err(failure) if failure.exit == Exit::Unhealthy && !args.apply => {
-            out::say("warning: no cluster answers, so this shows an import into an empty one");
+            out::say("warning: the cluster is unreachable; showing an import into an empty cluster");
             Existing::default()
         }
         existing => existing?,
@@ -159,8 +159,7 @@ fn compare_flows(
         if current
             .is_some_and(|current| Definition { paused: definition.paused, ..current.clone() } != definition)
         {
-            let what =
-                format!("the cluster has another flow called {name}: remove that one to import this one");
+            let what = format!("a different flow named {name} already exists: remove it to import this one");
             plan.notes.add(NoteKind::Skipped, &plan.flows[&name].at, what);
         }
         FlowReport { exists: current.is_some(), name, definition }
@@ -174,7 +173,7 @@ fn write_config(path: &Path, config: &str) -> Result<(), Failure> {
         Ok(()) => return Ok(()),
         Err(error) if error.kind() != ErrorKind::AlreadyExists => error.to_string(),
         Err(_) if std::fs::read(path).is_ok_and(|bytes| bytes == config.as_bytes()) => return Ok(()),
-        Err(_) => "exists with other content: name a new file, and merge the two".to_owned(),
+        Err(_) => "already exists with different content: choose a new file, then merge the two".to_owned(),
     };
     Err(Failure::new(Exit::Usage, format!("{}: {what}\nnothing was imported", path.display())))
 }
@@ -240,21 +239,21 @@ fn describe(report: &Report) -> String {
     };
     section("Files", &report.files);
     let UserReport { added, replaced, kept } = &report.users;
-    let users = [("new", added), ("password replaced", replaced), ("already there, password kept", kept)];
+    let users = [("new", added), ("password replaced", replaced), ("already present, password kept", kept)];
     let users = users.into_iter().filter(|(_, names)| !names.is_empty()).map(|(what, names)| {
         let more = if names.len() > NAMES_SHOWN { ", …" } else { "" };
         format!("{} {what}: {}{more}", names.len(), names[..names.len().min(NAMES_SHOWN)].join(", "))
     });
     section("Users", &users.collect::<Vec<_>>());
     let (rules, others) = match report.sets_rules {
-        true => ("Rules", "Rules of the cluster that these replace"),
-        false => ("Rules, already there", "Other rules of the cluster, which stay in force"),
+        true => ("Rules", "Existing rules to be replaced"),
+        false => ("Rules, already present", "Other existing rules, which remain in effect"),
     };
     section(rules, report.rules.as_deref().unwrap_or_default());
     section(others, &report.other_rules);
     section("Flows", &report.flows.iter().map(describe_flow).collect::<Vec<_>>());
     let config: Vec<String> = report.config.lines().map(str::to_owned).collect();
-    section("Configuration, for you to add to each node's file (--config-out saves it)", &config);
+    section("Configuration to add to each node's file (save it with --config-out)", &config);
     section("To review", &report.notes.iter().map(ToString::to_string).collect::<Vec<_>>());
     section("--apply would be refused", &report.conflicts);
     let changes =
@@ -269,7 +268,7 @@ fn describe(report: &Report) -> String {
 fn describe_flow(FlowReport { name, exists, definition }: &FlowReport) -> String {
     let Definition { sql, to, with, from, from_with, paused, .. } = definition;
     let state = match (exists, paused) {
-        (true, _) => " (already there)",
+        (true, _) => " (already present)",
         (false, true) => " (paused)",
         (false, false) => "",
     };

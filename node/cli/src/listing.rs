@@ -84,7 +84,7 @@ pub fn ensure_complete(unanswered: &[String]) -> Result<(), Failure> {
         return Ok(());
     }
     let who = unanswered.iter().map(|node| out::printable(node)).collect::<Vec<_>>().join(", ");
-    let message = format!("no answer from {who}: what only they know of is missing");
+    let message = format!("no response from {who}: results may be incomplete");
     Err(Failure::new(Exit::Unhealthy, message))
 }
 
@@ -106,6 +106,6 @@ mod tests {
         listing.note(vec!["n3".to_owned()]);
         let failure = listing.ensure_complete().expect_err("incomplete");
         assert_eq!(failure.exit, Exit::Unhealthy);
-        assert!(failure.message.starts_with("no answer from n2, n3:"), "{failure}");
+        assert!(failure.message.starts_with("no response from n2, n3:"), "{failure}");
     }
 }

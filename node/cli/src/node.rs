@@ -44,7 +44,7 @@ pub async fn run(command: NodeCommand, format: Format) -> Result<(), Failure> {
             let mut info: NodeInfo = api.post(&path(&or_self(node), "/drain"), &request).await?;
             let name = out::printable(&info.name);
             let rate_per_s = info.draining.map_or(0, |drain| drain.rate_per_s);
-            out::say(&format!("{name} disconnects its {} clients, {rate_per_s} a second", info.clients));
+            out::say(&format!("draining {name}: {} clients at {rate_per_s} per second", info.clients));
             if wait {
                 info = wait_until_drained(&api, info, timeout).await?;
                 out::say(&format!("{name} has no clients left"));
@@ -69,7 +69,7 @@ pub async fn run(command: NodeCommand, format: Format) -> Result<(), Failure> {
             let name = out::printable(&info.name);
             out::confirm(
                 &format!(
-                    "Remove {name} from the cluster for good, and disconnect its {} clients?",
+                    "Permanently remove {name} from the cluster and disconnect its {} clients?",
                     info.clients
                 ),
                 yes,
@@ -98,14 +98,14 @@ async fn wait_until_drained(api: &Api, mut info: NodeInfo, timeout: Duration) ->
     while info.clients > 0 {
         if info.draining.is_none() {
             let message = format!(
-                "{} no longer drains: it was undrained, or has restarted",
+                "{} is no longer draining: it was undrained or restarted",
                 out::printable(&info.name)
             );
             return Err(Failure::new(Exit::Error, message));
         }
         if env::now() >= deadline {
             let message = format!(
-                "{} still has {} clients after {} s, and keeps draining; `rookery node undrain` ends that",
+                "{} still has {} clients after {} s and is still draining; cancel with `rookery node undrain`",
                 out::printable(&info.name),
                 info.clients,
                 timeout.as_secs()

@@ -46,7 +46,7 @@ pub fn file(format: Format, kind: &str, text: &str) -> Result<(), Failure> {
     match format {
         Format::Table => print(text),
         Format::Json => {
-            Err(Failure::new(Exit::Usage, format!("this prints {kind}, not JSON: leave out -o json")))
+            Err(Failure::new(Exit::Usage, format!("this command prints {kind}, not JSON: omit -o json")))
         }
     }
 }

@@ -57,7 +57,7 @@ fn normalized(bytes: &[u8]) -> Vec<u8> {
     let Ok(text) = text::decode(bytes) else { return bytes.strip_suffix(b"\n").unwrap_or(bytes).to_vec() };
     let password = text.trim_matches('\n');
     if password != password.trim() {
-        out::say("warning: the password begins or ends with a blank, which is part of it");
+        out::say("warning: the password includes leading or trailing whitespace");
     }
     password.as_bytes().to_vec()
 }

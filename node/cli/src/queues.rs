@@ -224,7 +224,10 @@ fn describe_dead(letter: &DeadLetter, payload: &[u8]) -> String {
     rows.extend(
         properties.user_properties.iter().map(|(name, value)| ("property", format!("{name}: {value}"))),
     );
-    rows.push(("payload", std::str::from_utf8(payload).unwrap_or("not text; --raw writes it").to_owned()));
+    rows.push((
+        "payload",
+        std::str::from_utf8(payload).unwrap_or("binary; use --raw to print it").to_owned(),
+    ));
     out::fields(rows)
 }
 

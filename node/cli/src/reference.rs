@@ -18,31 +18,31 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference"
 const SCHEMAS: &str = "cli-output";
 const WRITE: &str = "WRITE_PAGE=1 cargo test -p rookery-cli reference";
 
-const HEAD: &str = "# Command line
+const HEAD: &str = "# CLI reference
 
-`rookery` is node, operator's tool and MQTT client in one program. `rookery COMMAND --help` says what is here, `rookery
-man` is a manual page, and `rookery completions SHELL` has the shell complete commands and options. This page is written
-from the code: after a change, `WRITE_PAGE=1 cargo test -p rookery-cli reference` writes it anew.
+<!-- Generated. To update: WRITE_PAGE=1 cargo test -p rookery-cli reference -->
 
-Of all commands: [which node is asked](#which-node-is-asked), [output for scripts](#output-for-scripts),
-[exit codes](#exit-codes) and [environment variables](#environment).
+The `rookery` binary is the broker, the admin tool and an MQTT client. This reference is also available from
+`rookery COMMAND --help` and `rookery man`. For shell completion, use `rookery completions SHELL`.
+
+See also [API options](#api-options), [scripting](#scripting), [exit codes](#exit-codes),
+[environment variables](#environment) and the [error reference](errors.md).
 ";
 
 const FOR_PROGRAMS: &str = "
-## Output for scripts
+## Scripting
 
-Data goes to stdout, everything else to stderr: progress, questions and what went wrong. Tables are for people and may
-change with a release. With `-o json` a command prints one JSON document on one line; one that shows messages or
-events as they come prints a document for each, on a line of its own. Every command below names the JSON schema
-(2020-12) of what it prints. Later releases may add fields, so a script should ignore those that it does not know.
+Data goes to stdout; progress, prompts and errors go to stderr. Table output may change between releases. With
+`-o json`, a command prints one JSON document on a single line; streaming commands print JSON Lines. Each command below
+links to the JSON Schema (2020-12) of its output. Later releases may add fields, so ignore unknown ones.
 
-Commands ask before something that cannot be undone, if there is a terminal. `--yes` skips the question.
+On a terminal, irreversible operations prompt for confirmation. `--yes` skips the prompt.
 
 <!-- sh
 rookery dev      # until Ctrl-C
 -->
 <!-- text
-The cluster serves. Try it from another terminal:
+The cluster is ready. Try it from another terminal:
 -->
 ```sh
 rookery cluster status -o json | jq -r '.members[] | select(.state == \"down\") | .name'
@@ -52,21 +52,18 @@ rookery cluster status -o json | jq -r '.members[] | select(.state == \"down\") 
 const VARIABLES: &str = "
 ## Environment
 
-Secrets are never arguments, which everyone on the machine can read: they come from files, from stdin or from here.
+Secrets are read from files, stdin or the environment, never from arguments, which other local users can see.
 
-| variable | |
+| Variable | Description |
 |---|---|
 ";
 
 /// Variables without an option, since everyone can read arguments.
 const SECRETS: [(&str, &str); 4] = [
-    (endpoint::KEY_VARIABLE, "An API key, if `--api-token-file` names none."),
-    (cluster::TOKEN_VARIABLE, "The token of `rookery cluster join`, if `--token-file` names none."),
-    (password::VARIABLE, "The password of MQTT clients, if `--password-file` names none."),
-    (
-        "ROOKERY__SECTION__KEY",
-        "A key of the configuration, such as `ROOKERY__LOG__LEVEL`: `rookery config example` has them all.",
-    ),
+    (endpoint::KEY_VARIABLE, "API key, unless `--api-token-file` is given."),
+    (cluster::TOKEN_VARIABLE, "Token for `rookery cluster join`, unless `--token-file` is given."),
+    (password::VARIABLE, "MQTT password, unless `--password-file` is given."),
+    ("ROOKERY__SECTION__KEY", "Sets a [configuration key](configuration.md), such as `ROOKERY__LOG__LEVEL`."),
 ];
 
 /// All commands, as the help has them.
@@ -142,10 +139,10 @@ fn row(page: &mut String, arg: &Arg) {
         what.push('.');
     }
     if let Some(variable) = arg.get_env() {
-        let _ = write!(what, " Also `{}`.", variable.to_string_lossy());
+        let _ = write!(what, " Env: `{}`.", variable.to_string_lossy());
     }
     if matches!(arg.get_action(), ArgAction::Append) && !arg.is_positional() {
-        what += " May be given several times.";
+        what += " Repeatable.";
     }
     let defaults =
         if takes_value && !arg.is_hide_default_value_set() { arg.get_default_values() } else { &[] };
@@ -155,7 +152,7 @@ fn row(page: &mut String, arg: &Arg) {
 }
 
 fn table<'a>(page: &mut String, args: impl Iterator<Item = &'a Arg>) {
-    page.push_str("\n| | default | |\n|---|---|---|\n");
+    page.push_str("\n| Argument | Default | Description |\n|---|---|---|\n");
     args.for_each(|arg| row(page, arg));
 }
 
@@ -195,13 +192,13 @@ fn verb(page: &mut String, command: &Command, level: &str) {
     }
     let mut notes = Vec::new();
     if !asked.is_empty() {
-        notes.push("Takes the [options that say which node is asked](#which-node-is-asked).".to_owned());
+        notes.push("Accepts [API options](#api-options).".to_owned());
     }
     let prints = VERBS.iter().find(|(verb, _)| *verb == name).map(|(_, prints)| prints);
     let schema = format!("[schema]({})", schema_file(name));
     match prints {
         Some(Prints::Document(_)) => notes.push(format!("JSON: {schema}.")),
-        Some(Prints::Lines(_)) => notes.push(format!("JSON, a document a line: {schema}.")),
+        Some(Prints::Lines(_)) => notes.push(format!("JSON Lines: {schema}.")),
         Some(Prints::File(kind)) => notes.push(format!("Prints {kind}, not JSON.")),
         Some(Prints::Nothing) | None => {}
     }
@@ -214,7 +211,7 @@ fn verb(page: &mut String, command: &Command, level: &str) {
 fn page() -> String {
     let root = root();
     let mut page = HEAD.to_owned();
-    page.push_str("\n| command | | |\n|---|---|---|\n");
+    page.push_str("\n| Command | Description | Subcommands |\n|---|---|---|\n");
     for command in subcommands(&root) {
         let verbs = subcommands(command).flat_map(verbs).map(|verb| {
             let (_, words) = name(verb).split_once(' ').expect("a subcommand");
@@ -223,12 +220,10 @@ fn page() -> String {
         let verbs = verbs.collect::<Vec<_>>().join(", ");
         let _ = writeln!(page, "| [{}]({}) | {} | {verbs} |", name(command), link(command), about(command));
     }
-    page.push_str(
-        "\n## Which node is asked\n\nMost commands ask a node, and any node can speak for its cluster.\n",
-    );
+    page.push_str("\n## API options\n\nMost commands call the HTTP API, on any node of the cluster.\n");
     table(&mut page, node_args().iter());
     page.push_str(FOR_PROGRAMS);
-    page.push_str("\n## Exit codes\n\n| code | |\n|---|---|\n");
+    page.push_str("\n## Exit codes\n\n| Code | Meaning |\n|---|---|\n");
     for (exit, meaning) in Exit::ALL {
         let _ = writeln!(page, "| {} | {meaning} |", exit as u8);
     }
@@ -236,8 +231,7 @@ fn page() -> String {
     let mut variables = BTreeMap::new();
     for arg in verbs(&root).into_iter().flat_map(Command::get_arguments) {
         if let (Some(variable), Some(long)) = (arg.get_env(), arg.get_long()) {
-            variables
-                .insert(variable.to_string_lossy().into_owned(), format!("As `--{long}`: {}", help(arg)));
+            variables.insert(variable.to_string_lossy().into_owned(), format!("Default for `--{long}`."));
         }
     }
     variables.extend(SECRETS.map(|(variable, what)| (variable.to_owned(), what.to_owned())));

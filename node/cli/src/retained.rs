@@ -55,7 +55,7 @@ fn describe(message: &RetainedMessage, payload: &[u8]) -> String {
     let info = &message.info;
     let shown = match std::str::from_utf8(payload) {
         Ok(text) => out::printable(text),
-        Err(_) => "not text; --raw writes it".to_owned(),
+        Err(_) => "binary; use --raw to print it".to_owned(),
     };
     let mut rows = vec![
         ("topic", out::printable(&info.topic)),
@@ -92,6 +92,6 @@ mod tests {
             ..RetainedMessage::default()
         };
         assert_eq!(describe(&message, b"x\ny").lines().count(), 8);
-        assert!(describe(&message, &[0xff]).ends_with("payload        not text; --raw writes it\n"));
+        assert!(describe(&message, &[0xff]).ends_with("payload        binary; use --raw to print it\n"));
     }
 }

@@ -54,7 +54,7 @@ fn options(subscription: &SubscriptionInfo) -> String {
         subscription.id.map(|id| format!("id {id}")),
         Some(&subscription.made_by)
             .filter(|by| !["client", ""].contains(&by.as_str()))
-            .map(|by| format!("made by {by}")),
+            .map(|by| format!("created by {by}")),
     ];
     options.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

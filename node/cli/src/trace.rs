@@ -21,8 +21,8 @@ pub async fn run(command: TraceCommand, format: Format) -> Result<(), Failure> {
             let for_s = lasting.as_secs();
             let request = TraceRequest { kind, value, name, for_s, payload_bytes: payload };
             let info: TraceInfo = Api::new(api.api).post("/api/v1/traces", &request).await?;
-            warn_of(&info.unreached, "they start it once they can be reached");
-            out::say(&format!("see it with: rookery trace show {} --follow", info.name));
+            warn_of(&info.unreached, "the trace starts there once they are reachable");
+            out::say(&format!("view it with: rookery trace show {} --follow", info.name));
             out::show(format, &info, |info| table(std::slice::from_ref(info)))
         }
         TraceCommand::Ls { api } => {
@@ -32,12 +32,12 @@ pub async fn run(command: TraceCommand, format: Format) -> Result<(), Failure> {
         TraceCommand::Show { api, name, follow } => show(&Api::new(api.api), &name, follow, format).await,
         TraceCommand::Stop { api, name } => {
             let info: TraceInfo = Api::new(api.api).post(&path(&name, "/stop"), &json!({})).await?;
-            warn_of(&info.unreached, "they end it once they can be reached, or when its time is over");
+            warn_of(&info.unreached, "the trace stops there once they are reachable, or when it expires");
             out::show(format, &info, |info| table(std::slice::from_ref(info)))
         }
         TraceCommand::Rm { api, name } => {
             Api::new(api.api).delete::<()>(&path(&name, "")).await?;
-            out::say(&format!("{} has ended, and its lines are removed", out::printable(&name)));
+            out::say(&format!("stopped {} and deleted its events", out::printable(&name)));
             out::done(format, &out::Removed { removed: name })
         }
     }
@@ -49,7 +49,7 @@ fn path(name: &str, below: &str) -> String {
 
 fn warn_of(unreached: &[String], what: &str) {
     if !unreached.is_empty() {
-        out::say(&format!("no answer from {}: {what}", unreached.join(", ")));
+        out::say(&format!("no response from {}: {what}", unreached.join(", ")));
     }
 }
 
@@ -59,7 +59,7 @@ async fn show(api: &Api, name: &str, follow: bool, format: Format) -> Result<(),
     loop {
         let page: TracePage = api.get(&path(name, &format!("/lines{cursor}"))).await?;
         if page.unreached != unreached {
-            warn_of(&page.unreached, "their lines are missing");
+            warn_of(&page.unreached, "their events are missing");
             unreached = page.unreached;
         }
         let mut text = String::new();

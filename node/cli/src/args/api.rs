@@ -22,27 +22,25 @@ pub struct ApiArgs {
 
 #[derive(Args, Clone, Debug)]
 pub struct NodeArgs {
-    /// A node's HTTP API: HOST, HOST:PORT, https://HOST:PORT, or on the node's machine unix:PATH, with the
-    /// path of its api.socket, which requires no key. Without it: 127.0.0.1:18083, or if that does not answer or
-    /// requires a key and none is given, the api.socket of a node on this machine.
+    /// Node API address: HOST, HOST:PORT, https://HOST:PORT, or unix:PATH for a local api.socket, which needs no
+    /// key. Defaults to 127.0.0.1:18083, and falls back to a local node's socket if that is unreachable, or
+    /// requires a key and none is given.
     #[arg(id = "api", long, env = "ROOKERY_API", value_name = "ADDRESS", value_parser = api_address)]
     pub address: Option<String>,
-    /// A file with an API key, or - for a line of stdin. Without it, the key is in ROOKERY_API_TOKEN,
-    /// if one is needed.
+    /// File containing the API key, or - to read one line from stdin. Defaults to the key in ROOKERY_API_TOKEN.
     #[arg(id = "api-token-file", long, value_name = "FILE|-", value_parser = key_in)]
     pub key: Option<Password>,
-    /// PEM file with the CA certificates that verify the certificate of an https:// node. Without it: those
-    /// that this machine trusts.
+    /// CA certificates (PEM) for verifying an https:// node. Defaults to the system trust store.
     #[arg(id = "api-ca-file", long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum ApiKeyCommand {
-    /// List the keys.
+    /// List API keys.
     Ls(ApiArgs),
-    /// Make a key and print it. It cannot be shown again: if it is lost, remove it and make another. Once there
-    /// is a key, programs on the nodes' machines need one too, except on a node's socket.
+    /// Create an API key and print it once. A lost key must be removed and recreated. Once any key exists, local
+    /// clients need one too, except over the node's Unix socket.
     #[command(
         after_long_help = "Example:\n  rookery apikey add dashboard --role viewer --for 90d\n  rookery apikey add notifier --role publisher --topic 'chat/#'"
     )]
@@ -51,22 +49,22 @@ pub enum ApiKeyCommand {
         api: ApiArgs,
         /// The key's name, which also appears in the audit log.
         name: String,
-        /// viewer: see what is not private. operator: also see messages, and manage clients, messages and running
-        /// nodes. admin: everything. publisher: only publish. groups: only manage groups of users.
+        /// viewer: read non-private data. operator: also read messages, and manage clients, messages and running
+        /// nodes. admin: full access. publisher: publish only. groups: manage user groups only.
         #[arg(long)]
         role: Role,
         /// Restrict a key with the role publisher or groups to this topic filter.
         #[arg(long, value_name = "FILTER")]
         topic: Option<String>,
-        /// For how long; without it, until the key is removed.
+        /// Key lifetime. By default, it never expires.
         #[arg(long, value_parser = duration)]
         r#for: Option<Duration>,
     },
-    /// Remove a key, which is then no longer accepted.
+    /// Revoke an API key.
     Rm {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name that `apikey ls` shows.
+        /// Key name.
         name: String,
     },
 }
@@ -82,5 +80,5 @@ fn key_in(path: &str) -> Result<Password, String> {
     };
     read.map_err(|error| error.to_string())?;
     let key = text::secret(&file);
-    if key.is_empty() { Err("it contains no key".to_owned()) } else { Ok(Password::new(&key)) }
+    if key.is_empty() { Err("no key found".to_owned()) } else { Ok(Password::new(&key)) }
 }

@@ -23,23 +23,23 @@ pub struct BackupArgs {
     /// Replace the file if it exists.
     #[arg(long)]
     pub overwrite: bool,
-    /// Keep this many backups of the cluster: FILE is the newest, and older ones are beside it. Backups of other
-    /// clusters are never deleted. If FILE belongs to an unrelated cluster, it stays, the new backup is written
-    /// beside it, and the exit code is 5.
+    /// Number of backups of this cluster to keep. FILE is the newest; older ones are stored alongside it. Backups
+    /// of other clusters are never deleted: if FILE belongs to an unrelated cluster, the new backup is written
+    /// alongside it and the exit code is 5.
     #[arg(long, value_name = "COUNT", conflicts_with = "overwrite", value_parser = clap::value_parser!(u16).range(1..))]
     pub keep: Option<u16>,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Check whether a backup is complete, and print what is in it. Needs no node.
+    /// Verify a backup and summarize its contents. Works offline.
     #[command(after_long_help = "Example:\n  rookery backup check cluster.backup")]
     Check {
         /// The file, or - for stdin.
         #[arg(value_name = "FILE|-")]
         file: PathBuf,
     },
-    /// List the backups in a directory, oldest first. Needs no node.
+    /// List the backups in a directory, oldest first. Works offline.
     Ls {
         /// The directory.
         dir: PathBuf,

@@ -10,7 +10,7 @@ use super::{ApiArgs, SourceArgs};
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Form a new cluster; the node is its first member.
+    /// Initialize a new cluster with this node as its first member.
     #[command(
         after_long_help = "Examples:\n  rookery cluster init --wait\n  rookery cluster init --restore cluster.backup"
     )]
@@ -23,35 +23,35 @@ pub enum ClusterCommand {
         /// Wait until the node has started.
         #[arg(long)]
         wait: bool,
-        /// How long to wait.
+        /// Maximum time to wait.
         #[arg(long, default_value = "60s", value_parser = duration)]
         timeout: Duration,
     },
-    /// Print a secret that lets nodes join.
+    /// Create a join token.
     #[command(after_long_help = "Example:\n  rookery cluster token --ttl 15m > join.token")]
     Token {
         #[command(flatten)]
         api: ApiArgs,
-        /// How long the token is valid.
+        /// Token lifetime.
         #[arg(long, default_value = "1h", value_parser = duration)]
         ttl: Duration,
     },
-    /// Make the node join a cluster. The token comes from a file, stdin, or ROOKERY_TOKEN.
+    /// Join a cluster, with a token from a file, stdin or ROOKERY_TOKEN.
     ///
-    /// Returns when the node serves clients, and is a voter if it is to be one. Exits with 6 if that takes more
-    /// than 30 seconds; the node then continues by itself.
+    /// Returns once the node is ready and, if applicable, promoted to voter. Exits with 6 after 30 seconds; the
+    /// join then continues in the background.
     #[command(after_long_help = "Example:\n  rookery cluster join --token-file join.token")]
     Join {
         #[command(flatten)]
         api: ApiArgs,
-        /// Peer addresses of members. Without them: those in the token, which were known when it was made.
+        /// Peer addresses of existing members. Defaults to those recorded in the token when it was created.
         #[arg(value_name = "HOST:PEERPORT")]
         seeds: Vec<String>,
-        /// A file with the token, or - for stdin.
+        /// File containing the token, or - for stdin.
         #[arg(long, value_name = "FILE|-")]
         token_file: Option<PathBuf>,
     },
-    /// Print the cluster's state. Exits with 4 if it is not healthy.
+    /// Show cluster status. Exits with 4 if the cluster is unhealthy.
     #[command(after_long_help = "Example:\n  rookery cluster status --wait --nodes 3")]
     Status {
         #[command(flatten)]
@@ -59,16 +59,16 @@ pub enum ClusterCommand {
         /// Wait until the cluster is healthy.
         #[arg(long)]
         wait: bool,
-        /// How many members a healthy cluster has at least.
+        /// Minimum number of members for the cluster to count as healthy.
         #[arg(long, value_name = "N", default_value_t = 1)]
         nodes: usize,
-        /// How long to wait.
+        /// Maximum time to wait.
         #[arg(long, default_value = "60s", value_parser = duration)]
         timeout: Duration,
     },
-    /// Print the members.
+    /// List members.
     Members(ApiArgs),
-    /// Remove the node from its cluster for good.
+    /// Permanently remove this node from its cluster.
     Leave {
         #[command(flatten)]
         api: ApiArgs,
@@ -76,53 +76,53 @@ pub enum ClusterCommand {
         #[arg(long)]
         yes: bool,
     },
-    /// Remove another node, which is down, from the cluster for good.
+    /// Permanently remove a node that is down.
     #[command(after_long_help = "Example:\n  rookery cluster forget n3")]
     Forget {
         #[command(flatten)]
         api: ApiArgs,
-        /// Name or id.
+        /// Node name or ID.
         node: String,
-        /// Even if it is up, or another node lacks stored messages.
+        /// Remove it even if it is up, or another node is missing stored messages.
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,
     },
-    /// Make a new cluster from the data of this machine's node, when the majority of the old one is lost for good.
-    /// The node must be stopped. Prints first how recent its data is.
+    /// Create a new cluster from the local node's data after permanent quorum loss. The node must be stopped. Shows
+    /// how recent its data is before proceeding.
     #[command(
         after_long_help = "Example:\n  rookery cluster recover --config /etc/rookery/rookery.toml --dry-run"
     )]
     Recover {
         #[command(flatten)]
         sources: SourceArgs,
-        /// Only print what the node has.
+        /// Only report the state of the node's data.
         #[arg(long)]
         dry_run: bool,
         /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,
     },
-    /// Replace the cluster's own CA, with which its nodes authenticate each other, and the cluster's secret, or
-    /// resume that. For when a node's disk was lost or its operator is no longer trusted.
+    /// Rotate the cluster secret and the internal CA that authenticates nodes, or resume a rotation. Use it when a
+    /// node's disk is lost or its operator is no longer trusted.
     RotateCa {
         #[command(flatten)]
         api: ApiArgs,
-        /// Continue without members that do not answer: they need a token to join again.
+        /// Skip unreachable members. They will need a token to rejoin.
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,
     },
-    /// Hand leadership to another voter.
+    /// Transfer leadership to another voter.
     #[command(after_long_help = "Example:\n  rookery cluster transfer-leader --to n2")]
     TransferLeader {
         #[command(flatten)]
         api: ApiArgs,
-        /// Name or id; without it the most up-to-date voter.
+        /// Node name or ID. Defaults to the most up-to-date voter.
         #[arg(long)]
         to: Option<String>,
     },

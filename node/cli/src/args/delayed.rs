@@ -6,23 +6,23 @@ use super::ApiArgs;
 
 #[derive(Debug, Subcommand)]
 pub enum DelayedCommand {
-    /// List delayed messages; the one that is due first comes first.
+    /// List delayed messages by due time.
     Ls {
         #[command(flatten)]
         api: ApiArgs,
-        /// How many messages to list at most; 0 lists all.
+        /// Maximum number of messages; 0 for all.
         #[arg(long, default_value_t = 1_000)]
         limit: usize,
     },
-    /// Cancel a delayed message: it is never published.
+    /// Cancel a delayed message.
     #[command(after_long_help = "Example:\n  rookery delayed cancel 4194304")]
     Cancel {
         #[command(flatten)]
         api: ApiArgs,
-        /// Its id, as `rookery delayed ls` shows it.
+        /// Message ID, from `rookery delayed ls`.
         id: String,
     },
-    /// Cancel all delayed messages of a user, a client or a topic filter. All given conditions must hold.
+    /// Cancel the delayed messages that match all given conditions: user, client and topic filter.
     #[command(
         group(ArgGroup::new("selection").args(["user", "client", "filter"]).required(true).multiple(true)),
         after_long_help = "Examples:\n  rookery delayed clear --user ann\n  rookery delayed clear --filter 'plant/1/#'"
@@ -30,13 +30,13 @@ pub enum DelayedCommand {
     Clear {
         #[command(flatten)]
         api: ApiArgs,
-        /// Only messages of this user.
+        /// Only messages from this user.
         #[arg(long)]
         user: Option<String>,
-        /// Only messages of this client id.
+        /// Only messages from this client ID.
         #[arg(long)]
         client: Option<String>,
-        /// Only messages for topics that this filter matches.
+        /// Only messages matching this topic filter.
         #[arg(long)]
         filter: Option<String>,
         /// Do not ask for confirmation.

@@ -22,35 +22,35 @@ pub enum FailoverCommand {
 pub struct FailoverTestArgs {
     #[command(flatten)]
     pub api: ApiArgs,
-    /// Nodes to connect to, as HOST:PORT, mqtt://HOST:PORT or ws://HOST:PORT/mqtt, or with mqtts:// or
-    /// wss:// over TLS; without it, the MQTT addresses of all members, which the node at --api knows.
+    /// Brokers to connect to: HOST:PORT, mqtt://HOST:PORT or ws://HOST:PORT/mqtt (mqtts:// or wss:// for TLS).
+    /// Defaults to all cluster members, discovered through --api.
     #[arg(long, value_name = "HOST:PORT", num_args = 1..)]
     pub mqtt: Vec<String>,
     #[command(flatten)]
     pub tls: TlsArgs,
-    /// The user name to log in with.
+    /// MQTT username.
     #[arg(long, short = 'u', env = "ROOKERY_USERNAME")]
     pub username: Option<String>,
-    /// A file with the password, or - for stdin; also ROOKERY_PASSWORD.
+    /// File containing the password, or - for stdin. Defaults to the password in ROOKERY_PASSWORD.
     #[arg(long, value_name = "FILE|-")]
     pub password_file: Option<PathBuf>,
-    /// How long to publish; without it, until Ctrl-C.
+    /// Test duration. By default, runs until Ctrl-C.
     #[arg(long, value_parser = duration)]
     pub duration: Option<Duration>,
     /// A shell command to run repeatedly, such as a script that kills a node.
     #[arg(long, value_name = "COMMAND")]
     pub exec: Option<String>,
-    /// The pause between two runs of the command.
+    /// Delay between runs of --exec.
     #[arg(long, default_value = "20s", value_parser = duration, requires = "exec")]
     pub every: Duration,
-    /// Messages published per second, on all nodes together.
+    /// Total messages per second.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub rate: u32,
-    /// How long a client waits for a response before it reconnects. Use more than the duration of a lease, so
-    /// that clients do not leave a node that is only slow.
+    /// Response timeout, after which a client reconnects. Set it above the lease duration, so that clients do not
+    /// abandon a node that is merely slow.
     #[arg(long, default_value = "5s", value_parser = duration)]
     pub timeout: Duration,
-    /// How long acknowledged messages may take to arrive at the end.
+    /// Time to wait for outstanding deliveries at the end.
     #[arg(long, default_value = "60s", value_parser = duration)]
     pub drain: Duration,
 }

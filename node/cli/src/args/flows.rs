@@ -9,13 +9,13 @@ use super::value::pair;
 
 #[derive(Debug, Subcommand)]
 pub enum FlowCommand {
-    /// List flows with their counters, those of all nodes together.
+    /// List flows with their cluster-wide counters.
     Ls(ApiArgs),
-    /// Show a flow: its statement, its target, and what it does on each node.
+    /// Show a flow's SQL statement, target and per-node status.
     Show {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name that `flow ls` shows.
+        /// Flow name.
         name: String,
     },
     /// Add a flow. It runs as soon as the command returns.
@@ -28,7 +28,7 @@ pub enum FlowCommand {
         api: ApiArgs,
         /// The name of the new flow: letters, digits, '.', '_' and '-'.
         name: String,
-        /// The statement.
+        /// SQL statement.
         sql: String,
         /// The target: https://…, postgres://…, mysql://…, redis://…, kafka://…, opensearch://…, mqtt://…, file:NAME, or
         /// topic:TOPIC in this cluster. Write secrets as ${secret.NAME}, in single quotes.
@@ -38,22 +38,22 @@ pub enum FlowCommand {
         origin: FlowOrigin,
         #[command(flatten)]
         options: FlowOptions,
-        /// Let messages wait until `flow resume`.
+        /// Create the flow paused: messages are buffered until `flow resume`.
         #[arg(long)]
         paused: bool,
     },
-    /// Change a flow, or add it. What is not given stays as it is. Waiting messages are sent as the flow says then.
+    /// Update or create a flow. Omitted settings are unchanged. Buffered messages use the new definition.
     #[command(after_long_help = "Examples:\n  \
         rookery flow set hot --to https://alerts.example/new\n  \
         rookery flow set hot --with batch=500 --with timeout=")]
     Set {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name of the flow.
+        /// Flow name.
         name: String,
-        /// The new statement.
+        /// New SQL statement.
         sql: Option<String>,
-        /// The new target. If it is of another kind, options begin anew.
+        /// New target. Changing the target type resets its options.
         #[arg(long, value_name = "URL")]
         to: Option<String>,
         #[command(flatten)]
@@ -61,17 +61,18 @@ pub enum FlowCommand {
         #[command(flatten)]
         options: FlowOptions,
     },
-    /// Remove a flow, and the messages that wait for its target.
+    /// Remove a flow and discard its buffered messages.
     Rm {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name that `flow ls` shows.
+        /// Flow name.
         name: String,
     },
-    /// Print what a flow makes of messages, and what it would send. Nothing is sent.
+    /// Dry-run a flow on sample messages: print its rows and what it would send.
     ///
-    /// Samples are lines of JSON, as `rookery mqtt sub -o json` prints them: topic, payload, qos, retain, client_id,
-    /// username, address, user_properties. The topic of an event is its name, and the payload its fields.
+    /// Samples are JSON Lines, as printed by `rookery mqtt sub -o json`, with the fields topic, payload, qos,
+    /// retain, client_id, username, address and user_properties. For an event, the topic is its name and the
+    /// payload holds its fields.
     #[command(after_long_help = "Examples:\n  \
         rookery flow test hot --topic s/1 --payload '{\"temp\":31}'\n  \
         rookery flow test 'SELECT upper(clientid) AS c FROM \"#\"' --topic s/1 --client-id sensor-7\n  \
@@ -79,9 +80,9 @@ pub enum FlowCommand {
     Test {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name of a flow, or a statement.
+        /// Flow name or SQL statement.
         flow: String,
-        /// A file of samples, or - for stdin.
+        /// Sample file (UTF-8, or UTF-16 with a BOM), or - for stdin.
         #[arg(value_name = "FILE|-", required_unless_present = "topic", conflicts_with_all = ["topic", "payload", "client_id"])]
         file: Option<PathBuf>,
         /// The topic of a message, or the name of an event, such as $events/connected.
@@ -90,44 +91,44 @@ pub enum FlowCommand {
         /// The payload.
         #[arg(long, short = 'm', requires = "topic", allow_hyphen_values = true)]
         payload: Option<String>,
-        /// The client that published the message.
+        /// Client ID of the publisher.
         #[arg(long, short = 'i', requires = "topic")]
         client_id: Option<String>,
-        /// The target, to see what a statement would send there.
+        /// Target for which to preview the output.
         #[arg(long, value_name = "URL")]
         to: Option<String>,
         #[command(flatten)]
         options: FlowOptions,
     },
-    /// Let the messages of a flow wait.
+    /// Pause a flow and buffer its messages.
     Pause {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name that `flow ls` shows.
+        /// Flow name.
         name: String,
     },
-    /// End the pause of a flow: what waits is sent.
+    /// Resume a flow and send its buffered messages.
     Resume {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name that `flow ls` shows.
+        /// Flow name.
         name: String,
     },
-    /// Print all flows as a file (TOML).
+    /// Export all flows as TOML.
     #[command(after_long_help = "Example:\n  rookery flow export > flows.toml")]
     Export(ApiArgs),
-    /// Add the flows of a file, and change those that are different.
+    /// Create or update flows from a file.
     #[command(after_long_help = "Example:\n  rookery flow import flows.toml --prune --dry-run")]
     Import {
         #[command(flatten)]
         api: ApiArgs,
-        /// A file that `flow export` made, or - for stdin.
+        /// Output of `flow export`, or - for stdin.
         #[arg(value_name = "FILE|-")]
         file: PathBuf,
-        /// Also remove the flows that the file does not have, with the messages that wait for their targets.
+        /// Also remove flows that are not in the file, discarding their buffered messages.
         #[arg(long)]
         prune: bool,
-        /// Print what would change, and change nothing.
+        /// Show the changes without applying them.
         #[arg(long)]
         dry_run: bool,
     },
@@ -136,11 +137,11 @@ pub enum FlowCommand {
 /// Where a flow takes its messages from.
 #[derive(Args, Clone, Debug, Default)]
 pub struct FlowOrigin {
-    /// Another system that the messages come from: kafka://…, redis://…, or mqtt://… for another broker. FROM names the
-    /// topic or stream there. An empty URL: this cluster.
+    /// External source: kafka://…, redis://…, or mqtt://… for another broker. The FROM clause names its topic or
+    /// stream. An empty URL means this cluster.
     #[arg(long, value_name = "URL")]
     pub from: Option<String>,
-    /// An option of --from. Without a value: the option's default.
+    /// Source option. An empty value restores the default.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     pub from_with: Vec<(String, String)>,
 }
@@ -148,17 +149,17 @@ pub struct FlowOrigin {
 /// How a flow sends its rows.
 #[derive(Args, Clone, Debug, Default)]
 pub struct FlowOptions {
-    /// An option of the target. Without a value: the option's default.
+    /// Target option. An empty value restores the default.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     pub with: Vec<(String, String)>,
-    /// Where messages wait that the target cannot take. node: on the disk of the node that they were published on.
-    /// cluster: on a majority of the nodes.
+    /// Where undelivered messages are buffered. node: on the disk of the node that received them. cluster:
+    /// replicated to a quorum.
     #[arg(long, value_enum)]
     pub guarantee: Option<Promise>,
-    /// Rows with the same text keep their order, such as ${device}; without it, those of the same client.
+    /// Ordering key, such as ${device}: rows with the same key stay in order. Defaults to the client.
     #[arg(long, value_name = "TEMPLATE")]
     pub order_by: Option<String>,
-    /// The topic for messages that the target refuses for good; without it, $flows/NAME/dead.
+    /// Topic for messages that the target permanently rejects. Defaults to $flows/NAME/dead.
     #[arg(long, value_name = "TOPIC")]
     pub dead_letters: Option<String>,
 }

@@ -16,22 +16,22 @@ pub struct ImportArgs {
     /// authorization database and of the rule engine, in the order of authorization.sources.
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
-    /// Change the cluster. Without it, the command only shows what it would do.
+    /// Apply the import. The default is a dry run.
     #[arg(long)]
     pub apply: bool,
-    /// Write the configuration (listeners, limits) to this new file, also without --apply.
+    /// Write the configuration (listeners, limits) to this new file, even without --apply.
     #[arg(long, value_name = "FILE")]
     pub config_out: Option<PathBuf>,
-    /// Remove the cluster's rules if they are not the imported ones.
+    /// Replace the cluster's ACL rules if they differ from the imported ones.
     #[arg(long)]
     pub replace_rules: bool,
-    /// Import although the cluster has users, and say what happens to those with an imported name.
+    /// Allow importing into a cluster that has users, and choose how to resolve name conflicts.
     #[arg(long, value_enum, value_name = "WHAT")]
     pub existing_users: Option<ExistingUsers>,
     /// mosquitto: import the access settings of the listener on this port, if the listeners differ.
     #[arg(long, value_name = "PORT")]
     pub listener: Option<u16>,
-    /// The old broker accepts clients that do not authenticate. Not needed with mosquitto.conf, which says so.
+    /// The old broker allows anonymous clients. Detected automatically from mosquitto.conf.
     #[arg(long)]
     pub allow_anonymous: bool,
     /// EMQX: its authorization.no_match.
@@ -45,9 +45,9 @@ pub struct ImportArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ExistingUsers {
-    /// They keep their password.
+    /// Keep the existing password.
     Keep,
-    /// They get the imported password.
+    /// Use the imported password.
     Replace,
 }
 

@@ -19,10 +19,10 @@ pub enum LogCommand {
         /// A level (error, warn, info, debug, trace, off), or several of these and TARGET=LEVEL,
         /// separated by commas: info,rookery::peer=debug.
         filter: Option<String>,
-        /// How long, before the configured filter applies again.
+        /// Revert to the configured filter after this duration.
         #[arg(long = "for", value_name = "TIME", value_parser = duration, requires = "filter")]
         lasting: Option<Duration>,
-        /// Return to the configured filter.
+        /// Revert to the configured filter.
         #[arg(long, conflicts_with = "filter")]
         reset: bool,
     },

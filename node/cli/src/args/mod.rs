@@ -61,12 +61,12 @@ use value::duration;
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
-    /// How results are printed.
+    /// Output format.
     #[arg(short = 'o', long = "output", global = true, value_enum, default_value_t = Format::Table)]
     pub output: Format,
 }
 
-/// How results are printed on stdout.
+/// Output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     Table,
@@ -75,7 +75,7 @@ pub enum Format {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a whole cluster on this machine, to try it out or to test against.
+    /// Run a local cluster for development and testing.
     #[command(
         after_long_help = "Examples:\n  rookery dev\n  rookery dev --nodes 5 --data-dir ./cluster --restart"
     )]
@@ -83,22 +83,22 @@ pub enum Command {
     /// Run one node.
     #[command(after_long_help = "Example:\n  rookery serve --config /etc/rookery/rookery.toml")]
     Serve(ServeArgs),
-    /// Form, extend and maintain a cluster.
+    /// Create and manage a cluster.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// List nodes, drain them, or remove one.
+    /// List, drain or decommission nodes.
     #[command(subcommand)]
     Node(NodeCommand),
-    /// List clients, or disconnect them.
+    /// Inspect and manage clients.
     #[command(subcommand)]
     Clients(ClientsCommand),
     /// List subscriptions.
     #[command(subcommand)]
     Subs(SubsCommand),
-    /// List the filters that have subscribers.
+    /// List topic filters that have subscribers.
     #[command(subcommand)]
     Topics(TopicsCommand),
-    /// List the listeners for clients.
+    /// List MQTT listeners.
     #[command(subcommand)]
     Listeners(ListenersCommand),
     /// List, show or remove retained messages.
@@ -113,22 +113,22 @@ pub enum Command {
     /// Manage work queues and their dead letters.
     #[command(subcommand)]
     Queue(QueueCommand),
-    /// Manage the users who can log in.
+    /// Manage MQTT users.
     #[command(subcommand)]
     Users(UsersCommand),
-    /// Manage groups of users, whose clients have the same subscriptions.
+    /// Manage user groups and their automatic subscriptions.
     #[command(subcommand)]
     Groups(GroupsCommand),
-    /// Manage the rules for what clients may do.
+    /// Manage ACL rules.
     #[command(subcommand)]
     Rules(RulesCommand),
-    /// Check what a client may do.
+    /// Test a client's permissions against the ACL.
     #[command(subcommand)]
     Acl(AclCommand),
     /// Ban clients, users and addresses.
     #[command(subcommand)]
     Ban(BanCommand),
-    /// Manage the keys for the HTTP API and this command line.
+    /// Manage API keys for the HTTP API and the CLI.
     #[command(subcommand)]
     Apikey(ApiKeyCommand),
     /// Send messages and events to databases, services and other brokers.
@@ -138,30 +138,30 @@ pub enum Command {
     #[command(after_long_help = "Examples:\n  rookery import /etc/mosquitto/mosquitto.conf\n  \
         rookery import users.csv acl.conf --password-hash sha256:suffix --apply")]
     Import(ImportArgs),
-    /// Back up the cluster's state into a file, while it serves.
+    /// Back up a running cluster to a file.
     Backup(BackupArgs),
-    /// Show or change what a node logs.
+    /// Show or change a node's log level.
     #[command(subcommand)]
     Log(LogCommand),
-    /// Find out why a client does not get its messages.
+    /// Trace a client, topic or address to debug message delivery.
     #[command(subcommand)]
     Trace(TraceCommand),
     /// Publish and subscribe.
     #[command(subcommand)]
     Mqtt(MqttCommand),
-    /// Test that nothing is lost when nodes of this cluster die.
+    /// Test for message loss during node failures.
     #[command(subcommand)]
     Failover(FailoverCommand),
-    /// Check, explain or reload a configuration.
+    /// Validate, show or reload the configuration.
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Print the script with which a shell completes commands and options.
+    /// Generate a shell completion script.
     #[command(after_long_help = "Example:\n  rookery completions bash > /etc/bash_completion.d/rookery")]
     Completions {
         /// The shell.
         shell: Shell,
     },
-    /// Print the manual page, or write the pages of all commands.
+    /// Generate man pages.
     Man {
         /// Write a page for each command into this directory, and print their names.
         #[arg(long)]
@@ -174,14 +174,14 @@ pub enum Command {
 
 #[derive(Debug, Args)]
 pub struct DevArgs {
-    /// How many nodes.
+    /// Number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub nodes: u16,
-    /// The address on which clients connect; 0.0.0.0 for all network interfaces. Unless it is a loopback address,
-    /// devices on the network can connect too, and nobody has to log in.
+    /// Bind address for clients; 0.0.0.0 for all interfaces. A non-loopback address lets other devices connect
+    /// without authentication.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     pub host: IpAddr,
-    /// MQTT port of the first node; the other nodes get the next ones. 0, here and below: any free ports.
+    /// MQTT port of the first node; the others use consecutive ports. For all port options, 0 picks free ports.
     #[arg(long, default_value_t = 1883)]
     pub mqtt_port: u16,
     /// WebSocket port of the first node.
@@ -193,27 +193,27 @@ pub struct DevArgs {
     /// Peer port of the first node.
     #[arg(long, default_value_t = 17883)]
     pub peer_port: u16,
-    /// Keep the nodes' data and logs here; a later run continues with them, on any ports. Without it, they are in
-    /// a temporary directory, which is removed at the end.
+    /// Directory for data and logs, reusable by later runs on any ports. Defaults to a temporary directory that is
+    /// removed on exit.
     #[arg(long, value_parser = util::settings::path)]
     pub data_dir: Option<PathBuf>,
-    /// The same as -o json: one line, once the cluster serves.
+    /// Same as -o json: print one line when the cluster is ready.
     #[arg(long)]
     pub json: bool,
     /// Restart nodes that die.
     #[arg(long)]
     pub restart: bool,
-    /// Configuration for every node.
+    /// Set a configuration key on every node.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
-    /// How long the cluster may take to start.
+    /// Startup timeout.
     #[arg(long, default_value = "60s", value_parser = duration)]
     pub timeout: Duration,
 }
 
 #[derive(Debug, Args)]
 pub struct ServeArgs {
-    /// The configuration file (TOML). Without it: the defaults, which listen on loopback only.
+    /// Configuration file (TOML). If omitted, no file is read; the defaults listen on loopback only.
     #[arg(long)]
     pub config: Option<PathBuf>,
     /// Set one configuration key; overrides the file and the environment.
@@ -226,38 +226,35 @@ pub struct ServeArgs {
 
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Check whether a node would start with this configuration.
+    /// Validate the configuration that `serve` would use with the same options.
     #[command(after_long_help = "Example:\n  rookery config check --config /etc/rookery/rookery.toml")]
     Check(SourceArgs),
-    /// Print the resulting configuration as a file, without its secrets. Exits with 2 if no node would start
-    /// with it.
+    /// Print the effective configuration as TOML, without secrets. Exits with 2 if it is invalid.
     #[command(
         after_long_help = "Example:\n  rookery config show --config /etc/rookery/rookery.toml --origin"
     )]
     Show {
         #[command(flatten)]
         sources: SourceArgs,
-        /// Print where each value comes from.
+        /// Show the source of each value.
         #[arg(long)]
         origin: bool,
     },
-    /// Print a file with every key, its default and what it does.
+    /// Print an annotated configuration file with every key and its default.
     #[command(after_long_help = "Example:\n  rookery config example > rookery.toml")]
     Example,
-    /// Print the JSON Schema of the configuration file, with which editors complete and check it.
+    /// Print the configuration's JSON Schema, for editor completion and validation.
     Schema,
-    /// Print the configuration that a node runs with, where each value comes from, and what waits for a
-    /// restart.
+    /// Show a node's running configuration, the source of each value, and changes pending a restart.
     Running(ApiArgs),
-    /// Make a node read its configuration again, and print what has changed. An invalid configuration changes
-    /// nothing.
+    /// Reload a node's configuration and show the changes. An invalid configuration is not applied.
     Reload(ApiArgs),
 }
 
 /// Where a configuration comes from, besides the environment.
 #[derive(Args, Clone, Debug)]
 pub struct SourceArgs {
-    /// The configuration file (TOML).
+    /// Configuration file (TOML). If omitted, no file is read.
     #[arg(long)]
     pub config: Option<PathBuf>,
     /// Set one configuration key; overrides the file and the environment.

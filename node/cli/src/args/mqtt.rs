@@ -14,14 +14,14 @@ const DEFAULT_URL: &str = "mqtt://127.0.0.1:1883";
 /// How an MQTT client connects. `-h` is the host, as for mosquitto_pub, so only `--help` prints help.
 #[derive(Args, Clone, Debug)]
 pub struct MqttArgs {
-    /// mqtt://HOST:PORT or ws://HOST:PORT/mqtt; over TLS mqtts://HOST:PORT or wss://HOST:PORT/mqtt.
+    /// Broker URL: mqtt://HOST:PORT or ws://HOST:PORT/mqtt (mqtts:// or wss:// for TLS).
     #[arg(long, env = "ROOKERY_URL", default_value = DEFAULT_URL)]
     pub url: String,
     /// The broker's host, instead of --url. The connection uses TLS if --ca-file or --cert-file is given, or if
     /// the port is 8883.
     #[arg(long, short = 'h')]
     pub host: Option<String>,
-    /// The broker's port, instead of --url. Without it: 1883, or 8883 over TLS.
+    /// The broker's port, instead of --url. Defaults to 1883, or 8883 with TLS.
     #[arg(long, short = 'p', value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
     /// Print help.
@@ -29,16 +29,16 @@ pub struct MqttArgs {
     help: Option<bool>,
     #[command(flatten)]
     pub tls: TlsArgs,
-    /// Client id; without it a random one.
+    /// Client ID. Random by default.
     #[arg(long, short = 'i')]
     pub client_id: Option<String>,
     /// Protocol version.
     #[arg(long, value_enum, default_value_t = Protocol::V5)]
     pub protocol: Protocol,
-    /// The user name to log in with.
+    /// MQTT username.
     #[arg(long, short = 'u', env = "ROOKERY_USERNAME")]
     pub username: Option<String>,
-    /// A file with the password, or - for stdin; also ROOKERY_PASSWORD.
+    /// File containing the password, or - for stdin. Defaults to the password in ROOKERY_PASSWORD.
     #[arg(long, value_name = "FILE|-")]
     pub password_file: Option<PathBuf>,
     /// Keep the session for this long after the connection ends.
@@ -47,7 +47,7 @@ pub struct MqttArgs {
     /// Quality of service.
     #[arg(long, short = 'q', default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
     pub qos: u8,
-    /// How long to wait for a response from the broker.
+    /// Response timeout.
     #[arg(long, default_value = "10s", value_parser = duration)]
     pub timeout: Duration,
 }
@@ -93,10 +93,10 @@ pub enum MqttCommand {
         /// The topic to publish to.
         #[arg(required_unless_present = "topic_option")]
         topic: Option<String>,
-        /// The message; without it, stdin is sent.
+        /// Message payload. Read from stdin if omitted.
         #[arg(allow_negative_numbers = true)]
         message: Option<String>,
-        /// The same as TOPIC, as mosquitto_pub takes it.
+        /// Same as TOPIC, for mosquitto_pub compatibility.
         #[arg(
             id = "topic_option",
             long = "topic",
@@ -105,7 +105,7 @@ pub enum MqttCommand {
             conflicts_with = "topic"
         )]
         topic_option: Option<String>,
-        /// The same as MESSAGE, as mosquitto_pub takes it; it may begin with a dash.
+        /// Same as MESSAGE, for mosquitto_pub compatibility. May start with a dash.
         #[arg(
             id = "message_option",
             long = "message",
@@ -118,24 +118,23 @@ pub enum MqttCommand {
         /// Retain the message for later subscribers.
         #[arg(long, short = 'r')]
         retain: bool,
-        /// Let the broker publish it later: after so many seconds, or a time such as 15m or 7d.
+        /// Delay publication by a number of seconds, or a duration such as 15m or 7d.
         #[arg(long, value_name = "SECONDS", value_parser = duration)]
         delay: Option<Duration>,
-        /// A user property of MQTT 5.0.
+        /// MQTT 5.0 user property.
         #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
         user_property: Vec<(String, String)>,
     },
-    /// Measure how many connections and messages a cluster handles, and how long they take. The exit code is not 0
-    /// if anything was lost, refused or late.
+    /// Benchmark connections, throughput and latency. Exits non-zero if anything was lost, rejected or late.
     #[command(after_long_help = "Examples:\n  \
         rookery mqtt bench pairs --clients 1000 --rate 5000 --qos 1\n  \
         rookery mqtt bench conn --clients 10000")]
     Bench(BenchArgs),
-    /// Print messages as they arrive, one per line: the topic and the payload, or with -o json everything, with
-    /// payloads that are not text in hexadecimal.
+    /// Subscribe and print each message's topic and payload on one line. With -o json, print all fields, with
+    /// binary payloads in hex.
     ///
-    /// Reconnects when the connection is lost. To miss nothing meanwhile, give --client-id, --session-expiry and
-    /// --qos 1.
+    /// Reconnects automatically. To avoid missing messages while disconnected, use --client-id, --session-expiry
+    /// and --qos 1.
     #[command(
         disable_help_flag = true,
         after_long_help = "Examples:\n  \
@@ -146,10 +145,10 @@ pub enum MqttCommand {
     Sub {
         #[command(flatten)]
         connection: MqttArgs,
-        /// What to subscribe to.
+        /// Topic filters.
         #[arg(required_unless_present = "topic")]
         filters: Vec<String>,
-        /// The same as FILTERS, as mosquitto_sub takes it.
+        /// Same as FILTERS, for mosquitto_sub compatibility.
         #[arg(long, short = 't', value_name = "FILTER")]
         topic: Vec<String>,
         /// Exit after this many messages.

@@ -10,23 +10,22 @@ use super::value::duration;
 
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
-    /// List the nodes with the number of their clients.
+    /// List nodes and their client counts.
     Ls(ApiArgs),
-    /// Check whether the asked node is ready for clients. Exits with 4 if not: for health checks.
+    /// Readiness check: exits with 4 if the node is not ready for clients.
     Ready(ApiArgs),
-    /// Disconnect a node's clients and accept no new ones, before the node is stopped. It stays a member, and
-    /// serves again after its next start or `undrain`.
+    /// Disconnect a node's clients and refuse new ones, ahead of a shutdown. It remains a member, and accepts
+    /// clients again after a restart or `undrain`.
     #[command(after_long_help = "Example:\n  rookery node drain n2 --rate 500")]
     Drain {
         #[command(flatten)]
         api: ApiArgs,
-        /// Name or id; without it, the asked node.
+        /// Node name or ID. Defaults to the node at --api.
         node: Option<String>,
-        /// How many clients to disconnect per second; without it, drain.rate of the asked node.
+        /// Clients to disconnect per second. Defaults to drain.rate of the node at --api.
         #[arg(long, value_name = "PER_S", value_parser = drain_rate())]
         rate: Option<u32>,
-        /// How long to wait until all clients are disconnected. Exits with 6 if that takes longer; the node
-        /// continues.
+        /// Maximum time to wait. On timeout, exits with 6 while the drain continues.
         #[arg(long, default_value = "600s", value_parser = duration)]
         timeout: Duration,
         /// Keep serving for this long first, so that load balancers can stop sending new clients.
@@ -37,31 +36,30 @@ pub enum NodeCommand {
             default_missing_value = "true", action = clap::ArgAction::Set)]
         wait: bool,
     },
-    /// End the draining of a node: it keeps its clients and accepts new ones.
+    /// Cancel a drain: the node keeps its remaining clients and accepts new ones.
     Undrain {
         #[command(flatten)]
         api: ApiArgs,
-        /// Name or id; without it, the asked node.
+        /// Node name or ID. Defaults to the node at --api.
         node: Option<String>,
     },
-    /// Drain a node, then remove it from the cluster for good. Its process ends.
+    /// Drain a node and permanently remove it from the cluster. Its process exits.
     #[command(after_long_help = "Example:\n  rookery node decommission n4")]
     Decommission {
         #[command(flatten)]
         api: ApiArgs,
-        /// Name or id.
+        /// Node name or ID.
         node: String,
-        /// How many clients to disconnect per second; without it, drain.rate of the asked node.
+        /// Clients to disconnect per second. Defaults to drain.rate of the node at --api.
         #[arg(long, value_name = "PER_S", value_parser = drain_rate())]
         rate: Option<u32>,
-        /// How long disconnecting its clients may take. Exits with 6 if that takes longer; run the command again to
-        /// continue.
+        /// Drain timeout. On timeout, exits with 6; rerun the command to continue.
         #[arg(long, default_value = "600s", value_parser = duration)]
         timeout: Duration,
         /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,
-        /// Succeed if there is no such member, so that a script can be run again.
+        /// Succeed if the member does not exist, for idempotent scripts.
         #[arg(long)]
         ignore_not_found: bool,
     },

@@ -16,7 +16,7 @@ pub enum QueueCommand {
     Add {
         #[command(flatten)]
         api: ApiArgs,
-        /// Its name: ASCII letters, digits, `_`, `-` and `.`.
+        /// Queue name: ASCII letters, digits, `_`, `-` and `.`.
         name: String,
         #[command(flatten)]
         options: QueueOptions,
@@ -51,7 +51,7 @@ pub enum QueueCommand {
         api: ApiArgs,
         /// The work queue.
         name: String,
-        /// Discard its jobs and dead letters. Without it, only an empty queue is removed.
+        /// Remove a non-empty queue, discarding its jobs and dead letters.
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation.
@@ -68,35 +68,35 @@ pub struct QueueOptions {
     /// The topic filters whose messages become jobs.
     #[arg(required = true, value_name = "FILTER")]
     pub filters: Vec<String>,
-    /// Deliveries of a job before it becomes a dead letter.
+    /// Maximum delivery attempts before a job is dead-lettered.
     #[arg(long, value_name = "N", default_value_t = 5)]
     pub max_attempts: u32,
     /// How long a worker has to acknowledge a job.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     pub ack_timeout: Duration,
-    /// The delay before the second attempt. It doubles with each further one, up to 5 minutes.
+    /// Initial retry backoff. Doubles with each attempt, up to 5 minutes.
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
     pub backoff: Duration,
-    /// Unacknowledged jobs per worker.
+    /// Maximum unacknowledged jobs per worker.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub prefetch: u32,
-    /// Limit of unfinished jobs, or `none`. A full queue refuses publishes.
+    /// Maximum number of unfinished jobs, or `none`. A full queue rejects publishes.
     #[arg(long, value_name = "N", default_value = "none", value_parser = count_limit)]
     pub max_messages: Limit,
-    /// Limit of the size of unfinished jobs and dead letters, or `none`.
+    /// Maximum total size of unfinished jobs and dead letters, or `none`.
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = size_limit)]
     pub max_bytes: Limit,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum DeadCommand {
-    /// List the dead letters of a work queue, the oldest first.
+    /// List a work queue's dead letters, oldest first.
     Ls {
         #[command(flatten)]
         api: ApiArgs,
         /// The work queue.
         name: String,
-        /// How many dead letters to list at most; 0 lists all.
+        /// Maximum number of dead letters; 0 for all.
         #[arg(long, default_value_t = 1_000)]
         limit: usize,
     },
@@ -108,13 +108,13 @@ pub enum DeadCommand {
         api: ApiArgs,
         /// The work queue.
         name: String,
-        /// The dead letter's id, as `rookery queue dead ls` shows it.
+        /// Dead letter ID, from `rookery queue dead ls`.
         id: u64,
         /// Write only the payload, byte for byte.
         #[arg(long)]
         raw: bool,
     },
-    /// Enqueue dead letters again, as new jobs with all their attempts.
+    /// Re-enqueue dead letters as new jobs, resetting their attempt counts.
     #[command(after_long_help = "Examples:\n  rookery queue dead redrive resize 7\n  \
         rookery queue dead redrive resize --all")]
     Redrive(DeadSelection),
@@ -136,7 +136,7 @@ pub struct DeadSelection {
     pub api: ApiArgs,
     /// The work queue.
     pub name: String,
-    /// The dead letter's id, as `rookery queue dead ls` shows it.
+    /// Dead letter ID, from `rookery queue dead ls`.
     #[arg(required_unless_present = "all")]
     pub id: Option<u64>,
     /// All dead letters of the queue.

@@ -11,10 +11,10 @@ pub enum RetainedCommand {
     Ls {
         #[command(flatten)]
         api: ApiArgs,
-        /// Only those whose topics match. Topics that begin with $ match only filters that begin with $.
+        /// Topic filter. Topics that start with $ only match filters that start with $.
         #[arg(long, default_value = "#")]
         filter: String,
-        /// How many messages to list at most; 0 lists all.
+        /// Maximum number of messages; 0 for all.
         #[arg(long, default_value_t = 1_000)]
         limit: usize,
     },

@@ -15,7 +15,7 @@ pub enum StreamCommand {
     Add {
         #[command(flatten)]
         api: ApiArgs,
-        /// Its name: ASCII letters, digits, `_`, `-` and `.`.
+        /// Stream name: ASCII letters, digits, `_`, `-` and `.`.
         name: String,
         /// The topic filters to record.
         #[arg(required = true, value_name = "FILTER")]
@@ -52,14 +52,14 @@ pub enum StreamCommand {
         /// Where to start: earliest, offset:N, last:N, ago:10m, an RFC 3339 time, or Unix time.
         #[arg(long, value_name = "START", default_value = "earliest")]
         from: String,
-        /// Only messages whose topic this filter matches.
+        /// Only messages matching this topic filter.
         #[arg(long)]
         filter: Option<String>,
-        /// How many messages to print at most; 0 prints all.
+        /// Maximum number of messages; 0 for all.
         #[arg(long, default_value_t = 100)]
         limit: u64,
     },
-    /// Discard all messages of a stream. Its offsets continue.
+    /// Discard all messages in a stream. Offsets are not reset.
     Purge {
         #[command(flatten)]
         api: ApiArgs,

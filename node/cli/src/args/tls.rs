@@ -6,14 +6,13 @@ use clap::Args;
 
 #[derive(Args, Clone, Debug, Default)]
 pub struct TlsArgs {
-    /// For mqtts:// and wss://: PEM file with the CA certificates that verify the broker's certificate. Without it:
-    /// those that this machine trusts.
+    /// CA certificates (PEM) for verifying an mqtts:// or wss:// broker. Defaults to the system trust store.
     #[arg(long, alias = "cafile", value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
-    /// PEM file with the client's own certificate, then the intermediate ones, for a broker that asks for one.
+    /// Client certificate (PEM) for mutual TLS, followed by any intermediates.
     #[arg(long, alias = "cert", value_name = "FILE", requires = "key_file")]
     pub cert_file: Option<PathBuf>,
-    /// PEM file with the private key of that certificate, not encrypted.
+    /// Unencrypted private key (PEM) for --cert-file.
     #[arg(long, alias = "key", value_name = "FILE", requires = "cert_file")]
     pub key_file: Option<PathBuf>,
 }

@@ -16,7 +16,7 @@ pub enum Traced {
 
 #[derive(Debug, Subcommand)]
 pub enum TraceCommand {
-    /// Record what happens to a client, on a topic or from an address, on all nodes.
+    /// Start a cluster-wide trace of a client, topic or address.
     #[command(after_long_help = "Examples:\n  \
         rookery trace start client sensor-7\n  \
         rookery trace start topic 'plant/#' --for 1h --payload 64")]
@@ -26,15 +26,15 @@ pub enum TraceCommand {
         /// What to trace.
         #[arg(value_enum)]
         kind: Traced,
-        /// The client id, the topic filter, or the address or network.
+        /// Client ID, topic filter, or IP address or network.
         value: String,
-        /// How long.
+        /// Trace duration.
         #[arg(long = "for", value_name = "TIME", default_value = "10m", value_parser = duration)]
         lasting: Duration,
-        /// The name of the trace. Without it, the name tells what is traced.
+        /// Trace name. Derived from the target by default.
         #[arg(long)]
         name: Option<String>,
-        /// How much of each payload is recorded, bytes.
+        /// Maximum payload bytes to record per message.
         #[arg(long, value_name = "BYTES", default_value_t = 0)]
         payload: u32,
     },
@@ -43,29 +43,29 @@ pub enum TraceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Print the recorded lines of all nodes, sorted by time.
+    /// Print a trace's events from all nodes in time order.
     #[command(after_long_help = "Example:\n  rookery trace show client-sensor-7 --follow")]
     Show {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name that `trace ls` shows.
+        /// Trace name.
         name: String,
-        /// Continue until the trace ends.
+        /// Stream events until the trace ends.
         #[arg(short, long)]
         follow: bool,
     },
-    /// End a trace; its lines are kept for a day.
+    /// Stop a trace. Its events are kept for a day.
     Stop {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name that `trace ls` shows.
+        /// Trace name.
         name: String,
     },
-    /// End a trace and remove its lines.
+    /// Stop a trace and delete its events.
     Rm {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name that `trace ls` shows.
+        /// Trace name.
         name: String,
     },
 }

@@ -10,7 +10,10 @@ use crate::units::SIZE_UNITS;
 
 /// A number from 1.
 pub(super) fn number(text: &str) -> Result<usize, String> {
-    text.parse().ok().filter(|number| *number > 0).ok_or_else(|| format!("{text:?} is not a number from 1"))
+    text.parse()
+        .ok()
+        .filter(|number| *number > 0)
+        .ok_or_else(|| format!("{text:?} is not a positive integer"))
 }
 
 /// Parses `90`, `90s`, `250ms`, `15m`, `1h`, `7d`.
@@ -82,12 +85,12 @@ pub(super) fn api_address(text: &str) -> Result<String, String> {
     }
     let (scheme, rest) = text.split_once("://").map_or((None, text), |(scheme, rest)| (Some(scheme), rest));
     if scheme.is_some_and(|scheme| !matches!(scheme, "http" | "https")) {
-        return Err("the API speaks HTTP: write HOST:PORT, https://HOST:PORT or unix:PATH".to_owned());
+        return Err("unsupported scheme: expected HOST:PORT, https://HOST:PORT or unix:PATH".to_owned());
     }
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let digits = authority.strip_prefix(':').unwrap_or(authority);
     if is_number(digits) {
-        return Err(format!("this is a port without a host: write 127.0.0.1:{digits} for this machine"));
+        return Err(format!("missing host: use 127.0.0.1:{digits} for this machine"));
     }
     let wrong = || "expected HOST:PORT, https://HOST:PORT or unix:PATH".to_owned();
     let is_plain = path.bytes().all(|b| b.is_ascii_graphic() && !matches!(b, b'?' | b'#'));
@@ -175,12 +178,12 @@ mod tests {
             assert_eq!(api_address(typed).as_deref(), Ok(meant));
         }
         for (wrong, said) in [
-            ("18083", "write 127.0.0.1:18083"),
-            (":18083", "write 127.0.0.1:18083"),
-            ("http://18083", "write 127.0.0.1:18083"),
-            ("http://18083/", "write 127.0.0.1:18083"),
-            ("tcp://n1:1", "write HOST:PORT, https://HOST:PORT or unix:PATH"),
-            ("mqtt://n1", "write HOST:PORT, https://HOST:PORT or unix:PATH"),
+            ("18083", "use 127.0.0.1:18083"),
+            (":18083", "use 127.0.0.1:18083"),
+            ("http://18083", "use 127.0.0.1:18083"),
+            ("http://18083/", "use 127.0.0.1:18083"),
+            ("tcp://n1:1", "expected HOST:PORT, https://HOST:PORT or unix:PATH"),
+            ("mqtt://n1", "expected HOST:PORT, https://HOST:PORT or unix:PATH"),
             ("18083:18083", "expected HOST:PORT"),
             ("", "expected HOST:PORT"),
             ("unix:", "expected HOST:PORT"),

@@ -47,6 +47,6 @@ pub(super) async fn create(
 fn random() -> Result<String, Failure> {
     let mut bytes = [0; 36];
     aws_lc_rs::rand::fill(&mut bytes)
-        .map_err(|_| Failure::new(Exit::Error, "the system has no random numbers"))?;
+        .map_err(|_| Failure::new(Exit::Error, "the system random number generator is unavailable"))?;
     Ok(STANDARD.encode(bytes).replace('+', "A").replace('/', "B"))
 }

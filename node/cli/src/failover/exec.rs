@@ -38,7 +38,7 @@ impl Exec {
     pub async fn finish(&mut self) {
         if tokio::time::timeout(GRACE, self.wait()).await.is_err() {
             self.failed += 1;
-            out::say(&format!("the command still runs after {} s and is killed", GRACE.as_secs()));
+            out::say(&format!("the command timed out after {} s and was killed", GRACE.as_secs()));
             // Dropping it kills it.
             self.child = None;
         }

@@ -76,7 +76,7 @@ impl Kind {
             Kind::Lost => "acknowledged and lost",
             Kind::Duplicated => "duplicated at QoS 2",
             Kind::Reordered => "out of order",
-            Kind::StaleDup => "sent again out of order",
+            Kind::StaleDup => "redelivered out of order",
             Kind::Unknown => "never published",
             Kind::StaleRetained => "stale retained messages",
             Kind::SessionLost => "sessions lost",
@@ -88,7 +88,7 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Finding {
     pub kind: Kind,
-    /// A description in words.
+    /// A human-readable description.
     pub what: String,
 }
 
@@ -266,7 +266,9 @@ impl History {
         let (of, out) = (&mut self.subscribers[subscriber.0], &mut self.so_far);
         let from = self.streams.get(stream.0).filter(|from| number < from.sent);
         let (Some(from), Some(inbox)) = (from, of.inboxes.get_mut(&stream)) else {
-            out.add(Kind::Unknown, || format!("{}: nobody sent it {number} of {}", of.spec.name, stream.0));
+            out.add(Kind::Unknown, || {
+                format!("{}: unexpected message {number} of {}", of.spec.name, stream.0)
+            });
             return;
         };
         let what = |text: &str| format!("{}: {number} of {} {text}", of.spec.name, from.spec.name);
@@ -275,15 +277,15 @@ impl History {
         if inbox.seen.insert(number) {
             out.delivered += 1;
             if highest > Some(number) && !from.refused.contains(number) {
-                out.add(Kind::Reordered, || what(&format!("came after {}", highest.unwrap_or_default())));
+                out.add(Kind::Reordered, || what(&format!("arrived after {}", highest.unwrap_or_default())));
             }
         } else if of.spec.once && from.spec.once {
-            out.add(Kind::Duplicated, || what("came twice"));
+            out.add(Kind::Duplicated, || what("arrived twice"));
         } else {
             out.repeated += 1;
             if dup && highest_here > Some(number) && !from.again.contains(number) {
                 let later = highest_here.unwrap_or_default();
-                out.add(Kind::StaleDup, || what(&format!("came again after {later}")));
+                out.add(Kind::StaleDup, || what(&format!("was redelivered after {later}")));
             }
         }
         inbox.highest[topic] = highest.max(Some(number));
@@ -327,7 +329,7 @@ impl History {
             for (stream, number) in self.missing(subscriber) {
                 if subscriber.connected {
                     let (name, from) = (&subscriber.spec.name, &self.streams[stream.0].spec.name);
-                    verdict.add(Kind::Lost, || format!("{name}: {number} of {from} never came"));
+                    verdict.add(Kind::Lost, || format!("{name}: {number} of {from} never arrived"));
                 } else {
                     verdict.undecided += 1;
                 }
@@ -387,7 +389,7 @@ mod tests {
         publish(&mut history, p, 0..5);
         [0, 1, 2, 4].into_iter().for_each(|n| history.received(s, p, n, false));
         assert_eq!(kinds(&history), [(Kind::Lost, 1)]);
-        assert_eq!(history.verdict().findings[0].what, "s1: 3 of p1 never came");
+        assert_eq!(history.verdict().findings[0].what, "s1: 3 of p1 never arrived");
     }
 
     #[test]
@@ -439,7 +441,7 @@ mod tests {
         publish(&mut history, p, 4..8);
         [6, 4, 5, 7].into_iter().for_each(|n| history.received(s, p, n, false));
         assert_eq!(kinds(&history), [(Kind::Reordered, 1)]);
-        assert_eq!(history.verdict().findings[0].what, "s1: 4 of p1 came after 6");
+        assert_eq!(history.verdict().findings[0].what, "s1: 4 of p1 arrived after 6");
     }
 
     #[test]

@@ -74,7 +74,7 @@ pub async fn run(command: FailoverCommand, format: Format) -> Result<(), Failure
     let result = run.test(&args).await;
     let left = run.clean_up().await;
     for what in &left {
-        out::say(&format!("left behind: {what}"));
+        out::say(&format!("could not clean up {what}"));
     }
     let report = result?;
     out::show(format, &report, Report::describe)?;
@@ -128,9 +128,9 @@ impl Run {
         let readers: Vec<_> = self.readers(&publishers).into_iter().map(|r| env::spawn(r.run())).collect();
         let sending: Vec<_> = publishers.into_iter().map(|p| env::spawn(p.run())).collect();
         let until =
-            args.duration.map_or("Ctrl-C".to_owned(), |time| format!("{} s are over", time.as_secs()));
+            args.duration.map_or("Ctrl-C".to_owned(), |time| format!("{} s have elapsed", time.as_secs()));
         let names = self.names.join(", ");
-        out::say(&format!("publishing to {names} below {} until {until}: now kill nodes", self.prefix));
+        out::say(&format!("publishing to {names} under {} until {until}: now kill nodes", self.prefix));
 
         let mut exec = args.exec.as_ref().map(|command| Exec::new(command, args.every));
         tokio::select! {
@@ -155,7 +155,7 @@ impl Run {
 
     /// Waits for open acknowledgements, then until subscribers have received what was acknowledged.
     async fn settle(&self, drain: Duration, sending: Vec<JoinHandle<()>>, readers: Vec<JoinHandle<()>>) {
-        out::say("waiting for what was acknowledged to arrive");
+        out::say("waiting for outstanding deliveries");
         self.stop_sending.send_replace(true);
         let deadline = env::now() + drain;
         for mut task in sending.into_iter().chain(readers) {
@@ -181,8 +181,8 @@ impl Run {
         let record = self.record.lock();
         let (now, so_far) = (record.now(), record.history.so_far());
         format!(
-            "{} s: {} acknowledged, {} delivered, {} connections broken, \
-             longest time without an acknowledgement {} ms, {} things wrong",
+            "{} s: {} acknowledged, {} delivered, {} connections lost, longest acknowledgement gap {} ms, {} \
+             violations",
             now.as_secs(),
             so_far.acknowledged,
             so_far.delivered,
@@ -317,7 +317,7 @@ impl Run {
             let ended = timeout_at(deadline, self.open_clean(&session)).await;
             match ended {
                 Ok(connection) => connection::leave(connection).await,
-                Err(_) => left.push(format!("session {session}, which ends by itself within an hour")),
+                Err(_) => left.push(format!("session {session}, which expires within an hour")),
             }
         }
         for topic in std::mem::take(&mut self.retained) {

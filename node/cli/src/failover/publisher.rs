@@ -121,7 +121,7 @@ impl Publisher {
                     self.send(connection, self.open.len() - 1, false).await?;
                 }
                 () = sleep_until(silence.unwrap_or_else(env::now)), if silence.is_some() => {
-                    return Err(Failure::new(Exit::Timeout, "no acknowledgement in time"));
+                    return Err(Failure::new(Exit::Timeout, "acknowledgement timed out"));
                 }
                 // An error means that the run was aborted.
                 changed = stop.changed(), if !stopped => {
@@ -166,6 +166,6 @@ impl Publisher {
         if let Some(open) = self.open.iter().find(|open| open.packet_id() == packet_id) {
             self.record.lock().history.refused(self.stream, open.number);
         }
-        Failure::new(Exit::Unhealthy, "the broker refuses a message")
+        Failure::new(Exit::Unhealthy, "the broker refused the message")
     }
 }

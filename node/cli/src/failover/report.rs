@@ -24,17 +24,17 @@ pub struct Report {
     pub delivered: u64,
     /// Duplicates at QoS 1, which are allowed.
     pub repeated_qos1: u64,
-    /// Error codes instead of acknowledgements; the messages were sent again.
+    /// Publishes that were rejected with an error code and retried.
     pub refused: u64,
     /// Acknowledged messages that have not arrived because no node accepted the subscriber.
     pub undecided: u64,
-    /// How many violations of each kind.
+    /// Violation counts by kind.
     pub violations: BTreeMap<Kind, u64>,
     /// The first of each kind.
     pub findings: Vec<Finding>,
-    /// The longest time in which no client got an acknowledgement, milliseconds.
+    /// Longest cluster-wide gap between acknowledgements, in milliseconds.
     pub longest_gap_ms: u64,
-    /// The longest time in which one client that may change nodes got none, milliseconds.
+    /// Longest gap between acknowledgements for a client that can fail over, in milliseconds.
     pub longest_client_gap_ms: u64,
     /// From the loss of a connection to the next CONNACK on any node.
     pub reconnect: Times,
@@ -42,14 +42,14 @@ pub struct Report {
     pub exec: Option<ExecReport>,
 }
 
-/// One node, as the publisher that stays with it sees it.
+/// One node, as seen by the publisher pinned to it.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct NodeReport {
     pub name: String,
     pub acknowledged: u64,
     /// The longest time without an acknowledgement, milliseconds.
     pub longest_gap_ms: u64,
-    /// Connections of all clients that broke.
+    /// Connections lost, across all clients.
     pub broken_connections: u64,
 }
 
@@ -104,21 +104,21 @@ impl Report {
             ["duration".to_owned(), format!("{:.1} s", self.duration_ms as f64 / 1000.0)],
             ["messages published".to_owned(), self.published.to_string()],
             ["acknowledged".to_owned(), self.acknowledged.to_string()],
-            ["refused and sent again".to_owned(), self.refused.to_string()],
+            ["rejected and retried".to_owned(), self.refused.to_string()],
             ["deliveries".to_owned(), self.delivered.to_string()],
-            ["repeated at QoS 1 (allowed)".to_owned(), self.repeated_qos1.to_string()],
+            ["duplicated at QoS 1 (allowed)".to_owned(), self.repeated_qos1.to_string()],
         ];
         rows.extend(self.violations.iter().map(|(kind, n)| [kind.title().to_owned(), n.to_string()]));
         if self.undecided > 0 {
-            rows.push(["not arrived, subscriber shut out".to_owned(), self.undecided.to_string()]);
+            rows.push(["undelivered, subscriber offline".to_owned(), self.undecided.to_string()]);
         }
         let of_any = format!("{} ms", self.longest_gap_ms);
-        rows.push(["longest time, no acknowledgements at all".to_owned(), of_any]);
+        rows.push(["longest ack gap, cluster-wide".to_owned(), of_any]);
         let of_one = format!("{} ms", self.longest_client_gap_ms);
-        rows.push(["longest time, none to a client that moves".to_owned(), of_one]);
+        rows.push(["longest ack gap, client with failover".to_owned(), of_one]);
         rows.push(["reconnections".to_owned(), self.reconnect.count.to_string()]);
-        rows.push(["reconnected, median".to_owned(), never(self.reconnect.p50_ms)]);
-        rows.push(["reconnected, 99 of 100 within".to_owned(), never(self.reconnect.p99_ms)]);
+        rows.push(["reconnect time, p50".to_owned(), never(self.reconnect.p50_ms)]);
+        rows.push(["reconnect time, p99".to_owned(), never(self.reconnect.p99_ms)]);
         if let Some(exec) = &self.exec {
             rows.push(["command run".to_owned(), format!("{} times, {} failed", exec.runs, exec.failed)]);
         }
@@ -151,7 +151,7 @@ impl Report {
             .collect();
         let exec_failed = self.exec.as_ref().map_or(0, |exec| exec.failed);
         let (exit, message) = if !wrong.is_empty() {
-            (Exit::Broken, format!("the cluster broke a guarantee: {}", wrong.join(", ")))
+            (Exit::Broken, format!("the cluster violated a guarantee: {}", wrong.join(", ")))
         } else if self.acknowledged == 0 {
             (Exit::Unhealthy, "no node acknowledged anything".to_owned())
         } else if self.undecided > 0 {

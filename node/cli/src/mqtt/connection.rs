@@ -47,7 +47,7 @@ async fn members(api: &ApiArgs) -> Result<Vec<(String, Url)>, Failure> {
     let nodes: Vec<(String, Url)> =
         serving.map(|member| Ok((member.name, member.mqtt_addr.parse()?))).collect::<Result<_, Failure>>()?;
     if nodes.is_empty() {
-        let message = "no member of the cluster listens for MQTT over TCP; name the nodes with --mqtt";
+        let message = "no cluster member has an MQTT TCP listener; specify the brokers with --mqtt";
         return Err(Failure::new(Exit::Unhealthy, message));
     }
     Ok(nodes)
@@ -176,7 +176,7 @@ pub async fn with_timeout<T>(
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     let in_time = tokio::time::timeout(timeout, work).await;
-    in_time.unwrap_or_else(|_| Err(Failure::new(Exit::Timeout, "no answer in time")))
+    in_time.unwrap_or_else(|_| Err(Failure::new(Exit::Timeout, "response timed out")))
 }
 
 /// The time since the start of a run.

@@ -139,7 +139,7 @@ fn qos(args: &MqttArgs) -> QoS {
 fn properties(args: &MqttArgs, user: &[(String, String)]) -> Result<Vec<u8>, Failure> {
     let mut properties = Vec::new();
     if !user.is_empty() && args.protocol != Protocol::V5 {
-        return Err(Failure::new(Exit::Usage, "--user-property: only MQTT 5.0 has them, see --protocol"));
+        return Err(Failure::new(Exit::Usage, "--user-property requires MQTT 5.0, see --protocol"));
     }
     for (name, value) in user {
         encode::user_property(&mut properties, name, value)?;

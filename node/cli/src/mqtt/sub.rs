@@ -51,7 +51,7 @@ pub async fn run(
             let _ = session.disconnect().await;
             return Ok(());
         }
-        () = after(within) => Err(Failure::new(Exit::Timeout, "the messages did not come in time")),
+        () = after(within) => Err(Failure::new(Exit::Timeout, "timed out waiting for messages")),
     };
     // An earlier failure takes precedence.
     let goodbye = session.disconnect().await;

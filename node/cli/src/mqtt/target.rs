@@ -15,8 +15,8 @@ use super::super::args::TlsArgs;
 use super::super::exit::{Exit, Failure};
 
 const REMEDIES: Remedies = Remedies {
-    unknown_ca: "name its CA with --ca-file",
-    no_certificate: "name one with --cert-file and --key-file",
+    unknown_ca: "pass its CA certificate with --ca-file",
+    no_certificate: "pass --cert-file and --key-file",
 };
 
 /// The brokers at `urls`, in that order.
@@ -26,7 +26,7 @@ const REMEDIES: Remedies = Remedies {
 pub async fn targets(urls: Vec<Url>, args: &TlsArgs) -> Result<Vec<Target>, Failure> {
     let open = urls.iter().find(|url| !url.is_encrypted);
     if let (Some(option), Some(Url { address, .. })) = (args.given(), open) {
-        let what = format!("{option} is for TLS, and {address} is not: write mqtts://{address} or wss://");
+        let what = format!("{option} requires TLS: use mqtts://{address} or wss://");
         return Err(Failure::new(Exit::Usage, what));
     }
     let tls = if urls.iter().any(|url| url.is_encrypted) {
@@ -173,8 +173,8 @@ mod tests {
                 TlsArgs { ca_file: ca_file(), cert_file: ca_file(), key_file: ca_file() },
                 "--key-file: ",
             ),
-            ("ws://h", TlsArgs { ca_file: ca_file(), ..TlsArgs::default() }, "--ca-file is for TLS"),
-            ("h", TlsArgs { cert_file: ca_file(), ..TlsArgs::default() }, "--cert-file is for TLS"),
+            ("ws://h", TlsArgs { ca_file: ca_file(), ..TlsArgs::default() }, "--ca-file requires TLS"),
+            ("h", TlsArgs { cert_file: ca_file(), ..TlsArgs::default() }, "--cert-file requires TLS"),
         ] {
             let failure = dial(url, &args).await.err().expect("refused");
             assert_eq!(failure.exit, Exit::Usage, "{failure}");

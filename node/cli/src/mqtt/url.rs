@@ -16,13 +16,13 @@ pub fn url(args: &MqttArgs) -> Result<Url, Failure> {
         return Ok(args.url.parse()?);
     }
     if args.has_url() {
-        let what = "--url or ROOKERY_URL already names the broker: give only that, or --host with --port";
+        let what = "--url or ROOKERY_URL cannot be combined with --host or --port";
         return wrong(what.to_owned());
     }
     let typed = args.host.as_deref().unwrap_or("127.0.0.1");
     let Some(host) = host(typed) else {
         return wrong(format!(
-            "--host {typed:?} is not a host: give its name or address, and --port, or --url"
+            "invalid --host {typed:?}: use a hostname or IP address with --port, or use --url"
         ));
     };
     let [usual, usual_tls] = PORTS;

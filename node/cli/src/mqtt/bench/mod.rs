@@ -74,8 +74,8 @@ fn check(args: &BenchArgs) -> Result<(), Failure> {
     let room = server::raise_descriptors();
     if room < connections + DESCRIPTORS {
         return wrong(format!(
-            "{connections} connections need more open files than the {room} that this process may have: raise \
-             the limit (ulimit -n), or use fewer --clients"
+            "{connections} connections exceed the {room} open files available: raise the limit (ulimit -n), \
+             or use fewer --clients"
         ));
     }
     Ok(())
@@ -212,7 +212,7 @@ async fn tell_progress(run: &Run) {
         ticks.tick().await;
         let of = |count: &AtomicU64| count.load(Ordering::Relaxed);
         out::say(&format!(
-            "{} s: {} connected, {} published, {} acknowledged, {} delivered, {} things wrong",
+            "{} s: {} connected, {} published, {} acknowledged, {} delivered, {} errors",
             run.clock.now().as_secs(),
             of(&run.connected),
             of(&run.published),

@@ -40,7 +40,7 @@ impl Latency {
 
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct Report {
-    /// All clients stayed connected, nothing was lost, refused or repeated, and the rate was kept.
+    /// All clients stayed connected, nothing was lost, rejected or duplicated, and the target rate was sustained.
     pub passed: bool,
     /// Connections requested; `held` is how many there were at the end.
     pub clients: u64,
@@ -123,7 +123,7 @@ impl Report {
     }
 
     pub fn describe(&self) -> String {
-        let per_s = |figure: f64| format!("{figure:.0} a second");
+        let per_s = |figure: f64| format!("{figure:.0} per second");
         let mut rows = vec![
             ["connections".to_owned(), format!("{} of {}", self.held, self.clients)],
             ["made".to_owned(), per_s(self.connections_per_s)],
@@ -140,7 +140,7 @@ impl Report {
             rows.push(["duplicated".to_owned(), self.duplicated.to_string()]);
         }
         if self.behind > 0 {
-            rows.push(["due and not sent".to_owned(), self.behind.to_string()]);
+            rows.push(["behind schedule".to_owned(), self.behind.to_string()]);
         }
         let ms = |us: Option<u64>| us.map_or("-".to_owned(), |us| format!("{:.2} ms", us as f64 / 1_000.0));
         let times = [("connecting", self.connect), ("messages", self.latency)].map(|(of, times)| {
@@ -167,14 +167,11 @@ impl Report {
             (Exit::Unhealthy, format!("no client is connected: {first}"))
         } else if self.held < self.clients {
             // Not a broken guarantee: their sessions ended with their connections.
-            (
-                Exit::Error,
-                format!("{} clients are not connected any more, or never were", self.clients - self.held),
-            )
+            (Exit::Error, format!("{} clients disconnected or failed to connect", self.clients - self.held))
         } else if self.lost > 0 && self.qos > 0 {
             (Exit::Broken, format!("{} acknowledged messages did not arrive", self.lost))
         } else if self.duplicated > 0 && self.qos == 2 {
-            (Exit::Broken, format!("{} messages came more than once at QoS 2", self.duplicated))
+            (Exit::Broken, format!("{} messages were duplicated at QoS 2", self.duplicated))
         } else if let Some((what, count)) = self.errors.first_key_value() {
             (Exit::Error, format!("{what} ({count} times)"))
         } else if self.lost > 0 {
@@ -182,7 +179,10 @@ impl Report {
         } else if self.unacknowledged > 0 {
             (Exit::Error, format!("{} messages were not acknowledged", self.unacknowledged))
         } else if self.behind > 0 {
-            (Exit::Error, format!("the rate was not kept: {} messages were due and not sent", self.behind))
+            (
+                Exit::Error,
+                format!("target rate not sustained: {} scheduled messages were not sent", self.behind),
+            )
         } else {
             return Ok(());
         };
