@@ -14,10 +14,13 @@ use tonic::Status;
 use util::env;
 
 use super::clients::ClientFilter;
+use super::routes::clients::ordered::{self, Scan, ScanSource};
 use super::routes::flows::counters;
 use super::routes::live::history;
 use super::routes::live::vitals::Vitals;
-use super::routes::{clients, nodes, presubscriptions, queues, streams, subscriptions};
+use super::routes::{
+    clients, configuration, nodes, presubscriptions, queues, settings, streams, subscriptions,
+};
 use super::subscriptions::SubscriptionFilter;
 
 /// Most bytes of names on one page; the last item may exceed it.
@@ -33,6 +36,18 @@ pub(super) enum Question {
         filter: ClientFilter,
         limit: usize,
     },
+    /// The connections that these clients have there.
+    ConnectionsOf {
+        clients: Vec<Arc<str>>,
+    },
+    /// One step of a sorted client listing.
+    ScanClients {
+        scan: Scan,
+        source: ScanSource,
+        resume: Option<String>,
+    },
+    /// How many of its clients the first user would restrict.
+    FirstUserImpact,
     /// The subscriptions of its clean sessions in the span, after a position in the listing.
     Subscriptions {
         span: Span,
@@ -62,6 +77,8 @@ pub(super) enum Question {
         filters: Vec<(String, u8)>,
     },
     Listeners,
+    /// Its running configuration, without secrets.
+    Config,
     /// Whether the node's flows are at least those of a revision, once they are, or after some seconds.
     FlowsReach {
         revision: u64,
@@ -152,6 +169,9 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
     if let Question::Vitals = question {
         return json(&Vitals::of(&node, &member));
     }
+    if let Question::ScanClients { scan, source, resume } = question {
+        return json(&ordered::step_here(member, scan, source, resume).await);
+    }
     if let Question::Worst { lag, limit } = question {
         return json(&clients::worst::here(&node, &member, lag, limit).await);
     }
@@ -163,6 +183,8 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
         Question::Connections { span, filter, limit } => {
             json(&clients::connections(&member, &span, &filter, limit))
         }
+        Question::ConnectionsOf { clients } => json(&ordered::connections_here(&member, &clients)),
+        Question::FirstUserImpact => json(&settings::first_user::here(&member)),
         Question::Subscriptions { span, after, filter, limit } => {
             json(&subscriptions::of_clean_sessions(&member, &span, &after, &filter, limit))
         }
@@ -184,12 +206,14 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
             json(&presubscriptions::forbidden_here(&member, &client, incarnation, &filters))
         }
         Question::History { window } => json(&history::here(&node, window)?),
+        Question::Config => json(&configuration::here(&node)),
         Question::Listeners => json(&nodes::listeners_here(&node)),
         Question::Flows { flows } => json(&counters::here(&node, &flows)),
         Question::Readers { stream, limit } => json(&streams::readers_here(&node, &member, &stream, limit)),
         // Answered above.
         Question::FlowsReach { .. }
         | Question::Vitals
+        | Question::ScanClients { .. }
         | Question::Worst { .. }
         | Question::Workers { .. } => json(&false),
     })

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClientFilter {
-    /// Connected to this node, by name or id.
+    /// Connected to this node, by name or ID.
     pub node: Option<String>,
     /// Authenticated as this user.
     pub user: Option<String>,
@@ -16,9 +16,9 @@ pub struct ClientFilter {
     pub connected: Option<bool>,
     /// The session outlives the connection.
     pub persistent: Option<bool>,
-    /// Its id contains this text.
+    /// A substring of the client ID.
     pub like: Option<String>,
-    /// Its id, its user or its address contains this text.
+    /// A substring of the client ID, username or address.
     // Nodes of older releases refuse a field that they do not know.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub search: Option<String>,
@@ -29,9 +29,20 @@ pub struct ClientPage {
     pub clients: Vec<ClientInfo>,
     /// The cursor of the next page; `null` on the last page.
     pub next: Option<String>,
-    /// Names of nodes that did not answer: details of their clients' connections are missing.
+    /// Nodes that did not respond. Connection details of their clients are missing.
     #[serde(default)]
     pub unanswered: Vec<String>,
+    /// Present if the request has `order`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub total: Option<ClientTotal>,
+}
+
+/// The number of matching clients across all pages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ClientTotal {
+    pub count: u64,
+    /// If false, the scan timed out or a node did not respond: `count` is a lower bound, and the page may omit clients.
+    pub exact: bool,
 }
 
 /// A client that is connected or has a session.
@@ -44,18 +55,17 @@ pub struct ClientInfo {
     /// The session outlives the connection.
     pub persistent: bool,
     pub incarnation: u64,
-    /// Session Expiry Interval, seconds; 4294967295: the session never expires.
+    /// Session Expiry Interval in seconds; 4294967295: the session never expires.
     pub expiry_s: u32,
     /// Whole seconds until the session of a disconnected client expires; `null`: never, or the client is connected.
     #[serde(default)]
     pub expires_in_s: Option<u64>,
     pub subscriptions: u64,
-    /// Deliveries at QoS 1 and 2 that are queued or not yet acknowledged.
+    /// Queued and in-flight QoS 1 and 2 messages.
     pub queued: u64,
     /// Size of a persistent session's queue.
     pub queued_bytes: u64,
-    /// Messages that a persistent session lost because its queue was full, and those that the client did not get since it
-    /// connected.
+    /// Messages dropped because the persistent session's queue was full, plus other drops since the client connected.
     #[serde(default)]
     pub dropped: u64,
     #[serde(flatten)]
@@ -63,7 +73,7 @@ pub struct ClientInfo {
 }
 
 /// A client's connection. All fields but `username` and `device` are `null` if the client is not connected or its node
-/// did not answer.
+/// did not respond.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConnectionInfo {
@@ -71,38 +81,38 @@ pub struct ConnectionInfo {
     pub address: Option<String>,
     /// The authenticated user; `null`: none.
     pub username: Option<String>,
-    /// The kind of its device; `null`: unknown.
+    /// The device kind; `null`: unknown.
     pub device: Option<String>,
     /// `3.1`, `3.1.1` or `5.0`.
     pub protocol: Option<String>,
-    /// The listener that it connected to: its section of `[listeners]`.
+    /// The listener's name in `[listeners]`.
     pub listener: Option<String>,
     pub connected_for_s: Option<u64>,
-    /// The keep alive in force; 0: none.
+    /// The effective keep-alive; 0: disabled.
     pub keep_alive_s: Option<u16>,
-    /// The client asked for a new session.
+    /// The Clean Start flag of CONNECT.
     pub clean_start: Option<bool>,
-    /// Deliveries at QoS 1 and 2 that were sent and are not yet acknowledged.
+    /// QoS 1 and 2 messages sent but not yet acknowledged.
     pub in_flight: Option<u32>,
-    /// How many deliveries may be in flight.
+    /// The maximum number of in-flight messages.
     pub window: Option<u16>,
-    /// Bytes that wait because the client reads slowly.
+    /// Bytes in the send buffer.
     pub unsent_bytes: Option<u64>,
-    /// For how long something has waited because the client does not read or acknowledge, milliseconds; 0: it keeps up.
+    /// How long the client has been behind on reads or acknowledgements, in milliseconds; 0: it is not behind.
     pub slow_ms: Option<u64>,
 }
 
-/// Something that has happened to a client.
+/// A client event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClientEventInfo {
     /// Unix time in milliseconds.
     pub at_ms: u64,
     /// Name of the node where it happened.
     pub node: String,
-    /// `connected`, `disconnected`, `taken_over` by another connection, `refused`: a log-in, `dropped`: messages to or from
+    /// `connected`, `disconnected`, `taken_over` by another connection, `refused`: a failed login, `dropped`: messages to or from
     /// the client that were discarded for one cause; `at_ms` is the time of the last one.
     pub event: String,
-    /// For people.
+    /// A human-readable description.
     pub text: String,
     /// Set for the event `dropped`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -112,7 +122,7 @@ pub struct ClientEventInfo {
 /// Discarded messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DropInfo {
-    /// As the label `reason` of `rookery_messages_discarded_total`, such as `queue_full`.
+    /// The `reason` label of `rookery_messages_discarded_total`, such as `queue_full`.
     pub reason: String,
     pub count: u64,
     /// They were discarded from a replicated queue, not by the event's node alone.
@@ -126,7 +136,7 @@ pub struct QueuePage {
     pub next: Option<String>,
 }
 
-/// A delivery that is not complete, without its payload.
+/// A queued or in-flight message, without its payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QueuedInfo {
     pub position: u64,
@@ -138,9 +148,9 @@ pub struct QueuedInfo {
     pub qos: u8,
     /// Size of the payload; `null`: as for `topic`.
     pub bytes: Option<u64>,
-    /// For how long the answering node has held the message, which may be older. `null` for clean sessions.
+    /// How long the responding node has held the message, which may be older. `null` for clean sessions.
     pub age_s: Option<u64>,
-    /// Whether it was sent; `null`: the client's node does not answer.
+    /// Whether it was sent; `null`: the client's node did not respond.
     pub sent: Option<bool>,
 }
 
@@ -153,13 +163,13 @@ pub struct KickRequest {
     /// Only close the connections. Clients can resume their persistent sessions.
     #[serde(default)]
     pub keep_session: bool,
-    /// How many clients to kick per second, at most.
+    /// The maximum number of clients to kick per second.
     #[serde(default = "kick_rate")]
     pub rate_per_s: u32,
     /// Only list the clients that would be kicked.
     #[serde(default)]
     pub dry_run: bool,
-    /// `next` of the previous answer.
+    /// `next` from the previous response.
     #[serde(default)]
     pub cursor: Option<String>,
 }
@@ -174,11 +184,11 @@ fn kick_rate() -> u32 {
 /// The clients that one request kicked. Many clients take several requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Kicked {
-    /// Client ids.
+    /// Client IDs.
     pub clients: Vec<String>,
     /// The cursor of the next request; `null`: there are no more clients.
     pub next: Option<String>,
-    /// Names of nodes that did not answer: some of their clients may be missing.
+    /// Nodes that did not respond. Some of their clients may be missing.
     #[serde(default)]
     pub unanswered: Vec<String>,
 }

@@ -8,6 +8,20 @@ pub struct UserPage {
     pub users: Vec<UserInfo>,
     /// The cursor of the next page; `null` on the last page.
     pub next: Option<String>,
+    /// Present while the cluster has no users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_user: Option<FirstUserImpact>,
+}
+
+/// The effect of adding the first user.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FirstUserImpact {
+    /// At least one node would switch from allowing to denying requests that match no ACL rule.
+    pub restricts: bool,
+    /// Clients connected to those nodes. They stay connected, but need an ACL rule to publish or subscribe.
+    pub clients: u64,
+    /// Nodes that did not respond. If there are any, `clients` is a lower bound.
+    pub unanswered: Vec<String>,
 }
 
 /// A user, without secrets.
@@ -40,9 +54,9 @@ pub struct UserRequest {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleList {
-    /// Grows by one with every replacement.
+    /// Incremented on every update.
     pub revision: u64,
-    /// The first rule that matches decides.
+    /// The first matching rule wins.
     pub rules: Vec<String>,
 }
 
@@ -69,7 +83,7 @@ pub struct BanInfo {
     pub kind: String,
     pub value: String,
     pub reason: String,
-    /// Seconds until it ends; `null`: when it is lifted.
+    /// Seconds until the ban expires; `null`: never.
     pub ends_in_s: Option<u64>,
 }
 
@@ -79,7 +93,7 @@ pub struct BanInfo {
 pub struct BanRequest {
     #[serde(default)]
     pub reason: String,
-    /// Seconds until it ends; without it, the ban stays until it is lifted.
+    /// Seconds until the ban expires. Omit for a permanent ban.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_s: Option<u64>,
 }
@@ -90,7 +104,7 @@ pub struct BanRequest {
 pub struct CheckRequest {
     #[serde(default)]
     pub client_id: String,
-    /// The authenticated user; without it, none.
+    /// The authenticated user. Omit for an anonymous client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -110,6 +124,6 @@ pub struct CheckRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Checked {
     pub allowed: bool,
-    /// The rule that decided; `null`: no rule matched.
+    /// The matching rule; `null`: no rule matched.
     pub rule: Option<String>,
 }

@@ -3,7 +3,7 @@
 mod backup;
 pub(super) mod clients;
 mod cluster;
-mod configuration;
+pub(super) mod configuration;
 mod dead_letters;
 mod delayed;
 pub(super) mod flows;
@@ -17,7 +17,7 @@ pub(super) mod nodes;
 pub(super) mod presubscriptions;
 pub(super) mod probes;
 pub(super) mod queues;
-mod settings;
+pub(super) mod settings;
 mod sinks;
 pub(super) mod streams;
 pub(super) mod subscriptions;
@@ -143,7 +143,8 @@ fn nodes() -> Vec<Route> {
         get(VIEWER, "/api/v1/listeners", nodes::listeners)
             .named("listListeners", "List the MQTT listeners of all nodes"),
         get(OPERATOR, "/api/v1/config", configuration::show)
-            .named("getConfig", "Get this node's running configuration, with the source of each value"),
+            .named("getConfig", "Get a node's running configuration, with the source of each value")
+            .fails(&[NotFound]),
         post(ADMIN, "/api/v1/config/reload", configuration::reload)
             .named("reloadConfig", "Reload this node's configuration"),
         get(VIEWER, "/api/v1/log", log::get).named("getLog", "Get this node's log filter"),

@@ -33,7 +33,7 @@ const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Kicking {
-    /// Only close the connection. A persistent session stays.
+    /// Close the connection, but keep a persistent session.
     #[serde(default)]
     keep_session: bool,
 }
@@ -80,7 +80,7 @@ async fn end_client(
     let question = Question::Disconnect { client: id.to_owned(), incarnation };
     let (answers, _) = ask::<()>(node, &member, [owner], &question).await;
     if answers.is_empty() {
-        let what = format!("the node that {id:?} is connected to does not answer");
+        let what = format!("the node that {id:?} is connected to did not respond");
         return Err(ApiError::new(ErrorKind::Unavailable, what));
     }
     let is_there = || {
@@ -96,8 +96,8 @@ async fn end_client(
     wait_committed(gone).await
 }
 
-/// An action on many clients. It takes the place of an id in the path: a separate route would hide a client with that
-/// name.
+/// A bulk action.
+// It takes the place of an id in the path: a separate route would hide a client with that name.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Action {
@@ -116,7 +116,7 @@ pub async fn some(
     // An empty string matches every id. Most likely it is an unset variable of a script.
     if request.filter == ClientFilter::default() || has_blank {
         return Err(ApiError::invalid(
-            "the filter is empty or has an empty field: it could match every client of the cluster",
+            "the filter is empty or has an empty field: it could match every client in the cluster",
         ));
     }
     check_bounds("rate_per_s", &request.rate_per_s, &KICK_RATES)?;

@@ -2,6 +2,7 @@
 
 pub mod events;
 pub mod kick;
+pub mod ordered;
 pub mod presence;
 pub mod queue;
 pub mod worst;
@@ -23,6 +24,7 @@ use session::Conn;
 use state::{Incarnation, Listed, NodeId, Span, Walked, rank, walk_clients};
 use util::env;
 
+use self::ordered::{ClientOrder, Scan};
 use crate::ErrorKind;
 use crate::clients::{ClientFilter, ClientInfo, ClientPage, ConnectionInfo};
 use crate::error::ApiError;
@@ -36,7 +38,7 @@ const SCAN_BUDGET: Duration = Duration::from_millis(300);
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Listing {
-    /// Only clients that are connected to this node, by name or id.
+    /// Only clients connected to this node, by name or ID.
     node: Option<String>,
     /// Only clients that are authenticated as this user.
     user: Option<String>,
@@ -44,29 +46,33 @@ pub struct Listing {
     address: Option<String>,
     /// Only connected clients, or only disconnected ones.
     connected: Option<bool>,
-    /// Only clients whose sessions outlive their connections, or only the others.
+    /// Only persistent sessions, or only clean ones.
     persistent: Option<bool>,
-    /// Only clients whose ids contain this text.
+    /// Only clients whose ID contains this substring.
     like: Option<String>,
-    /// Only clients whose ids, users or addresses contain this text.
+    /// Only clients whose ID, username or address contains this substring.
     search: Option<String>,
-    /// One page with the clients that keep up worst, the worst first: by deliveries that wait, by dropped messages, or by
-    /// how long they have been slow. It takes no filters.
+    /// Return a single page of the slowest consumers, by backlog, dropped messages or lag. Cannot be combined with filters.
     sort: Option<Lag>,
+    /// Sort across all pages and nodes, and include `total`. Each page scans all clients, so omit this for bulk exports.
+    order: Option<ClientOrder>,
     cursor: Option<String>,
     limit: Option<usize>,
 }
 
 pub async fn list(State(node): State<Arc<Node>>, Query(listing): Query<Listing>) -> Reply<ClientPage> {
-    let Listing { node: on, user, address, connected, persistent, like, search, sort, cursor, limit } =
+    let Listing { node: on, user, address, connected, persistent, like, search, sort, order, cursor, limit } =
         listing;
     let filter = ClientFilter { node: on, user, address, connected, persistent, like, search };
     let limit = page_limit(limit);
     if let Some(lag) = sort {
-        if filter != ClientFilter::default() || cursor.is_some() {
-            return Err(ApiError::invalid("sort: takes neither filters nor a cursor"));
+        if filter != ClientFilter::default() || cursor.is_some() || order.is_some() {
+            return Err(ApiError::invalid("sort: cannot be combined with filters, order or cursor"));
         }
         return worst::page(&node, lag, limit).await.map(Json);
+    }
+    if let Some(order) = order {
+        return ordered::page(&node, Scan::new(filter, order, cursor.as_deref(), limit)?).await.map(Json);
     }
     let began = env::now();
     let mut found = page(&node, &filter, Span::after(cursor), limit).await?;
@@ -352,5 +358,5 @@ pub async fn page(
         end = clients.last().map(|client| client.id.clone());
     }
     add_logins(&member.broker.state(), &mut clients);
-    Ok(ClientPage { clients, next: end, unanswered: names.of_all(unanswered) })
+    Ok(ClientPage { clients, next: end, unanswered: names.of_all(unanswered), total: None })
 }

@@ -49,7 +49,7 @@ async fn queue_page(
         return answer.ok_or_else(|| no_such_client(&client));
     }
     if !known.persistent {
-        let what = format!("the node of {client:?} does not answer, and only it knows the queue");
+        let what = format!("the node that holds the queue of {client:?} did not respond");
         return Err(ApiError::new(ErrorKind::Unavailable, what));
     }
     // The replicated state has the queue too, but not which messages were sent.

@@ -50,7 +50,7 @@ pub async fn page(node: &Arc<Node>, lag: Lag, limit: usize) -> Result<ClientPage
         (Reverse(rank(one, lag)), &one.id).cmp(&(Reverse(rank(other, lag)), &other.id))
     });
     clients.truncate(limit);
-    Ok(ClientPage { clients, next: None, unanswered: names.of_all(unanswered) })
+    Ok(ClientPage { clients, next: None, unanswered: names.of_all(unanswered), total: None })
 }
 
 fn rank(client: &ClientInfo, lag: Lag) -> u64 {

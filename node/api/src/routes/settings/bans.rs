@@ -48,7 +48,7 @@ pub async fn set(
     // Normalise the name before it is proposed, so that nodes of all releases store the same.
     let banned = in_one_form(&*member_of(&node)?, &banned);
     if reason.len() > NAME_MAX_BYTES {
-        return Err(ApiError::invalid(format!("a reason has at most {NAME_MAX_BYTES} bytes")));
+        return Err(ApiError::invalid(format!("reason must be at most {NAME_MAX_BYTES} bytes")));
     }
     let for_ms = for_s.map(|for_s| for_s.saturating_mul(1_000));
     let wanted = Change::Ban { banned, reason: reason.into(), for_ms };
@@ -72,7 +72,7 @@ pub async fn lift(
 
 fn banned_of(kind: &str, value: &str) -> Result<Banned, ApiError> {
     if value.len() > NAME_MAX_BYTES {
-        return Err(ApiError::invalid(format!("a banned value has at most {NAME_MAX_BYTES} bytes")));
+        return Err(ApiError::invalid(format!("value must be at most {NAME_MAX_BYTES} bytes")));
     }
     Banned::parse(kind, value).map_err(ApiError::invalid)
 }

@@ -1,6 +1,7 @@
 //! Users, rules and bans, and how all settings are changed. A change is in force on every node when the request returns.
 
 pub mod bans;
+pub mod first_user;
 pub mod rules;
 pub mod users;
 
@@ -57,7 +58,7 @@ pub async fn until_understood(node: &Node, level: u32, what: &str) -> Result<(),
         }
     };
     tokio::time::timeout(FEATURE_LEVEL_TIMEOUT, agreed).await.map_err(|_| {
-        let what = format!("some member runs a release without {what}: upgrade all members first");
+        let what = format!("a member runs a version that does not support {what}: upgrade all members first");
         ApiError::new(ErrorKind::Conflict, what)
     })
 }

@@ -63,7 +63,7 @@ fn rules_of(lines: &[String]) -> Result<Rules, ApiError> {
 /// Checks whether the rules allow a client an action.
 pub async fn check(State(node): State<Arc<Node>>, Body(check): Body<CheckRequest>) -> Reply<Checked> {
     let levels_max = levels_max(&node);
-    let qos = QoS::from_u8(check.qos).ok_or_else(|| ApiError::invalid("qos is 0, 1 or 2"))?;
+    let qos = QoS::from_u8(check.qos).ok_or_else(|| ApiError::invalid("qos must be 0, 1 or 2"))?;
     let wrong = |error: topic::TopicError| ApiError::invalid(format!("topic: {error}"));
     let ask = match &*check.action {
         "publish" => {
@@ -74,7 +74,9 @@ pub async fn check(State(node): State<Arc<Node>>, Body(check): Body<CheckRequest
             topic::valid_filter(&check.topic, levels_max).map_err(wrong)?;
             Ask::Subscribe { filter: &check.topic, qos }
         }
-        other => return Err(ApiError::invalid(format!("action is publish or subscribe, not {other:?}"))),
+        other => {
+            return Err(ApiError::invalid(format!("action must be publish or subscribe, not {other:?}")));
+        }
     };
     let address = check.address.as_deref().map(str::parse).transpose();
     let member = member_of(&node)?;
@@ -86,7 +88,7 @@ pub async fn check(State(node): State<Arc<Node>>, Body(check): Body<CheckRequest
         client_id: &check.client_id,
         user,
         common_name: check.common_name.as_deref(),
-        address: address.map_err(|_| ApiError::invalid("address is no IP address"))?,
+        address: address.map_err(|_| ApiError::invalid("address must be an IP address"))?,
         groups: Membership(Some(&is_member)),
     };
     let acl = &member.broker.acl;

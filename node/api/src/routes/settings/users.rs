@@ -11,7 +11,7 @@ use server::Node;
 use state::{Change, PASSWORD_HASHES_LEVEL, VERIFIERS_LEVEL};
 use util::env;
 
-use super::{NAME_MAX_BYTES, change, until_understood};
+use super::{NAME_MAX_BYTES, change, first_user, until_understood};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -27,7 +27,10 @@ pub async fn list(
     Query(Paging { cursor, limit }): Query<Paging>,
 ) -> Reply<UserPage> {
     let limit = page_limit(limit);
-    let page = member_of(&node)?.broker.state().settings().users(cursor.as_deref(), limit);
+    let member = member_of(&node)?;
+    let has_users = member.broker.state().settings().user_count() > 0;
+    let first_user = if has_users { None } else { Some(first_user::impact(&node, &member).await) };
+    let page = member.broker.state().settings().users(cursor.as_deref(), limit);
     let next = next_cursor(&page, limit);
     let shown = |(name, user): (Arc<str>, User)| UserInfo {
         name: name.to_string(),
@@ -35,7 +38,7 @@ pub async fn list(
         scram: user.scram.is_some(),
         scram_iterations: user.scram.as_deref().and_then(iterations_of),
     };
-    Ok(Json(UserPage { users: page.into_iter().map(shown).collect(), next }))
+    Ok(Json(UserPage { users: page.into_iter().map(shown).collect(), next, first_user }))
 }
 
 /// Adds or replaces a user.
@@ -57,7 +60,7 @@ pub async fn set(
         if let Change::SetUser { user: User { password: Some(hash), .. }, .. } = &wanted
             && !hash.is_original_format()
         {
-            until_understood(&node, PASSWORD_HASHES_LEVEL, "this format of password hash").await?;
+            until_understood(&node, PASSWORD_HASHES_LEVEL, "this password hash format").await?;
         }
         change(&node, &caller, "user_set", wanted).await
     })
@@ -77,9 +80,9 @@ pub async fn remove(
 }
 
 fn name_of(name: &str) -> Result<Arc<str>, ApiError> {
-    let name = prepare(name).map_err(|error| ApiError::invalid(format!("the user name {error}")))?;
+    let name = prepare(name).map_err(|error| ApiError::invalid(format!("the username {error}")))?;
     if name.len() > NAME_MAX_BYTES {
-        return Err(ApiError::invalid(format!("a user name has at most {NAME_MAX_BYTES} bytes")));
+        return Err(ApiError::invalid(format!("the username must be at most {NAME_MAX_BYTES} bytes")));
     }
     Ok(name.into())
 }
@@ -117,7 +120,7 @@ fn change_of(
         }
         (Some(password), None) => {
             if password.is_empty() || password.len() > PASSWORD_MAX_BYTES {
-                return Err(ApiError::invalid(format!("a password has 1 to {PASSWORD_MAX_BYTES} bytes")));
+                return Err(ApiError::invalid(format!("password must be 1 to {PASSWORD_MAX_BYTES} bytes")));
             }
             // If the password stays the same, connected clients stay connected.
             let same = before.filter(|user| {
@@ -153,7 +156,7 @@ fn verifier(password: &str, iterations: u32) -> Result<Option<Box<str>>, ApiErro
 fn random<const N: usize>() -> Result<[u8; N], ApiError> {
     let mut bytes = [0; N];
     aws_lc_rs::rand::fill(&mut bytes)
-        .map_err(|_| ApiError::new(ErrorKind::Internal, "the system gives no random numbers"))?;
+        .map_err(|_| ApiError::new(ErrorKind::Internal, "the system random number generator failed"))?;
     Ok(bytes)
 }
 

@@ -1,0 +1,53 @@
+//! What adding the first user does to connected clients. That depends on each node's configuration.
+
+use std::sync::Arc;
+
+use server::{Member, Node};
+
+use crate::inquiry::{Question, ask};
+use crate::members::Names;
+use crate::settings::FirstUserImpact;
+
+/// The number of clients on this node, if a user would switch it from allowing to denying by default.
+pub fn here(member: &Member) -> Option<u64> {
+    let mut policy = (**member.broker.acl.policy()).clone();
+    let allows_now = policy.permits_unmatched();
+    policy.has_users = true;
+    (allows_now && !policy.permits_unmatched()).then(|| member.broker.clients().len() as u64)
+}
+
+pub async fn impact(node: &Arc<Node>, member: &Member) -> FirstUserImpact {
+    let names = Names::new(member);
+    let (answers, unanswered) =
+        ask::<Option<u64>>(node, member, names.0.keys().copied(), &Question::FirstUserImpact).await;
+    FirstUserImpact {
+        restricts: answers.iter().any(|(_, clients)| clients.is_some()),
+        clients: answers.iter().filter_map(|(_, clients)| *clients).sum(),
+        unanswered: names.of_all(unanswered),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::testing::{Here, call};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn clients_are_counted_only_if_the_first_user_changes_their_access() {
+        let here = Here::serving().await;
+        let _clients = [here.connect("a", "t").await, here.connect("b", "t").await];
+        let impact = async || call("GET", "/api/v1/users?cursor=z").send(&here).await.1["first_user"].clone();
+        assert_eq!(impact().await, json!({ "restricts": true, "clients": 2, "unanswered": [] }));
+
+        let member = here.node.member().expect("serving");
+        let mut permissions = member.broker.acl.policy().permissions;
+        permissions.asks = true;
+        member.broker.acl.set_permissions(permissions);
+        assert_eq!(impact().await, json!({ "restricts": false, "clients": 0, "unanswered": [] }));
+
+        let add = call("PUT", "/api/v1/users/ann").json(&json!({ "password": "secret" }));
+        assert_eq!(add.status(&here).await, 200);
+        assert_eq!(impact().await, Value::Null);
+    }
+}
