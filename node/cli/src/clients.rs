@@ -17,21 +17,21 @@ use super::out;
 /// Events other than drops that the table shows.
 const EVENTS_SHOWN_MAX: usize = 10;
 
-/// A client, and what has happened to it recently.
+/// A client and its recent events.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct ClientDetails {
     #[serde(flatten)]
     client: ClientInfo,
-    /// The newest first.
+    /// Newest first.
     events: Vec<ClientEventInfo>,
 }
 
 /// Clients that were disconnected, or would be with --dry-run.
 #[derive(Debug, Default, Serialize, JsonSchema)]
 pub(super) struct Ended {
-    /// Client ids.
+    /// Client IDs.
     clients: Vec<String>,
-    /// Names of nodes that did not answer: their clients may be missing.
+    /// Nodes that did not respond. Their clients may be missing.
     unanswered: Vec<String>,
 }
 
@@ -79,8 +79,8 @@ pub async fn run(command: ClientsCommand, format: Format) -> Result<(), Failure>
         }
         ClientsCommand::Kick { api, client: None, filter, keep_session, rate, dry_run, yes } => {
             if !dry_run {
-                let sessions = if keep_session { "" } else { ", and end their sessions" };
-                out::confirm(&format!("disconnect all clients that match{sessions}?"), yes)?;
+                let sessions = if keep_session { "" } else { " and end their sessions" };
+                out::confirm(&format!("disconnect all matching clients{sessions}?"), yes)?;
             }
             let request =
                 KickRequest { filter: filter.into(), keep_session, rate_per_s: rate, dry_run, cursor: None };

@@ -19,10 +19,10 @@ pub(super) const PATH: &str = "/api/v1/rules";
 /// The rules of an ACL file.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Imported {
-    /// How often the cluster's rules have been replaced; absent with --dry-run.
+    /// The revision of the cluster's ACL; absent with --dry-run.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
-    /// In order; the first match decides.
+    /// In order; the first match wins.
     rules: Vec<String>,
 }
 
@@ -79,7 +79,10 @@ pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
 pub(super) fn parse_file(text: &str) -> Result<Vec<Rule>, Vec<(usize, String)>> {
     if text.trim_start().starts_with('{') {
         let list: RuleList = text::json(text.as_bytes()).map_err(|error| vec![(1, error.to_string())])?;
-        return read(list.rules.iter().map(String::as_str).zip(1..).map(|(rule, number)| (number, rule)));
+        // An index into the array is not a line number.
+        return read(list.rules.iter().map(String::as_str).enumerate()).map_err(|errors| {
+            errors.into_iter().map(|(index, error)| (1, format!("rules[{index}]: {error}"))).collect()
+        });
     }
     read(text::lines(text).map(|(number, line)| {
         // A row of the table begins with the rule's number.
@@ -108,8 +111,7 @@ async fn replace(
     format: Format,
 ) -> Result<(), Failure> {
     if rules.is_empty() && !allow_empty {
-        let what =
-            "has no rules, and nothing was changed: to remove all rules of the cluster, add --allow-empty";
+        let what = "has no rules, so nothing was changed; to clear the ACL, pass --allow-empty";
         return Err(Failure::new(Exit::Usage, format!("{}: {what}", file.display())));
     }
     set(api, rules.iter().map(ToString::to_string).collect(), None, format).await
@@ -136,6 +138,32 @@ fn parse_arguments(words: &[String]) -> Result<String, Failure> {
         words => Rule::from_words(words),
     };
     Ok(rule.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?.to_string())
+}
+
+/// Parses the values of `--rule`.
+pub(super) fn parse_options(lines: &[String]) -> Result<Vec<String>, Failure> {
+    let parse = |(index, line): (usize, &String)| match Rule::read(line) {
+        Ok(rule) => Ok(rule.to_string()),
+        Err(error) => Err(Failure::new(Exit::Usage, format!("--rule {}: {error}", index + 1))),
+    };
+    lines.iter().enumerate().map(parse).collect()
+}
+
+/// Appends those of the rules that the ACL does not have yet.
+pub(super) async fn append(api: &Api, mut new: Vec<String>) -> Result<(), Failure> {
+    if new.is_empty() {
+        return Ok(());
+    }
+    let RuleList { revision, mut rules } = api.get(PATH).await?;
+    new.retain(|rule| !rules.contains(rule));
+    if !new.is_empty() {
+        rules.extend_from_slice(&new);
+        api.put::<RuleList>(PATH, &RulesRequest { rules, revision: Some(revision) }).await?;
+    }
+    for rule in new {
+        out::say(&format!("added ACL rule: {}", out::printable(&rule)));
+    }
+    Ok(())
 }
 
 fn no_such_rule(number: usize, count: usize) -> Failure {
@@ -173,5 +201,8 @@ mod tests {
         let wrong = parse_file("# rules\nallow any # # all\n\npermit any #\n7allow any #\n")
             .expect_err("two are wrong");
         assert_eq!(wrong.iter().map(|(line, _)| *line).collect::<Vec<_>>(), [4, 5]);
+        let wrong =
+            parse_file(r#"{"revision": 1, "rules": ["allow any #", "permit any #"]}"#).expect_err("invalid");
+        assert!(wrong[0].1.starts_with("rules[1]: "), "{wrong:?}");
     }
 }

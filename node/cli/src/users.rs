@@ -1,10 +1,13 @@
 //! `rookery users …`
 
+mod first_user;
+
+use std::io::{IsTerminal as _, stderr, stdin};
 use std::num::NonZeroU32;
 use std::path::Path;
 
 use api::presence::UserPresence;
-use api::settings::{CheckRequest, Checked, UserInfo, UserPage, UserRequest};
+use api::settings::{UserInfo, UserPage, UserRequest};
 use auth::UserTable;
 use auth::scram::{SALT_BYTES, Verifier};
 use import::mosquitto;
@@ -12,15 +15,16 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use util::env;
 
+use self::first_user::FirstUser;
 use super::args::{Format, UsersCommand};
 use super::client::{Api, escape};
 use super::exit::{Exit, Failure};
-use super::{input, out, password};
+use super::{input, out, password, rules};
 
 /// Users per request.
 const PAGE: usize = 1_000;
 
-/// A user who can log in now.
+/// The user that was added or updated.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Added {
     user: String,
@@ -28,7 +32,7 @@ pub(super) struct Added {
 
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Imported {
-    /// How many users the file has.
+    /// The number of users imported.
     imported: usize,
 }
 
@@ -45,19 +49,13 @@ pub async fn run(command: UsersCommand, format: Format) -> Result<(), Failure> {
             let users = list(&Api::new(api.api)).await?;
             out::show(format, &users, |users| table(users))
         }
-        UsersCommand::Add { api, name, password_file } => {
-            let password = Some(text_password(&password_file)?);
-            let user = UserRequest { password, ..UserRequest::default() };
-            let api = Api::new(api.api);
-            let was_open = allows_by_default(&api).await;
-            api.put::<()>(&path(&name), &user).await?;
-            out::say(&format!("{} can log in", out::printable(&name)));
-            warn_if_restricted(&api, was_open).await;
+        UsersCommand::Add { api, name, password_file, rule } => {
+            add(&Api::new(api.api), &name, &password_file, &rule).await?;
             out::done(format, &Added { user: name })
         }
         UsersCommand::Rm { api, name } => {
             Api::new(api.api).delete::<()>(&path(&name)).await?;
-            out::say(&format!("{} is removed, and its clients are disconnected", out::printable(&name)));
+            out::say(&format!("removed {} and disconnected its clients", out::printable(&name)));
             out::done(format, &out::Removed { removed: name })
         }
         UsersCommand::Presence { api, name } => {
@@ -65,19 +63,8 @@ pub async fn run(command: UsersCommand, format: Format) -> Result<(), Failure> {
             out::show(format, &presence, presence_text)
         }
         UsersCommand::Import { api, file } => {
-            let read =
-                mosquitto::users(&input::text(&file)?).map_err(|lines| input::usage_error(&file, &lines))?;
-            input::note(&file, &read.skipped);
-            let users = read.found;
-            let api = Api::new(api.api);
-            let was_open = allows_by_default(&api).await;
-            for (name, hash) in &users {
-                let password_hash = Some(hash.expose().to_owned());
-                api.put::<()>(&path(name), &UserRequest { password_hash, ..UserRequest::default() }).await?;
-            }
-            out::say(&format!("{} users can log in", users.len()));
-            warn_if_restricted(&api, was_open).await;
-            out::done(format, &Imported { imported: users.len() })
+            let imported = import_file(&Api::new(api.api), &file).await?;
+            out::done(format, &Imported { imported })
         }
         UsersCommand::Scram { name, password_file, iterations } => {
             scram(&name, &password_file, iterations, format)
@@ -85,26 +72,47 @@ pub async fn run(command: UsersCommand, format: Format) -> Result<(), Failure> {
     }
 }
 
-/// Whether clients may do what no rule matches. That ends when the first user is added. False if the node does not
-/// answer.
-async fn allows_by_default(api: &Api) -> bool {
-    let anybody =
-        CheckRequest { action: "publish".to_owned(), topic: "a".to_owned(), ..CheckRequest::default() };
-    let checked = api.post::<Checked>("/api/v1/acl/check", &anybody).await;
-    checked.is_ok_and(|checked| checked.allowed && checked.rule.is_none())
-}
-
-/// Warns if clients could do everything until this first user was added.
-async fn warn_if_restricted(api: &Api, was_open: bool) {
-    if was_open && !allows_by_default(api).await {
-        out::say(FIRST_USER_WARNING);
+async fn add(api: &Api, name: &str, password_file: &Path, new_rules: &[String]) -> Result<(), Failure> {
+    auth::prepare(name).map_err(|error| usage(format!("the username {error}")))?;
+    let mut new_rules = rules::parse_options(new_rules)?;
+    let user = UserRequest { password: Some(text_password(password_file)?), ..UserRequest::default() };
+    if let Some(first) = FirstUser::check(api).await? {
+        first.warn();
+        // A script may inherit a terminal, but it does not type the password.
+        let is_interactive =
+            password_file == Path::new("-") && stdin().is_terminal() && stderr().is_terminal();
+        if is_interactive && new_rules.is_empty() {
+            new_rules = first.prompt()?;
+        }
     }
+    // Rules go first, so that the clients they allow are never denied in between.
+    rules::append(api, new_rules).await?;
+    api.put::<()>(&path(name), &user).await?;
+    out::say(&format!("{} can log in", out::printable(name)));
+    Ok(())
 }
 
-const FIRST_USER_WARNING: &str = "\
-warning: the cluster has users now, so all clients may do only what a rule allows, also those without a user: other
-messages are not delivered. Clients with an unknown user name are refused. To let all others continue as before:
-  rookery rules add allow any '#' '$SYS/#'";
+/// Returns the number of users imported.
+async fn import_file(api: &Api, file: &Path) -> Result<usize, Failure> {
+    let read = mosquitto::users(&input::text(file)?).map_err(|lines| input::usage_error(file, &lines))?;
+    input::note(file, &read.skipped);
+    let total = read.found.len();
+    if total > 0
+        && let Some(first) = FirstUser::check(api).await?
+    {
+        first.warn();
+    }
+    for (done, (name, hash)) in read.found.iter().enumerate() {
+        let user = UserRequest { password_hash: Some(hash.expose().to_owned()), ..UserRequest::default() };
+        api.put::<()>(&path(name), &user).await.map_err(|mut failure| {
+            let (file, cause) = (file.display(), &failure.message);
+            failure.message = format!("{file}: user {name:?}: {cause} ({done} of {total} users imported)");
+            failure
+        })?;
+    }
+    out::say(&format!("{total} users can log in"));
+    Ok(total)
+}
 
 pub(super) fn path(name: &str) -> String {
     format!("/api/v1/users/{}", escape(name))
@@ -171,7 +179,7 @@ fn scram(name: &str, password_file: &Path, iterations: u32, format: Format) -> R
     let password = text_password(password_file)?;
     let mut salt = [0; SALT_BYTES];
     aws_lc_rs::rand::fill(&mut salt)
-        .map_err(|_| Failure::new(Exit::Error, "the system has no random numbers"))?;
+        .map_err(|_| Failure::new(Exit::Error, "the system random number generator failed"))?;
     let iterations = NonZeroU32::new(iterations).ok_or_else(|| usage("--iterations must not be 0"))?;
     let verifier = Verifier::derive(&password, &salt, iterations)
         .map_err(|error| usage(format!("the password {error}")))?;

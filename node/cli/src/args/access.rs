@@ -11,50 +11,50 @@ use super::value::{duration, number};
 
 #[derive(Debug, Subcommand)]
 pub enum GroupsCommand {
-    /// List the groups of users.
+    /// List user groups.
     Ls(ApiArgs),
     /// Show a group and its members.
     Show {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name of the group.
+        /// The group name.
         group: String,
     },
-    /// Add a group, or replace its subscriptions. All clients of its members have them.
+    /// Add a group, or replace its subscriptions. They apply to all of its members' clients.
     #[command(after_long_help = "Example:\n  rookery groups set 42 'im/g/${group} qos=1'")]
     Set {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name of the group.
+        /// The group name.
         group: String,
         /// Topic filters, each with its options: qos=0|1|2, no_local, retain_as_published, retain_handling=0|1|2.
         #[arg(value_name = "FILTER [OPTION]…")]
         subscriptions: Vec<String>,
     },
-    /// Remove a group, and its subscriptions from the clients of its members.
+    /// Remove a group and unsubscribe its members' clients.
     Rm {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name of the group.
+        /// The group name.
         group: String,
     },
-    /// Let users join a group.
+    /// Add users to a group.
     Join {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name of the group.
+        /// The group name.
         group: String,
-        /// Names of users.
+        /// Usernames.
         #[arg(required = true, value_name = "USER")]
         users: Vec<String>,
     },
-    /// Let users leave a group.
+    /// Remove users from a group.
     Leave {
         #[command(flatten)]
         api: ApiArgs,
-        /// The name of the group.
+        /// The group name.
         group: String,
-        /// Names of users.
+        /// Usernames.
         #[arg(required = true, value_name = "USER")]
         users: Vec<String>,
     },
@@ -65,50 +65,55 @@ pub enum UsersCommand {
     /// List the cluster's users.
     Ls(ApiArgs),
     /// Add a user to the cluster, or change a user's password.
+    ///
+    /// With the first user, the ACL denies by default. The command reports how many connected clients that affects and,
+    /// if you type the password at a terminal, offers to add the first ACL rules.
     #[command(after_long_help = "Example:\n  rookery users add alice --password-file alice.password")]
     Add {
         #[command(flatten)]
         api: ApiArgs,
-        /// The user name.
+        /// The username.
         name: String,
-        /// A file with the password, or - for stdin.
+        /// A file containing the password, or - for stdin.
         #[arg(long, value_name = "FILE|-", default_value = "-")]
         password_file: PathBuf,
+        /// Also append this ACL rule, unless it already exists. Can be repeated.
+        #[arg(long)]
+        rule: Vec<String>,
     },
     /// Remove a user from the cluster and disconnect its clients.
     Rm {
         #[command(flatten)]
         api: ApiArgs,
-        /// The user name.
+        /// The username.
         name: String,
     },
     /// Show whether a user is online, and from which clients.
     Presence {
         #[command(flatten)]
         api: ApiArgs,
-        /// The user name.
+        /// The username.
         name: String,
     },
-    /// Add the users of a mosquitto password file.
+    /// Import users from a mosquitto password file.
     #[command(after_long_help = "Example:\n  rookery users import /etc/mosquitto/passwd")]
     Import {
         #[command(flatten)]
         api: ApiArgs,
-        /// A file that mosquitto_passwd made.
+        /// A file created by mosquitto_passwd.
         file: PathBuf,
     },
-    /// Print a user's line for the file that auth.scram_users_file names. It does not contain the password,
+    /// Print a user's entry for auth.scram_users_file. It does not contain the password,
     /// but keep it secret.
     #[command(after_long_help = "Example:\n  \
         rookery users scram alice --password-file alice.password >> scram-users")]
     Scram {
-        /// The user name.
+        /// The username.
         name: String,
-        /// A file with the password, or - for stdin.
+        /// A file containing the password, or - for stdin.
         #[arg(long, value_name = "FILE|-", default_value = "-")]
         password_file: PathBuf,
-        /// Iterations of the hash. More of them slow down a thief of the file who tries passwords, and also
-        /// every login.
+        /// PBKDF2 iteration count. Higher values slow down both brute-force attacks and logins.
         #[arg(long, value_name = "N", default_value_t = ITERATIONS_DEFAULT,
             value_parser = clap::value_parser!(u32).range(i64::from(ITERATIONS_MIN)..=i64::from(ITERATIONS_MAX)))]
         iterations: u32,
@@ -117,29 +122,29 @@ pub enum UsersCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum RulesCommand {
-    /// List the rules in order; the first match decides.
+    /// List the ACL rules in order; the first match wins.
     Ls(ApiArgs),
-    /// Replace all rules.
+    /// Replace all ACL rules.
     #[command(after_long_help = "Example:\n  rookery rules set rules.txt")]
     Set {
         #[command(flatten)]
         api: ApiArgs,
-        /// A file with a rule on each line, or - for stdin. Lines that begin with # are comments.
+        /// A file with one rule per line, or - for stdin. Lines that begin with # are comments.
         #[arg(value_name = "FILE|-")]
         file: PathBuf,
         /// Remove all rules if the file has none.
         #[arg(long)]
         allow_empty: bool,
     },
-    /// Add a rule, such as: allow user alice publish,subscribe home/alice/#. A rule that exists already stays
-    /// where it is, unless --at is given.
+    /// Add a rule, such as: allow user alice publish,subscribe home/alice/#. An existing rule is not added
+    /// again unless --at is given.
     #[command(after_long_help = "Examples:\n  \
         rookery rules add allow user alice publish,subscribe home/alice/#\n  \
         rookery rules add --at 1 deny publish secret/#")]
     Add {
         #[command(flatten)]
         api: ApiArgs,
-        /// The number of the new rule; without it, the rule is added at the end.
+        /// Insert at this position instead of appending.
         #[arg(long, value_parser = number)]
         at: Option<usize>,
         /// The rule, as one argument or several.
@@ -150,18 +155,18 @@ pub enum RulesCommand {
     Rm {
         #[command(flatten)]
         api: ApiArgs,
-        /// The number that `rules ls` shows, from 1.
+        /// The rule number, as shown by `rules ls`.
         #[arg(value_parser = number)]
         number: usize,
     },
-    /// Replace all rules by those of a mosquitto ACL file.
+    /// Replace all ACL rules with those from a mosquitto ACL file.
     #[command(after_long_help = "Example:\n  rookery rules import /etc/mosquitto/acl --dry-run")]
     Import {
         #[command(flatten)]
         api: ApiArgs,
-        /// The file that acl_file names in mosquitto.conf.
+        /// The acl_file from mosquitto.conf.
         file: PathBuf,
-        /// Print the rules and change nothing.
+        /// Print the rules without applying them.
         #[arg(long)]
         dry_run: bool,
         /// Remove all rules if the file has none.
@@ -172,15 +177,15 @@ pub enum RulesCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum AclCommand {
-    /// Check whether the rules allow something, and which rule decides. Exits with 7 if not allowed.
+    /// Check whether the ACL allows an action, and show the matching rule. Exits with 7 if denied.
     #[command(after_long_help = "Example:\n  rookery acl check --user alice publish home/alice/lamp")]
     Check {
         #[command(flatten)]
         api: ApiArgs,
-        /// The client id.
+        /// The client ID.
         #[arg(long, short = 'i', default_value = "", hide_default_value = true)]
         client_id: String,
-        /// The user that the client has authenticated as; without it, none.
+        /// The authenticated username. Omit for an anonymous client.
         #[arg(long, short = 'u')]
         user: Option<String>,
         /// The common name of the client's certificate.
@@ -189,15 +194,15 @@ pub enum AclCommand {
         /// The client's IP address.
         #[arg(long)]
         address: Option<String>,
-        /// The quality of service requested.
+        /// The requested QoS.
         #[arg(long, short = 'q', default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
         qos: u8,
-        /// The message is retained.
+        /// Check a retained publish.
         #[arg(long, short = 'r')]
         retain: bool,
-        /// What the client wants to do.
+        /// The action to check.
         action: AclAction,
-        /// A topic, or for subscribe a filter.
+        /// The topic to publish to, or the filter to subscribe to.
         topic: String,
     },
 }
@@ -219,9 +224,9 @@ impl AclAction {
 
 #[derive(Debug, Subcommand)]
 pub enum BanCommand {
-    /// List the bans that are in force.
+    /// List active bans.
     Ls(ApiArgs),
-    /// Ban a client, user or address, and end its connections.
+    /// Ban a client, user or address, and close its connections.
     #[command(after_long_help = "Examples:\n  \
         rookery ban add client sensor-7 --reason stolen\n  \
         rookery ban add address 10.0.0.0/8 --for 1h")]
@@ -230,12 +235,12 @@ pub enum BanCommand {
         api: ApiArgs,
         /// What to ban.
         kind: BanKind,
-        /// A client id, a user name, an address or a network such as 10.0.0.0/8.
+        /// A client ID, a username, an address or a network such as 10.0.0.0/8.
         value: String,
-        /// The reason, which `ban ls` shows.
+        /// The reason, shown by `ban ls`.
         #[arg(long, default_value = "", hide_default_value = true)]
         reason: String,
-        /// For how long; without it, until the ban is removed.
+        /// The ban duration. Permanent by default.
         #[arg(long, value_parser = duration)]
         r#for: Option<Duration>,
     },
@@ -245,7 +250,7 @@ pub enum BanCommand {
         api: ApiArgs,
         /// What is banned.
         kind: BanKind,
-        /// The value that `ban ls` shows.
+        /// The value, as shown by `ban ls`.
         value: String,
     },
 }

@@ -19,7 +19,7 @@ pub enum ClientsCommand {
         api: ApiArgs,
         #[command(flatten)]
         filter: ClientFilterArgs,
-        /// How many clients to list at most; 0 lists all.
+        /// Maximum number of clients to list; 0 lists all.
         #[arg(long, default_value_t = 1_000)]
         limit: usize,
     },
@@ -27,46 +27,46 @@ pub enum ClientsCommand {
     Show {
         #[command(flatten)]
         api: ApiArgs,
-        /// The client id.
+        /// The client ID.
         client: String,
     },
-    /// List the messages at QoS 1 and 2 that are queued for a client.
+    /// List the QoS 1 and 2 messages queued for a client.
     Queue {
         #[command(flatten)]
         api: ApiArgs,
-        /// The client id.
+        /// The client ID.
         client: String,
-        /// How many messages to list at most; 0 lists all.
+        /// Maximum number of messages to list; 0 lists all.
         #[arg(long, default_value_t = 1_000)]
         limit: usize,
     },
-    /// Subscribe a client, connected or away. The client sees nothing of it.
+    /// Add subscriptions on behalf of a connected or offline client. The client is not notified.
     #[command(after_long_help = "Examples:\n  \
         rookery clients subscribe sensor-7 'config/%c' 'news qos=0'\n  \
         rookery clients subscribe phone-42 inbox/42 --session-expiry 1d")]
     Subscribe {
         #[command(flatten)]
         api: ApiArgs,
-        /// The client id.
+        /// The client ID.
         client: String,
         /// Topic filters, each with its options: qos=0|1|2, no_local, retain_as_published, retain_handling=0|1|2.
         #[arg(required = true, value_name = "FILTER [OPTION]…")]
         subscriptions: Vec<String>,
-        /// If there is no such client: make a session for it, which lasts so long unless the client connects.
+        /// If the client does not exist, create a session that expires after this time unless the client connects.
         #[arg(long, value_name = "TIME", value_parser = duration)]
         session_expiry: Option<Duration>,
     },
-    /// Remove subscriptions of a client.
+    /// Remove a client's subscriptions.
     Unsubscribe {
         #[command(flatten)]
         api: ApiArgs,
-        /// The client id.
+        /// The client ID.
         client: String,
         /// Topic filters.
         #[arg(required = true, value_name = "FILTER")]
         filters: Vec<String>,
     },
-    /// Disconnect a client and end its session, or do so for all that match.
+    /// Disconnect one client or all matching clients, and end their sessions.
     #[command(after_long_help = "Examples:\n  \
         rookery clients kick sensor-7\n  \
         rookery clients kick --keep-session --user alice\n  \
@@ -74,19 +74,19 @@ pub enum ClientsCommand {
     Kick {
         #[command(flatten)]
         api: ApiArgs,
-        /// The client id.
+        /// The client ID.
         #[arg(required_unless_present = "client_filter", conflicts_with = "client_filter")]
         client: Option<String>,
         #[command(flatten)]
         filter: ClientFilterArgs,
-        /// Only disconnect: persistent sessions stay, with their queued messages.
+        /// Keep persistent sessions and their queued messages.
         #[arg(long)]
         keep_session: bool,
-        /// How many clients to disconnect per second at most.
+        /// Maximum number of clients to disconnect per second.
         #[arg(long, default_value_t = KICK_RATE_DEFAULT, requires = "client_filter",
             value_parser = clap::value_parser!(u32).range(1..=10_000))]
         rate: u32,
-        /// Only print which clients that would be.
+        /// List the matching clients without disconnecting them.
         #[arg(long, requires = "client_filter")]
         dry_run: bool,
         /// Do not ask for confirmation.
@@ -99,10 +99,10 @@ pub enum ClientsCommand {
 #[derive(Args, Clone, Debug)]
 #[group(id = "client_filter", multiple = true)]
 pub struct ClientFilterArgs {
-    /// The node that it is connected to, by name or id.
+    /// The client's node, by name or ID.
     #[arg(long)]
     pub node: Option<String>,
-    /// The user that the client has authenticated as.
+    /// The authenticated username.
     #[arg(long)]
     pub user: Option<String>,
     /// The client's address, or a network such as 10.0.0.0/8.
@@ -111,10 +111,10 @@ pub struct ClientFilterArgs {
     /// Whether the client is connected.
     #[arg(long, value_enum)]
     pub state: Option<SessionState>,
-    /// What happens to the session when the client disconnects.
+    /// The session type.
     #[arg(long, value_enum)]
     pub session: Option<SessionKind>,
-    /// Part of the client id.
+    /// A substring of the client ID.
     #[arg(long)]
     pub like: Option<String>,
 }
@@ -127,9 +127,9 @@ pub enum SessionState {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum SessionKind {
-    /// It outlives the connection.
+    /// Outlives the connection.
     Persistent,
-    /// It ends with the connection.
+    /// Ends with the connection.
     Clean,
 }
 
@@ -146,15 +146,15 @@ pub enum SubsCommand {
 pub struct SubsArgs {
     #[command(flatten)]
     pub api: ApiArgs,
-    /// Only those of this client.
+    /// Only subscriptions of this client.
     #[arg(long)]
     pub client: Option<String>,
-    /// Only those of clients connected to this node, by name or id.
+    /// Only subscriptions of clients connected to this node, by name or ID.
     #[arg(long)]
     pub node: Option<String>,
     #[command(flatten)]
     pub topics: TopicArgs,
-    /// How many subscriptions to list at most; 0 lists all.
+    /// Maximum number of subscriptions to list; 0 lists all.
     #[arg(long, default_value_t = 1_000)]
     pub limit: usize,
 }
@@ -164,7 +164,7 @@ pub struct TopicArgs {
     /// Only this exact filter.
     #[arg(long)]
     pub filter: Option<String>,
-    /// Only those that match this topic.
+    /// Only subscriptions that match this topic.
     #[arg(long, value_name = "TOPIC")]
     pub matches: Option<String>,
     /// Only shared subscriptions of this group.
@@ -174,13 +174,13 @@ pub struct TopicArgs {
 
 #[derive(Debug, Subcommand)]
 pub enum TopicsCommand {
-    /// List the filters that have subscribers, and the nodes that these are connected to.
+    /// List subscribed topic filters and their subscribers' nodes.
     Ls {
         #[command(flatten)]
         api: ApiArgs,
         #[command(flatten)]
         topics: TopicArgs,
-        /// How many filters to list at most; 0 lists all.
+        /// Maximum number of filters to list; 0 lists all.
         #[arg(long, default_value_t = 1_000)]
         limit: usize,
     },
@@ -188,6 +188,6 @@ pub enum TopicsCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum ListenersCommand {
-    /// List the nodes' listeners for clients.
+    /// List the MQTT listeners of all nodes.
     Ls(ApiArgs),
 }

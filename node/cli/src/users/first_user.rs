@@ -1,0 +1,64 @@
+//! The first user makes the ACL deny by default. This reports the affected clients and offers the first rules.
+
+use api::settings::{FirstUserImpact, RuleList, UserPage};
+
+use crate::client::Api;
+use crate::exit::Failure;
+use crate::{out, rules};
+
+const ALLOW_USERS: &str = "allow user * any #";
+const ALLOW_ALL: &str = "allow any # $SYS/#";
+
+pub struct FirstUser {
+    impact: FirstUserImpact,
+    has_rules: bool,
+}
+
+impl FirstUser {
+    /// `None`: the cluster already has users.
+    pub async fn check(api: &Api) -> Result<Option<Self>, Failure> {
+        let page: UserPage = api.get("/api/v1/users?limit=1").await?;
+        if !page.users.is_empty() {
+            return Ok(None);
+        }
+        let unknown = || FirstUserImpact { unanswered: vec!["older nodes".to_owned()], ..Default::default() };
+        let acl: RuleList = api.get(rules::PATH).await?;
+        Ok(Some(Self { impact: page.first_user.unwrap_or_else(unknown), has_rules: !acl.rules.is_empty() }))
+    }
+
+    fn affects_clients(&self) -> bool {
+        self.impact.clients > 0 || !self.impact.unanswered.is_empty()
+    }
+
+    pub fn warn(&self) {
+        let FirstUserImpact { restricts, clients, unanswered } = &self.impact;
+        if !restricts && unanswered.is_empty() {
+            return;
+        }
+        let count = match unanswered.as_slice() {
+            [] => clients.to_string(),
+            nodes => format!("at least {clients} (no count from {})", out::printable(&nodes.join(", "))),
+        };
+        out::say(&format!(
+            "warning: with the first user, the ACL denies by default and unknown usernames are refused.\n\
+             Connected clients affected: {count}. They keep their connections and their own\n\
+             subscriptions, but can publish and subscribe only where an ACL rule allows it. To allow everything:\n  \
+             rookery rules add allow any '#' '$SYS/#'"
+        ));
+    }
+
+    /// Asks on the terminal which rules to add, and for confirmation if clients may be cut off.
+    pub fn prompt(&self) -> Result<Vec<String>, Failure> {
+        let mut rules = Vec::new();
+        let mut offer = |question: &str, rule: &str| {
+            let accepted = !self.has_rules && out::confirm(&format!("{question} ({rule})?"), false).is_ok();
+            rules.extend(accepted.then(|| rule.to_owned()));
+            accepted
+        };
+        offer("add an ACL rule that gives users access to all topics", ALLOW_USERS);
+        if self.affects_clients() && !offer("keep full access for all clients", ALLOW_ALL) {
+            out::confirm("add the user and cut off clients that no rule allows?", false)?;
+        }
+        Ok(rules)
+    }
+}
