@@ -35,16 +35,17 @@ test('a user logs in, until it is removed', async () => {
   await page.getByRole('button', { name: 'Add user' }).click();
   await page.getByLabel('Name', { exact: true }).fill('ann');
   await page.getByLabel('Password', { exact: true }).fill('secret');
+  await page.getByLabel('First ACL rule').fill('');
   await confirm(page, 'Add user');
   await row(page, 'ann').getByText('SCRAM-SHA-256').waitFor();
   for (const [from, text] of [
     ['ann', 'SCRAM-SHA-256'],
-    ['anna', 'No names from there on'],
+    ['anna', 'No more names'],
   ]) {
-    await page.getByLabel('Begin the list at a name').fill(from);
+    await page.getByLabel('Jump to name').fill(from);
     await page.getByText(text).waitFor();
   }
-  await page.getByLabel('Begin the list at a name').fill('');
+  await page.getByLabel('Jump to name').fill('');
   await page.getByRole('button', { name: 'Remove ann' }).click();
   await confirm(page, 'Remove');
   await page.getByText('No users yet').waitFor();
@@ -54,30 +55,31 @@ test('a user logs in, until it is removed', async () => {
 
 test('rules are moved, and say why', async () => {
   const { page, faults, close } = await open(`${nodes[0].url}#/access/rules`);
-  const save = () => page.getByRole('button', { name: 'Save the rules' }).click();
-  for (const [at, rule] of ['allow any home/#', 'dney publish home/door'].entries()) {
-    await page.getByRole('button', { name: 'Add a rule' }).click();
+  const save = () => page.getByRole('button', { name: 'Save rules' }).click();
+  for (const [at, rule] of ['allow any home/#', '', 'dney publish home/door'].entries()) {
+    await page.getByRole('button', { name: 'Add rule' }).click();
     await page.getByLabel(`Rule ${at + 1}`, { exact: true }).fill(rule);
   }
   await save();
-  await page.getByText('rule 2: neither allow nor deny').waitFor();
+  await page.getByText('rule 2: expected allow or deny').waitFor();
+  assert.equal(await page.locator('[aria-invalid=true]').inputValue(), 'dney publish home/door');
   await page.getByLabel('Rule 2', { exact: true }).fill('deny publish home/door');
   await save();
-  await page.getByText('The rules hold on all nodes.').waitFor();
+  await page.getByText('ACL rules applied on all nodes.').waitFor();
   const ask = async (answer) => {
     await page.getByLabel('Topic', { exact: true }).fill('home/door');
-    await page.getByRole('button', { name: 'Ask' }).click();
+    await page.getByRole('button', { name: 'Check' }).click();
     await page.getByText(answer, { exact: true }).waitFor();
   };
   await ask('Allowed');
   await page.getByRole('button', { name: 'Move rule 2 up' }).click();
   await save();
-  await page.getByRole('button', { name: 'Save the rules', disabled: true }).waitFor();
+  await page.getByRole('button', { name: 'Save rules', disabled: true }).waitFor();
   await ask('Denied');
   await page.getByRole('button', { name: 'Edit as text' }).click();
-  await page.getByLabel('One rule a line').fill('# none\n');
+  await page.getByLabel('One rule per line').fill('# none\n');
   await save();
-  await page.getByRole('button', { name: 'Save the rules', disabled: true }).waitFor();
+  await page.getByRole('button', { name: 'Save rules', disabled: true }).waitFor();
   assert.deepEqual(
     faults.filter((fault) => !fault.includes('400')),
     [],
@@ -92,14 +94,14 @@ test('a ban is lifted, and a group has members', async () => {
   await page.getByLabel('Reason').fill('floods');
   await confirm(page, 'Ban');
   await row(page, 'floods').getByText('a/b').waitFor();
-  await page.getByRole('button', { name: 'Lift the ban of a/b' }).click();
-  await page.getByText('Nobody is banned').waitFor();
+  await page.getByRole('button', { name: 'Lift the ban on a/b' }).click();
+  await page.getByText('No bans').waitFor();
 
   await page.getByRole('link', { name: 'Groups' }).click();
   await page.getByRole('button', { name: 'New group' }).click();
   await page.getByLabel('Name', { exact: true }).fill('42');
   await confirm(page, 'New group');
-  await page.getByLabel('Users who join').fill('ann\nben');
+  await page.getByLabel('Users to add').fill('ann\nben');
   await page.getByRole('button', { name: 'Add', exact: true }).click();
   await page.getByRole('heading', { name: 'Members: 2' }).waitFor();
   await page.getByRole('button', { name: 'Remove ben' }).click();
@@ -122,8 +124,8 @@ test('the first API key does not lock out the page that made it', async () => {
   await page.reload();
   await page.getByRole('button', { name: 'New API key' }).click();
   await page.getByLabel('Name', { exact: true }).fill('me');
-  await confirm(page, 'Make the key');
-  await page.getByText('This page uses it from now on.').waitFor();
+  await confirm(page, 'Create key');
+  await page.getByText('You are now signed in with this key.').waitFor();
   const next = page.waitForRequest('**/api/v1/live');
   await early.fulfill({ status: 401, json: {} });
   await next;
@@ -136,7 +138,7 @@ test('the first API key does not lock out the page that made it', async () => {
   await page.getByLabel('Name', { exact: true }).fill('notifier');
   await page.getByRole('radio', { name: /^publisher/ }).check();
   await page.getByLabel('Topic filter').fill('chat/#');
-  await confirm(page, 'Make the key');
+  await confirm(page, 'Create key');
   await confirm(page, 'Close');
   await row(page, 'notifier').getByText('chat/#').waitFor();
   await page.getByRole('button', { name: 'Remove notifier' }).click();

@@ -42,16 +42,16 @@ test('from the overview to the slow client, and why it is slow', async () => {
   for (let at = 0; at < 3; at += 1) await publish(nodes[2], 'orders/new', 500);
   const { page, faults, close } = await open(nodes[0].url);
   await page.locator('a[href="#/clients?sort=slow"]').first().click();
-  await page.getByRole('row').filter({ hasText: 'billing' }).getByText('Acknowledges slowly').waitFor();
+  await page.getByRole('row').filter({ hasText: 'billing' }).getByText('Slow acknowledgements').waitFor();
   await page.getByRole('link', { name: 'billing' }).click();
-  await page.getByText('Its program works long on each message, or forgets to acknowledge.').waitFor();
-  await page.getByRole('link', { name: 'See the messages that wait' }).click();
-  await page.getByText('sent, not acknowledged').first().waitFor();
+  await page.getByText('processes messages slowly or does not acknowledge them').waitFor();
+  await page.getByRole('link', { name: 'View queued messages' }).click();
+  await page.getByText('in flight').first().waitFor();
 
   await page.getByRole('button', { name: 'Disconnect' }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'Disconnect' }).click();
-  await page.getByRole('link', { name: 'Now' }).click();
-  await page.getByText('Not connected, and no session').waitFor();
+  await page.getByRole('link', { name: 'Status' }).click();
+  await page.getByText('No connection or session').waitFor();
   await page.getByText('disconnected', { exact: true }).waitFor();
   socket.destroy();
   // The browser reports that the client is gone (404).
@@ -68,7 +68,7 @@ test('an operator subscribes a client', async () => {
   await page.getByLabel('Topic filter').fill('news/#');
   await page.getByRole('button', { name: 'Subscribe' }).click();
   const row = page.getByRole('row').filter({ hasText: 'news/#' });
-  await row.getByText('an operator').waitFor();
+  await row.getByText('operator').waitFor();
   const delivered = new Promise((resolve) => socket.once('data', (data) => resolve(data.toString('latin1'))));
   await publish(nodes[0], 'news/today', 1);
   assert.match(await delivered, /news\/today/);
@@ -82,7 +82,7 @@ test('an operator subscribes a client', async () => {
 test('a trace shows what a client does, as it happens', async () => {
   const { page, faults, close } = await open(`${nodes[0].url}#/clients/stranger?tab=trace`);
   await page.getByRole('button', { name: 'Start' }).click();
-  await page.getByText('runs for another').waitFor();
+  await page.getByText('remaining').waitFor();
   const socket = await silent(nodes[1], 'stranger', 'news/#');
   await page.getByText('SUBSCRIBE', { exact: true }).waitFor();
   const download = page.waitForEvent('download');
@@ -105,6 +105,6 @@ test('a banned client cannot come back', async () => {
   await page.getByRole('button', { name: 'Ban' }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'Ban' }).click();
   await closed;
-  await page.getByText('Not connected, and no session').waitFor();
+  await page.getByText('No connection or session').waitFor();
   await close();
 });

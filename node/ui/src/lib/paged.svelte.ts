@@ -1,11 +1,18 @@
 import { untrack } from 'svelte';
 
+/** The number of items on all pages; a lower bound unless `exact`. */
+interface Total {
+  count: number;
+  exact: boolean;
+}
+
 /** A page of a listing, as the API sends it. */
 interface Part {
   /** The cursor of the next page; `null` on the last one. */
   next: string | null;
   /** Nodes that did not answer. */
   unanswered?: string[];
+  total?: Total;
   /** The items have a name of their own: `clients`, `messages`. */
   [name: string]: unknown;
 }
@@ -19,6 +26,9 @@ const SEARCH_MS = 5000;
 /** A listing of the API, of which people see as much as they ask for. `<Listed of={…}>` shows it. */
 export class Paged<T> {
   items = $state.raw<T[]>([]);
+  total = $state.raw<Total>();
+  /** Some page so far may have omitted items. */
+  incomplete = $state(false);
   more = $state(false);
   unanswered = $state.raw<string[]>([]);
   error = $state.raw<unknown>(null);
@@ -38,6 +48,8 @@ export class Paged<T> {
       const first = get(undefined, stop.signal);
       untrack(() => {
         this.#stop = stop;
+        this.total = undefined;
+        this.incomplete = false;
         void this.#add(first, []);
       });
       return () => stop.abort();
@@ -57,7 +69,7 @@ export class Paged<T> {
   async #add(page: Promise<Part>, before: T[]): Promise<void> {
     const { signal } = this.#stop;
     const until = Date.now() + SEARCH_MS;
-    let unanswered: string[] = [];
+    let unanswered = before.length > 0 ? this.unanswered : [];
     this.busy = true;
     this.error = null;
     try {
@@ -69,6 +81,8 @@ export class Paged<T> {
         unanswered = [...unanswered, ...silent.filter((node) => !unanswered.includes(node))];
         this.items = items;
         this.unanswered = unanswered;
+        this.total = part.total;
+        this.incomplete ||= part.total?.exact === false;
         this.#next = part.next;
         this.more = part.next !== null;
         if (part.next === null || items.length - before.length >= ENOUGH || Date.now() > until) break;

@@ -105,7 +105,7 @@ export const routes = {
         (!query.connected || String(client.connected) === query.connected),
     );
     const { items, next } = part(found, query);
-    return { clients: items, next, unanswered: [] };
+    return { clients: items, next, unanswered: [], total: { count: found.length, exact: true } };
   },
   'GET /api/v1/clients/:id': ({ parts }) => named(parts.id),
   'DELETE /api/v1/clients/:id': ({ parts, query }) => {
@@ -140,11 +140,11 @@ export const routes = {
     const event = (ago, event, text) => ({ at_ms: now - ago * 1000, node: 'n1', event, text });
     if (mode === 'empty') return [];
     if (!clients.some((client) => client.id === parts.id)) {
-      return [event(4, 'refused', 'a log-in from 10.0.0.9:50122: Bad User Name or Password')];
+      return [event(4, 'refused', 'login from 10.0.0.9:50122: invalid username or password')];
     }
     return [
-      event(3, 'dropped', '204 messages were dropped: queue_full'),
-      event(340, 'connected', 'MQTT 5.0 from 10.0.0.9:50122 over ws; goes on with its session'),
+      event(3, 'dropped', '204 messages were dropped: the queue or the disk budget was full'),
+      event(340, 'connected', 'MQTT 5.0 from 10.0.0.9:50122 over ws; session resumed'),
       event(90_000, 'disconnected', 'the connection was lost: Keep Alive timeout'),
     ];
   },

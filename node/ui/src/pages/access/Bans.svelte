@@ -60,7 +60,9 @@
       >
         {#snippet row(ban: Ban)}
           <td>{t.kinds[ban.kind]} <span class="mono" title={visible(ban.value)}>{short(ban.value)}</span></td>
-          <td class="wide">{ban.reason}</td>
+          <td class="wide" translate="no">
+            {ban.reason === 'too many failed log-ins' ? t.autoBan : ban.reason}
+          </td>
           <td>{ban.ends_in_s === null ? t.never : duration(ban.ends_in_s)}</td>
           <td class="number">
             <Button look="bare" aria-label={t.liftOf(ban.value)} onclick={() => lift(ban)}>{t.lift}</Button>

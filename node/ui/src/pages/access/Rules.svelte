@@ -57,6 +57,8 @@
   }
   function save(event: SubmitEvent) {
     event.preventDefault();
+    // Blank rows are not sent, and would shift the number in an error.
+    if (!asText) rows = rows.filter((row) => row.text.trim());
     void attempt.run(async () => {
       saved.value = await api.put('rules', { rules, revision: saved.value?.revision });
       return t.rulesSaved;

@@ -1,10 +1,13 @@
 <script lang="ts">
   import { api, path } from '../../lib/api';
+  import { Attempt } from '../../lib/attempt.svelte';
   import { language } from '../../lib/i18n/index.svelte';
   import { paged } from '../../lib/paged.svelte';
   import { short, visible } from '../../lib/payload';
-  import { Button, Dialog, Empty, Input, Listed, Panel, Table } from '../../lib/ui';
+  import { Button, Dialog, Empty, Failure, Input, Listed, Panel, Table } from '../../lib/ui';
+  import FirstUser from './FirstUser.svelte';
   import From from './From.svelte';
+  import { ALLOW_ALL, ALLOW_USERS, checkFirstUser, withRules, type FirstUser as First } from './firstUser';
   import { before } from './names';
 
   interface User {
@@ -26,13 +29,24 @@
   let password = $state('');
   let isShown = $state(false);
   let removing = $state(false);
+  let first = $state.raw<First | null>(null);
+  let rule = $state('');
+  let keepAccess = $state(false);
+  const checking = new Attempt();
 
+  /** The dialog opens only once the impact is known, so that it cannot be submitted without the warning. */
+  async function add() {
+    first = await checkFirstUser();
+    [rule, keepAccess] = [first?.hasRules === false ? ALLOW_USERS : '', false];
+    edit(null);
+  }
   function edit(user: string | null) {
     [chosen, name, password, isShown] = [user, user ?? '', '', false];
     open = true;
   }
   async function save() {
-    await api.put(path`users/${name}`, { password });
+    const rules = chosen === null ? [rule.trim(), keepAccess ? ALLOW_ALL : ''].filter(Boolean) : [];
+    await withRules(rules, () => api.put(path`users/${name}`, { password }));
     password = '';
     found.reload();
     return chosen === null ? t.userAdded(short(name)) : t.passwordSet(short(name));
@@ -46,8 +60,9 @@
 
 <div class="search">
   <From label={t.namesFrom} bind:value={from} />
-  <Button look="main" onclick={() => edit(null)}>{t.addUser}</Button>
+  <Button look="main" busy={checking.busy} onclick={() => checking.run(add)}>{t.addUser}</Button>
 </div>
+{#if checking.error}<Failure error={checking.error} />{/if}
 <Panel flush>
   <Listed of={found}>
     {#snippet children(users)}
@@ -62,7 +77,7 @@
           <td class="wide soft">
             {[user.password ? t.password : '', user.scram ? 'SCRAM-SHA-256' : ''].filter(Boolean).join(', ')}
           </td>
-          <td class="number">
+          <td class="number actions">
             <Button look="bare" aria-label={t.newPasswordOf(user.name)} onclick={() => edit(user.name)}>
               {t.newPassword}
             </Button>
@@ -95,8 +110,7 @@
   action={save}
 >
   {#if chosen === null}
-    {#if isFirst}<p>{t.firstUser}</p>{/if}
-    <Input label={t.name} hint={t.userHint} required bind:value={name} />
+    <Input label={t.name} hint={first ? undefined : t.userHint} required bind:value={name} />
   {:else}
     <p>{t.passwordText}</p>
   {/if}
@@ -108,7 +122,17 @@
     bind:value={password}
   />
   <label class="row"><input type="checkbox" bind:checked={isShown} />{t.showPassword}</label>
+  {#if first && chosen === null}<FirstUser {first} bind:rule bind:keepAccess />{/if}
 </Dialog>
 <Dialog bind:open={removing} title={t.removeIt(short(name))} confirm={t.remove} danger action={remove}>
   <p>{t.removeUserText}</p>
 </Dialog>
+
+<style>
+  @media (max-width: 720px) {
+    .actions :global(.button) {
+      display: block;
+      margin-left: auto;
+    }
+  }
+</style>

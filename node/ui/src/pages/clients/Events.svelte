@@ -4,6 +4,7 @@
   import { language } from '../../lib/i18n/index.svelte';
   import { load } from '../../lib/load.svelte';
   import { Badge, Empty, Loaded, Panel } from '../../lib/ui';
+  import { inChinese } from './eventText';
   import type { ClientEvent } from './types';
 
   let { id }: { id: string } = $props();
@@ -23,11 +24,12 @@
     {#snippet children(events)}
       <ul>
         {#each events as event, at (at)}
+          {@const translated = language.code === 'zh' ? inChinese(event.text) : undefined}
           <li>
             <time datetime={new Date(event.at_ms).toISOString()}>{time(event.at_ms)}</time>
             <span><Badge tone={tones[event.event]}>{names[event.event] ?? event.event}</Badge></span>
             <span class="soft">{event.node}</span>
-            <span class="text">{event.text}</span>
+            <span class="text" lang={translated ? undefined : 'en'}>{translated ?? event.text}</span>
           </li>
         {/each}
       </ul>

@@ -2,6 +2,7 @@
   import { api } from '../../lib/api';
   import { bytes, duration, none, number } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
+  import { live } from '../../lib/live.svelte';
   import { paged } from '../../lib/paged.svelte';
   import { short } from '../../lib/payload';
   import { route } from '../../lib/route.svelte';
@@ -12,18 +13,26 @@
   const t = $derived(language.texts.clients);
   const text = $derived(route.query.get('search') ?? '');
   const connected = $derived(route.query.get('connected') ?? '');
+  const node = $derived(route.query.get('node') ?? '');
+  const orders = ['id', 'newest', 'oldest'] as const;
+  const order = $derived(orders.find((order) => order === route.query.get('order')) ?? 'id');
+  const nodes = $derived(new Set([...(live.now?.nodes ?? []).map(({ name }) => name), node].filter(Boolean)));
   let typed = $state(route.query.get('search') ?? '');
 
   const found = paged<Client>('clients', (cursor, signal) =>
-    api.get('clients', { search: text, connected, cursor, limit: 50 }, signal),
+    api.get('clients', { search: text, connected, node, order, cursor, limit: 50 }, signal),
   );
 
-  function search(connected: string) {
-    route.go(['clients'], { search: typed.trim(), connected }, { replace: true });
+  /** A client that reconnects between two pages may be on both. */
+  const distinct = (clients: Client[]) => [...new Map(clients.map((client) => [client.id, client])).values()];
+
+  function search(change: Record<string, string> = {}) {
+    route.go(['clients'], { search: typed.trim(), connected, node, order, ...change }, { replace: true });
   }
   function submit(event: SubmitEvent) {
     event.preventDefault();
-    search(connected);
+    search();
+    found.reload();
   }
 </script>
 
@@ -31,16 +40,39 @@
   <Input label={t.searchFor} type="search" bind:value={typed} />
   <Field label={t.state}>
     {#snippet children(field)}
-      <select {...field} value={connected} onchange={(event) => search(event.currentTarget.value)}>
+      <select
+        {...field}
+        value={connected}
+        onchange={(event) => search({ connected: event.currentTarget.value })}
+      >
         <option value="">{t.any}</option>
         <option value="true">{t.connected}</option>
         <option value="false">{t.away}</option>
       </select>
     {/snippet}
   </Field>
+  <Field label={t.node}>
+    {#snippet children(field)}
+      <select {...field} value={node} onchange={(event) => search({ node: event.currentTarget.value })}>
+        <option value="">{t.any}</option>
+        {#each nodes as name (name)}<option value={name}>{name}</option>{/each}
+      </select>
+    {/snippet}
+  </Field>
+  <Field label={t.order}>
+    {#snippet children(field)}
+      <select {...field} value={order} onchange={(event) => search({ order: event.currentTarget.value })}>
+        {#each orders as name (name)}<option value={name}>{t.orders[name]}</option>{/each}
+      </select>
+    {/snippet}
+  </Field>
   <Button type="submit" look="main">{t.search}</Button>
 </form>
 
+<p class="total" role="status">
+  {#if found.total}<strong>{t.total(number(found.total.count), found.total.exact)}</strong>{/if}
+  {#if found.incomplete}<span class="soft">{t.incomplete}</span>{/if}
+</p>
 <Panel flush>
   <Listed of={found}>
     {#snippet children(clients)}
@@ -54,7 +86,7 @@
           { title: t.node, wide: true },
           { title: t.waiting, number: true },
         ]}
-        rows={clients}
+        rows={distinct(clients)}
         key={(client) => client.id}
       >
         {#snippet row(client: Client)}
@@ -78,8 +110,8 @@
           <p>{t.notThere} <Id id={text} /></p>
         </Empty>
       {:else}
-        <Empty title={connected ? t.nobodyFound : t.nobody}>
-          {#if !connected}<p>{t.nobodyHelp} <a href="#/messages/try">{t.tryIt}</a></p>{/if}
+        <Empty title={connected || node ? t.nobodyFound : t.nobody}>
+          {#if !connected && !node}<p>{t.nobodyHelp} <a href="#/messages/try">{t.tryIt}</a></p>{/if}
         </Empty>
       {/if}
     {/snippet}
@@ -88,9 +120,13 @@
 
 <style>
   form {
-    grid-template-columns: minmax(0, 1fr) auto auto;
+    grid-template-columns: minmax(0, 1fr) repeat(4, auto);
+  }
+  .total {
+    min-height: 1lh;
   }
   .state,
+  .state span,
   .address {
     white-space: nowrap;
   }
@@ -98,8 +134,10 @@
     .state {
       white-space: normal;
     }
+  }
+  @media (max-width: 1000px) {
     form {
-      grid-template-columns: 1fr auto;
+      grid-template-columns: repeat(2, minmax(0, 1fr));
     }
     form > :global(:first-child) {
       grid-column: 1 / -1;

@@ -77,7 +77,7 @@
           <span aria-hidden="true">{arrows[line.way]}</span><span class="hidden">{t.ways[line.way]}</span>
         </span>
         <strong>{line.what}</strong>
-        <span class="details">{details(line)}</span>
+        <span class="details" lang="en">{details(line)}</span>
       </p>
     {/each}
   </div>

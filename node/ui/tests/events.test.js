@@ -1,0 +1,34 @@
+// Nodes describe client events in English. A new or reworded cause must get a translation.
+import assert from 'node:assert/strict';
+import { readFileSync, readdirSync } from 'node:fs';
+import { test } from 'node:test';
+
+const read = (path) => readFileSync(new URL(path, import.meta.url), 'utf8');
+const captures = (text, pattern) => [...text.matchAll(pattern)].map((match) => match.at(-1));
+
+test('the translated causes are those that nodes send', () => {
+  const rust = ['auth', 'broker', 'session', 'state']
+    .map((crate) => `../../${crate}/src/`)
+    .flatMap((root) =>
+      readdirSync(new URL(root, import.meta.url), { recursive: true }).map((file) => root + file),
+    )
+    .filter((file) => file.endsWith('.rs') && !file.includes('test'))
+    .map((file) => read(file).split('mod tests {')[0])
+    .join('\n');
+  const translated = captures(read('../src/lib/i18n/zh/events.ts'), /^ {2}(['"]?)(\w.*)\1:\s+'/gm);
+  const sent = [
+    ...captures(rust, /(?:Failure::new\(\s*[\w:]+,|: Failure =\s*\w+\()\s*"([^"]+)"/g),
+    ...[/fn drop_reason\(.*?\n}/s, /impl DropReason.*?fn description(.*?)\n {4}}/s].flatMap((body) =>
+      captures(body.exec(rust).at(-1), /"([^"]+)"/g),
+    ),
+  ];
+  assert.ok(sent.includes('token has expired') && sent.includes('the session expired'));
+  assert.deepEqual(
+    sent.filter((cause) => !translated.includes(cause)),
+    [],
+  );
+  assert.deepEqual(
+    translated.filter((cause) => !rust.includes(`"${cause}"`)),
+    [],
+  );
+});
