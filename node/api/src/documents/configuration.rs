@@ -55,7 +55,7 @@ fn from_toml(text: &str) -> Value {
 /// The configuration that a node runs with.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RunningConfig {
-    /// Name of the answering node.
+    /// Name of the node.
     pub node: String,
     /// Path of the configuration file; `null`: none.
     pub file: Option<String>,
@@ -73,7 +73,7 @@ pub struct RunningConfig {
 pub struct Reloaded {
     /// Name of the answering node.
     pub node: String,
-    /// Changes that are now in force.
+    /// Changes that are now in effect.
     pub in_force: Vec<ChangedKey>,
     /// Changes that need a restart, including those of earlier reloads.
     pub needs_restart: Vec<ChangedKey>,
