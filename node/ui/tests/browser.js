@@ -37,9 +37,15 @@ export async function open(url, { dark = false, phone = false, chinese = false, 
   const context = await browser.newContext({
     bypassCSP: accessible,
     colorScheme: dark ? 'dark' : 'light',
+    hasTouch: phone,
     locale: chinese ? 'zh-CN' : 'en-GB',
     viewport: phone ? { width: 360, height: 740 } : { width: 1280, height: 860 },
   });
+  // A build to test instead of the one embedded in the binary.
+  const dist = process.env.ROOKERY_UI_DIST;
+  for (const file of dist ? ['ui/app.js', 'ui/app.css'] : []) {
+    await context.route(`**/${file}`, (route) => route.fulfill({ path: join(dist, file) }));
+  }
   const page = await context.newPage();
   const faults = [];
   page.on('pageerror', (error) => faults.push(`error: ${error.message}`));

@@ -35,6 +35,33 @@ export async function violations(page, ...rules) {
   );
 }
 
+/** The parts of the page that would need horizontal scrolling. */
+export function overflowing(page) {
+  return page
+    .locator('body, nav, dialog[open], :has(> table)')
+    .evaluateAll((parts) =>
+      parts
+        .filter((part) => part.scrollWidth > Math.min(part.clientWidth, innerWidth))
+        .map((part) => `${part.ariaLabel ?? part.tagName}: ${part.scrollWidth} px in ${part.clientWidth}`),
+    );
+}
+
+/**
+ * English phrases on a Chinese page, other than code and the node's own diagnostics. A single word may be a name, so
+ * `i18n.test.js` looks for those in the sources.
+ */
+export function untranslated(page) {
+  return page.locator('body *').evaluateAll((elements) =>
+    elements
+      .filter(
+        (element) => !element.closest('code, pre, textarea, .mono, [lang=en], [translate=no], noscript'),
+      )
+      .flatMap((element) => [...element.childNodes].filter((node) => node.nodeType === node.TEXT_NODE))
+      .map((node) => node.data)
+      .filter((text) => /\b[A-Za-z][a-z]+ [a-z]{2,}\b(?!=)/.test(text)),
+  );
+}
+
 /**
  * Tests pages in both languages, on a phone, in light and dark colours, and with axe-core. `url`: a function that starts
  * the server and returns its address; `pages`: a name and the part of the address behind `#`.
@@ -54,6 +81,7 @@ export function checkPages(title, url, pages) {
       const { page, faults } = opened.strict;
       for (const [language, own, size] of [
         ['en', /^[^\u4e00-\u9fff]+$/, { width: 1280, height: 860 }],
+        ['en', /^[^\u4e00-\u9fff]+$/, { width: 360, height: 740 }],
         ['zh', /[\u4e00-\u9fff]/, { width: 360, height: 740 }],
       ]) {
         await page.setViewportSize(size);
@@ -61,8 +89,8 @@ export function checkPages(title, url, pages) {
         await go(page);
         // Titles may be names of clients.
         assert.match(language === 'en' ? await page.title() : await page.locator('main').innerText(), own);
-        const [width, room] = await page.evaluate(() => [document.body.scrollWidth, innerWidth]);
-        assert.ok(width <= room, `the page is ${width} px wide, the window ${room}`);
+        assert.deepEqual(await overflowing(page), []);
+        if (language === 'zh') assert.deepEqual(await untranslated(page), []);
         assert.deepEqual(faults.splice(0), []);
       }
 

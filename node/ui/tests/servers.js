@@ -19,25 +19,23 @@ export function run(program, args, env = {}, stderr = 'inherit') {
   return child;
 }
 
-/** Returns the first line that it prints. */
-async function start(program, args, env) {
-  const child = run(program, args, env);
+function firstLine(child) {
   const ended = new Promise((_, reject) => {
     child.on('error', reject);
-    child.on('exit', (code) => reject(new Error(`${program} ${args.join(' ')} ended with ${code}`)));
+    child.on('exit', (code) => reject(new Error(`${child.spawnargs.join(' ')} ended with ${code}`)));
   });
   ended.catch(() => {});
   const line = new Promise((resolve) => createInterface(child.stdout).once('line', resolve));
   return Promise.race([line, ended]);
 }
 
+async function terminate(child) {
+  running.delete(child);
+  if (child.kill()) await new Promise((resolve) => child.once('exit', resolve));
+}
+
 export async function stop() {
-  const ends = [...running].map((child) => {
-    const ended = child.exitCode !== null || new Promise((resolve) => child.once('exit', resolve));
-    child.kill();
-    return ended;
-  });
-  running.clear();
+  const ends = [...running].map(terminate);
   nodes = undefined;
   await Promise.all(ends);
 }
@@ -45,15 +43,22 @@ export async function stop() {
 /** The built page and a made-up cluster; the modes are in `mock/cluster.js`. Returns its address. */
 export async function mock(mode = '') {
   const script = fileURLToPath(new URL('mock/server.js', import.meta.url));
-  return start(process.execPath, [script], { MOCK: mode });
+  return firstLine(run(process.execPath, [script], { MOCK: mode }));
 }
 
-/** `rookery dev`, the same one until `stop`. Its nodes have `name`, `pid`, `url` (of the page), `mqtt` and `ws`. */
+/** A new `rookery dev`. Its nodes have `name`, `pid`, `url` (of the page), `mqtt` and `ws`. */
+export async function ownCluster(args = [], env = {}) {
+  const ports = ['--mqtt-port', '--ws-port', '--api-port', '--peer-port'].flatMap((name) => [name, '0']);
+  const child = run(process.env.ROOKERY_BIN ?? 'rookery', ['dev', '--json', ...ports, ...args], env);
+  const { nodes } = JSON.parse(await firstLine(child));
+  return {
+    nodes: nodes.map((node) => ({ ...node, url: `http://${node.api}/` })),
+    stop: () => terminate(child),
+  };
+}
+
+/** The nodes of a cluster that all tests share until `stop`. */
 export function cluster() {
-  nodes ??= (async () => {
-    const ports = ['--mqtt-port', '--ws-port', '--api-port', '--peer-port'].flatMap((name) => [name, '0']);
-    const line = await start(process.env.ROOKERY_BIN ?? 'rookery', ['dev', '--json', ...ports]);
-    return JSON.parse(line).nodes.map((node) => ({ ...node, url: `http://${node.api}/` }));
-  })();
+  nodes ??= ownCluster().then(({ nodes }) => nodes);
   return nodes;
 }

@@ -15,6 +15,7 @@
   let { children }: { children: Snippet } = $props();
   const t = $derived(language.texts.common);
   const alarms = $derived(live.now?.alarms.length ?? 0);
+  let expanded = $state(false);
   let main = $state<HTMLElement>();
 
   function skip(event: MouseEvent) {
@@ -27,10 +28,16 @@
   <a class="skip" href="#content" onclick={skip}>{t.skip}</a>
   <header>
     <a class="brand" href="#/"><Logo />Rookery</a>
-    <nav aria-label={t.pages}>
+    <div class="toggle">
+      <Button aria-expanded={expanded} aria-controls="menu" onclick={() => (expanded = !expanded)}>
+        {t.menu}
+        {#if alarms > 0}<Badge tone="bad">{t.alarms(alarms)}</Badge>{/if}
+      </Button>
+    </div>
+    <nav id="menu" class:expanded aria-label={t.pages}>
       {#each menu as { name, parts } (name)}
         {@const current = (route.parts[0] ?? '') === (parts[0] ?? '')}
-        <a href={href(parts)} aria-current={current ? 'page' : undefined}>
+        <a href={href(parts)} onclick={() => (expanded = false)} aria-current={current ? 'page' : undefined}>
           {language.texts[name].title}
           {#if name === 'overview' && alarms > 0}
             <Badge tone="bad">{alarms}<span class="hidden"> {t.alarms(alarms)}</span></Badge>
@@ -42,9 +49,9 @@
   <main id="content" tabindex="-1" bind:this={main}>
     <div role="status">
       {#if live.lost}
-        <p class="trouble">{t.lost}</p>
+        <p class="warning trouble">{t.lost}</p>
       {:else if live.elsewhere}
-        <p class="trouble">
+        <p class="warning trouble">
           {t.elsewhere(live.home ?? new URL(home).host, live.elsewhere.name)}
           <a href={live.elsewhere.address + location.hash}>{t.openThere(live.elsewhere.name)}</a>
         </p>
@@ -113,6 +120,9 @@
     font-weight: 700;
     text-decoration: none;
   }
+  .toggle {
+    display: none;
+  }
   nav {
     display: grid;
     gap: 0.1rem;
@@ -146,10 +156,6 @@
   }
   .trouble {
     margin-bottom: 1rem;
-    padding: 0.6rem 1rem;
-    color: var(--warn);
-    background: var(--warn-tint);
-    border-radius: var(--radius);
   }
   .trouble a {
     color: inherit;
@@ -205,32 +211,28 @@
     }
     header {
       z-index: 1;
-      padding: 0.6rem 0 0;
+      display: grid;
+      grid-template-columns: 1fr auto;
+      padding: 0.4rem 1rem;
       background: var(--ground);
       border-bottom: 1px solid var(--line);
     }
     .brand {
-      padding: 0 1rem;
+      padding: 0;
+    }
+    .toggle {
+      display: block;
     }
     nav {
-      display: flex;
-      gap: 0;
-      margin-top: 0.3rem;
-      padding: 0 0.25rem;
-      overflow-x: auto;
+      grid-column: 1 / -1;
+      grid-template-columns: 1fr 1fr;
+      margin-top: 0.5rem;
+    }
+    nav:not(.expanded) {
+      display: none;
     }
     nav a {
-      padding: 0.6rem 0.75rem;
-      white-space: nowrap;
-      border-radius: 0;
-      border-bottom: 3px solid transparent;
-    }
-    nav a:focus-visible {
-      outline-offset: -3px;
-    }
-    nav a[aria-current] {
-      background: none;
-      border-color: var(--accent);
+      padding: 0.75rem;
     }
     main {
       padding: 1rem;

@@ -14,6 +14,6 @@
 
 <Field {label} {hint} {error}>
   {#snippet children(field)}
-    <input {...field} autocomplete="off" spellcheck="false" {...rest} bind:value />
+    <input {...field} autocomplete="off" autocapitalize="off" spellcheck="false" {...rest} bind:value />
   {/snippet}
 </Field>

@@ -58,8 +58,8 @@
   }
   nav {
     display: flex;
-    gap: 1.25rem;
-    overflow-x: auto;
+    flex-wrap: wrap;
+    gap: 0 1.25rem;
     border-bottom: 1px solid var(--line);
   }
   nav a {

@@ -1,5 +1,6 @@
 <script lang="ts" generics="Row">
   import type { Snippet } from 'svelte';
+  import { innerWidth } from 'svelte/reactivity/window';
 
   interface Column {
     title: string;
@@ -24,6 +25,20 @@
     onsort?: (by: string) => void;
   }
   let { label, columns, rows, key, row, empty, sorted, onsort }: Props = $props();
+
+  /** Stays set, so that changing values do not flip the layout back and forth. */
+  let overflowed = $state(false);
+  /** On a phone, rows that do not fit become cards of labelled cells. */
+  const cards = $derived(overflowed || columns.filter(({ wide }) => !wide).length > 3);
+
+  function detectOverflow(box: HTMLElement) {
+    void [rows, columns, innerWidth.current];
+    if (box.scrollWidth > box.clientWidth) overflowed = true;
+  }
+
+  function labelCells({ cells }: HTMLTableRowElement) {
+    columns.forEach(({ title }, at) => cells[at]?.setAttribute('data-label', title));
+  }
 </script>
 
 {#if rows.length === 0 && empty}
@@ -31,8 +46,8 @@
 {:else}
   <!-- A wide table scrolls by itself, also by keyboard. -->
   <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
-  <div class="scroll" role="group" aria-label={label} tabindex="0">
-    <table>
+  <div class="scroll" role="group" aria-label={label} tabindex="0" {@attach detectOverflow}>
+    <table class:cards>
       <thead>
         <tr>
           {#each columns as column, at (at)}
@@ -55,7 +70,7 @@
       </thead>
       <tbody>
         {#each rows as item (key(item))}
-          <tr>{@render row(item)}</tr>
+          <tr {@attach labelCells}>{@render row(item)}</tr>
         {/each}
       </tbody>
     </table>
@@ -122,6 +137,44 @@
     table :global(td:first-child) {
       min-width: 8.5rem;
       padding-left: 1rem;
+    }
+    th,
+    th.number {
+      white-space: normal;
+    }
+    .cards thead tr {
+      display: flex;
+      flex-wrap: wrap;
+    }
+    .cards th {
+      border: 0;
+    }
+    .cards th:not(:has(button)) {
+      display: none;
+    }
+    .cards tbody tr {
+      display: grid;
+      grid-template-columns: repeat(2, minmax(0, 1fr));
+      gap: 0.4rem 0.75rem;
+      padding: 0.75rem 1rem;
+    }
+    .cards tbody :global(td) {
+      min-width: 0;
+      padding: 0;
+      text-align: left;
+      white-space: normal;
+      overflow-wrap: anywhere;
+    }
+    .cards :global(td:first-child) {
+      grid-column: 1 / -1;
+    }
+    .cards :global(td::before) {
+      content: attr(data-label);
+      display: block;
+      color: var(--soft);
+      font:
+        0.8rem system-ui,
+        sans-serif;
     }
   }
 </style>

@@ -44,7 +44,7 @@
       </div>
     {/each}
   </dl>
-  {#if member.trouble}<p class="trouble">{member.trouble}</p>{/if}
+  {#if member.trouble}<p class="trouble" lang="en">{member.trouble}</p>{/if}
   {#if session.may('operator')}
     <div class="row">
       {#if up && member.draining}

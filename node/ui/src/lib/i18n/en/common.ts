@@ -55,4 +55,5 @@ export default {
     unauthorized: 'Permission denied',
     internal: 'Internal error',
   },
+  menu: 'Menu',
 };

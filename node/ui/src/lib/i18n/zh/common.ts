@@ -49,5 +49,6 @@ const texts: typeof en = {
     unauthorized: '权限不足',
     internal: '内部错误，请查看节点日志',
   },
+  menu: '菜单',
 };
 export default texts;
