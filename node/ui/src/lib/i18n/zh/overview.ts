@@ -10,7 +10,7 @@ const drops: Record<string, [cause: string, help: string] | undefined> = {
     '被 ACL 拒绝',
     '节点日志记录了相关客户端和主题：请用 `rookery acl check` 检查；3.x 发布者不会收到错误',
   ],
-  too_large: ['超过订阅者的最大报文长度', '节点日志记录了相关客户端：请调高该客户端的 Maximum Packet Size'],
+  too_large: ['超过订阅者的最大报文长度', '节点日志记录了相关客户端：请调高该客户端的最大报文长度'],
   no_member: ['共享订阅没有可用的成员', '节点日志记录了相关共享订阅：请让其成员使用持久会话'],
   overloaded: [
     '集群过载，无法缓冲 QoS 0 消息',
@@ -155,7 +155,7 @@ const texts: typeof en = {
   connectFirst: '暂无客户端连接。可使用以下任一地址接入：',
   connectText: '可使用以下任一地址接入。任意节点均可收发所有主题的消息。',
   listener: '监听器',
-  transports: { mqtts: 'MQTT over TLS', wss: '加密 WebSocket', mqtt: 'MQTT', ws: 'WebSocket' },
+  transports: { mqtts: '加密 MQTT（TLS）', wss: '加密 WebSocket', mqtt: 'MQTT', ws: 'WebSocket' },
   noListeners: '没有节点上报监听器地址。',
   local: (listener) =>
     `该监听器仅接受本机连接。如需远程接入，请先添加用户，再在每个节点上设置 \`listeners.${listener}.bind\`。`,
