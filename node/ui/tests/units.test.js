@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { after, before, test } from 'node:test';
 import { createServer } from 'vite';
 
-let vite, payload, packets, bytes;
+let vite, payload, packets, bytes, Traffic;
 before(async () => {
   const root = fileURLToPath(new URL('..', import.meta.url));
   const quiet = { server: { middlewareMode: true, ws: false }, optimizeDeps: { noDiscovery: true } };
@@ -12,6 +12,7 @@ before(async () => {
   payload = await vite.ssrLoadModule('/src/lib/payload.ts');
   packets = await vite.ssrLoadModule('/src/lib/mqtt/packets.ts');
   bytes = await vite.ssrLoadModule('/src/lib/mqtt/bytes.ts');
+  ({ Traffic } = await vite.ssrLoadModule('/src/pages/messages/traffic.ts'));
 });
 after(() => vite.close());
 
@@ -111,4 +112,26 @@ test('what is not MQTT is refused', () => {
   assert.throws(publish('0001ff00'), bytes.Malformed, 'a topic that is not UTF-8');
   assert.throws(() => packets.readPublish(6, Buffer.from('00016100', 'hex')), bytes.Malformed, 'QoS 3');
   assert.throws(() => [...new bytes.Packets().push(Buffer.from('30ffffffff7f', 'hex'))], bytes.Malformed);
+});
+
+test('topic rates are exact from the first second, add up over a branch, and decay to zero', () => {
+  const traffic = new Traffic(0);
+  const rates = () => ['own', 'total'].map((meter) => traffic.levels.get('/a')[meter].perSecond);
+  for (let second = 1; second <= 25; second += 1) {
+    if (second <= 15) for (const topic of ['/a', '/a/', '/a/b', 'a']) traffic.record(topic, utf8('x'), 0);
+    traffic.sample(second * 1000);
+    if (second <= 15) assert.deepEqual(rates(), [1, 3]);
+  }
+  assert.deepEqual(rates(), [0, 0]);
+});
+
+test('deep topics, long topics and deselected payloads stay within the bounds', () => {
+  const traffic = new Traffic(0);
+  traffic.select('big');
+  traffic.record('big', new Uint8Array(9000), 0);
+  traffic.select(null);
+  assert.equal(traffic.levels.get('big').last.payload.buffer.byteLength, 2048);
+  traffic.record('x'.repeat(1025), utf8(''), 0);
+  for (let at = 0; at < 100; at += 1) traffic.record(at + '/x'.repeat(99), utf8(''), 0);
+  assert.deepEqual([traffic.levels.size, traffic.topics, traffic.untracked], [9901, 100, 2]);
 });

@@ -2,10 +2,12 @@
   import { href } from '../lib/href';
   import { language } from '../lib/i18n/index.svelte';
   import { route } from '../lib/route.svelte';
+  import { session } from '../lib/session.svelte';
   import { Button, Empty, Input, Page, Panel } from '../lib/ui';
   import Found from './messages/Found.svelte';
   import Levels from './messages/Levels.svelte';
   import Topic from './messages/Topic.svelte';
+  import Watch from './messages/Watch.svelte';
   import { tabs } from './messages/tabs';
 
   const t = $derived(language.texts.messages);
@@ -23,9 +25,10 @@
 </script>
 
 <Page title={t.title} lead={t.topicsLead} tabs={tabs('topics')}>
+  {#if session.may('operator')}<Watch selected={topic} />{/if}
   <form class="search" role="search" onsubmit={search}>
     <Input label={t.findTopic} type="search" placeholder={t.findExample} bind:value={typed} />
-    <Button type="submit" look="main">{t.search}</Button>
+    <Button type="submit">{t.search}</Button>
   </form>
   <div class="columns" class:chosen={topic !== null}>
     <div class="tree">

@@ -7,7 +7,7 @@
 
   interface Props {
     /** From `paged()`. */
-    of: Paged<T>;
+    of: Pick<Paged<T>, 'items' | 'more' | 'busy' | 'error' | 'unanswered' | 'reload' | 'showMore'>;
     /** A table of the items. */
     children: Snippet<[T[]]>;
     /** Instead of it, if there is nothing. */

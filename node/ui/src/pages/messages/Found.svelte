@@ -2,9 +2,11 @@
   import { api } from '../../lib/api';
   import { language } from '../../lib/i18n/index.svelte';
   import { paged } from '../../lib/paged.svelte';
-  import { Empty, Listed } from '../../lib/ui';
+  import { Empty } from '../../lib/ui';
   import LevelRow from './LevelRow.svelte';
+  import MergedLevels from './MergedLevels.svelte';
   import type { Level } from './types';
+  import { watcher } from './watcher.svelte';
 
   interface Props {
     /** The topics contain it. */
@@ -14,12 +16,13 @@
   }
   let { word, chosen, open }: Props = $props();
   const t = $derived(language.texts.messages);
-  const found = paged<Level>('children', (cursor, signal) =>
-    api.get('topics/tree', { search: word, cursor }, signal),
-  );
+  const found = paged<Level>('children', (cursor, signal) => {
+    void watcher.finished;
+    return api.get('topics/tree', { search: word, cursor }, signal);
+  });
 </script>
 
-<Listed of={found}>
+<MergedLevels stored={found} live={watcher.search(word)}>
   {#snippet children(topics)}
     <ul>
       {#each topics as level (level.topic)}
@@ -28,4 +31,4 @@
     </ul>
   {/snippet}
   {#snippet empty()}<Empty title={t.noneFound}><p>{t.noneFoundHelp}</p></Empty>{/snippet}
-</Listed>
+</MergedLevels>

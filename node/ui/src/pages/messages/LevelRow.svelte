@@ -1,7 +1,9 @@
 <script lang="ts">
+  import { number } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
-  import { short, visible } from '../../lib/payload';
+  import { beginning, short, visible } from '../../lib/payload';
   import type { Level } from './types';
+  import { watcher } from './watcher.svelte';
 
   interface Props {
     level: Level;
@@ -15,7 +17,8 @@
   }
   let { level, name, current, unfolded = false, fold, open }: Props = $props();
   const t = $derived(language.texts.messages);
-  const inUse = $derived(level.retained || level.subscribed);
+  const traffic = $derived(watcher.topic(level.topic));
+  const inUse = $derived(level.retained || level.subscribed || traffic?.last !== undefined);
 </script>
 
 <div class:current>
@@ -42,14 +45,22 @@
     {short(name, 60) || '/'}
   </button>
   {#if level.retained}<span class="mark">{t.hasRetained}</span>{/if}
-  {#if level.subscribed}<span class="mark">{t.hasSubscribers}</span>{/if}
+  <!-- The watch's own subscription would mark every topic. -->
+  {#if level.subscribed && watcher.state === 'off'}<span class="mark">{t.hasSubscribers}</span>{/if}
+  {#if traffic && watcher.state === 'on'}
+    <span class="mark rate">{t.live.perSecond(number((fold ? traffic.total : traffic.own).perSecond))}</span>
+  {/if}
+  {#if traffic?.last}
+    <span class="mono value">{beginning(traffic.last.payload, 160) ?? t.binary}</span>
+  {/if}
 </div>
 
 <style>
   div {
     display: flex;
     align-items: center;
-    gap: 0.25rem;
+    flex-wrap: wrap;
+    gap: 0 0.25rem;
     border-radius: var(--radius);
   }
   div:hover {
@@ -84,7 +95,7 @@
   }
   .name {
     flex: 1;
-    min-width: 0;
+    min-width: 4rem;
     padding: 0.25rem;
     font-family: var(--mono);
     font-size: 0.92em;
@@ -97,7 +108,24 @@
     color: var(--soft);
     font-size: 0.8rem;
   }
+  .rate {
+    color: var(--accent);
+    font-variant-numeric: tabular-nums;
+  }
+  .value {
+    width: 100%;
+    padding: 0 0.4rem 0.25rem 2.25rem;
+    overflow: hidden;
+    color: var(--soft);
+    font-size: 0.8rem;
+    text-overflow: ellipsis;
+    white-space: nowrap;
+    unicode-bidi: isolate;
+  }
   @media (max-width: 720px) {
+    .value {
+      padding-left: 2.75rem;
+    }
     .fold {
       width: 2.25rem;
       height: 2.4rem;

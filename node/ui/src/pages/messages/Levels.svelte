@@ -3,10 +3,12 @@
   import { api } from '../../lib/api';
   import { language } from '../../lib/i18n/index.svelte';
   import { paged } from '../../lib/paged.svelte';
-  import { Empty, Listed } from '../../lib/ui';
+  import { Empty } from '../../lib/ui';
   import Levels from './Levels.svelte';
   import LevelRow from './LevelRow.svelte';
+  import MergedLevels from './MergedLevels.svelte';
   import type { Level } from './types';
+  import { watcher } from './watcher.svelte';
 
   interface Props {
     /** The topic above these levels; without it, the first ones. */
@@ -17,6 +19,7 @@
   let { under, chosen, open }: Props = $props();
   const t = $derived(language.texts.messages);
   const levels = paged<Level>('children', (cursor, signal) => {
+    void watcher.finished;
     // The topic of the first level may be empty, which is not the same as none.
     const route = under === undefined ? 'topics/tree' : `topics/tree?under=${encodeURIComponent(under)}`;
     return api.get(route, { cursor }, signal);
@@ -33,7 +36,7 @@
   }
 </script>
 
-<Listed of={levels}>
+<MergedLevels stored={levels} live={watcher.children(under)}>
   {#snippet children(levels)}
     <ul class:inner={under !== undefined}>
       {#each levels as level (level.topic)}
@@ -53,7 +56,7 @@
     </ul>
   {/snippet}
   {#snippet empty()}<Empty title={t.noTopics}><p>{t.noTopicsHelp}</p></Empty>{/snippet}
-</Listed>
+</MergedLevels>
 
 <style>
   .inner {

@@ -1,6 +1,7 @@
 <script lang="ts">
   import { short } from '../../lib/payload';
   import { session } from '../../lib/session.svelte';
+  import LastValue from './LastValue.svelte';
   import RetainedMessage from './RetainedMessage.svelte';
   import Subscribers from './Subscribers.svelte';
 
@@ -11,6 +12,7 @@
 
 <div class="stack">
   <h2 class="mono">{short(topic, 300)}</h2>
+  <LastValue {topic} />
   <Subscribers {topic} {isFilter} />
   {#if !isFilter && session.may('operator')}<RetainedMessage {topic} />{/if}
 </div>

@@ -134,4 +134,29 @@ export default {
     0x8e: 'Another client connected with the same client ID.',
     0x98: 'An operator disconnected this client.',
   },
+  live: {
+    title: 'Live traffic',
+    filter: 'Topics to watch',
+    start: 'Watch',
+    stop: 'Stop',
+    credentials: 'MQTT credentials',
+    aclHint: 'The ACL must allow subscribing to the whole filter.',
+    consuming: 'Use a plain topic filter. This one would consume or replay messages.',
+    topics: (count: string) => (count === '1' ? '1 topic' : `${count} topics`),
+    perSecond: (rate: string) => `${rate} msg/s`,
+    lastValue: 'Last value',
+    receivedAt: 'Received',
+    count: 'Messages',
+    rate: 'Rate',
+    truncated: (kept: string, size: string) =>
+      `Truncated to ${kept} of ${size}. While this topic is selected, new messages are kept in full.`,
+    untracked: (count: string, levels: string, length: string) =>
+      `Messages not shown: ${count}. The tree is limited to ${levels} live entries and ${length} characters per topic. Use a narrower filter.`,
+    dropped: (count: string) =>
+      `Messages skipped because the browser fell behind: ${count}. Rates are too low and values may be stale.`,
+    overload: (messages: string, bytes: string) =>
+      `Stopped: traffic exceeded ${messages} messages or ${bytes} per second. Use a narrower filter.`,
+    hidden: 'Stopped: this tab was in the background for 5 minutes.',
+    interrupted: 'The connection was interrupted. Messages published in the meantime are not shown.',
+  },
 };

@@ -131,5 +131,27 @@ const texts: typeof en = {
     0x8e: '另一个客户端使用相同的客户端 ID 连接。',
     0x98: '此客户端被管理员断开。',
   },
+  live: {
+    title: '实时流量',
+    filter: '要监视的主题',
+    start: '开始监视',
+    stop: '停止',
+    credentials: 'MQTT 凭据',
+    aclHint: 'ACL 必须允许订阅整个过滤器。',
+    consuming: '请使用普通的主题过滤器。此过滤器会消费或回放消息。',
+    topics: (count) => `${count} 个主题`,
+    perSecond: (rate) => `${rate} 条/秒`,
+    lastValue: '最新值',
+    receivedAt: '接收时间',
+    count: '消息数',
+    rate: '速率',
+    truncated: (kept, size) => `已截断为 ${kept}（共 ${size}）。选中此主题期间，新消息会完整保存。`,
+    untracked: (count, levels, length) =>
+      `${count} 条消息未显示。主题树最多容纳 ${levels} 个实时条目，主题最长 ${length} 个字符。请缩小过滤范围。`,
+    dropped: (count) => `浏览器处理不及，已跳过 ${count} 条消息。速率偏低，显示的值可能不是最新的。`,
+    overload: (messages, bytes) => `已停止：流量超过每秒 ${messages} 条或 ${bytes}。请缩小过滤范围。`,
+    hidden: '已停止：本标签页已在后台停留 5 分钟。',
+    interrupted: '连接曾中断，期间发布的消息不会显示。',
+  },
 };
 export default texts;

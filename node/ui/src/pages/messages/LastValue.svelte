@@ -1,0 +1,32 @@
+<script lang="ts">
+  import { bytes, number, time } from '../../lib/format';
+  import { language } from '../../lib/i18n/index.svelte';
+  import { beginning } from '../../lib/payload';
+  import { Facts, Panel } from '../../lib/ui';
+  import Payload from './Payload.svelte';
+  import { watcher } from './watcher.svelte';
+
+  let { topic }: { topic: string } = $props();
+  const t = $derived(language.texts.messages);
+  const traffic = $derived(watcher.topic(topic));
+  const last = $derived(traffic?.last);
+</script>
+
+{#if traffic && last}
+  <Panel title={t.live.lastValue}>
+    {#if last.payload.length < last.size}
+      <p class="warning">{t.live.truncated(bytes(last.payload.length), bytes(last.size))}</p>
+      <!-- The last byte tells `beginning` whether the cut splits a character. -->
+      <p class="mono">{beginning(last.payload, last.payload.length - 1) ?? t.binary}</p>
+    {:else}
+      <Payload bytes={last.payload} name={topic} />
+    {/if}
+    <Facts
+      rows={[
+        [t.live.receivedAt, time(last.atMs)],
+        [t.live.count, number(traffic.own.count)],
+        [t.live.rate, t.live.perSecond(number(watcher.state === 'on' ? traffic.own.perSecond : null))],
+      ]}
+    />
+  </Panel>
+{/if}

@@ -1,0 +1,110 @@
+/** Counts every level: `a/b` and `a/c` take three. */
+export const LEVELS_MAX = 10_000;
+export const TOPIC_LENGTH_MAX = 1024;
+export const PAYLOAD_BYTES_MAX = 2048;
+/** Rates are averaged over this many calls of `sample`. */
+const WINDOW_SAMPLES = 10;
+
+export interface LastMessage {
+  /** Truncated if it is shorter than `size`. */
+  payload: Uint8Array<ArrayBuffer>;
+  size: number;
+  atMs: number;
+}
+
+class Meter {
+  count = 0;
+  perSecond = 0;
+  #samples = new Array<number>(WINDOW_SAMPLES).fill(0);
+
+  sample(windowS: number): void {
+    this.perSecond = (this.count - this.#samples.shift()!) / windowS;
+    this.#samples.push(this.count);
+  }
+}
+
+export interface TopicTraffic {
+  topic: string;
+  children: Map<string, TopicTraffic>;
+  own: Meter;
+  /** Includes subtopics. */
+  total: Meter;
+  last?: LastMessage;
+}
+
+/** The last value and message rate of each topic, in bounded memory. */
+export class Traffic {
+  readonly roots = new Map<string, TopicTraffic>();
+  readonly levels = new Map<string, TopicTraffic>();
+  readonly messages = new Meter();
+  readonly bytes = new Meter();
+  topics = 0;
+  /** Messages whose topic did not fit. */
+  untracked = 0;
+  #selected: string | null = null;
+  #sampledAtMs: number[];
+
+  constructor(nowMs: number) {
+    this.#sampledAtMs = new Array<number>(WINDOW_SAMPLES).fill(nowMs);
+  }
+
+  record(topic: string, payload: Uint8Array<ArrayBuffer>, atMs: number): void {
+    this.messages.count += 1;
+    this.bytes.count += topic.length + payload.length;
+    const path = topic.length <= TOPIC_LENGTH_MAX ? this.#path(topic) : null;
+    if (!path) {
+      this.untracked += 1;
+      return;
+    }
+    for (const level of path) level.total.count += 1;
+    const leaf = path.at(-1)!;
+    if (!leaf.last) this.topics += 1;
+    leaf.own.count += 1;
+    const kept = topic === this.#selected ? payload : truncate(payload);
+    leaf.last = { payload: kept, size: payload.length, atMs };
+  }
+
+  /** Only the selected topic keeps its whole payload. */
+  select(topic: string | null): void {
+    if (topic === this.#selected) return;
+    const previous = this.levels.get(this.#selected ?? '');
+    if (previous?.last) previous.last = { ...previous.last, payload: truncate(previous.last.payload) };
+    this.#selected = topic;
+  }
+
+  /** Updates the rates. `nowMs` is monotonic. */
+  sample(nowMs: number): void {
+    const windowS = Math.max(1, (nowMs - this.#sampledAtMs.shift()!) / 1000);
+    this.#sampledAtMs.push(nowMs);
+    this.messages.sample(windowS);
+    this.bytes.sample(windowS);
+    for (const { own, total } of this.levels.values()) {
+      own.sample(windowS);
+      total.sample(windowS);
+    }
+  }
+
+  /** The levels down to a topic, created as needed; `null` if they do not all fit. */
+  #path(topic: string): TopicTraffic[] | null {
+    const names = topic.split('/');
+    const path: TopicTraffic[] = [];
+    for (const name of names) {
+      const parent = path.at(-1);
+      const siblings = parent?.children ?? this.roots;
+      let level = siblings.get(name);
+      if (!level) {
+        if (this.levels.size + names.length - path.length > LEVELS_MAX) return null;
+        const prefix = parent ? `${parent.topic}/${name}` : name;
+        level = { topic: prefix, children: new Map(), own: new Meter(), total: new Meter() };
+        siblings.set(name, level);
+        this.levels.set(prefix, level);
+      }
+      path.push(level);
+    }
+    return path;
+  }
+}
+
+function truncate(payload: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
+  return payload.length > PAYLOAD_BYTES_MAX ? payload.slice(0, PAYLOAD_BYTES_MAX) : payload;
+}
