@@ -7,6 +7,8 @@ const files = import.meta.glob<{ default: Component }>('../pages/*.svelte', { ea
 const addresses: Record<string, string> = {
   '': 'Overview',
   cluster: 'Cluster',
+  configuration: 'Configuration',
+  'configuration/running': 'Configuration',
   clients: 'Clients',
   'clients/:': 'Client',
   messages: 'Messages',
@@ -24,7 +26,17 @@ const addresses: Record<string, string> = {
 };
 
 /** In the order of the menu; their names are those of their texts. */
-const names = ['overview', 'clients', 'messages', 'streams', 'queues', 'flows', 'access', 'cluster'] as const;
+const names = [
+  'overview',
+  'clients',
+  'messages',
+  'streams',
+  'queues',
+  'flows',
+  'access',
+  'cluster',
+  'configuration',
+] as const;
 
 export function find(parts: string[]): Component | undefined {
   const name = addresses[parts.join('/')] ?? addresses[[...parts.slice(0, -1), ':'].join('/')];

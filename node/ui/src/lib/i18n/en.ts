@@ -2,6 +2,7 @@ import access from './en/access';
 import clients from './en/clients';
 import cluster from './en/cluster';
 import common from './en/common';
+import configuration from './en/configuration';
 import flows from './en/flows';
 import messages from './en/messages';
 import overview from './en/overview';
@@ -9,4 +10,16 @@ import queues from './en/queues';
 import reasons from './en/reasons';
 import streams from './en/streams';
 
-export default { access, clients, cluster, common, flows, messages, overview, queues, reasons, streams };
+export default {
+  access,
+  clients,
+  cluster,
+  common,
+  configuration,
+  flows,
+  messages,
+  overview,
+  queues,
+  reasons,
+  streams,
+};

@@ -2,6 +2,7 @@ import access from './zh/access';
 import clients from './zh/clients';
 import cluster from './zh/cluster';
 import common from './zh/common';
+import configuration from './zh/configuration';
 import flows from './zh/flows';
 import messages from './zh/messages';
 import overview from './zh/overview';
@@ -9,4 +10,16 @@ import queues from './zh/queues';
 import reasons from './zh/reasons';
 import streams from './zh/streams';
 
-export default { access, clients, cluster, common, flows, messages, overview, queues, reasons, streams };
+export default {
+  access,
+  clients,
+  cluster,
+  common,
+  configuration,
+  flows,
+  messages,
+  overview,
+  queues,
+  reasons,
+  streams,
+};
