@@ -13,7 +13,7 @@ from .checks import POLL_S, TIMEOUT_S, Failed, expect_in
 
 KUBE = Path(__file__).parents[1] / "kube"
 # Failures to connect, after which nothing has been published.
-UNAVAILABLE = re.compile("refuses the connection: Server unavailable|Connection refused")
+UNAVAILABLE = re.compile("refuse[sd] the connection: Server unavailable|Connection refused")
 
 
 class CommandFailed(Failed):

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use cluster_tests::cluster::cli::{rookery, run_json};
 use cluster_tests::cluster::{Cluster, CommandOutput};
-use cluster_tests::tls::{Authority, Issued, authority};
+use cluster_tests::tls::{Authority, CERT_FILE, Issued, KEY_FILE, authority};
 
 fn urls(cluster: &Cluster) -> [String; 2] {
     [format!("mqtts://{}", cluster.tls(1)), format!("wss://{}/mqtt", cluster.wss(1))]
@@ -51,7 +52,36 @@ fn a_broker_is_trusted_with_ca_file() {
         fs::write(&other, Authority::new("another").pem()).expect("written");
         let said = publish(&url, &[Path::new("--ca-file"), &other]);
         assert_eq!(said.code, Some(4), "{said:?}");
-        assert!(said.stderr.contains("not signed by a CA that is trusted here"), "{said:?}");
+        assert!(said.stderr.contains("not signed by a trusted CA"), "{said:?}");
+    }
+}
+
+#[test]
+fn self_signed_certificates_work_or_are_explained() {
+    let mut cluster = Cluster::start(1);
+    let name = format!("-addext subjectAltName=IP:{}", cluster.tls(1).ip());
+    let end_entity = "-addext basicConstraints=critical,CA:FALSE";
+    let certificate = cluster.path().join(CERT_FILE);
+    // Following the advice leads to the last case.
+    for (extensions, advice) in [
+        ("", Some(end_entity)),
+        (&name, Some(end_entity)),
+        (end_entity, Some("-addext subjectAltName=")),
+        (&format!("{name} {end_entity}"), None),
+    ] {
+        cluster.node(1).stop();
+        let arguments = format!(
+            "req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -out {CERT_FILE} -keyout {KEY_FILE} {extensions}"
+        );
+        let mut openssl = Command::new("openssl");
+        let output = openssl.args(arguments.split_whitespace()).current_dir(cluster.path()).output();
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+        cluster.restart(1);
+        for url in urls(&cluster) {
+            let output = publish(&url, &[Path::new("--ca-file"), &certificate]);
+            assert_eq!(output.code, Some(if advice.is_some() { 4 } else { 0 }), "{extensions}: {output:?}");
+            assert!(advice.is_none_or(|advice| output.stderr.contains(advice)), "{extensions}: {output:?}");
+        }
     }
 }
 
@@ -73,9 +103,9 @@ fn a_client_presents_its_certificate() {
         assert_eq!(said.code, Some(0), "{said:?}");
         let said = show(&[]);
         assert_eq!(said.code, Some(4), "{said:?}");
-        assert!(said.stderr.contains("requires a client certificate: name one with --cert-file"), "{said:?}");
+        assert!(said.stderr.contains("requires a client certificate: pass --cert-file"), "{said:?}");
         let said = show(&bad);
         assert_eq!(said.code, Some(4), "{said:?}");
-        assert!(said.stderr.contains("refuses TLS with this client: UnknownCA"), "{said:?}");
+        assert!(said.stderr.contains("rejected the TLS handshake: UnknownCA"), "{said:?}");
     }
 }

@@ -246,7 +246,11 @@ impl NodeEndpoint {
         }
         Failure::new(
             Exit::Unhealthy,
-            format!("cannot reach the node at {}: {cause}", self.endpoint.address()),
+            format!(
+                "cannot reach the node at {}: {}",
+                self.endpoint.address(),
+                util::tls_error::explain(cause)
+            ),
         )
     }
 }

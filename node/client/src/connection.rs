@@ -68,7 +68,7 @@ impl Login {
         wire.largest = self.largest;
         wire.send(&self.packet).await?;
         let packet = wire.receive().await?;
-        let refused = |reason| Err(Error::refused("the broker refuses the connection", reason));
+        let refused = |reason| Err(Error::refused("the broker refused the connection", reason));
         if self.version == Version::V5 && *packet == OLD_BROKER {
             return refused(ReasonCode::UnsupportedProtocolVersion);
         }
@@ -227,7 +227,7 @@ impl Connection {
                         Some((code, filter)) => {
                             let why = ack.reason_string.map(|why| format!(" ({})", printable(why)));
                             let what =
-                                format!("the broker refuses {}{}", filter.as_ref(), why.unwrap_or_default());
+                                format!("the broker refused {}{}", filter.as_ref(), why.unwrap_or_default());
                             Err(Error::refused(what, code))
                         }
                         None => Ok(()),
@@ -259,13 +259,13 @@ impl Connection {
 }
 
 pub(super) fn silent() -> Error {
-    Error::new(Kind::TimedOut, "the broker no longer responds")
+    Error::new(Kind::TimedOut, "the broker stopped responding")
 }
 
 /// The error for a packet that must not come now: the broker ends the connection, or breaks the protocol.
 pub fn unexpected(packet: &Packet<'_>) -> Error {
     match packet {
-        Packet::Disconnect(packet) => Error::refused("the broker ends the connection", packet.reason),
+        Packet::Disconnect(packet) => Error::refused("the broker closed the connection", packet.reason),
         other => Error::new(Kind::Protocol, format!("the broker sent an unexpected {}", other.name())),
     }
 }

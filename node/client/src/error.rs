@@ -75,5 +75,5 @@ pub async fn within<T>(
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
     let in_time = timeout(time, work).await;
-    in_time.unwrap_or_else(|_| Err(Error::new(Kind::TimedOut, format!("{what} took too long"))))
+    in_time.unwrap_or_else(|_| Err(Error::new(Kind::TimedOut, format!("{what} timed out"))))
 }

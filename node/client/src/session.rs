@@ -56,7 +56,7 @@ impl Session {
         within(self.timeout, "the acknowledgement", publishing).await?;
         match messages[0].progress {
             Progress::Answered(reason) if reason.is_error() => {
-                Err(Error::refused("the broker refuses the message", reason))
+                Err(Error::refused("the broker refused the message", reason))
             }
             _ => Ok(()),
         }

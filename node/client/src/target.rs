@@ -8,6 +8,7 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, Error as TlsError
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use util::tls_error;
 
 use super::{Error, Kind, Url};
 
@@ -64,9 +65,8 @@ impl Target {
             return Err(Error::new(Kind::Invalid, format!("{} needs TLS settings", self.url.address)));
         };
         let host = self.url.host();
-        let name = ServerName::try_from(host.to_owned()).map_err(|_| {
-            Error::new(Kind::Invalid, format!("{host:?} is not a name that a certificate can have"))
-        })?;
+        let name = ServerName::try_from(host.to_owned())
+            .map_err(|_| Error::new(Kind::Invalid, format!("{host:?} is not a valid TLS server name")))?;
         let secured = TlsConnector::from(Arc::clone(&tls.config)).connect(name, stream).await;
         Ok(Box::new(secured.map_err(|error| self.unreachable(&error))?))
     }
@@ -77,7 +77,7 @@ impl Target {
 
     fn unreachable(&self, error: &io::Error) -> Error {
         let what = describe(error, self.remedies());
-        Error::new(Kind::Unreachable, format!("no connection to {}: {what}", self.url.address))
+        Error::new(Kind::Unreachable, format!("cannot connect to {}: {what}", self.url.address))
     }
 }
 
@@ -89,16 +89,15 @@ pub(super) fn describe(error: &io::Error, remedies: Remedies) -> String {
     match tls {
         // `BadSignature` comes from an unknown CA that has the name of a trusted one.
         TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            format!(
-                "the broker's certificate is not signed by a CA that is trusted here: {}",
-                remedies.unknown_ca
-            )
+            format!("the broker's certificate is not signed by a trusted CA: {}", remedies.unknown_ca)
         }
-        TlsError::InvalidCertificate(why) => format!("the broker's certificate is refused: {why}"),
+        TlsError::InvalidCertificate(why) => {
+            format!("invalid broker certificate: {}", tls_error::explain(why))
+        }
         TlsError::AlertReceived(AlertDescription::CertificateRequired) => {
             format!("the broker requires a client certificate: {}", remedies.no_certificate)
         }
-        TlsError::AlertReceived(alert) => format!("the broker refuses TLS with this client: {alert:?}"),
+        TlsError::AlertReceived(alert) => format!("the broker rejected the TLS handshake: {alert:?}"),
         TlsError::InvalidMessage(_) => "the response is not TLS".to_owned(),
         other => other.to_string(),
     }

@@ -35,7 +35,7 @@ enum Stream {
 const CLOSED: &str = "the broker closed it";
 
 fn broken(why: impl std::fmt::Display) -> Error {
-    Error::new(Kind::Unreachable, format!("the connection broke: {why}"))
+    Error::new(Kind::Unreachable, format!("connection lost: {why}"))
 }
 
 fn of_stream(error: &io::Error, remedies: Remedies) -> Error {
@@ -74,10 +74,11 @@ impl Wire {
             tokio_tungstenite::client_async(request, stream).await.map_err(|error| match error {
                 WebSocketError::Io(error) => of_stream(&error, remedies),
                 // A proxy that does not reach its node.
-                WebSocketError::Http(answer) if answer.status().is_server_error() => {
-                    Error::new(Kind::Unreachable, format!("no WebSocket at {url}: {}", answer.status()))
-                }
-                other => Error::new(Kind::Refused, format!("no WebSocket at {url}: {other}")),
+                WebSocketError::Http(answer) if answer.status().is_server_error() => Error::new(
+                    Kind::Unreachable,
+                    format!("WebSocket handshake with {url} failed: {}", answer.status()),
+                ),
+                other => Error::new(Kind::Refused, format!("WebSocket handshake with {url} failed: {other}")),
             })?;
         Ok(wire(Stream::Ws(Box::new(stream))))
     }

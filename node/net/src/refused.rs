@@ -61,7 +61,7 @@ impl Refused {
 impl Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tls(error) => error.fmt(f),
+            Self::Tls(error) => f.write_str(&util::tls_error::explain(error)),
             Self::ProxySource => f.write_str("source address is not in the listener's proxy_trusted"),
             Self::ProxyHeader(malformed) => malformed.fmt(f),
             Self::ForwardedHeader(invalid) => invalid.fmt(f),

@@ -16,4 +16,5 @@ pub mod rate_limit;
 pub mod settings;
 pub mod sharded;
 pub mod text;
+pub mod tls_error;
 pub mod workers;

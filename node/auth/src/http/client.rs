@@ -206,7 +206,7 @@ fn cause(error: &(dyn Error + 'static)) -> String {
     while let Some(source) = cause.source() {
         cause = source;
     }
-    cause.to_string()
+    util::tls_error::explain(cause)
 }
 
 /// The authorities in `ca_file` or, without it, those that the machine trusts. Blocks.

@@ -132,7 +132,7 @@ mod tests {
             dial(&format!("wss://{address}"), &trusting(file)).await.err().expect("refused")
         };
         let unknown = refused("127.0.0.1", file.path()).await;
-        assert!(unknown.message.contains("not signed by a CA that is trusted"), "{unknown}");
+        assert!(unknown.message.contains("not signed by a trusted CA"), "{unknown}");
         let misnamed = refused("mqtt.example", file.path()).await;
         assert!(misnamed.message.contains("not valid for name"), "{misnamed}");
         assert_eq!((unknown.exit, misnamed.exit), (Exit::Unhealthy, Exit::Unhealthy));

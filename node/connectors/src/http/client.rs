@@ -13,6 +13,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use rustls::CertificateError;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::AbortHandle;
@@ -290,13 +291,15 @@ fn without_credentials(url: &str) -> String {
 fn about_tls(error: &std::io::Error) -> String {
     let cause = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
     match cause {
-        Some(rustls::Error::InvalidCertificate(_)) => {
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        )) => {
             format!(
                 "TLS: {error}; to trust a private CA, set the option ca to a secret containing its \
              certificate"
             )
         }
-        _ => format!("TLS: {error}"),
+        _ => format!("TLS: {}", util::tls_error::explain(error)),
     }
 }
 

@@ -56,7 +56,7 @@ pub fn told(error: &Error) -> String {
         while let Some(source) = cause.source() {
             cause = source;
         }
-        let text = cause.to_string();
+        let text = util::tls_error::explain(cause);
         let hint = if text.contains("UnknownIssuer") {
             ": set the option ca to the CA of its certificate"
         } else {

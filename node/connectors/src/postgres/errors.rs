@@ -52,16 +52,15 @@ pub fn told(error: &Error) -> String {
         let mut text = error.to_string();
         let mut cause = error.source();
         while let Some(error) = cause {
-            text = format!("{text}: {error}");
+            text = format!("{text}: {}", util::tls_error::explain(error));
             cause = error.source();
         }
         let hint = if text.contains("password missing") {
             ": write USER:${secret.NAME}@ before the host"
         } else if text.contains("UnknownIssuer") {
             ": set the option ca to the CA of its certificate"
-        } else if text.contains("UnsupportedCertVersion") {
-            ": an X.509 v1 certificate cannot be verified; issue one with a subjectAltName, or use sslmode=require \
-             without ca"
+        } else if text.contains("X.509 v1") {
+            ", or use sslmode=require without ca"
         } else if text.contains("TLS handshake") && !text.contains("certificate") {
             ": correct the server's TLS settings, or use sslmode=disable to send rows unencrypted"
         } else {

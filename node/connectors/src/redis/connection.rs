@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::{JoinHandle, unconstrained};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use util::env;
+use util::{env, tls_error};
 
 use super::meter::{Meter, no_answer};
 use super::{Cause, Endpoint};
@@ -87,7 +87,12 @@ impl Connection {
                     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
                     let name = name.map_err(|error| error.to_string())?;
                     let stream = TlsConnector::from(tls).connect(name, socket).await;
-                    Self::over(stream.map_err(|error| format!("TLS: {error}"))?, server, limit).await?
+                    Self::over(
+                        stream.map_err(|error| format!("TLS: {}", tls_error::explain(&error)))?,
+                        server,
+                        limit,
+                    )
+                    .await?
                 }
             };
             connection.handshake(login, database).await?;
