@@ -32,7 +32,7 @@ def run(release: Release) -> None:
     with step("recover the last node; a second time changes nothing"):
         job = f"{SURVIVOR}-recover"
         release.upgrade(recover=SURVIVOR)
-        expect_in(f"{SURVIVOR} is a cluster of its own now", job_output(release, job))
+        expect_in(f"{SURVIVOR} is now a single-node cluster", job_output(release, job))
         uid = release.uid("job", job)
         release.upgrade(recover=SURVIVOR)
         expect_equal("UID of the job", release.uid("job", job), uid)

@@ -12,7 +12,7 @@ use crate::http;
 use crate::wait;
 
 /// What a node logs when its cluster has declared it down.
-const DECLARED_DOWN: &str = "declared this node's life over";
+const DECLARED_DOWN: &str = "declared this node down";
 
 #[derive(Clone, Debug, Default)]
 pub struct Seen {

@@ -90,7 +90,7 @@ fn passwords_over_every_transport_and_version() {
     let log = cluster.node(1).log();
     let line = log.lines().find(|line| line.contains("event=\"login\"") && line.contains("user=\"ann\""));
     let line = line.expect("an audit line");
-    for part in ["audit", "outcome=\"refused\"", "address=\"127.0.0.1:", "a wrong user name or password"] {
+    for part in ["audit", "outcome=\"refused\"", "address=\"127.0.0.1:", "invalid username or password"] {
         assert!(line.contains(part), "{part} in {line}");
     }
     assert!(!log.contains("horse"), "a password in the log");
@@ -485,7 +485,7 @@ fn failed_log_ins_are_slowed_and_banned() {
     assert_banned(log_in("ann", "password"));
     let bans = done(&run_json(api, &["ban", "ls"], ""));
     assert_eq!((&bans[0]["kind"], &bans[0]["value"]), (&json!("address"), &json!("127.0.0.1")));
-    assert!(cluster.node(1).log().contains("too many failed log-ins as this user from this address"));
+    assert!(cluster.node(1).log().contains("too many failed logins for this user from this address"));
     done(&run_json(api, &["ban", "rm", "address", "127.0.0.1"], ""));
     drop(log_in("ann", "password").expect("connects"));
 }

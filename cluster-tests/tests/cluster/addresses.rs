@@ -87,7 +87,12 @@ fn nodes_that_all_move_at_once_ask_for_seeds_and_recover_with_them() {
     for old in &old {
         logs(&mut cluster, 1, skipped, &["cannot reach node", old, "cluster.seeds"]);
     }
-    logs(&mut cluster, 1, skipped, &["cluster.seeds do not answer", &format!("{wrong} (Connection refused")]);
+    logs(
+        &mut cluster,
+        1,
+        skipped,
+        &["cluster.seeds are unreachable", &format!("{wrong} (Connection refused")],
+    );
     cluster.kill9(1);
 
     start_with_seeds(&mut cluster);

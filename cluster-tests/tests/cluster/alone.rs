@@ -115,7 +115,7 @@ fn a_node_without_cluster_settings_serves() {
         assert!(formed.code == Some(0) && formed.stderr.contains("formed a new cluster"), "{formed:?}");
         assert_eq!(cluster_of(API), (cluster, false));
         let again = run(folder, "cluster init");
-        assert!(again.code == Some(1) && again.stderr.contains("in a cluster already"), "{again:?}");
+        assert!(again.code == Some(1) && again.stderr.contains("already in a cluster"), "{again:?}");
         client.ping().expect("still connected");
         node.stop();
     });
@@ -146,7 +146,7 @@ fn it_joins_another_cluster_while_it_is_empty() {
         let node = Fresh::start(folder, "");
         are_one(&other);
         let again = run(folder, "cluster init");
-        assert!(again.code == Some(1) && again.stderr.contains("in a cluster already"), "{again:?}");
+        assert!(again.code == Some(1) && again.stderr.contains("already in a cluster"), "{again:?}");
         node.stop();
     });
 }
@@ -296,7 +296,7 @@ fn configured_later_it_joins_unless_it_holds_data() {
         client.subscribe(&[("kept", 1)]).expect("SUBACK");
         assert_eq!(client.recv(SOON).expect("retained").text(), "still here");
         let log = node.log();
-        assert!(log.contains("joins no other cluster") && log.contains("1 retained message"), "{log}");
+        assert!(log.contains("not joining another cluster") && log.contains("1 retained message"), "{log}");
         node.stop();
     });
 }

@@ -193,7 +193,7 @@ fn a_rotated_token_replaces_the_old_one_and_an_invalid_one_does_not() {
     };
 
     std::fs::write(&used, "too short").expect("written");
-    logs("the previous token stays in force");
+    logs("keeping the previous token");
     assert_eq!((exit_code(&old), exit_code(&new)), (Some(0), Some(7)));
     std::fs::copy(&new, &used).expect("copied");
     logs("api.token_file has changed");

@@ -398,7 +398,7 @@ fn every_command(form_: Form) {
     cluster.node(1).signal("TERM");
     assert!(cluster.node(1).wait_exit().success());
     operator.note("serve", Vec::new(), "");
-    operator.expect_all(4, "no answer from the node at 127.0.0.1:");
+    operator.expect_all(4, "cannot reach the node at 127.0.0.1:");
 
     let missing: Vec<_> = VERBS.iter().filter(|(verb, _)| !operator.tried.contains_key(verb)).collect();
     assert!(missing.is_empty(), "never tried: {missing:?}");

@@ -78,7 +78,7 @@ fn an_older_copy_of_a_data_directory_is_brought_up_to_date() {
     fs::rename(&copied, &data).expect("renamed back");
     cluster.node(back).spawn();
     whole(&mut cluster);
-    assert!(cluster.node(back).log().contains("must be an older copy"));
+    assert!(cluster.node(back).log().contains("is an older copy"));
     assert!(!data.join("log.incomplete").exists());
 
     // It counts for a quorum again and has all its data.
@@ -120,7 +120,7 @@ fn a_founder_that_loses_the_end_of_its_log_can_rejoin() {
     lose_end(&cluster.node(back).data_dir(), 600);
     cluster.node(back).spawn();
     whole(&mut cluster);
-    assert!(cluster.node(back).log().contains("the end of this node's log is missing"));
+    assert!(cluster.node(back).log().contains("Raft log is truncated"));
 }
 
 #[test]
@@ -138,10 +138,7 @@ fn a_node_without_the_end_of_its_log_waits_for_one_that_has_it() {
     // These two nodes would be a majority without the messages.
     eventually("n1 reports what it waits for", SOON, || {
         let (code, body) = http::get(cluster.api(1), "/readyz").ok()?;
-        (code == 503
-            && body.contains("the end of this node's log is missing")
-            && body.contains("it waits for"))
-        .then_some(())
+        (code == 503 && body.contains("Raft log is truncated") && body.contains("waiting for")).then_some(())
     });
     cluster.node(3).wait_live();
     assert!(!cluster.node(3).answers("/readyz"));
@@ -166,7 +163,7 @@ fn an_operator_can_accept_a_missing_end_of_the_log() {
     cluster.node(back).spawn();
     eventually("it is refused without a quorum", SOON, || {
         let (_, body) = http::get(cluster.api(back), "/readyz").ok()?;
-        body.contains("needed for a quorum").then_some(())
+        body.contains("a quorum requires").then_some(())
     });
     fs::remove_file(data.join("log.incomplete")).expect("the marker is removed");
     cluster.node(back).wait_ready();
@@ -188,7 +185,7 @@ fn a_single_node_does_not_start_without_the_end_of_its_log() {
         cluster.node(1).spawn();
         assert_eq!(cluster.node(1).wait_exit().code(), Some(1));
         let log = cluster.node(1).log();
-        assert!(log.contains("the end of this node's log is missing"), "{log}");
+        assert!(log.contains("Raft log is truncated"), "{log}");
         assert!(log.contains(&format!("remove {}", note.display())), "{log}");
     }
     fs::remove_file(note).expect("an operator accepts the loss");
@@ -219,5 +216,5 @@ fn a_copy_started_beside_the_original_is_refused() {
     whole(&mut cluster);
     assert_eq!(cluster.metric(first, "rookery_connections_total"), up);
     let log = cluster.node(first).log();
-    assert!(!log.contains("declared this node's life over") && !log.contains("another process"), "{log}");
+    assert!(!log.contains("declared this node down") && !log.contains("another process"), "{log}");
 }

@@ -175,7 +175,7 @@ fn check_logins(broker: &mut Broker) {
     broker.assert_unavailable("typo", "secret");
     broker.assert_unavailable("damaged", "secret");
     let log = broker.cluster.node(1).log();
-    assert!(log.contains("the authentication database cannot be used") && log.contains("a/#/b"), "{log}");
+    assert!(log.contains("authentication database lookup failed") && log.contains("a/#/b"), "{log}");
     for secret in [&PASSWORD[..8], SHA256, BCRYPT] {
         assert!(!log.contains(secret), "{secret} in the log");
     }

@@ -59,7 +59,7 @@ fn three_nodes_form_a_cluster_and_a_fourth_joins_and_leaves() {
     cluster.node(4).wait_exit();
     cluster.node(4).spawn();
     assert_eq!(cluster.node(4).wait_exit().code(), Some(9));
-    assert!(cluster.node(4).log().contains("this node was forgotten by its cluster"));
+    assert!(cluster.node(4).log().contains("this node was removed from its cluster"));
     assert_eq!(one_cluster(&mut cluster, &[1, 2, 3], 3, 3), id);
 }
 
@@ -104,7 +104,7 @@ fn nodes_serve_once_all_founders_vote_and_later_fewer_suffice() {
     std::fs::create_dir_all(cluster.node(3).data_dir()).expect("a directory");
     std::fs::write(&log, "in the way").expect("written");
     (1..=3).for_each(|i| cluster.node(i).spawn());
-    let why = "1 of 3 voters: learners have to catch up";
+    let why = "1 of 3 voters: waiting for learners to catch up";
     for i in [1, 2] {
         wait_why(&cluster, i, why);
     }
@@ -184,10 +184,9 @@ fn another_secret_is_refused_by_both_sides() {
     cluster.node(2).set_variable(JOIN_SECRET, &"of-another-test".repeat(3));
     (1..=2).for_each(|i| cluster.node(i).spawn());
     for i in [1, 2] {
-        wait_why(&cluster, i, "does not accept this node's join secret");
+        wait_why(&cluster, i, "rejected this node's join secret");
         let log = eventually("the other node is refused", SOON, || {
-            Some(cluster.node(i).log())
-                .filter(|log| log.contains("it has another join secret than this node"))
+            Some(cluster.node(i).log()).filter(|log| log.contains("join secret mismatch"))
         });
         assert!(!log.contains("of-this-test") && !log.contains("of-another-test"), "{log}");
     }

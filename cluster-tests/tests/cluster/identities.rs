@@ -93,7 +93,8 @@ fn tokens() {
         ann.ping().expect("its token is still valid");
     }
     let log = cluster.node(1).log();
-    let expired = log.lines().any(|line| line.contains("event=\"login\"") && line.contains("expired token"));
+    let expired =
+        log.lines().any(|line| line.contains("event=\"login\"") && line.contains("token has expired"));
     assert!(expired, "an audit line");
     assert!(!log.contains("eyJ"), "a token in the log");
     assert!(cluster.metric(1, "rookery_authorizations_expired_total") >= 4.0);

@@ -179,7 +179,7 @@ fn rotating_without_a_dead_member_needs_force_and_it_rejoins_by_token() {
     cluster.node(away).spawn();
     cluster.node(away).wait_live();
     eventually("it logs that it was left behind", SOON, || {
-        cluster.node(away).log().contains("let it in again").then_some(())
+        cluster.node(away).log().contains("`rookery cluster join` on this node").then_some(())
     });
     assert!(!cluster.node(away).answers("/readyz"));
     let stale = std::fs::read(&old).expect("its keys");
@@ -210,7 +210,7 @@ fn a_token_from_before_a_rotation_is_refused() {
     let peer = cluster.node(1).ports.peer;
     let said = cli::try_join(cluster.api(newcomer), peer, &token);
     assert_eq!(said.code, Some(7), "{said:?}");
-    assert!(said.stderr.contains("no member of the cluster that the token is for"), "{said:?}");
+    assert!(said.stderr.contains("not a member of the cluster that issued the token"), "{said:?}");
     cli::join(cluster.api(newcomer), peer, &cli::token(cluster.api(1)));
     assert_eq!(ca(cluster.api(newcomer)), settled(&cluster));
 }

@@ -76,7 +76,7 @@ fn cluster_health_names_dead_nodes() {
     // Without a quorum, no node can be declared down, and the last leader still considers itself the leader.
     let alone = cluster.leader();
     (1..=3).filter(|i| *i != alone).for_each(|i| cluster.kill9(i));
-    let missed = format!("n{alone}: no lease: it may acknowledge nothing");
+    let missed = format!("n{alone}: no lease: cannot acknowledge requests");
     eventually("the missing quorum to be reported", AGREE_TIMEOUT, || {
         let (code, why) = probe(&cluster, alone, "/cluster/healthz");
         (code == 503 && why["reasons"].as_array()?.contains(&missed.as_str().into())).then_some(())

@@ -158,7 +158,7 @@ fn a_proxy_without_a_valid_header_is_disconnected() {
     }
     assert_eq!(cluster.metric(1, HEADERS_REFUSED), closed);
     assert_eq!(cluster.metric(1, "rookery_sockets_refused_total{reason=\"tls\"}"), 0.0);
-    audited(&mut cluster, &["proxy_refused", "127.0.0.1", "no PROXY protocol header"]);
+    audited(&mut cluster, &["proxy_refused", "127.0.0.1", "missing PROXY protocol header"]);
 }
 
 #[test]

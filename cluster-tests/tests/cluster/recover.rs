@@ -75,5 +75,5 @@ fn a_node_without_a_cluster_has_nothing_to_recover() {
     let mut cluster = Cluster::spawned(1, "");
     cluster.kill9(1);
     let said = recover(&mut cluster, 1, &["--yes"]);
-    assert!(said.code == Some(1) && said.stderr.contains("no cluster's data"), "{said:?}");
+    assert!(said.code == Some(1) && said.stderr.contains("no cluster data"), "{said:?}");
 }

@@ -107,7 +107,10 @@ fn retained_messages_are_listed_shown_and_removed_on_any_node() {
     }
     let (status, why) = get(cluster.api(3), "/api/v1/retained?filter=a%23");
     assert_eq!(status, 400);
-    assert!(why["error"]["message"].as_str().is_some_and(|m| m.contains("# is not its whole last")), "{why}");
+    assert!(
+        why["error"]["message"].as_str().is_some_and(|m| m.contains("# must occupy the entire last")),
+        "{why}"
+    );
 
     let mut keeper = connect(&cluster, 1, &Options::v5("keeper-2"));
     let props = Props::default()

@@ -8,7 +8,7 @@ use cluster_tests::mqtt::{Client, Options};
 use cluster_tests::wait::eventually;
 use cluster_tests::{fresh, http};
 
-const TOLD: &str = "throw each other out";
+const TOLD: &str = "keep disconnecting each other";
 
 #[test]
 fn competing_devices_are_logged_once_with_both_addresses() {

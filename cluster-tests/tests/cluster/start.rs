@@ -227,7 +227,7 @@ fn init_waits_for_a_node_that_has_not_started() {
     let init = ["cluster", "init", "--wait", "--api", &api];
     let said = rookery(&[&init[..], &["--timeout", "1s"]].concat());
     assert_eq!(said.code, Some(6), "{said:?}");
-    mentions(&said, &["not started in time", "no answer from the node"]);
+    mentions(&said, &["timed out waiting until", "cannot reach the node"]);
 
     let waiting = Command::new(binary()).args(init).stderr(Stdio::piped()).spawn().expect("starts");
     cluster.node(1).spawn();

@@ -137,7 +137,7 @@ fn a_stream_is_declared_read_in_pages_purged_and_removed() {
     wait_for_metrics(two, &[("rookery_stream_messages", 1.0), ("rookery_stream_appended_total", 11.0)]);
     run(three, "stream rm orders");
     assert_eq!(run(one, "stream ls"), json!([]));
-    fails(one, "stream show orders", 3, "no stream");
+    fails(one, "stream show orders", 3, "not found");
     let log = cluster.node(3).log();
     for action in ["stream_purged", "stream_removed"] {
         assert!(log.lines().any(|line| line.contains(action) && line.contains("orders")), "{log}");
@@ -178,7 +178,7 @@ fn readers_of_all_nodes_and_offline_readers_are_listed_with_their_lag() {
     // A frozen node counts as up until its lease ends.
     let frozen = cluster.follower(&[1]);
     cluster.freeze(frozen);
-    fails(api, "stream show s", 4, &format!("no answer from n{frozen}"));
+    fails(api, "stream show s", 4, &format!("no response from n{frozen}"));
 }
 
 #[test]

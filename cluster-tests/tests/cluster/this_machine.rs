@@ -98,7 +98,7 @@ fn commands_use_another_node_of_a_development_cluster() {
         signal(u32::try_from(first).expect("a pid"), "KILL");
         eventually("the other process answers", SOON, || {
             let said = run(folder, "node ls -o json");
-            (said.code == Some(0) && said.stderr.contains("no node answers at 127.0.0.1:18083")).then_some(())
+            (said.code == Some(0) && said.stderr.contains("cannot reach 127.0.0.1:18083")).then_some(())
         });
         let named = run(folder, "node ls --api 127.0.0.1:18083");
         assert_eq!(named.code, Some(4), "{named:?}");

@@ -64,7 +64,7 @@ fn a_client_is_traced_from_node_to_node() {
     // The client connects to another node, which is a takeover.
     let mut moved = connect(&cluster, 2, &options);
     moved.ping().expect("served");
-    says(&cluster, "client-sensor", "n1 sensor out DISCONNECT", "another connection has the client id");
+    says(&cluster, "client-sensor", "n1 sensor out DISCONNECT", "session taken over");
     let delivered = says(&cluster, "client-sensor", "n1 sensor out PUBLISH", "plant/1");
     assert_eq!((&delivered["payload"], &delivered["bytes"]), (&"secr".into(), &12.into()), "{delivered}");
     says(&cluster, "client-sensor", "n1 sensor in PUBACK", "");
@@ -129,11 +129,11 @@ fn a_topic_trace_shows_who_got_a_message() {
     assert_eq!(publisher.publish("plant/1", "x".repeat(200), 1).expect("acknowledged"), 0);
     good.recv(COMES).expect("delivered");
     says(&cluster, "plant", "n1 publisher in PUBLISH", "plant/1");
-    says(&cluster, "plant", "n1 publisher here matched", "clean subscribers on n2, n3");
+    says(&cluster, "plant", "n1 publisher here matched", "clean-session subscribers on n2, n3");
     says(&cluster, "plant", "n1 publisher out PUBACK", "");
     says(&cluster, "plant", "n2 good out PUBLISH", "plant/1");
     says(&cluster, "plant", "n2 good in PUBACK", "");
-    says(&cluster, "plant", "n3 narrow here dropped", "larger than the client takes");
+    says(&cluster, "plant", "n3 narrow here dropped", "larger than the client's Maximum Packet Size");
 
     assert_eq!(publisher.publish("plant/2", "kept", 1).expect("acknowledged"), 0);
     says(&cluster, "plant", "n1 away here queued", "plant/2");

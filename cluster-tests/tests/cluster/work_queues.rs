@@ -199,7 +199,7 @@ fn the_server_subscribes_as_a_client_would() {
     let mut client = connect(at, &Options::v5("c").persistent());
     let subscribe = |filter| run_json(api, &["clients", "subscribe", "c", filter], "");
     for (filter, why) in
-        [("$stream/none", "no stream"), ("$exclusive/a", "exclusive"), ("$queue/jobs qos=0", "QoS 1")]
+        [("$stream/none", "not found"), ("$exclusive/a", "exclusive"), ("$queue/jobs qos=0", "QoS 1")]
     {
         assert!(subscribe(filter).stderr.contains(why), "{filter}");
     }
