@@ -20,15 +20,15 @@ const FRESH_FOR: Duration = Duration::from_secs(1);
 /// And for so many times as long as it took.
 const REST: u32 = 100;
 
-/// How a client can be behind.
+/// The measure by which slow consumers are ranked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Lag {
-    /// The most deliveries that are not acknowledged come first.
+    /// Unacknowledged deliveries, descending.
     Waiting,
-    /// The most lost messages come first.
+    /// Dropped messages, descending.
     Dropped,
-    /// The longest time without keeping up comes first.
+    /// Time spent as a slow consumer, descending.
     Slow,
 }
 
