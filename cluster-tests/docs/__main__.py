@@ -37,7 +37,9 @@ def main() -> None:
     everything = [path for path in everything if "node_modules" not in path.parts]
     pages = [Path(name).resolve() for name in names] or everything
     problems = links.problems(CHECKOUT) + quotes.problems(CHECKOUT)
-    problems = [problem for problem in problems if not names or problem[0] in pages]
+    # CI runs only README.md, so that run checks the links and quotes of every page.
+    if CHECKOUT / "README.md" not in pages:
+        problems = [problem for problem in problems if problem[0] in pages]
     problems += mentions.problems(pages, binary)
     for path, line, what in problems:
         print(f"{_name(path)}:{line}: {what}")
