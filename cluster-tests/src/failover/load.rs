@@ -27,7 +27,7 @@ impl Load {
         let mut stderr = BufReader::new(child.stderr.take().expect("a pipe"));
         let mut line = String::new();
         stderr.read_line(&mut line).expect("readable output");
-        let prefix = line.split(" below ").nth(1).and_then(|rest| rest.split(' ').next());
+        let prefix = line.split(" under ").nth(1).and_then(|rest| rest.split(' ').next());
         let prefix = prefix.unwrap_or_else(|| panic!("it does not publish: {line}")).to_owned();
         Load { child, prefix, stderr }
     }

@@ -209,7 +209,7 @@ fn a_node_with_damaged_snapshots_keeps_its_message_files() {
     damage_all(&snapshots, flip_bit);
     cluster.node(1).spawn();
     assert!(!cluster.node(1).wait_exit().success(), "the node must not start without its state");
-    assert!(cluster.node(1).log_tail().contains("damaged"));
+    assert!(cluster.node(1).log_tail().contains("corrupt"));
     assert_eq!(message_files(&mut cluster, 1), files);
 
     // The same flip restores the snapshots.

@@ -270,9 +270,9 @@ fn damaged_backups_are_refused_and_nothing_is_overwritten() {
         let wrong = folder.join(what);
         fs::write(&wrong, bytes).expect("written");
         let said = rookery(&["backup", "check", wrong.to_str().expect("a path")]);
-        assert!(said.code == Some(2) && said.stderr.contains("damaged"), "{what}: {said:?}");
+        assert!(said.code == Some(2) && said.stderr.contains("corrupt"), "{what}: {said:?}");
         let said = restore(&cluster, 2, &wrong);
-        assert!(said.code == Some(2) && said.stderr.contains("damaged"), "{what}: {said:?}");
+        assert!(said.code == Some(2) && said.stderr.contains("corrupt"), "{what}: {said:?}");
     }
 
     match SmallDisk::mount(&folder.join("small"), 128 << 10) {

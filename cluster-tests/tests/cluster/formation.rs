@@ -139,10 +139,10 @@ fn nodes_serve_once_all_founders_vote_and_later_fewer_suffice() {
 fn the_cluster_forms_only_when_all_seeds_are_up() {
     let mut cluster = Cluster::forming(3, 3);
     cluster.node(3).spawn();
-    wait_why(&cluster, 3, "waits for 2 of 3 seeds: ");
+    wait_why(&cluster, 3, "waiting for 2 of 3 seeds: ");
     assert!(cluster.node(3).answers("/livez"));
     cluster.node(2).spawn();
-    wait_why(&cluster, 3, "waits for 1 of 3 seeds: ");
+    wait_why(&cluster, 3, "waiting for 1 of 3 seeds: ");
     let said = cli::cluster(cluster.api(2), &["init"]);
     assert!(said.code != Some(0) && said.stderr.contains("cluster.expect"), "{said:?}");
     cluster.node(1).spawn();
@@ -162,7 +162,7 @@ fn the_founder_rejoins_after_losing_its_disk() {
     // A new node with the same name cannot replace a member that is up.
     cluster.node(4).name = "n2".to_owned();
     cluster.node(4).spawn();
-    wait_why(&cluster, 4, "its member n2 at ");
+    wait_why(&cluster, 4, "member n2 at ");
     assert_eq!(one_cluster(&mut cluster, &[1, 2, 3], 3, 3), id);
 }
 
@@ -261,7 +261,7 @@ fn seeds_that_wait_for_a_restore_form_one_cluster_from_the_backup() {
     let mut cluster = Cluster::forming(3, 3);
     (1..=3).for_each(|i| cluster.node(i).configure("wait_for_restore = true"));
     (1..=2).for_each(|i| cluster.node(i).spawn());
-    wait_why(&cluster, 1, "waits for 1 of 3 seeds");
+    wait_why(&cluster, 1, "waiting for 1 of 3 seeds");
     // The missing seed may be in a cluster.
     assert_eq!(restore(&cluster, 1, &file).code, Some(4));
     cluster.node(3).spawn();

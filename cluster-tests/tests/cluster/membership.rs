@@ -161,7 +161,7 @@ fn a_dead_node_is_replaced() {
     let status = cluster.node(victim).wait_exit();
     assert!(!status.success(), "{status}");
     let log = cluster.node(victim).log();
-    assert!(log.lines().any(|line| line.to_lowercase().contains("forgotten")), "{log}");
+    assert!(log.lines().any(|line| line.to_lowercase().contains("was removed")), "{log}");
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn a_new_node_needs_a_unique_name() {
     };
     let said = called(&mut cluster, "n1");
     assert_eq!(said.code, Some(1), "{said:?}");
-    assert!(said.stderr.contains("its member n1 at ") && said.stderr.contains("node.name"), "{said:?}");
+    assert!(said.stderr.contains("member n1 at ") && said.stderr.contains("node.name"), "{said:?}");
     assert_eq!(cluster.status().expect("a status").members.len(), 1);
     let said = called(&mut cluster, "n2");
     assert_eq!(said.code, Some(0), "{said:?}");

@@ -55,7 +55,7 @@ fn the_peer_port_requires_a_certificate() {
     for i in 1..=3 {
         let peer = cluster.node(i).ports.peer;
         let refused = call_without_certificate(peer).expect_err("refused");
-        assert!(refused.message().contains("no certificate"), "{refused:?}");
+        assert!(refused.message().contains("no cluster certificate"), "{refused:?}");
 
         // Unencrypted HTTP/2 is refused too.
         let mut plain = TcpStream::connect(peer).expect("connects");

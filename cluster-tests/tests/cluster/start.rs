@@ -357,7 +357,7 @@ fn a_damaged_log_is_reported_and_kept() {
     fs::write(&segment, &bytes).expect("written");
     let before = files(&cluster.node(1).data_dir());
     let said = refused(&mut cluster.node(1).command());
-    mentions(&said, &[&segment.display().to_string(), "damaged"]);
+    mentions(&said, &[&segment.display().to_string(), "corrupt"]);
     let after = files(&cluster.node(1).data_dir());
     for file in &before {
         assert!(after.iter().any(|(path, _)| *path == file.0), "{} was removed", file.0.display());

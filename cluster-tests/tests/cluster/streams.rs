@@ -135,7 +135,7 @@ fn every_start_replays_into_live_delivery_for_every_kind_of_session() {
     }
 
     for (filter, code, reason) in [
-        ("$stream/unknown", 0x8f, "no stream \"unknown\""),
+        ("$stream/unknown", 0x8f, "\"unknown\" not found"),
         ("$stream/chat@yesterday", 0x8f, "start position \"yesterday\""),
         ("$stream/chat@2999-01-01T00:00:00Z", 0x8f, "in the future"),
         ("$stream/chat@offset:41", 0x8f, "next offset is 40"),

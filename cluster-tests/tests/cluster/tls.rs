@@ -235,7 +235,7 @@ fn certificates_are_reloaded_on_sighup() {
     std::fs::write(&key, "").expect("written");
     cluster.node(1).signal("HUP");
     eventually("an error in the log", AGREE_TIMEOUT, || {
-        cluster.node(1).log().contains("holds no private key").then_some(())
+        cluster.node(1).log().contains("contains no private key").then_some(())
     });
     std::fs::write(&key, old_key).expect("written");
     Client::connect(transport, &Options::v5(&fresh("c"))).expect("the old certificate is still used");
