@@ -86,6 +86,22 @@ fn self_signed_certificates_work_or_are_explained() {
 }
 
 #[test]
+fn a_wrong_scheme_or_missing_ca_is_explained() {
+    let cluster = Cluster::start(1);
+    let (plain, tls, ca_file) = (cluster.mqtt(1), cluster.tls(1), cluster.ca_file());
+    // The API client fails in the handshake, so any TLS port will do.
+    let api = |url: String| rookery(&["users", "ls", "--api", &url]);
+    for (output, advice) in [
+        (publish(&format!("mqtt://{tls}"), &[]), "use mqtts://"),
+        (publish(&format!("mqtts://{plain}"), &[Path::new("--ca-file"), &ca_file]), "use mqtt://"),
+        (api(tls.to_string()), "--api https://"),
+        (api(format!("https://{tls}")), "--api-ca-file"),
+    ] {
+        assert!(output.code != Some(0) && output.stderr.contains(advice), "{advice}: {output:?}");
+    }
+}
+
+#[test]
 fn a_client_presents_its_certificate() {
     let mut cluster = Cluster::start(1);
     let ca_file = cluster.ca_file();

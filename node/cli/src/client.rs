@@ -244,14 +244,15 @@ impl NodeEndpoint {
         while let Some(source) = cause.source() {
             cause = source;
         }
-        Failure::new(
-            Exit::Unhealthy,
-            format!(
-                "cannot reach the node at {}: {}",
-                self.endpoint.address(),
-                util::tls_error::explain(cause)
-            ),
-        )
+        let (address, cause) = (self.endpoint.address(), util::tls_error::explain(cause));
+        let hint = if cause.contains("invalid HTTP version") {
+            "; if its API uses TLS, pass --api https://HOST:PORT"
+        } else if cause.contains("UnknownIssuer") || cause.contains("BadSignature") {
+            "; pass its CA certificate with --api-ca-file"
+        } else {
+            ""
+        };
+        Failure::new(Exit::Unhealthy, format!("cannot reach the node at {address}: {cause}{hint}"))
     }
 }
 

@@ -72,6 +72,9 @@ impl Login {
         if self.version == Version::V5 && *packet == OLD_BROKER {
             return refused(ReasonCode::UnsupportedProtocolVersion);
         }
+        if packet.starts_with(&TLS_ALERT) {
+            return Err(Error::new(Kind::Protocol, "the port expects TLS: use mqtts://"));
+        }
         match decode_from_server(&packet, self.version)? {
             Packet::ConnAck(ack) if ack.reason.is_error() => refused(ack.reason),
             Packet::ConnAck(ack) => Ok(Connection {
@@ -89,6 +92,9 @@ impl Login {
         }
     }
 }
+
+/// The start of the record with which a TLS server answers plaintext.
+const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 
 /// Half of the time in which the client must send something. Without such a time it sends something now and then.
 fn ping_after(keep_alive_s: u16) -> Duration {

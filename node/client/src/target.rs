@@ -68,7 +68,15 @@ impl Target {
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| Error::new(Kind::Invalid, format!("{host:?} is not a valid TLS server name")))?;
         let secured = TlsConnector::from(Arc::clone(&tls.config)).connect(name, stream).await;
-        Ok(Box::new(secured.map_err(|error| self.unreachable(&error))?))
+        match secured {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                Err(self.unreachable(&io::Error::other(
+                    "connection closed during the TLS handshake: for a plaintext port, use mqtt:// or ws://",
+                )))
+            }
+            Err(error) => Err(self.unreachable(&error)),
+        }
     }
 
     pub(super) fn remedies(&self) -> Remedies {
@@ -97,7 +105,9 @@ pub(super) fn describe(error: &io::Error, remedies: Remedies) -> String {
         TlsError::AlertReceived(AlertDescription::CertificateRequired) => {
             format!("the broker requires a client certificate: {}", remedies.no_certificate)
         }
-        TlsError::AlertReceived(alert) => format!("the broker rejected the TLS handshake: {alert:?}"),
+        TlsError::AlertReceived(alert) => {
+            format!("the broker rejected the TLS handshake: {alert:?}; its log has the reason")
+        }
         TlsError::InvalidMessage(_) => "the response is not TLS".to_owned(),
         other => other.to_string(),
     }
