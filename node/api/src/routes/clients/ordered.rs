@@ -69,7 +69,8 @@ impl Scan {
         limit: usize,
     ) -> Result<Self, ApiError> {
         let after = cursor.map(|cursor| {
-            let key = cursor.split_once(':').and_then(|(rank, id)| Some((rank.parse().ok()?, id.into())));
+            let key = cursor.strip_prefix(&format!("{order:?}:")).and_then(|key| key.split_once(':'));
+            let key = key.and_then(|(rank, id)| Some((rank.parse().ok()?, id.into())));
             key.ok_or_else(|| ApiError::invalid("cursor: expected `next` from a page with the same order"))
         });
         Ok(Self { filter, order, after: after.transpose()?, limit })
@@ -120,9 +121,9 @@ impl Matches {
         self.first.retain(|(_, id)| budget.take(id.len()));
     }
 
-    fn next_cursor(&self) -> Option<String> {
+    fn next_cursor(&self, order: ClientOrder) -> Option<String> {
         let (rank, id) = self.first.last()?;
-        (self.after_cursor > self.first.len() as u64).then(|| format!("{rank}:{id}"))
+        (self.after_cursor > self.first.len() as u64).then(|| format!("{order:?}:{rank}:{id}"))
     }
 }
 
@@ -233,7 +234,12 @@ pub async fn page(node: &Arc<Node>, mut scan: Scan) -> Result<ClientPage, ApiErr
     }
     let clients = describe(node, member, &names, &matches.first, &mut unanswered).await;
     let total = Some(ClientTotal { count: matches.total, exact });
-    Ok(ClientPage { clients, next: matches.next_cursor(), unanswered: names.of_all(unanswered), total })
+    Ok(ClientPage {
+        clients,
+        next: matches.next_cursor(scan.order),
+        unanswered: names.of_all(unanswered),
+        total,
+    })
 }
 
 /// Looks up the clients of a page, and asks their nodes for the connections.
@@ -296,7 +302,7 @@ mod tests {
                     page.merge(part, 50);
                 }
                 assert_eq!(page.total, 200);
-                cursor = page.next_cursor();
+                cursor = page.next_cursor(scan.order);
                 listed.extend(page.first);
                 if cursor.is_none() {
                     break;
@@ -350,6 +356,17 @@ mod tests {
                 cursor = page["next"].as_str().map(|next| format!("&cursor={next}"));
             }
             assert_eq!(cursor, None, "{query}");
+        }
+        let orders = ["id", "newest", "oldest"];
+        for issued_for in orders {
+            let (_, page) =
+                call("GET", format!("/api/v1/clients?limit=1&order={issued_for}")).send(&here).await;
+            let cursor = page["next"].as_str().expect("a cursor");
+            for order in orders {
+                let status =
+                    call("GET", format!("/api/v1/clients?order={order}&cursor={cursor}")).status(&here).await;
+                assert_eq!(status, if order == issued_for { 200 } else { 400 }, "{issued_for}, {order}");
+            }
         }
         for (query, status) in [("id&cursor=a", 400), ("id&sort=slow", 400), ("id&node=nowhere", 404)] {
             assert_eq!(call("GET", format!("/api/v1/clients?order={query}")).status(&here).await, status);
