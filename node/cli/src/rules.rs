@@ -45,6 +45,9 @@ pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
             if at.is_none() && rules.contains(&rule) {
                 return out::show(format, &RuleList { revision, rules }, table);
             }
+            if at.is_none() {
+                warn_if_overridable(&rules, &rule);
+            }
             let at = at.map_or(rules.len(), |at| at - 1);
             if at > rules.len() {
                 return Err(no_such_rule(at + 1, rules.len()));
@@ -157,13 +160,26 @@ pub(super) async fn append(api: &Api, mut new: Vec<String>) -> Result<(), Failur
     let RuleList { revision, mut rules } = api.get(PATH).await?;
     new.retain(|rule| !rules.contains(rule));
     if !new.is_empty() {
-        rules.extend_from_slice(&new);
+        for rule in &new {
+            warn_if_overridable(&rules, rule);
+            rules.push(rule.clone());
+        }
         api.put::<RuleList>(PATH, &RulesRequest { rules, revision: Some(revision) }).await?;
     }
     for rule in new {
         out::say(&format!("added ACL rule: {}", out::printable(&rule)));
     }
     Ok(())
+}
+
+/// A `deny` appended after a broad `allow` has no effect, and nothing else would reveal that.
+fn warn_if_overridable(earlier: &[String], appended: &str) {
+    if appended.starts_with("deny ") && earlier.iter().any(|rule| rule.starts_with("allow ")) {
+        out::say(
+            "note: the first matching rule wins, so an earlier allow rule may override this deny rule.\n\
+             Verify with `rookery acl check`, or insert it first with `rookery rules add --at 1`.",
+        );
+    }
 }
 
 fn no_such_rule(number: usize, count: usize) -> Failure {

@@ -77,7 +77,7 @@ async fn add(api: &Api, name: &str, password_file: &Path, new_rules: &[String]) 
     let mut new_rules = rules::parse_options(new_rules)?;
     let user = UserRequest { password: Some(text_password(password_file)?), ..UserRequest::default() };
     if let Some(first) = FirstUser::check(api).await? {
-        first.warn();
+        first.warn(&new_rules);
         // A script may inherit a terminal, but it does not type the password.
         let is_interactive =
             password_file == Path::new("-") && stdin().is_terminal() && stderr().is_terminal();
@@ -100,7 +100,7 @@ async fn import_file(api: &Api, file: &Path) -> Result<usize, Failure> {
     if total > 0
         && let Some(first) = FirstUser::check(api).await?
     {
-        first.warn();
+        first.warn(&[]);
     }
     for (done, (name, hash)) in read.found.iter().enumerate() {
         let user = UserRequest { password_hash: Some(hash.expose().to_owned()), ..UserRequest::default() };

@@ -78,6 +78,9 @@ describe('60 clients on three nodes', () => {
     assert.match(add().stderr, /Connected clients affected: 60\./);
     assert.equal(add().stderr, 'ann can log in\n');
     assert.deepEqual((await get('rules')).rules, ['allow any a']);
+    assert.match(add('--rule', 'deny user ann any a').stderr, /earlier allow rule may override/);
+    assert.match(cli(['rules', 'add', 'deny any a']).stderr, /earlier allow rule may override/);
+    assert.equal(cli(['rules', 'add', '--at', '1', 'deny any b']).stderr, '');
     const hash = `$salted-sha256$prefix$AAAA$${'A'.repeat(43)}=`;
     const { stderr } = cli(['users', 'import', '-'], `ann:${hash}\nb\u0007b:${hash}\n`);
     assert.match(stderr, /user "b.+b": the username .*\(1 of 2 users imported\)/);

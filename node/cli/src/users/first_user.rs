@@ -30,7 +30,7 @@ impl FirstUser {
         self.impact.clients > 0 || !self.impact.unanswered.is_empty()
     }
 
-    pub fn warn(&self) {
+    pub fn warn(&self, new_rules: &[String]) {
         let FirstUserImpact { restricts, clients, unanswered } = &self.impact;
         if !restricts && unanswered.is_empty() {
             return;
@@ -40,11 +40,13 @@ impl FirstUser {
             nodes => format!("at least {clients} (no count from {})", out::printable(&nodes.join(", "))),
         };
         out::say(&format!(
-            "warning: with the first user, the ACL denies by default and unknown usernames are refused.\n\
+            "warning: adding the first user makes the ACL deny by default and rejects unknown usernames.\n\
              Connected clients affected: {count}. They keep their connections and their own\n\
-             subscriptions, but can publish and subscribe only where an ACL rule allows it. To allow everything:\n  \
-             rookery rules add allow any '#' '$SYS/#'"
+             subscriptions, but can publish and subscribe only where an ACL rule allows it."
         ));
+        if new_rules.is_empty() {
+            out::say("To allow everything: rookery rules add allow any '#' '$SYS/#'");
+        }
     }
 
     /// Asks on the terminal which rules to add, and for confirmation if clients may be cut off.
@@ -57,7 +59,10 @@ impl FirstUser {
         };
         offer("add an ACL rule that gives users access to all topics", ALLOW_USERS);
         if self.affects_clients() && !offer("keep full access for all clients", ALLOW_ALL) {
-            out::confirm("add the user and cut off clients that no rule allows?", false)?;
+            out::confirm(
+                "clients without a matching ACL rule will lose access; add the user anyway?",
+                false,
+            )?;
         }
         Ok(rules)
     }
