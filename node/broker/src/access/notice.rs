@@ -235,9 +235,9 @@ mod tests {
         }
         for (text, why) in [
             ("${user}", "expected one of ${clientid}"),
-            ("\\n", "neither"),
-            ("\\x+1", "neither"),
-            ("\\x1", "neither"),
+            ("\\n", "invalid escape"),
+            ("\\x+1", "invalid escape"),
+            ("\\x1", "invalid escape"),
         ] {
             let error = text.parse::<NoticeTemplate>().expect_err(text).to_string();
             assert!(error.contains(why), "{error}");

@@ -84,7 +84,7 @@ async fn removal_that_would_lose_the_quorum_is_refused() {
     .await;
     let refused = nodes[0].node.membership().remove(2).await;
     assert!(
-        matches!(&refused, Err(ChangeError::Refused(why)) if why.contains("only 1 answer")),
+        matches!(&refused, Err(ChangeError::Refused(why)) if why.contains("only 1 of the 2")),
         "{refused:?}"
     );
     nodes[0].node.membership().remove(3).await.expect("the dead one can go");
