@@ -67,7 +67,9 @@ fn decoded(body: &Bytes) -> Result<Bytes, ApiError> {
 }
 
 fn unusable(what: &str) -> ApiError {
-    ApiError::invalid(text::without_values(what))
+    let what =
+        what.replacen("Failed to deserialize the JSON body into the target type", "invalid request body", 1);
+    ApiError::invalid(text::without_values(&what))
 }
 
 /// A JSON body that may be left out. Unlike axum's `Option`, this reads a body without a Content-Type too.

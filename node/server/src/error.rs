@@ -57,9 +57,6 @@ pub enum StartError {
     Twin { id: NodeId, at: String, dir: String },
     #[error("{0}")]
     Change(String),
-    #[error(
-        "this node was removed from its cluster: {0}; empty its data directory and join it again with a new \
-         token to use it as a new node"
-    )]
+    #[error("this node was removed from its cluster: {0}")]
     Removed(String),
 }

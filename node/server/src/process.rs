@@ -259,7 +259,7 @@ async fn bind(config: &Config, loops: usize) -> Result<Listeners, StartError> {
         let bound = Bound::new(address, options, &format!("{section}.bind"), loops)?;
         // The line "starting" has the addresses of these two.
         if !matches!(listener.name(), "tcp" | "ws") {
-            info!(address = %bound.address(), "{section} is open");
+            info!(address = %bound.address(), "{section}: listening");
         }
         mqtt.push(bound);
     }
@@ -291,6 +291,9 @@ async fn open_identity(dir: &DataDir, config: &Config) -> Result<Arc<Identity>, 
     } else if config.cluster.rejoins() {
         node::discard_membership(identity, dir).await
     } else {
-        Err(StartError::Removed(format!("node {:016x} is no longer a member", identity.node_id())))
+        Err(StartError::Removed(format!(
+            "node {:016x} is no longer a member; empty its data directory and join it again with a new token",
+            identity.node_id()
+        )))
     }
 }

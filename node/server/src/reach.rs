@@ -98,8 +98,8 @@ fn log_outages(outages: &mut Outages, probes: Probes) {
                 if let Some(outage) = outages.record(node, &peer_addr, now_ms) {
                     warn!(
                         outage_s = outage.as_secs(),
-                        "cannot reach node {name} ({node:016x}) at {peer_addr}: {error}; retrying. If it has moved \
-                         and does not find this node either, add its new address to cluster.seeds and restart"
+                        "cannot reach node {name} ({node:016x}) at {peer_addr}: {error}; retrying. If both nodes \
+                         changed their addresses, add its new address to cluster.seeds and restart"
                     );
                 }
             }

@@ -100,7 +100,13 @@ impl TlsFiles {
             Error::InvalidCertificate(why) => {
                 self.error("cert_file", format!("{cert} contains an invalid certificate: {why:?}"))
             }
-            other => self.error("key_file", format!("{key_shown} contains an unusable key ({other}): use RSA with at least 2048 bits, ECDSA or Ed25519")),
+            other => {
+                let supported = "RSA with at least 2048 bits, ECDSA or Ed25519";
+                self.error(
+                    "key_file",
+                    format!("{key_shown} contains an unusable key ({other}): use {supported}"),
+                )
+            }
         })
     }
 

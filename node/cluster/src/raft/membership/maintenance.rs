@@ -83,7 +83,7 @@ impl Membership {
 
 fn ids(nodes: &[NodeId]) -> String {
     if nodes.is_empty() {
-        return "nobody".to_owned();
+        return "none".to_owned();
     }
     nodes.iter().map(|n| format!("{n:016x}")).collect::<Vec<_>>().join(", ")
 }
