@@ -8,6 +8,7 @@ use std::time::Duration;
 use rookery_proto::peer::ReachRequest;
 use rookery_proto::peer::forward_client::ForwardClient;
 use state::NodeId;
+use tonic::Status;
 use util::env;
 use util::sharded::ShardedRwLock;
 
@@ -51,6 +52,11 @@ impl PathFinder {
             StreamPath::Over(node) => node,
         };
         self.dial.bulk(node).map(client)
+    }
+
+    /// Reports that the target refused a direct stream.
+    pub(super) fn note_refusal(&self, status: &Status) {
+        self.dial.note_refusal(self.to, status);
     }
 
     /// The direct path, unless only an indirect one works.

@@ -177,6 +177,11 @@ impl LaneTask {
                 broken = self.stream(way, &mut welcomed) => broken,
             };
             self.lane.detach();
+            // Peers check membership only when a call starts. While its lease stream stays open, a removed learner
+            // may make no other new call. A refusal on a relayed stream could be about the relay.
+            if let (StreamPath::Direct, Broken::Refused(status)) = (way, &broken) {
+                self.ways.note_refusal(status);
+            }
             let LaneEpochs { peer, peer_epoch, .. } = self.epochs;
             if welcomed {
                 backoff.reset();

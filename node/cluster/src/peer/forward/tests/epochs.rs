@@ -100,3 +100,16 @@ async fn a_stream_waits_for_the_receivers_epoch() {
     assert_eq!(dones.count(1).await, [(1, Ok(()))]);
     eventually(|| a.forwarder.is_up(B)).await;
 }
+
+#[tokio::test]
+async fn a_node_learns_of_its_removal_when_peers_end_its_epoch() {
+    let cluster = Cluster::start(2, ForwardConfig::default()).await;
+    cluster.node(A).send(B, 0, 1, QoS::AtLeastOnce, None).unwrap();
+    cluster.node(B).sink.count(1).await;
+    // The removed node no longer receives the log, so only its peer sees the epoch end.
+    cluster.network.remove(A);
+    cluster.node(B).forwarder.peer_down(A, 1);
+    let mut removed = cluster.network.channels[0].removed();
+    soon(removed.wait_for(Option::is_some)).await.unwrap();
+    assert!(cluster.network.channels[1].removed().borrow().is_none());
+}

@@ -14,7 +14,6 @@ use state::Epoch;
 use tokio::sync::watch;
 
 use super::*;
-use crate::peer::Channels;
 use crate::peer::testing::{Network, Proxy};
 
 const A: NodeId = 1;
@@ -111,8 +110,7 @@ struct Node {
 
 struct Cluster {
     nodes: Vec<Node>,
-    proxies: Vec<Arc<Proxy>>,
-    channels: Vec<Channels>,
+    network: Network,
     _shutdown: watch::Sender<bool>,
 }
 
@@ -132,8 +130,7 @@ impl Cluster {
                 Node { forwarder, sink, applied }
             })
             .collect();
-        let Network { channels, proxies, .. } = network;
-        Self { nodes, proxies, channels, _shutdown: shutdown }
+        Self { nodes, network, _shutdown: shutdown }
     }
 
     /// All live in epoch 1.
@@ -157,7 +154,7 @@ impl Cluster {
     /// A proxy that only carries connections from one of these nodes to the other.
     async fn between(&self, from: NodeId, to: NodeId) -> Arc<Proxy> {
         let proxy = Proxy::to(self.proxy(to).addr).await;
-        self.channels[from as usize - 1].learn(to, &proxy.addr.to_string());
+        self.network.channels[from as usize - 1].learn(to, &proxy.addr.to_string());
         proxy
     }
 
@@ -175,7 +172,7 @@ impl Cluster {
     }
 
     fn proxy(&self, id: NodeId) -> &Proxy {
-        &self.proxies[id as usize - 1]
+        &self.network.proxies[id as usize - 1]
     }
 }
 

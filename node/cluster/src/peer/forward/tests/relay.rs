@@ -120,7 +120,7 @@ async fn a_lane_goes_through_one_other_node_at_most() {
         sender,
         receiver: C,
     };
-    let mut client = path::client(cluster.channels[0].bulk(B).unwrap());
+    let mut client = path::client(cluster.network.channels[0].bulk(B).unwrap());
     for (sender, code) in [(4, tonic::Code::InvalidArgument), (A, tonic::Code::Unavailable)] {
         let first = LaneRequest { part: Some(Part::Hello(hello(sender))) };
         let refused = client.relay(tokio_stream::once(first)).await.map(|_| ()).unwrap_err();
