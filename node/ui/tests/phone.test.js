@@ -28,10 +28,13 @@ for (const chinese of [false, true]) {
       await check();
       const name = /^(Add|New|Create|Import|Ban|Drain|添加|新建|创建|导入|封禁|排空)/;
       for (const button of await page.getByRole('button', { name, disabled: false }).all()) {
+        const isInline = /rule|规则/.test(await button.innerText());
         await button.tap();
-        await check();
+        // Some dialogs open only after a request.
         const dialog = page.getByRole('dialog');
-        if (!(await dialog.isVisible())) continue;
+        if (!isInline) await dialog.waitFor();
+        await check();
+        if (isInline) continue;
         dialogs += 1;
         await dialog.locator('footer button').first().tap();
         await dialog.waitFor({ state: 'detached' });
