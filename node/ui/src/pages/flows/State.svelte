@@ -1,10 +1,10 @@
 <script lang="ts">
-  import { number } from '../../lib/format';
+  import { number, time } from '../../lib/format';
   import { href } from '../../lib/href';
   import { language } from '../../lib/i18n/index.svelte';
   import { Badge, Panel, Table, Words } from '../../lib/ui';
   import type { Details } from './definition';
-  import { health, lastError, troubles } from './health';
+  import { health, troubles } from './health';
 
   let { details }: { details: Details } = $props();
   const t = $derived(language.texts.flows);
@@ -28,7 +28,12 @@
           </a>
         </p>
       {/if}
-      {#if status.last_error}<p class="error"><Words text={lastError(status)} /></p>{/if}
+      {#if status.last_error}
+        <p class="error">
+          {t.lastError(time(status.last_error_at_ms))}
+          <span lang="en"><Words text={status.last_error} /></span>
+        </p>
+      {/if}
     {/if}
     {#if paused}<p>{t.pausedText}</p>{/if}
     {#if details.unanswered.length > 0}<p class="soft">

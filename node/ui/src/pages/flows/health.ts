@@ -1,4 +1,4 @@
-import { bytes, duration, number, time } from '../../lib/format';
+import { bytes, duration, number } from '../../lib/format';
 import { language } from '../../lib/i18n/index.svelte';
 import type { Status } from './definition';
 
@@ -31,8 +31,4 @@ export function troubles(status: Status): string[] {
     failed > 0 ? t.failed(number(failed)) : '',
     dropped > 0 ? t.dropped(number(dropped)) : '',
   ].filter(Boolean);
-}
-
-export function lastError({ last_error, last_error_at_ms }: Status): string {
-  return last_error ? language.texts.flows.lastError(time(last_error_at_ms), last_error) : '';
 }

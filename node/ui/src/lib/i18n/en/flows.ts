@@ -27,7 +27,7 @@ export default {
   failed: (count: string) => `Failed in the statement or rejected by the target: ${count}.`,
   deadLettersKept: (count: string) => `Dead letters to inspect or redrive: ${count}`,
   dropped: (count: string) => `Dropped for lack of buffer space: ${count}.`,
-  lastError: (at: string, why: string) => `Last error (${at}): ${why}`,
+  lastError: (at: string) => `Last error (${at}):`,
   pausedText: 'The flow is paused. Messages are queued until you resume it.',
   eachNode: 'Per node',
   pause: 'Pause',

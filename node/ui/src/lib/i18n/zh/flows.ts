@@ -29,7 +29,7 @@ const texts: typeof en = {
   failed: (count) => `${count} 条被目标拒绝，或语句无法处理。`,
   deadLettersKept: (count) => `可查看或重新入队的死信：${count} 条`,
   dropped: (count) => `${count} 条消息因缓冲区已满被丢弃。`,
-  lastError: (at, why) => `最近的错误（${at}）：${why}`,
+  lastError: (at) => `最近的错误（${at}）：`,
   pausedText: '数据流已暂停，恢复前消息将排队等待。',
   eachNode: '各节点状态',
   pause: '暂停',
