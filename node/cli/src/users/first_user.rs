@@ -45,7 +45,7 @@ impl FirstUser {
              subscriptions, but can publish and subscribe only where an ACL rule allows it."
         ));
         if new_rules.is_empty() {
-            out::say("To allow everything: rookery rules add allow any '#' '$SYS/#'");
+            out::say("To allow everything:\n  rookery rules add allow any '#' '$SYS/#'");
         }
     }
 
