@@ -92,7 +92,7 @@ fn a_certificate_is_revoked_under_a_thousand_connections() {
     fs::write(&crl, "no list").expect("written");
     cluster.node(1).signal("HUP");
     eventually("an error in the log", AGREE_TIMEOUT, || {
-        cluster.node(1).log().contains("holds no revocation list").then_some(())
+        cluster.node(1).log().contains("contains no revocation list").then_some(())
     });
     connect(transports(&cluster)[0], &showing_lost).expect("the previous list stays in use");
 
