@@ -111,6 +111,7 @@ pub trait LeaseHost: Send + Sync + 'static {
     }
     /// Proposes the end of an epoch, as the leader of `term`. The proposal must take effect only if it is appended in
     /// that term. Proposed again under another leader, it could end an epoch whose lease that leader has renewed.
+    /// It may be discarded, so it is repeated while the epoch is live.
     fn propose_down(&self, node: NodeId, epoch: Epoch, term: u64);
     /// Called when the lease becomes valid, for the first time or again.
     fn regained(&self) {}

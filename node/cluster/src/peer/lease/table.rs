@@ -186,28 +186,29 @@ impl Table {
 
     /// When the next epoch has to be declared down, unless it renews its lease.
     pub fn first_expiry_ms(&self) -> Option<u64> {
-        let waiting = self.nodes.values().filter(|e| !e.down_proposed);
-        waiting.map(|e| e.expires_at_ms.max(self.patient_until_ms)).min()
+        self.nodes.values().map(|e| e.expires_at_ms.max(self.patient_until_ms)).min()
     }
 
-    /// The epochs whose lease has expired and whose end was not proposed yet.
+    /// The epochs whose lease has expired and whose end is due to be proposed, or proposed again.
     pub fn expired(&self, now_ms: u64) -> Vec<(NodeId, Epoch)> {
         if now_ms < self.patient_until_ms {
             return Vec::new();
         }
-        let expired = |e: &Entry| !e.down_proposed && e.expires_at_ms <= now_ms;
+        let expired = |e: &Entry| e.expires_at_ms <= now_ms;
         self.nodes.iter().filter(|(_, e)| expired(e)).map(|(node, e)| (*node, e.epoch)).collect()
     }
 
     /// Marks the epoch, so that it is never renewed again. Returns false and does nothing if its lease was renewed
-    /// meanwhile, or if it was already marked.
+    /// meanwhile, or if it was marked less than a lease ago.
     pub fn declare_down(&mut self, now_ms: u64, node: NodeId, epoch: Epoch) -> bool {
         if now_ms < self.patient_until_ms {
             return false;
         }
         match self.nodes.get_mut(&node) {
-            Some(e) if e.epoch == epoch && !e.down_proposed && e.expires_at_ms <= now_ms => {
+            Some(e) if e.epoch == epoch && e.expires_at_ms <= now_ms => {
                 e.down_proposed = true;
+                // Schedules a retry: the proposal is discarded if the leader's own epoch ends first.
+                e.expires_at_ms = now_ms + self.times.lease_ms;
                 true
             }
             _ => false,
@@ -383,11 +384,32 @@ mod tests {
     fn an_epoch_that_was_declared_down_is_never_renewed() {
         let mut table = leading(2000, 7);
         assert!(table.declare_down(2000, A.node, A.epoch));
-        assert!(!table.declare_down(2000, A.node, A.epoch), "proposed once only");
+        assert!(!table.declare_down(2000, A.node, A.epoch), "already proposed");
         assert_eq!(table.expired(2000), [(B.node, B.epoch)]);
         // Its request was already waiting for a round when it was declared down.
         assert_eq!(table.renew(2010, true, &ask(1990, 7), &ok(1995)), Err(Refusal::DeclaredDown));
         assert_eq!(table.renew(2100, true, &ask(2050, 7), &ok(2060)), Err(Refusal::DeclaredDown));
+    }
+
+    #[test]
+    fn a_declaration_is_retried_until_the_epoch_has_ended() {
+        let mut table = leading(2000, 7);
+        let mut now_ms = 2000;
+        for _ in 0..3 {
+            assert_eq!(table.expired(now_ms), [(A.node, A.epoch), (B.node, B.epoch)]);
+            assert!(table.declare_down(now_ms, A.node, A.epoch));
+            assert!(table.declare_down(now_ms, B.node, B.epoch));
+            let retry_ms = now_ms + TIMES.lease_ms;
+            pass(&mut table, now_ms, retry_ms - 1, 7);
+            // A keeps asking and B is silent. Neither gets a lease or delays the retry.
+            let answer = table.renew(retry_ms - 1, true, &ask(retry_ms - 2, 7), &ok(retry_ms - 2));
+            assert_eq!(answer, Err(Refusal::DeclaredDown));
+            assert!(table.expired(retry_ms - 1).is_empty());
+            assert_eq!(table.first_expiry_ms(), Some(retry_ms));
+            now_ms = retry_ms;
+        }
+        table.observe(now_ms, &[B], 8);
+        assert_eq!(table.expired(now_ms), [(B.node, B.epoch)]);
     }
 
     #[test]

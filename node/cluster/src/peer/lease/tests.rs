@@ -277,7 +277,7 @@ async fn a_node_with_a_lease_knows_the_clock_of_the_leader() {
 }
 
 #[tokio::test]
-async fn a_silent_node_is_fenced_and_then_declared_down_once() {
+async fn a_silent_node_is_fenced_and_declared_down_until_that_takes_effect() {
     let cluster = Cluster::start(TIMES).await;
     cluster.all_valid().await;
     cluster.to_leader[2].block();
@@ -286,7 +286,7 @@ async fn a_silent_node_is_fenced_and_then_declared_down_once() {
     // It returns before its end is committed, but too late.
     cluster.to_leader[2].unblock();
     throughout(1500, || !cluster.lease(3).is_valid()).await;
-    assert_eq!(cluster.world.downs.borrow().len(), 1);
+    assert_eq!(cluster.world.downs(2).await[1], downs[0], "the first proposal may have been discarded");
     assert!(cluster.lease(1).is_valid() && cluster.lease(2).is_valid());
 
     // Its end and its next epoch are applied everywhere.
