@@ -4,8 +4,8 @@
 
 use std::ops::Range;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{
     CertificateDer, CertificateRevocationListDer, PrivateKeyDer, SubjectPublicKeyInfoDer,
 };
 use zeroize::Zeroizing;
