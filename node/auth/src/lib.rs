@@ -42,7 +42,7 @@ pub use access::{Access, ClientIds, Denied};
 pub use acl::{RULES_MAX, read_acl};
 pub use authenticator::{Authenticator, Count, Judge, Login, Password, Principal, Verdict};
 pub use bans::{BanError, Banned};
-pub use certificate::{Certificate, UnreadableCertificate};
+pub use certificate::Certificate;
 pub use certified::{CertificateAuthenticator, CertificateName};
 pub use chain::Chain;
 pub use device::{DeviceError, DeviceRule, read_device};

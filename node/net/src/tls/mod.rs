@@ -1,6 +1,7 @@
 //! TLS below MQTT: certificates from files, and the transport of an encrypted connection.
 
 mod acceptor;
+mod client_certificate;
 mod files;
 mod handshake;
 pub mod hello;

@@ -10,6 +10,7 @@ use mio::Token;
 use parking_lot::{Mutex, MutexGuard};
 use session::{Context, Durability, Limits, Transport, pool};
 
+use super::client_certificate;
 use super::session::Session;
 use crate::mailbox::ToLoop;
 use crate::tcp::TcpTransport;
@@ -111,7 +112,7 @@ impl TlsTransport {
 
     /// Records the names in the verified certificate. One that cannot be read names nobody.
     fn identify(&self, session: &Session) {
-        if let Some(Ok(certificate)) = session.client_certificate().map(Certificate::from_der) {
+        if let Some(Ok(certificate)) = session.client_certificate().map(client_certificate::parse) {
             self.certificate.get_or_init(|| Arc::new(certificate));
         }
     }

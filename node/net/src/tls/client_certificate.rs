@@ -1,0 +1,134 @@
+//! Extracts the names from a verified client certificate.
+
+use auth::Certificate;
+use x509_parser::extensions::GeneralName;
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+/// The bytes are not exactly one DER-encoded certificate [RFC 5280, 4.1].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid certificate")]
+pub(super) struct UnreadableCertificate;
+
+pub(super) fn parse(der: &[u8]) -> Result<Certificate, UnreadableCertificate> {
+    let (rest, certificate) = X509Certificate::from_der(der).map_err(|_| UnreadableCertificate)?;
+    if !rest.is_empty() {
+        return Err(UnreadableCertificate);
+    }
+    let alternative = certificate.subject_alternative_name().map_err(|_| UnreadableCertificate)?;
+    let alternatives = alternative.map_or(&[][..], |extension| &extension.value.general_names);
+    let mut common_names = certificate.subject().iter_common_name();
+    let common_name = match (common_names.next(), common_names.next()) {
+        (Some(only), None) => only.as_str().ok(),
+        _ => None,
+    };
+    let dns_names = alternatives.iter().filter_map(|name| match name {
+        GeneralName::DNSName(name) => Some(*name),
+        _ => None,
+    });
+    let emails = alternatives.iter().filter_map(|name| match name {
+        GeneralName::RFC822Name(name) => Some(*name),
+        _ => None,
+    });
+    let uris = alternatives.iter().filter_map(|name| match name {
+        GeneralName::URI(name) => Some(*name),
+        _ => None,
+    });
+    Ok(Certificate::new(common_name, dns_names, emails, uris))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, KeyPair, SanType};
+
+    use super::*;
+
+    fn certificate(common_names: &[&str], alternatives: Vec<SanType>) -> Vec<u8> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        for name in common_names {
+            params.distinguished_name.push(DnType::CommonName, DnValue::Utf8String((*name).to_owned()));
+        }
+        params.distinguished_name.push(DnType::OrganizationName, "Rookery");
+        params.subject_alt_names = alternatives;
+        let key = KeyPair::generate().expect("a key");
+        params.self_signed(&key).expect("a certificate").der().to_vec()
+    }
+
+    fn ia5<T: TryFrom<String>>(text: &str) -> T {
+        T::try_from(text.to_owned()).ok().expect("ASCII")
+    }
+
+    #[test]
+    fn names_of_every_kind() {
+        let der = certificate(
+            &["Dörte"],
+            vec![
+                SanType::DnsName(ia5("sensor-7.example.org")),
+                SanType::IpAddress("192.0.2.1".parse().expect("an address")),
+                SanType::Rfc822Name(ia5("doerte@example.org")),
+                SanType::URI(ia5("spiffe://example.org/sensor/7")),
+                SanType::DnsName(ia5("other.example.org")),
+            ],
+        );
+        let found = parse(&der).expect("a certificate");
+        assert_eq!(found.common_name.as_deref(), Some("Dörte"));
+        assert_eq!(*found.dns_names, ["sensor-7.example.org".into(), "other.example.org".into()]);
+        assert_eq!(*found.emails, ["doerte@example.org".into()]);
+        assert_eq!(*found.uris, ["spiffe://example.org/sensor/7".into()]);
+        let bare = parse(&certificate(&[], vec![])).expect("a certificate");
+        assert_eq!(bare, Certificate::default());
+    }
+
+    #[test]
+    fn a_misleading_name_is_left_out() {
+        let long = "x".repeat(Certificate::NAME_MAX_BYTES + 1);
+        for unfit in ["admin\0.example.org", "a\nb", "a\u{9b}b", "", &long] {
+            let der = certificate(&[unfit], vec![SanType::DnsName(ia5("fit"))]);
+            let found = parse(&der).expect("a certificate");
+            assert_eq!(found.common_name, None, "{unfit:?}");
+            assert_eq!(*found.dns_names, ["fit".into()]);
+            assert_eq!(Certificate::named(unfit), None);
+        }
+        let der = certificate(&["x"], vec![SanType::URI(ia5("urn:a\r\nb")), SanType::DnsName(ia5("\u{7f}"))]);
+        let found = parse(&der).expect("a certificate");
+        assert_eq!((found.uris.len(), found.dns_names.len()), (0, 0));
+        assert_eq!(Certificate::named("x").expect("fit").common_name.as_deref(), Some("x"));
+    }
+
+    #[test]
+    fn the_number_of_names_is_bounded() {
+        let many = (0..100).map(|i| SanType::DnsName(ia5(&format!("d{i}")))).collect();
+        let found = parse(&certificate(&["x"], many)).expect("a certificate");
+        assert_eq!(found.dns_names.len(), Certificate::NAMES_MAX);
+    }
+
+    #[test]
+    fn trailing_bytes_are_an_error() {
+        let mut der = certificate(&["x"], vec![]);
+        der.push(0);
+        assert_eq!(parse(&der), Err(UnreadableCertificate));
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+            let _ = parse(&bytes);
+        }
+
+        #[test]
+        fn any_damage(at in 0usize..400, to in any::<u8>()) {
+            use std::sync::OnceLock;
+            static DER: OnceLock<Vec<u8>> = OnceLock::new();
+            let whole = DER.get_or_init(|| certificate(&["x"], vec![SanType::DnsName(ia5("d"))]));
+            let mut der = whole.clone();
+            let at = at % der.len();
+            der[at] = to;
+            let plain = |name: &str| !name.contains(char::is_control);
+            if let Ok(found) = parse(&der) {
+                prop_assert!(found.common_name.iter().chain(&found.dns_names).all(|name| plain(name)));
+            }
+            prop_assert!(parse(&der[..at]).is_err());
+        }
+    }
+}
