@@ -1,7 +1,6 @@
-//! Authenticates and authorizes clients: users, certificates, JSON Web Tokens, HTTP callbacks, databases,
-//! enhanced authentication [MQTT-4.12], rules and bans. Authenticators answer through a callback ([`Reply`],
-//! [`Judge`]), so that they can ask another server or compute on another thread. `DESIGN.md` has the
-//! decisions.
+//! Authenticates and authorizes clients: users, certificates, enhanced authentication [MQTT-4.12], rules and bans.
+//! Authenticators answer through a callback ([`Reply`], [`Judge`]), so that they can compute on another thread or, like
+//! those in `auth-backends`, query another server. `DESIGN.md` has the decisions.
 
 // Unit tests run in real time and order their own tasks.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
@@ -13,29 +12,21 @@ mod bans;
 mod certificate;
 mod certified;
 mod chain;
-mod concurrency_limit;
-pub mod database;
 mod device;
 mod directory;
 mod exchange;
 mod guesses;
-pub mod http;
-pub mod jwt;
 mod network;
 mod passwords;
 mod prepare;
 mod recent;
-mod remote;
 mod role;
 mod rules;
 mod scope;
 pub mod scram;
 mod secret;
 mod setting;
-mod settings;
 mod subscriptions;
-#[cfg(test)]
-mod testing;
 mod users;
 
 pub use access::{Access, ClientIds, Denied};
@@ -51,7 +42,8 @@ pub use exchange::{Exchange, Failure, Mechanism, NONCE_BYTES, Nonce, Outcome, Re
 pub use guesses::{FailureHistory, Guess, LoginFailures, LoginThrottle, TOO_MANY};
 pub use network::Network;
 pub use passwords::{
-    BadHash, Digest, HashScheme, PasswordHash, Passwords, SALT_BYTES, SaltPosition, UnknownScheme,
+    BadHash, Digest, HashScheme, PasswordChecker, PasswordHash, Passwords, SALT_BYTES, SaltPosition,
+    UnknownScheme, WRONG_PASSWORD,
 };
 pub use prepare::{NotPrepared, canonical, is_same_name, prepare};
 pub use role::Role;
@@ -60,9 +52,9 @@ pub use rules::{
 };
 pub use scope::{GroupScope, OutOfScope, ScopeError, TopicScope};
 pub use secret::SecretHash;
-pub use setting::{BadSetting, Stamp, read_secret, stamp};
-pub use settings::{AllowedAlgorithm, DatabaseConfig, HttpAuthConfig, JwtConfig};
+pub use setting::{BadSetting, Stamp, read_file, read_secret, stamp};
 pub use subscriptions::{
-    Claim, SUBSCRIPTIONS_MAX, SubscriptionError, SubscriptionTemplate, TemplateValues, read_subscriptions,
+    Claim, SUBSCRIPTIONS_MAX, SubscriptionError, SubscriptionTemplate, TemplateValues, kept_claims,
+    read_subscriptions,
 };
 pub use users::{FileAndClusterUsers, UserLineError, UserTable, Users, UsersFileError};

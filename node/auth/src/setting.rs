@@ -1,12 +1,47 @@
-//! Errors in the settings of authenticators, and files that settings name.
+//! This crate's types as configuration values, errors in settings, and the files that settings name.
 
 use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::SystemTime;
 
+use util::settings::{Input, Setting, SettingError, Values, quote, unquoted, word_setting, written_setting};
 use util::text;
 use zeroize::Zeroizing;
+
+use crate::{CertificateName, ClientIds, Denied, HashScheme, Network, Password};
+
+word_setting!(CertificateName {
+    CommonName = "common_name",
+    DnsName = "dns_name",
+    Email = "email",
+    Uri = "uri"
+});
+word_setting!(Denied { Ignore = "ignore", Disconnect = "disconnect" });
+word_setting!(ClientIds { Any = "any", User = "user", UserPrefix = "user_prefix" });
+written_setting!(Network = "an address or a network", HashScheme = "a hash scheme");
+
+impl Setting for Password {
+    const SECRET: bool = true;
+
+    fn values() -> Values {
+        Values::Text("a secret")
+    }
+
+    fn read(input: &Input<'_>) -> Result<Self, SettingError> {
+        match input {
+            Input::Text(text) => Ok(Self::new(&text::secret(unquoted(text).as_bytes()))),
+            Input::Toml(value) => {
+                let text = value.as_str().ok_or(SettingError::SecretNotString)?;
+                Ok(Self::new(&text::secret(text.as_bytes())))
+            }
+        }
+    }
+
+    fn show(&self) -> String {
+        quote("…")
+    }
+}
 
 /// A key of the configuration whose value cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -382,7 +382,7 @@ fn read_one(item: &Value) -> Result<SubscriptionTemplate, SubscriptionError> {
 }
 
 /// The claims with these names that can fill a placeholder: texts and numbers.
-pub(crate) fn kept_claims(names: &[Box<str>], claims: &serde_json::Map<String, Value>) -> Arc<[Claim]> {
+pub fn kept_claims(names: &[Box<str>], claims: &serde_json::Map<String, Value>) -> Arc<[Claim]> {
     let value = |name: &str| match claims.get(name)? {
         Value::String(text) => Some(text.as_str().into()),
         Value::Number(number) => Some(number.to_string().into()),

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use auth::{BadSetting, Password, http as http_client};
+use auth::{BadSetting, Password};
+use auth_backends::http as http_client;
 use axum::body::Body;
 use http::{HeaderValue, Request, Response, Uri, header};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};

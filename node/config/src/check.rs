@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use auth::database::DatabaseAuthenticator;
-use auth::http::HttpCallback;
-use auth::jwt::Jwt;
 use auth::{BadSetting, UserTable};
+use auth_backends::database::DatabaseAuthenticator;
+use auth_backends::http::HttpCallback;
+use auth_backends::jwt::Jwt;
 use broker::telemetry;
 use cluster::peer::JoinSecret;
 use cluster::peer::lease::{LeaseTimes, SWEEP_MS};

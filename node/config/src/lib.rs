@@ -40,7 +40,7 @@ pub use sections::{
 pub use token::load_token;
 pub use value::{AuthMethod, LogFormat};
 
-use auth::{DatabaseConfig, HttpAuthConfig, JwtConfig};
+use auth_backends::{DatabaseConfig, HttpAuthConfig, JwtConfig};
 use cluster::store::DataDir;
 use util::settings::{Applies, HostPort, Section};
 use util::text;

@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use auth::database::DatabaseAuthenticator;
-use auth::http::HttpCallback;
-use auth::jwt::Jwt;
 use auth::scram::{Decoys, Scram};
 use auth::{
-    Access, Authenticator, BadSetting, CertificateAuthenticator, Chain, DatabaseConfig, FileAndClusterUsers,
-    HttpAuthConfig, JwtConfig, Passwords, Stamp, SubscriptionTemplate, UserTable, stamp,
+    Access, Authenticator, BadSetting, CertificateAuthenticator, Chain, FileAndClusterUsers, Passwords,
+    Stamp, SubscriptionTemplate, UserTable, stamp,
 };
+use auth_backends::database::DatabaseAuthenticator;
+use auth_backends::http::HttpCallback;
+use auth_backends::jwt::Jwt;
+use auth_backends::{DatabaseConfig, HttpAuthConfig, JwtConfig};
 use broker::{Broker, NoticeTemplate};
 use config::{AuthMethod, Config};
 use tokio::runtime::Handle;

@@ -7,7 +7,7 @@ const read = (path) => readFileSync(new URL(path, import.meta.url), 'utf8');
 const captures = (text, pattern) => [...text.matchAll(pattern)].map((match) => match.at(-1));
 
 test('the translated causes are those that nodes send', () => {
-  const rust = ['auth', 'broker', 'session', 'state']
+  const rust = ['auth', 'auth-backends', 'broker', 'session', 'state']
     .map((crate) => `../../${crate}/src/`)
     .flatMap((root) =>
       readdirSync(new URL(root, import.meta.url), { recursive: true }).map((file) => root + file),

@@ -12,7 +12,8 @@ use super::{PasswordHash, SALT_BYTES, no_randomness};
 use crate::recent::Recent;
 use crate::{Failure, FailureHistory, Judge, Login, Principal, TOO_MANY, Verdict};
 
-pub const WRONG: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "invalid username or password");
+pub const WRONG_PASSWORD: Failure =
+    Failure::new(ReasonCode::BadUserNameOrPassword, "invalid username or password");
 const BUSY: Failure = Failure::new(ReasonCode::ServerBusy, "too many pending password checks");
 
 /// Slow hashes run on separate threads; a client that returns with the same password is accepted at once.
@@ -53,7 +54,7 @@ impl PasswordChecker {
             return judge(allowed);
         }
         // Another authenticator may know the name.
-        let wrong = if hash.is_some() { Verdict::Deny(WRONG) } else { Verdict::Pass };
+        let wrong = if hash.is_some() { Verdict::Deny(WRONG_PASSWORD) } else { Verdict::Pass };
         let (tried, user, is_wrong, guessed) = {
             let seen = self.wrong.lock();
             let tried = seen.tag((&*name, password, hash.as_ref().map(|hash| hash.expose())));

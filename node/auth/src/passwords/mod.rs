@@ -10,7 +10,7 @@ mod scheme;
 
 use std::sync::Arc;
 
-pub(crate) use checker::{PasswordChecker, WRONG};
+pub use checker::{PasswordChecker, WRONG_PASSWORD};
 pub use hash::{BadHash, PasswordHash, SALT_BYTES};
 pub use scheme::{Digest, HashScheme, SaltPosition, UnknownScheme};
 
@@ -58,7 +58,7 @@ impl Authenticator for Passwords {
             return judge(Verdict::Pass);
         }
         let (Ok(name), Some(_)) = (prepare(username), &login.password) else {
-            return judge(Verdict::Deny(WRONG));
+            return judge(Verdict::Deny(WRONG_PASSWORD));
         };
         let name: Arc<str> = name.into();
         let user = self.directory.find(&name);

@@ -112,7 +112,7 @@ pub struct TopicPattern {
 
 impl TopicPattern {
     /// Matches every topic, also those that begin with `$`.
-    pub(crate) fn everything() -> Self {
+    pub fn everything() -> Self {
         Self { text: "#".into(), levels: Box::new([Level::Everything]) }
     }
 

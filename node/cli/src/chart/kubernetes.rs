@@ -47,8 +47,8 @@ impl Kubernetes {
                 .map_err(|error| failed(format!("{SERVICE_ACCOUNT}/{name}: {error}")))
         };
         let ca_file = account.join("ca.crt");
-        let roots = auth::http::roots(Some(&ca_file)).map_err(failed)?;
-        let mut config = auth::http::trusting(roots.clone()).map_err(failed)?.with_no_client_auth();
+        let roots = auth_backends::http::roots(Some(&ca_file)).map_err(failed)?;
+        let mut config = auth_backends::http::trusting(roots.clone()).map_err(failed)?.with_no_client_auth();
         let signed =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), config.crypto_provider().clone());
         let pinned = CertificateDer::pem_file_iter(&ca_file).and_then(Iterator::collect).map_err(failed)?;

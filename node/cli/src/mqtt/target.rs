@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use auth::http::{roots, trusting};
+use auth_backends::http::{roots, trusting};
 use client::{Remedies, Target, Tls, Url};
 use net::{RECORD_BYTES, TlsFiles};
 use rustls::ClientConfig;

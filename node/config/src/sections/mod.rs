@@ -11,7 +11,7 @@ mod listeners;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use ::auth::http::Url;
+use auth_backends::http::Url;
 use state::limits::WhenFull;
 use state::shared::{GroupRule, Sharing, Strategy};
 use state::{Drain, Overlap};

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use auth::{BadSetting, DatabaseConfig, Password, read_secret};
+use auth::{BadSetting, Password, read_secret};
+use auth_backends::DatabaseConfig;
 use util::pem;
 
 use crate::redact::Redactor;

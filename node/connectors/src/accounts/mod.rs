@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use auth::database::{Database, Parameters, Placeholder, Query, QueryError, QueryFuture, Record};
-use auth::{BadSetting, DatabaseConfig};
+use auth::BadSetting;
+use auth_backends::DatabaseConfig;
+use auth_backends::database::{Database, Parameters, Placeholder, Query, QueryError, QueryFuture, Record};
 use parking_lot::Mutex;
 use tokio::time::timeout_at;
 use util::env::Instant;

@@ -1,6 +1,6 @@
 //! An SQL query of `auth.database`, with a bound parameter for each placeholder.
 
-use auth::database::{Parameters, Placeholder};
+use auth_backends::database::{Parameters, Placeholder};
 
 use crate::table::{Dialect, Own};
 

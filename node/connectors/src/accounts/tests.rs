@@ -1,5 +1,5 @@
 use auth::Password;
-use auth::database::DatabaseAuthenticator;
+use auth_backends::database::DatabaseAuthenticator;
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::database::{Parameters, Placeholder, Query, RECORDS_MAX, Record};
+use auth_backends::database::{Parameters, Placeholder, Query, RECORDS_MAX, Record};
 use mysql_async::consts::ColumnType;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, Params, Row, Value};

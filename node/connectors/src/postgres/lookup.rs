@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::database::{Parameters, Placeholder, Query, RECORDS_MAX, Record};
+use auth_backends::database::{Parameters, Placeholder, Query, RECORDS_MAX, Record};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Error, Row};
 

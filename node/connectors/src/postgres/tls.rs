@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use auth::http::trusting;
+use auth_backends::http::trusting;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key};

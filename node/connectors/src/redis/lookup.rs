@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::redis::{Cmd, FromRedisValue, cmd};
-use auth::database::{Parameters, Placeholder, Query, Record};
+use auth_backends::database::{Parameters, Placeholder, Query, Record};
 use serde_json::Value;
 
 use super::command::words;

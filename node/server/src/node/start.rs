@@ -211,8 +211,9 @@ impl Node {
             Arc::new(Front::new(member.broker.clone(), access).traced_by(self.monitors.tracer.clone()));
         let _ = self.mqtt.front.set(front.clone());
         let context = Context::new(session_limits(&config), front);
-        if let Some(spans) = Spans::start(config.telemetry.otlp_endpoint.as_ref(), &self.info.name)
-            .map_err(StartError::Telemetry)?
+        let collector = config.telemetry.otlp_endpoint.as_ref().map(ToString::to_string);
+        if let Some(spans) =
+            Spans::start(collector.as_deref(), &self.info.name).map_err(StartError::Telemetry)?
         {
             self.monitors.tracer.tell(spans);
         }

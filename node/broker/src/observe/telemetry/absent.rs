@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::http::Url;
 use session::{Conn, Event};
 
 use super::SpansError;
@@ -16,7 +15,7 @@ impl Spans {
     ///
     /// # Errors
     /// Never.
-    pub fn start(_: Option<&Url>, _: &str) -> Result<Option<Arc<Self>>, SpansError> {
+    pub fn start(_: Option<&str>, _: &str) -> Result<Option<Arc<Self>>, SpansError> {
         Ok(None)
     }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::http::Url;
 use mqtt::{Properties, Property, ReasonCode};
 use opentelemetry::propagation::{Extractor, TextMapPropagator as _};
 use opentelemetry::trace::{
@@ -42,12 +41,12 @@ impl Spans {
     ///
     /// # Errors
     /// Says why the collector cannot be used.
-    pub fn start(collector: Option<&Url>, node: &str) -> Result<Option<Arc<Self>>, SpansError> {
+    pub fn start(collector: Option<&str>, node: &str) -> Result<Option<Arc<Self>>, SpansError> {
         let Some(collector) = collector else { return Ok(None) };
         let exporter = SpanExporter::builder()
             .with_tonic()
             .with_tls_config(ClientTlsConfig::new().with_enabled_roots())
-            .with_endpoint(collector.uri().to_string())
+            .with_endpoint(collector)
             .build()
             .map_err(|error| SpansError::Exporter(error.into()))?;
         let described = Resource::builder_empty()

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::{Authenticator, BadSetting, Count, Failure, Judge, Login, Verdict, read_file, read_secret};
 use tokio::runtime::Handle;
 
 pub use claims::Requirement;
@@ -23,14 +24,13 @@ use util::env;
 
 use super::concurrency_limit::ConcurrencyLimit;
 use super::http::{Client, Url};
-use super::setting::{BadSetting, read_file, read_secret};
-use super::{Authenticator, Count, Failure, Judge, Login, Verdict};
 use crate::JwtConfig;
 use claims::Expected;
 use keyring::{JWKS_MAX_BYTES, Keyring, Newer, Refresh, RefreshTimes, Source};
 use keys::{ASYMMETRIC, Choice, Key, KeySet};
 use token::Token;
 
+const LOG_TARGET: &str = "rookery_auth::jwt";
 const NAME: &str = "jwt";
 /// Largest file with a secret or a public key, bytes.
 const KEY_FILE_MAX_BYTES: usize = 64 << 10;
@@ -101,6 +101,7 @@ impl Jwt {
         rules.expected.kept = kept.to_vec();
         if config.jwks_url.as_ref().is_some_and(Url::is_exposed) {
             tracing::warn!(
+                target: LOG_TARGET,
                 "auth.jwt.jwks_url is not encrypted: an attacker on the network could replace the keys"
             );
         }

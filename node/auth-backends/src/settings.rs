@@ -2,17 +2,16 @@
 
 use std::path::PathBuf;
 
+use auth::{HashScheme, Password};
 use jsonwebtoken::Algorithm;
 use util::settings::{
-    Input, Setting, SettingError, Unexpected, Values, quote, range, rule, section, text_of, unquoted,
-    word_setting, written_setting,
+    Input, Setting, SettingError, Unexpected, Values, quote, range, rule, section, text_of, word_setting,
+    written_setting,
 };
-use util::text;
 
 use super::database::DatabaseUrl;
 use super::http::Url;
 use super::jwt::{Requirement, TokenField, algorithm_of};
-use super::{CertificateName, ClientIds, Denied, HashScheme, Network, Password};
 
 section! {
     /// `auth.jwt.*`
@@ -201,39 +200,8 @@ fn not_empty(name: &str) -> Result<(), SettingError> {
     if name.is_empty() { Err(SettingError::Empty) } else { Ok(()) }
 }
 
-word_setting!(CertificateName {
-    CommonName = "common_name",
-    DnsName = "dns_name",
-    Email = "email",
-    Uri = "uri"
-});
-word_setting!(Denied { Ignore = "ignore", Disconnect = "disconnect" });
-word_setting!(ClientIds { Any = "any", User = "user", UserPrefix = "user_prefix" });
 word_setting!(TokenField { Password = "password", Username = "username" });
-written_setting!(Network = "an address or a network", Url = "a URL", Requirement = "FIELD=CLAIM",);
-written_setting!(DatabaseUrl = "a URL", HashScheme = "a hash scheme");
-
-impl Setting for Password {
-    const SECRET: bool = true;
-
-    fn values() -> Values {
-        Values::Text("a secret")
-    }
-
-    fn read(input: &Input<'_>) -> Result<Self, SettingError> {
-        match input {
-            Input::Text(text) => Ok(Self::new(&text::secret(unquoted(text).as_bytes()))),
-            Input::Toml(value) => {
-                let text = value.as_str().ok_or(SettingError::SecretNotString)?;
-                Ok(Self::new(&text::secret(text.as_bytes())))
-            }
-        }
-    }
-
-    fn show(&self) -> String {
-        quote("…")
-    }
-}
+written_setting!(Url = "a URL", DatabaseUrl = "a URL", Requirement = "FIELD=CLAIM");
 
 /// An algorithm that tokens may be signed with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

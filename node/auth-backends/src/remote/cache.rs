@@ -3,9 +3,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
+use auth::Verdict;
 use util::env::Instant;
-
-use crate::Verdict;
 
 /// A keyed hash of the whole request.
 pub type Tag = [u8; 32];
@@ -98,8 +97,9 @@ impl TtlMap {
 mod tests {
     use std::sync::Arc;
 
+    use auth::{Failure, Principal};
+
     use super::*;
-    use crate::{Failure, Principal};
     use mqtt::ReasonCode;
     use util::env;
 

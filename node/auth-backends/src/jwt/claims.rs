@@ -4,13 +4,13 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use auth::{
+    Failure, Login, Principal, Rules, SubscriptionTemplate, kept_claims, read_acl, read_device,
+    read_subscriptions,
+};
 use mqtt::ReasonCode;
 use serde_json::{Map, Value};
 use util::settings::Unexpected;
-
-use crate::acl::read_acl;
-use crate::subscriptions::kept_claims;
-use crate::{Failure, Login, Principal, Rules, SubscriptionTemplate, read_device, read_subscriptions};
 
 const fn no(what: &'static str) -> Failure {
     Failure::new(ReasonCode::NotAuthorized, what)
@@ -195,10 +195,10 @@ fn time_ms(claims: &Map<String, Value>, claim: &str) -> Result<Option<u64>, Fail
 mod tests {
     use std::sync::Arc;
 
+    use auth::Certificate;
     use serde_json::json;
 
     use super::*;
-    use crate::Certificate;
 
     const NOW_S: u64 = 1_800_000_000;
 

@@ -1,5 +1,5 @@
 //! Authenticates clients against the operator's database, which also supplies their ACLs. The drivers are behind
-//! [`Database`], in a later crate.
+//! [`Database`], in `connectors`.
 
 mod parameters;
 mod records;
@@ -11,6 +11,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::{
+    Authenticator, BadSetting, Count, Failure, HashScheme, Judge, Login, Password, PasswordChecker,
+    PasswordHash, Principal, Rules, Verdict, WRONG_PASSWORD,
+};
 use mqtt::ReasonCode;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -21,15 +25,12 @@ pub use parameters::{Parameters, Placeholder};
 pub use records::{RECORDS_MAX, Record};
 pub use url::{DatabaseUrl, DatabaseUrlError};
 
+use crate::DatabaseConfig;
 use crate::concurrency_limit::RunPermit;
-use crate::passwords::{PasswordChecker, WRONG};
 use crate::remote::{Bounds, Counts, Dispatcher, FAILURE_LOG_INTERVAL_MS, Limits};
-use crate::{
-    Authenticator, BadSetting, Count, DatabaseConfig, Failure, HashScheme, Judge, Login, Password,
-    PasswordHash, Principal, Rules, Verdict,
-};
 use records::{BadRecord, UserRecord};
 
+const LOG_TARGET: &str = "rookery_auth::database";
 const NAME: &str = "database";
 /// A server's error may quote a client's user name, which can have 64 KiB.
 const ERROR_MAX_CHARS: usize = 500;
@@ -209,7 +210,9 @@ impl Shared {
                 None => Verdict::Pass,
             });
         };
-        let (Some(hash), Some(_)) = (user.hash, &login.password) else { return Ok(Verdict::Deny(WRONG)) };
+        let (Some(hash), Some(_)) = (user.hash, &login.password) else {
+            return Ok(Verdict::Deny(WRONG_PASSWORD));
+        };
         let verdict = self.check(login, Principal::new(name.clone(), NAME), Some(Arc::new(hash))).await;
         if !matches!(verdict, Verdict::Allow(_)) {
             return Ok(verdict);
@@ -286,7 +289,12 @@ impl Shared {
     fn warn(&self, error: &LookupError) {
         if let Some(more) = self.log.permit() {
             let what: String = error.to_string().chars().take(ERROR_MAX_CHARS).collect();
-            tracing::warn!(what, more, "authentication database lookup failed; refusing clients");
+            tracing::warn!(
+                target: LOG_TARGET,
+                what,
+                more,
+                "authentication database lookup failed; refusing clients"
+            );
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use auth::read_file;
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use http_body_util::Full;
@@ -17,8 +18,8 @@ use util::env::{self, Instant};
 
 use super::keys::KeySet;
 use crate::http::{Client, Url};
-use crate::setting::read_file;
 
+const LOG_TARGET: &str = "rookery_auth::jwt::keyring";
 /// Largest JWKS that is read, bytes.
 pub const JWKS_MAX_BYTES: usize = 256 << 10;
 /// Most log-ins that wait for newer keys.
@@ -214,13 +215,13 @@ async fn refresh(shared: Arc<Shared>, source: Source) {
         match fetched {
             Ok(keys) => {
                 if keys.keys().is_empty() {
-                    tracing::warn!("the JWKS has no usable verification key");
+                    tracing::warn!(target: LOG_TARGET, "the JWKS has no usable verification key");
                 }
                 shared.known.store(Arc::new(keys));
             }
             Err(what) => {
                 shared.failures.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!(%what, "cannot load the JWKS; keeping the previous keys");
+                tracing::warn!(target: LOG_TARGET, %what, "cannot load the JWKS; keeping the previous keys");
             }
         }
         ended += 1;

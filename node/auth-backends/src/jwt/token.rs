@@ -1,5 +1,6 @@
 //! Parses a token: three parts in base64url, all of them unverified [RFC 7515 3.1].
 
+use auth::Failure;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::Algorithm;
@@ -7,7 +8,6 @@ use mqtt::ReasonCode;
 use serde_json::{Map, Value};
 
 use super::keys::algorithm_of;
-use crate::Failure;
 
 const fn bad(what: &'static str) -> Failure {
     Failure::new(ReasonCode::BadUserNameOrPassword, what)

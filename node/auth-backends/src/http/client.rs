@@ -9,6 +9,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::{BadSetting, read_file};
 use bytes::Bytes;
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
@@ -21,8 +22,6 @@ use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use tokio::time::timeout;
 use util::pem;
-
-use crate::setting::{BadSetting, read_file};
 
 /// Largest file of certificates that is read, bytes.
 const CA_FILE_MAX_BYTES: usize = 4 << 20;

@@ -1,5 +1,6 @@
 //! Decisions that do not depend on the driver. The cluster tests log in against real servers.
 
+use auth::{Ask, Effect, Subject};
 use mqtt::QoS;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -7,7 +8,6 @@ use tokio::sync::Semaphore;
 
 use super::*;
 use crate::testing::{allowed, begin, denied, judged, login};
-use crate::{Ask, Effect, Subject};
 
 /// Of the password `secret`.
 const BCRYPT: &str = "$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";

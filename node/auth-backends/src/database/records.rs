@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use serde_json::{Map, Value, json};
-
-use crate::{
+use auth::{
     Actions, BadHash, Effect, HashScheme, PasswordHash, RULES_MAX, Rule, RuleError, Rules, TopicPattern,
     read_acl,
 };
+use serde_json::{Map, Value, json};
 
 /// One row, by lower-case column name.
 pub type Record = Map<String, Value>;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use auth::{Failure, FailureHistory, Judge, TOO_MANY, Verdict};
 use aws_lc_rs::{hmac, rand};
 use mqtt::ReasonCode;
 use parking_lot::Mutex;
@@ -16,7 +17,6 @@ use tokio::runtime::Handle;
 use util::env;
 
 use super::concurrency_limit::{ConcurrencyLimit, QueuePlace, RunPermit};
-use super::{Failure, FailureHistory, Judge, TOO_MANY, Verdict};
 pub use cache::Bounds;
 use cache::{Cache, Tag};
 

@@ -8,6 +8,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::{Authenticator, BadSetting, Count, Failure, Judge, Login, Verdict, read_secret};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, Request, header};
 use http_body_util::Full;
@@ -24,10 +25,9 @@ use util::env::{self, Instant};
 use util::rate_limit::RateLimit;
 
 use super::remote::{Bounds, Counts, Dispatcher, FAILURE_LOG_INTERVAL_MS, Limits};
-use super::setting::{BadSetting, read_secret};
-use super::{Authenticator, Count, Failure, Judge, Login, Verdict};
 use crate::HttpAuthConfig;
 
+const LOG_TARGET: &str = "rookery_auth::http";
 const NAME: &str = "http";
 /// Largest file with a header that is read, bytes.
 const HEADER_FILE_MAX_BYTES: usize = 16 << 10;
@@ -69,7 +69,10 @@ impl HttpCallback {
     pub fn new(config: &HttpAuthConfig, node: &str, runtime: &Handle) -> Result<Self, BadSetting> {
         let service = Service::new(config, node)?;
         if service.url.is_exposed() {
-            tracing::warn!("auth.http.url is not encrypted: passwords are sent in cleartext");
+            tracing::warn!(
+                target: LOG_TARGET,
+                "auth.http.url is not encrypted: passwords are sent in cleartext"
+            );
         }
         let patience = Duration::from_millis(config.timeout_ms.into());
         let limits = Limits {
@@ -128,7 +131,12 @@ impl Authenticator for HttpCallback {
             if let Err(what) = &answer
                 && let Some(more) = shared.log.permit()
             {
-                tracing::warn!(%what, more, "authentication service request failed; refusing clients");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %what,
+                    more,
+                    "authentication service request failed; refusing clients"
+                );
             }
             answer.ok()
         });

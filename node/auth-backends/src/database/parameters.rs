@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::Login;
+use auth::Login;
 
 /// `${NAME}` in a query. The names are EMQX's, so that its queries work unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use auth::{
+    Failure, Login, Principal, Rules, Verdict, kept_claims, read_acl, read_device, read_subscriptions,
+};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, StatusCode, header};
@@ -13,9 +16,6 @@ use util::text;
 use zeroize::Zeroizing;
 
 use super::NAME;
-use crate::acl::read_acl;
-use crate::subscriptions::kept_claims;
-use crate::{Failure, Login, Principal, Rules, Verdict, read_device, read_subscriptions};
 
 /// Largest answer that is read, bytes.
 pub const ANSWER_MAX_BYTES: usize = 64 << 10;
@@ -167,11 +167,10 @@ pub fn verdict(status: StatusCode, body: &[u8], login: &Login, now_ms: u64) -> R
 
 #[cfg(test)]
 mod tests {
+    use auth::{Certificate, Password};
     use serde_json::json;
 
     use super::*;
-
-    use crate::{Certificate, Password};
 
     fn ann() -> Login {
         Login {

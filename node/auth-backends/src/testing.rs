@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use auth::{Authenticator, Login, Password, Principal, Verdict};
 use axum::Router;
 use axum::http::HeaderMap;
 use axum::response::Response;
@@ -14,8 +15,6 @@ use mqtt::ReasonCode;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio::task::AbortHandle;
-
-use super::{Authenticator, Login, Password, Principal, Verdict};
 
 /// A local HTTP server, which stops when dropped.
 pub struct Server {

@@ -94,7 +94,7 @@ async fn a_signature_of_zeros() {
 
 /// The verdict on a token with a secret, which is there at once.
 fn judged_at_once(jwt: &Jwt, password: &[u8]) -> Verdict {
-    let login = Login { password: Some(crate::Password::new(password)), ..Login::default() };
+    let login = Login { password: Some(auth::Password::new(password)), ..Login::default() };
     let (sender, verdict) = std::sync::mpsc::channel();
     jwt.judge(&Arc::new(login), Box::new(move |verdict| drop(sender.send(verdict))));
     verdict.try_recv().expect("at once")

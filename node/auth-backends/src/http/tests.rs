@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use auth::Password;
 use axum::http::HeaderMap;
 use parking_lot::Mutex as Lock;
 use serde_json::{Value, json};
@@ -11,7 +12,6 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 use super::*;
-use crate::Password;
 use crate::remote::BUSY;
 use crate::testing::{Server, allowed, begin, denied, file, json as answer, judged, login};
 
