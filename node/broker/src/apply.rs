@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use cluster::raft::{Replica, SnapshotView, Stored};
 use futures::future::BoxFuture;
+use session::tap::event;
 use state::limits::ONLINE_MAX;
 use state::{
     CLOCK_LEVEL, Command, DelayedChange, DropReason, Effect, Epoch, LogIndex, NodeId, Outcome, Pack,
@@ -16,7 +17,6 @@ use util::env;
 
 use crate::Broker;
 use crate::access::subscription_acl::SubscriptionAcl;
-use crate::observe::tap::event;
 use crate::subscribe::index::Matches;
 use crate::subscribe::subscribers::Recipients;
 

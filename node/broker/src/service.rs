@@ -8,6 +8,7 @@ use auth::Access;
 use cluster::peer::forward::{Delivering, Sink, ToGroup};
 use mqtt::{Ack, Connect, Publication, QoS, ReasonCode};
 use serde_json::json;
+use session::tap::{delivery_event_name, event};
 use session::{
     AckTicket, AuthStep, Conn, ConnectRequest, DeliveryInterest, DeliveryStage, Ended, Event, JobTicket,
     LogIn, Metric, SentMessage, Service, SubscribeItem, Unacknowledged,
@@ -17,8 +18,6 @@ use util::env;
 
 use crate::Broker;
 use crate::access::authenticate::Authentication;
-use crate::observe::deliveries::delivery_event_name;
-use crate::observe::tap::event;
 use crate::publish::Request;
 use crate::trace::Tracer;
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use broker::{DeliveryEvents, Recipient, stamps};
 use mqtt::{Message, QoS};
 use serde_json::json;
+use session::stamps;
+use session::tap::{DeliveryEvents, Recipient};
 
 use super::Arrival;
 

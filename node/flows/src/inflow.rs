@@ -270,7 +270,7 @@ impl Reader {
             topic: topic.into(),
             payload: payload.into(),
             // Another system cannot vouch for a sender.
-            properties: broker::stamps::strip(&properties).unwrap_or(properties).into(),
+            properties: session::stamps::strip(&properties).unwrap_or(properties).into(),
             qos,
             retain,
             expires_at_ms: 0,

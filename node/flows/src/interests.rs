@@ -7,9 +7,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use broker::{delivery_event_name, event};
 use mqtt::topic::{AnyOf, Index, is_reserved};
 use parking_lot::Mutex;
+use session::tap::{delivery_event_name, event};
 use session::{DeliveryInterest, DeliveryStage};
 use sql::{Source, Statement};
 

@@ -11,9 +11,9 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use broker::Tap;
 use connectors::{Reach, Secrets};
 use parking_lot::{Mutex, RwLock};
+use session::tap::Tap;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;

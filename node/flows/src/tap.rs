@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use broker::{DeliveryEvents, Tap};
 use mqtt::{Message, Publication, QoS};
 use parking_lot::{Condvar, Mutex};
 use serde_json::Value as Json;
+use session::tap::{DeliveryEvents, Tap};
 use session::{Conn, DeliveryInterest};
 use sql::Input;
 use util::env;

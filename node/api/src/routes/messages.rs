@@ -390,7 +390,7 @@ fn properties_of(request: &PublishRequest, levels_max: usize) -> Result<Vec<u8>,
         append_property(&mut wire, Property::UserProperty(name, value))
             .map_err(|why| format!("user_properties[{index}]: {why}"))?;
     }
-    Ok(broker::stamps::strip(&wire).unwrap_or(wire))
+    Ok(session::stamps::strip(&wire).unwrap_or(wire))
 }
 
 fn append_property(wire: &mut Vec<u8>, property: Property<'_>) -> Result<(), String> {

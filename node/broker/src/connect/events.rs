@@ -7,6 +7,7 @@ use cluster::peer::forward::{Frame, SendError};
 use mqtt::topic::as_level;
 use mqtt::{Publication, QoS};
 use serde_json::{Value, json};
+use session::tap::event;
 use session::{Cause, Conn, Ended, WriteBatch};
 use state::DropReason;
 use util::env;
@@ -15,7 +16,6 @@ use crate::access::log_in::LogInPolicy;
 use crate::deliver::Dispatcher;
 use crate::node::LocalNode;
 use crate::observe::Observers;
-use crate::observe::tap::event;
 use crate::shared::SharedSubscriptions;
 
 /// Reports that clients connect and disconnect: to the client log, to flows, and on `$SYS`.

@@ -4,42 +4,13 @@ use std::sync::Arc;
 
 use mqtt::{Ack, Message, QoS};
 use serde_json::{Map, Value};
-use session::{Conn, DeliveryStage, SentMessage};
+use session::tap::{DeliveryEvents, Recipient, Tap};
+use session::{Conn, SentMessage};
 
-use super::tap::{Tap, event};
 use crate::node::LocalNode;
 
 const UNTRACKED: &str = "a client has too many unread or unacknowledged messages to report them all";
 const TOO_MANY_RECIPIENTS: &str = "messages are queued for more offline clients than the node can report";
-
-/// One event per recipient of a message. The tap expands them on its own thread.
-#[derive(Debug)]
-pub struct DeliveryEvents {
-    /// Such as `$events/message_acked`.
-    pub name: &'static str,
-    pub message: Arc<Message>,
-    pub recipients: Vec<Recipient>,
-}
-
-#[derive(Debug)]
-pub struct Recipient {
-    pub client: Arc<str>,
-    pub username: Option<Arc<str>>,
-    /// Of this delivery, which may differ from those of the message.
-    pub qos: QoS,
-    pub retain: bool,
-    pub dup: bool,
-    /// The properties of its acknowledgement.
-    pub ack_properties: Option<Value>,
-}
-
-/// The event that reports a stage.
-pub fn delivery_event_name(stage: DeliveryStage) -> &'static str {
-    match stage {
-        DeliveryStage::Delivered => event::MESSAGE_DELIVERED,
-        DeliveryStage::Acked => event::MESSAGE_ACKED,
-    }
-}
 
 /// Hands delivery events to a tap that wants them.
 pub(crate) struct DeliveryReporter<'a> {

@@ -5,7 +5,6 @@ pub mod client_log;
 pub mod deliveries;
 pub mod drops;
 mod publish_timer;
-pub mod tap;
 pub mod telemetry;
 pub mod trace;
 
@@ -14,13 +13,13 @@ use std::sync::{Arc, OnceLock};
 
 use mqtt::SubOptions;
 use serde_json::{Value, json};
+use session::tap::{Tap, event};
 use session::{Conn, DeliveryInterest};
 
 use self::audit::{Refusal, Refusals};
 use self::client_log::ClientLog;
 use self::deliveries::DeliveryReporter;
 use self::publish_timer::PublishTimer;
-use self::tap::{Tap, event};
 
 /// Everything that records what clients do. None of it affects a client.
 #[derive(Default)]

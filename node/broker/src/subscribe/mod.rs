@@ -20,6 +20,7 @@ mod unsubscribe;
 use std::sync::Arc;
 
 use mqtt::{QoS, ReasonCode, SubOptions, Version, topic};
+use session::tap::event;
 use session::{Cause, Conn, FILTERS_AT_ONCE, SubscribeItem};
 use state::{
     Added, Command, LogIndex, Outcome, QUEUE_PREFIX, STREAM_PREFIX, Start, Subscription, retain_handling,
@@ -33,7 +34,6 @@ use crate::deliver::queue::SessionQueues;
 use crate::lease::{LeaseCheck, LeaseGate};
 use crate::node::LocalNode;
 use crate::observe::Observers;
-use crate::observe::tap::event;
 
 /// Handles SUBSCRIBE and UNSUBSCRIBE, and keeps the routes of the cluster in step with the index.
 pub struct Subscriptions {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mqtt::{ReasonCode, Version};
+use session::tap::event;
 use session::{Cause, Conn, FILTERS_AT_ONCE};
 use state::{Command, Outcome, QUEUE_PREFIX};
 use util::sharded::WriteGuard;
@@ -11,7 +12,6 @@ use super::index::{RouteChange, SubscriberIndex, is_shared};
 use super::sources::shared_form;
 use super::{Subscriptions, take_batch};
 use crate::lease::LeaseCheck;
-use crate::observe::tap::event;
 
 impl Subscriptions {
     pub(crate) fn unsubscribe(self: &Arc<Self>, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]) {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::Value;
 use session::Conn;
+use session::tap::Tap;
 
 use super::*;
-use crate::{CONSUMER_PREFIX, ConsumeError, Consumer, Ended, Tap};
+use crate::{CONSUMER_PREFIX, ConsumeError, Consumer, Ended};
 
 const FLOW: &str = "$flow/f";
 

@@ -6,10 +6,11 @@ use mqtt::{ForwardProperties, Will};
 use parking_lot::Mutex;
 use serde_json::Value;
 use session::Conn;
+use session::tap::Tap;
 use state::{ConflictPolicy, FEATURE_LEVEL};
 
 use super::*;
-use crate::{LogInRules, ReplacedNotice, Tap};
+use crate::{LogInRules, ReplacedNotice};
 
 async fn start(nodes: u64) -> Bench {
     let mut bench = Bench::start(nodes).await;

@@ -1,7 +1,8 @@
 //! What the cluster does for clients that connect.
 
 use auth::{DeviceRule, SUBSCRIPTIONS_MAX, SubscriptionTemplate};
-use broker::{DevicesPerUser, LogInRules, NoticeTemplate, OnConflict, ReplacedNotice, StampFilter};
+use broker::{DevicesPerUser, LogInRules, NoticeTemplate, OnConflict, ReplacedNotice};
+use session::stamps::StampFilter;
 use state::ConflictPolicy;
 use util::settings::{SettingError, at_most, rule, section};
 

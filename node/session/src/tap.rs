@@ -1,12 +1,12 @@
-//! What happens on this node, for programs inside of it: flows.
+//! The hook through which flows observe this node's messages and client events. The broker calls it and `flows`
+//! implements it; it is defined here so that neither depends on the other.
 
 use std::sync::Arc;
 
-use mqtt::Publication;
+use mqtt::{Message, Publication, QoS};
 use serde_json::Value;
-use session::{Conn, DeliveryInterest};
 
-use super::deliveries::DeliveryEvents;
+use crate::{Conn, DeliveryInterest, DeliveryStage};
 
 /// Events of clients.
 pub mod event {
@@ -58,4 +58,33 @@ pub trait Tap: Send + Sync {
 
     /// Events of this name could not be reported.
     fn events_lost(&self, _name: &'static str, _count: u64, _why: &'static str) {}
+}
+
+/// One event per recipient of a message. The tap expands them on its own thread.
+#[derive(Debug)]
+pub struct DeliveryEvents {
+    /// Such as `$events/message_acked`.
+    pub name: &'static str,
+    pub message: Arc<Message>,
+    pub recipients: Vec<Recipient>,
+}
+
+#[derive(Debug)]
+pub struct Recipient {
+    pub client: Arc<str>,
+    pub username: Option<Arc<str>>,
+    /// Of this delivery, which may differ from those of the message.
+    pub qos: QoS,
+    pub retain: bool,
+    pub dup: bool,
+    /// The properties of its acknowledgement.
+    pub ack_properties: Option<Value>,
+}
+
+/// The event that reports a stage.
+pub fn delivery_event_name(stage: DeliveryStage) -> &'static str {
+    match stage {
+        DeliveryStage::Delivered => event::MESSAGE_DELIVERED,
+        DeliveryStage::Acked => event::MESSAGE_ACKED,
+    }
 }

@@ -1,0 +1,105 @@
+//! Sender stamps: user properties that name the authenticated publisher of a message.
+//!
+//! Their names are reserved. They are removed from everything that enters the cluster, on every topic and whatever the
+//! configuration, because flows and dead letters carry properties from one topic to another.
+
+use std::fmt;
+use std::str::FromStr;
+
+use mqtt::{ForwardProperties, Properties, Property, encode, topic};
+use util::settings::written_setting;
+
+/// The authenticated user. Absent for an anonymous client.
+pub const USERNAME: &str = "rookery-username";
+pub const CLIENT_ID: &str = "rookery-clientid";
+
+/// A topic filter whose messages are stamped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StampFilter(Box<str>);
+
+impl StampFilter {
+    #[inline]
+    pub fn matches(&self, topic: &str) -> bool {
+        topic::matches(&self.0, topic)
+    }
+}
+
+impl FromStr for StampFilter {
+    type Err = String;
+
+    fn from_str(filter: &str) -> Result<Self, String> {
+        topic::valid_filter(filter, usize::MAX)
+            .map_err(|error| format!("{filter:?} is not a valid topic filter: {error}"))?;
+        if ["$share/", "$stream/", "$queue/", "$delayed/"].iter().any(|prefix| filter.starts_with(prefix)) {
+            return Err(format!("{filter:?} can never match: use the topics that messages are published to"));
+        }
+        Ok(Self(filter.into()))
+    }
+}
+
+impl fmt::Display for StampFilter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+written_setting!(StampFilter = "FILTER");
+
+/// Leaves out a value that is not a valid MQTT string, for which subscribers would close their connections. A name from a
+/// token or a certificate can be one.
+pub fn append(properties: &mut Vec<u8>, name: &str, value: &str) {
+    let len = properties.len();
+    if encode::user_property(properties, name, value).is_err()
+        || ForwardProperties::from_wire(&properties[len..]).is_err()
+    {
+        properties.truncate(len);
+    }
+}
+
+/// The properties without sender stamps. `None`: they have none.
+pub fn strip(properties: &[u8]) -> Option<Vec<u8>> {
+    let is_stamp =
+        |property: &Property<'_>| matches!(property, Property::UserProperty(USERNAME | CLIENT_ID, _));
+    Properties::new(properties).find(is_stamp)?;
+    let mut kept = Vec::with_capacity(properties.len());
+    for property in Properties::new(properties).filter(|property| !is_stamp(property)) {
+        // It was decoded from this form, so it fits.
+        let _ = encode::property(&mut kept, property);
+    }
+    Some(kept)
+}
+
+/// The user who published a message, if it is stamped.
+pub fn username(properties: &[u8]) -> Option<&str> {
+    Properties::new(properties).find_map(|property| match property {
+        Property::UserProperty(USERNAME, name) => Some(name),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_that_cannot_match_are_rejected() {
+        for filter in ["", "a/#/b", "a+", "$share/g/a", "$stream/s", "$queue/q", "$delayed/+/a"] {
+            assert!(filter.parse::<StampFilter>().is_err(), "{filter:?}");
+        }
+        assert_eq!(
+            "chat/+/#".parse::<StampFilter>().map(|filter| filter.to_string()).as_deref(),
+            Ok("chat/+/#")
+        );
+    }
+
+    #[test]
+    fn a_name_that_is_not_an_mqtt_string_is_left_out() {
+        for name in ["a\0b".to_owned(), "x".repeat(70_000)] {
+            let mut properties = Vec::new();
+            append(&mut properties, CLIENT_ID, "c");
+            let before = properties.clone();
+            append(&mut properties, USERNAME, &name);
+            assert_eq!(properties, before);
+        }
+    }
+}
