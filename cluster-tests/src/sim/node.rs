@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use backlog::{MemoryVolume, MessageStore};
-use broker::{BacklogBudget, Broker, DelayPolicy, Front, LeaseLossRules, Permissions};
+use broker::{BacklogBudget, Broker, Front, LeaseLossRules, Permissions};
 use cluster::peer::{self, Authority, ClusterId, Keyring, Secret};
 use cluster::raft::{self, Change, NodeConfig, Snapshots};
 use cluster::store::{Identity, LogStore, MemoryDisk, MemorySync};
 use futures_util::TryStreamExt;
 use server::{Member, Parts};
 use session::{Context, Limits};
-use state::limits::{NodeLimits, QueueLimits};
+use state::limits::{DelayPolicy, NodeLimits, QueueLimits};
 use state::{FEATURE_LEVEL, NodeId, NodeInfo};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;

@@ -29,7 +29,7 @@ mod setting;
 mod subscriptions;
 mod users;
 
-pub use access::{Access, ClientIds, Denied};
+pub use access::{Access, ClientIds, Denied, NoMatch};
 pub use acl::{RULES_MAX, read_acl};
 pub use authenticator::{Authenticator, Count, Judge, Login, Password, Principal, Verdict};
 pub use bans::{BanError, Banned};

@@ -9,7 +9,7 @@ use util::settings::{Input, Setting, SettingError, Values, quote, unquoted, word
 use util::text;
 use zeroize::Zeroizing;
 
-use crate::{CertificateName, ClientIds, Denied, HashScheme, Network, Password};
+use crate::{CertificateName, ClientIds, Denied, HashScheme, Network, NoMatch, Password};
 
 word_setting!(CertificateName {
     CommonName = "common_name",
@@ -17,6 +17,7 @@ word_setting!(CertificateName {
     Email = "email",
     Uri = "uri"
 });
+word_setting!(NoMatch { Auto = "auto", Allow = "allow", Deny = "deny" });
 word_setting!(Denied { Ignore = "ignore", Disconnect = "disconnect" });
 word_setting!(ClientIds { Any = "any", User = "user", UserPrefix = "user_prefix" });
 written_setting!(Network = "an address or a network", HashScheme = "a hash scheme");

@@ -32,6 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use state::State;
+use state::limits::DelayPolicy;
 use state::shared::Sharing;
 use util::sharded::ReadGuard;
 
@@ -57,13 +58,12 @@ use crate::subscribe::sources::Sources;
 
 pub use self::backlog::{BacklogBudget, BacklogStats, Backlogs};
 pub use access::Acl;
-pub use access::log_in::{DevicesPerUser, LogInRules, OnConflict};
-pub use access::notice::{NoticeError, NoticeTemplate, ReplacedNotice};
-pub use access::policy::{NoMatch, Permissions};
+pub use access::log_in::LogInRules;
+pub use access::policy::Permissions;
 pub use apply::{Applier, run_stored};
 pub use connect::conflicts::ClientIdConflict;
 pub use deliver::consumer::{ConsumeError, Consumed, Consumer, Ended};
-pub use lease::{LeaseLossRules, Minority};
+pub use lease::LeaseLossRules;
 pub use mqtt::topic::as_level;
 pub use node::NodeServices;
 pub use node::clients::Clients;
@@ -72,7 +72,7 @@ pub use node::log::ChangeFailed;
 pub use observe::client_log::{ClientEvent, ClientLog, Happened};
 pub use observe::drops::{DropStage, DropSummary, Drops};
 pub use observe::{audit, telemetry, trace};
-pub use publish::delayed::{DelayPolicy, NotDelayed};
+pub use publish::delayed::NotDelayed;
 pub use publish::operator::Published;
 pub use publish::stamps::SenderStamps;
 pub use service::{FromPeers, Front};

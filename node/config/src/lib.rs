@@ -38,7 +38,7 @@ pub use sections::{
     MqttConfig, NodeConfig, SharedConfig, TcpConfig, TelemetryConfig, TlsConfig, WsConfig,
 };
 pub use token::load_token;
-pub use value::{AuthMethod, LogFormat};
+pub use value::{AuthMethod, DevicesPerUser, LogFormat, OnConflict};
 
 use auth_backends::{DatabaseConfig, HttpAuthConfig, JwtConfig};
 use cluster::store::DataDir;

@@ -3,8 +3,7 @@
 //! The shares of messages add up to 57.5 %. The rest is for the process itself, connections, sessions, the log's buffers, and the
 //! second copy of the state that exists while a snapshot is installed.
 
-use broker::DelayPolicy;
-use state::limits::{DelayedLimits, DelayedQuota, NodeLimits, QueueLimits};
+use state::limits::{DelayPolicy, DelayedLimits, DelayedQuota, NodeLimits, QueueLimits};
 
 use crate::LimitsConfig;
 

@@ -12,8 +12,10 @@ use auth_backends::database::DatabaseAuthenticator;
 use auth_backends::http::HttpCallback;
 use auth_backends::jwt::Jwt;
 use auth_backends::{DatabaseConfig, HttpAuthConfig, JwtConfig};
-use broker::{Broker, NoticeTemplate};
-use config::{AuthMethod, Config};
+use broker::{Broker, LogInRules, Permissions};
+use config::{AuthMethod, ClientsConfig, Config, DevicesPerUser, OnConflict};
+use session::{NoticeTemplate, ReplacedNotice};
+use state::ConflictPolicy;
 use tokio::runtime::Handle;
 use tracing::info;
 use util::env;
@@ -136,4 +138,26 @@ pub(super) async fn access(
         .with_client_ids(auth.client_ids)
         .with_throttle(auth.into());
     Ok((access, now))
+}
+
+pub(super) fn permissions(config: &Config) -> Permissions {
+    let auth = &config.auth;
+    let asks = auth.required
+        || auth.scram_users_file.is_some()
+        || config.auth_jwt.is_set()
+        || config.auth_http.url.is_some()
+        || config.auth_database.url.is_some();
+    Permissions { no_match: auth.no_match, asks }
+}
+
+pub(super) fn log_in_rules(config: &ClientsConfig) -> LogInRules {
+    let payload = config.replaced_payload.clone();
+    LogInRules {
+        devices: config.device_kinds.clone(),
+        conflict_policy: ConflictPolicy {
+            refuse: config.same_client_id == OnConflict::Refuse,
+            one_per_device: config.devices_per_user == DevicesPerUser::OnePerKind,
+        },
+        notice: config.replaced_topic.clone().map(|topic| ReplacedNotice { topic, payload }),
+    }
 }

@@ -5,14 +5,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use backlog::MessageStore;
-use broker::{
-    Applier, BacklogBudget, Broker, BrokerConfig, DelayPolicy, LeaseLossRules, NodeServices, Permissions,
-};
+use broker::{Applier, BacklogBudget, Broker, BrokerConfig, LeaseLossRules, NodeServices, Permissions};
 use cluster::peer::forward::{ForwardConfig, Forwarder};
 use cluster::peer::lease::{Lease, LeaseService, LeaseTimes};
 use cluster::peer::{self, Channels, Connector, JoinToken, Keyring, NoRandomness, Verifier};
 use cluster::raft::{self, Machine, NodeConfig, Proposer, RaftLog, Snapshots};
 use cluster::store::{Identity, LogStore};
+use state::limits::DelayPolicy;
 use state::{Epoch, NodeId, NodeInfo};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Notify, watch};

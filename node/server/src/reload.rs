@@ -11,7 +11,7 @@ use tokio::signal::unix::Signal;
 use tracing::{error, info, warn};
 use util::env;
 
-use super::access::access;
+use super::access::{access, log_in_rules, permissions};
 use super::configuration::Reload;
 use super::descriptors;
 use super::error::StartError;
@@ -98,8 +98,8 @@ async fn try_reload(node: &Node) -> Result<Reload, ReloadError> {
     }
     if let Some((member, front, (access, made))) = new_access {
         front.set_access(access);
-        member.broker.acl.set_permissions((&*config).into());
-        member.broker.log_ins.set_rules((&config.clients).into());
+        member.broker.acl.set_permissions(permissions(&config));
+        member.broker.log_ins.set_rules(log_in_rules(&config.clients));
         member.broker.overlap.set(config.mqtt.overlapping_subscriptions);
         member.broker.stamps.set_filters(config.clients.sender_stamps.clone());
         member.broker.presubscriptions.set_templates(config.clients.subscriptions.clone());

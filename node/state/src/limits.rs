@@ -21,6 +21,26 @@ pub struct NodeLimits {
     pub queue: QueueLimits,
 }
 
+/// What a node's configuration allows of delayed messages.
+#[derive(Clone, Copy, Debug)]
+pub struct DelayPolicy {
+    pub limits: DelayedLimits,
+    pub quota: DelayedQuota,
+    pub max_delay_s: u32,
+}
+
+impl DelayPolicy {
+    /// Five years.
+    pub const DEFAULT_MAX_DELAY_S: u32 = 157_680_000;
+}
+
+impl Default for DelayPolicy {
+    fn default() -> Self {
+        let limits = DelayedLimits::default();
+        Self { limits, quota: DelayedQuota::new(limits, None, None), max_delay_s: Self::DEFAULT_MAX_DELAY_S }
+    }
+}
+
 /// Bounds of a persistent session's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueLimits {

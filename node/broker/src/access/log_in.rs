@@ -4,31 +4,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use auth::DeviceRule;
-use session::Conn;
+use session::{Conn, ReplacedNotice};
 use state::{ConflictPolicy, Login};
 use util::env;
-use util::settings::word_setting;
-
-use super::notice::ReplacedNotice;
-
-/// What happens when a client logs in while another connection has its client id, or its user and kind of device.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnConflict {
-    /// The new connection replaces the older one, as the standard wants it [MQTT-3.1.4-3].
-    Replace,
-    /// The new connection is refused.
-    Refuse,
-}
-
-/// How many connections a user may have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DevicesPerUser {
-    Any,
-    OnePerKind,
-}
-
-word_setting!(OnConflict { Replace = "replace", Refuse = "refuse" });
-word_setting!(DevicesPerUser { Any = "any", OnePerKind = "one_per_kind" });
 
 /// The rules of this node for clients that log in.
 #[derive(Clone, Debug, Default)]
@@ -72,7 +50,7 @@ impl LogInPolicy {
     /// Closes a connection that another one has replaced, after the notice if there is one.
     pub(crate) fn close_with_notice(&self, conn: &Arc<Conn>) {
         match &self.0.load().notice {
-            Some(notice) => notice.close(conn, &self.device_of(conn, conn.client())),
+            Some(notice) => notice.close(conn, &self.device_of(conn, conn.client()), env::wall_ms()),
             None => conn.replace(None),
         }
     }

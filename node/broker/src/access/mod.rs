@@ -2,7 +2,6 @@
 
 pub mod authenticate;
 pub mod log_in;
-pub mod notice;
 pub mod policy;
 mod revoke;
 mod sources;

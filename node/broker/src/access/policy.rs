@@ -3,24 +3,10 @@
 use std::sync::Arc;
 
 use auth::scram::Shapes;
-use auth::{Directory, Rule, Rules, User};
+use auth::{Directory, NoMatch, Rule, Rules, User};
 use state::{Change, Command, State, VERIFIERS_LEVEL};
-use util::settings::word_setting;
 
 use super::Acl;
-
-/// What applies if no rule matches.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum NoMatch {
-    /// Clients may do nothing if they could have authenticated, because this node authenticates clients or
-    /// the cluster has users. Otherwise they may do everything.
-    #[default]
-    Auto,
-    Allow,
-    Deny,
-}
-
-word_setting!(NoMatch { Auto = "auto", Allow = "allow", Deny = "deny" });
 
 /// What a node's configuration says about permissions.
 #[derive(Clone, Copy, Debug, Default)]

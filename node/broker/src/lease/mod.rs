@@ -15,10 +15,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use cluster::peer::lease::LeaseTimes;
 use mqtt::ReasonCode;
 use parking_lot::Mutex;
-use session::{Conn, Reason};
+use session::{Conn, Minority, Reason};
 use tokio::sync::Notify;
 use util::env;
-use util::settings::word_setting;
 
 use crate::node::LocalNode;
 
@@ -28,19 +27,6 @@ const DEFERRED_MAX: usize = 65_536;
 const DEFERRED_MAX_BYTES: usize = 64 << 20;
 /// The reason string for 5.0 clients.
 pub(crate) const NO_QUORUM: &str = "this node has lost quorum; try another node";
-
-/// What a node does for its clients while it is cut off from the majority of its cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Minority {
-    /// Passes QoS 0 between them, and acknowledges nothing.
-    Qos0,
-    /// Closes their connections, and accepts no new ones.
-    Close,
-    /// Also acknowledges what concerns only clean sessions of this node.
-    Available,
-}
-
-word_setting!(Minority { Qos0 = "qos0", Close = "close", Available = "available" });
 
 /// How a node behaves without its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +40,6 @@ pub struct LeaseLossRules {
 }
 
 impl LeaseLossRules {
-    /// About as long as a failover.
-    pub const DEFAULT_PATIENCE_MS: u64 = 2_000;
     /// The slowest election with the default time-outs.
     const DEFAULT_ELECTION_MS: u64 = 850;
 
@@ -70,7 +54,7 @@ impl LeaseLossRules {
 
 impl Default for LeaseLossRules {
     fn default() -> Self {
-        Self::new(Minority::Qos0, Self::DEFAULT_PATIENCE_MS, Self::DEFAULT_ELECTION_MS)
+        Self::new(Minority::Qos0, Minority::DEFAULT_PATIENCE_MS, Self::DEFAULT_ELECTION_MS)
     }
 }
 

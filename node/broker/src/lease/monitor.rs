@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mqtt::ReasonCode;
-use session::{Cause, Reason};
+use session::{Cause, Minority, Reason};
 
-use super::{LeaseGate, Minority, NO_QUORUM};
+use super::{LeaseGate, NO_QUORUM};
 use crate::connect::ConnectHandler;
 use crate::deliver::queue::SessionQueues;
 use crate::publish::Publisher;

@@ -7,7 +7,7 @@ use auth::{Ask, Effect, Membership, Subject};
 use mqtt::topic::{self, Delay, DelayError};
 use mqtt::{Message, Publication, ReasonCode};
 use session::Conn;
-use state::limits::{DelayedLimits, DelayedQuota};
+use state::limits::DelayPolicy;
 use state::{
     Command, DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, Delayed, DelayedChange, DelayedId, Incarnation, OwnRule,
     Sender,
@@ -24,26 +24,6 @@ use crate::observe::audit::Refusal;
 
 /// Messages that one command publishes. The rules are asked for each of them before.
 const DELIVERED_MAX: usize = 256;
-
-/// What a node's configuration allows of delayed messages.
-#[derive(Clone, Copy, Debug)]
-pub struct DelayPolicy {
-    pub limits: DelayedLimits,
-    pub quota: DelayedQuota,
-    pub max_delay_s: u32,
-}
-
-impl DelayPolicy {
-    /// Five years.
-    pub const DEFAULT_MAX_DELAY_S: u32 = 157_680_000;
-}
-
-impl Default for DelayPolicy {
-    fn default() -> Self {
-        let limits = DelayedLimits::default();
-        Self { limits, quota: DelayedQuota::new(limits, None, None), max_delay_s: Self::DEFAULT_MAX_DELAY_S }
-    }
-}
 
 /// Why a message cannot be delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

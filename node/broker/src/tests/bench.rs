@@ -18,13 +18,13 @@ use cluster::raft::{Abandoned, Applied, Done, Propose, Replica};
 use parking_lot::Mutex;
 use session::testing::{MemoryTransport, encoded, packets};
 use session::{Conn, Context, Flow, Inbound, Limits, batch_writes};
-use state::limits::DelayedLimits;
+use state::limits::{DelayPolicy, DelayedLimits};
 use state::{At, FEATURE_LEVEL, NodeInfo, NodeStatus, Outcome, Pack, State};
 use tokio::sync::watch;
 
 use super::*;
 use crate::leader::LeaderDuties;
-use crate::{Applier, BrokerConfig, DelayPolicy, FromPeers, Front, LeaseLossRules, NodeServices};
+use crate::{Applier, BrokerConfig, FromPeers, Front, LeaseLossRules, NodeServices};
 
 /// The term of all entries, unless a test says otherwise.
 pub const TERM: u64 = 1;

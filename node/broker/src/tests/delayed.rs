@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use auth::{Banned, Rules};
+use state::limits::DelayPolicy;
 use state::{Change, DelayedChange, FEATURE_LEVEL, Outcome, Unchanged};
 
 use super::bench::DELAYED_MAX;
 use super::*;
-use crate::DelayPolicy;
 use crate::leader::TICK_MS;
 
 const SECOND_MS: u64 = 1_000;

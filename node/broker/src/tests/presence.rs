@@ -5,12 +5,12 @@ use std::sync::Arc;
 use mqtt::{ForwardProperties, Will};
 use parking_lot::Mutex;
 use serde_json::Value;
-use session::Conn;
 use session::tap::Tap;
+use session::{Conn, ReplacedNotice};
 use state::{ConflictPolicy, FEATURE_LEVEL};
 
 use super::*;
-use crate::{LogInRules, ReplacedNotice};
+use crate::LogInRules;
 
 async fn start(nodes: u64) -> Bench {
     let mut bench = Bench::start(nodes).await;

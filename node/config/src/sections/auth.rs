@@ -3,11 +3,9 @@
 use std::path::PathBuf;
 
 use auth::scram::{ITERATIONS_DEFAULT, ITERATIONS_MAX, ITERATIONS_MIN};
-use auth::{CertificateName, ClientIds, Denied, LoginThrottle};
-use broker::{NoMatch, Permissions};
+use auth::{CertificateName, ClientIds, Denied, LoginThrottle, NoMatch};
 use util::settings::{range, section, zero_or};
 
-use crate::Config;
 use crate::value::AuthMethod;
 
 section! {
@@ -70,18 +68,6 @@ section! {
         /// Duration of an automatic ban, in seconds.
         #[applies(Reload)]
         ban_s: u32 = LoginThrottle::default().ban_s, range(1..=31_536_000);
-    }
-}
-
-impl From<&Config> for Permissions {
-    fn from(config: &Config) -> Self {
-        let auth = &config.auth;
-        let asks = auth.required
-            || auth.scram_users_file.is_some()
-            || config.auth_jwt.is_set()
-            || config.auth_http.url.is_some()
-            || config.auth_database.url.is_some();
-        Self { no_match: auth.no_match, asks }
     }
 }
 

@@ -1,10 +1,11 @@
 //! What the cluster does for clients that connect.
 
 use auth::{DeviceRule, SUBSCRIPTIONS_MAX, SubscriptionTemplate};
-use broker::{DevicesPerUser, LogInRules, NoticeTemplate, OnConflict, ReplacedNotice};
+use session::NoticeTemplate;
 use session::stamps::StampFilter;
-use state::ConflictPolicy;
 use util::settings::{SettingError, at_most, rule, section};
+
+use crate::value::{DevicesPerUser, OnConflict};
 
 /// Device rules are bounded, like subscriptions, because every CONNECT evaluates all of them.
 const DEVICE_RULES_MAX: usize = 256;
@@ -53,18 +54,4 @@ section! {
 
 fn topic_name(topic: &Option<NoticeTemplate>) -> Result<(), SettingError> {
     topic.as_ref().map_or(Ok(()), NoticeTemplate::is_topic).map_err(SettingError::invalid)
-}
-
-impl From<&ClientsConfig> for LogInRules {
-    fn from(config: &ClientsConfig) -> Self {
-        let payload = config.replaced_payload.clone();
-        Self {
-            devices: config.device_kinds.clone(),
-            conflict_policy: ConflictPolicy {
-                refuse: config.same_client_id == OnConflict::Refuse,
-                one_per_device: config.devices_per_user == DevicesPerUser::OnePerKind,
-            },
-            notice: config.replaced_topic.clone().map(|topic| ReplacedNotice { topic, payload }),
-        }
-    }
 }

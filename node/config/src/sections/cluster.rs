@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use auth::Password;
-use broker::{LeaseLossRules, Minority};
+use session::Minority;
 use util::settings::{HostPort, one_of, range, section};
 
 use super::loopback;
@@ -74,7 +74,7 @@ section! {
         minority: Minority = Minority::Qos0;
         /// How long CONNECT, SUBSCRIBE, UNSUBSCRIBE and QoS 1 and 2 PUBLISH packets wait for the node to
         /// regain its lease, in milliseconds. This rides out brief partitions.
-        lease_patience_ms: u64 = LeaseLossRules::DEFAULT_PATIENCE_MS, range(0..=60_000);
+        lease_patience_ms: u64 = Minority::DEFAULT_PATIENCE_MS, range(0..=60_000);
     }
 }
 

@@ -1,9 +1,8 @@
 //! What one client, one node and the cluster may use, `limits.*`.
 
-use broker::DelayPolicy;
 use session::Limits;
 use session::overload::Rate;
-use state::limits::QueueLimits;
+use state::limits::{DelayPolicy, QueueLimits};
 use util::settings::{AutoOr, auto_or, range, section, zero_or};
 
 /// Stalled handshakes, such as those of a hung authentication backend, cannot slow adaptive admission below this.

@@ -18,7 +18,7 @@ use tracing::{error, warn};
 use util::env;
 
 use super::{Ended, Node, session_limits};
-use crate::access::{Authenticators, access};
+use crate::access::{Authenticators, access, log_in_rules, permissions};
 use crate::error::StartError;
 use crate::formation::{join_secret, receive};
 use crate::listeners::offered;
@@ -70,7 +70,7 @@ impl Node {
                 cluster_config.lease_patience_ms,
                 config.worst_election_ms(),
             ),
-            permissions: (&*config).into(),
+            permissions: permissions(&config),
             delayed_limits: memory_budget(&config.limits).delayed,
             runtime: self.runtime.clone(),
         })
@@ -203,7 +203,7 @@ impl Node {
         let none = Authenticators::default();
         let (access, made) = access(&config, &member.broker, &seed, &self.runtime, &none).await?;
         *authenticators = made;
-        member.broker.log_ins.set_rules((&config.clients).into());
+        member.broker.log_ins.set_rules(log_in_rules(&config.clients));
         member.broker.overlap.set(config.mqtt.overlapping_subscriptions);
         member.broker.stamps.set_filters(config.clients.sender_stamps.clone());
         member.broker.presubscriptions.set_templates(config.clients.subscriptions.clone());

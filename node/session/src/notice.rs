@@ -7,9 +7,9 @@ use std::sync::Arc;
 use auth::Claim;
 use mqtt::topic::{is_reserved, valid_name};
 use mqtt::{Publication, QoS};
-use session::Conn;
-use util::env;
 use util::settings::written_setting;
+
+use crate::Conn;
 
 /// Text with placeholders, and with any byte as `\xNN`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -190,10 +190,10 @@ pub struct ReplacedNotice {
 
 impl ReplacedNotice {
     /// Closes a connection that another one has replaced, after this message.
-    pub(super) fn close(&self, conn: &Arc<Conn>, device: &str) {
+    pub fn close(&self, conn: &Arc<Conn>, device: &str, now_ms: u64) {
         let user = conn.principal().map_or("", |principal| &*principal.name);
         let claims = conn.principal().map_or(&[][..], |principal| &principal.claims);
-        let values = Values { client_id: conn.client(), user, device, claims, now_ms: env::wall_ms() };
+        let values = Values { client_id: conn.client(), user, device, claims, now_ms };
         let payload = self.payload.fill(&values);
         let topic = self.topic.topic(&values);
         let notice = topic.as_ref().map(|topic| Publication {
