@@ -84,7 +84,7 @@ fn variable(key: &str) -> String {
 
 fn load(environment: &[(String, String)]) -> (Result<Effective, ConfigError>, String) {
     let read = Config::read(None, environment.iter().cloned(), &[]);
-    let loaded = read.and_then(|effective| effective.check().map(|()| effective));
+    let loaded = read.and_then(|effective| server::check_config(&effective).map(|()| effective));
     let shown = match &loaded {
         Ok(effective) => format!("{effective:?} {:?}", effective.keys()),
         Err(error) => format!("{error} {error:?}"),

@@ -89,7 +89,7 @@ pub fn load(sources: &Sources) -> Result<Effective, Failure> {
 
 /// Checks that a node can start with it.
 pub fn check(effective: &Effective) -> Result<(), Failure> {
-    effective.check().map_err(wrong)
+    server::check_config(effective).map_err(wrong)
 }
 
 fn wrong(error: ConfigError) -> Failure {
@@ -104,7 +104,7 @@ fn show(sources: &Sources, with_origin: bool, format: Format) -> Result<(), Fail
         Format::Table => out::print(&as_file(&effective, with_origin))?,
         Format::Json => out::show(format, &ConfigKey::all(&effective), |_| String::new())?,
     }
-    effective.check().map_err(wrong)
+    check(&effective)
 }
 
 /// Formats a configuration file. Origins are comments, aligned within a section.

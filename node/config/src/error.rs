@@ -62,11 +62,11 @@ impl std::fmt::Display for Location {
 }
 
 impl Problem {
-    pub(super) fn new(place: Location, what: impl Into<String>) -> Self {
+    pub fn new(place: Location, what: impl Into<String>) -> Self {
         Self { place, what: what.into() }
     }
 
-    pub(super) fn in_file(path: &Path, line: usize, what: impl Into<String>) -> Self {
+    pub fn in_file(path: &Path, line: usize, what: impl Into<String>) -> Self {
         Self::new(Location::File { path: path.to_owned(), line }, what)
     }
 }

@@ -5,7 +5,6 @@
 // Unit tests run in real time and order their own tasks.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
-mod check;
 mod collection;
 mod error;
 mod listeners;
@@ -41,7 +40,6 @@ pub use token::load_token;
 pub use value::{AuthMethod, DevicesPerUser, LogFormat, OnConflict};
 
 use auth_backends::{DatabaseConfig, HttpAuthConfig, JwtConfig};
-use cluster::store::DataDir;
 use util::settings::{Applies, HostPort, Section};
 use util::text;
 
@@ -95,22 +93,8 @@ sections! {
 }
 
 impl Config {
-    /// Reads all sources and checks the result. `environment` is normally `std::env::vars()`;
-    /// only names that begin with `ROOKERY__` are looked at.
-    ///
-    /// # Errors
-    /// All problems of all sources at once; if there are none, all values that do not go together.
-    pub fn load(
-        file: Option<&Path>,
-        environment: impl Iterator<Item = (String, String)>,
-        assignments: &[String],
-    ) -> Result<Self, ConfigError> {
-        let effective = Self::read(file, environment, assignments)?;
-        effective.check()?;
-        Ok(effective.config().as_ref().clone())
-    }
-
     /// Reads all sources, and records where each value comes from. Does not check whether the values go together.
+    /// `environment` is normally `std::env::vars()`; only names that begin with `ROOKERY__` are looked at.
     ///
     /// # Errors
     /// All problems of all sources at once.
@@ -193,7 +177,7 @@ impl Config {
 
     /// The Unix socket on which the administrator reaches this node.
     pub fn api_socket(&self) -> PathBuf {
-        self.api.socket.clone().unwrap_or_else(|| DataDir::new(&self.node.data_dir).socket())
+        self.api.socket.clone().unwrap_or_else(|| ApiConfig::default_socket(&self.node.data_dir))
     }
 
     /// The peer address at which other nodes reach this one.

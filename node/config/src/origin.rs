@@ -1,14 +1,13 @@
 //! The effective configuration, and the source of each value.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use util::settings::{Applies, Section};
 
 use super::Config;
-use super::check::check;
-use super::error::{ConfigError, Location, Problem};
+use super::error::{ConfigError, Location};
 
 /// Where each key was last set, by dotted path; absent keys have their defaults.
 pub(super) type Origins = BTreeMap<String, Location>;
@@ -46,7 +45,7 @@ impl Sources {
     }
 }
 
-/// The combined sources. A node may refuse to start with them: see [`Self::check`].
+/// The combined sources. A node may refuse to start with them: see `server::check_config`.
 #[derive(Clone, Debug)]
 pub struct Effective {
     pub(super) config: Arc<Config>,
@@ -81,48 +80,6 @@ impl Effective {
     /// Whether any source sets a key that is about a cluster, even to its default.
     pub fn configures_cluster(&self) -> bool {
         CLUSTER_KEYS.iter().any(|key| self.origins.contains_key(*key))
-    }
-
-    /// Checks that a node can start with it. Blocks, since it reads the files that are named.
-    ///
-    /// # Errors
-    /// All values that do not go together.
-    pub fn check(&self) -> Result<(), ConfigError> {
-        self.check_except_files_in(&[])
-    }
-
-    /// As [`Self::check`], on a machine that lacks the directories `absent`: keys that name a file in one of them are
-    /// taken to be valid.
-    ///
-    /// # Errors
-    /// As [`Self::check`].
-    pub fn check_except_files_in(&self, absent: &[PathBuf]) -> Result<(), ConfigError> {
-        let keys = self.keys();
-        let path_of = |key: &EffectiveKey<'_>| {
-            PathBuf::from(key.value.as_deref().unwrap_or_default().trim_matches(['"', '\'']))
-        };
-        let is_absent = |key: &EffectiveKey<'_>| absent.iter().any(|dir| path_of(key).starts_with(dir));
-        let mut found = Vec::new();
-        check(&self.config, &mut found);
-        let mut problems = Vec::new();
-        for problem in found {
-            let Some(skipped) =
-                keys.iter().find(|key| is_absent(key) && key.path() == problem.place.to_string())
-            else {
-                problems.push(problem);
-                continue;
-            };
-            // Loading a section stops at its first unreadable file, so its other files have not been opened.
-            for key in keys.iter().filter(|key| key.section == skipped.section && key.name.ends_with("_file"))
-            {
-                let path = path_of(key);
-                if path != Path::new("") && !is_absent(key) && !path.exists() {
-                    let place = Location::KeyOf { section: key.section, key: key.name };
-                    problems.push(Problem::new(place, format!("{} does not exist", path.display())));
-                }
-            }
-        }
-        if problems.is_empty() { Ok(()) } else { Err(ConfigError { problems }) }
     }
 
     /// The effective configuration after a reload of `new`: see [`Config::reloaded`].

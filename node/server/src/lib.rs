@@ -39,7 +39,7 @@ pub mod traces;
 use std::path::Path;
 
 pub use allocator::Allocator;
-pub use configuration::{Configuration, LoadedConfig, Reload};
+pub use configuration::{Configuration, LoadedConfig, Reload, check_config, check_config_except_files_in};
 pub use descriptors::raise_limit as raise_descriptors;
 pub use disk::Disk;
 pub use error::StartError;

@@ -64,8 +64,7 @@ fn run_with_retries(command: &str, retry_on: &[u8], retry_for: Duration) -> Resu
 
 fn check(sources: &Sources, unmounted: &[PathBuf], auth: &Path) -> Result<(), Failure> {
     let effective = config::read(sources)?;
-    effective
-        .check_except_files_in(unmounted)
+    server::check_config_except_files_in(&effective, unmounted)
         .map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
     auth::check(auth)?;
     out::print("the configuration and the rules are valid\n")

@@ -5,7 +5,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use cluster::store::DataDir;
+use config::ApiConfig;
 use rustix::process::geteuid;
 use util::env;
 
@@ -41,7 +41,7 @@ pub fn sockets(api_port: u16) -> Vec<(u16, PathBuf)> {
         }
         let nodes = ports_in(&entry.path());
         if nodes.iter().any(|node| node.api == api_port) {
-            let socket = |node: &Ports| DataDir::new(entry.path().join(&node.name)).socket();
+            let socket = |node: &Ports| ApiConfig::default_socket(&entry.path().join(&node.name));
             sockets.extend(nodes.iter().map(|node| (node.api, socket(node))));
         }
     }

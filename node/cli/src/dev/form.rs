@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use api::{ClusterStatus, JoinRequest, JoinToken, TokenRequest};
-use cluster::store::DataDir;
+use config::ApiConfig;
 use serde_json::json;
 use util::env;
 
@@ -33,7 +33,7 @@ pub async fn form(nodes: &[Ports], folder: &Folder, timeout: Duration) -> Result
     let mut peers = Vec::with_capacity(nodes.len());
     for ports in nodes {
         // The socket needs no key, whatever the configuration says.
-        let socket = DataDir::new(folder.data_dir(&ports.name)).socket();
+        let socket = ApiConfig::default_socket(&folder.data_dir(&ports.name));
         let api = Api::new(format!("unix:{}", socket.display())).with_timeout(REQUEST);
         let status: ClusterStatus =
             until.answered(&ports.name, async || api.get("/api/v1/cluster").await).await?;

@@ -119,7 +119,7 @@ mod tests {
             let host: IpAddr = host.parse().expect("an address");
             let settings = of_node(&ports, Path::new("/data"), host, &read(&[], &[]));
             let effective = read(&[("ROOKERY__API__SOCKET", "/one")], &settings);
-            effective.check().expect("a node starts with it");
+            server::check_config(&effective).expect("a node starts with it");
             let config = effective.config();
             assert_eq!(config.listeners.tcp.bind.map(|bind| bind.to_string()).as_deref(), Some(tcp));
             assert_eq!(config.listeners.ws.bind.map(|bind| bind.to_string()).as_deref(), Some(ws));
@@ -152,7 +152,7 @@ mod tests {
         let secrets = tempfile::tempdir().expect("made");
         let allowed = |wished: &[(&str, &str)]| {
             let effective = read(wished, &of_flows(secrets.path(), &read(wished, &[])));
-            effective.check().expect("a node starts with it");
+            server::check_config(&effective).expect("a node starts with it");
             let config = effective.config();
             assert_eq!(config.flows.secrets_dir.as_deref(), Some(secrets.path()));
             config.flows.allowed_networks.iter().map(ToString::to_string).collect::<Vec<_>>()

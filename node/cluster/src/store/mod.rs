@@ -85,11 +85,6 @@ impl DataDir {
         self.0.join("queues")
     }
 
-    /// Default socket of the HTTP API for administrators of this machine.
-    pub fn socket(&self) -> PathBuf {
-        self.0.join("api.sock")
-    }
-
     /// Messages of flows with the guarantee of the node.
     pub fn flows(&self) -> PathBuf {
         self.0.join("flows")

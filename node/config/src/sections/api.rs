@@ -1,7 +1,7 @@
 //! Where operators and programs reach the node, `api.*`.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use auth::Password;
 use net::{RECORD_BYTES, TlsFiles};
@@ -36,6 +36,11 @@ section! {
 }
 
 impl ApiConfig {
+    /// The path of the admin socket unless `api.socket` is set.
+    pub fn default_socket(data_dir: &Path) -> PathBuf {
+        data_dir.join("api.sock")
+    }
+
     /// The files for TLS; `None` without TLS.
     pub fn tls_files(&self) -> Option<TlsFiles> {
         (self.cert_file.is_some() || self.key_file.is_some()).then(|| TlsFiles {

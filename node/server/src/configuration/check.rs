@@ -1,6 +1,8 @@
-//! Checks keys against each other before a node starts.
+//! Validates a configuration before a node starts or reloads: keys against each other, and each section against the
+//! component that will use it.
 
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
 use auth::{BadSetting, UserTable};
 use auth_backends::database::DatabaseAuthenticator;
@@ -9,15 +11,55 @@ use auth_backends::jwt::Jwt;
 use broker::telemetry;
 use cluster::peer::JoinSecret;
 use cluster::peer::lease::{LeaseTimes, SWEEP_MS};
+use config::{
+    AuthMethod, ClusterConfig, Config, ConfigError, Effective, EffectiveKey, Location, Problem, load_token,
+};
 use net::{Acceptor, Kind, TlsFileError};
-
-use super::error::{Location, Problem};
-use super::{AuthMethod, ClusterConfig, Config, load_token};
 
 /// Least difference between the longest and the shortest election timeout, milliseconds.
 const SPREAD_MS: u64 = 10;
 
-pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
+/// Checks that a node can start with this configuration. Blocks, since it reads the files that are named.
+///
+/// # Errors
+/// All values that do not go together.
+pub fn check_config(effective: &Effective) -> Result<(), ConfigError> {
+    check_config_except_files_in(effective, &[])
+}
+
+/// As [`check_config`], on a machine that lacks the directories `absent`: keys that name a file in one of them are
+/// taken to be valid.
+///
+/// # Errors
+/// As [`check_config`].
+pub fn check_config_except_files_in(effective: &Effective, absent: &[PathBuf]) -> Result<(), ConfigError> {
+    let keys = effective.keys();
+    let path_of = |key: &EffectiveKey<'_>| {
+        PathBuf::from(key.value.as_deref().unwrap_or_default().trim_matches(['"', '\'']))
+    };
+    let is_absent = |key: &EffectiveKey<'_>| absent.iter().any(|dir| path_of(key).starts_with(dir));
+    let mut found = Vec::new();
+    check(effective.config(), &mut found);
+    let mut problems = Vec::new();
+    for problem in found {
+        let Some(skipped) = keys.iter().find(|key| is_absent(key) && key.path() == problem.place.to_string())
+        else {
+            problems.push(problem);
+            continue;
+        };
+        // Loading a section stops at its first unreadable file, so its other files have not been opened.
+        for key in keys.iter().filter(|key| key.section == skipped.section && key.name.ends_with("_file")) {
+            let path = path_of(key);
+            if path != Path::new("") && !is_absent(key) && !path.exists() {
+                let place = Location::KeyOf { section: key.section, key: key.name };
+                problems.push(Problem::new(place, format!("{} does not exist", path.display())));
+            }
+        }
+    }
+    if problems.is_empty() { Ok(()) } else { Err(ConfigError { problems }) }
+}
+
+fn check(config: &Config, problems: &mut Vec<Problem>) {
     check_exposure(config, problems);
     check_api(config, problems);
     check_users(config, problems);

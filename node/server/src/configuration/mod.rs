@@ -1,6 +1,10 @@
 //! The configuration that a node runs with. Code reads it here whenever it needs a value. Only values that every packet
 //! needs have copies, which `reload.rs` replaces.
 
+mod check;
+#[cfg(test)]
+mod tests;
+
 use std::mem;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,6 +13,8 @@ use arc_swap::ArcSwap;
 use config::{Config, ConfigError, Effective, Sources};
 use parking_lot::Mutex;
 use util::env;
+
+pub use check::{check_config, check_config_except_files_in};
 
 use super::access::Authenticators;
 
@@ -73,10 +79,10 @@ impl Configuration {
     /// Everything that is wrong.
     pub(super) fn read(&self) -> Result<(Effective, Effective), ConfigError> {
         let read = self.sources.read()?;
-        read.check()?;
+        check_config(&read)?;
         let next = self.told.lock().in_force.reloaded(&read);
         // Old and new values may each be valid, but not together.
-        next.check().map_err(|error| error.until_restart())?;
+        check_config(&next).map_err(|error| error.until_restart())?;
         Ok((read, next))
     }
 
