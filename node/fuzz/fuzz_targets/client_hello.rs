@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| rookery::fuzzing::client_hello(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| rookery_fuzzing::client_hello(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| rookery::fuzzing::command(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| rookery_fuzzing::command(data));

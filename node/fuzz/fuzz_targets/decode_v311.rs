@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| rookery::fuzzing::decode_v311(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| rookery_fuzzing::decode_v311(data));

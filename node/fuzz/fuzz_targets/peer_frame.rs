@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| rookery::fuzzing::peer_frame(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| rookery_fuzzing::peer_frame(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| rookery::fuzzing::session_stream(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| rookery_fuzzing::session_stream(data));
