@@ -170,7 +170,7 @@ impl Replica for Applier {
         let known = node.state().cluster().node(node.me);
         let is_over = node.is_alive() || (epoch > 0 && known.is_some_and(|known| known.epoch >= epoch));
         // It takes a second to free a million sessions, which must not hold up what follows.
-        node.runtime.spawn(env::blocking(move || drop(old)));
+        env::spawn_on(&node.runtime, env::blocking(move || drop(old)));
         for (peer, epoch) in node.live_peers() {
             node.forwarder.peer_up(peer, epoch);
         }

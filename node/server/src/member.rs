@@ -85,7 +85,7 @@ impl Member {
     /// The data on disk cannot be used.
     pub async fn start(parts: Parts) -> Result<Arc<Self>, StartError> {
         let runtime = parts.runtime.clone();
-        let started = runtime.spawn(raft::scoped(Self::start_here(parts)));
+        let started = env::spawn_on(&runtime, raft::scoped(Self::start_here(parts)));
         started.await.map_err(|e| StartError::Runtime(std::io::Error::other(e)))?
     }
 
@@ -224,14 +224,17 @@ impl Member {
     /// here.
     pub fn start_epoch(self: &Arc<Self>) {
         let member = self.clone();
-        self.runtime.spawn(raft::scoped(async move {
-            let mut stop = member.stop.subscribe();
-            tokio::select! {
-                () = member.raft.rejoin().takes_part() => {}
-                _ = stop.wait_for(|stop| *stop) => return,
-            }
-            member.propose_epoch(Identity::take_epoch).await;
-        }));
+        env::spawn_on(
+            &self.runtime,
+            raft::scoped(async move {
+                let mut stop = member.stop.subscribe();
+                tokio::select! {
+                    () = member.raft.rejoin().takes_part() => {}
+                    _ = stop.wait_for(|stop| *stop) => return,
+                }
+                member.propose_epoch(Identity::take_epoch).await;
+            }),
+        );
     }
 
     /// Completes once the cluster uses the highest feature level that all members understand. Clients that are

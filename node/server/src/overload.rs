@@ -79,7 +79,7 @@ pub(super) fn watch(watched: Watched, runtime: &Handle, stop: watch::Receiver<bo
     // Metrics may be read before the first sample.
     watched.overload.resident_bytes.store(resident_bytes().unwrap_or(0), Ordering::Relaxed);
     let pulse = Arc::new(Pulse::new());
-    runtime.spawn(pulse.clone().beat(stop.clone()));
+    env::spawn_on(runtime, pulse.clone().beat(stop.clone()));
     let run = move || watched.run(&pulse, &stop);
     std::thread::Builder::new().name("overload".to_owned()).spawn(run).map(drop)
 }

@@ -9,13 +9,17 @@ mod pauses;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
+use tokio::runtime::Handle;
+use tokio::task::{JoinError, JoinHandle};
 use tokio::time::{Interval, MissedTickBehavior};
 
 pub use pauses::PauseWitnesses;
@@ -113,13 +117,21 @@ pub async fn until(moment: Option<Instant>) {
 }
 
 /// Starts a task on the current runtime.
+pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    spawn_on(&Handle::current(), future)
+}
+
+/// Starts a task on this runtime.
+///
+/// The future is boxed because tokio instantiates its task harness four times for each type of future, which
+/// dominates compile time.
 #[expect(clippy::disallowed_methods, reason = "this is the one place")]
-pub fn spawn<F>(future: F) -> tokio::task::JoinHandle<F::Output>
-where
-    F: Future + Send + 'static,
-    F::Output: Send + 'static,
-{
-    tokio::spawn(future)
+pub fn spawn_on<T: Send + 'static>(
+    runtime: &Handle,
+    future: impl Future<Output = T> + Send + 'static,
+) -> JoinHandle<T> {
+    let future: Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(future);
+    runtime.spawn(future)
 }
 
 /// Runs blocking work on a thread of its own; in a simulation, inline.
@@ -130,12 +142,17 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     if cfg!(feature = "simulation") {
         return work();
     }
-    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(done) => done,
+    match spawn_erased(Box::new(move || Box::new(work()))).await.map_err(JoinError::try_into_panic) {
+        Ok(done) => *done.downcast().expect("the task returns the output of `work`"),
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime stops, and drops whoever waits for this.
         Err(Err(_)) => std::future::pending().await,
     }
+}
+
+/// Not generic, so that all blocking work shares one instance of tokio's task harness.
+fn spawn_erased(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
+    tokio::task::spawn_blocking(work)
 }
 
 #[cfg(test)]

@@ -135,7 +135,7 @@ impl Keyring {
     /// Keys that are refreshed from `source`. `known` are used until the first refresh has ended.
     pub fn fetched(source: Source, known: Arc<KeySet>, pace: RefreshTimes, runtime: &Handle) -> Self {
         let shared = Arc::new(Shared::new(known, pace));
-        let task = runtime.spawn(refresh(shared.clone(), source));
+        let task = env::spawn_on(runtime, refresh(shared.clone(), source));
         Self { shared, refresher: Some(task.abort_handle()) }
     }
 

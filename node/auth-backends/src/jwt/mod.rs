@@ -137,7 +137,7 @@ impl Jwt {
 
     fn judge_later(&self, login: &Arc<Login>, judge: Judge, refresh: Option<Refresh>) {
         let (shared, login) = (self.shared.clone(), login.clone());
-        self.runtime.spawn(async move {
+        env::spawn_on(&self.runtime, async move {
             if let Some(refresh) = refresh {
                 refresh.ended().await;
             }

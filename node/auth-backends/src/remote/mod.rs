@@ -140,7 +140,7 @@ impl Dispatcher {
             Lookup::Joined => {}
             Lookup::First(place) => {
                 let mut flight = PendingRequest { dispatcher: self.clone(), tag, verdict: None };
-                self.runtime.spawn(async move { flight.run(place, request).await });
+                env::spawn_on(&self.runtime, async move { flight.run(place, request).await });
             }
         }
     }

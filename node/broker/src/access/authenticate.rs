@@ -130,7 +130,7 @@ impl Authentication {
         self.note_refused(conn, &login.client_id, login.username.as_deref(), failure);
         let (delay_ms, ban) = access.failed(login, &failure, env::boot_ms());
         let (node, conn) = (self.acl.node.clone(), conn.clone());
-        self.acl.node.runtime.spawn(async move {
+        env::spawn_on(&self.acl.node.runtime, async move {
             if let Some((banned, for_ms)) = ban {
                 let reason = "too many failed log-ins".into();
                 let change = Change::Ban { banned, reason, for_ms: Some(for_ms) };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use state::limits::{LOAD_BYTES, WhenFull};
 use state::{Address, Advance, Command, ConsumerId, Evictor, Loaded, RecordSource as _, Size};
+use util::env;
 
 use super::Backlogs;
 use super::properties::message_at;
@@ -24,7 +25,7 @@ impl Backlogs {
             return;
         }
         let this = self.clone();
-        self.node.runtime.spawn(async move {
+        env::spawn_on(&self.node.runtime, async move {
             this.fill_while_room(&consumer).await;
             this.filling.lock().remove(&consumer);
             // A call between the last check and the removal was ignored.

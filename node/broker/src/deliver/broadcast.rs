@@ -119,11 +119,14 @@ impl Dispatcher {
         };
         if !has_worker {
             let this = self.clone();
-            self.node.runtime.spawn(env::blocking(move || {
-                while let Some(job) = this.broadcasts.next() {
-                    this.run_job(job);
-                }
-            }));
+            env::spawn_on(
+                &self.node.runtime,
+                env::blocking(move || {
+                    while let Some(job) = this.broadcasts.next() {
+                        this.run_job(job);
+                    }
+                }),
+            );
         }
     }
 

@@ -7,6 +7,7 @@ use mqtt::{QoS, ReasonCode};
 use parking_lot::Mutex;
 use session::{Cause, Conn};
 use state::{Command, ConsumerId, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq, Stored, StoredPage};
+use util::env;
 
 use super::progress::{Progress, SessionProgress};
 use crate::access::Acl;
@@ -94,7 +95,7 @@ impl SessionQueues {
         let room = conn.deliveries().room(QoS::AtLeastOnce) as usize + 1;
         let addresses = self.node.state().sessions().to_load(client, incarnation, from, room);
         let (this, conn) = (self.clone(), conn.clone());
-        self.node.runtime.spawn(async move {
+        env::spawn_on(&self.node.runtime, async move {
             let loaded = this.backlogs.load(addresses).await;
             this.loading.lock().remove(&conn.id());
             session::batch_writes(|| this.deliver_with(&conn, &loaded));

@@ -18,6 +18,7 @@ use state::shared::{key_of, key_of_node};
 use state::{Change, Command, Epoch, LOGINS_LEVEL, NodeId, QueueMemory, State};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
+use util::env;
 use util::sharded::{ReadGuard, ShardedRwLock, WriteGuard};
 
 use self::clients::Clients;
@@ -194,6 +195,6 @@ impl LocalNode {
 
     /// Runs `work` as a task of its own; never, once the node is stopped.
     pub(crate) fn spawn(&self, work: impl FnOnce() + Send + 'static) {
-        self.runtime.spawn(async move { session::batch_writes(work) });
+        env::spawn_on(&self.runtime, async move { session::batch_writes(work) });
     }
 }

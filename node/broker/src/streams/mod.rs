@@ -254,7 +254,7 @@ impl Streams {
         }
         let stream = self.get(parsed.name).ok().filter(|_| !conn.is_persistent());
         let place = stream.map(|stream| stream.place(parsed.start.unwrap_or(start), env::wall_ms()));
-        self.node.runtime.spawn(Replay::run(self.clone(), reader, place, is_resumed));
+        env::spawn_on(&self.node.runtime, Replay::run(self.clone(), reader, place, is_resumed));
     }
 
     /// Ends one subscription of the connection, or all.

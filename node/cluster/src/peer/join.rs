@@ -104,7 +104,7 @@ pub async fn join(token: &JoinToken, me: &Member, runtime: &Handle) -> Result<Jo
 async fn ask(token: &JoinToken, me: &Member, runtime: &Handle, seed: &str) -> Result<Joined, JoinError> {
     let dialled = {
         let (token, seed) = (token.clone(), seed.to_owned());
-        runtime.spawn(async move { dial(&token, &seed).await }).await
+        env::spawn_on(runtime, async move { dial(&token, &seed).await }).await
     };
     let channel = dialled.map_err(|e| JoinError::Unreachable(e.to_string()))??;
     let key = token.signing_key();

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use state::{LogIndex, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use util::env;
 
 use super::answers::Answers;
 use super::{ChangeError, Consensus, NodeConfig, Status, scoped};
@@ -50,7 +51,7 @@ impl Group {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        self.runtime.spawn(scoped(future)).await.map_err(|_| ChangeError::Stopped)
+        env::spawn_on(&self.runtime, scoped(future)).await.map_err(|_| ChangeError::Stopped)
     }
 }
 

@@ -164,7 +164,7 @@ impl Node {
         let replica = machine.replica();
         let raft_config = Arc::new(consensus_config(&config, incomplete.is_some())?);
         if let Some(folder) = config.incoming_dir.clone() {
-            let cleaned = runtime.spawn(async move { transfer::clean(&folder).await });
+            let cleaned = env::spawn_on(&runtime, async move { transfer::clean(&folder).await });
             let cleaned = cleaned.await.map_err(|_| StartError::Runtime)?;
             cleaned.map_err(|e| StartError::Storage(e.to_string()))?;
         }
@@ -172,11 +172,13 @@ impl Node {
         let answers = Arc::new(Answers::default());
         let network = Network::new(channels.clone(), heard.clone(), answers.clone());
         let (growth, applied) = (machine.growth(), machine.applied_changes());
-        let raft = runtime
-            .spawn(scoped(async move { Consensus::new(me, raft_config, network, log, machine).await }))
-            .await
-            .map_err(|_| StartError::Runtime)?
-            .map_err(|e| StartError::Storage(e.to_string()))?;
+        let raft = env::spawn_on(
+            &runtime,
+            scoped(async move { Consensus::new(me, raft_config, network, log, machine).await }),
+        )
+        .await
+        .map_err(|_| StartError::Runtime)?
+        .map_err(|e| StartError::Storage(e.to_string()))?;
         let seen = Arc::new(SeenMembers::default());
         let compaction =
             tasks::Compaction { least_bytes: config.snapshot_log_bytes, kept_bytes: config.kept_log_bytes };
@@ -218,11 +220,11 @@ impl Node {
         let changes =
             tasks::publish_changes(raft.clone(), channels.clone(), seen, route_sender, leader_sender);
         let tasks = Mutex::new(vec![
-            runtime.spawn(scoped(changes)),
-            runtime.spawn(scoped(periodic)),
-            runtime.spawn(scoped(proposer.clone().run(raft, channels, route.clone()))),
-            runtime.spawn(scoped(discovery::run(Arc::downgrade(&discovery)))),
-            runtime.spawn(scoped(rejoin::run(Arc::downgrade(&rejoin)))),
+            env::spawn_on(&runtime, scoped(changes)),
+            env::spawn_on(&runtime, scoped(periodic)),
+            env::spawn_on(&runtime, scoped(proposer.clone().run(raft, channels, route.clone()))),
+            env::spawn_on(&runtime, scoped(discovery::run(Arc::downgrade(&discovery)))),
+            env::spawn_on(&runtime, scoped(rejoin::run(Arc::downgrade(&rejoin)))),
         ]);
         Ok(Self(Arc::new(Inner {
             group,

@@ -109,7 +109,7 @@ impl Search {
         let asked = Sought { seeker: me.clone(), seeds: seeds.clone() };
         let answers = seeds.iter().map(|seed| {
             let (secret, asked, seed) = (self.secret.clone(), asked.clone(), seed.clone());
-            let asking = self.node.runtime().spawn(async move {
+            let asking = env::spawn_on(self.node.runtime(), async move {
                 let answer = Answer::of(&seed, peer::seek(&secret, &asked, &seed).await, &asked.seeker);
                 (seed, answer)
             });
@@ -140,7 +140,7 @@ impl Search {
                 Box::pin(std::future::ready(answer))
             }),
         ));
-        self.node.formation.set_answering(self.node.runtime().spawn(async move {
+        self.node.formation.set_answering(env::spawn_on(self.node.runtime(), async move {
             let served = match TcpListener::from_std(listener) {
                 Ok(listener) => {
                     let incoming = peer::incoming(listener, keyring);

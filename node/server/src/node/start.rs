@@ -90,7 +90,7 @@ impl Node {
         let paused = self.formation.peers_paused.subscribe();
         // Set this before another member can ask for it.
         member.raft.set_trouble(self.trouble());
-        self.runtime.spawn(async move {
+        env::spawn_on(&self.runtime, async move {
             // The peer listener stays open until Raft has stopped.
             let stopped = async move {
                 let _ = stopping.wait_for(|stop| *stop).await;
@@ -102,22 +102,20 @@ impl Node {
         });
         member.start_epoch();
         let (on, stop) = (self.dir.root().to_owned(), self.lifecycle.stopping());
-        self.runtime.spawn(disk::watch(self.clone(), on, written, member.clone(), stop));
-        self.runtime.spawn(reach::watch(
-            self.monitors.reach.clone(),
-            member.clone(),
-            self.lifecycle.stopping(),
-        ));
-        self.runtime.spawn(remember_peers(member.clone(), self.identity.clone()));
-        self.runtime.spawn(traces::share(
-            self.monitors.traces.clone(),
-            member.clone(),
-            self.lifecycle.stopping(),
-        ));
-        self.runtime.spawn(self.clone().notice_removal(member.clone()));
-        self.runtime.spawn(client_id_conflicts::log(self.clone(), member.clone()));
-        self.runtime.spawn(self.clone().notice_failure(member.clone()));
-        self.runtime.spawn(self.clone().notice_twin(member.clone()));
+        env::spawn_on(&self.runtime, disk::watch(self.clone(), on, written, member.clone(), stop));
+        env::spawn_on(
+            &self.runtime,
+            reach::watch(self.monitors.reach.clone(), member.clone(), self.lifecycle.stopping()),
+        );
+        env::spawn_on(&self.runtime, remember_peers(member.clone(), self.identity.clone()));
+        env::spawn_on(
+            &self.runtime,
+            traces::share(self.monitors.traces.clone(), member.clone(), self.lifecycle.stopping()),
+        );
+        env::spawn_on(&self.runtime, self.clone().notice_removal(member.clone()));
+        env::spawn_on(&self.runtime, client_id_conflicts::log(self.clone(), member.clone()));
+        env::spawn_on(&self.runtime, self.clone().notice_failure(member.clone()));
+        env::spawn_on(&self.runtime, self.clone().notice_twin(member.clone()));
         let node = self.clone();
         let serving = member.clone();
         env::spawn(async move {

@@ -52,7 +52,7 @@ impl Traces {
             let dir = dir.clone();
             move || Writer::open(dir, tracer, Box::new(disk_is_short))
         };
-        runtime.spawn(async move { keep(env::blocking(open).await, asked).await });
+        env::spawn_on(runtime, async move { keep(env::blocking(open).await, asked).await });
         Arc::new(Self { dir, asks })
     }
 
