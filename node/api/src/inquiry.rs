@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use cluster::peer::Answerer;
+use futures::future::{BoxFuture, join_all};
 use mqtt::ReasonCode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -227,23 +229,10 @@ pub(super) async fn ask<T: DeserializeOwned>(
     whom: impl IntoIterator<Item = NodeId>,
     question: &Question,
 ) -> (Vec<(NodeId, T)>, Vec<NodeId>) {
-    let asked = whom.into_iter().map(|id| async move {
-        let answer = if id == node.id() {
-            let answer = answer(node.clone(), question.clone()).await;
-            answer.and_then(|json| {
-                serde_json::from_slice(&json).map_err(|error| Status::internal(error.to_string()))
-            })
-        } else {
-            tokio::select! {
-                answer = member.channels.inquire(id, question) => answer,
-                () = member.broker.node.gone(id) => Err(Status::unavailable("the node is down")),
-            }
-        };
-        (id, answer)
-    });
     let (mut answers, mut unanswered) = (Vec::new(), Vec::new());
-    for (id, answer) in futures::future::join_all(asked).await {
-        match answer {
+    for (id, json) in ask_for_json(node, member, whom.into_iter().collect(), question).await {
+        let malformed = |error: serde_json::Error| Status::data_loss(error.to_string());
+        match json.and_then(|json| serde_json::from_slice(&json).map_err(malformed)) {
             Ok(answer) => answers.push((id, answer)),
             Err(status) => {
                 tracing::debug!("node {id:016x} did not answer a question: {status}");
@@ -252,4 +241,24 @@ pub(super) async fn ask<T: DeserializeOwned>(
         }
     }
     (answers, unanswered)
+}
+
+/// The part of [`ask`] that is the same for all types of answers. Boxed, so that it is compiled only once.
+fn ask_for_json<'a>(
+    node: &'a Arc<Node>,
+    member: &'a Member,
+    nodes: Vec<NodeId>,
+    question: &'a Question,
+) -> BoxFuture<'a, Vec<(NodeId, Result<Bytes, Status>)>> {
+    Box::pin(join_all(nodes.into_iter().map(move |id| async move {
+        let json = if id == node.id() {
+            answer(node.clone(), question.clone()).await.map(Bytes::from)
+        } else {
+            tokio::select! {
+                json = member.channels.inquire(id, question) => json,
+                () = member.broker.node.gone(id) => Err(Status::unavailable("the node is down")),
+            }
+        };
+        (id, json)
+    })))
 }

@@ -8,9 +8,11 @@ use axum::Json;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
 use util::{env, text};
 
 use super::ErrorKind;
@@ -136,11 +138,17 @@ pub(super) fn check_bounds<T: PartialOrd + Display>(
 }
 
 /// Completes a change even if the caller disconnects.
-pub(super) async fn run_to_completion<T: Send + 'static>(
+///
+/// Not an `async fn`, whose future would contain `change`: the compiler would prove it `Send` again in every handler.
+pub(super) fn run_to_completion<T: Send + 'static>(
     change: impl Future<Output = Result<T, ApiError>> + Send + 'static,
-) -> Reply<T> {
-    let ended = env::spawn(change).await;
-    ended.unwrap_or_else(|_| Err(ApiError::new(ErrorKind::Unavailable, "the node is stopping"))).map(Json)
+) -> impl Future<Output = Reply<T>> {
+    let change: BoxFuture<'static, _> = Box::pin(change);
+    // A channel instead of the join handle, which would instantiate tokio's task harness for every `T`.
+    let (sender, result) = oneshot::channel();
+    env::spawn(async move { drop(sender.send(change.await)) });
+    let stopping = |_| Err(ApiError::new(ErrorKind::Unavailable, "the node is stopping"));
+    async move { result.await.unwrap_or_else(stopping).map(Json) }
 }
 
 #[cfg(test)]

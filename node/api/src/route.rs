@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use auth::Role;
-use axum::extract::DefaultBodyLimit;
+use axum::extract::{DefaultBodyLimit, Request};
 use axum::handler::Handler;
 use axum::http::Method;
+use axum::response::Response;
 use axum::routing::MethodRouter;
+use futures::future::BoxFuture;
 use server::Node;
 
 use super::ErrorKind;
@@ -43,12 +45,29 @@ impl Route {
     }
 }
 
+/// A handler behind a trait object, so that axum's routing and service layers are compiled once instead of per route.
+#[derive(Clone)]
+struct ErasedHandler(Arc<dyn Fn(Request, Arc<Node>) -> BoxFuture<'static, Response> + Send + Sync>);
+
+impl ErasedHandler {
+    fn new<T>(handler: impl Handler<T, Arc<Node>, Future = BoxFuture<'static, Response>>) -> Self {
+        Self(Arc::new(move |request, node| handler.clone().call(request, node)))
+    }
+}
+
+impl Handler<(), Arc<Node>> for ErasedHandler {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, node: Arc<Node>) -> Self::Future {
+        (self.0)(request, node)
+    }
+}
+
 macro_rules! methods {
     ($($name:ident $method:ident),*) => {$(
         pub(super) fn $name<H, T, I>(role: Option<Role>, path: &'static str, handler: H) -> Route
         where
-            H: Handler<T, Arc<Node>> + Signature<I>,
-            T: 'static,
+            H: Handler<T, Arc<Node>, Future = BoxFuture<'static, Response>> + Signature<I>,
         {
             Route {
                 method: Method::$method,
@@ -56,7 +75,7 @@ macro_rules! methods {
                 role,
                 id: "",
                 summary: "",
-                handler: axum::routing::$name(handler),
+                handler: axum::routing::$name(ErasedHandler::new(handler)),
                 describe: H::describe,
                 fails: &[],
             }

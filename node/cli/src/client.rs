@@ -10,7 +10,7 @@ use api::{ErrorBody, ErrorKind, Readiness};
 use auth::BadSetting;
 use axum::body::{Body, BodyDataStream, to_bytes};
 use bytes::{Bytes, BytesMut};
-use futures::{StreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, stream};
 use http::{Method, Request, StatusCode, header};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -126,6 +126,18 @@ impl Api {
     }
 
     async fn json<T: DeserializeOwned>(&self, method: Method, path: &str, body: Body) -> Result<T, Failure> {
+        let (way, status, bytes) = self.call(method, path, body).boxed().await?;
+        serde_json::from_slice(&bytes).map_err(|_| way.unexpected_response(status))
+    }
+
+    /// Returns a successful response and the node that sent it. Not generic, and boxed by its caller, so that it is
+    /// compiled once instead of per response type.
+    async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Body,
+    ) -> Result<(&NodeEndpoint, StatusCode, Vec<u8>), Failure> {
         let way = self.node().await;
         if way.endpoint.stands_in && method != Method::GET && changes_one_node(path) {
             let meant = self.given.endpoint.address();
@@ -136,7 +148,7 @@ impl Api {
         }
         let (status, bytes) = self.send(way, method, path, body).await?;
         if status.is_success() {
-            return serde_json::from_slice(&bytes).map_err(|_| way.unexpected_response(status));
+            return Ok((way, status, bytes));
         }
         Err(self.failure(way, status, &bytes))
     }

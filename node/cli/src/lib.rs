@@ -45,6 +45,8 @@ pub mod verbs;
 #[cfg(test)]
 mod reference;
 
+use std::pin::Pin;
+
 pub use args::Cli;
 pub use exit::{Exit, Failure};
 
@@ -103,5 +105,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
 
 /// Commands that only wait need one thread.
 fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    // As a trait object, so that the scheduler is compiled once instead of per command.
+    let command: Pin<Box<dyn Future<Output = _>>> = Box::pin(command);
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(command)
 }

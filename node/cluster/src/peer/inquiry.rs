@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use rookery_proto::inquiry::inquiry_client::InquiryClient;
 use rookery_proto::inquiry::inquiry_server::{Inquiry, InquiryServer};
 use rookery_proto::inquiry::{Answer, Question};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use state::NodeId;
 use tonic::{Request, Response, Status};
 
@@ -38,22 +38,17 @@ impl Inquiry for Handler {
 }
 
 impl Channels {
-    /// Asks another member.
+    /// Asks another member, and returns its answer as JSON.
     ///
     /// # Errors
-    /// There is no answer, or it is malformed.
-    pub async fn inquire<T: DeserializeOwned>(
-        &self,
-        node: NodeId,
-        question: &impl Serialize,
-    ) -> Result<T, Status> {
+    /// There is no answer.
+    pub async fn inquire(&self, node: NodeId, question: &impl Serialize) -> Result<Bytes, Status> {
         let json = serde_json::to_vec(question).map_err(|error| Status::internal(error.to_string()))?;
         let channel = self.bulk(node).ok_or_else(|| Status::unavailable("its address is unknown"))?;
         let mut client = InquiryClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let asked = client.ask(Question { json: json.into() });
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, asked).await;
         let answer = answer.map_err(|_| Status::deadline_exceeded("timed out"))??;
-        let json = answer.into_inner().json;
-        serde_json::from_slice(&json).map_err(|error| Status::data_loss(error.to_string()))
+        Ok(answer.into_inner().json)
     }
 }
