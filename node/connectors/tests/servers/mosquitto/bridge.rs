@@ -1,7 +1,7 @@
 //! A flow up and a flow down on the same topics.
 
-use crate::proxy::Proxy;
-use crate::{Mosquitto, context, deliver, items, large_items, numbers, open_lane, open_source, read, target};
+use super::proxy::Proxy;
+use super::{Mosquitto, context, deliver, items, large_items, numbers, open_lane, open_source, read, target};
 
 #[tokio::test]
 async fn messages_do_not_echo() {

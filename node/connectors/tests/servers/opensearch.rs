@@ -1,7 +1,5 @@
 //! The OpenSearch action against a real server. It starts slowly, so one test runs all cases.
 
-#![allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs")]
-
 use std::sync::Arc;
 
 use rookery_connectors::{Action, Context, Item, Outcome, Reach, Report, Target, connector};

@@ -1,7 +1,5 @@
 //! Flows to mosquitto, a broker of others. Without the program the tests say so and pass, unless `ROOKERY_TEST_SERVERS=1`.
 
-#![allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs")]
-
 mod action;
 mod bridge;
 mod proxy;

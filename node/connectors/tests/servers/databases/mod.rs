@@ -1,8 +1,6 @@
 //! Rows into real PostgreSQL, MariaDB and MySQL. A product that is not installed is left out, unless
 //! `ROOKERY_TEST_SERVERS` is set.
 
-#![allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs")]
-
 mod encryption;
 mod failures;
 mod outcomes;

@@ -1,7 +1,5 @@
 //! Kafka targets and sources against Apache Kafka. A broker takes seconds to start, so each test has many cases.
 
-#![allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs")]
-
 mod action;
 mod security;
 mod source;

@@ -20,7 +20,7 @@ pub async fn arrive(server: &Server) {
     statements_of_users_run(server).await;
 }
 
-/// `cargo test --release -p rookery-connectors --test databases -- --ignored --nocapture`
+/// `cargo test --release -p rookery-connectors --test servers databases -- --ignored --nocapture`
 #[tokio::test]
 #[ignore = "microbenchmarks: prints measurements"]
 async fn rows_per_second() {

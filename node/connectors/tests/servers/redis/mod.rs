@@ -1,7 +1,5 @@
 //! The Redis action and source, against real servers.
 
-#![allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs")]
-
 mod action;
 mod link;
 mod recovery;
@@ -146,7 +144,7 @@ async fn retry<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T 
     }
 }
 
-/// `cargo test --release -p rookery-connectors --test redis speed -- --ignored --nocapture`
+/// `cargo test --release -p rookery-connectors --test servers redis::speed -- --ignored --nocapture`
 #[tokio::test]
 #[ignore = "microbenchmarks: prints measurements"]
 async fn speed() {

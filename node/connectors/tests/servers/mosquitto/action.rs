@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use mqtt::ForwardProperties;
 use rookery_connectors::{Outcome, Report};
 
-use crate::proxy::Proxy;
-use crate::{Mosquitto, context, deliver, items, numbers, open_lane, target};
+use super::proxy::Proxy;
+use super::{Mosquitto, context, deliver, items, numbers, open_lane, target};
 
 #[tokio::test]
 async fn rows_arrive_in_order_with_each_version_and_qos() {

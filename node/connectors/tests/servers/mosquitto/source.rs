@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use rookery_connectors::{Action, Context, Secrets};
 
-use crate::proxy::Proxy;
-use crate::{Mosquitto, context, deliver, items, large_items, open_lane, open_source, read, target, until};
+use super::proxy::Proxy;
+use super::{Mosquitto, context, deliver, items, large_items, open_lane, open_source, read, target, until};
 
 #[tokio::test]
 async fn a_topic_goes_on_where_it_was_with_the_next_node() {

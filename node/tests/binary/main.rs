@@ -1,0 +1,5 @@
+//! Tests of the `rookery` binary that need no cluster. They are one program to link only once.
+
+mod cli;
+mod dependencies;
+mod secrets;
