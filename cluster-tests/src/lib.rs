@@ -19,8 +19,6 @@ pub mod peers;
 pub mod proxy;
 pub mod reconnect;
 pub mod report;
-#[cfg(feature = "simulation")]
-pub mod sim;
 pub mod tls;
 pub mod tools;
 pub mod traffic;

@@ -6,7 +6,6 @@
 //! threads) it is the system's monotonic clock.
 
 mod pauses;
-#[cfg(feature = "simulation")]
 pub mod simulated;
 
 use std::any::Any;
@@ -38,44 +37,32 @@ pub fn now() -> Instant {
 /// Milliseconds on a clock that never goes back and keeps running while the machine is suspended. Comparable
 /// only on this machine and within one boot. Leases use it: a node that slept through its lease must know
 /// when it wakes up. It may stand still while a virtual machine is paused; see [`PauseWitnesses`].
-#[cfg(not(feature = "simulation"))]
 pub fn boot_ms() -> u64 {
+    if cfg!(feature = "simulation") {
+        return simulated::boot_ms();
+    }
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     u64::try_from(now.tv_sec).unwrap_or(0) * 1000 + u64::try_from(now.tv_nsec).unwrap_or(0) / 1_000_000
 }
 
-/// Milliseconds on the simulated machine's clock.
-#[cfg(feature = "simulation")]
-pub fn boot_ms() -> u64 {
-    simulated::boot_ms()
-}
-
 /// Milliseconds of wall time since the Unix epoch. Only for what leaves the node (token expiry,
 /// timestamps) or spans its restarts (how long all nodes were down); never for measuring a duration.
-#[cfg(not(feature = "simulation"))]
 #[expect(clippy::disallowed_methods, reason = "this is the one place")]
 pub fn wall_ms() -> u64 {
+    if cfg!(feature = "simulation") {
+        return simulated::wall_ms();
+    }
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |d| d.as_millis() as u64)
 }
 
 /// The boot of the machine that [`boot_ms`] counts from; `None` if the system does not tell. Reads a kernel
 /// file.
-#[cfg(not(feature = "simulation"))]
 pub fn boot_id() -> Option<u128> {
+    if cfg!(feature = "simulation") {
+        return Some(simulated::BOOT_ID);
+    }
     let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     uuid::Uuid::parse_str(text.trim()).ok().map(|id| id.as_u128())
-}
-
-/// The one boot of a simulated machine.
-#[cfg(feature = "simulation")]
-pub fn boot_id() -> Option<u128> {
-    Some(1)
-}
-
-/// Wall time that begins with the simulation.
-#[cfg(feature = "simulation")]
-pub fn wall_ms() -> u64 {
-    1_800_000_000_000 + boot_ms()
 }
 
 /// Fixes this thread's randomness, for a simulation that must replay from a seed.

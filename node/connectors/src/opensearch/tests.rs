@@ -1,5 +1,5 @@
 //! Requests, and responses that a server without the security plugin or under no load does not give. All other cases
-//! run against a real server, in `tests/opensearch.rs`.
+//! run against a real server, in `tests/servers/opensearch.rs`.
 
 use serde_json::json;
 

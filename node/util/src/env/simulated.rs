@@ -10,6 +10,8 @@ use tokio::runtime::{Handle, Id};
 
 /// What a clock shows when the simulation begins: the machine has been up for a day.
 const ORIGIN_MS: u64 = 86_400_000;
+/// A simulated machine boots once.
+pub(super) const BOOT_ID: u128 = 1;
 /// The rate of an accurate clock.
 const RIGHT_PERMILLE: u64 = 1000;
 
@@ -89,4 +91,9 @@ pub(super) fn boot_ms() -> u64 {
     let here = Handle::try_current().map(|here| here.id()).ok();
     let own = here.and_then(|id| CLOCKS.with_borrow(|all| all.get(&id).cloned()));
     own.map_or_else(|| ORIGIN_MS + NOW_MS.get(), |clock| clock.now_ms())
+}
+
+/// Wall time that begins with the simulation.
+pub(super) fn wall_ms() -> u64 {
+    1_800_000_000_000 + boot_ms()
 }

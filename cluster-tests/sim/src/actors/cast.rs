@@ -1,0 +1,264 @@
+//! All clients and topics of the simulation.
+
+use crate::credentials;
+use crate::history::MessageId;
+use cluster_tests::mqtt::Options;
+
+/// Who makes a client's subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// The client, with SUBSCRIBE.
+    Client,
+    /// The server at CONNECT, because the client's credentials name it.
+    Connect,
+    /// The server, while [`GROUP_USER`] is in a group.
+    Group,
+}
+
+impl Source {
+    /// Adds the credentials that give a client this subscription.
+    pub fn log_in(self, options: Options, filter: &str, qos: u8) -> Options {
+        match self {
+            Self::Client => options,
+            Self::Connect => credentials::with_subscription(options, filter, qos),
+            Self::Group => options.user(GROUP_USER, "any"),
+        }
+    }
+}
+
+/// A client with a persistent session and one subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Subscriber {
+    /// Several hosts may compete for one client id.
+    pub host: &'static str,
+    pub client_id: &'static str,
+    pub filter: &'static str,
+    pub qos: u8,
+    pub source: Source,
+    /// It also publishes, so that the test notices if it can do so after losing its client id.
+    pub publishes: bool,
+    /// It disconnects and reconnects on its own.
+    pub restless: bool,
+    /// It disconnects once it has subscribed, and returns when it is recalled.
+    pub absent: bool,
+}
+
+/// The filter for most messages.
+pub const FILTER: &str = "t/#";
+pub const WILL_FILTER: &str = "w/#";
+pub const SHARED_FILTER: &str = "$share/g/s/#";
+/// The filter for messages that are sent directly between nodes, without the log.
+pub const DIRECT_FILTER: &str = "c/#";
+/// The topic among them whose messages go through the log at times.
+pub const PASSING_FILTER: &str = "c/pub-d";
+pub const EXPIRY_FILTER: &str = "e/#";
+
+const fn subscriber(
+    host: &'static str,
+    client_id: &'static str,
+    filter: &'static str,
+    qos: u8,
+) -> Subscriber {
+    Subscriber {
+        host,
+        client_id,
+        filter,
+        qos,
+        source: Source::Client,
+        publishes: false,
+        restless: true,
+        absent: false,
+    }
+}
+
+/// Subscribed all the time, at QoS 1.
+pub const ONE: Subscriber = subscriber("sub-one", "one", FILTER, 1);
+/// Subscribed all the time, at QoS 2.
+pub const TWO: Subscriber = subscriber("sub-two", "two", FILTER, 2);
+/// Its backlog holds every message below `t/` until the end of the run. It shares the host of [`ONE`].
+pub const ABSENTEE: Subscriber = Subscriber { absent: true, ..subscriber(ONE.host, "absentee", FILTER, 1) };
+/// Two clients with the same id.
+pub const TWINS: [Subscriber; 2] = [
+    Subscriber { publishes: true, ..subscriber("twin-a", "twin", FILTER, 1) },
+    Subscriber { publishes: true, ..subscriber("twin-b", "twin", FILTER, 1) },
+];
+/// Counts the wills, at QoS 2. Disconnects only because of faults.
+pub const WITNESS: Subscriber =
+    Subscriber { restless: false, ..subscriber("witness", "witness", WILL_FILTER, 2) };
+
+/// Publishers at QoS 1 below `t/`, each with a clean session and several messages in flight.
+pub const QOS1_PUBLISHERS: [&str; 2] = ["pub-a", "pub-b"];
+/// The one of them whose messages are retained.
+pub const RETAINING_PUBLISHER: &str = "pub-b";
+/// Publishers at QoS 2 below `t/`, each with a persistent session and one message in flight.
+pub const QOS2_PUBLISHERS: [&str; 2] = ["pub-x", "pub-y"];
+/// Publishers at QoS 1 below `c/`, each with a clean session and several messages in flight. The messages of the second
+/// one go through the log while [`PASSING`] has a session, and directly once that has expired.
+pub const DIRECT_PUBLISHERS: [&str; 2] = ["pub-c", "pub-d"];
+/// Publishers below `s/`, at QoS 1 and at QoS 2.
+pub const SHARED_PUBLISHERS: [&str; 2] = ["pub-s", "pub-z"];
+/// Publishes messages below `e/` at QoS 1 that expire after [`MESSAGE_EXPIRY_S`].
+pub const EXPIRING_PUBLISHER: &str = "pub-e";
+pub const MESSAGE_EXPIRY_S: u32 = 1;
+
+/// Two clients with the same id, [`RIVAL`], and clean sessions. They publish below `r/`, where nobody subscribes.
+pub const RIVALS: [&str; 2] = ["rival-a", "rival-b"];
+pub const RIVAL: &str = "rival";
+
+/// Reads retained messages.
+pub const READER: &str = "reader";
+/// Clients with a will below `w/`.
+pub const WILL_CLIENTS: [&str; 3] = ["mortal-a", "mortal-b", "mortal-c"];
+/// Members of the share group: the first with a persistent session, the others with clean ones.
+pub const MEMBERS: [&str; 3] = ["member-p", "member-a", "member-b"];
+/// Clean subscribers and their filters. Messages to "watch-d" go through the log while [`LAPSING`] has a session, and
+/// directly once that has expired.
+pub const WATCHERS: [(&str, &str); 6] = [
+    ("watch-a", FILTER),
+    ("watch-b", "t/pub-a"),
+    ("watch-c", "t/+"),
+    ("watch-d", EXPIRY_FILTER),
+    ("watch-e", DIRECT_FILTER),
+    ("watch-f", PASSING_FILTER),
+];
+/// Subscribes to [`EXPIRY_FILTER`]; its session expires after [`SESSION_EXPIRY_S`].
+pub const LAPSING: &str = "lapsing";
+pub const SESSION_EXPIRY_S: u32 = 3;
+/// Subscribes to [`PASSING_FILTER`] with a session that expires too.
+pub const PASSING: &str = "passing";
+
+/// Publishes at QoS 1 below `h/`, more messages than the queue of [`HOARDER`] holds.
+pub const FLOODING_PUBLISHER: &str = "pub-h";
+pub const FLOOD_FILTER: &str = "h/#";
+/// A persistent session whose client is offline most of the time.
+pub const HOARDER: &str = "hoarder";
+
+/// The start of the client ids of devices, and how many devices start at a time.
+pub const DEVICE_PREFIX: &str = "device-";
+pub const DEVICES: usize = 3;
+
+/// Clients with birth messages and wills below `b/`. The index is their QoS.
+pub const EDGES: [&str; 2] = ["edge-0", "edge-1"];
+/// A clean subscriber, so that birth messages are sent directly while wills go through the log.
+pub const EDGE_WATCHER: &str = "edge-watcher";
+pub const EDGE_FILTER: &str = "b/#";
+
+/// The client id and the user name that `$presence` reports on.
+pub const ROAMER: &str = "roamer";
+pub const PRESENCE_FILTERS: [&str; 2] = ["$presence/clients/roamer", "$presence/users/roamer"];
+/// Gets every change of the client's presence.
+pub const PRESENCE_LOG: Subscriber = subscriber("presence", "presence-log", PRESENCE_FILTERS[0], 1);
+/// A clean subscriber of either filter.
+pub const PRESENCE_WATCHER: &str = "presence-watcher";
+
+/// The user that joins and leaves groups, and the subscription of these groups.
+pub const GROUP_USER: &str = "ann";
+pub const GROUP_FILTER: &str = "t/pub-a";
+/// The user's clients: a persistent session and a clean one.
+pub const GROUP_SESSION: Subscriber =
+    Subscriber { source: Source::Group, ..subscriber("groups", "ann-session", GROUP_FILTER, 1) };
+pub const GROUP_WATCHER: &str = "ann-clean";
+
+/// Publishes delayed messages below `l/` at QoS 2, with a persistent session.
+pub const DELAYING_PUBLISHER: &str = "pub-l";
+/// Counts them, at QoS 2. Disconnects only because of faults.
+pub const DELAYED_SUBSCRIBER: Subscriber =
+    Subscriber { restless: false, ..subscriber("delayed", "sub-delayed", "l/#", 2) };
+
+/// The queue of a flow. Nodes read it, so it has no host.
+pub const FLOW: Subscriber = subscriber("", "$flow/archive", FILTER, 1);
+
+/// A stream, and what its readers may ask for.
+#[derive(Clone, Copy)]
+pub struct StreamSpec {
+    pub name: &'static str,
+    /// The stream's own filters.
+    pub records: [&'static str; 2],
+    /// The filters of readers. Each matches only a part of the stream.
+    pub filters: &'static [&'static str],
+}
+
+/// Keeps everything. It shares the records of `t/pub-a` with the backlogs of sessions.
+pub const ARCHIVE: StreamSpec = StreamSpec {
+    name: "archive",
+    records: ["f/#", "t/pub-a"],
+    filters: &["f/pub-f", "t/pub-a", "f/#", "t/+"],
+};
+/// Has a small byte limit. It shares records with [`ARCHIVE`] and with the work queue.
+pub const RECENT: StreamSpec =
+    StreamSpec { name: "recent", records: ["f/#", JOB_FILTER], filters: &["j/pub-j", "f/+"] };
+pub const STREAMS: [StreamSpec; 2] = [ARCHIVE, RECENT];
+/// Publishes below `f/` at QoS 2, with a persistent session.
+pub const STREAM_PUBLISHER: &str = "pub-f";
+pub const CLEAN_READERS: [&str; 2] = ["stream-a", "stream-b"];
+pub const PERSISTENT_READERS: [&str; 2] = ["stream-p", "stream-q"];
+
+pub const WORK_QUEUE: &str = "jobs";
+pub const JOB_FILTER: &str = "j/#";
+pub const JOB_ATTEMPTS: u32 = 3;
+pub const ACK_TIMEOUT_MS: u64 = 500;
+/// Publishes jobs at QoS 1.
+pub const JOB_PUBLISHER: &str = "pub-j";
+pub const WORKER_FILTER: &str = "$queue/jobs";
+pub const CLEAN_WORKERS: [&str; 2] = ["worker-a", "worker-b"];
+pub const PERSISTENT_WORKER: &str = "worker-p";
+/// Declares the streams and the work queue.
+pub const SINK_OPERATOR: &str = "sink-operator";
+
+/// Whether every worker rejects this job.
+pub fn is_poison(job: MessageId) -> bool {
+    job.number % 25 == 7
+}
+
+/// The delay of a message of [`DELAYING_PUBLISHER`], seconds.
+pub fn delay_s(number: u64) -> u64 {
+    1 + number % 4
+}
+
+/// The names of all publishers.
+const PUBLISHERS: [&[&str]; 11] = [
+    &[DELAYING_PUBLISHER, STREAM_PUBLISHER, JOB_PUBLISHER],
+    &EDGES,
+    &[FLOODING_PUBLISHER],
+    &QOS1_PUBLISHERS,
+    &DIRECT_PUBLISHERS,
+    &QOS2_PUBLISHERS,
+    &SHARED_PUBLISHERS,
+    &[EXPIRING_PUBLISHER],
+    &WILL_CLIENTS,
+    &["twin-a", "twin-b"],
+    &RIVALS,
+];
+
+/// Finds a publisher by name.
+pub fn publisher(name: &str) -> Option<&'static str> {
+    PUBLISHERS.iter().flat_map(|group| group.iter()).find(|known| **known == name).copied()
+}
+
+/// The topic of a publisher; no other client uses it.
+pub fn topic_of(publisher: &str) -> String {
+    let below = match publisher {
+        EXPIRING_PUBLISHER => "e",
+        FLOODING_PUBLISHER => "h",
+        DELAYING_PUBLISHER => "l",
+        STREAM_PUBLISHER => "f",
+        JOB_PUBLISHER => "j",
+        p if EDGES.contains(&p) => "b",
+        p if DIRECT_PUBLISHERS.contains(&p) => "c",
+        p if SHARED_PUBLISHERS.contains(&p) => "s",
+        p if WILL_CLIENTS.contains(&p) => "w",
+        p if RIVALS.contains(&p) => "r",
+        _ => "t",
+    };
+    format!("{below}/{publisher}")
+}
+
+/// Whether a filter matches the publisher's topic.
+pub fn matches(filter: &str, publisher: &str) -> bool {
+    let topic = topic_of(publisher);
+    let filter = filter.strip_prefix("$share/g/").unwrap_or(filter);
+    match filter.strip_suffix('#').or_else(|| filter.strip_suffix('+')) {
+        Some(prefix) => topic.starts_with(prefix),
+        None => topic == filter,
+    }
+}

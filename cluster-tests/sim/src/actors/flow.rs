@@ -1,0 +1,54 @@
+//! The worker of a flow with the guarantee `cluster`. It runs on every node and reads the flow's queue through the same
+//! interface as a real worker, whose sinks need sockets and files. The history is its sink.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker::{Broker, CONSUMER_PREFIX};
+use flows::{Cluster, Routing};
+use server::flows::{Queues, wait_until_routed};
+use state::{Change, FLOWS_LEVEL};
+use util::env;
+
+use super::cast::FLOW;
+use crate::history::{Event, History, MessageId};
+
+const BATCH_MAX: usize = 64;
+const BATCH_BYTES: usize = 1 << 20;
+const QUEUE_BYTES: u64 = 1 << 30;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The longest time that the sink takes for a batch, milliseconds.
+const SINK_MAX_MS: u64 = 400;
+
+/// Runs until the node crashes.
+pub async fn run(broker: Arc<Broker>, history: History) {
+    let name = FLOW.client_id.strip_prefix(CONSUMER_PREFIX).expect("the client id of a flow");
+    let (queues, filters) = (Queues::new(&broker, QUEUE_BYTES), vec![FLOW.filter.into()]);
+    queues.route(name, Routing { filters: filters.clone(), affinity: None });
+    tokio::spawn(queues.clone().reconcile());
+    while broker.state().settings().flow(name).is_none() {
+        if broker.state().cluster().feature_level() >= FLOWS_LEVEL {
+            // Only its existence matters. Another node may be first.
+            let set = Change::SetFlow { name: name.into(), text: "{}".into(), expected: Some(0) };
+            let _ = broker.node.change_settings(set).await;
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    let mut queue = queues.open(name);
+    while !wait_until_routed(&broker, name, &filters).await {
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    history.without_connection(FLOW.client_id, Event::Subscribed { filter: FLOW.filter });
+    loop {
+        let Some(batch) = queue.next(BATCH_MAX, BATCH_BYTES).await else { continue };
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_millis(env::random_below(SINK_MAX_MS))) => {}
+            () = queue.lost() => continue,
+        }
+        for waiting in &batch {
+            let message = MessageId::parse(&waiting.arrival.message.payload).expect("a simulated message");
+            history.without_connection(FLOW.client_id, Event::Consumed { message, id: waiting.id });
+        }
+        queue.done(batch.len()).await;
+    }
+}
