@@ -72,6 +72,16 @@ pub fn say(text: &str) {
     let _ = writeln!(io::stderr().lock(), "{text}");
 }
 
+/// Warns that the speed of `what` is not representative, if this is a debug build.
+pub fn warn_if_unoptimized(what: &str) {
+    if cfg!(debug_assertions) {
+        say(&format!(
+            "warning: this build is not optimized, so {what} many times slower: \
+             use `cargo run --release` or `cargo install` to measure performance"
+        ));
+    }
+}
+
 /// What was removed.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Removed<T> {

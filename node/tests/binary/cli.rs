@@ -45,6 +45,8 @@ struct Dev {
     process: Child,
     /// The dashboard's URL, as printed.
     url: String,
+    /// What it printed to stderr until it was ready.
+    banner: Vec<String>,
 }
 
 impl Dev {
@@ -56,11 +58,12 @@ impl Dev {
             .stderr(Stdio::piped())
             .spawn()
             .expect("it runs");
-        let mut dev = Self { process, url: String::new() };
+        let mut dev = Self { process, url: String::new(), banner: Vec::new() };
         let lines = BufReader::new(dev.process.stderr.as_mut().expect("piped")).lines().map_while(Result::ok);
         let banner: Vec<_> = lines.take_while(|line| !line.contains("Ctrl-C")).collect();
         let url = banner.iter().find_map(|line| line.strip_prefix("Dashboard: "));
         dev.url.push_str(url.unwrap_or_else(|| panic!("no dashboard in {banner:#?}")));
+        dev.banner = banner;
         dev
     }
 }
@@ -80,6 +83,15 @@ fn dev_prints_the_url_of_the_dashboard() {
     write!(stream, "GET / HTTP/1.0\r\nHost: {address}\r\nAccept: text/html\r\n\r\n").expect("sent");
     let response = std::io::read_to_string(stream).expect("a response");
     assert!(response.contains("<html"), "{response}");
+}
+
+#[test]
+fn dev_and_bench_warn_only_in_an_unoptimized_build() {
+    const WARNING: &str = "this build is not optimized";
+    let dev = Dev::start(&[]).banner.join("\n");
+    assert_eq!(dev.contains(WARNING), cfg!(debug_assertions), "{dev}");
+    let bench = rookery(&["mqtt", "bench", "pub", "--api", &free_address()]);
+    assert_eq!(stderr(&bench).contains(WARNING), cfg!(debug_assertions), "{}", stderr(&bench));
 }
 
 #[test]

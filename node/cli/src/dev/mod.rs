@@ -79,6 +79,7 @@ struct Cluster {
 impl Cluster {
     /// Returns only after a failure.
     async fn run(&mut self, format: Format) -> Result<(), Failure> {
+        out::warn_if_unoptimized("the nodes are");
         out::say(&format!("data and logs are in {}", self.folder.path().display()));
         for index in 0..self.nodes.len() {
             self.start(index)?;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use crate::{BadTarget, Connector, Context, Options, Source};
 
-const WHY: &str = "this build has no Kafka support: use a release, or build with the cargo feature `kafka`";
+const WHY: &str = "this build has no Kafka support: rebuild without `--no-default-features`, as in \
+                   `cargo run --release -- dev`, which needs make and Perl";
 
 pub fn connector(_: Options, _: &str, _: Option<&[&str]>) -> Result<Box<dyn Connector>, BadTarget> {
     Err(BadTarget::url(WHY))

@@ -35,6 +35,7 @@ const NUMBER: &str = "%i";
 
 pub async fn run(args: BenchArgs, format: Format) -> Result<(), Failure> {
     check(&args)?;
+    out::warn_if_unoptimized("the load generator is");
     let (_, nodes) = nodes(&args.api, &args.mqtt, &args.tls).await?;
     let common = Common {
         nodes,
