@@ -1,36 +1,60 @@
 //! A minimal HTTP client for the tests.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
+
+use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Status and body of a GET.
 pub fn get(address: SocketAddr, path: &str) -> io::Result<(u16, String)> {
-    request("GET", address, path)
+    request("GET", address, path, "")
 }
 
 /// Status and body of a DELETE.
 pub fn delete(address: SocketAddr, path: &str) -> io::Result<(u16, String)> {
-    request("DELETE", address, path)
+    request("DELETE", address, path, "")
 }
 
 /// Status and body of a PUT of JSON.
 pub fn put(address: SocketAddr, path: &str, body: &str) -> io::Result<(u16, String)> {
-    exchange("PUT", address, path, body)
+    request("PUT", address, path, body)
 }
 
 /// Status and body of a POST of JSON.
 pub fn post(address: SocketAddr, path: &str, body: &str) -> io::Result<(u16, String)> {
-    exchange("POST", address, path, body)
+    request("POST", address, path, body)
 }
 
-fn request(method: &str, address: SocketAddr, path: &str) -> io::Result<(u16, String)> {
-    exchange(method, address, path, "")
+/// The JSON body of a GET that must succeed.
+#[track_caller]
+pub fn document(address: SocketAddr, path: &str) -> Value {
+    json(get(address, path))
 }
 
-fn exchange(method: &str, address: SocketAddr, path: &str, body: &str) -> io::Result<(u16, String)> {
+/// The JSON body of a response.
+///
+/// # Panics
+/// When the request failed, the status is not 200, or the body is not JSON.
+#[track_caller]
+pub fn json(response: io::Result<(u16, String)>) -> Value {
+    let (status, body) = response.expect("a response");
+    assert_eq!(status, 200, "{body}");
+    serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body}"))
+}
+
+/// Status and body of a request. `body` is JSON or empty.
+pub fn request(method: &str, address: SocketAddr, path: &str, body: &str) -> io::Result<(u16, String)> {
+    let response = io::read_to_string(send(method, address, path, body)?)?;
+    let status = response.split(' ').nth(1).and_then(|code| code.parse().ok());
+    let body = response.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
+    status.zip(body).ok_or_else(|| io::Error::other(format!("not HTTP: {response:?}")))
+}
+
+/// Sends a request and returns the connection, so that the caller can read a streamed response.
+pub fn send(method: &str, address: SocketAddr, path: &str, body: &str) -> io::Result<TcpStream> {
     let mut tcp = TcpStream::connect_timeout(&address, TIMEOUT)?;
     tcp.set_read_timeout(Some(TIMEOUT))?;
     tcp.set_write_timeout(Some(TIMEOUT))?;
@@ -41,11 +65,7 @@ fn exchange(method: &str, address: SocketAddr, path: &str, body: &str) -> io::Re
         format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len())
     };
     tcp.write_all(format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{content}\r\n{body}").as_bytes())?;
-    let mut answer = String::new();
-    tcp.read_to_string(&mut answer)?;
-    let status = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
-    let body = answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
-    status.zip(body).ok_or_else(|| io::Error::other(format!("not HTTP: {answer:?}")))
+    Ok(tcp)
 }
 
 /// The sum of all samples of a metric in a Prometheus exposition; `None` without samples. `wanted` is its name,

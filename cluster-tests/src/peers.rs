@@ -21,19 +21,9 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 use crate::cluster::Cluster;
-use crate::http;
+use crate::http::document;
 
 const PATIENCE: Duration = Duration::from_secs(5);
-
-/// Reads a JSON document from the API at `api`.
-///
-/// # Panics
-/// When the API does not answer with JSON.
-pub fn document(api: SocketAddr, path: &str) -> Value {
-    let (status, body) = http::get(api, path).expect("the API answers");
-    assert_eq!(status, 200, "{path}: {body}");
-    serde_json::from_str(&body).expect("JSON")
-}
 
 fn runtime() -> Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime")

@@ -80,9 +80,7 @@ pub fn run(args: &Args) -> Failures {
 }
 
 fn get(cluster: &Cluster, path: &str) -> Value {
-    let (status, body) = http::get(cluster.api(1), &format!("/api/v1/{path}")).expect("the API answers");
-    assert_eq!(status, 200, "{path}: {body}");
-    serde_json::from_str(&body).expect("JSON")
+    http::document(cluster.api(1), &format!("/api/v1/{path}"))
 }
 
 /// A counter of the first flow; `None` without flows.

@@ -12,7 +12,6 @@ use cluster_tests::cluster::{Cluster, CommandOutput, signal};
 use cluster_tests::mqtt::{Client, Error, Options};
 use cluster_tests::wait::eventually;
 use cluster_tests::{fresh, http};
-use serde_json::Value;
 
 use super::this_machine::{Running, command, on_a_machine, run};
 
@@ -69,9 +68,7 @@ fn done(said: &CommandOutput) {
 
 /// The cluster id of a node, and whether the node formed the cluster on its own.
 fn cluster_of(api: SocketAddr) -> (String, bool) {
-    let (code, text) = http::get(api, "/api/v1/cluster").expect("an answer");
-    assert_eq!(code, 200, "{text}");
-    let status: Value = serde_json::from_str(&text).expect("JSON");
+    let status = http::document(api, "/api/v1/cluster");
     (status["cluster_id"].as_str().unwrap_or_default().to_owned(), status["alone"] == true)
 }
 

@@ -3,9 +3,9 @@
 use cluster_tests::backlog::{Backlog, MIB, TIMEOUT, connect, resume, short_log, stored_bytes};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::fresh;
+use cluster_tests::http::document;
 use cluster_tests::login::QUOTA_EXCEEDED;
 use cluster_tests::mqtt::{Client, Error, Options};
-use cluster_tests::peers::document;
 use cluster_tests::wait::eventually;
 
 use crate::dashboard::wait_for_alarm;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use cluster_tests::cluster::{Cluster, CommandOutput, cli, rookery};
-use cluster_tests::peers::document;
+use cluster_tests::http::document;
 use serde_json::Value;
 
 fn text(path: &Path) -> &str {

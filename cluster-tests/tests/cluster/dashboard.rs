@@ -1,11 +1,11 @@
 //! What the dashboard asks for: any node answers for all, and tells soon that one has died.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::Cluster;
-use cluster_tests::http;
+use cluster_tests::http::{self, document as get};
 use cluster_tests::mqtt::{Client, Options, Prop, Transport, prop};
 use cluster_tests::wait::eventually;
 use serde_json::{Value, json};
@@ -15,18 +15,10 @@ const SEEN: Duration = Duration::from_secs(20);
 /// A dead node is shown as such within this time.
 const DEATH_SEEN: Duration = Duration::from_secs(3);
 
-#[track_caller]
-fn get(api: SocketAddr, path: &str) -> Value {
-    let (status, body) = http::get(api, path).expect("an answer");
-    assert_eq!(status, 200, "{path}: {body}");
-    serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body}"))
-}
-
 /// The events of `GET /api/v1/live`.
 fn watch(api: SocketAddr) -> impl Iterator<Item = Value> {
-    let mut tcp = TcpStream::connect(api).expect("listens");
+    let tcp = http::send("GET", api, "/api/v1/live", "").expect("sent");
     tcp.set_read_timeout(Some(SEEN)).expect("a time-out");
-    write!(tcp, "GET /api/v1/live HTTP/1.0\r\nHost: {api}\r\n\r\n").expect("sent");
     let lines = BufReader::new(tcp).lines().map(|line| line.expect("the stream goes on"));
     lines.filter_map(|line| Some(serde_json::from_str(line.strip_prefix("data: ")?).expect("JSON")))
 }

@@ -6,20 +6,14 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::{Cluster, PATIENT, cli};
+use cluster_tests::fresh;
+use cluster_tests::http::{self, json as call};
 use cluster_tests::mqtt::{Client, Options, Prop, Props, prop};
 use cluster_tests::wait::{eventually, pass};
-use cluster_tests::{fresh, http};
 use serde_json::{Value, json};
 
 /// Time for a message that is due to arrive.
 const COMES: Duration = Duration::from_secs(60);
-
-#[track_caller]
-fn call(answer: Result<(u16, String), impl std::fmt::Debug>) -> Value {
-    let (status, body) = answer.expect("an answer");
-    assert_eq!(status, 200, "{body}");
-    serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body}"))
-}
 
 fn waiting(api: SocketAddr) -> Vec<String> {
     let page = call(http::get(api, "/api/v1/delayed"));

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, JOIN_SECRET, binary, cli};
+use cluster_tests::http::document;
 use cluster_tests::mqtt::{Client, Options};
-use cluster_tests::peers::document;
 use cluster_tests::wait::eventually;
 use cluster_tests::{fresh, http};
 use serde_json::Value;

@@ -34,9 +34,8 @@ fn put(cluster: &Cluster, path: &str, body: &Value) {
 
 /// The client's IP address in the API.
 fn shown_ip(cluster: &Cluster, client_id: &str) -> String {
-    let (_, body) = http::get(cluster.api(1), &format!("/api/v1/clients/{client_id}")).expect("a response");
-    let client: Value = serde_json::from_str(&body).expect("JSON");
-    let address: SocketAddr = client["address"].as_str().expect(&body).parse().expect("an address");
+    let client = http::document(cluster.api(1), &format!("/api/v1/clients/{client_id}"));
+    let address: SocketAddr = client["address"].as_str().expect("an address").parse().expect("an address");
     address.ip().to_string()
 }
 

@@ -95,9 +95,7 @@ fn memory(cluster: &mut Cluster, node: usize) -> usize {
 }
 
 fn term(cluster: &Cluster) -> u64 {
-    let (_, body) = http::get(cluster.api(1), "/api/v1/cluster").expect("the API answers");
-    let status: serde_json::Value = serde_json::from_str(&body).expect("JSON");
-    status["term"].as_u64().expect("a term")
+    http::document(cluster.api(1), "/api/v1/cluster")["term"].as_u64().expect("a term")
 }
 
 /// Waits until the cluster has recorded all acknowledgements of the client.

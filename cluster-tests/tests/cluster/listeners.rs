@@ -13,16 +13,12 @@ use serde_json::{Value, json};
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn get(cluster: &Cluster, path: &str) -> Value {
-    let (status, body) = http::get(cluster.api(1), path).expect("a response");
-    assert_eq!(status, 200, "{body}");
-    serde_json::from_str(&body).expect("JSON")
+    http::document(cluster.api(1), path)
 }
 
 fn reload(cluster: &mut Cluster) -> Value {
     cluster.node(1).write_config();
-    let (status, body) = http::post(cluster.api(1), "/api/v1/config/reload", "").expect("a response");
-    assert_eq!(status, 200, "{body}");
-    serde_json::from_str(&body).expect("JSON")
+    http::json(http::post(cluster.api(1), "/api/v1/config/reload", ""))
 }
 
 #[test]

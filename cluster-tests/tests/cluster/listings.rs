@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::cli::run_json;
 use cluster_tests::cluster::{Cluster, CommandOutput, PATIENT};
+use cluster_tests::fresh;
+use cluster_tests::http::{self, document as get};
 use cluster_tests::load::Sessions;
 use cluster_tests::mqtt::{Client, Error, Options};
 use cluster_tests::report::quantile;
 use cluster_tests::wait::eventually;
-use cluster_tests::{fresh, http};
 use serde_json::{Value, json};
 
 /// Time for changes by clients to be visible on all nodes.
@@ -38,13 +39,6 @@ fn done(said: &CommandOutput) -> Value {
 #[track_caller]
 fn ask(cluster: &Cluster, node: usize, args: &str) -> Value {
     done(&run_json(cluster.api(node), &args.split(' ').collect::<Vec<_>>(), ""))
-}
-
-#[track_caller]
-fn get(api: SocketAddr, path: &str) -> Value {
-    let (status, body) = http::get(api, path).expect("an answer");
-    assert_eq!(status, 200, "{path}: {body}");
-    serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body}"))
 }
 
 /// One field of each item, sorted.

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, CommandOutput, cli};
 use cluster_tests::fresh;
+use cluster_tests::http::document;
 use cluster_tests::mqtt::{Client, Options};
-use cluster_tests::peers::{Stolen, call_without_certificate, document, keys_file};
+use cluster_tests::peers::{Stolen, call_without_certificate, keys_file};
 use cluster_tests::traffic::{Collector, Traffic};
 use cluster_tests::wait::eventually;
 use serde_json::Value;

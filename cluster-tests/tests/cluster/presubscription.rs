@@ -13,16 +13,8 @@ const SOON: Duration = Duration::from_secs(20);
 /// Sends a request to a node's API, and returns its answer.
 #[track_caller]
 fn ask(cluster: &Cluster, node: usize, method: &str, path: &str, body: &Value) -> Value {
-    let (api, body) = (cluster.api(node), body.to_string());
-    let answered = match method {
-        "GET" => http::get(api, path),
-        "PUT" => http::put(api, path, &body),
-        "DELETE" => http::delete(api, path),
-        _ => http::post(api, path, &body),
-    };
-    let (status, answer) = answered.expect("an answer");
-    assert_eq!(status, 200, "{method} {path}: {answer}");
-    serde_json::from_str(&answer).expect("JSON")
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    http::json(http::request(method, cluster.api(node), path, &body))
 }
 
 fn publisher(cluster: &Cluster, node: usize) -> Client {

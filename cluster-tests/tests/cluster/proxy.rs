@@ -38,10 +38,8 @@ fn behind_a_proxy(toml: &str) -> Cluster {
 
 /// The client's address as the API shows it.
 fn shown_address(cluster: &Cluster, client_id: &str) -> String {
-    let (status, body) = http::get(cluster.api(1), &format!("/api/v1/clients/{client_id}")).expect("answers");
-    assert_eq!(status, 200, "{body}");
-    let (_, rest) = body.split_once("\"address\":\"").unwrap_or_else(|| panic!("no address in {body}"));
-    rest.split('"').next().expect("an end").to_owned()
+    let client = http::document(cluster.api(1), &format!("/api/v1/clients/{client_id}"));
+    client["address"].as_str().unwrap_or_else(|| panic!("no address in {client}")).to_owned()
 }
 
 /// Everything that is received until the connection is closed.

@@ -25,9 +25,7 @@ pub fn put(api: SocketAddr, path: &str, body: &Value) {
 
 #[track_caller]
 pub fn get(api: SocketAddr, path: &str) -> Value {
-    let (status, answer) = http::get(api, &format!("/api/v1/{path}")).expect("an answer");
-    assert_eq!(status, 200, "{path}: {answer}");
-    serde_json::from_str(&answer).expect("JSON")
+    http::document(api, &format!("/api/v1/{path}"))
 }
 
 /// The last user property with this name.

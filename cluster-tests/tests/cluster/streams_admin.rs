@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use cluster_tests::cluster::cli::{self, run_json};
 use cluster_tests::cluster::{Cluster, PATIENT, rookery};
-use cluster_tests::http;
+use cluster_tests::http::{self, document};
 use cluster_tests::mqtt::{Client, Options};
-use cluster_tests::peers::document;
 use cluster_tests::wait::eventually;
 use serde_json::{Value, json};
 
