@@ -23,6 +23,7 @@ pub mod tls;
 pub mod tools;
 pub mod traffic;
 pub mod websocket;
+pub mod worker;
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

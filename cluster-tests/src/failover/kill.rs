@@ -4,10 +4,12 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::figures::{Figure, Figures};
-use super::probe::{Probe, Sink, granted};
+use super::probe::{Answers, granted, probe, sink};
 use super::queue::Waiting;
 use super::wills::Wills;
 use crate::cluster::Cluster;
+use crate::mqtt::{Client, Options};
+use crate::worker::Worker;
 use crate::{fresh, wait};
 
 /// Longer than every promised time. Waits that overlap this window after the kill are attributed to it; the normal
@@ -19,12 +21,12 @@ pub fn measure(cluster: &mut Cluster, victim: usize, figures: &mut Figures) {
     let (dead, [one, two]) = (cluster.mqtt(victim), [cluster.mqtt(others[0]), cluster.mqtt(others[1])]);
     let prefix = fresh("kill");
     let mut sinks = vec![
-        Sink::start(dead, &format!("{prefix}/durable-dead"), true),
-        Sink::start(dead, &format!("{prefix}/direct-dead"), false),
+        sink(dead, &format!("{prefix}/durable-dead"), true),
+        sink(dead, &format!("{prefix}/direct-dead"), false),
     ];
     for (number, node) in [one, two].into_iter().enumerate() {
-        sinks.push(Sink::start(node, &format!("{prefix}/durable/{number}"), true));
-        sinks.push(Sink::start(node, &format!("{prefix}/direct/{number}"), false));
+        sinks.push(sink(node, &format!("{prefix}/durable/{number}"), true));
+        sinks.push(sink(node, &format!("{prefix}/direct/{number}"), false));
     }
     let waiting = Waiting::prepare(dead, one);
     let wills = Wills::prepare(dead, two);
@@ -38,12 +40,12 @@ pub fn measure(cluster: &mut Cluster, victim: usize, figures: &mut Figures) {
         probes.push((Figure::DurableDead, publishing(node, format!("{prefix}/durable-dead"))));
         probes.push((Figure::DirectDead, publishing(node, format!("{prefix}/direct-dead"))));
         let retained = format!("{prefix}/retained/{number}");
-        let retain = Probe::start(node, move |client, number| {
+        let retain = probe(node, move |client, number| {
             client.retain(&retained, number.to_string(), 1).and_then(granted)
         });
         probes.push((Figure::Retained, retain));
         let filter = format!("{prefix}/subscribed/{number}");
-        let subscribe = Probe::start(node, move |client, number| {
+        let subscribe = probe(node, move |client, number| {
             let codes = client.subscribe(&[(&format!("{filter}/{number}"), 1)])?;
             granted(codes.first().copied().unwrap_or(0x80))
         });
@@ -80,7 +82,7 @@ pub fn measure(cluster: &mut Cluster, victim: usize, figures: &mut Figures) {
 
     cluster.restart(victim);
     cluster.wait_up(victim, true);
-    sinks.into_iter().for_each(Sink::stop);
+    sinks.into_iter().for_each(Worker::stop);
     clear_retained(one, &prefix);
     for came in wills.came() {
         match came.first() {
@@ -91,12 +93,11 @@ pub fn measure(cluster: &mut Cluster, victim: usize, figures: &mut Figures) {
     }
 }
 
-fn publishing(node: SocketAddr, topic: String) -> Probe {
-    Probe::start(node, move |client, number| client.publish(&topic, number.to_string(), 1).and_then(granted))
+fn publishing(node: SocketAddr, topic: String) -> Worker<Answers> {
+    probe(node, move |client, number| client.publish(&topic, number.to_string(), 1).and_then(granted))
 }
 
 fn clear_retained(node: SocketAddr, prefix: &str) {
-    use crate::mqtt::{Client, Options};
     let mut client = Client::connect(node, &Options::v5(&fresh("cleaner"))).expect("connects");
     for number in 0..2 {
         client.retain(&format!("{prefix}/retained/{number}"), "", 1).expect("cleared");

@@ -1,12 +1,10 @@
 //! Clients on their own threads: probes time one request after another, sinks receive and discard messages.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::mqtt::{Client, Error, Options, Prop, Result, prop};
+use crate::worker::Worker;
 use crate::{fresh, wait};
 
 /// Sessions left behind by the measurements expire after this many seconds.
@@ -40,52 +38,30 @@ impl Answers {
     }
 }
 
-/// A client that sends one request after another, with a short pause in between.
-pub struct Probe {
-    stop: Arc<AtomicBool>,
-    thread: JoinHandle<Answers>,
-}
-
-impl Probe {
-    /// Starts a probe and returns after its first answer. `ask` gets a number that grows with every request.
-    pub fn start(
-        node: SocketAddr,
-        mut ask: impl FnMut(&mut Client, u64) -> Result<()> + Send + 'static,
-    ) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
-        let mut client = Client::connect(node, &Options::v5(&fresh("probe"))).expect("a probe connects");
-        ask(&mut client, 0).expect("a first answer");
-        let thread = std::thread::spawn(move || {
-            let mut answers = Answers::default();
-            let mut client = Some(client);
-            for number in 1.. {
-                let asked = Instant::now();
-                while !stopped.load(Ordering::Relaxed) {
-                    match attempt(&mut client, node, |client| ask(client, number)) {
-                        Ok(()) => {
-                            answers.times.push((asked, Instant::now()));
-                            break;
-                        }
-                        Err(_) => answers.errors += 1,
-                    }
-                    wait::pause();
+/// Starts a client that sends one request after another, with a short pause in between, and returns after its first
+/// answer. `ask` gets a number that grows with every request.
+pub fn probe(
+    node: SocketAddr,
+    mut ask: impl FnMut(&mut Client, u64) -> Result<()> + Send + 'static,
+) -> Worker<Answers> {
+    let mut client = Client::connect(node, &Options::v5(&fresh("probe"))).expect("a probe connects");
+    ask(&mut client, 0).expect("a first answer");
+    Worker::spawn(move |stop| {
+        let (mut answers, mut client, mut asked) = (Answers::default(), Some(client), None);
+        while !stop.is_requested() {
+            // A retry keeps the number and the start time of its request.
+            let (number, since) = (answers.times.len() as u64 + 1, *asked.get_or_insert_with(Instant::now));
+            match attempt(&mut client, node, |client| ask(client, number)) {
+                Ok(()) => {
+                    answers.times.push((since, Instant::now()));
+                    asked = None;
                 }
-                if stopped.load(Ordering::Relaxed) {
-                    break;
-                }
-                wait::pause();
+                Err(_) => answers.errors += 1,
             }
-            answers
-        });
-        Probe { stop, thread }
-    }
-
-    /// Stops the probe. A request that is still open counts as neither answered nor failed.
-    pub fn stop(self) -> Answers {
-        self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().expect("the probe thread ends")
-    }
+            wait::pause();
+        }
+        answers
+    })
 }
 
 /// Sends a request on the current connection, or on a new one if that was lost.
@@ -108,33 +84,15 @@ pub fn granted(code: u8) -> Result<()> {
     if code < 0x80 { Ok(()) } else { Err(Error::Refused(code)) }
 }
 
-/// A subscriber that discards messages until it is stopped or loses its connection.
-pub struct Sink {
-    stop: Arc<AtomicBool>,
-    thread: JoinHandle<()>,
-}
-
-impl Sink {
-    /// Starts a sink and returns once it is subscribed.
-    pub fn start(node: SocketAddr, filter: &str, persistent: bool) -> Self {
-        let mut options = Options::v5(&fresh("sink"));
-        if persistent {
-            options = options.prop(prop::SESSION_EXPIRY_S, Prop::U32(SESSION_EXPIRY_S));
-        }
-        let mut client = Client::connect(node, &options).expect("a sink connects");
-        client.subscribe(&[(filter, 1)]).expect("SUBACK");
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
-        let thread = std::thread::spawn(move || {
-            while !stopped.load(Ordering::Relaxed)
-                && matches!(client.recv(SINK_TURN), Ok(_) | Err(Error::Timeout))
-            {}
-        });
-        Sink { stop, thread }
+/// Starts a subscriber that discards messages until it is stopped or loses its connection. Returns once it is subscribed.
+pub fn sink(node: SocketAddr, filter: &str, persistent: bool) -> Worker<()> {
+    let mut options = Options::v5(&fresh("sink"));
+    if persistent {
+        options = options.prop(prop::SESSION_EXPIRY_S, Prop::U32(SESSION_EXPIRY_S));
     }
-
-    pub fn stop(self) {
-        self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().expect("the sink thread ends");
-    }
+    let mut client = Client::connect(node, &options).expect("a sink connects");
+    client.subscribe(&[(filter, 1)]).expect("SUBACK");
+    Worker::spawn(move |stop| {
+        while !stop.is_requested() && matches!(client.recv(SINK_TURN), Ok(_) | Err(Error::Timeout)) {}
+    })
 }

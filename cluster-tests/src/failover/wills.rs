@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::probe::SESSION_EXPIRY_S;
 use crate::fresh;
 use crate::mqtt::{Client, Options, Prop, Version, Will, prop};
+use crate::worker::Worker;
 
 /// Clients of each kind: 3.1.1 and 5.0, clean and persistent.
 const EACH: usize = 3;
@@ -19,8 +17,7 @@ const TURN: Duration = Duration::from_millis(100);
 pub struct Wills {
     /// The clients' connections, which are lost with the node.
     _dying: Vec<Client>,
-    stop: Arc<AtomicBool>,
-    watching: JoinHandle<BTreeMap<String, Vec<Instant>>>,
+    watching: Worker<BTreeMap<String, Vec<Instant>>>,
     topics: Vec<String>,
 }
 
@@ -46,24 +43,21 @@ impl Wills {
             dying.push(Client::connect(node, &options).expect("connects"));
             topics.push(topic);
         }
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
-        let watching = std::thread::spawn(move || {
+        let watching = Worker::spawn(move |stop| {
             let mut came: BTreeMap<String, Vec<Instant>> = BTreeMap::new();
-            while !stopped.load(Ordering::Relaxed) {
+            while !stop.is_requested() {
                 if let Ok(message) = watcher.recv(TURN) {
                     came.entry(message.topic).or_default().push(Instant::now());
                 }
             }
             came
         });
-        Wills { _dying: dying, stop, watching, topics }
+        Wills { _dying: dying, watching, topics }
     }
 
     /// When each will arrived, in the order of the clients. Call it when no more can arrive.
     pub fn came(self) -> Vec<Vec<Instant>> {
-        self.stop.store(true, Ordering::Relaxed);
-        let mut came = self.watching.join().expect("the watching thread ends");
+        let mut came = self.watching.stop();
         self.topics.iter().map(|topic| came.remove(topic).unwrap_or_default()).collect()
     }
 }

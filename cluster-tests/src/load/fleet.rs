@@ -13,10 +13,11 @@ use mio::{Events, Interest, Poll, Token};
 use serde::{Deserialize, Serialize};
 
 use super::frames::{Frame, connect_frame, connect_persistent_frame, split};
-use super::{Background, Run, low_priority, own_thread};
+use super::{Run, low_priority, own_thread, repeat};
 use crate::attack::Rng;
 use crate::mqtt::{AckKind, Version, ack, subscribe};
 use crate::wait;
+use crate::worker::Worker;
 
 /// Connections opened between two polls.
 const DIAL_BATCH: usize = 256;
@@ -110,7 +111,7 @@ fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
 /// The running clients. Dropping it closes their connections.
 pub struct Fleet {
     shared: Arc<Mutex<Shared>>,
-    _thread: Background,
+    _thread: Worker<()>,
 }
 
 impl Fleet {
@@ -123,13 +124,13 @@ impl Fleet {
     pub fn with(config: FleetConfig) -> Self {
         let shared = Arc::new(Mutex::new(Shared { nodes: config.nodes.clone(), ..Shared::default() }));
         let of_thread = shared.clone();
-        let thread = Background::spawn(move || {
+        let thread = Worker::spawn(move |stop| {
             // Reconnecting clients stand for other machines; the figures are about the nodes and their other clients.
             if config.reconnect != Reconnect::Never {
                 low_priority(own_thread());
             }
             let (mut driver, mut events) = (Driver::new(config, of_thread), Events::with_capacity(4096));
-            move || driver.turn(&mut events)
+            repeat(stop, || driver.turn(&mut events));
         });
         Fleet { shared, _thread: thread }
     }

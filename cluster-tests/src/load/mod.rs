@@ -23,9 +23,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::thread::JoinHandle;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use mio::net::TcpStream;
@@ -34,6 +32,7 @@ use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
 
 use crate::mqtt::Transport;
+use crate::worker::Stop;
 
 pub use engine::{Engine, run};
 pub use fleet::{Counters, Fleet, FleetConfig, Reconnect};
@@ -207,38 +206,12 @@ impl CpuTimer {
     }
 }
 
-/// A thread that repeats a step until it fails or this is dropped.
-struct Background {
-    stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Background {
-    /// `init` runs on the new thread and returns the step.
-    fn spawn<F: FnMut() -> io::Result<()>>(init: impl FnOnce() -> F + Send + 'static) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = stop.clone();
-        let thread = std::thread::spawn(move || {
-            let mut step = init();
-            while !stopped.load(Ordering::Relaxed) {
-                if let Err(error) = step() {
-                    return eprintln!("a load thread failed: {error}");
-                }
-            }
-        });
-        Background { stop, thread: Some(thread) }
-    }
-
-    fn has_failed(&self) -> bool {
-        self.thread.as_ref().is_none_or(JoinHandle::is_finished)
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        // A panic of the thread has been printed already.
-        let _ = self.thread.take().map(JoinHandle::join);
+/// Repeats `step` until it fails or the worker is stopped.
+fn repeat(stop: &Stop, mut step: impl FnMut() -> io::Result<()>) {
+    while !stop.is_requested() {
+        if let Err(error) = step() {
+            return eprintln!("a load thread failed: {error}");
+        }
     }
 }
 

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use super::engine::{Arrival, Engine, TICK};
-use super::{Background, Job, Shape};
+use super::{Job, Shape, repeat};
+use crate::worker::Worker;
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -24,7 +25,7 @@ fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
 /// The clients, on their own thread. Half of them publish at QoS 1, each to its own subscriber.
 pub struct Steady {
     shared: Arc<Mutex<Shared>>,
-    thread: Background,
+    thread: Worker<()>,
 }
 
 impl Steady {
@@ -50,7 +51,7 @@ impl Steady {
             shared.arrivals.append(engine.arrivals.get_or_insert_default());
             Ok(())
         };
-        Ok(Self { shared, thread: Background::spawn(|| turn) })
+        Ok(Self { shared, thread: Worker::spawn(|stop| repeat(stop, turn)) })
     }
 
     /// Runs `work`, and returns the latencies of the messages sent meanwhile together with its result.
@@ -77,6 +78,6 @@ impl Steady {
     /// When a client lost a connection or a message.
     #[track_caller]
     pub fn check(&self) {
-        assert!(!self.thread.has_failed(), "a bystander failed");
+        assert!(!self.thread.is_finished(), "a bystander failed");
     }
 }

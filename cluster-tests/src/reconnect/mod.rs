@@ -6,8 +6,6 @@ mod watch;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use watch::Watch;
-
 use crate::bench::at_least;
 use crate::cluster::Cluster;
 use crate::load::{Fleet, Steady, low_priority};
@@ -89,7 +87,7 @@ pub fn run(cluster: &mut Cluster, plan: Plan) -> Outcome {
     let apis: Vec<_> = others.iter().map(|i| cluster.api(*i)).collect();
     let logs: Vec<_> = others.iter().map(|i| cluster.node(*i).log_file()).collect();
     // Watch during the quiet phase too, so that both phases have the same extra load.
-    let watch = Watch::start(&apis, &logs);
+    let watch = watch::start(apis, logs);
     let (quiet, ()) = steady.during(|| wait::pass(QUIET));
     // A machine that dies takes its cores with it. Here the kernel closes the sockets on shared cores, so let that run
     // at low priority.

@@ -3,13 +3,10 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::http;
-use crate::wait;
+use crate::worker::Worker;
+use crate::{http, wait};
 
 /// What a node logs when its cluster has declared it down.
 const DECLARED_DOWN: &str = "declared this node down";
@@ -35,38 +32,20 @@ pub struct Seen {
 /// Time between two observations. A node without a lease stays so for longer, and each observation costs the node time.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A thread that observes the nodes.
-pub struct Watch {
-    stop: Arc<AtomicBool>,
-    logs: Vec<PathBuf>,
-    before: usize,
-    thread: JoinHandle<Seen>,
-}
-
-impl Watch {
-    pub fn start(apis: &[SocketAddr], logs: &[PathBuf]) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let (stopped, apis) = (stop.clone(), apis.to_vec());
-        let thread = std::thread::spawn(move || {
-            let mut seen = Seen::default();
-            let mut before = vec![None; apis.len()];
-            while !stopped.load(Ordering::Relaxed) {
-                for (api, before) in apis.iter().zip(&mut before) {
-                    observe(*api, before, &mut seen);
-                }
-                wait::pass(POLL_INTERVAL);
+/// Observes the nodes with these APIs and log files until it is stopped.
+pub fn start(apis: Vec<SocketAddr>, logs: Vec<PathBuf>) -> Worker<Seen> {
+    let downs_before = declared_down(&logs);
+    Worker::spawn(move |stop| {
+        let mut seen = Seen::default();
+        let mut before = vec![None; apis.len()];
+        while !stop.is_requested() {
+            for (api, before) in apis.iter().zip(&mut before) {
+                observe(*api, before, &mut seen);
             }
-            seen
-        });
-        let logs = logs.to_vec();
-        Self { stop, before: declared_down(&logs), logs, thread }
-    }
-
-    pub fn stop(self) -> Seen {
-        self.stop.store(true, Ordering::Relaxed);
-        let seen = self.thread.join().expect("the watching thread ends");
-        Seen { downs: declared_down(&self.logs) - self.before, ..seen }
-    }
+            wait::pass(POLL_INTERVAL);
+        }
+        Seen { downs: declared_down(&logs) - downs_before, ..seen }
+    })
 }
 
 /// The last observation of a node: leased, leading, refused and redirected CONNECTs.

@@ -3,17 +3,15 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, CommandOutput, PATIENT, Setup, cli};
 use cluster_tests::load::Fleet;
 use cluster_tests::login::{UNAVAILABLE_3, USE_ANOTHER_SERVER, connack};
 use cluster_tests::mqtt::{Client, Error, Options, Packet, Prop, Version, Will, prop};
-use cluster_tests::traffic::{Acked, Collector, Traffic};
+use cluster_tests::traffic::{Acked, Arrivals, Collector, Traffic};
 use cluster_tests::wait::{eventually, pass};
+use cluster_tests::worker::Worker;
 use cluster_tests::{fresh, http};
 use serde_json::Value;
 
@@ -65,39 +63,30 @@ fn connect_retrying(to: SocketAddr, options: &Options) -> Client {
 }
 
 /// A clean subscriber that stays connected and records what it receives.
-struct Listener {
-    stop: Arc<AtomicBool>,
-    thread: JoinHandle<BTreeSet<(String, u64)>>,
-}
+struct Listener(Worker<Arrivals>);
 
 impl Listener {
     fn start(node: SocketAddr, prefix: &str) -> Self {
         let mut client = connect_retrying(node, &Options::v5(&fresh("listener")));
         assert_eq!(client.subscribe(&[(&format!("{prefix}/+"), 1)]).expect("SUBACK"), [1]);
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = stop.clone();
-        let thread = std::thread::spawn(move || {
-            let mut heard = BTreeSet::new();
+        Self(Worker::spawn(move |stop| {
+            let mut heard = Arrivals::default();
             loop {
                 match client.recv(Duration::from_millis(500)) {
                     Ok(message) => {
-                        heard.insert((message.topic.clone(), message.text().parse().expect("a number")))
+                        heard.add(message.topic.clone(), message.text().parse().expect("a number"));
                     }
                     // At a time-out after `stop`, everything acknowledged has arrived.
-                    Err(Error::Timeout) if stopped.load(Ordering::Relaxed) => return heard,
-                    Err(Error::Timeout) => false,
+                    Err(Error::Timeout) if stop.is_requested() => return heard,
+                    Err(Error::Timeout) => {}
                     Err(error) => panic!("a client of another node failed: {error}"),
-                };
+                }
             }
-        });
-        Self { stop, thread }
+        }))
     }
 
     fn expect_all(self, acked: &Acked) {
-        self.stop.store(true, Ordering::Relaxed);
-        let heard = self.thread.join().expect("the listener runs until the end");
-        let all = acked.iter().flat_map(|(topic, numbers)| numbers.iter().map(|n| (topic.clone(), *n)));
-        let missing: Vec<_> = all.filter(|message| !heard.contains(message)).take(20).collect();
+        let missing: Vec<_> = self.0.stop().missing(acked).into_iter().take(20).collect();
         assert!(missing.is_empty(), "a clean session on another node missed: {missing:?}");
     }
 }

@@ -4,8 +4,6 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use cluster_tests::attack::Rng;
@@ -13,6 +11,7 @@ use cluster_tests::cluster::cli::run_json;
 use cluster_tests::cluster::{Cluster, PATIENT};
 use cluster_tests::mqtt::{Client, Error, Options, Packet};
 use cluster_tests::wait::{eventually, pause, within};
+use cluster_tests::worker::{Stop, Worker};
 use cluster_tests::{fresh, http};
 use serde_json::{Value, json};
 use state::LOGINS_LEVEL;
@@ -43,27 +42,25 @@ type Known = BTreeMap<String, bool>;
 /// A clean session that asks for each device by name, and connects again whenever it is lost.
 struct Watcher {
     known: Arc<std::sync::Mutex<Known>>,
-    ends: Arc<AtomicBool>,
-    thread: JoinHandle<()>,
+    thread: Worker<()>,
 }
 
 impl Watcher {
     fn start(node: SocketAddr, devices: &[String]) -> Self {
-        let (known, ends) = (Arc::default(), Arc::new(AtomicBool::new(false)));
-        let (told, stop, devices) = (Arc::clone(&known), ends.clone(), devices.to_vec());
-        let thread = std::thread::spawn(move || {
-            while !stop.load(Ordering::Relaxed) {
+        let known = Arc::default();
+        let (told, devices) = (Arc::clone(&known), devices.to_vec());
+        let thread = Worker::spawn(move |stop| {
+            while !stop.is_requested() {
                 // It fails when the node dies, and while it is down.
-                let _ = watch(node, &devices, &told, &stop);
+                let _ = watch(node, &devices, &told, stop);
                 pause();
             }
         });
-        Self { known, ends, thread }
+        Self { known, thread }
     }
 
     fn end(self) {
-        self.ends.store(true, Ordering::Relaxed);
-        self.thread.join().expect("no panic");
+        self.thread.stop();
     }
 }
 
@@ -71,13 +68,13 @@ fn watch(
     node: SocketAddr,
     devices: &[String],
     known: &std::sync::Mutex<Known>,
-    ends: &AtomicBool,
+    stop: &Stop,
 ) -> Result<(), Error> {
     let mut client = Client::connect(node, &Options::v5(&fresh("clean-watcher")))?;
     for device in devices {
         client.subscribe(&[(&format!("$presence/clients/{device}"), 1)])?;
     }
-    while !ends.load(Ordering::Relaxed) {
+    while !stop.is_requested() {
         match client.recv(Duration::from_secs(1)) {
             Ok(message) => {
                 let event: Value = serde_json::from_slice(&message.payload).expect("JSON");

@@ -2,9 +2,6 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use cluster_tests::backlog::{Backlog, MIB, connect, short_log, stored_bytes};
@@ -13,6 +10,7 @@ use cluster_tests::failover::Load;
 use cluster_tests::mqtt::{Client, Options, Version, Will};
 use cluster_tests::servers::{Answer, Hook};
 use cluster_tests::traffic::{Arrivals, Collector, Traffic};
+use cluster_tests::worker::Worker;
 use cluster_tests::{fresh, http, wait};
 use state::FEATURE_LEVEL;
 
@@ -25,23 +23,18 @@ const DRAIN: Duration = Duration::from_secs(60);
 const UNNOTICED: Duration = Duration::from_millis(1500);
 
 /// Two clients of a node that exchange messages at QoS 1.
-struct Pair {
-    stop: Arc<AtomicBool>,
-    thread: JoinHandle<Result<Duration, String>>,
-}
+struct Pair(Worker<Result<Duration, String>>);
 
 impl Pair {
     fn start(address: SocketAddr) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let until = stop.clone();
         let topic = fresh("pair");
         let mut subscriber =
             Client::connect(address, &Options::new(Version::V311, &fresh("left"))).expect("connects");
         subscriber.subscribe(&[(&topic, 1)]).expect("SUBACK");
         let mut publisher = Client::connect(address, &Options::v5(&fresh("right"))).expect("connects");
-        let thread = std::thread::spawn(move || {
+        Self(Worker::spawn(move |stop| {
             let mut longest = Duration::ZERO;
-            while !until.load(Ordering::Relaxed) {
+            while !stop.is_requested() {
                 let begun = Instant::now();
                 let code = publisher.publish(&topic, "ping", 1).map_err(|error| error.to_string())?;
                 if code != 0 {
@@ -52,15 +45,12 @@ impl Pair {
                 wait::pause();
             }
             Ok(longest)
-        });
-        Self { stop, thread }
+        }))
     }
 
     /// Stops the clients and returns the longest time of a message, from PUBLISH to delivery and PUBACK.
     fn stop(self) -> Duration {
-        self.stop.store(true, Ordering::Relaxed);
-        let talked = self.thread.join().expect("no panic");
-        talked.unwrap_or_else(|error| panic!("a client of another node failed: {error}"))
+        self.0.stop().unwrap_or_else(|error| panic!("a client of another node failed: {error}"))
     }
 }
 
