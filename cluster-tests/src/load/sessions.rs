@@ -1,17 +1,19 @@
 //! Makes persistent sessions by the hundred thousand: clients connect, subscribe once and disconnect.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-use mio::net::TcpStream;
-use mio::{Events, Interest, Poll, Token};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use socket2::SockRef;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::mqtt::{Options, Packet, Prop, Props, Version, connect, decode, disconnect, prop, subscribe};
 
-/// If no client makes progress for this long, the broker has stalled.
+/// If no client finishes for this long, the broker has stalled.
 const STALL: Duration = Duration::from_secs(30);
 
 /// A range of sessions: number i is the client `<prefix>-<i>`, subscribed to `<prefix>/<i>` at QoS 1.
@@ -24,23 +26,6 @@ pub struct Sessions {
     pub expiry_s: u32,
     /// Clients that work at the same time.
     pub parallel: usize,
-}
-
-/// The progress of a client.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Connecting,
-    /// CONNECT and SUBSCRIBE are sent.
-    Asked,
-    /// SUBACK has arrived, DISCONNECT is sent.
-    Leaving,
-}
-
-struct Visit {
-    stream: TcpStream,
-    number: usize,
-    stage: Stage,
-    received: Vec<u8>,
 }
 
 impl Sessions {
@@ -73,81 +58,41 @@ impl Sessions {
     /// # Errors
     /// As [`make`](Self::make).
     pub fn make_subscribed(&self, numbers: Range<usize>, filter: impl Fn(usize) -> String) -> io::Result<()> {
-        let mut poll = Poll::new()?;
-        let mut events = Events::with_capacity(1024);
-        let mut visits: Vec<Option<Visit>> = Vec::new();
-        let mut left = numbers;
-        for slot in 0..self.parallel {
-            visits.push(self.begin(&poll, slot, left.next())?);
-        }
-        let mut at_work = visits.iter().flatten().count();
-        while at_work > 0 {
-            poll.poll(&mut events, Some(STALL))?;
-            if events.is_empty() {
-                return Err(io::Error::other(format!("{at_work} clients got no answer in {STALL:?}")));
-            }
-            for event in &events {
-                let slot = event.token().0;
-                let Some(visit) = &mut visits[slot] else { continue };
-                if event.is_writable() && visit.stage == Stage::Connecting {
-                    visit.stream.write_all(&self.hello(visit.number, &filter(visit.number)))?;
-                    visit.stage = Stage::Asked;
-                    poll.registry().reregister(&mut visit.stream, Token(slot), Interest::READABLE)?;
-                }
-                if event.is_readable() && visit.goes_on()? {
-                    // Close the old stream before the next one takes its slot.
-                    drop(visits[slot].take());
-                    visits[slot] = self.begin(&poll, slot, left.next())?;
-                    at_work -= usize::from(visits[slot].is_none());
-                }
-            }
-        }
-        Ok(())
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let filter = &filter;
+        let create = |number| async move {
+            let created = self.create(number, &filter(number)).await;
+            created.map_err(|error| io::Error::other(format!("client {number}: {error}")))
+        };
+        runtime.block_on(async {
+            let mut clients = stream::iter(numbers).map(create).buffer_unordered(self.parallel);
+            let stalled = |_| io::Error::other(format!("no client finished in {STALL:?}"));
+            while timeout(STALL, clients.try_next()).await.map_err(stalled)??.is_some() {}
+            Ok(())
+        })
     }
 
-    fn begin(&self, poll: &Poll, slot: usize, number: Option<usize>) -> io::Result<Option<Visit>> {
-        let Some(number) = number else { return Ok(None) };
-        let mut stream = TcpStream::connect(self.brokers[number % self.brokers.len()])?;
+    /// Pipelines CONNECT and SUBSCRIBE, disconnects after SUBACK, and waits until the broker closes the connection.
+    async fn create(&self, number: usize, filter: &str) -> io::Result<()> {
+        let mut tcp = TcpStream::connect(self.brokers[number % self.brokers.len()]).await?;
         // Close with RST: without TIME_WAIT, the ports suffice for all clients.
-        SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
-        poll.registry().register(&mut stream, Token(slot), Interest::WRITABLE)?;
-        Ok(Some(Visit { stream, number, stage: Stage::Connecting, received: Vec::new() }))
-    }
-
-    fn hello(&self, number: usize, filter: &str) -> Vec<u8> {
-        let mut out = connect(&self.options(number));
-        out.extend(subscribe(Version::V5, 1, &[(filter, 1)], &Props::default()));
-        out
-    }
-}
-
-impl Visit {
-    /// Reads what has arrived, and disconnects after SUBACK. Returns true once the broker has closed the connection.
-    fn goes_on(&mut self) -> io::Result<bool> {
-        let mut buffer = [0; 1024];
-        loop {
-            match self.stream.read(&mut buffer) {
-                Ok(0) if self.stage == Stage::Leaving => return Ok(true),
-                Ok(0) => return Err(self.failed("lost its connection")),
-                Ok(n) => self.received.extend_from_slice(&buffer[..n]),
-                Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(false),
-                Err(e) => return Err(e),
-            }
-            while let Some((packet, len)) = decode(Version::V5, &self.received).map_err(io::Error::other)? {
-                self.received.drain(..len);
+        SockRef::from(&tcp).set_linger(Some(Duration::ZERO))?;
+        let subscribe = subscribe(Version::V5, 1, &[(filter, 1)], &Props::default());
+        tcp.write_all(&[connect(&self.options(number)), subscribe].concat()).await?;
+        let (mut received, mut is_subscribed) = (Vec::with_capacity(1024), false);
+        while tcp.read_buf(&mut received).await? > 0 {
+            while let Some((packet, length)) = decode(Version::V5, &received).map_err(io::Error::other)? {
+                received.drain(..length);
                 match packet {
                     Packet::ConnAck { code: 0, .. } => {}
                     Packet::SubAck { codes, .. } if codes == [1] => {
-                        self.stream.write_all(&disconnect(Version::V5, 0))?;
-                        self.stage = Stage::Leaving;
+                        tcp.write_all(&disconnect(Version::V5, 0)).await?;
+                        is_subscribed = true;
                     }
-                    other => return Err(self.failed(&format!("was answered {other:?}"))),
+                    other => return Err(io::Error::other(format!("the broker sent {other:?}"))),
                 }
             }
         }
-    }
-
-    fn failed(&self, what: &str) -> io::Error {
-        io::Error::other(format!("client {} {what}", self.number))
+        if is_subscribed { Ok(()) } else { Err(io::Error::other("the broker closed the connection")) }
     }
 }
