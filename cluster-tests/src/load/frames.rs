@@ -1,6 +1,6 @@
 //! Encodes frames and splits a stream into them.
 
-use crate::mqtt::{Options, Version, connect, remaining_length, subscribe};
+use crate::mqtt::{self, Options, Publish, Version, connect, subscribe};
 
 pub fn connect_frame(client_id: &str) -> Vec<u8> {
     connect_with(Options::v311(client_id))
@@ -45,13 +45,9 @@ impl Template {
 
     /// A template whose payload is sent as it is, without a stamp.
     pub fn verbatim(topic: &str, qos: u8, payload: &[u8]) -> Self {
-        let id = if qos > 0 { 2 } else { 0 };
-        let mut frame = vec![0x30 | qos << 1];
-        remaining_length(&mut frame, 2 + topic.len() + id + payload.len());
-        frame.extend_from_slice(&(topic.len() as u16).to_be_bytes());
-        frame.extend_from_slice(topic.as_bytes());
-        frame.resize(frame.len() + id, 0);
-        Template { payload: frame.len(), frame: [&frame, payload].concat(), qos, is_stamped: false }
+        let message = Publish { topic: topic.into(), payload: payload.into(), qos, ..Publish::default() };
+        let frame = mqtt::publish(Version::V311, &message);
+        Template { payload: frame.len() - payload.len(), frame, qos, is_stamped: false }
     }
 
     pub fn write(&self, out: &mut Vec<u8>, packet_id: u16, stamp: Stamp) {
