@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::server::{Sandbox, Server};
-use super::{program, tools_dir};
+use super::{program, skip, tools_dir};
 
 /// Favours startup time and a small footprint.
 const JVM: [&str; 4] = ["-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"];
@@ -70,8 +70,8 @@ impl Kafka {
     pub fn start_with(properties: &str) -> Option<Self> {
         let java = program("java")?;
         if !tools_dir().join("kafka").is_dir() {
-            // Skips or fails the test, like any other missing server.
-            program("kafka")?;
+            skip("Kafka is not installed; run `scripts/test-tools servers`");
+            return None;
         }
         let mut sandbox = Sandbox::create();
         let (address, controller) = (sandbox.address(), sandbox.address());

@@ -15,6 +15,7 @@ mod ports;
 mod postgres;
 mod redis;
 mod server;
+mod skip;
 pub mod wait;
 
 use std::env;
@@ -35,12 +36,10 @@ pub use ports::{PortBlock, Ports};
 pub use postgres::Postgres;
 pub use redis::Redis;
 pub use server::{Sandbox, Server, listens, pause, signal};
+pub use skip::{HostFeature, skip};
 
 /// The password of the user `rookery` in the databases. Its characters mean something in URLs, SQL or shells.
 pub const PASSWORD: &str = "p@ss:w/o?r%41d '\"";
-
-/// Set where all servers are installed, so that no test is skipped there.
-const REQUIRED: &str = "ROOKERY_TEST_SERVERS";
 
 /// The root of the repository.
 pub fn repository() -> PathBuf {
@@ -57,28 +56,26 @@ pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// Prints why a test is skipped. Tests that need root pass without it.
-pub fn skip(what: &str, why: &str) {
-    eprintln!("skipped, {what}: {why}");
-}
-
-/// Finds a program of a server. Prints why the test is skipped if there is none.
+/// Finds an installed program, or reports the current test as [skipped](skip()).
 ///
 /// # Panics
-/// When there is none and tests must not be skipped.
+/// In CI, if the program is not installed.
 pub fn program(name: &str) -> Option<PathBuf> {
+    let found = find_program(name);
+    if found.is_none() {
+        skip(&format!("{name} is not installed; run `scripts/test-tools servers`"));
+    }
+    found
+}
+
+/// Finds an installed program.
+pub fn find_program(name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     // Debian keeps these folders out of the users' PATH.
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let others = versions.map(|version| version.path().join("bin")).chain(["/usr/sbin".into()]);
     let folders = env::split_paths(&path).chain([tools_dir().join("bin")]).chain(others);
-    let found = folders.map(|folder| folder.join(name)).find(|path| path.is_file());
-    if found.is_none() {
-        let why = format!("there is no {name}: scripts/test-tools servers");
-        assert!(env::var_os(REQUIRED).is_none(), "{why}");
-        skip("a test with a real server", &why);
-    }
-    found
+    folders.map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 
 /// The address of a server, as clients of databases take it.

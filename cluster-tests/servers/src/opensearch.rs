@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::server::{Sandbox, Server};
-use super::{REQUIRED, skip, tools_dir};
+use super::{skip, tools_dir};
 
 /// The distribution within the conda environment.
 const HOME: &str = "libexec/opensearch";
@@ -117,9 +117,7 @@ impl OpenSearch {
 /// The conda environment, at a path that the unprivileged user can read.
 fn environment(sandbox: &Sandbox) -> Option<PathBuf> {
     let Ok(installed) = fs::canonicalize(tools_dir().join("opensearch")) else {
-        let why = "there is no OpenSearch: scripts/test-tools servers";
-        assert!(std::env::var_os(REQUIRED).is_none(), "{why}");
-        skip("a test with a real server", why);
+        skip("OpenSearch is not installed; run `scripts/test-tools servers`");
         return None;
     };
     let readable = sandbox.unprivileged(Path::new("test")).arg("-r").arg(installed.join(HOME)).status();

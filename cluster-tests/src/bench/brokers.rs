@@ -12,7 +12,7 @@ use super::results::NATS;
 use crate::cluster::{Cluster, Setup};
 use crate::fresh;
 use crate::mqtt::{Client, Options, Transport};
-use crate::servers::{Sandbox, Server, listens, program};
+use crate::servers::{Sandbox, Server, find_program, listens};
 use crate::tools::repository;
 
 /// A running broker of one or more nodes. Dropping it kills them.
@@ -155,12 +155,12 @@ impl Peer {
         };
         let installed = || {
             super::stdout(Command::new(repository().join("scripts/test-tools")).args(["peer", path])).ok()?;
-            program(path)
+            find_program(path)
         };
         let program = if path.contains('/') {
             Path::new(path).canonicalize().ok()
         } else {
-            program(path).or_else(installed)
+            find_program(path).or_else(installed)
         };
         let program = program.ok_or_else(|| io::Error::other(format!("there is no program {path}")))?;
         Ok(Peer { name: name.into(), nodes, program, arguments: arguments.into(), files })

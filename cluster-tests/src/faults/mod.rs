@@ -10,4 +10,4 @@ pub use caller::Callers;
 pub use disk::SmallDisk;
 pub use links::{LinkState, Links};
 pub use netns::Namespaces;
-pub use test_servers::{is_root, skip};
+pub use test_servers::{HostFeature, is_root};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster_tests::cluster::cli::{self, run_json};
 use cluster_tests::cluster::{Cluster, CommandOutput, PATIENT, rookery};
-use cluster_tests::faults::{SmallDisk, skip};
+use cluster_tests::faults::{HostFeature, SmallDisk};
 use cluster_tests::http::document;
 use cluster_tests::mqtt::{AckKind, Client, Options, Packet, Props, Publish, Will};
 use cluster_tests::wait::eventually;
@@ -275,13 +275,11 @@ fn damaged_backups_are_refused_and_nothing_is_overwritten() {
         assert!(said.code == Some(2) && said.stderr.contains("corrupt"), "{what}: {said:?}");
     }
 
-    match SmallDisk::mount(&folder.join("small"), 128 << 10) {
-        Ok(_disk) => {
-            let said = back_up(&cluster, 1, &folder.join("small/backup"), &[]);
-            assert!(said.code == Some(1) && said.stderr.contains("No space left"), "{said:?}");
-            assert_eq!(fs::read_dir(folder.join("small")).expect("mounted").count(), 0);
-        }
-        Err(why) => skip("a full disk", &why),
+    if let Some(_disk) = HostFeature::TmpfsMounts.or_skip(SmallDisk::mount(&folder.join("small"), 128 << 10))
+    {
+        let said = back_up(&cluster, 1, &folder.join("small/backup"), &[]);
+        assert!(said.code == Some(1) && said.stderr.contains("No space left"), "{said:?}");
+        assert_eq!(fs::read_dir(folder.join("small")).expect("mounted").count(), 0);
     }
     // After all these failures, the other node can still restore the backup.
     done(&restore(&cluster, 2, &file));

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cluster_tests::cluster::{Cluster, Setup};
-use cluster_tests::faults::skip;
+use cluster_tests::faults::HostFeature;
 use cluster_tests::mqtt::{Client, Error, Options, Version};
 use cluster_tests::traffic::{Collector, Traffic};
 use cluster_tests::wait::eventually;
@@ -16,16 +16,10 @@ const DRAIN: Duration = Duration::from_secs(60);
 /// The log starts with two files of 16 MiB, and a node needs another 64 MiB of free space.
 const DISK_BYTES: u64 = 160 << 20;
 
-/// Three nodes with small disks. Without root it prints the reason and returns `None`.
+/// Three nodes with small disks. `None` if the test is skipped.
 fn small() -> Option<Cluster> {
     let setup = Setup { disk_bytes: Some(DISK_BYTES), ..Setup::default() };
-    match Cluster::set_up(3, setup) {
-        Ok(cluster) => Some(cluster),
-        Err(why) => {
-            skip("a full disk", &why);
-            None
-        }
-    }
+    HostFeature::TmpfsMounts.or_skip(Cluster::set_up(3, setup))
 }
 
 fn to(cluster: &Cluster, node: usize, options: &Options) -> Client {

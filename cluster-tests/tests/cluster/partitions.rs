@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cluster_tests::cluster::{Cluster, Setup};
-use cluster_tests::faults::{LinkState, Namespaces, skip};
+use cluster_tests::faults::{HostFeature, LinkState, Namespaces};
 use cluster_tests::fresh;
 use cluster_tests::mqtt::{Client, Error, Options, Props, Publish, Version, Will};
 use cluster_tests::traffic::{Collector, Traffic};
@@ -319,10 +319,8 @@ fn a_slow_link_does_not_block_the_cluster() {
 
 #[test]
 fn packets_are_lost_between_the_leader_and_the_others() {
-    let setup = match Namespaces::create(3) {
-        Ok(namespaces) => Setup { namespaces: Some(namespaces), ..Setup::default() },
-        Err(why) => return skip("real packet loss", &why),
-    };
+    let Some(namespaces) = HostFeature::NetworkNamespaces.or_skip(Namespaces::create(3)) else { return };
+    let setup = Setup { namespaces: Some(namespaces), ..Setup::default() };
     let mut cluster = Cluster::set_up(3, setup).expect("a cluster with namespaces");
     let names: Vec<String> = (1..=3).map(|i| cluster.node(i).name.clone()).collect();
     let number_of = |name: &str| 1 + names.iter().position(|n| n == name).expect("a member");

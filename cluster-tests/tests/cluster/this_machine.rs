@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use cluster_tests::cluster::{CommandOutput, binary, signal};
-use cluster_tests::faults::{Namespaces, skip};
+use cluster_tests::faults::{HostFeature, Namespaces};
 use cluster_tests::wait::eventually;
 use serde_json::Value;
 
@@ -60,10 +60,7 @@ fn local_commands_need_no_key(folder: &Path) {
 
 /// Runs `work` in an empty folder on a machine where the default ports are free.
 pub(super) fn on_a_machine(work: impl FnOnce(&Path) + Send) {
-    let namespaces = match Namespaces::create(1) {
-        Ok(namespaces) => namespaces,
-        Err(why) => return skip("a machine of its own", &why),
-    };
+    let Some(namespaces) = HostFeature::NetworkNamespaces.or_skip(Namespaces::create(1)) else { return };
     let folder = tempfile::tempdir().expect("a directory");
     namespaces.enter(1, || work(folder.path()));
 }

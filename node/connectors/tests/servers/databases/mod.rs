@@ -1,5 +1,4 @@
-//! Rows into real PostgreSQL, MariaDB and MySQL. A product that is not installed is left out, unless
-//! `ROOKERY_TEST_SERVERS` is set.
+//! Rows into real PostgreSQL, MariaDB and MySQL.
 
 mod encryption;
 mod failures;

@@ -1,4 +1,4 @@
-//! Flows to mosquitto, a broker of others. Without the program the tests say so and pass, unless `ROOKERY_TEST_SERVERS=1`.
+//! Flows to mosquitto, a third-party broker.
 
 mod action;
 mod bridge;
