@@ -46,6 +46,8 @@ def main() -> None:
     not_run: list[tuple[Path, int, str]] = []
     for path, report, elapsed_s in _play_all(pages, binary):
         not_run += [(path, line, reason) for line, reason in report["not_run"]]
+        if report["skip"] and not _may_skip(path, page.Skip(*report["skip"])):
+            problems.append((path, 1, "CI must not skip this page"))
         if report["commands"]:
             print(f"{elapsed_s:5.1f} s  {report['commands']:3} commands  {_name(path)}", flush=True)
         if report["failure"]:
@@ -59,6 +61,12 @@ def main() -> None:
     if problems:
         print("\nproblems:", *(f"  {_name(path)}:{line}: {what}" for path, line, what in problems), sep="\n")
         sys.exit(1)
+
+
+def _may_skip(path: Path, skip: page.Skip) -> bool:
+    """Reports a skipped page, and returns whether that is allowed."""
+    flags = ["--unsupported-host"] if skip.unsupported_host else []
+    return subprocess.run([HERE.parent / "skip", *flags, _name(path), skip.reason], check=False).returncode == 0
 
 
 def _give_up(number: int, _) -> None:
@@ -91,7 +99,7 @@ def _play(path: Path, binary: str) -> tuple[Path, dict, float]:
         said, errors = process.communicate()
         playing.remove(process)
     if process.returncode:
-        report = {"commands": 0, "not_run": [], "failure": (0, "the test runner failed", errors)}
+        report = {"commands": 0, "not_run": [], "skip": None, "failure": (0, "the test runner failed", errors)}
     else:
         report = json.loads(said)
     return path, report, time.monotonic() - begin

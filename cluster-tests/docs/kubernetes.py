@@ -11,6 +11,8 @@ import page
 from machine import CHECKOUT, Machines
 
 KUBE = CHECKOUT / "cluster-tests/helm/kube"
+# The exit code of `kube check` if nothing that can be installed would help.
+UNSUPPORTED_HOST = 1
 COMMAND = re.compile(r"^(kubectl|helm) ", re.MULTILINE)
 # The names under which pages expect the image.
 IMAGES = ["rookery:0.1.0", "registry.example.org/rookery:0.1.0"]
@@ -26,12 +28,15 @@ def clients() -> list[Path]:
     return [Path(os.environ["ROOKERY_TEST_TOOLS"], "kubernetes/bin", name).absolute() for name in ("kubectl", "helm")]
 
 
-def obstacle() -> str | None:
+def obstacle() -> page.Skip | None:
     """Why Kubernetes cannot run here."""
     checked = subprocess.run([KUBE, "check"], capture_output=True, text=True, check=False)
     if checked.returncode:
-        return f"Kubernetes {checked.stderr.strip().removeprefix('kube: ')}"
-    return None if all(path.exists() for path in clients()) else "needs `scripts/test-tools kubernetes`"
+        reason = f"Kubernetes {checked.stderr.strip().removeprefix('kube: ')}"
+        return page.Skip(reason, unsupported_host=checked.returncode == UNSUPPORTED_HOST)
+    if not all(path.exists() for path in clients()):
+        return page.Skip("needs `scripts/test-tools kubernetes`", unsupported_host=False)
+    return None
 
 
 @contextmanager

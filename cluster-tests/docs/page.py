@@ -20,6 +20,7 @@ without one, are ignored.
 import re
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 SHELL = ("sh", "bash", "shell")
 FENCE = re.compile(r"^ *```+ *(\w*) *(.*?) *$")
@@ -27,6 +28,13 @@ HIDDEN = re.compile(r"^<!-- (sh|text|toml) *(\S*)$")
 NOT_RUN = re.compile(r"^<!-- not run: (.*) -->$")
 TAKES_ROOT = "<!-- takes root -->"
 INTERRUPT = re.compile(r"^<!-- Ctrl-C (.*) -->$")
+
+
+class Skip(NamedTuple):
+    """Why a whole page cannot run here."""
+
+    reason: str
+    unsupported_host: bool
 
 
 @dataclass

@@ -42,6 +42,8 @@ class Report:
     commands: int = 0
     # Line and reason.
     not_run: list[tuple[int, str]] = field(default_factory=list)
+    # Set if the whole page cannot run here.
+    skip: page.Skip | None = None
     # Line, problem and last output.
     failure: tuple[int, str, str] | None = None
 
@@ -191,12 +193,12 @@ def _commands(block: page.Commands) -> list[tuple[int, str]]:
     return found
 
 
-def _obstacle(path: Path, needs_kubernetes: bool) -> str | None:
+def _obstacle(path: Path, needs_kubernetes: bool) -> page.Skip | None:
     """Why the page cannot run here."""
     # Root in a user namespace is not enough: it has no other users.
     is_root = "4294967295" in Path("/proc/self/uid_map").read_text()
     if page.TAKES_ROOT in path.read_text() and not is_root:
-        return "needs root"
+        return page.Skip("needs root", unsupported_host=True)
     return kubernetes.obstacle() if needs_kubernetes else None
 
 
@@ -211,8 +213,8 @@ def main() -> None:
     machines = Machines(folder, list(names), tools)
     reader = Reader(machines, KUBERNETES_PATIENCE_S if needs_kubernetes else PATIENCE_S)
     try:
-        if reason := _obstacle(path, needs_kubernetes):
-            reader.report.not_run.append((1, reason))
+        if skip := _obstacle(path, needs_kubernetes):
+            reader.report.skip = skip
         else:
             with kubernetes.running(machines, tools[0]) if needs_kubernetes else nullcontext():
                 reader.follow(steps)
