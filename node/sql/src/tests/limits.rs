@@ -50,15 +50,19 @@ fn doubling(first: &str, next: &str) -> String {
 
 /// By how many MiB the resident set grows at most. Zero unless the test has a Linux process to itself.
 fn peak_mib(run: impl FnOnce()) -> usize {
-    let peak = || -> Option<usize> {
-        let status = std::fs::read_to_string("/proc/self/status").ok()?;
-        status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse().ok()
+    if !cfg!(target_os = "linux") || std::env::var_os("NEXTEST").is_none() {
+        run();
+        return 0;
+    }
+    let peak_kib = || -> usize {
+        let status = std::fs::read_to_string("/proc/self/status").expect("the process status");
+        let (_, rest) = status.split_once("VmHWM:").expect("a VmHWM line");
+        rest.split_whitespace().next().and_then(|kib| kib.parse().ok()).expect("a number")
     };
-    let is_reset =
-        std::env::var_os("NEXTEST").is_some() && std::fs::write("/proc/self/clear_refs", "5").is_ok();
-    let before = peak().filter(|_| is_reset);
+    std::fs::write("/proc/self/clear_refs", "5").expect("the peak is reset");
+    let before = peak_kib();
     run();
-    before.zip(peak()).map_or(0, |(before, after)| after.saturating_sub(before) >> 10)
+    peak_kib().saturating_sub(before) >> 10
 }
 
 #[test]
