@@ -18,3 +18,14 @@ pub mod sharded;
 pub mod text;
 pub mod tls_error;
 pub mod workers;
+
+#[cfg(test)]
+mod tests {
+    use proptest::test_runner::{Config, RngSeed};
+
+    /// Stands for the whole workspace, whose property tests all get their seed from `.cargo/config.toml`.
+    #[test]
+    fn property_tests_are_seeded() {
+        assert!(matches!(Config::default().rng_seed, RngSeed::Fixed(_)), "PROPTEST_RNG_SEED is not set");
+    }
+}

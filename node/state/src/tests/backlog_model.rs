@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, VecDeque};
 
 use mqtt::topic::matches;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::store::{messages, restored, session};
 use super::*;
@@ -344,7 +343,6 @@ impl Model {
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: 200,
-        rng_seed: RngSeed::Fixed(12),
         max_shrink_time: 10_000,
         failure_persistence: None,
         ..ProptestConfig::default()
