@@ -130,7 +130,8 @@ async fn log_ins_share_a_refresh() {
     assert_eq!(server.requests(), 1);
 }
 
-#[tokio::test]
+// In real time, a busy machine reaches the timeouts of the fetch and of the signature queue, which change the verdicts.
+#[tokio::test(start_paused = true)]
 async fn log_ins_that_wait_for_keys_are_bounded() {
     let server = Server::start(|_, _, _| std::future::pending()).await;
     let jwt = open_at(&server, RefreshTimes { patience: Duration::from_millis(50), ..PROMPT });
