@@ -170,12 +170,13 @@ fn strategies() {
     let cluster = Cluster::start_with(3, STRATEGIES);
     for persistent in [false, true] {
         let group = |name: &str, topic: &str| {
-            let options = || {
-                let options = Options::v5(&fresh("member"));
+            let options = |node| {
+                // Fixed client ids, because the hash strategies depend on them.
+                let options = Options::v5(&format!("{name}-{node}-{persistent}"));
                 if persistent { options.persistent() } else { options }
             };
             let filter = format!("$share/{name}/{topic}");
-            (1..=3).map(|node| member(&cluster, node, &options(), &filter, 1)).collect::<Vec<_>>()
+            (1..=3).map(|node| member(&cluster, node, &options(node), &filter, 1)).collect::<Vec<_>>()
         };
         sticky(&cluster, group("sticky", "stick/+"));
         local(&cluster, group("near", "near"));
@@ -198,8 +199,19 @@ fn strategies() {
     }
 }
 
+/// Disconnects a member of `node` and waits until every node has applied its departure.
+///
+/// A clean member's connection closes before that. Meanwhile the other nodes still choose `node`, which passes the
+/// messages to its successor regardless of the strategy.
+fn leave(cluster: &Cluster, node: usize, leaving: Client) {
+    leaving.disconnect().expect("disconnects");
+    // A node's route changes reach the log in order, and a SUBACK waits until all nodes have applied its route.
+    member(cluster, node, &Options::v5(&fresh("barrier")), &fresh("barrier"), 0);
+}
+
 /// All messages go to one member, whatever node they come from. When that member is gone, all go to another.
 fn sticky(cluster: &Cluster, mut members: Vec<Client>) {
+    let mut nodes = vec![1, 2, 3];
     while !members.is_empty() {
         for node in 1..=3 {
             publish(&mut publisher(cluster, node), &format!("stick/{node}"), 0..5, 1);
@@ -207,7 +219,7 @@ fn sticky(cluster: &Cluster, mut members: Vec<Client>) {
         let got = received(&mut members, 15);
         let stuck = got.iter().position(|got| !got.is_empty()).expect("a member with messages");
         assert_eq!(got[stuck].len(), 15, "{got:?}");
-        members.remove(stuck).disconnect().expect("disconnects");
+        leave(cluster, nodes.remove(stuck), members.remove(stuck));
     }
 }
 
@@ -217,7 +229,7 @@ fn local(cluster: &Cluster, mut members: Vec<Client>) {
         publish(&mut publisher(cluster, node), "near", 0..10, 1);
         assert_eq!(received(&mut members, 10)[node - 1].len(), 10, "n{node}");
     }
-    members.remove(0).disconnect().expect("disconnects");
+    leave(cluster, 1, members.remove(0));
     publish(&mut publisher(cluster, 1), "near", 0..10, 1);
     let shares: Vec<usize> = received(&mut members, 10).iter().map(Vec::len).collect();
     assert_eq!(shares, [5, 5]);
