@@ -34,21 +34,6 @@ enum Cut {
     OthersDie,
 }
 
-#[test]
-fn cut_off_from_both_others() {
-    all_requests_are_answered(Cut::FromAll);
-}
-
-#[test]
-fn cut_off_from_the_leader_only() {
-    all_requests_are_answered(Cut::FromLeader);
-}
-
-#[test]
-fn the_others_are_dead() {
-    all_requests_are_answered(Cut::OthersDie);
-}
-
 /// The answer to a request that needs other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
@@ -228,5 +213,24 @@ fn all_requests_are_answered(cut: Cut) {
     assert_eq!(seen, ["x".to_owned(), last], "{cut:?}: each message arrives once");
     for client in &mut moved {
         assert!(client.quiet().expect("connected"), "{cut:?}");
+    }
+}
+
+mod heavy {
+    use super::*;
+
+    #[test]
+    fn cut_off_from_both_others() {
+        all_requests_are_answered(Cut::FromAll);
+    }
+
+    #[test]
+    fn cut_off_from_the_leader_only() {
+        all_requests_are_answered(Cut::FromLeader);
+    }
+
+    #[test]
+    fn the_others_are_dead() {
+        all_requests_are_answered(Cut::OthersDie);
     }
 }

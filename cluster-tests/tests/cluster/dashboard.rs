@@ -118,23 +118,28 @@ fn the_port_of_the_api_speaks_mqtt() {
     page.disconnect().expect("an end");
 }
 
-#[test]
-fn a_dead_node_is_seen_within_three_seconds() {
-    let mut cluster = Cluster::start(3);
-    let dies = cluster.follower(&[1]);
-    let name = format!("n{dies}");
-    let mut events = watch(cluster.api(1));
-    let all_up =
-        |live: &Value| live["nodes"].as_array().expect("a list").iter().all(|node| node["up"] == true);
-    let before = events.by_ref().find(|live| all_up(live) && node(live, &name)["received_per_s"].is_number());
-    assert_eq!(before.expect("an event")["alarms"], json!([]));
-    cluster.kill9(dies);
-    let died = Instant::now();
-    let after = events.find(|live| node(live, &name)["up"] == false).expect("an event");
-    let took = died.elapsed();
-    assert!(took < DEATH_SEEN, "seen after {took:?}");
-    assert_eq!(node(&after, &name)["clients"], Value::Null);
-    let codes: Vec<_> =
-        after["alarms"].as_array().expect("a list").iter().map(|alarm| &alarm["code"]).collect();
-    assert_eq!(codes, ["node_down", "quorum_at_risk"], "{after}");
+mod timing {
+    use super::*;
+
+    #[test]
+    fn a_dead_node_is_seen_within_three_seconds() {
+        let mut cluster = Cluster::start(3);
+        let dies = cluster.follower(&[1]);
+        let name = format!("n{dies}");
+        let mut events = watch(cluster.api(1));
+        let all_up =
+            |live: &Value| live["nodes"].as_array().expect("a list").iter().all(|node| node["up"] == true);
+        let before =
+            events.by_ref().find(|live| all_up(live) && node(live, &name)["received_per_s"].is_number());
+        assert_eq!(before.expect("an event")["alarms"], json!([]));
+        cluster.kill9(dies);
+        let died = Instant::now();
+        let after = events.find(|live| node(live, &name)["up"] == false).expect("an event");
+        let took = died.elapsed();
+        assert!(took < DEATH_SEEN, "seen after {took:?}");
+        assert_eq!(node(&after, &name)["clients"], Value::Null);
+        let codes: Vec<_> =
+            after["alarms"].as_array().expect("a list").iter().map(|alarm| &alarm["code"]).collect();
+        assert_eq!(codes, ["node_down", "quorum_at_risk"], "{after}");
+    }
 }

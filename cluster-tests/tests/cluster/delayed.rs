@@ -153,28 +153,6 @@ fn a_delayed_message_keeps_its_properties() {
 }
 
 #[test]
-fn a_loss_of_quorum_delays_no_message_and_expires_no_session() {
-    const OUTAGE: Duration = Duration::from_secs(12);
-    const DELAY: Duration = Duration::from_secs(25);
-    let mut cluster = Cluster::start_with(3, PATIENT);
-    let subscriber = Options { clean_start: false, ..Options::v5("subscriber") };
-    let subscriber = subscriber.prop(prop::SESSION_EXPIRY_S, Prop::U32(10));
-    let mut client = Client::connect(cluster.mqtt(1), &subscriber).expect("connects");
-    assert_eq!(client.subscribe(&[("later/#", 1)]).expect("SUBACK"), [1]);
-    let sent = send(&cluster, 1, DELAY.as_secs(), 0..1);
-    let acknowledged = Instant::now();
-    client.disconnect().expect("disconnects");
-    cluster.kill9(2);
-    cluster.kill9(3);
-    pass(OUTAGE);
-    cluster.start_all();
-    let mut client = Client::connect(cluster.mqtt(1), &subscriber).expect("connects");
-    assert!(client.session_present, "its client could not reconnect meanwhile");
-    expect(&mut client, DELAY.as_secs(), sent);
-    assert!(acknowledged.elapsed() < DELAY + OUTAGE / 2, "after {:?}", acknowledged.elapsed());
-}
-
-#[test]
 fn the_first_client_of_a_new_cluster_can_delay_messages() {
     for _ in 0..3 {
         let cluster = Cluster::spawned(1, "");
@@ -250,4 +228,30 @@ fn messages_are_cancelled_by_user_client_or_filter() {
         assert_eq!(answer["cancelled"], cancelled, "{selection}");
     }
     assert_eq!(waiting(api), ["hall/ann", "yard/ann"]);
+}
+
+mod heavy {
+    use super::*;
+
+    #[test]
+    fn a_loss_of_quorum_delays_no_message_and_expires_no_session() {
+        const OUTAGE: Duration = Duration::from_secs(12);
+        const DELAY: Duration = Duration::from_secs(25);
+        let mut cluster = Cluster::start_with(3, PATIENT);
+        let subscriber = Options { clean_start: false, ..Options::v5("subscriber") };
+        let subscriber = subscriber.prop(prop::SESSION_EXPIRY_S, Prop::U32(10));
+        let mut client = Client::connect(cluster.mqtt(1), &subscriber).expect("connects");
+        assert_eq!(client.subscribe(&[("later/#", 1)]).expect("SUBACK"), [1]);
+        let sent = send(&cluster, 1, DELAY.as_secs(), 0..1);
+        let acknowledged = Instant::now();
+        client.disconnect().expect("disconnects");
+        cluster.kill9(2);
+        cluster.kill9(3);
+        pass(OUTAGE);
+        cluster.start_all();
+        let mut client = Client::connect(cluster.mqtt(1), &subscriber).expect("connects");
+        assert!(client.session_present, "its client could not reconnect meanwhile");
+        expect(&mut client, DELAY.as_secs(), sent);
+        assert!(acknowledged.elapsed() < DELAY + OUTAGE / 2, "after {:?}", acknowledged.elapsed());
+    }
 }

@@ -92,70 +92,6 @@ impl Listener {
 }
 
 #[test]
-#[ignore = "release: many clients"]
-fn five_thousand_clients_move_at_a_thousand_a_second() {
-    const CLIENTS: usize = 5_000;
-    let mut cluster = three("");
-    let drained = cluster.leader();
-    let name = cluster.node(drained).name.clone();
-    let others: Vec<usize> = (1..=3).filter(|i| *i != drained).collect();
-    let left: Vec<SocketAddr> = others.iter().map(|i| cluster.mqtt(*i)).collect();
-    let fleet = Fleet::start(CLIENTS, &[cluster.mqtt(drained)]);
-    eventually("the fleet to be connected", CONNECTS, || (fleet.counters().ready == CLIENTS).then_some(()));
-    fleet.aim(&left);
-    let prefix = fresh("load");
-    let mut collector = Collector::subscribe(cluster.mqtt(drained), &prefix);
-    let listener = Listener::start(left[0], &prefix);
-    let traffic = Traffic::start(&prefix, &cluster.mqtt_all(), 4);
-    traffic.wait_more(200);
-
-    let began = Instant::now();
-    let said = node(&cluster, drained, &["drain", "--rate", "1000", "--wait", "--timeout", "60"]);
-    let took = began.elapsed();
-    assert_eq!(said.code, OK, "{said:?}");
-    // All but the first fifty are rate-limited.
-    assert!(took >= Duration::from_millis(4_800), "{CLIENTS} clients moved in {took:.1?}");
-    assert!(took <= Duration::from_secs(15), "{CLIENTS} clients took {took:.1?}");
-    println!("{CLIENTS} clients moved in {took:.2?}");
-    let told = json(&said);
-    assert_eq!((&told["name"], &told["clients"]), (&Value::from(name.as_str()), &Value::from(0)), "{told}");
-    assert_eq!(told["draining"]["rate_per_s"], 1000, "{told}");
-
-    eventually("the fleet to reconnect", CONNECTS, || (fleet.counters().ready == CLIENTS).then_some(()));
-    assert_eq!(fleet.counters().lost, CLIENTS, "each lost its connection once");
-    collector.collect(Duration::from_millis(200));
-    traffic.wait_more(500);
-    // All nodes report the same. Publishers and subscribers have moved too.
-    let seen = clients(&cluster, others[0]);
-    assert_eq!(seen[drained - 1], 0, "{seen:?}");
-    assert!(others.iter().all(|i| seen[i - 1] >= CLIENTS as u64 / 3), "{seen:?}");
-    assert!(seen.iter().sum::<u64>() > CLIENTS as u64, "{seen:?}");
-    assert!(cluster.metric(drained, "rookery_connections_drained_total") >= CLIENTS as f64);
-    assert_eq!(cluster.metric(drained, "rookery_draining"), 1.0);
-    assert_ne!(cluster.leader(), drained, "leadership is handed over first");
-    let status = json(&cli::cluster(cluster.api(others[1]), &["status"]));
-    let members = status["members"].as_array().expect("members");
-    let draining: Vec<_> = members.iter().filter(|m| m["draining"] == true).map(|m| &m["name"]).collect();
-    assert_eq!(draining, [name.as_str()], "{status}");
-    let (code, why) = http::get(cluster.api(drained), "/readyz").expect("an answer");
-    assert!(code == 503 && why.contains("draining"), "{code} {why}");
-
-    let acked = traffic.stop();
-    collector.expect_all(&acked, &left, ARRIVES);
-    listener.expect_all(&acked);
-
-    let said = node(&cluster, others[0], &["undrain", &name]);
-    assert_eq!((said.code, &json(&said)["draining"]), (OK, &Value::Null), "{said:?}");
-    cluster.node(drained).wait_ready();
-    connect_retrying(cluster.mqtt(drained), &Options::v5(&fresh("again")))
-        .ping()
-        .expect("it stays connected");
-    let log = cluster.node(drained).log();
-    let told = log.lines().find(|line| line.contains("event=\"node_drain\""));
-    assert!(told.is_some_and(|line| line.contains("by=\"api from 127.0.0.1:")), "the audit log: {log}");
-}
-
-#[test]
 fn existing_and_new_clients_are_redirected() {
     let mut cluster = three("");
     let drained = cluster.follower(&[]);
@@ -225,33 +161,6 @@ fn drained_clients_keep_their_sessions_and_wills() {
 }
 
 #[test]
-fn a_drain_can_time_out_and_be_cancelled() {
-    let cluster = three("");
-    let mut staying: Vec<Client> =
-        (0..20).map(|_| connect_retrying(cluster.mqtt(1), &Options::v5(&fresh("slow")))).collect();
-    let said = node(&cluster, 1, &["drain", "--rate", "1", "--timeout", "1"]);
-    assert_eq!(said.code, TIMED_OUT, "{said:?}");
-    assert!(said.stderr.contains("clients after 1 s"), "{said:?}");
-    assert!(clients(&cluster, 2)[0] >= 15, "the rate is one per second");
-    let said = node(&cluster, 1, &["undrain"]);
-    assert_eq!(said.code, OK, "{said:?}");
-    // Wait until the clients that were already disconnected are recorded.
-    pass(Duration::from_millis(500));
-    let kept = clients(&cluster, 1)[0] as usize;
-    // Wait longer than until the next client would be disconnected.
-    pass(Duration::from_millis(2_500));
-    assert_eq!(clients(&cluster, 1)[0] as usize, kept);
-    assert_eq!(staying.iter_mut().filter_map(|client| client.ping().ok()).count(), kept);
-    // Drain again at another rate, without waiting.
-    let said = node(&cluster, 1, &["drain", "--wait=false"]);
-    assert_eq!((said.code, &json(&said)["draining"]["rate_per_s"]), (OK, &Value::from(1_000)), "{said:?}");
-    eventually("all clients to disconnect", SOON, || (clients(&cluster, 2)[0] == 0).then_some(()));
-    for (args, code) in [(["drain", "n9"], 3), (["undrain", "n9"], 3)] {
-        assert_eq!(node(&cluster, 1, &args).code, Some(code), "{args:?}");
-    }
-}
-
-#[test]
 fn decommission_is_refused_if_it_breaks_the_quorum() {
     let mut cluster = three("");
     let mut client = connect_retrying(cluster.mqtt(2), &Options::v5(&fresh("client")).persistent());
@@ -300,38 +209,6 @@ fn decommission_is_refused_if_it_breaks_the_quorum() {
 }
 
 #[test]
-#[ignore = "release: many clients"]
-fn a_stopping_node_drains_at_its_rate_within_its_time_limit() {
-    const CLIENTS: usize = 200;
-    // Draining takes 2.5 s at this rate; the second time limit is shorter.
-    for (within_ms, least, most) in [(20_000, 1_500, 15_000), (1_000, 0, 15_000)] {
-        let mut cluster = three(&format!("[drain]\nrate = 80\nstop_within_ms = {within_ms}\n"));
-        let stopped = cluster.leader();
-        let left: Vec<SocketAddr> = (1..=3).filter(|i| *i != stopped).map(|i| cluster.mqtt(i)).collect();
-        let fleet = Fleet::start(CLIENTS, &[cluster.mqtt(stopped)]);
-        eventually("the fleet to be connected", CONNECTS, || {
-            (fleet.counters().ready == CLIENTS).then_some(())
-        });
-        fleet.aim(&left);
-        let mut new = connect_retrying(
-            cluster.mqtt(stopped),
-            &Options::v5(&fresh("new")).prop(prop::SESSION_EXPIRY_S, Prop::U32(60)),
-        );
-        let began = Instant::now();
-        cluster.node(stopped).signal("TERM");
-        assert_eq!(await_disconnect(&mut new).0, USE_ANOTHER_SERVER);
-        drop(new);
-        let status = cluster.node(stopped).wait_exit();
-        let took = began.elapsed();
-        assert!(status.success(), "{status}");
-        println!("{CLIENTS} clients and the node stopped in {took:.2?}");
-        assert!((Duration::from_millis(least)..Duration::from_millis(most)).contains(&took), "{took:?}");
-        eventually("the fleet to reconnect", CONNECTS, || (fleet.counters().ready == CLIENTS).then_some(()));
-        assert_eq!(fleet.counters().lost, CLIENTS, "each lost its connection once");
-    }
-}
-
-#[test]
 #[ignore = "release: waits for ten seconds"]
 fn a_node_without_a_quorum_cannot_drain_but_disconnects_clients_when_it_stops() {
     let mut cluster = three("");
@@ -345,4 +222,143 @@ fn a_node_without_a_quorum_cannot_drain_but_disconnects_clients_when_it_stops() 
     let (code, _) = await_disconnect(&mut client);
     assert!([USE_ANOTHER_SERVER, SERVER_SHUTTING_DOWN].contains(&code), "{code:#04x}");
     assert!(cluster.node(1).wait_exit().success());
+}
+
+mod heavy {
+    use super::*;
+
+    #[test]
+    #[ignore = "release: many clients"]
+    fn five_thousand_clients_move_at_a_thousand_a_second() {
+        const CLIENTS: usize = 5_000;
+        let mut cluster = three("");
+        let drained = cluster.leader();
+        let name = cluster.node(drained).name.clone();
+        let others: Vec<usize> = (1..=3).filter(|i| *i != drained).collect();
+        let left: Vec<SocketAddr> = others.iter().map(|i| cluster.mqtt(*i)).collect();
+        let fleet = Fleet::start(CLIENTS, &[cluster.mqtt(drained)]);
+        eventually("the fleet to be connected", CONNECTS, || {
+            (fleet.counters().ready == CLIENTS).then_some(())
+        });
+        fleet.aim(&left);
+        let prefix = fresh("load");
+        let mut collector = Collector::subscribe(cluster.mqtt(drained), &prefix);
+        let listener = Listener::start(left[0], &prefix);
+        let traffic = Traffic::start(&prefix, &cluster.mqtt_all(), 4);
+        traffic.wait_more(200);
+
+        let began = Instant::now();
+        let said = node(&cluster, drained, &["drain", "--rate", "1000", "--wait", "--timeout", "60"]);
+        let took = began.elapsed();
+        assert_eq!(said.code, OK, "{said:?}");
+        // All but the first fifty are rate-limited.
+        assert!(took >= Duration::from_millis(4_800), "{CLIENTS} clients moved in {took:.1?}");
+        assert!(took <= Duration::from_secs(15), "{CLIENTS} clients took {took:.1?}");
+        println!("{CLIENTS} clients moved in {took:.2?}");
+        let told = json(&said);
+        assert_eq!(
+            (&told["name"], &told["clients"]),
+            (&Value::from(name.as_str()), &Value::from(0)),
+            "{told}"
+        );
+        assert_eq!(told["draining"]["rate_per_s"], 1000, "{told}");
+
+        eventually("the fleet to reconnect", CONNECTS, || (fleet.counters().ready == CLIENTS).then_some(()));
+        assert_eq!(fleet.counters().lost, CLIENTS, "each lost its connection once");
+        collector.collect(Duration::from_millis(200));
+        traffic.wait_more(500);
+        // All nodes report the same. Publishers and subscribers have moved too.
+        let seen = clients(&cluster, others[0]);
+        assert_eq!(seen[drained - 1], 0, "{seen:?}");
+        assert!(others.iter().all(|i| seen[i - 1] >= CLIENTS as u64 / 3), "{seen:?}");
+        assert!(seen.iter().sum::<u64>() > CLIENTS as u64, "{seen:?}");
+        assert!(cluster.metric(drained, "rookery_connections_drained_total") >= CLIENTS as f64);
+        assert_eq!(cluster.metric(drained, "rookery_draining"), 1.0);
+        assert_ne!(cluster.leader(), drained, "leadership is handed over first");
+        let status = json(&cli::cluster(cluster.api(others[1]), &["status"]));
+        let members = status["members"].as_array().expect("members");
+        let draining: Vec<_> = members.iter().filter(|m| m["draining"] == true).map(|m| &m["name"]).collect();
+        assert_eq!(draining, [name.as_str()], "{status}");
+        let (code, why) = http::get(cluster.api(drained), "/readyz").expect("an answer");
+        assert!(code == 503 && why.contains("draining"), "{code} {why}");
+
+        let acked = traffic.stop();
+        collector.expect_all(&acked, &left, ARRIVES);
+        listener.expect_all(&acked);
+
+        let said = node(&cluster, others[0], &["undrain", &name]);
+        assert_eq!((said.code, &json(&said)["draining"]), (OK, &Value::Null), "{said:?}");
+        cluster.node(drained).wait_ready();
+        connect_retrying(cluster.mqtt(drained), &Options::v5(&fresh("again")))
+            .ping()
+            .expect("it stays connected");
+        let log = cluster.node(drained).log();
+        let told = log.lines().find(|line| line.contains("event=\"node_drain\""));
+        assert!(told.is_some_and(|line| line.contains("by=\"api from 127.0.0.1:")), "the audit log: {log}");
+    }
+
+    #[test]
+    fn a_drain_can_time_out_and_be_cancelled() {
+        let cluster = three("");
+        let mut staying: Vec<Client> =
+            (0..20).map(|_| connect_retrying(cluster.mqtt(1), &Options::v5(&fresh("slow")))).collect();
+        let said = node(&cluster, 1, &["drain", "--rate", "1", "--timeout", "1"]);
+        assert_eq!(said.code, TIMED_OUT, "{said:?}");
+        assert!(said.stderr.contains("clients after 1 s"), "{said:?}");
+        assert!(clients(&cluster, 2)[0] >= 15, "the rate is one per second");
+        let said = node(&cluster, 1, &["undrain"]);
+        assert_eq!(said.code, OK, "{said:?}");
+        // Wait until the clients that were already disconnected are recorded.
+        pass(Duration::from_millis(500));
+        let kept = clients(&cluster, 1)[0] as usize;
+        // Wait longer than until the next client would be disconnected.
+        pass(Duration::from_millis(2_500));
+        assert_eq!(clients(&cluster, 1)[0] as usize, kept);
+        assert_eq!(staying.iter_mut().filter_map(|client| client.ping().ok()).count(), kept);
+        // Drain again at another rate, without waiting.
+        let said = node(&cluster, 1, &["drain", "--wait=false"]);
+        assert_eq!(
+            (said.code, &json(&said)["draining"]["rate_per_s"]),
+            (OK, &Value::from(1_000)),
+            "{said:?}"
+        );
+        eventually("all clients to disconnect", SOON, || (clients(&cluster, 2)[0] == 0).then_some(()));
+        for (args, code) in [(["drain", "n9"], 3), (["undrain", "n9"], 3)] {
+            assert_eq!(node(&cluster, 1, &args).code, Some(code), "{args:?}");
+        }
+    }
+
+    #[test]
+    #[ignore = "release: many clients"]
+    fn a_stopping_node_drains_at_its_rate_within_its_time_limit() {
+        const CLIENTS: usize = 200;
+        // Draining takes 2.5 s at this rate; the second time limit is shorter.
+        for (within_ms, least, most) in [(20_000, 1_500, 15_000), (1_000, 0, 15_000)] {
+            let mut cluster = three(&format!("[drain]\nrate = 80\nstop_within_ms = {within_ms}\n"));
+            let stopped = cluster.leader();
+            let left: Vec<SocketAddr> = (1..=3).filter(|i| *i != stopped).map(|i| cluster.mqtt(i)).collect();
+            let fleet = Fleet::start(CLIENTS, &[cluster.mqtt(stopped)]);
+            eventually("the fleet to be connected", CONNECTS, || {
+                (fleet.counters().ready == CLIENTS).then_some(())
+            });
+            fleet.aim(&left);
+            let mut new = connect_retrying(
+                cluster.mqtt(stopped),
+                &Options::v5(&fresh("new")).prop(prop::SESSION_EXPIRY_S, Prop::U32(60)),
+            );
+            let began = Instant::now();
+            cluster.node(stopped).signal("TERM");
+            assert_eq!(await_disconnect(&mut new).0, USE_ANOTHER_SERVER);
+            drop(new);
+            let status = cluster.node(stopped).wait_exit();
+            let took = began.elapsed();
+            assert!(status.success(), "{status}");
+            println!("{CLIENTS} clients and the node stopped in {took:.2?}");
+            assert!((Duration::from_millis(least)..Duration::from_millis(most)).contains(&took), "{took:?}");
+            eventually("the fleet to reconnect", CONNECTS, || {
+                (fleet.counters().ready == CLIENTS).then_some(())
+            });
+            assert_eq!(fleet.counters().lost, CLIENTS, "each lost its connection once");
+        }
+    }
 }

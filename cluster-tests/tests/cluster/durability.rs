@@ -53,26 +53,6 @@ fn publish_alone(cluster: &mut Cluster, at: usize, encrypted: bool) -> bool {
 }
 
 #[test]
-fn the_listeners_durability_decides_what_a_puback_waits_for() {
-    let mut cluster = cluster("leader");
-    let leader = cluster.leader();
-    assert!(!publish_alone(&mut cluster, leader, false), "a majority is more than one node");
-    let leader = cluster.leader();
-    assert!(publish_alone(&mut cluster, leader, true), "the leader's disk is enough");
-    let follower = cluster.follower(&[]);
-    assert!(!publish_alone(&mut cluster, follower, true), "the leader must assign the log entry");
-}
-
-#[test]
-fn memory_durability_waits_for_no_disk() {
-    let mut cluster = cluster("memory");
-    let follower = cluster.follower(&[]);
-    assert!(!publish_alone(&mut cluster, follower, false));
-    let follower = cluster.follower(&[]);
-    assert!(publish_alone(&mut cluster, follower, true));
-}
-
-#[test]
 fn connack_states_the_durability() {
     let cluster = cluster("memory");
     let stated = |to: Transport| {
@@ -84,4 +64,28 @@ fn connack_states_the_durability() {
     assert_eq!(stated(Transport::Ws(cluster.ws(1))), level("quorum"));
     assert_eq!(stated(Transport::Tls(cluster.tls(1))), level("memory"));
     assert_eq!(stated(Transport::Wss(cluster.wss(1))), level("memory"));
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn the_listeners_durability_decides_what_a_puback_waits_for() {
+        let mut cluster = cluster("leader");
+        let leader = cluster.leader();
+        assert!(!publish_alone(&mut cluster, leader, false), "a majority is more than one node");
+        let leader = cluster.leader();
+        assert!(publish_alone(&mut cluster, leader, true), "the leader's disk is enough");
+        let follower = cluster.follower(&[]);
+        assert!(!publish_alone(&mut cluster, follower, true), "the leader must assign the log entry");
+    }
+
+    #[test]
+    fn memory_durability_waits_for_no_disk() {
+        let mut cluster = cluster("memory");
+        let follower = cluster.follower(&[]);
+        assert!(!publish_alone(&mut cluster, follower, false));
+        let follower = cluster.follower(&[]);
+        assert!(publish_alone(&mut cluster, follower, true));
+    }
 }

@@ -106,40 +106,6 @@ fn a_frozen_leader_returns_without_conflicts() {
 }
 
 #[test]
-fn the_wills_of_a_dead_node_are_published_once_and_in_time() {
-    let mut cluster = Cluster::start(3);
-    for turn in 0..2 {
-        // First the wills of a follower, then those of the leader, which need an election first.
-        let victim = if turn == 0 { cluster.follower(&[]) } else { cluster.leader() };
-        let heir = cluster.follower(&[victim]);
-        let prefix = fresh("will");
-        let mut watching =
-            Client::connect(cluster.mqtt(heir), &Options::v5(&fresh("heir"))).expect("connects");
-        watching.subscribe(&[(&format!("{prefix}/+"), 1)]).expect("SUBACK");
-        let dying: Vec<Client> = (0..20)
-            .map(|i| {
-                let version = if i % 2 == 0 { Version::V5 } else { Version::V311 };
-                let will = Will::new(&format!("{prefix}/{i}"), "gone", i % 3);
-                let options = Options::new(version, &fresh("dying")).will(will);
-                Client::connect(cluster.mqtt(victim), &options).expect("connects")
-            })
-            .collect();
-        let died = Instant::now();
-        cluster.kill9(victim);
-        let mut topics: Vec<String> =
-            (0..20).map(|_| watching.recv(SOON).expect("every will is published").topic).collect();
-        let took = died.elapsed();
-        topics.sort();
-        topics.dedup();
-        assert_eq!(topics.len(), 20, "each will once");
-        assert!(took <= WILLS, "the wills of a dead node were published after {took:?}");
-        drop(dying);
-        cluster.restart(victim);
-        assert!(watching.quiet().expect("connected"), "no will is published again after the restart");
-    }
-}
-
-#[test]
 fn wills_with_a_delay_wait_for_the_client_on_another_node() {
     let mut cluster = Cluster::start(3);
     let (victim, heir) = (cluster.follower(&[]), cluster.leader());
@@ -318,4 +284,42 @@ fn message_expiry_includes_the_time_in_a_dead_nodes_queue() {
     let left = message.props.number(prop::MESSAGE_EXPIRY_S).expect("the remaining expiry");
     assert!((900..1000).contains(&left), "{left} s left of 1000");
     assert!(client.quiet().expect("connected"));
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn the_wills_of_a_dead_node_are_published_once_and_in_time() {
+        let mut cluster = Cluster::start(3);
+        for turn in 0..2 {
+            // First the wills of a follower, then those of the leader, which need an election first.
+            let victim = if turn == 0 { cluster.follower(&[]) } else { cluster.leader() };
+            let heir = cluster.follower(&[victim]);
+            let prefix = fresh("will");
+            let mut watching =
+                Client::connect(cluster.mqtt(heir), &Options::v5(&fresh("heir"))).expect("connects");
+            watching.subscribe(&[(&format!("{prefix}/+"), 1)]).expect("SUBACK");
+            let dying: Vec<Client> = (0..20)
+                .map(|i| {
+                    let version = if i % 2 == 0 { Version::V5 } else { Version::V311 };
+                    let will = Will::new(&format!("{prefix}/{i}"), "gone", i % 3);
+                    let options = Options::new(version, &fresh("dying")).will(will);
+                    Client::connect(cluster.mqtt(victim), &options).expect("connects")
+                })
+                .collect();
+            let died = Instant::now();
+            cluster.kill9(victim);
+            let mut topics: Vec<String> =
+                (0..20).map(|_| watching.recv(SOON).expect("every will is published").topic).collect();
+            let took = died.elapsed();
+            topics.sort();
+            topics.dedup();
+            assert_eq!(topics.len(), 20, "each will once");
+            assert!(took <= WILLS, "the wills of a dead node were published after {took:?}");
+            drop(dying);
+            cluster.restart(victim);
+            assert!(watching.quiet().expect("connected"), "no will is published again after the restart");
+        }
+    }
 }

@@ -224,8 +224,12 @@ fn a_backlog_survives_the_node_that_reads_it() {
     a_backlog_survives_its_node(5_000, ARRIVES);
 }
 
-#[test]
-#[ignore = "release: takes minutes"]
-fn a_million_messages_survive_the_node_that_reads_them() {
-    a_backlog_survives_its_node(1_000_000, Duration::from_secs(600));
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "release: takes minutes"]
+    fn a_million_messages_survive_the_node_that_reads_them() {
+        a_backlog_survives_its_node(1_000_000, Duration::from_secs(600));
+    }
 }

@@ -305,31 +305,35 @@ impl Case<'_> {
     }
 }
 
-#[test]
-fn every_target_is_down_is_repaired_and_fails_one_row() {
-    type Start = fn() -> Option<Box<dyn Target>>;
-    let targets: [(&str, Start); 8] = [
-        ("webhook", || Some(Box::new(Hook::start()))),
-        ("postgres", || Some(Box::new(Postgres::start()?))),
-        ("mariadb", || Some(Box::new(MariaDb::start()?))),
-        ("mysql", || Some(Box::new(MySql::start()?))),
-        ("redis", || Some(Box::new(Redis::start()?))),
-        ("kafka", || Some(Box::new(Kafka::start_with("auto.create.topics.enable=false")?))),
-        ("opensearch", || Some(Box::new(OpenSearch::start()?))),
-        ("mosquitto", || {
-            Some(Box::new(Mosquitto::start_with_files("acl_file acl", &[("acl", ONLY_SITE_A)])?))
-        }),
-    ];
-    let secrets = Secrets::new();
-    let cluster = Cluster::start_with(1, &secrets.config());
-    let (api, mqtt) = (cluster.api(1), cluster.mqtt(1));
-    thread::scope(|scope| {
-        for (name, start) in targets {
-            scope.spawn(move || {
-                if let Some(mut target) = start() {
-                    Case { name, api, mqtt, published: 0 }.run(&mut *target);
-                }
-            });
-        }
-    });
+mod heavy {
+    use super::*;
+
+    #[test]
+    fn every_target_is_down_is_repaired_and_fails_one_row() {
+        type Start = fn() -> Option<Box<dyn Target>>;
+        let targets: [(&str, Start); 8] = [
+            ("webhook", || Some(Box::new(Hook::start()))),
+            ("postgres", || Some(Box::new(Postgres::start()?))),
+            ("mariadb", || Some(Box::new(MariaDb::start()?))),
+            ("mysql", || Some(Box::new(MySql::start()?))),
+            ("redis", || Some(Box::new(Redis::start()?))),
+            ("kafka", || Some(Box::new(Kafka::start_with("auto.create.topics.enable=false")?))),
+            ("opensearch", || Some(Box::new(OpenSearch::start()?))),
+            ("mosquitto", || {
+                Some(Box::new(Mosquitto::start_with_files("acl_file acl", &[("acl", ONLY_SITE_A)])?))
+            }),
+        ];
+        let secrets = Secrets::new();
+        let cluster = Cluster::start_with(1, &secrets.config());
+        let (api, mqtt) = (cluster.api(1), cluster.mqtt(1));
+        thread::scope(|scope| {
+            for (name, start) in targets {
+                scope.spawn(move || {
+                    if let Some(mut target) = start() {
+                        Case { name, api, mqtt, published: 0 }.run(&mut *target);
+                    }
+                });
+            }
+        });
+    }
 }

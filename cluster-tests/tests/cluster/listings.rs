@@ -281,44 +281,48 @@ fn timed(api: SocketAddr, path: &str, found: &mut BTreeSet<String>) -> Vec<Durat
     }
 }
 
-#[test]
-fn listings_are_complete_while_other_sessions_change() {
-    let cluster = Cluster::start_with(3, PATIENT);
-    let count = std::env::var("ROOKERY_LISTED").map_or(CROWD, |count| count.parse().expect("a number"));
-    let sessions = |node: usize, prefix: String, expiry_s| Sessions {
-        brokers: vec![cluster.mqtt(node)],
-        prefix,
-        expiry_s,
-        parallel: AT_WORK,
-    };
-    let crowd = sessions(1, fresh("listed"), 3_600);
-    crowd.make(0..count).expect("the sessions are made");
-    let passers = sessions(2, fresh("passer"), 1);
-    let stop = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let churn = scope.spawn(|| {
-            let mut rounds = 0;
-            while !stop.load(Ordering::Relaxed) {
-                passers.make(0..PASSERS).expect("the sessions are made");
-                rounds += 1;
+mod heavy {
+    use super::*;
+
+    #[test]
+    fn listings_are_complete_while_other_sessions_change() {
+        let cluster = Cluster::start_with(3, PATIENT);
+        let count = std::env::var("ROOKERY_LISTED").map_or(CROWD, |count| count.parse().expect("a number"));
+        let sessions = |node: usize, prefix: String, expiry_s| Sessions {
+            brokers: vec![cluster.mqtt(node)],
+            prefix,
+            expiry_s,
+            parallel: AT_WORK,
+        };
+        let crowd = sessions(1, fresh("listed"), 3_600);
+        crowd.make(0..count).expect("the sessions are made");
+        let passers = sessions(2, fresh("passer"), 1);
+        let stop = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            let churn = scope.spawn(|| {
+                let mut rounds = 0;
+                while !stop.load(Ordering::Relaxed) {
+                    passers.make(0..PASSERS).expect("the sessions are made");
+                    rounds += 1;
+                }
+                rounds * PASSERS
+            });
+            for node in 1..=3 {
+                let rare = format!("like={}", crowd.client_id(count - 1));
+                for (what, filter, expected) in [("all", "limit=100", count), ("a rare one", &rare, 1)] {
+                    let mut found = BTreeSet::new();
+                    let times = timed(cluster.api(node), &format!("/api/v1/clients?{filter}"), &mut found);
+                    found.retain(|id| id.starts_with(&crowd.prefix));
+                    assert_eq!(found.len(), expected, "{what} from n{node}");
+                    let [median, p99, longest] = [0.5, 0.99, 1.0].map(|share| quantile(&times, share));
+                    println!(
+                        "n{node}, {what} of {count}: {} pages, median {median:?}, p99 {p99:?}, longest {longest:?}",
+                        times.len()
+                    );
+                }
             }
-            rounds * PASSERS
+            stop.store(true, Ordering::Relaxed);
+            println!("{} other clients connected meanwhile", churn.join().expect("no panic"));
         });
-        for node in 1..=3 {
-            let rare = format!("like={}", crowd.client_id(count - 1));
-            for (what, filter, expected) in [("all", "limit=100", count), ("a rare one", &rare, 1)] {
-                let mut found = BTreeSet::new();
-                let times = timed(cluster.api(node), &format!("/api/v1/clients?{filter}"), &mut found);
-                found.retain(|id| id.starts_with(&crowd.prefix));
-                assert_eq!(found.len(), expected, "{what} from n{node}");
-                let [median, p99, longest] = [0.5, 0.99, 1.0].map(|share| quantile(&times, share));
-                println!(
-                    "n{node}, {what} of {count}: {} pages, median {median:?}, p99 {p99:?}, longest {longest:?}",
-                    times.len()
-                );
-            }
-        }
-        stop.store(true, Ordering::Relaxed);
-        println!("{} other clients connected meanwhile", churn.join().expect("no panic"));
-    });
+    }
 }

@@ -7,7 +7,6 @@ mod access;
 mod addresses;
 mod alone;
 mod api_access;
-mod attack;
 mod authentication;
 mod backlog;
 mod backlog_damage;
@@ -89,3 +88,7 @@ mod traces;
 mod upgrade;
 mod websocket;
 mod work_queues;
+
+mod timing {
+    mod attack;
+}

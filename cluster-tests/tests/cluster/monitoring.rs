@@ -28,37 +28,6 @@ fn scrape(api: SocketAddr) -> (usize, Duration) {
     scrapes.min_by_key(|(_, took)| *took).expect("some scrapes")
 }
 
-#[test]
-#[ignore = "release: measures"]
-fn the_cost_of_a_scrape_does_not_grow_with_clients_and_topics() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("enough descriptors");
-    let cluster = Cluster::start_with(1, "[limits]\naccept_rate = 0\n");
-    let mut client = Client::connect(cluster.mqtt(1), &Options::v5("first")).expect("connects");
-    client.subscribe(&[("first/+", 0)]).expect("subscribes");
-    let (series, before) = scrape(cluster.api(1));
-
-    let idle = Idle::connect(cluster.mqtt(1), CLIENTS).expect("all clients connect");
-    let topics: Vec<String> = (0..TOPICS).map(|i| format!("topic/{i}")).collect();
-    let filters: Vec<(&str, u8)> = topics.iter().map(|topic| (&**topic, 0)).collect();
-    client.subscribe(&filters).expect("subscribes");
-    for topic in &topics {
-        client.retain(topic, "x", 0).expect("publishes");
-    }
-    wait::eventually("everything is counted", SOON, || {
-        let is = |name, count| (cluster.metric(1, name) >= count as f64).then_some(());
-        is("rookery_retained_messages", TOPICS)?;
-        is("rookery_subscriptions", TOPICS)?;
-        is("rookery_connections", CLIENTS)
-    });
-
-    let (series_now, now) = scrape(cluster.api(1));
-    println!("{series} series in {before:?}; with {CLIENTS} clients {series_now} in {now:?}");
-    assert_eq!(series_now, series);
-    assert!(now < Duration::from_millis(50), "{now:?}");
-    drop(idle);
-}
-
 /// Runs promtool, which `scripts/test-tools` installs.
 fn promtool(args: &[&str], input: &str) {
     let installed = tools::tools_dir().join("bin/promtool");
@@ -91,4 +60,39 @@ fn metrics_pass_promtool() {
 fn alerts_fire_when_they_should() {
     promtool(&["check", "rules", "helm/files/alerts.yaml"], "");
     promtool(&["test", "rules", "cluster-tests/alerts.yaml"], "");
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    #[ignore = "release: measures"]
+    fn the_cost_of_a_scrape_does_not_grow_with_clients_and_topics() {
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("enough descriptors");
+        let cluster = Cluster::start_with(1, "[limits]\naccept_rate = 0\n");
+        let mut client = Client::connect(cluster.mqtt(1), &Options::v5("first")).expect("connects");
+        client.subscribe(&[("first/+", 0)]).expect("subscribes");
+        let (series, before) = scrape(cluster.api(1));
+
+        let idle = Idle::connect(cluster.mqtt(1), CLIENTS).expect("all clients connect");
+        let topics: Vec<String> = (0..TOPICS).map(|i| format!("topic/{i}")).collect();
+        let filters: Vec<(&str, u8)> = topics.iter().map(|topic| (&**topic, 0)).collect();
+        client.subscribe(&filters).expect("subscribes");
+        for topic in &topics {
+            client.retain(topic, "x", 0).expect("publishes");
+        }
+        wait::eventually("everything is counted", SOON, || {
+            let is = |name, count| (cluster.metric(1, name) >= count as f64).then_some(());
+            is("rookery_retained_messages", TOPICS)?;
+            is("rookery_subscriptions", TOPICS)?;
+            is("rookery_connections", CLIENTS)
+        });
+
+        let (series_now, now) = scrape(cluster.api(1));
+        println!("{series} series in {before:?}; with {CLIENTS} clients {series_now} in {now:?}");
+        assert_eq!(series_now, series);
+        assert!(now < Duration::from_millis(50), "{now:?}");
+        drop(idle);
+    }
 }

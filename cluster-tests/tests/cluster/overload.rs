@@ -22,29 +22,6 @@ fn connect_retrying(to: SocketAddr) -> Client {
 }
 
 #[test]
-#[ignore = "release: many clients"]
-fn all_clients_of_a_dead_node_reconnect_and_nothing_else_fails() {
-    let plan =
-        Plan { clients: 3_000, steady: 100, messages_per_s: 100, accept_rate: Some(1_000), leader: false };
-    let mut cluster = Cluster::start_with(3, &format!("{PATIENT}\n{}", plan.toml()));
-    let outcome = reconnect::run(&mut cluster, plan);
-    println!("{}", outcome.table());
-    assert!(outcome.failures().is_empty(), "{:#?}", outcome.failures());
-}
-
-#[test]
-#[ignore = "release: an attack"]
-fn attacks_leave_no_memory_behind_and_cost_no_messages() {
-    let mut cluster = Cluster::start_with(3, &format!("{PATIENT}\n{}", siege::TOML));
-    let attacked = Duration::from_secs(4);
-    let siege = Siege { good_clients: 100, messages_per_s: 100, rounds: 1, attacked };
-    let endured = siege::run(&mut cluster, siege);
-    println!("{}", siege::table(&endured));
-    let kept: Vec<String> = endured.iter().filter_map(|row| row.leftovers()).collect();
-    assert!(kept.is_empty(), "{kept:?}");
-}
-
-#[test]
 fn a_full_node_redirects_clients_or_refuses_them() {
     // No client is sent to the third node, since it has no server reference.
     let mut cluster = Cluster::start_with(3, "[limits]\nmax_connections = 3\n");
@@ -193,4 +170,36 @@ fn fast_publishers_are_throttled_and_lose_nothing() {
     let wants: Vec<String> = (0..COUNT).map(|at| at.to_string()).collect();
     assert_eq!(subscriber.texts(COUNT as usize, SOON).expect("all of them"), wants);
     assert!(cluster.metric(1, "rookery_publishers_slowed_total") >= 1.0);
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    #[ignore = "release: many clients"]
+    fn all_clients_of_a_dead_node_reconnect_and_nothing_else_fails() {
+        let plan = Plan {
+            clients: 3_000,
+            steady: 100,
+            messages_per_s: 100,
+            accept_rate: Some(1_000),
+            leader: false,
+        };
+        let mut cluster = Cluster::start_with(3, &format!("{PATIENT}\n{}", plan.toml()));
+        let outcome = reconnect::run(&mut cluster, plan);
+        println!("{}", outcome.table());
+        assert!(outcome.failures().is_empty(), "{:#?}", outcome.failures());
+    }
+
+    #[test]
+    #[ignore = "release: an attack"]
+    fn attacks_leave_no_memory_behind_and_cost_no_messages() {
+        let mut cluster = Cluster::start_with(3, &format!("{PATIENT}\n{}", siege::TOML));
+        let attacked = Duration::from_secs(4);
+        let siege = Siege { good_clients: 100, messages_per_s: 100, rounds: 1, attacked };
+        let endured = siege::run(&mut cluster, siege);
+        println!("{}", siege::table(&endured));
+        let kept: Vec<String> = endured.iter().filter_map(|row| row.leftovers()).collect();
+        assert!(kept.is_empty(), "{kept:?}");
+    }
 }

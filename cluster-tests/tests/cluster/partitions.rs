@@ -296,28 +296,6 @@ fn links_that_flap_lose_nothing() {
 }
 
 #[test]
-fn a_slow_link_does_not_block_the_cluster() {
-    let mut cluster = Cluster::linked("");
-    let slow = cluster.follower(&[]);
-    let watcher = cluster.leader();
-    let silence = under_load(&mut cluster, watcher, |cluster, traffic, _| {
-        let way =
-            LinkState { delay: Duration::from_millis(60), rate: Some(512 << 10), ..LinkState::default() };
-        for other in (1..=3).filter(|i| *i != slow) {
-            cluster.links().set(slow, other, way);
-            cluster.links().set(other, slow, way);
-        }
-        traffic.wait_more(1000);
-        let status = cluster.status().expect("a status");
-        let name = cluster.node(slow).name.clone();
-        assert!(status.member(&name).is_some_and(|member| member.up), "the slow node is up");
-        assert!(cluster.node(slow).answers("/readyz"), "the slow node has its lease");
-        cluster.links().heal();
-    });
-    assert!(silence < Duration::from_secs(4), "nothing was acknowledged for {silence:?}");
-}
-
-#[test]
 fn packets_are_lost_between_the_leader_and_the_others() {
     let Some(namespaces) = HostFeature::NetworkNamespaces.or_skip(Namespaces::create(3)) else { return };
     let setup = Setup { namespaces: Some(namespaces), ..Setup::default() };
@@ -360,4 +338,30 @@ fn packets_are_lost_between_the_leader_and_the_others() {
     // Messages that were not acknowledged before the cut are delivered again.
     assert!(texts.iter().all(|text| text == "before"), "{texts:?}");
     assert!(subscriber.quiet().expect("connected"));
+}
+
+mod heavy {
+    use super::*;
+
+    #[test]
+    fn a_slow_link_does_not_block_the_cluster() {
+        let mut cluster = Cluster::linked("");
+        let slow = cluster.follower(&[]);
+        let watcher = cluster.leader();
+        let silence = under_load(&mut cluster, watcher, |cluster, traffic, _| {
+            let way =
+                LinkState { delay: Duration::from_millis(60), rate: Some(512 << 10), ..LinkState::default() };
+            for other in (1..=3).filter(|i| *i != slow) {
+                cluster.links().set(slow, other, way);
+                cluster.links().set(other, slow, way);
+            }
+            traffic.wait_more(1000);
+            let status = cluster.status().expect("a status");
+            let name = cluster.node(slow).name.clone();
+            assert!(status.member(&name).is_some_and(|member| member.up), "the slow node is up");
+            assert!(cluster.node(slow).answers("/readyz"), "the slow node has its lease");
+            cluster.links().heal();
+        });
+        assert!(silence < Duration::from_secs(4), "nothing was acknowledged for {silence:?}");
+    }
 }

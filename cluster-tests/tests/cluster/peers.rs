@@ -77,46 +77,6 @@ fn the_peer_port_requires_a_certificate() {
     assert!(!stranger.is_accepted(cluster.node(1).ports.peer));
 }
 
-#[test]
-fn the_ca_is_rotated_under_load_and_stolen_keys_are_refused() {
-    let mut cluster = Cluster::start(3);
-    let before = settled(&cluster);
-    let addresses = cluster.mqtt_all();
-    let prefix = fresh("load");
-    let mut collector = Collector::subscribe(cluster.mqtt(1), &prefix);
-    let traffic = Traffic::start(&prefix, &addresses, 4);
-    traffic.wait_more(200);
-
-    let stolen = Stolen::from(&mut cluster, 3);
-    assert!(stolen.is_accepted(cluster.node(1).ports.peer));
-    // Also ask a node that is not the leader.
-    let follower = cluster.follower(&[]);
-    let leader = cluster.leader();
-    for asked in [follower, leader] {
-        done(&cli::rotate_ca(cluster.api(asked), &[]));
-        traffic.wait_more(200);
-        collector.collect(Duration::from_millis(200));
-    }
-    let silence = traffic.longest_silence();
-    assert!(silence < LEASE, "nothing was acknowledged for {silence:?}");
-    let after = settled(&cluster);
-    assert_ne!(after, before);
-    for i in 1..=3 {
-        let peer = cluster.node(i).ports.peer;
-        assert!(!stolen.is_accepted(peer), "n{i}");
-    }
-    // After a restart, the node uses the new CA from its disk.
-    cluster.node(follower).stop();
-    cluster.restart(follower);
-    assert_eq!(ca(cluster.api(follower)), after);
-    traffic.wait_more(200);
-    let acked = traffic.stop();
-    collector.expect_all(&acked, &addresses, DRAIN);
-
-    // A new node can join with a new token.
-    assert_eq!(cluster.add(1), 4);
-}
-
 /// Starts a rotation, kills the leader once some member is in `state`, and completes the rotation later.
 fn killed_in_the_middle(state: &str) {
     let mut cluster = Cluster::start(3);
@@ -214,4 +174,48 @@ fn a_token_from_before_a_rotation_is_refused() {
     assert!(said.stderr.contains("not a member of the cluster that issued the token"), "{said:?}");
     cli::join(cluster.api(newcomer), peer, &cli::token(cluster.api(1)));
     assert_eq!(ca(cluster.api(newcomer)), settled(&cluster));
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn the_ca_is_rotated_under_load_and_stolen_keys_are_refused() {
+        let mut cluster = Cluster::start(3);
+        let before = settled(&cluster);
+        let addresses = cluster.mqtt_all();
+        let prefix = fresh("load");
+        let mut collector = Collector::subscribe(cluster.mqtt(1), &prefix);
+        let traffic = Traffic::start(&prefix, &addresses, 4);
+        traffic.wait_more(200);
+
+        let stolen = Stolen::from(&mut cluster, 3);
+        assert!(stolen.is_accepted(cluster.node(1).ports.peer));
+        // Also ask a node that is not the leader.
+        let follower = cluster.follower(&[]);
+        let leader = cluster.leader();
+        for asked in [follower, leader] {
+            done(&cli::rotate_ca(cluster.api(asked), &[]));
+            traffic.wait_more(200);
+            collector.collect(Duration::from_millis(200));
+        }
+        let silence = traffic.longest_silence();
+        assert!(silence < LEASE, "nothing was acknowledged for {silence:?}");
+        let after = settled(&cluster);
+        assert_ne!(after, before);
+        for i in 1..=3 {
+            let peer = cluster.node(i).ports.peer;
+            assert!(!stolen.is_accepted(peer), "n{i}");
+        }
+        // After a restart, the node uses the new CA from its disk.
+        cluster.node(follower).stop();
+        cluster.restart(follower);
+        assert_eq!(ca(cluster.api(follower)), after);
+        traffic.wait_more(200);
+        let acked = traffic.stop();
+        collector.expect_all(&acked, &addresses, DRAIN);
+
+        // A new node can join with a new token.
+        assert_eq!(cluster.add(1), 4);
+    }
 }

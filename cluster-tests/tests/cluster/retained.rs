@@ -127,51 +127,55 @@ fn ping_pong(cluster: &Cluster, topic: &str, going: &AtomicBool) -> Vec<Duration
     times
 }
 
-#[test]
-#[ignore = "release: measures"]
-fn every_subscriber_gets_all_of_them_without_delaying_others() {
-    let cluster = Cluster::start(3);
-    let began = Instant::now();
-    retain_all(&cluster);
-    println!("{COUNT} messages retained in {:.1?}", began.elapsed());
+mod timing {
+    use super::*;
 
-    let going = AtomicBool::new(true);
-    let quiet = thread::scope(|scope| {
-        let pair = scope.spawn(|| ping_pong(&cluster, "ping/quiet", &going));
-        wait::pass(Duration::from_secs(1));
-        going.store(false, Ordering::Relaxed);
-        pair.join().expect("the thread ends")
-    });
+    #[test]
+    #[ignore = "release: measures"]
+    fn every_subscriber_gets_all_of_them_without_delaying_others() {
+        let cluster = Cluster::start(3);
+        let began = Instant::now();
+        retain_all(&cluster);
+        println!("{COUNT} messages retained in {:.1?}", began.elapsed());
 
-    let clean = || Options::v5(&fresh("clean"));
-    let kept = || Options::v5(&fresh("kept")).persistent();
-    let fast =
-        |name, node, qos, options| Reader { name, node, qos, options, pace: usize::MAX, moves_to: None };
-    let small_window = clean().prop(prop::RECEIVE_MAXIMUM, Prop::U16(20));
-    let readers = [
-        fast("clean at QoS 0", 1, 0, clean()),
-        fast("clean at QoS 2", 2, 2, clean()),
-        fast("persistent at QoS 0", 3, 0, kept()),
-        Reader { moves_to: Some(3), ..fast("persistent at QoS 2, moving", 1, 2, kept()) },
-        Reader { pace: 1000, ..fast("clean at QoS 0, slow", 3, 0, clean()) },
-        Reader { pace: 1000, ..fast("clean at QoS 1 with a small window", 2, 1, small_window) },
-    ];
-    going.store(true, Ordering::Relaxed);
-    let busy = thread::scope(|scope| {
-        let pair = scope.spawn(|| ping_pong(&cluster, "ping/busy", &going));
-        let readers = readers.map(|reader| {
-            let cluster = &cluster;
-            scope.spawn(move || (reader.name, reader.run(cluster)))
+        let going = AtomicBool::new(true);
+        let quiet = thread::scope(|scope| {
+            let pair = scope.spawn(|| ping_pong(&cluster, "ping/quiet", &going));
+            wait::pass(Duration::from_secs(1));
+            going.store(false, Ordering::Relaxed);
+            pair.join().expect("the thread ends")
         });
-        let ended: Vec<_> = readers.into_iter().map(thread::ScopedJoinHandle::join).collect();
-        going.store(false, Ordering::Relaxed);
-        for reader in ended {
-            let (name, took) = reader.expect("the reader succeeds");
-            println!("{name}: {took:.1?}");
-        }
-        pair.join().expect("the thread ends")
-    });
-    let (quiet, busy) = (quantile(&quiet, 0.99), quantile(&busy, 0.99));
-    println!("p99 latency of other messages: {quiet:.1?} before, {busy:.1?} meanwhile");
-    assert!(busy <= 10 * quiet + CROWDED, "p99 latency {quiet:?} before, {busy:?} meanwhile");
+
+        let clean = || Options::v5(&fresh("clean"));
+        let kept = || Options::v5(&fresh("kept")).persistent();
+        let fast =
+            |name, node, qos, options| Reader { name, node, qos, options, pace: usize::MAX, moves_to: None };
+        let small_window = clean().prop(prop::RECEIVE_MAXIMUM, Prop::U16(20));
+        let readers = [
+            fast("clean at QoS 0", 1, 0, clean()),
+            fast("clean at QoS 2", 2, 2, clean()),
+            fast("persistent at QoS 0", 3, 0, kept()),
+            Reader { moves_to: Some(3), ..fast("persistent at QoS 2, moving", 1, 2, kept()) },
+            Reader { pace: 1000, ..fast("clean at QoS 0, slow", 3, 0, clean()) },
+            Reader { pace: 1000, ..fast("clean at QoS 1 with a small window", 2, 1, small_window) },
+        ];
+        going.store(true, Ordering::Relaxed);
+        let busy = thread::scope(|scope| {
+            let pair = scope.spawn(|| ping_pong(&cluster, "ping/busy", &going));
+            let readers = readers.map(|reader| {
+                let cluster = &cluster;
+                scope.spawn(move || (reader.name, reader.run(cluster)))
+            });
+            let ended: Vec<_> = readers.into_iter().map(thread::ScopedJoinHandle::join).collect();
+            going.store(false, Ordering::Relaxed);
+            for reader in ended {
+                let (name, took) = reader.expect("the reader succeeds");
+                println!("{name}: {took:.1?}");
+            }
+            pair.join().expect("the thread ends")
+        });
+        let (quiet, busy) = (quantile(&quiet, 0.99), quantile(&busy, 0.99));
+        println!("p99 latency of other messages: {quiet:.1?} before, {busy:.1?} meanwhile");
+        assert!(busy <= 10 * quiet + CROWDED, "p99 latency {quiet:?} before, {busy:?} meanwhile");
+    }
 }

@@ -58,17 +58,6 @@ fn work(cluster: &Cluster, worker: usize, rounds: usize, next: &AtomicUsize, mis
     }
 }
 
-#[test]
-fn a_publish_on_another_node_after_suback_is_not_missed() {
-    none_is_missed(1_000);
-}
-
-#[test]
-#[ignore = "release: the same ten times as often"]
-fn a_publish_on_another_node_after_suback_is_never_missed() {
-    none_is_missed(10_000);
-}
-
 fn none_is_missed(rounds: usize) {
     let cluster = Arc::new(Cluster::start(3));
     let (next, missed) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
@@ -98,5 +87,20 @@ fn a_second_subscriber_also_waits_for_the_route() {
         assert_eq!(second.recv(ARRIVES).expect("delivered").text(), round.to_string());
         // The first may have subscribed after the publish, so only its SUBACK is certain.
         assert_eq!(first.await_suback(1).expect("SUBACK"), [0]);
+    }
+}
+
+mod heavy {
+    use super::*;
+
+    #[test]
+    fn a_publish_on_another_node_after_suback_is_not_missed() {
+        none_is_missed(1_000);
+    }
+
+    #[test]
+    #[ignore = "release: the same ten times as often"]
+    fn a_publish_on_another_node_after_suback_is_never_missed() {
+        none_is_missed(10_000);
     }
 }

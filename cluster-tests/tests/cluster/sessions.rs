@@ -105,37 +105,6 @@ fn queued_messages_survive_the_death_of_the_first_node() {
 }
 
 #[test]
-fn a_takeover_redelivers_with_the_same_packet_ids() {
-    let cluster = Cluster::start(3);
-    let options = Options::v5(&fresh("session")).persistent();
-    let topic = fresh("open");
-    let mut old = Client::connect(cluster.mqtt(1), &options).expect("connects");
-    old.auto_ack = false;
-    old.subscribe(&[(&topic, 2)]).expect("SUBACK");
-    let mut publisher = Client::connect(cluster.mqtt(2), &Options::v5(&fresh("pub"))).expect("connects");
-    for (qos, text) in [(1, "a"), (1, "b"), (2, "c"), (1, "d")] {
-        assert_eq!(publisher.publish(&topic, text, qos).expect("acknowledged"), 0);
-    }
-    let mut first: Vec<Publish> = (0..4).map(|_| old.recv(SOON).expect("a delivery")).collect();
-    assert!(first.iter().all(|message| !message.dup), "{first:?}");
-
-    let start = Instant::now();
-    let mut new = Client::connect(cluster.mqtt(3), &options).expect("connects");
-    assert!(new.session_present);
-    let ended = old.ending(SOON).expect("the old connection ends");
-    assert!(matches!(ended, Error::Disconnected(0x8e)), "{ended}");
-    assert!(start.elapsed() < Duration::from_secs(3), "a takeover took {:?}", start.elapsed());
-
-    let again: Vec<Publish> = (0..4).map(|_| new.recv(SOON).expect("a redelivery")).collect();
-    first.iter_mut().for_each(|message| message.dup = true);
-    assert_eq!(again, first);
-    assert!(new.quiet().expect("connected"));
-    assert_eq!(publisher.publish(&topic, "next", 1).expect("acknowledged"), 0);
-    let next = new.recv(SOON).expect("a new message");
-    assert_eq!((next.text().as_str(), next.dup), ("next", false));
-}
-
-#[test]
 fn the_old_connection_is_closed_after_a_takeover() {
     let cluster = Cluster::start(3);
     for version in [Version::V311, Version::V5] {
@@ -246,4 +215,39 @@ fn a_clean_start_ends_the_session_everywhere() {
     assert!(client.session_present, "the session of the clean start");
     publisher.publish(&topic, "nobody subscribed", 1).expect("acknowledged");
     assert!(client.quiet().expect("connected"));
+}
+
+mod heavy {
+    use super::*;
+
+    #[test]
+    fn a_takeover_redelivers_with_the_same_packet_ids() {
+        let cluster = Cluster::start(3);
+        let options = Options::v5(&fresh("session")).persistent();
+        let topic = fresh("open");
+        let mut old = Client::connect(cluster.mqtt(1), &options).expect("connects");
+        old.auto_ack = false;
+        old.subscribe(&[(&topic, 2)]).expect("SUBACK");
+        let mut publisher = Client::connect(cluster.mqtt(2), &Options::v5(&fresh("pub"))).expect("connects");
+        for (qos, text) in [(1, "a"), (1, "b"), (2, "c"), (1, "d")] {
+            assert_eq!(publisher.publish(&topic, text, qos).expect("acknowledged"), 0);
+        }
+        let mut first: Vec<Publish> = (0..4).map(|_| old.recv(SOON).expect("a delivery")).collect();
+        assert!(first.iter().all(|message| !message.dup), "{first:?}");
+
+        let start = Instant::now();
+        let mut new = Client::connect(cluster.mqtt(3), &options).expect("connects");
+        assert!(new.session_present);
+        let ended = old.ending(SOON).expect("the old connection ends");
+        assert!(matches!(ended, Error::Disconnected(0x8e)), "{ended}");
+        assert!(start.elapsed() < Duration::from_secs(3), "a takeover took {:?}", start.elapsed());
+
+        let again: Vec<Publish> = (0..4).map(|_| new.recv(SOON).expect("a redelivery")).collect();
+        first.iter_mut().for_each(|message| message.dup = true);
+        assert_eq!(again, first);
+        assert!(new.quiet().expect("connected"));
+        assert_eq!(publisher.publish(&topic, "next", 1).expect("acknowledged"), 0);
+        let next = new.recv(SOON).expect("a new message");
+        assert_eq!((next.text().as_str(), next.dup), ("next", false));
+    }
 }

@@ -76,107 +76,6 @@ fn alive(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-#[test]
-fn dev_prints_one_line_and_serves_and_stops() {
-    let mut block = PortBlock::reserve();
-    let mut dev = Dev::start([(); 4].map(|()| block.run(3)), 3, &[]);
-    assert_eq!(dev.nodes.len(), 3);
-    let names: Vec<&str> = (0..3).map(|i| dev.text(i, "name")).collect();
-    assert_eq!(names, ["n1", "n2", "n3"]);
-    let mut leaders = Vec::new();
-    for i in 0..3 {
-        let said = rookery(&["cluster", "status", "--api", dev.text(i, "api"), "-o", "json"]);
-        assert_eq!(said.code, Some(0), "{said:?}");
-        let status: Value = serde_json::from_str(&said.stdout).expect("JSON");
-        assert_eq!(status["members"].as_array().map(Vec::len), Some(3), "{status}");
-        leaders.push(status["leader"].as_str().expect("a leader").to_owned());
-        let ready = http::get(dev.text(i, "api").parse().expect("an address"), "/readyz");
-        assert_eq!(ready.expect("answers").0, 200);
-        TcpListener::bind(dev.text(i, "ws")).expect_err("the WebSocket listener listens");
-        TcpListener::bind(dev.text(i, "peer")).expect_err("the peer listener listens");
-    }
-    leaders.dedup();
-    assert_eq!(leaders.len(), 1, "one leader: {leaders:?}");
-
-    let mqtt = |i: usize| dev.text(i, "mqtt").parse::<std::net::SocketAddr>().expect("an address");
-    let mut subscriber = Client::connect(mqtt(2), &Options::v5("sub")).expect("connects");
-    subscriber.subscribe(&[("hello", 1)]).expect("SUBACK");
-    let mut publisher = Client::connect(mqtt(0), &Options::v5("pub")).expect("connects");
-    assert_eq!(publisher.publish("hello", "world", 1).expect("acknowledged"), 0);
-    assert_eq!(subscriber.texts(1, DEV_START).expect("delivered"), ["world"]);
-
-    let pids = dev.pids();
-    assert!(pids.iter().all(|pid| alive(*pid)));
-    signal(dev.child.id(), "INT");
-    let status = eventually("rookery dev exits", DEV_STOP, || dev.child.try_wait().expect("its state"));
-    assert!(status.success(), "{status}");
-    assert!(!pids.iter().any(|pid| alive(*pid)), "a node outlived rookery dev");
-    let mut rest = String::new();
-    dev.stdout.read_to_string(&mut rest).expect("text");
-    assert_eq!(rest, "", "exactly one line on stdout");
-}
-
-#[test]
-fn dev_does_not_restart_a_killed_node_and_reuses_its_data() {
-    let mut block = PortBlock::reserve();
-    let ports = [(); 4].map(|()| block.run(3));
-    let dir = tempfile::tempdir().expect("a directory");
-    let data = dir.path().join("cluster").display().to_string();
-    let topic = fresh("kept");
-    {
-        let dev = Dev::start(ports, 3, &["--data-dir", &data]);
-        // Kill the founder as soon as the cluster serves.
-        let victim = dev.pids()[0];
-        signal(victim, "KILL");
-        let mqtt: std::net::SocketAddr = dev.text(1, "mqtt").parse().expect("an address");
-        let mut client = eventually("the remaining nodes serve", DEV_START, || {
-            Client::connect(mqtt, &Options::v5(&fresh("c"))).ok()
-        });
-        assert!(client.retain(&topic, "value", 1).expect("acknowledged") < 0x80);
-        assert!(!alive(victim));
-        TcpListener::bind(dev.text(0, "mqtt")).expect("the port of the killed node is free");
-    }
-    let dev = Dev::start(ports, 3, &["--data-dir", &data]);
-    let mqtt: std::net::SocketAddr = dev.text(2, "mqtt").parse().expect("an address");
-    let mut client = Client::connect(mqtt, &Options::v5(&fresh("c"))).expect("connects");
-    client.subscribe(&[(&topic, 1)]).expect("SUBACK");
-    assert_eq!(client.texts(1, DEV_START).expect("delivered"), ["value"]);
-}
-
-#[test]
-fn dev_continues_with_its_data_on_other_ports() {
-    let mut block = PortBlock::reserve();
-    let dir = tempfile::tempdir().expect("a directory");
-    let data = dir.path().join("cluster").display().to_string();
-    let more = ["--data-dir", &data, "--timeout", "10s"];
-    let connect = |dev: &Dev, i: usize| {
-        let mqtt: std::net::SocketAddr = dev.text(i, "mqtt").parse().expect("an address");
-        Client::connect(mqtt, &Options::v5(&fresh("c"))).expect("connects")
-    };
-    let has_data = |dev: &Dev| {
-        for i in 0..3 {
-            let mut client = connect(dev, i);
-            client.subscribe(&[("kept", 1)]).expect("SUBACK");
-            assert_eq!(client.texts(1, DEV_START).expect("delivered"), ["value"]);
-        }
-    };
-    let dev = Dev::start([(); 4].map(|()| block.run(3)), 3, &more);
-    assert!(connect(&dev, 0).retain("kept", "value", 1).expect("acknowledged") < 0x80);
-    let any_ports = ["--mqtt-port=0", "--ws-port=0", "--api-port=0", "--peer-port=0"];
-    let second = refused(Command::new(binary()).arg("dev").args(any_ports).args(more));
-    mentions(&second, &["in use by another `rookery dev`"]);
-    drop(dev);
-
-    let dev = Dev::start([(); 4].map(|()| block.run(3)), 3, &more);
-    has_data(&dev);
-    let peers = [0, 1, 2].map(|i| dev.text(i, "peer").to_owned());
-    drop(dev);
-
-    // Port 0 prefers the ports of the last run, which are taken now.
-    let _taken = peers.map(|peer| TcpListener::bind(peer).expect("a free port"));
-    has_data(&Dev::start([0; 4], 3, &more));
-}
-
 /// Runs a command that must exit with an error soon.
 #[track_caller]
 fn refused(command: &mut Command) -> CommandOutput {
@@ -366,4 +265,113 @@ fn a_damaged_log_is_reported_and_kept() {
     bytes[used / 2] ^= 0xff;
     fs::write(&segment, &bytes).expect("written");
     cluster.restart(1);
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn dev_prints_one_line_and_serves_and_stops() {
+        let mut block = PortBlock::reserve();
+        let mut dev = Dev::start([(); 4].map(|()| block.run(3)), 3, &[]);
+        assert_eq!(dev.nodes.len(), 3);
+        let names: Vec<&str> = (0..3).map(|i| dev.text(i, "name")).collect();
+        assert_eq!(names, ["n1", "n2", "n3"]);
+        let mut leaders = Vec::new();
+        for i in 0..3 {
+            let said = rookery(&["cluster", "status", "--api", dev.text(i, "api"), "-o", "json"]);
+            assert_eq!(said.code, Some(0), "{said:?}");
+            let status: Value = serde_json::from_str(&said.stdout).expect("JSON");
+            assert_eq!(status["members"].as_array().map(Vec::len), Some(3), "{status}");
+            leaders.push(status["leader"].as_str().expect("a leader").to_owned());
+            let ready = http::get(dev.text(i, "api").parse().expect("an address"), "/readyz");
+            assert_eq!(ready.expect("answers").0, 200);
+            TcpListener::bind(dev.text(i, "ws")).expect_err("the WebSocket listener listens");
+            TcpListener::bind(dev.text(i, "peer")).expect_err("the peer listener listens");
+        }
+        leaders.dedup();
+        assert_eq!(leaders.len(), 1, "one leader: {leaders:?}");
+
+        let mqtt = |i: usize| dev.text(i, "mqtt").parse::<std::net::SocketAddr>().expect("an address");
+        let mut subscriber = Client::connect(mqtt(2), &Options::v5("sub")).expect("connects");
+        subscriber.subscribe(&[("hello", 1)]).expect("SUBACK");
+        let mut publisher = Client::connect(mqtt(0), &Options::v5("pub")).expect("connects");
+        assert_eq!(publisher.publish("hello", "world", 1).expect("acknowledged"), 0);
+        assert_eq!(subscriber.texts(1, DEV_START).expect("delivered"), ["world"]);
+
+        let pids = dev.pids();
+        assert!(pids.iter().all(|pid| alive(*pid)));
+        signal(dev.child.id(), "INT");
+        let status = eventually("rookery dev exits", DEV_STOP, || dev.child.try_wait().expect("its state"));
+        assert!(status.success(), "{status}");
+        assert!(!pids.iter().any(|pid| alive(*pid)), "a node outlived rookery dev");
+        let mut rest = String::new();
+        dev.stdout.read_to_string(&mut rest).expect("text");
+        assert_eq!(rest, "", "exactly one line on stdout");
+    }
+}
+
+mod heavy {
+    use super::*;
+
+    #[test]
+    fn dev_does_not_restart_a_killed_node_and_reuses_its_data() {
+        let mut block = PortBlock::reserve();
+        let ports = [(); 4].map(|()| block.run(3));
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("cluster").display().to_string();
+        let topic = fresh("kept");
+        {
+            let dev = Dev::start(ports, 3, &["--data-dir", &data]);
+            // Kill the founder as soon as the cluster serves.
+            let victim = dev.pids()[0];
+            signal(victim, "KILL");
+            let mqtt: std::net::SocketAddr = dev.text(1, "mqtt").parse().expect("an address");
+            let mut client = eventually("the remaining nodes serve", DEV_START, || {
+                Client::connect(mqtt, &Options::v5(&fresh("c"))).ok()
+            });
+            assert!(client.retain(&topic, "value", 1).expect("acknowledged") < 0x80);
+            assert!(!alive(victim));
+            TcpListener::bind(dev.text(0, "mqtt")).expect("the port of the killed node is free");
+        }
+        let dev = Dev::start(ports, 3, &["--data-dir", &data]);
+        let mqtt: std::net::SocketAddr = dev.text(2, "mqtt").parse().expect("an address");
+        let mut client = Client::connect(mqtt, &Options::v5(&fresh("c"))).expect("connects");
+        client.subscribe(&[(&topic, 1)]).expect("SUBACK");
+        assert_eq!(client.texts(1, DEV_START).expect("delivered"), ["value"]);
+    }
+
+    #[test]
+    fn dev_continues_with_its_data_on_other_ports() {
+        let mut block = PortBlock::reserve();
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("cluster").display().to_string();
+        let more = ["--data-dir", &data, "--timeout", "10s"];
+        let connect = |dev: &Dev, i: usize| {
+            let mqtt: std::net::SocketAddr = dev.text(i, "mqtt").parse().expect("an address");
+            Client::connect(mqtt, &Options::v5(&fresh("c"))).expect("connects")
+        };
+        let has_data = |dev: &Dev| {
+            for i in 0..3 {
+                let mut client = connect(dev, i);
+                client.subscribe(&[("kept", 1)]).expect("SUBACK");
+                assert_eq!(client.texts(1, DEV_START).expect("delivered"), ["value"]);
+            }
+        };
+        let dev = Dev::start([(); 4].map(|()| block.run(3)), 3, &more);
+        assert!(connect(&dev, 0).retain("kept", "value", 1).expect("acknowledged") < 0x80);
+        let any_ports = ["--mqtt-port=0", "--ws-port=0", "--api-port=0", "--peer-port=0"];
+        let second = refused(Command::new(binary()).arg("dev").args(any_ports).args(more));
+        mentions(&second, &["in use by another `rookery dev`"]);
+        drop(dev);
+
+        let dev = Dev::start([(); 4].map(|()| block.run(3)), 3, &more);
+        has_data(&dev);
+        let peers = [0, 1, 2].map(|i| dev.text(i, "peer").to_owned());
+        drop(dev);
+
+        // Port 0 prefers the ports of the last run, which are taken now.
+        let _taken = peers.map(|peer| TcpListener::bind(peer).expect("a free port"));
+        has_data(&Dev::start([0; 4], 3, &more));
+    }
 }

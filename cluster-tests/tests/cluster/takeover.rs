@@ -288,94 +288,100 @@ fn watch(mut watcher: Client, stop: &AtomicBool) -> Vec<(String, Instant)> {
     }
 }
 
-#[test]
-fn sessions_and_wills_follow_the_standard_after_every_end() {
-    let mut cluster = Cluster::start(3);
-    let victim = cluster.follower(&[]);
-    let others: Vec<usize> = (1..=3).filter(|i| *i != victim).collect();
-    let nodes = [others[0], others[1], victim].map(|i| cluster.mqtt(i));
-    let api = cluster.api(others[0]);
-    let prefix = fresh("table");
-    let walker = |(i, row)| Walker { row, name: format!("{prefix}-{i}"), first: None, second: None };
-    let walkers: Vec<_> = rows().into_iter().enumerate().map(|row| Mutex::new(walker(row))).collect();
-    assert!(walkers.len() > 300, "{}", walkers.len());
-    let options = Options::v5(&fresh("watcher")).persistent();
-    let mut watcher = Client::connect(nodes[HOME], &options).expect("connects");
-    watcher.subscribe(&[(&format!("{prefix}/will/#"), 1)]).expect("SUBACK");
-    let mut publisher = Client::connect(nodes[AWAY], &Options::v5(&fresh("publisher"))).expect("connects");
+mod timing {
+    use super::*;
 
-    let each = |chosen: &(dyn Fn(&Row) -> bool + Sync), what: &(dyn Fn(&mut Walker) + Sync)| {
-        std::thread::scope(|scope| {
-            for worker in 0..WORKERS {
-                let mine = walkers.iter().skip(worker).step_by(WORKERS);
-                scope.spawn(move || {
-                    for walker in mine {
-                        let mut walker = walker.lock().expect("no panic");
-                        if chosen(&walker.row) {
-                            what(&mut walker);
+    #[test]
+    fn sessions_and_wills_follow_the_standard_after_every_end() {
+        let mut cluster = Cluster::start(3);
+        let victim = cluster.follower(&[]);
+        let others: Vec<usize> = (1..=3).filter(|i| *i != victim).collect();
+        let nodes = [others[0], others[1], victim].map(|i| cluster.mqtt(i));
+        let api = cluster.api(others[0]);
+        let prefix = fresh("table");
+        let walker = |(i, row)| Walker { row, name: format!("{prefix}-{i}"), first: None, second: None };
+        let walkers: Vec<_> = rows().into_iter().enumerate().map(|row| Mutex::new(walker(row))).collect();
+        assert!(walkers.len() > 300, "{}", walkers.len());
+        let options = Options::v5(&fresh("watcher")).persistent();
+        let mut watcher = Client::connect(nodes[HOME], &options).expect("connects");
+        watcher.subscribe(&[(&format!("{prefix}/will/#"), 1)]).expect("SUBACK");
+        let mut publisher =
+            Client::connect(nodes[AWAY], &Options::v5(&fresh("publisher"))).expect("connects");
+
+        let each = |chosen: &(dyn Fn(&Row) -> bool + Sync), what: &(dyn Fn(&mut Walker) + Sync)| {
+            std::thread::scope(|scope| {
+                for worker in 0..WORKERS {
+                    let mine = walkers.iter().skip(worker).step_by(WORKERS);
+                    scope.spawn(move || {
+                        for walker in mine {
+                            let mut walker = walker.lock().expect("no panic");
+                            if chosen(&walker.row) {
+                                what(&mut walker);
+                            }
                         }
-                    }
-                });
-            }
-        });
-    };
-    // Connect the clients that will be silent last: their keep-alive starts now.
-    for silent in [false, true] {
-        each(&|row| (row.end == End::KeepAlive) == silent, &|walker| walker.connect(&nodes, &prefix));
-        publish(&mut publisher, &walkers, &prefix, "before", |walker| {
-            walker.row.expiry_s > 0 && (walker.row.end == End::KeepAlive) == silent
-        });
-    }
-
-    let stop = AtomicBool::new(false);
-    let (wills, began, ends_took) = std::thread::scope(|scope| {
-        let stop = &stop;
-        let watching = scope.spawn(move || watch(watcher, stop));
-        let began = Instant::now();
-        cluster.kill9(victim);
-        let end = |walker: &mut Walker| {
-            walker.end(api);
-            if walker.row.back == Back::AtOnce {
-                walker.back(&nodes);
-            }
+                    });
+                }
+            });
         };
-        std::thread::scope(|scope| {
-            // These wait for their keep-alive, so each needs its own thread.
-            for walker in walkers.iter().filter(|w| w.lock().expect("no panic").row.end == End::KeepAlive) {
-                scope.spawn(move || end(&mut walker.lock().expect("no panic")));
-            }
-            each(&|row| row.end != End::KeepAlive, &end);
-        });
-        let ends_took = began.elapsed();
-        publish(&mut publisher, &walkers, &prefix, "away", |_| true);
-        // On a busy machine the last connections end late, and their sessions expire that much later.
-        let late =
-            Duration::from_secs(BACK_LATE_S).max(ends_took + Duration::from_secs(u64::from(EXPIRY_S) + 2));
-        for (back, at) in [(Back::Mid, Duration::from_secs(BACK_MID_S)), (Back::Late, late)] {
-            pass(at.saturating_sub(began.elapsed()));
-            each(&|row| row.back == back, &|walker| walker.back(&nodes));
+        // Connect the clients that will be silent last: their keep-alive starts now.
+        for silent in [false, true] {
+            each(&|row| (row.end == End::KeepAlive) == silent, &|walker| walker.connect(&nodes, &prefix));
+            publish(&mut publisher, &walkers, &prefix, "before", |walker| {
+                walker.row.expiry_s > 0 && (walker.row.end == End::KeepAlive) == silent
+            });
         }
-        publish(&mut publisher, &walkers, &prefix, "back", |_| true);
-        each(&|_| true, &Walker::check_messages);
-        stop.store(true, Ordering::Release);
-        (watching.join().expect("no panic"), began, ends_took)
-    });
 
-    let mut fired: BTreeMap<String, Vec<Duration>> = BTreeMap::new();
-    for (topic, at) in wills {
-        fired.entry(topic).or_default().push(at - began);
-    }
-    for walker in &walkers {
-        let walker = walker.lock().expect("no panic");
-        let fired = fired.remove(&walker.will_topic(&prefix)).unwrap_or_default();
-        match expected(walker.row).will_s.map(Duration::from_secs) {
-            None => assert!(fired.is_empty(), "no will of {:?}, but {fired:?}", walker.row),
-            Some(due) => {
-                let latest = due + ends_took + Duration::from_secs(NOTICED_S + SLACK_S);
-                let in_time = fired.iter().all(|at| *at >= due && *at <= latest);
-                assert!(fired.len() == 1 && in_time, "due at {due:?}: {fired:?} of {:?}", walker.row);
+        let stop = AtomicBool::new(false);
+        let (wills, began, ends_took) = std::thread::scope(|scope| {
+            let stop = &stop;
+            let watching = scope.spawn(move || watch(watcher, stop));
+            let began = Instant::now();
+            cluster.kill9(victim);
+            let end = |walker: &mut Walker| {
+                walker.end(api);
+                if walker.row.back == Back::AtOnce {
+                    walker.back(&nodes);
+                }
+            };
+            std::thread::scope(|scope| {
+                // These wait for their keep-alive, so each needs its own thread.
+                for walker in walkers.iter().filter(|w| w.lock().expect("no panic").row.end == End::KeepAlive)
+                {
+                    scope.spawn(move || end(&mut walker.lock().expect("no panic")));
+                }
+                each(&|row| row.end != End::KeepAlive, &end);
+            });
+            let ends_took = began.elapsed();
+            publish(&mut publisher, &walkers, &prefix, "away", |_| true);
+            // On a busy machine the last connections end late, and their sessions expire that much later.
+            let late = Duration::from_secs(BACK_LATE_S)
+                .max(ends_took + Duration::from_secs(u64::from(EXPIRY_S) + 2));
+            for (back, at) in [(Back::Mid, Duration::from_secs(BACK_MID_S)), (Back::Late, late)] {
+                pass(at.saturating_sub(began.elapsed()));
+                each(&|row| row.back == back, &|walker| walker.back(&nodes));
+            }
+            publish(&mut publisher, &walkers, &prefix, "back", |_| true);
+            each(&|_| true, &Walker::check_messages);
+            stop.store(true, Ordering::Release);
+            (watching.join().expect("no panic"), began, ends_took)
+        });
+
+        let mut fired: BTreeMap<String, Vec<Duration>> = BTreeMap::new();
+        for (topic, at) in wills {
+            fired.entry(topic).or_default().push(at - began);
+        }
+        for walker in &walkers {
+            let walker = walker.lock().expect("no panic");
+            let fired = fired.remove(&walker.will_topic(&prefix)).unwrap_or_default();
+            match expected(walker.row).will_s.map(Duration::from_secs) {
+                None => assert!(fired.is_empty(), "no will of {:?}, but {fired:?}", walker.row),
+                Some(due) => {
+                    let latest = due + ends_took + Duration::from_secs(NOTICED_S + SLACK_S);
+                    let in_time = fired.iter().all(|at| *at >= due && *at <= latest);
+                    assert!(fired.len() == 1 && in_time, "due at {due:?}: {fired:?} of {:?}", walker.row);
+                }
             }
         }
+        assert!(fired.is_empty(), "unexpected wills: {fired:?}");
     }
-    assert!(fired.is_empty(), "unexpected wills: {fired:?}");
 }

@@ -64,145 +64,6 @@ fn client_hello() -> Vec<u8> {
     hello
 }
 
-#[test]
-fn data_that_is_not_tls_gets_an_alert() {
-    let cluster = alone();
-    let mut healthy = healthy(&cluster);
-    let before = cluster.metric(1, TLS_FAILURES);
-    let mqtt = connect(&Options::v5("plain"));
-    let attempts: [(&str, &[u8]); 4] = [
-        ("CONNECT", &mqtt),
-        ("HTTP", b"GET /mqtt HTTP/1.1\r\nHost: x\r\n\r\n"),
-        ("a record of another version", &[0x16, 9, 9, 0, 4, 1, 2, 3, 4]),
-        ("a record that is no ClientHello", &[0x16, 3, 1, 0, 5, 9, 0, 0, 1, 0]),
-    ];
-    for address in [cluster.tls(1), cluster.wss(1)] {
-        for (what, bytes) in attempts {
-            let mut tcp = dial(address);
-            tcp.write_all(bytes).expect("sent");
-            let said = read_to_close(tcp, what);
-            assert!(
-                said.len() == 7 && said[0] == 0x15 && said[5] == 2,
-                "no fatal alert after {what}: {said:x?}"
-            );
-            check(&mut healthy, what);
-        }
-    }
-    // The client may see the end before the node counts it.
-    eventually("the count of refusals", ENDS, || {
-        (cluster.metric(1, TLS_FAILURES) - before == 8.0).then_some(())
-    });
-}
-
-#[test]
-fn a_flood_of_plain_text_does_not_fill_the_log() {
-    let cluster = alone();
-    let mut healthy = healthy(&cluster);
-    for i in 0..400 {
-        let mut tcp = dial(cluster.tls(1));
-        tcp.write_all(b"GET / HTTP/1.0\r\n\r\n").expect("sent");
-        read_to_close(tcp, "plain text");
-        if i % 50 == 0 {
-            check(&mut healthy, "plain text");
-        }
-    }
-    let log = fs::metadata(cluster.path().join("n1/log")).expect("a log").len();
-    assert!(log < 64 * 1024, "400 bad clients made {log} bytes of log");
-}
-
-#[test]
-fn unfinished_handshakes_time_out() {
-    let cluster = alone();
-    let mut healthy = healthy(&cluster);
-    let before = cluster.metric(1, "rookery_timeouts_total{kind=\"connect\"}");
-    let hello = client_hello();
-    let start = Instant::now();
-    let half_open: Vec<(usize, TcpStream)> = [0, 1, 5, 6, hello.len() / 2, hello.len() - 1, hello.len()]
-        .into_iter()
-        .flat_map(|length| [cluster.tls(1), cluster.wss(1)].map(|address| (length, address)))
-        .map(|(length, address)| {
-            let mut tcp = dial(address);
-            tcp.write_all(&hello[..length]).expect("sent");
-            (length, tcp)
-        })
-        .collect();
-    let count = half_open.len() as f64;
-    for (length, tcp) in half_open {
-        check(&mut healthy, "half a handshake");
-        let said = read_to_close(tcp, &format!("{length} bytes of ClientHello"));
-        assert!(
-            start.elapsed() >= Duration::from_millis(CONNECT_TIMEOUT_MS / 2),
-            "{length}: timed out too early"
-        );
-        assert_eq!(said.len() > 100, length == hello.len(), "{length}: {} bytes", said.len());
-    }
-    // A complete handshake without a CONNECT times out too.
-    let mut silent = Client::open(Transport::Tls(cluster.tls(1)), Version::V5).expect("a TLS connection");
-    let ended = silent.ending(ENDS);
-    assert!(matches!(ended, Ok(Error::Closed)), "{ended:?}");
-    assert_eq!(cluster.metric(1, "rookery_timeouts_total{kind=\"connect\"}") - before, count + 1.0);
-}
-
-#[test]
-fn a_broken_stream_ends_only_its_own_connection() {
-    let cluster = alone();
-    let mut healthy = healthy(&cluster);
-    let will = fresh("will");
-    healthy.subscribe(&[(&will, 1)]).expect("SUBACK");
-    let garbage: [(&str, &[u8]); 4] = [
-        ("garbage", b"\r\n\r\n garbage, and more of it"),
-        (
-            "a record that does not decrypt",
-            &[0x17, 3, 3, 0, 20, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19],
-        ),
-        ("an oversized record", &[0x17, 3, 3, 0xff, 0xff, 0, 0]),
-        ("a ClientHello again", &client_hello()),
-    ];
-    for transport in [Transport::Tls(cluster.tls(1)), Transport::Wss(cluster.wss(1))] {
-        for (what, bytes) in garbage {
-            let options = Options::v5(&fresh("bad")).will(Will::new(&will, what, 1));
-            let mut bad = Client::connect(transport, &options).expect("connects");
-            bad.send_past_tls(bytes).expect("sent");
-            let ended = bad.ending(ENDS);
-            assert!(matches!(ended, Ok(Error::Io(_) | Error::Closed)), "{what}: {ended:?}");
-            assert_eq!(healthy.texts(1, ENDS).expect("the will"), [what]);
-            check(&mut healthy, what);
-        }
-        // The connection is lost in the middle of a record.
-        let options = Options::v5(&fresh("bad")).will(Will::new(&will, "torn", 1));
-        let mut torn = Client::connect(transport, &options).expect("connects");
-        torn.send_past_tls(&[0x17, 3, 3, 1, 0, 1, 2, 3]).expect("sent");
-        torn.crash();
-        assert_eq!(healthy.texts(1, ENDS).expect("the will"), ["torn"]);
-    }
-}
-
-#[test]
-fn a_flood_of_handshakes_does_not_affect_connected_clients() {
-    let cluster = alone();
-    let mut healthy = healthy(&cluster);
-    let address = cluster.tls(1);
-    let hello = client_hello();
-    let storm: Vec<_> = (0..4)
-        .map(|_| {
-            let hello = hello.clone();
-            std::thread::spawn(move || {
-                for _ in 0..100 {
-                    // Costs the broker a key exchange and a signature, and the client almost nothing.
-                    let mut tcp = dial(address);
-                    tcp.write_all(&hello).expect("sent");
-                    let mut answer = [0; 64];
-                    tcp.read_exact(&mut answer).expect("an answer");
-                }
-            })
-        })
-        .collect();
-    while storm.iter().any(|thread| !thread.is_finished()) {
-        check(&mut healthy, "handshakes");
-    }
-    storm.into_iter().for_each(|thread| thread.join().expect("the storm ends"));
-}
-
 /// The error of `serve` and `config check` for a TLS listener with these lines. Both must refuse it.
 fn complaint(lines: &str) -> String {
     let dir = tempfile::tempdir().expect("a directory");
@@ -271,5 +132,148 @@ fn errors_name_the_problem_and_the_fix() {
         for want in wants {
             assert!(said.contains(want), "{want:?} is not in {said:?}, said to {lines:?}");
         }
+    }
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn data_that_is_not_tls_gets_an_alert() {
+        let cluster = alone();
+        let mut healthy = healthy(&cluster);
+        let before = cluster.metric(1, TLS_FAILURES);
+        let mqtt = connect(&Options::v5("plain"));
+        let attempts: [(&str, &[u8]); 4] = [
+            ("CONNECT", &mqtt),
+            ("HTTP", b"GET /mqtt HTTP/1.1\r\nHost: x\r\n\r\n"),
+            ("a record of another version", &[0x16, 9, 9, 0, 4, 1, 2, 3, 4]),
+            ("a record that is no ClientHello", &[0x16, 3, 1, 0, 5, 9, 0, 0, 1, 0]),
+        ];
+        for address in [cluster.tls(1), cluster.wss(1)] {
+            for (what, bytes) in attempts {
+                let mut tcp = dial(address);
+                tcp.write_all(bytes).expect("sent");
+                let said = read_to_close(tcp, what);
+                assert!(
+                    said.len() == 7 && said[0] == 0x15 && said[5] == 2,
+                    "no fatal alert after {what}: {said:x?}"
+                );
+                check(&mut healthy, what);
+            }
+        }
+        // The client may see the end before the node counts it.
+        eventually("the count of refusals", ENDS, || {
+            (cluster.metric(1, TLS_FAILURES) - before == 8.0).then_some(())
+        });
+    }
+
+    #[test]
+    fn a_flood_of_plain_text_does_not_fill_the_log() {
+        let cluster = alone();
+        let mut healthy = healthy(&cluster);
+        for i in 0..400 {
+            let mut tcp = dial(cluster.tls(1));
+            tcp.write_all(b"GET / HTTP/1.0\r\n\r\n").expect("sent");
+            read_to_close(tcp, "plain text");
+            if i % 50 == 0 {
+                check(&mut healthy, "plain text");
+            }
+        }
+        let log = fs::metadata(cluster.path().join("n1/log")).expect("a log").len();
+        assert!(log < 64 * 1024, "400 bad clients made {log} bytes of log");
+    }
+
+    #[test]
+    fn unfinished_handshakes_time_out() {
+        let cluster = alone();
+        let mut healthy = healthy(&cluster);
+        let before = cluster.metric(1, "rookery_timeouts_total{kind=\"connect\"}");
+        let hello = client_hello();
+        let start = Instant::now();
+        let half_open: Vec<(usize, TcpStream)> = [0, 1, 5, 6, hello.len() / 2, hello.len() - 1, hello.len()]
+            .into_iter()
+            .flat_map(|length| [cluster.tls(1), cluster.wss(1)].map(|address| (length, address)))
+            .map(|(length, address)| {
+                let mut tcp = dial(address);
+                tcp.write_all(&hello[..length]).expect("sent");
+                (length, tcp)
+            })
+            .collect();
+        let count = half_open.len() as f64;
+        for (length, tcp) in half_open {
+            check(&mut healthy, "half a handshake");
+            let said = read_to_close(tcp, &format!("{length} bytes of ClientHello"));
+            assert!(
+                start.elapsed() >= Duration::from_millis(CONNECT_TIMEOUT_MS / 2),
+                "{length}: timed out too early"
+            );
+            assert_eq!(said.len() > 100, length == hello.len(), "{length}: {} bytes", said.len());
+        }
+        // A complete handshake without a CONNECT times out too.
+        let mut silent = Client::open(Transport::Tls(cluster.tls(1)), Version::V5).expect("a TLS connection");
+        let ended = silent.ending(ENDS);
+        assert!(matches!(ended, Ok(Error::Closed)), "{ended:?}");
+        assert_eq!(cluster.metric(1, "rookery_timeouts_total{kind=\"connect\"}") - before, count + 1.0);
+    }
+
+    #[test]
+    fn a_broken_stream_ends_only_its_own_connection() {
+        let cluster = alone();
+        let mut healthy = healthy(&cluster);
+        let will = fresh("will");
+        healthy.subscribe(&[(&will, 1)]).expect("SUBACK");
+        let garbage: [(&str, &[u8]); 4] = [
+            ("garbage", b"\r\n\r\n garbage, and more of it"),
+            (
+                "a record that does not decrypt",
+                &[0x17, 3, 3, 0, 20, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19],
+            ),
+            ("an oversized record", &[0x17, 3, 3, 0xff, 0xff, 0, 0]),
+            ("a ClientHello again", &client_hello()),
+        ];
+        for transport in [Transport::Tls(cluster.tls(1)), Transport::Wss(cluster.wss(1))] {
+            for (what, bytes) in garbage {
+                let options = Options::v5(&fresh("bad")).will(Will::new(&will, what, 1));
+                let mut bad = Client::connect(transport, &options).expect("connects");
+                bad.send_past_tls(bytes).expect("sent");
+                let ended = bad.ending(ENDS);
+                assert!(matches!(ended, Ok(Error::Io(_) | Error::Closed)), "{what}: {ended:?}");
+                assert_eq!(healthy.texts(1, ENDS).expect("the will"), [what]);
+                check(&mut healthy, what);
+            }
+            // The connection is lost in the middle of a record.
+            let options = Options::v5(&fresh("bad")).will(Will::new(&will, "torn", 1));
+            let mut torn = Client::connect(transport, &options).expect("connects");
+            torn.send_past_tls(&[0x17, 3, 3, 1, 0, 1, 2, 3]).expect("sent");
+            torn.crash();
+            assert_eq!(healthy.texts(1, ENDS).expect("the will"), ["torn"]);
+        }
+    }
+
+    #[test]
+    fn a_flood_of_handshakes_does_not_affect_connected_clients() {
+        let cluster = alone();
+        let mut healthy = healthy(&cluster);
+        let address = cluster.tls(1);
+        let hello = client_hello();
+        let storm: Vec<_> = (0..4)
+            .map(|_| {
+                let hello = hello.clone();
+                std::thread::spawn(move || {
+                    for _ in 0..100 {
+                        // Costs the broker a key exchange and a signature, and the client almost nothing.
+                        let mut tcp = dial(address);
+                        tcp.write_all(&hello).expect("sent");
+                        let mut answer = [0; 64];
+                        tcp.read_exact(&mut answer).expect("an answer");
+                    }
+                })
+            })
+            .collect();
+        while storm.iter().any(|thread| !thread.is_finished()) {
+            check(&mut healthy, "handshakes");
+        }
+        storm.into_iter().for_each(|thread| thread.join().expect("the storm ends"));
     }
 }

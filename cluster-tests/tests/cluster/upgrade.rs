@@ -54,36 +54,6 @@ impl Pair {
     }
 }
 
-#[test]
-fn a_rolling_restart_loses_nothing_and_does_not_affect_other_nodes() {
-    let mut cluster = Cluster::start(3);
-    let addresses = cluster.mqtt_all();
-    let prefix = fresh("load");
-    let mut collector = Collector::subscribe(cluster.mqtt(2), &prefix);
-    let traffic = Traffic::start(&prefix, &addresses, 4);
-    traffic.wait_more(200);
-    // Restart the leader last, as operators do.
-    let leader = cluster.leader();
-    for restarted in (1..=3).filter(|i| *i != leader).chain([leader]) {
-        let others: Vec<usize> = (1..=3).filter(|i| *i != restarted).collect();
-        let pairs: Vec<Pair> = others.iter().map(|i| Pair::start(cluster.mqtt(*i))).collect();
-        traffic.wait_more(100);
-        cluster.node(restarted).signal("TERM");
-        cluster.node(restarted).wait_exit();
-        collector.collect(Duration::from_millis(200));
-        traffic.wait_more(200);
-        cluster.restart(restarted);
-        traffic.wait_more(200);
-        for pair in pairs {
-            let longest = pair.stop();
-            assert!(longest <= UNNOTICED, "a message took {longest:?} while n{restarted} restarted");
-        }
-        collector.collect(Duration::from_millis(200));
-    }
-    let acked = traffic.stop();
-    collector.expect_all(&acked, &addresses, DRAIN);
-}
-
 /// The cluster's feature level as node `i` reports it; `None` until the members have agreed on one.
 fn feature_level(cluster: &Cluster, i: usize) -> Option<u64> {
     let (_, body) = http::get(cluster.api(i), "/api/v1/cluster").ok()?;
@@ -318,5 +288,39 @@ fn a_rolling_upgrade_from_the_previous_release_loses_nothing() {
         assert!(!node.wait_exit().success(), "the previous release exits with an error");
         node.set_binary(&current);
         cluster.restart(last);
+    }
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn a_rolling_restart_loses_nothing_and_does_not_affect_other_nodes() {
+        let mut cluster = Cluster::start(3);
+        let addresses = cluster.mqtt_all();
+        let prefix = fresh("load");
+        let mut collector = Collector::subscribe(cluster.mqtt(2), &prefix);
+        let traffic = Traffic::start(&prefix, &addresses, 4);
+        traffic.wait_more(200);
+        // Restart the leader last, as operators do.
+        let leader = cluster.leader();
+        for restarted in (1..=3).filter(|i| *i != leader).chain([leader]) {
+            let others: Vec<usize> = (1..=3).filter(|i| *i != restarted).collect();
+            let pairs: Vec<Pair> = others.iter().map(|i| Pair::start(cluster.mqtt(*i))).collect();
+            traffic.wait_more(100);
+            cluster.node(restarted).signal("TERM");
+            cluster.node(restarted).wait_exit();
+            collector.collect(Duration::from_millis(200));
+            traffic.wait_more(200);
+            cluster.restart(restarted);
+            traffic.wait_more(200);
+            for pair in pairs {
+                let longest = pair.stop();
+                assert!(longest <= UNNOTICED, "a message took {longest:?} while n{restarted} restarted");
+            }
+            collector.collect(Duration::from_millis(200));
+        }
+        let acked = traffic.stop();
+        collector.expect_all(&acked, &addresses, DRAIN);
     }
 }
