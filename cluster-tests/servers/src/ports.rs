@@ -1,13 +1,13 @@
 //! Ports for the nodes of one cluster.
 //!
 //! Tests run in parallel, each in its own process, and nodes restart on the same ports. So a cluster reserves a block
-//! of ports for its lifetime by listening on the block's first port. Blocks lie below the ephemeral port range of the
-//! kernel.
+//! of ports for its lifetime by listening on the block's first port. Blocks lie below the kernel's ephemeral port range,
+//! and below port 20000, from which `rookery dev` picks free ports without regard to reservations.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 const FIRST: u16 = 10_000;
-const BLOCKS: u16 = 340;
+const BLOCKS: u16 = 156;
 const BLOCK: u16 = 64;
 
 /// The listeners of one node.

@@ -347,7 +347,7 @@ fn alone(folder: &Path, operator: &mut Operator) {
     let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
     let mut dev = piped(Command::new(binary()).args(&args));
     let mut lines = BufReader::new(dev.stdout.take().expect("a pipe")).lines();
-    let first = lines.next().expect("a line").expect("text");
+    let Some(Ok(first)) = lines.next() else { panic!("dev failed: {:?}", dev.wait_with_output()) };
     operator.read("dev", &first);
     signal(dev.id(), "TERM");
     assert!(dev.wait().expect("the process exits").success());
