@@ -14,23 +14,6 @@ fn connect(cluster: &Cluster, node: usize, id: &str) -> Client {
 }
 
 #[test]
-fn every_node_knows_a_client_that_has_its_connack() {
-    let cluster = Cluster::start(3);
-    for round in 0..ROUNDS {
-        let id = fresh("new");
-        let mut client = connect(&cluster, 1 + round % 3, &id);
-        let path = format!("/api/v1/clients/{id}");
-        let (asked, kicks) = (cluster.api(1 + (round + 1) % 3), cluster.api(1 + (round + 2) % 3));
-        let (code, body) = http::get(asked, &path).expect("answers");
-        assert_eq!(code, 200, "round {round}: {body}");
-        let (code, body) = http::delete(kicks, &path).expect("answers");
-        assert!((200..300).contains(&code), "round {round}: {code} {body}");
-        let ended = client.ending(SOON);
-        assert!(matches!(ended, Ok(Error::Disconnected(_) | Error::Closed)), "round {round}: {ended:?}");
-    }
-}
-
-#[test]
 fn a_client_id_belongs_to_its_last_connection() {
     let cluster = Cluster::start(3);
     let id = fresh("twin");
@@ -114,4 +97,26 @@ fn a_connect_that_was_closed_during_a_pause_displaces_nothing() {
     cluster.thaw(paused);
     let stays = newer.ending(Duration::from_secs(2));
     assert!(matches!(stays, Err(Error::Timeout)), "{stays:?}");
+}
+
+mod timing {
+    use super::*;
+
+    /// A read waits for the leader's commit index on a best-effort basis, so a starved node may answer from older state.
+    #[test]
+    fn every_node_knows_a_client_that_has_its_connack() {
+        let cluster = Cluster::start(3);
+        for round in 0..ROUNDS {
+            let id = fresh("new");
+            let mut client = connect(&cluster, 1 + round % 3, &id);
+            let path = format!("/api/v1/clients/{id}");
+            let (asked, kicks) = (cluster.api(1 + (round + 1) % 3), cluster.api(1 + (round + 2) % 3));
+            let (code, body) = http::get(asked, &path).expect("answers");
+            assert_eq!(code, 200, "round {round}: {body}");
+            let (code, body) = http::delete(kicks, &path).expect("answers");
+            assert!((200..300).contains(&code), "round {round}: {code} {body}");
+            let ended = client.ending(SOON);
+            assert!(matches!(ended, Ok(Error::Disconnected(_) | Error::Closed)), "round {round}: {ended:?}");
+        }
+    }
 }
