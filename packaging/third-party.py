@@ -22,8 +22,8 @@ VENDORED = {"openssl-src"}
 
 
 def metadata(target):
-    command = ["cargo", "metadata", "--locked", "--features", "rookery/otel", "--format-version", "1"]
-    command += ["--filter-platform", target]
+    command = ["cargo", "metadata", "--locked", "--format-version", "1"]
+    command += ["--features", "rookery/otel,rookery/vendored-openssl", "--filter-platform", target]
     return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
 
 

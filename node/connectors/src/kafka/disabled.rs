@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{BadTarget, Connector, Context, Options, Source};
 
 const WHY: &str = "this build has no Kafka support: rebuild without `--no-default-features`, as in \
-                   `cargo run --release -- dev`, which needs make and Perl";
+                   `cargo run --release -- dev`, which needs make, pkg-config and the OpenSSL headers";
 
 pub fn connector(_: Options, _: &str, _: Option<&[&str]>) -> Result<Box<dyn Connector>, BadTarget> {
     Err(BadTarget::url(WHY))
