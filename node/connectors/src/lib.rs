@@ -13,6 +13,9 @@ mod file;
 mod http;
 #[cfg_attr(not(feature = "kafka"), path = "kafka/disabled.rs")]
 mod kafka;
+#[cfg(all(test, feature = "kafka"))]
+#[path = "kafka/disabled.rs"]
+mod kafka_disabled;
 mod keys;
 mod mqtt;
 mod mysql;

@@ -14,3 +14,21 @@ pub fn connector(_: Options, _: &str, _: Option<&[&str]>) -> Result<Box<dyn Conn
 pub fn source(_: Options, _: &str, _: &str, _: &Arc<Context>) -> Result<Box<dyn Source>, BadTarget> {
     Err(BadTarget::url(WHY))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::{Target, kafka, sources};
+
+    /// The tests are built with Kafka, so nothing else compiles this module.
+    #[test]
+    fn it_replaces_the_kafka_module_and_says_how_to_get_it() {
+        // The elements of an array must have the same signature.
+        let ([connector, _], _) = ([connector, kafka::connector], [source, sources::kafka::source]);
+        let target = Target { url: "kafka://broker/topic".to_owned(), options: BTreeMap::new() };
+        let error = connector(Options::of(&target).expect("valid"), "flow", None).err().expect("refused");
+        assert!(error.what.contains("cargo run --release"), "{}", error.what);
+    }
+}

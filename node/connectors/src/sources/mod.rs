@@ -1,7 +1,7 @@
 //! Messages from other systems. What was not acknowledged comes again, so each is taken at least once.
 
 #[cfg(feature = "kafka")]
-mod kafka;
+pub(crate) mod kafka;
 mod mqtt;
 mod redis;
 

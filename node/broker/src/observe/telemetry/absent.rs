@@ -27,3 +27,21 @@ impl Spans {
         match *self {}
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observe::telemetry;
+
+    type Start<S> = fn(Option<&str>, &str) -> Result<Option<Arc<S>>, SpansError>;
+
+    fn interface<S>(_: Start<S>, _: fn(&S, &Conn, &Event<'_>), _: fn(&S, Duration)) {}
+
+    /// The tests are built with spans, so nothing else compiles this module.
+    #[test]
+    fn it_has_the_interface_of_real_spans_and_starts_none() {
+        interface(Spans::start, Spans::note, Spans::finish);
+        interface(telemetry::Spans::start, telemetry::Spans::note, telemetry::Spans::finish);
+        assert!(matches!(Spans::start(Some("http://collector"), "n1"), Ok(None)));
+    }
+}

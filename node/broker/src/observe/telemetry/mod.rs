@@ -2,7 +2,7 @@
 //! on it as an [`Event`](session::Event). [`Spans`] makes spans of the events about messages whose publisher
 //! names a trace. See `docs/how-to/opentelemetry.md`.
 
-#[cfg(not(feature = "otel"))]
+#[cfg(any(test, not(feature = "otel")))]
 mod absent;
 #[cfg(feature = "otel")]
 mod spans;
