@@ -119,7 +119,8 @@ function startBroker() {
 function findRookery() {
   if (process.env.ROOKERY_BIN) return process.env.ROOKERY_BIN
   const target = process.env.CARGO_TARGET_DIR ?? fileURLToPath(new URL('../../../target', import.meta.url))
-  const built = ['release', 'debug'].map((profile) => join(target, profile, 'rookery')).filter(existsSync)
+  const profiles = ['release', 'release-lto', 'quick', 'debug']
+  const built = profiles.map((profile) => join(target, profile, 'rookery')).filter(existsSync)
   // What was built last has what was changed last.
   return built.sort((a, b) => statSync(b).mtimeMs - statSync(a).mtimeMs)[0] ?? 'rookery'
 }
