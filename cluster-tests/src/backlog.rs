@@ -40,7 +40,7 @@ pub fn resume(at: SocketAddr, session: &Options) -> Client {
 }
 
 /// The messages 0, 1, 2, … of one publisher on one topic.
-pub struct Backlog {
+pub struct Series {
     pub topic: String,
     /// Messages that were acknowledged.
     pub published: usize,
@@ -48,13 +48,13 @@ pub struct Backlog {
     message_bytes: usize,
 }
 
-impl Backlog {
+impl Series {
     pub fn new(qos: u8) -> Self {
-        Backlog::with_size(qos, MESSAGE_BYTES)
+        Series::with_size(qos, MESSAGE_BYTES)
     }
 
     pub fn with_size(qos: u8, message_bytes: usize) -> Self {
-        Backlog { topic: fresh("backlog"), published: 0, qos, message_bytes }
+        Series { topic: fresh("backlog"), published: 0, qos, message_bytes }
     }
 
     /// Creates an offline persistent session that is subscribed to the topic.

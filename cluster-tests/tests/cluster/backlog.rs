@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_tests::backlog::{Backlog, MIB, TIMEOUT, connect, resume, short_log, stored_bytes, wait_stored};
+use cluster_tests::backlog::{MIB, Series, TIMEOUT, connect, resume, short_log, stored_bytes, wait_stored};
 use cluster_tests::cluster::{Cluster, CommandOutput, cli, rookery};
 use cluster_tests::fresh;
 use cluster_tests::mqtt::{Options, Prop, prop};
@@ -19,7 +19,7 @@ const SNAPSHOT_MAX_BYTES: f64 = 65_536.0;
 
 /// For a connected consumer. How much it holds in memory depends on when the node reports memory pressure.
 #[track_caller]
-fn publish_until_stored(cluster: &mut Cluster, backlog: &mut Backlog, bytes: usize) {
+fn publish_until_stored(cluster: &mut Cluster, backlog: &mut Series, bytes: usize) {
     eventually("the backlog overflows to the store", TIMEOUT, || {
         backlog.publish(cluster.mqtt(1), MIB);
         (stored_bytes(cluster, 1) >= bytes).then_some(())
@@ -36,7 +36,7 @@ pub fn succeeds(said: &CommandOutput) {
 fn offline_backlogs_survive_the_death_of_all_nodes_and_free_their_disk_space() {
     let mut cluster = Cluster::start_with(3, &short_log(""));
     let mut backlogs = [1, 2].map(|qos| {
-        let backlog = Backlog::new(qos);
+        let backlog = Series::new(qos);
         let sessions = [1, 3].map(|i| (i, backlog.session(cluster.mqtt(2))));
         (backlog, sessions)
     });
@@ -71,7 +71,7 @@ fn offline_backlogs_survive_the_death_of_all_nodes_and_free_their_disk_space() {
 #[test]
 fn a_lagging_client_receives_its_backlog_in_order() {
     let mut cluster = Cluster::start_with(1, &short_log(LITTLE_MEMORY));
-    let (at, mut backlog) = (cluster.mqtt(1), Backlog::new(1));
+    let (at, mut backlog) = (cluster.mqtt(1), Series::new(1));
     let session = backlog.session(at).prop(prop::RECEIVE_MAXIMUM, Prop::U16(16));
     let mut client = resume(at, &session);
     publish_until_stored(&mut cluster, &mut backlog, 2 * MIB);
@@ -91,7 +91,7 @@ fn a_lagging_client_receives_its_backlog_in_order() {
 #[test]
 fn a_new_node_copies_the_backlog_and_serves_it_alone() {
     let mut cluster = Cluster::start_with(1, &short_log(""));
-    let mut backlog = Backlog::new(1);
+    let mut backlog = Series::new(1);
     let session = backlog.session(cluster.mqtt(1));
     backlog.publish(cluster.mqtt(1), 6 * MIB);
     wait_stored(&mut cluster, 1, 4 * MIB);
@@ -109,7 +109,7 @@ fn a_new_node_copies_the_backlog_and_serves_it_alone() {
 #[test]
 fn a_backup_contains_the_backlog() {
     let mut old = Cluster::start_with(1, &short_log(""));
-    let mut backlog = Backlog::new(2);
+    let mut backlog = Series::new(2);
     let (session, member) = (backlog.session(old.mqtt(1)), backlog.shared_session(old.mqtt(1)));
     backlog.publish(old.mqtt(1), 5 * MIB);
     wait_stored(&mut old, 1, 3 * MIB);
@@ -134,7 +134,7 @@ fn a_backup_contains_the_backlog() {
 #[test]
 fn a_recovered_cluster_has_the_backlog() {
     let mut cluster = Cluster::start_with(3, &short_log(""));
-    let (at, mut backlog) = (cluster.mqtt(3), Backlog::new(1));
+    let (at, mut backlog) = (cluster.mqtt(3), Series::new(1));
     let session = backlog.session(at);
     backlog.publish(at, 5 * MIB);
     wait_stored(&mut cluster, 3, 3 * MIB);
@@ -151,7 +151,7 @@ fn a_recovered_cluster_has_the_backlog() {
 #[test]
 fn a_shared_subscription_stores_what_exceeds_its_memory() {
     let mut cluster = Cluster::start_with(3, &short_log(""));
-    let mut backlog = Backlog::new(1);
+    let mut backlog = Series::new(1);
     let member = backlog.shared_session(cluster.mqtt(1));
     // A shared subscription holds up to 4 MiB in memory.
     backlog.publish(cluster.mqtt(1), 10 * MIB);
@@ -180,7 +180,7 @@ fn a_cluster_flow_stores_its_backlog_while_the_target_is_down() {
     hook.answer(Answer::Nothing);
     let config = short_log(&format!("{LITTLE_MEMORY}[flows]\nallowed_networks = [\"127.0.0.0/8\"]\n"));
     let mut cluster = Cluster::start_with(1, &config);
-    let mut backlog = Backlog::with_size(1, 1 << 10);
+    let mut backlog = Series::with_size(1, 1 << 10);
     let (sql, to) = (format!("SELECT payload AS text FROM \"{}\"", backlog.topic), hook.url("rows"));
     let options = ["--guarantee", "cluster", "--with", "batch=100", "--with", "lanes=1"];
     flow(cluster.api(1), &[&["add", "rows", &sql, "--to", &to], &options[..]].concat());

@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use cluster_tests::backlog::{
-    Backlog, MIB, TIMEOUT, files_below, message_files, resume, short_log, wait_stored,
+    MIB, Series, TIMEOUT, files_below, message_files, resume, short_log, wait_stored,
 };
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, PATIENT, cli};
 use cluster_tests::mqtt::Options;
@@ -22,8 +22,8 @@ const REPAIRED: &str = "rookery_backlog_repaired_messages_total";
 const SNAPSHOTS: &str = "rookery_snapshots_written_total";
 
 /// Publishes a backlog for `N` offline sessions, and waits until every node has most of it in files.
-fn fill<const N: usize>(cluster: &mut Cluster) -> (Backlog, [Options; N]) {
-    let mut backlog = Backlog::new(1);
+fn fill<const N: usize>(cluster: &mut Cluster) -> (Series, [Options; N]) {
+    let mut backlog = Series::new(1);
     let sessions = [(); N].map(|()| backlog.session(cluster.mqtt(1)));
     backlog.publish(cluster.mqtt(1), 5 * MIB);
     (1..=cluster.len()).for_each(|i| wait_stored(cluster, i, 3 * MIB));
@@ -176,7 +176,7 @@ fn the_node_with_the_only_copy_is_not_removed() {
 #[test]
 fn unsynced_writes_of_all_nodes_are_restored_from_the_log() {
     let mut cluster = Cluster::start_with(3, PATIENT);
-    let mut backlog = Backlog::new(1);
+    let mut backlog = Series::new(1);
     let session = backlog.session(cluster.mqtt(1));
     backlog.publish(cluster.mqtt(1), 6 * MIB);
     for i in 1..=3 {

@@ -1,6 +1,6 @@
 //! What happens when backlogs exhaust the disk budget or a session's own limit.
 
-use cluster_tests::backlog::{Backlog, MIB, TIMEOUT, connect, resume, short_log, stored_bytes};
+use cluster_tests::backlog::{MIB, Series, TIMEOUT, connect, resume, short_log, stored_bytes};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::fresh;
 use cluster_tests::http::document;
@@ -27,7 +27,7 @@ fn dropped(cluster: &Cluster, session: &Options) -> usize {
 }
 
 /// Both protocol versions are refused, and a connected subscriber does not get the refused messages either.
-fn expect_refusal(cluster: &Cluster, backlog: &mut Backlog, online: &mut Client) {
+fn expect_refusal(cluster: &Cluster, backlog: &mut Series, online: &mut Client) {
     let mut five = backlog.publisher(cluster.mqtt(1));
     assert_eq!(backlog.try_publish(&mut five).expect("an answer"), QUOTA_EXCEEDED);
     let mut three = connect(cluster.mqtt(1), &Options::v311(&fresh("three")));
@@ -37,7 +37,7 @@ fn expect_refusal(cluster: &Cluster, backlog: &mut Backlog, online: &mut Client)
 }
 
 /// The session gets exactly what was acknowledged, and then both subscribers get a new message.
-fn expect_recovery(cluster: &Cluster, backlog: &mut Backlog, session: &Options, online: &mut Client) {
+fn expect_recovery(cluster: &Cluster, backlog: &mut Series, session: &Options, online: &mut Client) {
     let (mut client, acknowledged) = (resume(cluster.mqtt(1), session), backlog.published);
     backlog.expect(&mut client, 0..acknowledged);
     let mut publisher = backlog.publisher(cluster.mqtt(1));
@@ -50,7 +50,7 @@ fn expect_recovery(cluster: &Cluster, backlog: &mut Backlog, session: &Options, 
     }
 }
 
-fn online_subscriber(cluster: &Cluster, backlog: &Backlog) -> Client {
+fn online_subscriber(cluster: &Cluster, backlog: &Series) -> Client {
     let mut client = connect(cluster.mqtt(1), &Options::v5(&fresh("online")));
     assert_eq!(client.subscribe(&[(&backlog.topic, 1)]).expect("SUBACK"), [1]);
     client
@@ -60,7 +60,7 @@ fn online_subscriber(cluster: &Cluster, backlog: &Backlog) -> Client {
 fn drop_oldest_trims_only_the_largest_backlog() {
     let mut cluster = start(3, "drop_oldest", "max_backlog_bytes", BUDGET_BYTES);
     assert_eq!(cluster.metric(1, "rookery_backlog_budget_bytes"), BUDGET_BYTES as f64);
-    let (mut small, mut large) = (Backlog::new(1), Backlog::with_size(1, 32 << 10));
+    let (mut small, mut large) = (Series::new(1), Series::with_size(1, 32 << 10));
     let (small_session, large_session) = (small.session(cluster.mqtt(1)), large.session(cluster.mqtt(1)));
     // The small backlog has the oldest messages, and shares its files with the large one.
     for _ in 0..7 {
@@ -96,7 +96,7 @@ fn drop_oldest_trims_only_the_largest_backlog() {
 #[test]
 fn refuse_keeps_everything_acknowledged_when_the_budget_is_exhausted() {
     let cluster = start(1, "refuse", "max_backlog_bytes", BUDGET_BYTES);
-    let (at, mut backlog, mut other) = (cluster.mqtt(1), Backlog::with_size(1, 32 << 10), Backlog::new(1));
+    let (at, mut backlog, mut other) = (cluster.mqtt(1), Series::with_size(1, 32 << 10), Series::new(1));
     let session = backlog.session(at);
     let mut keeps_up = resume(at, &other.session(at));
     backlog.publish(at, BUDGET_BYTES / 2);
@@ -123,7 +123,7 @@ fn refuse_keeps_everything_acknowledged_when_the_budget_is_exhausted() {
 #[test]
 fn a_session_limit_keeps_exactly_the_newest_messages() {
     let cluster = start(1, "drop_oldest", "max_session_queued_messages", SESSION_LIMIT);
-    let (at, mut backlog) = (cluster.mqtt(1), Backlog::new(1));
+    let (at, mut backlog) = (cluster.mqtt(1), Series::new(1));
     let sessions = [backlog.session(at), backlog.session(at)];
     backlog.publish(at, 3 * MIB);
     let oldest_kept = backlog.published - SESSION_LIMIT;
@@ -141,7 +141,7 @@ fn a_session_limit_keeps_exactly_the_newest_messages() {
 #[test]
 fn refuse_applies_to_a_session_limit_even_if_others_subscribe() {
     let cluster = start(1, "refuse", "max_session_queued_messages", SESSION_LIMIT);
-    let (at, mut backlog) = (cluster.mqtt(1), Backlog::with_size(1, 64));
+    let (at, mut backlog) = (cluster.mqtt(1), Series::with_size(1, 64));
     let (session, mut online) = (backlog.session(at), online_subscriber(&cluster, &backlog));
     backlog.publish(at, SESSION_LIMIT * 64);
     backlog.expect(&mut online, 0..SESSION_LIMIT);

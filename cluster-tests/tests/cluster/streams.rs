@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::sync_channel;
 
-use cluster_tests::backlog::{Backlog, MIB, TIMEOUT, connect, resume, short_log, wait_stored};
+use cluster_tests::backlog::{MIB, Series, TIMEOUT, connect, resume, short_log, wait_stored};
 use cluster_tests::cluster::{Cluster, PATIENT, cli};
 use cluster_tests::mqtt::{AckKind, Client, Error, Options, Packet, Prop, Props, Publish, Version, prop};
 use cluster_tests::wait::eventually;
@@ -73,7 +73,7 @@ fn assert_receives(client: &mut Client, numbers: impl IntoIterator<Item = u64>, 
 }
 
 /// The stream `log` of the backlog's topic.
-fn stream_of(cluster: &Cluster, backlog: &Backlog) {
+fn stream_of(cluster: &Cluster, backlog: &Series) {
     put(cluster.api(1), "streams/log", &json!({ "filters": [backlog.topic] }));
 }
 
@@ -151,7 +151,7 @@ fn every_start_replays_into_live_delivery_for_every_kind_of_session() {
 #[test]
 fn slow_readers_fall_back_to_the_store_and_catch_up_with_a_publisher() {
     let cluster = Cluster::start_with(1, &short_log(""));
-    let (at, mut backlog) = (cluster.mqtt(1), Backlog::with_size(1, 2 << 10));
+    let (at, mut backlog) = (cluster.mqtt(1), Series::with_size(1, 2 << 10));
     stream_of(&cluster, &backlog);
     let of_topic = format!("$stream/log/{}", backlog.topic);
     let mut readers =
@@ -174,7 +174,7 @@ fn slow_readers_fall_back_to_the_store_and_catch_up_with_a_publisher() {
 #[test]
 fn a_persistent_session_resumes_at_its_place_on_a_node_that_joined_later() {
     let mut cluster = Cluster::start_with(1, &short_log(""));
-    let mut backlog = Backlog::with_size(2, 1 << 10);
+    let mut backlog = Series::with_size(2, 1 << 10);
     stream_of(&cluster, &backlog);
     backlog.publish(cluster.mqtt(1), 4 * MIB);
     wait_stored(&mut cluster, 1, 2 * MIB);
@@ -300,7 +300,7 @@ impl Drop for Printer {
 /// Replays from a time, an offset and `last:N` at once, and kills the node of the readers meanwhile.
 fn replays_while_its_node_is_killed(command: impl Fn(&[SocketAddr], &str) -> Command) {
     let mut cluster = Cluster::start_with(3, &short_log(""));
-    let mut backlog = Backlog::with_size(1, 1 << 10);
+    let mut backlog = Series::with_size(1, 1 << 10);
     stream_of(&cluster, &backlog);
     backlog.publish(cluster.mqtt(2), MIB);
     let time_ms = later_time_ms(cluster.api(1), "log", 1_023);
@@ -317,7 +317,7 @@ fn replays_while_its_node_is_killed(command: impl Fn(&[SocketAddr], &str) -> Com
         });
         (printer, lines, next, next)
     });
-    let mut read_to = |backlog: &Backlog, end: usize| {
+    let mut read_to = |backlog: &Series, end: usize| {
         for (_, lines, first, next) in &mut readers {
             while *next < end {
                 let number = backlog.number(&lines.recv_timeout(TIMEOUT).expect("another message"));

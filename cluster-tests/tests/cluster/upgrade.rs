@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use cluster_tests::backlog::{Backlog, MIB, connect, short_log, stored_bytes};
+use cluster_tests::backlog::{MIB, Series, connect, short_log, stored_bytes};
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, Setup, binary};
 use cluster_tests::failover::Load;
 use cluster_tests::mqtt::{Client, Options, Version, Will};
@@ -86,7 +86,7 @@ struct Rollout {
     /// Topics of the retained messages and wills that are queued for `offline`. Each is also its message's payload.
     retained: Vec<String>,
     /// Grows before, during and after the upgrade. With the short log, it also passes between versions in snapshots.
-    backlog: Backlog,
+    backlog: Series,
     /// The offline consumers of `backlog`: a session and a member of a shared subscription.
     consumers: [Options; 2],
     /// The target of a flow with the guarantee `cluster`. It is down until the end, so all of `traffic` waits for it.
@@ -103,7 +103,7 @@ impl Rollout {
         let mut client = connect(cluster.mqtt(1), &offline);
         assert_eq!(client.subscribe(&[("retained/#", 2)]).expect("SUBACK"), [2]);
         client.disconnect().expect("disconnects");
-        let mut backlog = Backlog::new(2);
+        let mut backlog = Series::new(2);
         let consumers = [backlog.session(cluster.mqtt(1)), backlog.shared_session(cluster.mqtt(2))];
         backlog.publish(cluster.mqtt(1), 3 * MIB);
         let collector = Collector::subscribe(cluster.mqtt(1), "load");

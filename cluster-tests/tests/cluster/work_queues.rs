@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use cluster_tests::backlog::{Backlog, MIB, TIMEOUT, connect, short_log};
+use cluster_tests::backlog::{MIB, Series, TIMEOUT, connect, short_log};
 use cluster_tests::cluster::cli::run_json;
 use cluster_tests::cluster::{Cluster, PATIENT, rookery};
 use cluster_tests::fresh;
@@ -140,7 +140,7 @@ fn the_disk_budget_refuses_jobs_only_when_cutting_a_stream_cannot_make_room() {
     let budget_bytes = 6 * MIB;
     let cluster =
         Cluster::start_with(1, &short_log(&format!("[limits]\nmax_backlog_bytes = {budget_bytes}\n")));
-    let (api, at, mut backlog) = (cluster.api(1), cluster.mqtt(1), Backlog::with_size(1, 64 << 10));
+    let (api, at, mut backlog) = (cluster.api(1), cluster.mqtt(1), Series::with_size(1, 64 << 10));
     declare(api, json!({}));
     put(api, "streams/log", &json!({ "filters": [backlog.topic] }));
     let (mut producer, mut jobs) = (connect(at, &Options::v5("producer")), 0);

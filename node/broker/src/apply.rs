@@ -5,7 +5,7 @@ use crate::deliver::retained;
 use std::io;
 use std::sync::Arc;
 
-use cluster::raft::{Replica, SnapshotView, Stored};
+use cluster::raft::{Persisted, Replica, SnapshotView};
 use futures::future::BoxFuture;
 use session::tap::event;
 use state::limits::ONLINE_MAX;
@@ -337,6 +337,6 @@ fn others_wait_for(command: &Command) -> bool {
 }
 
 /// Tells publishers that their messages are on disk. A client gets all its acknowledgements in one write.
-pub fn run_stored(stored: Vec<Stored>) {
-    session::batch_writes(|| stored.into_iter().for_each(|stored| stored()));
+pub fn run_persisted(persisted: Vec<Persisted>) {
+    session::batch_writes(|| persisted.into_iter().for_each(|persisted| persisted()));
 }

@@ -60,7 +60,7 @@ pub use self::backlog::{BacklogBudget, BacklogStats, Backlogs};
 pub use access::Acl;
 pub use access::log_in::LogInRules;
 pub use access::policy::Permissions;
-pub use apply::{Applier, run_stored};
+pub use apply::{Applier, run_persisted};
 pub use connect::conflicts::ClientIdConflict;
 pub use deliver::consumer::{ConsumeError, Consumed, Consumer, Ended};
 pub use lease::LeaseLossRules;

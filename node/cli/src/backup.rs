@@ -16,7 +16,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use util::env;
 
-use self::generations::{Generations, Stored};
+use self::generations::{Generations, Placement};
 use super::args::{BackupArgs, BackupCommand, Format};
 use super::client::{Api, Download};
 use super::exit::{Exit, Failure};
@@ -131,8 +131,8 @@ async fn rotate(api: &Api, file: &Path, keep: u16) -> Result<u64, Failure> {
     }
     let (partial, header, bytes) = download(api, file).await?;
     match generations.store(&partial.0, &header).map_err(with_path(file))? {
-        Stored::Newest => Ok(bytes),
-        Stored::Aside { path, owner } => Err(Failure::new(
+        Placement::Newest => Ok(bytes),
+        Placement::Aside { path, owner } => Err(Failure::new(
             Exit::Unsafe,
             format!(
                 "{} was not replaced: it is a backup of cluster {}, and this is the unrelated cluster {}\n\

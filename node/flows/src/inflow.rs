@@ -15,7 +15,7 @@ use util::env::{self, Instant};
 
 use super::backoff::Backoff;
 use super::flow::Flow;
-use super::{Amount, Arrival, Backlog, Id, Waiting};
+use super::{Amount, Arrival, Id, Waiting, WorkerQueue};
 
 /// A checkpoint costs a commit, and only matters if the other system loses the flow's position.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
@@ -150,7 +150,7 @@ impl Inflow {
     }
 }
 
-impl Backlog for Inflow {
+impl WorkerQueue for Inflow {
     /// Takes the claim from a node that drains.
     fn begin(&mut self) -> BoxFuture<'_, ()> {
         self.claim.own()

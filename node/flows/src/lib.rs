@@ -4,7 +4,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
 mod arrival;
-mod backlog;
+
 mod backoff;
 mod counters;
 mod definition;
@@ -26,9 +26,9 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod worker;
+mod worker_queue;
 
 pub use arrival::{Arrival, CLIENT_PREFIX, Id, Waiting};
-pub use backlog::{Amount, Backlog, Cluster, Routing};
 pub use definition::{BadFlow, Checked, Definition, Destination, Guarantee, check_name};
 pub use inflow::Claim;
 pub use manager::{Flows, Parts};
@@ -36,3 +36,4 @@ pub use publish::{NotPublished, Publish};
 pub use queue::Limits;
 pub use republish::Republish;
 pub use status::FlowStatus;
+pub use worker_queue::{Amount, Cluster, Routing, WorkerQueue};

@@ -28,7 +28,7 @@ use super::plan::{Plan, Surroundings};
 use super::queue::{Keeper, Limits, Origin, Queue, Reader};
 use super::tap::{FlowTap, Intake, Sorter};
 use super::worker::{Services, Worker};
-use super::{Backlog, Cluster, FlowStatus, Guarantee, Publish};
+use super::{Cluster, FlowStatus, Guarantee, Publish, WorkerQueue};
 
 /// How long [`Flows::stop`] lets batches that are under way finish.
 const FINISH: Duration = Duration::from_millis(1_200);
@@ -347,7 +347,7 @@ impl Flows {
     fn spawn_worker(
         &self,
         flow: &Arc<Flow>,
-        backlog: Box<dyn Backlog>,
+        backlog: Box<dyn WorkerQueue>,
         is_local: bool,
         plan: watch::Receiver<Arc<Plan>>,
     ) -> JoinHandle<()> {

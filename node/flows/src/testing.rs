@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::counters::Counters;
 use crate::queue::{Keeper, Limits, Origin, Queue};
-use crate::{Arrival, Backlog, Claim, Cluster, Id, NotPublished, Publish, Routing, Waiting};
+use crate::{Arrival, Claim, Cluster, Id, NotPublished, Publish, Routing, Waiting, WorkerQueue};
 
 pub const LIMITS: Limits = Limits { memory_bytes: 64 << 20, disk_bytes: 1 << 30 };
 
@@ -197,7 +197,7 @@ pub struct ScriptedCluster {
 
 struct Never;
 
-impl Backlog for Never {
+impl WorkerQueue for Never {
     fn next(&mut self, _: usize, _: usize) -> BoxFuture<'_, Option<Vec<Waiting>>> {
         Box::pin(pending())
     }
@@ -228,7 +228,7 @@ impl Cluster for ScriptedCluster {
         self.calls.lock().push(format!("route {flow} [{}]", routing.filters.join(" ")));
     }
 
-    fn open(&self, flow: &str) -> Box<dyn Backlog> {
+    fn open(&self, flow: &str) -> Box<dyn WorkerQueue> {
         self.calls.lock().push(format!("open {flow}"));
         Box::new(Never)
     }

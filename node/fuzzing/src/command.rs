@@ -169,7 +169,7 @@ fn written(frozen: &Frozen) -> Vec<u8> {
 fn query(state: &State) {
     let clients = state.sessions().clients(None, usize::MAX);
     for info in &clients {
-        let page = state.sessions().stored(&info.client, info.incarnation, 0, usize::MAX);
+        let page = state.sessions().deliveries(&info.client, info.incarnation, 0, usize::MAX);
         assert!(page.items.len() + page.expired.len() <= info.queued);
         assert!(page.items.iter().all(|stored| stored.qos > QoS::AtMostOnce));
         assert_eq!(state.sessions().subscriptions(&info.client).len(), info.subscriptions);

@@ -15,7 +15,7 @@ use session::{
     AckTicket, AuthStep, Cause, Conn, ConnectRequest, Context, Copies, Delivery, Ended, Flow, Grant,
     GroupDelivery, Inbound, Limits, Service, SubscribeItem, Unacknowledged, batch_writes,
 };
-use state::{DeliveryStep, QueueSeq, Stored};
+use state::{DeliveryStep, QueueSeq, QueuedDelivery};
 
 use super::client::{CLIENT, Wire};
 use super::parley::Parley;
@@ -63,7 +63,7 @@ struct BrokerState {
     /// Packet ids of the QoS 1 publishes, in their order.
     at_least_once: Vec<u16>,
     /// The session's stored deliveries that are not complete.
-    stored: BTreeMap<QueueSeq, Stored>,
+    stored: BTreeMap<QueueSeq, QueuedDelivery>,
     /// Those that were delivered with their PUBREC already recorded.
     resumed: BTreeSet<QueueSeq>,
     /// PUBRECs to be recorded.
@@ -327,7 +327,7 @@ impl Run {
                         stored.received = true;
                     }
                 }
-                self.conn.stored().pubrel(&recorded);
+                self.conn.queued().pubrel(&recorded);
             }
             26 => self.pass_time(u64::from(source.u16()) << argument),
             27 => {
@@ -348,7 +348,7 @@ impl Run {
         }
         // PUBREL is not subject to flow control [MQTT-4.9.0-3].
         let resumed = self.broker.known.lock().resumed.len();
-        assert!(self.conn.backlog().in_flight as usize <= usize::from(self.in_flight_max) + resumed);
+        assert!(self.conn.outstanding().in_flight as usize <= usize::from(self.in_flight_max) + resumed);
     }
 
     fn client_publishes(&mut self, source: &mut Source<'_>, argument: u8) {
@@ -468,7 +468,7 @@ impl Run {
         let seq = self.next_seq;
         // Some positions are gone from the queue before they are delivered.
         self.next_seq += 1 + u64::from(argument == 7);
-        let stored = Stored {
+        let stored = QueuedDelivery {
             seq,
             message,
             qos,
@@ -478,15 +478,15 @@ impl Run {
             dup: argument & 2 != 0,
             received: argument & 4 != 0 && qos == QoS::ExactlyOnce,
         };
-        let page: Vec<Stored> = {
+        let page: Vec<QueuedDelivery> = {
             let known = &mut *self.broker.known.lock();
             if stored.received {
                 known.resumed.insert(seq);
             }
             known.stored.insert(seq, stored);
-            known.stored.range(self.conn.stored().next_seq()..).map(|(_, stored)| stored.clone()).collect()
+            known.stored.range(self.conn.queued().next_seq()..).map(|(_, stored)| stored.clone()).collect()
         };
-        let taken = self.conn.stored().deliver(&page, now_ms);
+        let taken = self.conn.queued().deliver(&page, now_ms);
         assert!(taken <= page.len());
     }
 

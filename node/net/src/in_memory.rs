@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::mailbox::{Mailbox, ToLoop};
 
 /// The open listeners, one for each event loop.
-static LISTENERS: LazyLock<Mutex<HashMap<SocketAddr, Vec<Arc<Backlog>>>>> = LazyLock::new(Mutex::default);
+static LISTENERS: LazyLock<Mutex<HashMap<SocketAddr, Vec<Arc<AcceptQueue>>>>> = LazyLock::new(Mutex::default);
 
 thread_local!(static MAILBOX: RefCell<Option<Arc<Mailbox>>> = const { RefCell::new(None) });
 
@@ -90,10 +90,10 @@ impl TcpStream {
     pub fn connect(&self, address: SocketAddr) -> io::Result<()> {
         let listeners = LISTENERS.lock();
         let loops = listeners.get(&address).ok_or(io::ErrorKind::ConnectionRefused)?;
-        let backlog = loops[self.0.client as usize % loops.len()].clone();
+        let accept_queue = loops[self.0.client as usize % loops.len()].clone();
         drop(listeners);
-        backlog.waiting.lock().push_back(self.clone());
-        backlog.owner.get().into_iter().for_each(Owner::notify);
+        accept_queue.waiting.lock().push_back(self.clone());
+        accept_queue.owner.get().into_iter().for_each(Owner::notify);
         Ok(())
     }
 
@@ -182,29 +182,29 @@ impl Source for TcpStream {
 
 /// Connections that one event loop has not accepted yet.
 #[derive(Default)]
-struct Backlog {
+struct AcceptQueue {
     waiting: Mutex<VecDeque<TcpStream>>,
     owner: OnceLock<Owner>,
 }
 
 /// A listener of one event loop.
 pub(super) struct TcpListener {
-    backlog: Arc<Backlog>,
+    accept_queue: Arc<AcceptQueue>,
     /// Keeps the address.
     _socket: std::net::TcpListener,
 }
 
 impl TcpListener {
     pub fn from_std(socket: std::net::TcpListener) -> Self {
-        let backlog = Arc::<Backlog>::default();
+        let accept_queue = Arc::<AcceptQueue>::default();
         if let Ok(address) = socket.local_addr() {
-            LISTENERS.lock().entry(address).or_default().push(backlog.clone());
+            LISTENERS.lock().entry(address).or_default().push(accept_queue.clone());
         }
-        Self { backlog, _socket: socket }
+        Self { accept_queue, _socket: socket }
     }
 
     pub fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let stream = self.backlog.waiting.lock().pop_front().ok_or(io::ErrorKind::WouldBlock)?;
+        let stream = self.accept_queue.waiting.lock().pop_front().ok_or(io::ErrorKind::WouldBlock)?;
         let address = stream.peer_addr()?;
         Ok((stream, address))
     }
@@ -212,7 +212,7 @@ impl TcpListener {
 
 impl Source for TcpListener {
     fn register(&mut self, _: &Registry, token: Token, _: Interest) -> io::Result<()> {
-        self.backlog.owner.get_or_init(|| Owner::here(token)).notify();
+        self.accept_queue.owner.get_or_init(|| Owner::here(token)).notify();
         Ok(())
     }
 

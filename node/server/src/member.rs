@@ -103,7 +103,7 @@ impl Member {
             channels.learn_from_other(*node, addr);
         }
         let dial = Arc::new(channels.clone());
-        let proposer = Proposer::new(me, broker::run_stored);
+        let proposer = Proposer::new(me, broker::run_persisted);
         let forwarder = Forwarder::start(ForwardConfig::default(), me, dial.clone(), stopped.clone());
         let clock = SteadyClock::resume(parts.identity.clone()).await;
         let lease = Lease::new(env::blocking(PauseWitnesses::of_this_machine).await);

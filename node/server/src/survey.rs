@@ -134,12 +134,12 @@ fn laggard(member: &Member, client: &Listed<'_>) -> Option<Laggard> {
     }
     let broker = &member.broker;
     if let Some(conn) = broker.clients().owner(client.client, client.incarnation()).filter(|_| is_here) {
-        let backlog = conn.backlog();
+        let outstanding = conn.outstanding();
         if !client.is_persistent() {
-            waiting = u64::from(backlog.in_flight) + backlog.queued as u64;
+            waiting = u64::from(outstanding.in_flight) + outstanding.queued as u64;
         }
         dropped += broker.node.drops.of_connection(&conn);
-        slow_ms = backlog.behind_for_ms;
+        slow_ms = outstanding.behind_for_ms;
     }
     let (client, incarnation) = (client.client.clone(), client.incarnation());
     let laggard = Laggard { client, incarnation, is_here, waiting, dropped, slow_ms };

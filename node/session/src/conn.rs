@@ -15,8 +15,9 @@ use util::batch::flush_later;
 use super::outbound::Outbound;
 use super::status::{Framing, WriteState};
 use super::{
-    Acks, Backlog, Backpressure, Context, Deliveries, Durability, Event, Grant, Handshake, Limits, Metric,
-    PacedDeliveries, PublishOrder, RetainedDeliveries, StoredDeliveries, Transport, WebSocketOutput, Writer,
+    Acks, Backpressure, Context, Deliveries, Durability, Event, Grant, Handshake, Limits, Metric,
+    Outstanding, PacedDeliveries, PublishOrder, QueuedDeliveries, RetainedDeliveries, Transport,
+    WebSocketOutput, Writer,
 };
 
 /// An outbox adds its packets to the counters at least every so many.
@@ -107,8 +108,8 @@ impl Conn {
         Deliveries { conn: self }
     }
 
-    pub fn stored(self: &Arc<Self>) -> StoredDeliveries<'_> {
-        StoredDeliveries { conn: self }
+    pub fn queued(self: &Arc<Self>) -> QueuedDeliveries<'_> {
+        QueuedDeliveries { conn: self }
     }
 
     pub fn retained(self: &Arc<Self>) -> RetainedDeliveries<'_> {
@@ -254,8 +255,8 @@ impl Conn {
     }
 
     /// How far the client is behind, for display.
-    pub fn backlog(&self) -> Backlog {
-        Backlog::of(&self.out.lock(), &*self.context().service)
+    pub fn outstanding(&self) -> Outstanding {
+        Outstanding::of(&self.out.lock(), &*self.context().service)
     }
 
     pub(super) fn set_protocol(&self, version: Version, bridge: bool, clean_start: bool) {

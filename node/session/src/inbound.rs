@@ -226,7 +226,7 @@ impl Inbound {
         }
         if self.phase == Phase::Open {
             let service = &conn.context().service;
-            let skipped = conn.stored().take_skipped();
+            let skipped = conn.queued().take_skipped();
             if !skipped.is_empty() {
                 let steps: Vec<_> = skipped.into_iter().map(|seq| (seq, DeliveryStep::Done)).collect();
                 service.progress(conn, &steps);

@@ -37,8 +37,8 @@ pub use closing::Reason;
 pub use conn::{Conn, listener_name};
 pub use counters::{Counters, Metric, PacketKind, PublishRefusal};
 pub use deliver::{
-    Backlog, Copies, Delivered, Deliveries, Delivery, DeliveryInterest, DeliveryStage, GroupDelivery,
-    JobNotSent, JobTicket, PacedDeliveries, RetainedDeliveries, SentMessage, StoredDeliveries, Take,
+    Copies, Delivered, Deliveries, Delivery, DeliveryInterest, DeliveryStage, GroupDelivery, JobNotSent,
+    JobTicket, Outstanding, PacedDeliveries, QueuedDeliveries, RetainedDeliveries, SentMessage, Take,
     Unacknowledged, Unsettled, drop_reason, packet_id_of,
 };
 pub use durability::Durability;

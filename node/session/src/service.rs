@@ -157,7 +157,7 @@ pub trait Service: Send + Sync + 'static {
     fn unsubscribe(&self, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]);
 
     /// The client of a persistent session acknowledged deliveries. Called once per batch that was read, with
-    /// the steps in order. `Received` is answered by [`StoredDeliveries::pubrel`](super::StoredDeliveries::pubrel) once it is recorded.
+    /// the steps in order. `Received` is answered by [`QueuedDeliveries::pubrel`](super::QueuedDeliveries::pubrel) once it is recorded.
     fn progress(&self, conn: &Arc<Conn>, steps: &[(QueueSeq, DeliveryStep)]);
 
     /// The client refused a delivery of a shared subscription with an error code, which ends the delivery.
@@ -167,7 +167,7 @@ pub trait Service: Send + Sync + 'static {
     /// The client has answered a job of [`PacedDeliveries::send_job`](super::PacedDeliveries::send_job).
     fn job_acknowledged(&self, _conn: &Arc<Conn>, _ticket: JobTicket, _code: ReasonCode) {}
 
-    /// There is room (again) for stored deliveries from [`StoredDeliveries::next_seq`](super::StoredDeliveries::next_seq) on, for
+    /// There is room (again) for stored deliveries from [`QueuedDeliveries::next_seq`](super::QueuedDeliveries::next_seq) on, for
     /// [`RetainedDeliveries::send`](super::RetainedDeliveries::send), or for [`PacedDeliveries`](super::PacedDeliveries), or after
     /// [`Conn::notify_when_room`].
     fn wants_more(&self, conn: &Arc<Conn>);

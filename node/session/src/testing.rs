@@ -9,7 +9,7 @@ use std::time::Duration;
 use auth::{Exchange, Failure, Outcome, Principal, Reply};
 use mqtt::{Connect, Message, Publication, PublishOut, QoS, ReasonCode, Version, encode};
 use parking_lot::Mutex;
-use state::{DeliveryStep, QueueSeq, Stored};
+use state::{DeliveryStep, QueueSeq, QueuedDelivery};
 use util::env;
 
 use super::*;
@@ -402,8 +402,8 @@ pub fn publication<'a>(topic: &'a str, payload: &'a [u8], qos: QoS, expires_at_m
     Publication { topic, payload, properties: &[], qos, retain: false, expires_at_ms, publisher: "p" }
 }
 
-pub fn stored(seq: QueueSeq, payload: &[u8], qos: QoS) -> Stored {
-    Stored {
+pub fn stored(seq: QueueSeq, payload: &[u8], qos: QoS) -> QueuedDelivery {
+    QueuedDelivery {
         seq,
         message: publication("s", payload, qos, 0).to_message(),
         qos,

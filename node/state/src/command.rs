@@ -569,7 +569,7 @@ pub struct AtQos0 {
 
 /// One queued delivery, as the owner sends it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct QueuedDelivery {
     pub seq: QueueSeq,
     pub message: Arc<Message>,
     /// The replicated clock when it was published.

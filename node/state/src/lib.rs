@@ -67,7 +67,7 @@ pub use dropped::{ConsumerId, DropReason, Dropped};
 pub use holdings::{Counts, Holding};
 pub use listing::{Listed, Span, Walked, rank, walk_clients, walk_routes};
 pub use machine::{Seen, State};
-pub use queues::{Loaded, Pending, QueueMemory, StoredPage};
+pub use queues::{DeliveryPage, Loaded, Pending, QueueMemory};
 pub use routing::overlap::Overlap;
 pub use routing::retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};
 pub use routing::shared;

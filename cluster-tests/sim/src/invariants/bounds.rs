@@ -99,7 +99,7 @@ impl Bounds {
 fn connections(machine: &Machine) -> Option<String> {
     let (member, limits) = (machine.member()?, Limits::default());
     WATCHERS.iter().find_map(|(name, _)| {
-        let backlog = member.broker.clients().get(name)?.backlog();
+        let backlog = member.broker.clients().get(name)?.outstanding();
         let over = backlog.in_flight > u32::from(limits.inflight_max)
             || backlog.queued > limits.queue_max as usize
             || backlog.outbox_bytes > 4 * limits.outbox_max_bytes as usize;

@@ -85,7 +85,7 @@ impl Invariants {
             Box::new(flow_ids::FlowIds::default()),
             Box::new(routes_equal::RoutesEqual::default()),
             Box::new(state_equal::StateEqual::new(cast.sessions())),
-            Box::new(stored::Stored),
+            Box::new(stored::SameStores),
             Box::new(bounds::Bounds::default()),
         ];
         if scenario.sinks.is_some() {

@@ -14,7 +14,7 @@ use super::Invariant;
 use crate::node::Machine;
 use crate::world::World;
 
-pub struct Stored;
+pub struct SameStores;
 
 type Contents = Vec<(Address, Arc<Record>)>;
 
@@ -58,7 +58,7 @@ pub fn owed(world: &World) -> Vec<String> {
     owed
 }
 
-impl Invariant for Stored {
+impl Invariant for SameStores {
     fn owed(&self, world: &World) -> Vec<String> {
         owed(world)
     }

@@ -77,7 +77,7 @@ impl DisconnectHandler {
             Ended::Disconnect { with_will: true, expiry_s } => (WillFate::Fire, expiry_s),
             Ended::Closed(_) => (WillFate::Fire, None),
         };
-        let sent = conn.is_persistent().then(|| conn.stored().next_seq());
+        let sent = conn.is_persistent().then(|| conn.queued().next_seq());
         let release = Release { client: client.clone(), incarnation, will, expiry_s, sent };
         let log_off = release_command(&self.node, release, gone(why));
         // With the policy `refuse`, the client could not connect to another node before this is committed.

@@ -297,7 +297,8 @@ impl Consumer {
         let (mut taken, mut loaded) = (Vec::new(), Loaded::new());
         while taken.len() < max && !self.link.is_over.load(Ordering::Acquire) {
             let (from, room) = (self.next, max - taken.len());
-            let page = node.state().sessions().stored_with(&self.client, incarnation, from, room, &loaded);
+            let page =
+                node.state().sessions().deliveries_with(&self.client, incarnation, from, room, &loaded);
             if page.has_backlog {
                 backlogs.fill(ConsumerId::Session(self.client.clone()));
             }

@@ -1,4 +1,4 @@
-//! Stored deliveries: from the replicated queue of a persistent session to its connection here.
+//! Queued deliveries: from the replicated queue of a persistent session to its connection here.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -6,7 +6,9 @@ use std::sync::Arc;
 use mqtt::{QoS, ReasonCode};
 use parking_lot::Mutex;
 use session::{Cause, Conn};
-use state::{Command, ConsumerId, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq, Stored, StoredPage};
+use state::{
+    Command, ConsumerId, DeliveryPage, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq, QueuedDelivery,
+};
 use util::env;
 
 use super::progress::{Progress, SessionProgress};
@@ -16,7 +18,7 @@ use crate::backlog::Backlogs;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 
-/// Stored deliveries that are read from the state at a time.
+/// Queued deliveries that are read from the state at a time.
 const PAGE: usize = 64;
 
 /// Moves the queues of persistent sessions to their connections, and their acknowledgements to the log.
@@ -64,10 +66,10 @@ impl SessionQueues {
             self.gate.note_lease_loss();
             return;
         }
-        let first = conn.stored().next_seq();
+        let first = conn.queued().next_seq();
         let mut from = first;
         loop {
-            let page = self.node.state().sessions().stored_with(client, incarnation, from, PAGE, loaded);
+            let page = self.node.state().sessions().deliveries_with(client, incarnation, from, PAGE, loaded);
             if page.has_backlog && from == first {
                 self.backlogs.fill(ConsumerId::Session(client.clone()));
             }
@@ -103,7 +105,7 @@ impl SessionQueues {
     }
 
     /// Sends a page, and drops its expired messages when it is their turn. Returns whether there was room for all.
-    fn deliver_page(self: &Arc<Self>, conn: &Arc<Conn>, page: &StoredPage) -> bool {
+    fn deliver_page(self: &Arc<Self>, conn: &Arc<Conn>, page: &DeliveryPage) -> bool {
         let Some((client, incarnation)) = conn.claim() else { return false };
         let mut items = page.items.as_slice();
         for seq in &page.expired {
@@ -111,7 +113,7 @@ impl SessionQueues {
             if !self.deliver_items(conn, before) {
                 return false;
             }
-            if conn.stored().skip(*seq) {
+            if conn.queued().skip(*seq) {
                 self.node.drops.expired_in_queue(client, 1);
                 self.note_progress(client, incarnation, &[(*seq, DeliveryStep::Done)]);
             }
@@ -121,19 +123,19 @@ impl SessionQueues {
     }
 
     /// Sends the deliveries that the client's ACL allows, and drops the others. Returns whether there was room for all.
-    fn deliver_items(self: &Arc<Self>, conn: &Arc<Conn>, items: &[Stored]) -> bool {
+    fn deliver_items(self: &Arc<Self>, conn: &Arc<Conn>, items: &[QueuedDelivery]) -> bool {
         let Some((client, incarnation)) = conn.claim() else { return false };
         let (acl, now_ms) = (SubscriptionAcl::new(&self.acl, conn), self.node.clock.now_ms());
         if items.is_empty() || acl.is_unrestricted() {
-            return conn.stored().deliver(items, now_ms) == items.len();
+            return conn.queued().deliver(items, now_ms) == items.len();
         }
         let _batch = session::WriteBatch::begin();
         // One at a time, so that the ACL is not evaluated for deliveries that the window has no room for.
         items.iter().all(|item| {
             if item.received || acl.permits_message(&item.message.topic) {
-                return conn.stored().deliver(std::slice::from_ref(item), now_ms) == 1;
+                return conn.queued().deliver(std::slice::from_ref(item), now_ms) == 1;
             }
-            if conn.stored().skip_denied(item) {
+            if conn.queued().skip_denied(item) {
                 // `Refused` hands a message of a shared subscription to another member.
                 self.note_progress(client, incarnation, &[(item.seq, DeliveryStep::Refused)]);
             }
@@ -216,7 +218,7 @@ impl SessionQueues {
                 if applied.outcome == Outcome::Stale {
                     return conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver);
                 }
-                conn.stored().pubrel(&received);
+                conn.queued().pubrel(&received);
                 this.deliver_queued(&conn);
             }),
         );

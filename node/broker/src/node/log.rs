@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::peer::lease::Lease;
-use cluster::raft::{Abandoned, Applied, Done, Propose, StillNeeded, Stored};
+use cluster::raft::{Abandoned, Applied, Done, Persisted, Propose, StillNeeded};
 use state::{Command, LogIndex, Outcome, Unchanged};
 use tokio::sync::oneshot;
 
@@ -56,9 +56,9 @@ impl Log {
         self.proposer.propose_while(command, needed, done);
     }
 
-    /// As [`Self::propose`]; `stored` is called when the command is on this node's disk.
-    pub(crate) fn propose_stored(&self, command: Command, stored: Stored, done: Done) {
-        self.proposer.propose_stored(command, stored, done);
+    /// As [`Self::propose`]; `persisted` is called when the command is on this node's disk.
+    pub(crate) fn propose_persisted(&self, command: Command, persisted: Persisted, done: Done) {
+        self.proposer.propose_persisted(command, persisted, done);
     }
 
     /// Proposes a command whose outcome nobody waits for.

@@ -92,8 +92,8 @@ impl Publisher {
             // `done` acknowledges a second time, which has no effect.
             Durability::Leader => {
                 let (this, conn) = (self.clone(), conn.clone());
-                let stored = move || this.acknowledge(&conn, ticket, ReasonCode::Success);
-                self.node.log.propose_stored(command, Box::new(stored), done);
+                let persisted = move || this.acknowledge(&conn, ticket, ReasonCode::Success);
+                self.node.log.propose_persisted(command, Box::new(persisted), done);
             }
             Durability::Memory => {
                 self.node.log.propose(command, done);

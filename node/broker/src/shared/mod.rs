@@ -1,10 +1,10 @@
 //! Shared subscriptions on this node: which node and which member get a message that does not go through the
 //! log, and who gets it if no member can take it or the member is lost.
 
-mod backlog;
 mod balance;
 mod choose;
 mod cursors;
+mod draws;
 mod handover;
 mod parked;
 mod pending;
@@ -20,10 +20,10 @@ use state::limits::MOVES_MAX;
 use state::shared::Sharing;
 use state::{Command, DropReason, NodeId, SharedMatch};
 
-use self::backlog::Backlog;
 use self::balance::Balance;
 use self::choose::Choice;
 use self::cursors::GroupCursors;
+use self::draws::Draws;
 use self::handover::Handovers;
 use crate::deliver::Dispatcher;
 use crate::deliver::fanout::Fanout;
@@ -56,7 +56,7 @@ pub(crate) struct SharedSubscriptions {
     node_cursors: GroupCursors,
     member_cursors: GroupCursors,
     handovers: Handovers,
-    backlog: Backlog,
+    draws: Draws,
     balance: Balance,
 }
 
@@ -75,7 +75,7 @@ impl SharedSubscriptions {
             node_cursors: GroupCursors::default(),
             member_cursors: GroupCursors::default(),
             handovers: Handovers::default(),
-            backlog: Backlog::default(),
+            draws: Draws::default(),
             balance: Balance::default(),
         })
     }

@@ -20,7 +20,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
 
 /// Where a new backup went.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Stored {
+pub(super) enum Placement {
     Newest,
     /// The newest file belongs to the unrelated cluster `owner`, so the backup is only a generation, at `path`.
     Aside {
@@ -38,14 +38,14 @@ pub(super) struct Generations<'a> {
 
 impl Generations<'_> {
     /// Moves the verified backup at `new` into place, then prunes old generations. Blocks.
-    pub fn store(&self, new: &Path, header: &Header) -> io::Result<Stored> {
+    pub fn store(&self, new: &Path, header: &Header) -> io::Result<Placement> {
         let folder = File::open(folder_of(self.newest))?;
         // Serializes a manual run with a scheduled one. NFS cannot lock a directory, and backups must work there too.
         let _ = folder.lock();
         let stored = self.vacate(header)?;
         let path = match &stored {
-            Stored::Newest => self.newest,
-            Stored::Aside { path, .. } => path,
+            Placement::Newest => self.newest,
+            Placement::Aside { path, .. } => path,
         };
         fs::rename(new, path)?;
         // The new backup must be durable before an old one is deleted.
@@ -64,12 +64,12 @@ impl Generations<'_> {
     }
 
     /// Turns the newest file into a generation, unless an unrelated cluster owns it.
-    fn vacate(&self, new: &Header) -> io::Result<Stored> {
+    fn vacate(&self, new: &Header) -> io::Result<Placement> {
         let aside = match header_of(self.newest) {
             Ok(old) if old.shares_lineage(&new.cluster) => self.path_of(&old),
-            Ok(old) => return Ok(Stored::Aside { path: self.path_of(new), owner: old.cluster }),
+            Ok(old) => return Ok(Placement::Aside { path: self.path_of(new), owner: old.cluster }),
             Err(error) => match error.kind() {
-                ErrorKind::NotFound => return Ok(Stored::Newest),
+                ErrorKind::NotFound => return Ok(Placement::Newest),
                 // A later version may have written it. Under this name it is never pruned.
                 ErrorKind::InvalidData | ErrorKind::UnexpectedEof | ErrorKind::Unsupported => {
                     self.path(new.made_at_ms, "unreadable")
@@ -78,7 +78,7 @@ impl Generations<'_> {
             },
         };
         fs::rename(self.newest, aside)?;
-        Ok(Stored::Newest)
+        Ok(Placement::Newest)
     }
 
     /// `added` is exempt even if it looks old, since the clocks of nodes may differ.
@@ -153,7 +153,7 @@ mod tests {
             header
         }
 
-        fn back_up(&self, cluster: &str, second: u64) -> Stored {
+        fn back_up(&self, cluster: &str, second: u64) -> Placement {
             let header = self.write("new", cluster, second, 1);
             let generations = Generations { newest: &self.0.path().join("hour.backup"), keep: 2 };
             generations.store(&self.0.path().join("new"), &header).expect("stored")
@@ -181,7 +181,7 @@ mod tests {
             folder.write(name, ORIGINAL, 0, 1);
         }
         for second in 1..=4 {
-            assert_eq!(folder.back_up(ORIGINAL, second), Stored::Newest);
+            assert_eq!(folder.back_up(ORIGINAL, second), Placement::Newest);
         }
         let kept = ["hour.19700101T000003.000Z.aaaaaaaa.backup", "hour.backup"];
         assert_eq!(folder.names(), [kept, others].concat());
@@ -195,7 +195,7 @@ mod tests {
         folder.back_up(ORIGINAL, 2);
         for second in 3..=6 {
             assert!(
-                matches!(folder.back_up(UNRELATED, second), Stored::Aside { owner, .. } if owner == ORIGINAL)
+                matches!(folder.back_up(UNRELATED, second), Placement::Aside { owner, .. } if owner == ORIGINAL)
             );
         }
         assert_eq!(folder.newest(), (ORIGINAL.to_owned(), 2));
@@ -213,7 +213,7 @@ mod tests {
         let folder = Folder::new();
         folder.back_up(ORIGINAL, 1);
         for second in 2..=5 {
-            assert_eq!(folder.back_up(RESTORED, second), Stored::Newest);
+            assert_eq!(folder.back_up(RESTORED, second), Placement::Newest);
         }
         let expected = [
             "hour.19700101T000001.000Z.aaaaaaaa.backup",

@@ -176,7 +176,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             let is_stored = result.is_ok();
             callback.io_completed(result);
             if let Some((proposer, epoch, seq)) = asked_for.filter(|_| is_stored) {
-                proposer.stored(epoch, seq);
+                proposer.persisted(epoch, seq);
             }
         };
         self.store.append(first, encode(&entries)?, Box::new(flushed))

@@ -2,7 +2,6 @@
 
 mod answers;
 mod append_pipeline;
-mod backlog;
 mod change;
 #[cfg(test)]
 mod cluster_tests;
@@ -20,6 +19,7 @@ mod network;
 mod node;
 mod past;
 mod probe;
+mod proposal_queue;
 mod proposer;
 #[cfg(test)]
 mod quorum_tests;
@@ -41,7 +41,6 @@ mod voting_rules;
 mod window;
 pub mod wire;
 
-pub use backlog::{MAX_PACK_BYTES, MAX_PACK_COMMANDS, MAX_WAITING_BYTES, MAX_WAITING_COMMANDS};
 pub use change::Change;
 pub use discovery::Discovery;
 pub use growth::SnapshotStats;
@@ -51,7 +50,8 @@ pub use machine::{Builder, Machine, Observer};
 pub use membership::name_is_taken;
 pub use node::{ChangeError, Node, NodeConfig, StartError};
 pub use probe::{MemberReport, is_missing};
-pub use proposer::{Proposer, Route, RunStored};
+pub use proposal_queue::{MAX_PACK_BYTES, MAX_PACK_COMMANDS, MAX_WAITING_BYTES, MAX_WAITING_COMMANDS};
+pub use proposer::{Proposer, Route, RunPersisted};
 pub use rejoin::{Incomplete, Rejoin};
 pub use replica::*;
 pub use rotate::trust_states;

@@ -24,12 +24,12 @@ use tracing::{debug, error};
 use util::durations::Durations;
 use util::env;
 
-use super::backlog::{Backlog, Resend, STALL};
+use super::proposal_queue::{ProposalQueue, Resend, STALL};
 use super::scope::scoped;
 use super::types::{Packed, TypeConfig};
 use super::window::MAX_PACKS;
 use super::wire::{GROUP, WIRE_VERSION};
-use super::{Abandoned, Applied, Consensus, Done, Observer, Propose, StillNeeded, Stored, network};
+use super::{Abandoned, Applied, Consensus, Done, Observer, Persisted, Propose, StillNeeded, network};
 use crate::peer::Channels;
 
 /// Pause after a stream to the leader ended or could not be opened.
@@ -49,28 +49,28 @@ pub struct Route {
 pub struct Proposer(Arc<Inner>);
 
 /// Runs all callbacks that waited for the same flush of the log.
-pub type RunStored = fn(Vec<Stored>);
+pub type RunPersisted = fn(Vec<Persisted>);
 
 struct Inner {
     me: NodeId,
-    run_stored: RunStored,
-    backlog: Mutex<Backlog>,
+    run_persisted: RunPersisted,
+    queue: Mutex<ProposalQueue>,
     wake: Notify,
-    /// Some command was proposed with a [`Stored`] callback.
-    asks_for_stored: AtomicBool,
+    /// Some command was proposed with a [`Persisted`] callback.
+    asks_for_persisted: AtomicBool,
     /// No pack is sent. Only a simulation sets it.
     is_stalled: AtomicBool,
 }
 
 impl Proposer {
     /// Accepts commands once an epoch has begun.
-    pub fn new(me: NodeId, run_stored: RunStored) -> Self {
+    pub fn new(me: NodeId, run_persisted: RunPersisted) -> Self {
         Self(Arc::new(Inner {
             me,
-            run_stored,
-            backlog: Mutex::new(Backlog::new(me)),
+            run_persisted,
+            queue: Mutex::new(ProposalQueue::new(me)),
             wake: Notify::new(),
-            asks_for_stored: AtomicBool::new(false),
+            asks_for_persisted: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
         }))
     }
@@ -88,7 +88,7 @@ impl Proposer {
         });
         match postcard::to_stdvec(&Command::NodeUp { info }) {
             Ok(first) => {
-                let abandoned = self.0.backlog.lock().begin_epoch(epoch, first, done);
+                let abandoned = self.0.queue.lock().begin_epoch(epoch, first, done);
                 abandon(abandoned);
                 self.0.wake.notify_one();
             }
@@ -99,14 +99,14 @@ impl Proposer {
 
     /// Ends this node's epoch: nothing more is accepted or sent. Waiters are called on this thread.
     pub fn close(&self) {
-        let abandoned = self.0.backlog.lock().close();
+        let abandoned = self.0.queue.lock().close();
         abandon(abandoned);
         self.0.wake.notify_one();
     }
 
     /// While paused, commands are refused as if no epoch was open. Those accepted before are still applied.
     pub(super) fn set_paused(&self, resting: bool) {
-        self.0.backlog.lock().paused = resting;
+        self.0.queue.lock().paused = resting;
     }
 
     /// While stalled, commands are accepted but not sent, as if they were queued behind bulk traffic.
@@ -126,30 +126,30 @@ impl Proposer {
         })
     }
 
-    /// Whether [`Self::stored`] must be called once a pack of this origin is on this node's disk.
+    /// Whether [`Self::persisted`] must be called once a pack of this origin is on this node's disk.
     pub fn asks_for(&self, origin: NodeId) -> bool {
-        origin == self.0.me && self.0.asks_for_stored.load(Ordering::Relaxed)
+        origin == self.0.me && self.0.asks_for_persisted.load(Ordering::Relaxed)
     }
 
     /// Call this when one of this node's packs is on its disk.
-    pub fn stored(&self, epoch: Epoch, seq: u64) {
-        let stored = self.0.backlog.lock().stored(epoch, seq);
-        (self.0.run_stored)(stored);
+    pub fn persisted(&self, epoch: Epoch, seq: u64) {
+        let persisted = self.0.queue.lock().persisted(epoch, seq);
+        (self.0.run_persisted)(persisted);
     }
 
     /// Times from packing this node's commands to applying them here.
     pub fn commits(&self) -> Durations {
-        self.0.backlog.lock().commits().clone()
+        self.0.queue.lock().commits().clone()
     }
 
     /// Commands that wait to be sent or applied.
     pub fn waiting(&self) -> usize {
-        self.0.backlog.lock().commands()
+        self.0.queue.lock().commands()
     }
 
-    /// Fill level of the backlog. From 1 on, everything that can be refused is refused.
+    /// Fill level of the queue. From 1 on, everything that can be refused is refused.
     pub fn congestion(&self) -> f64 {
-        self.0.backlog.lock().congestion()
+        self.0.queue.lock().congestion()
     }
 
     /// Sends packs until the task is aborted.
@@ -170,17 +170,17 @@ impl Proposer {
             let current = *route.borrow_and_update();
             if current != sender.route {
                 sender.set_route(current);
-                self.0.backlog.lock().send_all_again(now);
+                self.0.queue.lock().send_all_again(now);
                 retry_at = None;
             }
             let mut wait_until = retry_at;
             if retry_at.is_none() && current.leader.is_some() && !self.0.is_stalled.load(Ordering::Relaxed) {
-                let (batch, next) = self.0.backlog.lock().next_packs(now);
+                let (batch, next) = self.0.queue.lock().next_packs(now);
                 wait_until = next;
                 for pack in batch {
                     if !sender.send(pack).await {
                         sender.disconnect();
-                        self.0.backlog.lock().send_all_again(now);
+                        self.0.queue.lock().send_all_again(now);
                         retry_at = Some(now + RETRY_PAUSE);
                         wait_until = retry_at;
                         break;
@@ -193,14 +193,14 @@ impl Proposer {
                 () = sender.ended() => {
                     debug!("the leader is temporarily not accepting packs");
                     sender.disconnect();
-                    self.0.backlog.lock().send_all_again(env::now());
+                    self.0.queue.lock().send_all_again(env::now());
                     retry_at = Some(env::now() + RETRY_PAUSE);
                 }
                 () = env::until(wait_until) => {
-                    if self.0.backlog.lock().stalled(env::now()) {
+                    if self.0.queue.lock().stalled(env::now()) {
                         debug!("no pack was applied for {STALL:?}; resending all");
                         sender.disconnect();
-                        self.0.backlog.lock().send_all_again(env::now());
+                        self.0.queue.lock().send_all_again(env::now());
                     }
                 }
             }
@@ -209,16 +209,16 @@ impl Proposer {
 
     fn applied(&self, at: At, seq: u64, outcomes: Option<Vec<Outcome>>) {
         let Some(outcomes) = outcomes else {
-            let resend = self.0.backlog.lock().refused(at.epoch, seq);
+            let resend = self.0.queue.lock().refused(at.epoch, seq);
             if resend == Resend::Now {
                 self.0.wake.notify_one();
             }
             return;
         };
         let (waiters, wake) = {
-            let mut backlog = self.0.backlog.lock();
-            let waiters = backlog.applied(at.epoch, seq, env::now());
-            (waiters, backlog.has_more())
+            let mut queue = self.0.queue.lock();
+            let waiters = queue.applied(at.epoch, seq, env::now());
+            (waiters, queue.has_more())
         };
         if wake {
             self.0.wake.notify_one();
@@ -248,7 +248,12 @@ fn abandon(waiters: Vec<Done>) {
 }
 
 impl Proposer {
-    fn push(&self, command: &Command, done: Done, push: impl FnOnce(&mut Backlog, Vec<u8>, Done) -> Pushed) {
+    fn push(
+        &self,
+        command: &Command,
+        done: Done,
+        push: impl FnOnce(&mut ProposalQueue, Vec<u8>, Done) -> Pushed,
+    ) {
         let encoded = match postcard::to_stdvec(command) {
             Ok(encoded) => encoded,
             Err(e) => {
@@ -256,7 +261,7 @@ impl Proposer {
                 return done(Err(Abandoned));
             }
         };
-        let pushed = push(&mut self.0.backlog.lock(), encoded, done);
+        let pushed = push(&mut self.0.queue.lock(), encoded, done);
         match pushed {
             Ok(true) => self.0.wake.notify_one(),
             Ok(false) => {}
@@ -268,34 +273,34 @@ impl Proposer {
 impl Propose for Proposer {
     /// While no epoch is open, `done` is called immediately, on this thread.
     fn propose(&self, command: Command, done: Done) {
-        self.push(&command, done, |backlog, encoded, done| backlog.push(encoded, None, done));
+        self.push(&command, done, |queue, encoded, done| queue.push(encoded, None, done));
     }
 
-    fn propose_stored(&self, command: Command, stored: Stored, done: Done) {
-        self.0.asks_for_stored.store(true, Ordering::Relaxed);
-        self.push(&command, done, |backlog, encoded, done| backlog.push(encoded, Some(stored), done));
+    fn propose_persisted(&self, command: Command, persisted: Persisted, done: Done) {
+        self.0.asks_for_persisted.store(true, Ordering::Relaxed);
+        self.push(&command, done, |queue, encoded, done| queue.push(encoded, Some(persisted), done));
     }
 
     fn propose_while(&self, command: Command, needed: StillNeeded, done: Done) {
-        self.push(&command, done, |backlog, encoded, done| backlog.push_while(encoded, needed, done));
+        self.push(&command, done, |queue, encoded, done| queue.push_while(encoded, needed, done));
     }
 
     fn propose_deferred(&self, command: Command, done: Done) {
-        self.push(&command, done, Backlog::push_deferred);
+        self.push(&command, done, ProposalQueue::push_deferred);
     }
 
     fn flush_deferred(&self) {
-        if !self.0.backlog.lock().is_empty() {
+        if !self.0.queue.lock().is_empty() {
             self.0.wake.notify_one();
         }
     }
 
     fn is_congested(&self) -> bool {
-        self.0.backlog.lock().is_congested()
+        self.0.queue.lock().is_congested()
     }
 
     fn is_saturated(&self) -> bool {
-        self.0.backlog.lock().is_saturated()
+        self.0.queue.lock().is_saturated()
     }
 }
 

@@ -63,7 +63,7 @@ pub type Done = Box<dyn FnOnce(Result<Applied, Abandoned>) + Send>;
 
 /// Called when the command is on the disk of the proposer's own node; other nodes may not have it yet. It may not be
 /// called at all, and is never called after [`Done`].
-pub type Stored = Box<dyn FnOnce() + Send>;
+pub type Persisted = Box<dyn FnOnce() + Send>;
 
 /// Where a command was applied, and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,8 +87,8 @@ pub trait Propose: Send + Sync + 'static {
 
     /// As [`Self::propose`], for callers that need only one disk. If the command is on this node's disk before it is
     /// applied, both callbacks are called in that order, otherwise only `done`.
-    fn propose_stored(&self, command: Command, stored: Stored, done: Done) {
-        drop(stored);
+    fn propose_persisted(&self, command: Command, persisted: Persisted, done: Done) {
+        drop(persisted);
         self.propose(command, done);
     }
 
@@ -110,7 +110,7 @@ pub trait Propose: Send + Sync + 'static {
     /// do not wake the sender.
     fn flush_deferred(&self) {}
 
-    /// The backlog is full: publishes should be refused or slowed down.
+    /// The proposal queue is full: publishes should be refused or slowed down.
     fn is_congested(&self) -> bool;
 
     /// The link to the log is busy. Bulk publishers should pause, or other commands queue behind theirs.

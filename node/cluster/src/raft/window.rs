@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::backlog::MAX_PACK_BYTES;
+use super::proposal_queue::MAX_PACK_BYTES;
 
 /// The smallest window, in slots. That many packs may be in flight whatever their size.
 pub const MIN_SLOTS: usize = 2;

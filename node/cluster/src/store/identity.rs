@@ -54,7 +54,7 @@ pub struct KnownPeer {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Stored {
+pub(super) struct IdentityRecord {
     node_id: u64,
     epoch: u64,
     /// The epoch is on disk, so other nodes may learn it.
@@ -75,7 +75,7 @@ pub(super) struct Stored {
 /// concurrently.
 pub struct Identity {
     backing: Backing,
-    stored: Mutex<Stored>,
+    stored: Mutex<IdentityRecord>,
 }
 
 enum Backing {
@@ -122,7 +122,7 @@ impl Identity {
 
     /// As [`Self::open`], on a simulated disk.
     pub fn in_memory(disk: &MemoryDisk) -> Self {
-        let mut stored = disk.identity().unwrap_or_else(|| Stored {
+        let mut stored = disk.identity().unwrap_or_else(|| IdentityRecord {
             node_id: new_node_id(),
             epoch: 1,
             is_taken: false,
@@ -354,7 +354,7 @@ impl Identity {
         }
     }
 
-    fn publish(&self, change: impl FnOnce(&mut Stored)) {
+    fn publish(&self, change: impl FnOnce(&mut IdentityRecord)) {
         let mut stored = self.stored.lock();
         change(&mut stored);
         if let Backing::Memory(disk) = &self.backing {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::identity::Stored;
+use super::identity::IdentityRecord;
 use super::log::{Job, Shared};
 use super::record::Record;
 use super::view::Durable;
@@ -37,7 +37,7 @@ struct Image {
     /// Added to the delay of [`MemorySync::After`].
     slowdown: Duration,
     log: LogImage,
-    identity: Option<Stored>,
+    identity: Option<IdentityRecord>,
     snapshots: Vec<(String, Arc<[u8]>)>,
 }
 
@@ -84,11 +84,11 @@ impl MemoryDisk {
         self.image.lock().slowdown = slowdown;
     }
 
-    pub(super) fn identity(&self) -> Option<Stored> {
+    pub(super) fn identity(&self) -> Option<IdentityRecord> {
         self.image.lock().identity.clone()
     }
 
-    pub(super) fn set_identity(&self, stored: Stored) {
+    pub(super) fn set_identity(&self, stored: IdentityRecord) {
         self.image.lock().identity = Some(stored);
     }
 

@@ -25,7 +25,7 @@ pub(crate) use keeper::{Keeper, Unsynced};
 pub(crate) use record::Origin;
 
 use super::counters::Counters;
-use super::{Amount, Backlog, Waiting};
+use super::{Amount, Waiting, WorkerQueue};
 use index::{Next, QueueIndex};
 
 /// Why messages are dropped.
@@ -298,7 +298,7 @@ impl Reader {
     }
 }
 
-impl Backlog for Reader {
+impl WorkerQueue for Reader {
     /// The keeper bounds the bytes.
     fn next(&mut self, max: usize, _: usize) -> BoxFuture<'_, Option<Vec<Waiting>>> {
         Box::pin(async move {

@@ -24,7 +24,7 @@ use crate::testing::{
     queue, waiting,
 };
 use crate::worker::{Services, Worker};
-use crate::{Backlog, Checked, Definition, Destination, NotPublished, Waiting};
+use crate::{Checked, Definition, Destination, NotPublished, Waiting, WorkerQueue};
 
 const CLIENTS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -270,9 +270,9 @@ struct Shared {
     taken_over: Notify,
 }
 
-struct SharedBacklog(Arc<Shared>);
+struct SharedWorkerQueue(Arc<Shared>);
 
-impl Backlog for SharedBacklog {
+impl WorkerQueue for SharedWorkerQueue {
     fn next(&mut self, _: usize, _: usize) -> BoxFuture<'_, Option<Vec<Waiting>>> {
         Box::pin(async move {
             if !self.0.has_round.load(Ordering::Relaxed) {
@@ -312,7 +312,7 @@ async fn a_worker_forgets_what_belongs_to_another_node() {
     let (plan, plans) = watch::channel(plan(&target, |_, _| {}));
     let worker = Worker {
         flow: flow.clone(),
-        backlog: Box::new(SharedBacklog(shared.clone())),
+        backlog: Box::new(SharedWorkerQueue(shared.clone())),
         is_local: false,
         plan: plans,
         services: services(),

@@ -31,7 +31,7 @@ use self::window::{Budget, Window};
 use super::backoff::Backoff;
 use super::flow::Flow;
 use super::plan::Plan;
-use super::{Backlog, Checked, Cluster, Guarantee, Publish, Waiting, envelope};
+use super::{Checked, Cluster, Guarantee, Publish, Waiting, WorkerQueue, envelope};
 
 /// Messages of one read: so many batches for each lane, because keys are not spread evenly,
 const BATCHES: usize = 8;
@@ -71,7 +71,7 @@ impl Services {
 
 pub(crate) struct Worker {
     pub flow: Arc<Flow>,
-    pub backlog: Box<dyn Backlog>,
+    pub backlog: Box<dyn WorkerQueue>,
     /// The backlog is the flow's queue on this node.
     pub is_local: bool,
     /// The worker ends with its sender.
@@ -155,7 +155,7 @@ impl Worker {
 
 /// Reads messages for a window that may hold `limit` bytes.
 fn read<'a>(
-    backlog: &'a mut dyn Backlog,
+    backlog: &'a mut dyn WorkerQueue,
     checked: &Checked,
     limit: usize,
 ) -> BoxFuture<'a, Option<Vec<Waiting>>> {

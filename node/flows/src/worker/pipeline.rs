@@ -18,7 +18,7 @@ use super::window::Window;
 use super::{GRACE, Services, dead_letters, read};
 use crate::flow::Flow;
 use crate::plan::Plan;
-use crate::{Backlog, Checked, Destination, Waiting};
+use crate::{Checked, Destination, Waiting, WorkerQueue};
 
 /// Connections are closed when there was nothing to send for so long.
 const IDLE: Duration = Duration::from_secs(60);
@@ -61,7 +61,7 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Runs until the definition changes, the flow is idle, or the messages belong to another node.
-    pub async fn run(self, backlog: &mut dyn Backlog, mut plans: watch::Receiver<Arc<Plan>>) {
+    pub async fn run(self, backlog: &mut dyn WorkerQueue, mut plans: watch::Receiver<Arc<Plan>>) {
         let lanes = (0..self.checked.batching().lanes).map(|lane| self.lane(lane));
         let mut sending = pin!(join(join_all(lanes), self.dead_letters()));
         tokio::select! {
@@ -78,7 +78,7 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Acknowledges, evaluates and reads messages. Returns when there is nothing left for this node to do.
-    async fn feed(&self, backlog: &mut dyn Backlog) {
+    async fn feed(&self, backlog: &mut dyn WorkerQueue) {
         loop {
             let done = self.state.lock().window.pop_done();
             if done > 0 {

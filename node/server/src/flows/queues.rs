@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use broker::{Broker, CONSUMER_PREFIX, ChangeFailed};
-use flows::{Amount, Backlog, Claim, Cluster, Routing};
+use flows::{Amount, Claim, Cluster, Routing, WorkerQueue};
 use futures::future::{BoxFuture, join_all, ready};
 use mqtt::Message;
 use parking_lot::Mutex;
@@ -212,7 +212,7 @@ impl Cluster for Queues {
         self.0.rerouted.notify_one();
     }
 
-    fn open(&self, flow: &str) -> Box<dyn Backlog> {
+    fn open(&self, flow: &str) -> Box<dyn WorkerQueue> {
         // Those before this start of the node were counted then.
         let before = self.dropped_ever(flow);
         self.0.counted.lock().entry(flow.into()).or_insert(before);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker::Consumed;
-use flows::{Arrival, Backlog, Cluster as _, Id, Waiting, envelope};
+use flows::{Arrival, Cluster as _, Id, Waiting, WorkerQueue, envelope};
 use futures::future::{BoxFuture, pending};
 use state::shared::key_of;
 use state::{FeedId, FlowAction, QueueSeq, Record, Size, flow_queue};
@@ -193,7 +193,7 @@ impl Cursor {
     }
 }
 
-impl Backlog for QueueReader {
+impl WorkerQueue for QueueReader {
     fn begin(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let (queues, flow) = (self.session.queues.clone(), self.session.flow.clone());

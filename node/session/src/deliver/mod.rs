@@ -1,13 +1,13 @@
-//! Messages to a client: live ones here, those of a persistent session in `stored.rs`, retained ones in `retained.rs`,
+//! Messages to a client: live ones here, those of a persistent session in `queued.rs`, retained ones in `retained.rs`,
 //! those of streams and work queues in `paced.rs`.
 
 mod aliases;
 mod copies;
 mod paced;
+mod queued;
 mod retained;
 mod sender;
 mod sending;
-mod stored;
 mod tracker;
 mod window;
 
@@ -18,12 +18,12 @@ use state::{DeliveryStep, QueueSeq};
 
 pub use self::copies::Copies;
 pub use self::paced::{JobNotSent, JobTicket, PacedDeliveries};
+pub use self::queued::QueuedDeliveries;
 pub use self::retained::{RetainedDeliveries, Take};
 pub(super) use self::sender::Sender;
 use self::sending::Acked;
-pub use self::sending::{Backlog, Unsettled};
 pub(super) use self::sending::{ClientAck, Sending};
-pub use self::stored::StoredDeliveries;
+pub use self::sending::{Outstanding, Unsettled};
 pub use self::tracker::{DeliveryInterest, DeliveryStage, SentMessage};
 pub use self::window::{Unacknowledged, packet_id_of};
 use super::{Conn, Event, Metric};
@@ -99,7 +99,7 @@ impl Deliveries<'_> {
     /// A message is dropped if it has expired, if it exceeds the client's Maximum Packet Size, and if the
     /// connection is not accepted yet or is closing; at QoS 0 also while the outbox is above its limit, at
     /// QoS 1 and 2 while the queue is full. QoS 1 and 2 to a persistent session are dropped too, because
-    /// [`StoredDeliveries::deliver`] delivers them.
+    /// [`QueuedDeliveries::deliver`] delivers them.
     pub fn deliver(self, delivery: &Delivery<'_>, copies: &Copies, now_ms: u64) -> Delivered {
         let delivered = self.attempt(delivery, copies, now_ms);
         record(self.conn, delivery, delivered)

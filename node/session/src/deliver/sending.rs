@@ -15,7 +15,7 @@ use crate::{Limits, Metric, Service};
 
 /// How much a client has not yet received or acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Backlog {
+pub struct Outstanding {
     pub outbox_bytes: usize,
     pub in_flight: u32,
     /// How many deliveries may be in flight.
@@ -25,7 +25,7 @@ pub struct Backlog {
     pub behind_for_ms: u64,
 }
 
-impl Backlog {
+impl Outstanding {
     pub(crate) fn of(out: &Outbound, service: &dyn Service) -> Self {
         let since_ms = out.cold.as_ref().and_then(|cold| cold.behind_since_ms);
         Self {
@@ -96,7 +96,7 @@ pub(crate) struct Sending {
     queue_bytes: usize,
     pub(super) aliases: Option<Box<Aliases>>,
     pub tracker: Option<Box<DeliveryTracker>>,
-    /// Stored deliveries that were skipped, and are not reported yet.
+    /// Queued deliveries that were skipped, and are not reported yet.
     pub(super) skipped: Vec<QueueSeq>,
     /// The window's positions are those of the replicated queue.
     stored: bool,

@@ -111,7 +111,7 @@ fn retained_messages_leave_room_for_others_if_a_client_does_not_read() {
         send(&h, &state);
         assert!(!is_asked(&mut h));
     }
-    assert!(h.conn.backlog().outbox_bytes <= PAGE_BYTES);
+    assert!(h.conn.outstanding().outbox_bytes <= PAGE_BYTES);
     assert_eq!(h.deliver("other", b"live", QoS::AtMostOnce, 0), Delivered::Sent);
     h.transport.room.store(usize::MAX, Ordering::Relaxed);
     h.conn.writer().writable();
@@ -129,7 +129,7 @@ fn retained_messages_use_the_window_and_not_the_queue() {
     send(&h, &state);
     assert_eq!(topics(&mut h), expected(0..4));
     send(&h, &state);
-    assert_eq!((h.conn.backlog().in_flight, h.conn.backlog().queued), (4, 0));
+    assert_eq!((h.conn.outstanding().in_flight, h.conn.outstanding().queued), (4, 0));
     h.service.take_calls();
     // A live message gets the next place.
     assert_eq!(h.deliver("live", b"x", QoS::AtLeastOnce, 0), Delivered::Queued);

@@ -116,10 +116,10 @@ fn a_client_is_behind_until_it_reads() {
     h.deliver("t", b"x", QoS::AtMostOnce, 0);
     h.service.clock_ms.store(4_000, Ordering::Relaxed);
     h.conn.shrink();
-    assert_eq!(h.conn.backlog().behind_for_ms, 3_000);
+    assert_eq!(h.conn.outstanding().behind_for_ms, 3_000);
     h.transport.room.store(usize::MAX, Ordering::Relaxed);
     h.conn.writer().writable();
-    assert_eq!((h.conn.backlog().behind_for_ms, h.take().len()), (0, 1));
+    assert_eq!((h.conn.outstanding().behind_for_ms, h.take().len()), (0, 1));
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub(crate) use context::QueueContext;
 pub(crate) use entry::Entry;
 pub use memory::QueueMemory;
 pub(crate) use memory::QueuedMessage;
-pub use page::{Loaded, Pending, StoredPage};
+pub use page::{DeliveryPage, Loaded, Pending};
 pub(crate) use queue::Queue;
 pub(crate) use snapshot::{
     BacklogItem, MessageItem, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, TimedMessageItem,

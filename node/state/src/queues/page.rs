@@ -7,16 +7,16 @@ use mqtt::{Message, QoS};
 
 use super::{Entry, Queue};
 use crate::limits::LOAD_BYTES;
-use crate::{Address, Body, QueueSeq, Stored};
+use crate::{Address, Body, QueueSeq, QueuedDelivery};
 
 /// Messages that the owner has read from the store.
 pub type Loaded = BTreeMap<Address, Arc<Message>>;
 
 /// A page of a queue for its owner.
 #[derive(Clone, Debug, Default)]
-pub struct StoredPage {
+pub struct DeliveryPage {
     /// In sequence; finished positions and `expired` ones are left out.
-    pub items: Vec<Stored>,
+    pub items: Vec<QueuedDelivery>,
     /// Positions whose message expired before this owner sent it. The owner must not send them
     /// and reports them as `Done`, which frees the positions.
     pub expired: Vec<QueueSeq>,
@@ -45,9 +45,9 @@ pub struct Pending {
 
 impl Queue {
     /// Up to `max` deliveries from position `from` on.
-    pub(crate) fn page(&self, from: QueueSeq, max: usize, loaded: &Loaded, clock_ms: u64) -> StoredPage {
+    pub(crate) fn page(&self, from: QueueSeq, max: usize, loaded: &Loaded, clock_ms: u64) -> DeliveryPage {
         let has_backlog = self.has_backlog();
-        let mut page = StoredPage { next: from.max(self.next), has_backlog, ..StoredPage::default() };
+        let mut page = DeliveryPage { next: from.max(self.next), has_backlog, ..DeliveryPage::default() };
         for (seq, entry) in self.window.range(from..) {
             if page.items.len() + page.expired.len() >= max {
                 page.next = *seq;
@@ -66,7 +66,7 @@ impl Queue {
                 (page.next, page.needs_load) = (*seq, true);
                 break;
             };
-            page.items.push(Stored {
+            page.items.push(QueuedDelivery {
                 seq: *seq,
                 message: Arc::clone(message),
                 received_ms: entry.queued_message.received_ms(),

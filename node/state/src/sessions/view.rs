@@ -12,8 +12,8 @@ use super::{Claimed, Sessions};
 use crate::backlog::feeds::Feeds;
 use crate::routing::subscribers::Sub;
 use crate::{
-    Address, Cluster, Epoch, Incarnation, Listed, Loaded, LogIn, NodeId, QUEUE_PREFIX, QueueSeq, StoredPage,
-    Subscription, is_source,
+    Address, Cluster, DeliveryPage, Epoch, Incarnation, Listed, Loaded, LogIn, NodeId, QUEUE_PREFIX,
+    QueueSeq, Subscription, is_source,
 };
 
 /// A client id with details for operators.
@@ -98,8 +98,14 @@ impl<'a> SessionsView<'a> {
 
     /// Up to `max` deliveries of a persistent session from position `from` on, only those reserved for
     /// sending. Empty if the incarnation is not the current one.
-    pub fn stored(self, client: &str, incarnation: Incarnation, from: QueueSeq, max: usize) -> StoredPage {
-        self.stored_with(client, incarnation, from, max, &Loaded::new())
+    pub fn deliveries(
+        self,
+        client: &str,
+        incarnation: Incarnation,
+        from: QueueSeq,
+        max: usize,
+    ) -> DeliveryPage {
+        self.deliveries_with(client, incarnation, from, max, &Loaded::new())
     }
 
     /// The messages to read from the store for up to `max` deliveries from position `from` on.
@@ -108,18 +114,18 @@ impl<'a> SessionsView<'a> {
         session.map(|session| session.queue.to_load(from, max)).unwrap_or_default()
     }
 
-    /// As [`Self::stored`], with the messages that [`Self::to_load`] has named.
-    pub fn stored_with(
+    /// As [`Self::deliveries`], with the messages that [`Self::to_load`] has named.
+    pub fn deliveries_with(
         self,
         client: &str,
         incarnation: Incarnation,
         from: QueueSeq,
         max: usize,
         loaded: &Loaded,
-    ) -> StoredPage {
+    ) -> DeliveryPage {
         match self.sessions.current(client, incarnation) {
             Some(session) => session.queue.page(from, max, loaded, self.cluster.clock_ms()),
-            None => StoredPage { next: from, ..StoredPage::default() },
+            None => DeliveryPage { next: from, ..DeliveryPage::default() },
         }
     }
 

@@ -25,11 +25,11 @@ fn release(rig: &mut Rig, incarnation: Incarnation, sent: Option<QueueSeq>) {
 }
 
 fn seqs(rig: &Rig) -> Vec<QueueSeq> {
-    rig.stored("c").iter().map(|s| s.seq).collect()
+    rig.deliveries("c").iter().map(|s| s.seq).collect()
 }
 
 fn dups(rig: &Rig) -> Vec<bool> {
-    rig.stored("c").iter().map(|s| s.dup).collect()
+    rig.deliveries("c").iter().map(|s| s.dup).collect()
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn only_reserved_messages_are_sent_and_acknowledgements_reserve_more() {
     let span = 1 + RESERVE_AHEAD as u32;
     publish(&mut rig, 0..span + 2);
     assert!(rig.woken().is_empty(), "nothing more may be sent");
-    assert_eq!(rig.stored("c").len() as u32, span);
+    assert_eq!(rig.deliveries("c").len() as u32, span);
     assert_eq!(rig.state.sessions().sent_upto("c"), Some(u64::from(span)));
     rig.progress(1, "c", inc, &[(1, Done)]);
     assert_eq!(rig.woken(), ["c"]);
@@ -71,7 +71,7 @@ fn a_delivery_that_is_never_acknowledged_blocks_no_other() {
     let mut next = 1;
     for _ in 0..PACKET_IDS / 50 + 2 {
         publish(&mut rig, 0..50);
-        let page = rig.state.sessions().stored("c", inc, next, 100);
+        let page = rig.state.sessions().deliveries("c", inc, next, 100);
         assert_eq!(page.items.len(), 50);
         assert!(
             page.items.iter().all(|item| item.seq % PACKET_IDS != 0),
@@ -95,7 +95,7 @@ fn inflight_messages_never_share_a_packet_id() {
     reader(&mut rig, u16::MAX);
     publish(&mut rig, 0..70_000);
     let ids: std::collections::BTreeSet<_> = seqs(&rig).iter().map(|s| 1 + s % 65_535).collect();
-    assert_eq!(ids.len(), rig.stored("c").len());
+    assert_eq!(ids.len(), rig.deliveries("c").len());
     assert_eq!(ids.len(), RESERVED_MAX);
 }
 
@@ -105,12 +105,12 @@ fn reading_continues_where_it_stopped() {
     let inc = reader(&mut rig, 10);
     publish(&mut rig, 0..5);
     rig.progress(1, "c", inc, &[(1, Done)]);
-    let page = rig.state.sessions().stored("c", inc, 0, 2);
+    let page = rig.state.sessions().deliveries("c", inc, 0, 2);
     assert_eq!((page.items.len(), page.next), (2, 3));
-    let page = rig.state.sessions().stored("c", inc, page.next, 10);
+    let page = rig.state.sessions().deliveries("c", inc, page.next, 10);
     assert_eq!((page.items.iter().map(|s| s.seq).collect::<Vec<_>>(), page.next), (vec![3, 4], 5));
-    assert!(rig.state.sessions().stored("c", inc, page.next, 10).items.is_empty());
-    assert!(rig.state.sessions().stored("c", inc + 1, 0, 10).items.is_empty(), "another incarnation");
+    assert!(rig.state.sessions().deliveries("c", inc, page.next, 10).items.is_empty());
+    assert!(rig.state.sessions().deliveries("c", inc + 1, 0, 10).items.is_empty(), "another incarnation");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn a_received_qos_2_delivery_stays_until_it_is_complete() {
     rig.publish(1, message("a", "x", 2));
     publish(&mut rig, 0..1);
     rig.progress(1, "c", inc, &[(0, Received), (1, Received)]);
-    let received = |rig: &Rig| rig.stored("c").iter().map(|s| s.received).collect::<Vec<_>>();
+    let received = |rig: &Rig| rig.deliveries("c").iter().map(|s| s.received).collect::<Vec<_>>();
     assert_eq!(received(&rig), [true, false], "QoS 1 has no PUBREC");
     let (inc, _) = rig.claim(2, persistent("c"));
     assert_eq!(received(&rig), [true, false]);
@@ -202,7 +202,7 @@ fn a_message_that_expires_after_its_reservation_is_reported_to_the_owner() {
     expiring(&mut rig, "old", 50);
     publish(&mut rig, 0..1);
     rig.tick(50);
-    let page = rig.state.sessions().stored("c", inc, 0, 10);
+    let page = rig.state.sessions().deliveries("c", inc, 0, 10);
     assert_eq!((page.items.len(), page.expired, page.next), (1, vec![0], 2));
     rig.progress(1, "c", inc, &[(0, Done)]);
     assert_eq!(rig.state.sessions().queue_head("c"), Some(1));
@@ -264,14 +264,14 @@ fn what_may_have_been_sent_counts_for_the_limits() {
     publish(&mut rig, 0..20);
     let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (11, 26));
-    assert_eq!(rig.state.sessions().stored("c", inc, 0, 100).items.len(), 10);
+    assert_eq!(rig.state.sessions().deliveries("c", inc, 0, 100).items.len(), 10);
     // A message that is larger than all limits gets its turn.
     let all: Vec<_> = (3..13).map(|seq| (seq, Done)).collect();
     rig.progress(1, "c", inc, &all);
     rig.progress(1, "c", inc, &[(13, Done)]);
     assert_eq!(rig.state.sessions().client("c").expect("a session").queued, 0);
     rig.publish(1, message("a", &"x".repeat(9000), 1));
-    assert_eq!(rig.state.sessions().stored("c", inc, 0, 100).items.len(), 1);
+    assert_eq!(rig.state.sessions().deliveries("c", inc, 0, 100).items.len(), 1);
 }
 
 fn or_refuse(rig: &mut Rig, message: Message) -> Outcome {

@@ -98,7 +98,7 @@ fn messages_wait_for_the_first_member_that_connects() {
     rig.claim(1, persistent("q"));
     assert_eq!(rig.payloads("q"), numbers(0..6), "in order");
     assert_eq!(waiting(&rig), numbers(0..0));
-    assert_eq!(rig.stored("q").iter().filter(|s| s.dup).count(), 0, "never sent before");
+    assert_eq!(rig.deliveries("q").iter().filter(|s| s.dup).count(), 0, "never sent before");
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn unsent_messages_move_to_another_member_at_once_and_sent_ones_stay() {
     member(&mut rig, 2, "q", 10);
     release(&mut rig, 1, "p", p, Some(1));
     assert_eq!((held(&rig, "p"), held(&rig, "q")), (numbers(0..1), numbers(1..4)));
-    assert!(rig.stored("q").iter().all(|s| s.qos == QoS::ExactlyOnce && !s.dup));
+    assert!(rig.deliveries("q").iter().all(|s| s.qos == QoS::ExactlyOnce && !s.dup));
 }
 
 #[test]
@@ -235,15 +235,15 @@ fn a_refused_message_goes_to_other_members_a_bounded_number_of_times() {
     let q = member(&mut rig, 1, "q", 10);
     rig.progress(1, "p", p, &[(1, Refused)]);
     assert_eq!((held(&rig, "p"), held(&rig, "q")), (vec![], numbers(1..2)));
-    assert_eq!(rig.stored("q")[0].qos, QoS::ExactlyOnce);
+    assert_eq!(rig.deliveries("q")[0].qos, QoS::ExactlyOnce);
     for moves in 2..=MOVES_MAX {
         let (from, incarnation, to) = if moves.is_multiple_of(2) { ("q", q, "p") } else { ("p", p, "q") };
-        let seq = rig.stored(from)[0].seq;
+        let seq = rig.deliveries(from)[0].seq;
         rig.progress(1, from, incarnation, &[(seq, Refused)]);
         assert_eq!((held(&rig, from), held(&rig, to)), (vec![], numbers(1..2)), "{moves}");
     }
     let last = if MOVES_MAX.is_multiple_of(2) { ("p", p) } else { ("q", q) };
-    let seq = rig.stored(last.0)[0].seq;
+    let seq = rig.deliveries(last.0)[0].seq;
     rig.progress(1, last.0, last.1, &[(seq, Refused)]);
     assert_eq!((held(&rig, "p"), held(&rig, "q")), (vec![], vec![]));
 }
@@ -563,7 +563,7 @@ impl Run {
             }
             Act::Step { client, which, step } => {
                 let Some((node, incarnation)) = self.connected[client] else { return over };
-                let Some(stored) = self.rig.stored(CLIENTS[client]).into_iter().nth(which) else {
+                let Some(stored) = self.rig.deliveries(CLIENTS[client]).into_iter().nth(which) else {
                     return over;
                 };
                 if step == Refused {

@@ -101,7 +101,7 @@ fn each_publish_of_an_upgraded_flow_is_in_its_session_or_in_its_queue() {
         rig.run(1, step);
         rig.run(1, publish(reading(1)));
     }
-    assert_eq!((rig.stored(SESSION).len(), queue(&rig.state).size().messages), (1, 2));
+    assert_eq!((rig.deliveries(SESSION).len(), queue(&rig.state).size().messages), (1, 2));
     rig.run(1, command(FlowAction::Checkpoint { checkpoint: "at 5".into() }));
     let expected = FlowState { checkpoint: Some("at 5".into()), predates_queues: true, dropped: 0 };
     assert_eq!(queue(&restored(&rig.state)).flow, expected);

@@ -205,14 +205,14 @@ impl Rig {
         self.run(1, Command::Sweep { clients: vec![client.into()], routes: vec![] });
     }
 
-    pub fn stored(&self, client: &str) -> Vec<Stored> {
+    pub fn deliveries(&self, client: &str) -> Vec<QueuedDelivery> {
         let incarnation = self.state.sessions().client(client).expect("a session").incarnation;
         self.page(client, incarnation, usize::MAX).items
     }
 
     /// Payloads of what the client may be sent.
     pub fn payloads(&self, client: &str) -> Vec<String> {
-        self.stored(client).iter().map(|s| text(&s.message)).collect()
+        self.deliveries(client).iter().map(|s| text(&s.message)).collect()
     }
 
     /// Topics of the messages that the last pack delivered on all nodes.

@@ -78,7 +78,7 @@ proptest! {
                     known.push(Known { payload, seq: None, sent_by: vec![], received: false, qos });
                 }
                 Act::Send(n) if owner.connected => {
-                    let page = rig.state.sessions().stored("c", owner.incarnation, owner.next, n);
+                    let page = rig.state.sessions().deliveries("c", owner.incarnation, owner.next, n);
                     prop_assert!(page.expired.is_empty());
                     for stored in page.items {
                         let payload = text(&stored.message);

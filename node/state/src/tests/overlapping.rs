@@ -25,7 +25,8 @@ fn a_qos_0_subscription_gets_its_own_copy_beside_the_queued_one() {
         _ => None,
     });
     assert_eq!(online, Some(vec![vec![1]]));
-    let queued: Vec<_> = rig.stored("c").into_iter().map(|item| (item.qos, item.subscription_ids)).collect();
+    let queued: Vec<_> =
+        rig.deliveries("c").into_iter().map(|item| (item.qos, item.subscription_ids)).collect();
     assert_eq!(queued, [(QoS::ExactlyOnce, vec![2])]);
 }
 

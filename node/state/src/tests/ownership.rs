@@ -51,7 +51,7 @@ fn clean_start_discards_the_session() {
     rig.publish(1, message("a", "1", 1));
     let (_, present) = rig.claim(1, Claim { clean_start: true, ..persistent("c") });
     assert!(!present);
-    assert!(rig.stored("c").is_empty());
+    assert!(rig.deliveries("c").is_empty());
     assert!(!matched(&rig.state, "a", 1).must_log);
     assert_eq!(rig.state.counts().persistent_sessions, 1);
 }

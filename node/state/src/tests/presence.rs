@@ -294,16 +294,16 @@ fn a_persistent_session_gets_it_at_the_qos_of_its_subscription() {
     let (listener, _) = rig.claim(3, persistent("listener"));
     let filter = "$presence/users/ann";
     rig.subscribe(3, "listener", listener, &[sub(filter, 1)]);
-    let stored = rig.stored("listener");
+    let stored = rig.deliveries("listener");
     assert_eq!(stored.iter().map(|s| (s.qos, s.retain)).collect::<Vec<_>>(), [(QoS::AtLeastOnce, true)]);
     rig.subscribe(3, "listener", listener, &[sub(filter, 0)]);
-    assert_eq!((rig.stored("listener").len(), rig.handed_over().len()), (1, 1));
+    assert_eq!((rig.deliveries("listener").len(), rig.handed_over().len()), (1, 1));
     let later = Subscription {
         options: SubOptions { qos: QoS::AtLeastOnce, retain_handling: 2, ..SubOptions::default() },
         ..sub(filter, 1)
     };
     rig.subscribe(3, "listener", listener, &[later]);
-    assert_eq!((rig.stored("listener").len(), rig.handed_over().len()), (1, 0), "it asks for none");
+    assert_eq!((rig.deliveries("listener").len(), rig.handed_over().len()), (1, 0), "it asks for none");
 }
 
 #[test]

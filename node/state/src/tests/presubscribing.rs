@@ -93,7 +93,7 @@ fn a_client_that_never_connected_finds_its_messages() {
     let (_, session_present) = rig.claim(1, persistent("c"));
     assert!(!session_present, "it does not know of a session");
     assert_eq!(filters(&rig, "c"), ["a", "b"]);
-    assert_eq!(rig.stored("c").len(), 1);
+    assert_eq!(rig.deliveries("c").len(), 1);
     let (_, session_present) = rig.claim(1, persistent("c"));
     assert!(session_present);
 }

@@ -25,7 +25,7 @@ fn effective_qos_is_the_lower_of_publish_and_subscription() {
             let effective = published.min(granted);
             let matched = rig.publish(1, message("a", "x", published));
             assert_eq!(matched, u32::from(effective > 0));
-            let qos: Vec<_> = rig.stored("c").iter().map(|s| s.qos).collect();
+            let qos: Vec<_> = rig.deliveries("c").iter().map(|s| s.qos).collect();
             assert_eq!(qos, if effective > 0 { vec![QOS[effective]] } else { vec![] });
             assert_eq!(rig.delivered(), ["a"], "always, for clean subscribers");
         }
@@ -51,7 +51,7 @@ fn overlapping_subscriptions_give_one_copy_with_the_highest_qos_and_all_ids() {
     let subs = [with_id(9, sub("a/#", 1)), with_id(3, sub("a/b", 2)), sub("+/b", 0), with_id(4, sub("x", 2))];
     subscribed(&mut rig, 1, "c", &subs);
     assert_eq!(rig.publish(1, message("a/b", "x", 2)), 1);
-    let stored = rig.stored("c");
+    let stored = rig.deliveries("c");
     assert_eq!(stored.len(), 1);
     assert_eq!((stored[0].qos, &stored[0].subscription_ids[..]), (QoS::ExactlyOnce, &[3, 9][..]));
     assert_eq!(rig.woken(), ["c"]);
@@ -66,7 +66,7 @@ fn no_local_keeps_a_publishers_message_from_itself() {
         subscribed(&mut rig, 1, client, &[s.clone()]);
     }
     assert_eq!(rig.publish(1, message("a", "x", 1)), 1);
-    assert!(rig.stored("publisher").is_empty());
+    assert!(rig.deliveries("publisher").is_empty());
     // The publishing node's query has the same answer.
     assert!(matched(&rig.state, "a", 1).must_log);
     rig.claim(1, Claim { clean_start: true, ..clean("other") });
@@ -82,7 +82,7 @@ fn retain_is_kept_as_published_only_if_asked_for() {
     subscribed(&mut rig, 1, "asked", &[s]);
     rig.publish(1, message("a", "1", 1));
     rig.publish(1, retained("a", "2", 1));
-    let flags = |c| rig.stored(c).iter().map(|s| s.retain).collect::<Vec<_>>();
+    let flags = |c| rig.deliveries(c).iter().map(|s| s.retain).collect::<Vec<_>>();
     assert_eq!((flags("plain"), flags("asked")), (vec![false, false], vec![false, true]));
 }
 
@@ -95,7 +95,7 @@ fn offline_sessions_queue_without_a_wake() {
     rig.down(1, 2);
     assert_eq!(rig.publish(1, message("a", "x", 1)), 2);
     assert!(rig.woken().is_empty());
-    assert!(rig.stored("lost").is_empty(), "nothing is reserved without an owner");
+    assert!(rig.deliveries("lost").is_empty(), "nothing is reserved without an owner");
     for client in ["released", "lost"] {
         rig.claim(1, persistent(client));
         assert_eq!(rig.payloads(client), ["x"]);
@@ -125,7 +125,7 @@ fn exactly_once_publishes_a_packet_id_once_until_it_is_forgotten() {
     assert_eq!(rig.run(2, forget()), Outcome::Forgotten { known: true });
     assert_eq!(rig.run(2, forget()), Outcome::Forgotten { known: false });
     assert_eq!(rig.run(2, publish(new)), Outcome::Published { matched: 1, duplicate: false });
-    assert_eq!(rig.stored("c").len(), 2);
+    assert_eq!(rig.deliveries("c").len(), 2);
 }
 
 // Shared subscriptions.
@@ -200,7 +200,7 @@ fn each_shared_group_gets_its_own_copy() {
     let mut rig = Rig::new(1);
     subscribed(&mut rig, 1, "p", &[sub("$share/g/a", 1), sub("$share/h/+", 2), sub("a", 1)]);
     assert_eq!(rig.publish(1, message("a", "x", 2)), 3);
-    assert_eq!(rig.stored("p").len(), 3);
+    assert_eq!(rig.deliveries("p").len(), 3);
 }
 
 #[test]

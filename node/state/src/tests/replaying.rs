@@ -54,7 +54,7 @@ impl Subscriber {
 
     /// Receives and acknowledges up to `at_once` messages; returns how many there were.
     fn take(&mut self, rig: &mut Rig, at_once: usize) -> usize {
-        let page = rig.state.sessions().stored("c", self.incarnation, 0, at_once).items;
+        let page = rig.state.sessions().deliveries("c", self.incarnation, 0, at_once).items;
         self.got.extend(page.iter().map(|s| (s.message.topic.to_string(), text(&s.message), s.retain)));
         let steps: Vec<_> = page.iter().map(|s| (s.seq, Done)).collect();
         rig.progress(self.node, "c", self.incarnation, &steps);
@@ -91,7 +91,7 @@ fn a_persistent_session_gets_them_all_through_a_queue_of_bounded_length() {
         let mut rig = with_many(2);
         let mut c = Subscriber::connect(&mut rig, 1);
         c.subscribe(&mut rig, Subscription { id: 9, ..sub("#", granted) });
-        let first = rig.stored("c").remove(0);
+        let first = rig.deliveries("c").remove(0);
         assert_eq!((first.qos, first.retain, &*first.subscription_ids), (QOS[granted], true, &[9][..]));
         c.take_all(&mut rig, at_once);
         assert_eq!(c.topics(), all());

@@ -34,7 +34,7 @@ fn sessions_and_messages_are_restored_and_the_old_nodes_are_gone() {
     assert!(matched(&rig.state, "x/y", 1).nodes.is_empty(), "a route");
     let queued = |state: &State| {
         let incarnation = state.sessions().client("c").expect("the session").incarnation;
-        state.sessions().stored("c", incarnation, 0, usize::MAX).items
+        state.sessions().deliveries("c", incarnation, 0, usize::MAX).items
     };
     assert_eq!(queued(&rig.state), queued(&old));
     let (incarnation, present) = rig.claim(1, persistent("c"));
@@ -104,7 +104,8 @@ fn wills_of_clients_that_were_connected_are_due() {
     rig.claim(1, persistent("never"));
     let topics = |rig: &mut Rig| {
         rig.claim(1, persistent("watcher"));
-        let mut topics: Vec<_> = rig.stored("watcher").iter().map(|s| s.message.topic.to_string()).collect();
+        let mut topics: Vec<_> =
+            rig.deliveries("watcher").iter().map(|s| s.message.topic.to_string()).collect();
         topics.sort();
         topics
     };
@@ -132,7 +133,7 @@ fn packet_ids_that_the_client_may_have_seen_since_are_skipped() {
         let mut rig = restored(&rig.state, away_ms);
         let (incarnation, _) = rig.claim(1, persistent("c"));
         rig.publish(1, message("a", "after", 2));
-        let seqs: Vec<_> = rig.stored("c").iter().map(|s| (s.seq, s.dup)).collect();
+        let seqs: Vec<_> = rig.deliveries("c").iter().map(|s| (s.seq, s.dup)).collect();
         assert_eq!(seqs, [(0, true), (1 + limits::PACKET_IDS / 2, false)]);
         assert_eq!(rig.run(1, publish(incarnation)), Outcome::Published { matched: 0, duplicate });
     }

@@ -99,7 +99,7 @@ fn messages_that_wait_in_many_groups_are_all_delivered_in_bounded_steps() {
     let (incarnation, _) = rig.claim(1, Claim { claimant: Claimant::client(u16::MAX), ..persistent("c") });
     let mut got = 0;
     loop {
-        let steps: Vec<_> = rig.stored("c").iter().map(|s| (s.seq, DeliveryStep::Done)).collect();
+        let steps: Vec<_> = rig.deliveries("c").iter().map(|s| (s.seq, DeliveryStep::Done)).collect();
         if steps.is_empty() {
             break;
         }

@@ -98,15 +98,15 @@ impl Rig {
     }
 
     /// The first deliveries that the owner may send, with their messages read from the store.
-    pub fn page(&self, client: &str, incarnation: Incarnation, max: usize) -> StoredPage {
+    pub fn page(&self, client: &str, incarnation: Incarnation, max: usize) -> DeliveryPage {
         let sessions = self.state.sessions();
         let read = |address| (address, Arc::clone(&self.records.by_address[&address].message));
         let loaded = sessions.to_load(client, incarnation, 0, max).into_iter().map(read).collect();
-        sessions.stored_with(client, incarnation, 0, max, &loaded)
+        sessions.deliveries_with(client, incarnation, 0, max, &loaded)
     }
 
     /// Sends and acknowledges up to `max` deliveries of a connected client.
-    pub fn consume(&mut self, client: &str, max: usize) -> StoredPage {
+    pub fn consume(&mut self, client: &str, max: usize) -> DeliveryPage {
         let (node, _, incarnation) = self.state.sessions().owner(client).expect("a connection");
         let page = self.page(client, incarnation, max);
         let done = page.items.iter().map(|item| item.seq).chain(page.expired.iter().copied());

@@ -15,7 +15,7 @@ fn subscribe_says_which_are_new_and_replaces_the_others() {
     rig.run(1, subscribe("c", inc, vec![sub("b", 0)]));
     rig.publish(1, message("a", "1", 2));
     assert_eq!(rig.publish(1, message("b", "2", 2)), 0, "replaced by QoS 0");
-    assert_eq!(rig.stored("c").iter().map(|s| s.qos).collect::<Vec<_>>(), [QoS::ExactlyOnce]);
+    assert_eq!(rig.deliveries("c").iter().map(|s| s.qos).collect::<Vec<_>>(), [QoS::ExactlyOnce]);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn a_new_subscription_queues_the_retained_messages_in_topic_order() {
     let (inc, _) = rig.claim(1, persistent("c"));
     rig.subscribe(1, "c", inc, &[Subscription { id: 5, ..sub("a/+", 1) }]);
     assert_eq!(rig.woken(), ["c"]);
-    let stored = rig.stored("c");
+    let stored = rig.deliveries("c");
     let seen: Vec<_> = stored.iter().map(|s| (&*s.message.topic, s.seq, s.retain, s.dup)).collect();
     assert_eq!(seen, [("a/b", 0, true, false), ("a/z", 1, true, false)]);
     assert!(stored.iter().all(|s| s.qos == QoS::AtLeastOnce && s.subscription_ids == [5]));
@@ -115,7 +115,7 @@ fn retain_handling_decides_what_a_repeated_subscription_gets() {
         s.options.retain_handling = retain_handling;
         rig.subscribe(1, "c", inc, &[s.clone()]);
         rig.subscribe(1, "c", inc, &[s]);
-        assert_eq!(rig.stored("c").len(), queued, "retain handling {retain_handling}");
+        assert_eq!(rig.deliveries("c").len(), queued, "retain handling {retain_handling}");
     }
 }
 
@@ -129,7 +129,7 @@ fn shared_and_expired_and_own_messages_are_not_retained_for_a_subscriber() {
     let mut no_local = sub("+", 1);
     no_local.options.no_local = true;
     rig.subscribe(1, "c", inc, &[no_local, sub("$share/g/a", 1)]);
-    assert!(rig.stored("c").is_empty());
+    assert!(rig.deliveries("c").is_empty());
     let mut at_qos_0 = sub("+", 0);
     at_qos_0.options.no_local = true;
     rig.subscribe(1, "c", inc, &[at_qos_0, sub("$share/g/a", 0)]);

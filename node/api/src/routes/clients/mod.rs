@@ -170,7 +170,7 @@ impl Wanted {
 }
 
 fn connection_info(broker: &Broker, conn: &Conn) -> ConnectionInfo {
-    let backlog = conn.backlog();
+    let outstanding = conn.outstanding();
     let protocol = match conn.version() {
         Version::V31 => "3.1",
         Version::V311 => "3.1.1",
@@ -185,20 +185,20 @@ fn connection_info(broker: &Broker, conn: &Conn) -> ConnectionInfo {
         connected_for_s: Some(conn.accepted_for_s().into()),
         keep_alive_s: Some(conn.keep_alive_s()),
         clean_start: Some(conn.asked_clean_start()),
-        in_flight: Some(backlog.in_flight),
-        window: Some(backlog.window),
-        unsent_bytes: Some(backlog.outbox_bytes as u64),
-        slow_ms: Some(backlog.behind_for_ms),
+        in_flight: Some(outstanding.in_flight),
+        window: Some(outstanding.window),
+        unsent_bytes: Some(outstanding.outbox_bytes as u64),
+        slow_ms: Some(outstanding.behind_for_ms),
     }
 }
 
 fn connected_info(broker: &Broker, conn: &Conn) -> Option<Connected> {
-    let backlog = conn.backlog();
+    let outstanding = conn.outstanding();
     Some(Connected {
         id: conn.client().to_owned(),
         incarnation: conn.incarnation()?,
         subscriptions: broker.subscriptions.clean_subscription_count(conn) as u64,
-        queued: u64::from(backlog.in_flight) + backlog.queued as u64,
+        queued: u64::from(outstanding.in_flight) + outstanding.queued as u64,
         dropped: broker.node.drops.of_connection(conn),
         connection: connection_info(broker, conn),
     })

@@ -78,7 +78,7 @@ pub fn queue_here(member: &Member, client: &str, from: u64, limit: usize) -> Opt
         has_room
     };
     if let Some(listing) = listing {
-        let (store, next) = (&**broker.backlogs.store(), conn.map(|conn| conn.stored().next_seq()));
+        let (store, next) = (&**broker.backlogs.store(), conn.map(|conn| conn.queued().next_seq()));
         for pending in listing.page(from, limit + 1, store) {
             let read_bytes =
                 if matches!(pending.body, Body::Inline(_)) { 0 } else { pending.body.size_bytes() };

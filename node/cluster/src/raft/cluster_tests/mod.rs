@@ -131,7 +131,7 @@ impl TestNode {
         let channels = Channels::new(me, Connector::counting(&keyring, dials.clone()), handle.clone());
         let log = RaftLog::new(LogStore::in_memory(&disk, sync));
         let state = Arc::new(Ticks::default());
-        let proposer = Proposer::new(id, |stored| stored.into_iter().for_each(|stored| stored()));
+        let proposer = Proposer::new(id, |persisted| persisted.into_iter().for_each(|persisted| persisted()));
         let machine = Machine::open(
             state.clone(),
             Snapshots::in_memory(&disk),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use util::env;
 
-use super::{ClusterKeys, Stored};
+use super::{ClusterKeys, IdentityRecord};
 use crate::store::DataDir;
 use crate::store::error::OpenError;
 use crate::store::files::{create_private_dir, replace_private, sync_dir};
@@ -68,7 +68,7 @@ impl Disk {
         Ok(disk)
     }
 
-    pub fn load(&self) -> Result<Stored, OpenError> {
+    pub fn load(&self) -> Result<IdentityRecord, OpenError> {
         let path = &self.db_file;
         let damaged = |what: &str| OpenError::damaged(path, 0, format!("{what} is unreadable"));
         let get = |key: &[u8]| self.db.get(key).map_err(in_sled(path));
@@ -104,7 +104,7 @@ impl Disk {
             Some(bytes) => postcard::from_bytes(&bytes).map_err(|_| damaged("the address book"))?,
             None => BTreeMap::new(),
         };
-        Ok(Stored {
+        Ok(IdentityRecord {
             node_id: node_id.ok_or_else(|| damaged("the node ID"))?,
             epoch: epoch + 1,
             is_taken: false,

@@ -53,7 +53,7 @@ fn a_backlog_stays_in_the_store_while_memory_is_short() {
         let (group, mut got) = (ConsumerId::Group(GROUP.into()), [Vec::new(), Vec::new()]);
         for _ in 0..100 {
             while rig.fill(&group) {}
-            assert!(members.iter().all(|client| rig.stored(client).len() <= 2), "{strategy:?}");
+            assert!(members.iter().all(|client| rig.deliveries(client).len() <= 2), "{strategy:?}");
             for (client, got) in members.iter().zip(&mut got) {
                 got.extend(rig.consume(client, usize::MAX).items.iter().map(|item| text(&item.message)));
             }

@@ -9,7 +9,7 @@ use state::FlowLetter;
 use super::{Claim, Waiting};
 
 /// A queue that one worker reads. The worker may drop any of these futures.
-pub trait Backlog: Send {
+pub trait WorkerQueue: Send {
     /// Makes the queue take messages although nobody reads them, because the flow is paused.
     fn begin(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(ready(()))
@@ -51,7 +51,7 @@ pub trait Cluster: Send + Sync {
     fn route(&self, flow: &str, routing: Routing);
 
     /// Reads the queue of a flow. Each node does so at the same time, and one of them gets the messages.
-    fn open(&self, flow: &str) -> Box<dyn Backlog>;
+    fn open(&self, flow: &str) -> Box<dyn WorkerQueue>;
 
     /// Whether anything waits in the queue. It may, whatever the guarantee is now.
     fn has_backlog(&self, flow: &str) -> bool;

@@ -13,7 +13,7 @@ use util::durations::Durations;
 use util::env::Instant;
 
 use super::window::{Flight, MIN_SLOTS, Window};
-use super::{Done, StillNeeded, Stored};
+use super::{Done, Persisted, StillNeeded};
 
 /// Bulk publishers may always have this many slots of the window outstanding, so that the next pack is ready when one
 /// is applied.
@@ -52,7 +52,7 @@ pub enum Resend {
     No,
 }
 
-pub struct Backlog {
+pub struct ProposalQueue {
     origin: NodeId,
     /// `None`: this node has no open epoch.
     epoch: Option<Epoch>,
@@ -81,7 +81,7 @@ struct PendingPack {
     /// How many bytes were already sent, of a command that is sent in parts.
     parted: usize,
     waiters: Vec<Done>,
-    stored: Vec<Stored>,
+    persisted: Vec<Persisted>,
     revocable: Vec<Revocable>,
     closed: bool,
     /// How long after the last pack it may wait for more commands: as long as its least patient command.
@@ -104,11 +104,11 @@ struct SentPack {
     /// Size of the commands alone.
     bytes: usize,
     waiters: Vec<Done>,
-    stored: Vec<Stored>,
+    persisted: Vec<Persisted>,
     revocable: Vec<Revocable>,
 }
 
-impl Backlog {
+impl ProposalQueue {
     pub fn new(origin: NodeId) -> Self {
         Self {
             origin,
@@ -157,8 +157,8 @@ impl Backlog {
     ///
     /// # Errors
     /// No epoch is open, or the node has paused its commands; the waiter is returned.
-    pub fn push(&mut self, encoded: Vec<u8>, stored: Option<Stored>, done: Done) -> Result<bool, Done> {
-        self.accept(encoded, stored, done, Duration::ZERO)
+    pub fn push(&mut self, encoded: Vec<u8>, persisted: Option<Persisted>, done: Done) -> Result<bool, Done> {
+        self.accept(encoded, persisted, done, Duration::ZERO)
     }
 
     /// As [`Self::push`], for a patient command that is sent only while it is `needed`. One that is sent in parts is
@@ -186,17 +186,23 @@ impl Backlog {
     fn accept(
         &mut self,
         encoded: Vec<u8>,
-        stored: Option<Stored>,
+        persisted: Option<Persisted>,
         done: Done,
         patience: Duration,
     ) -> Result<bool, Done> {
         if self.epoch.is_none() || self.paused {
             return Err(done);
         }
-        Ok(self.add(encoded, stored, done, patience))
+        Ok(self.add(encoded, persisted, done, patience))
     }
 
-    fn add(&mut self, encoded: Vec<u8>, stored: Option<Stored>, done: Done, patience: Duration) -> bool {
+    fn add(
+        &mut self,
+        encoded: Vec<u8>,
+        persisted: Option<Persisted>,
+        done: Done,
+        patience: Duration,
+    ) -> bool {
         self.commands += 1;
         self.bytes += encoded.len();
         if let Some(last) = self.queue.back_mut()
@@ -206,18 +212,18 @@ impl Backlog {
         {
             last.encoded.extend_from_slice(&encoded);
             last.waiters.push(done);
-            last.stored.extend(stored);
+            last.persisted.extend(persisted);
             let is_hurried = patience < last.patience;
             last.patience = last.patience.min(patience);
             return is_hurried;
         }
         let closed = encoded.len() > MAX_PART_BYTES;
-        let (waiters, stored) = (vec![done], stored.into_iter().collect());
+        let (waiters, persisted) = (vec![done], persisted.into_iter().collect());
         self.queue.push_back(PendingPack {
             encoded,
             parted: 0,
             waiters,
-            stored,
+            persisted,
             revocable: Vec::new(),
             closed,
             patience,
@@ -298,8 +304,8 @@ impl Backlog {
         self.next_seq += 1;
         if front.encoded.len() > MAX_PART_BYTES {
             let (part, bytes) = front.next_part();
-            let (waiters, stored) = if front.parted == front.encoded.len() {
-                self.queue.pop_front().map_or_else(Default::default, |f| (f.waiters, f.stored))
+            let (waiters, persisted) = if front.parted == front.encoded.len() {
+                self.queue.pop_front().map_or_else(Default::default, |f| (f.waiters, f.persisted))
             } else {
                 // Nobody waits for this part, but it counts as a command.
                 self.commands += 1;
@@ -316,7 +322,7 @@ impl Backlog {
                 pack,
                 bytes,
                 waiters,
-                stored,
+                persisted,
                 revocable,
             });
         }
@@ -324,7 +330,7 @@ impl Backlog {
         self.last_busy = filled.waiters.len() >= BUSY_COMMANDS;
         self.last_sealed = Some(now);
         let pack = encode(self.origin, epoch, seq, filled.waiters.len(), &filled.encoded);
-        let PendingPack { encoded, waiters, stored, mut revocable, .. } = filled;
+        let PendingPack { encoded, waiters, persisted, mut revocable, .. } = filled;
         let header = pack.len() - encoded.len();
         revocable.iter_mut().for_each(|command| command.at += header);
         let bytes = encoded.len();
@@ -336,7 +342,7 @@ impl Backlog {
             pack,
             bytes,
             waiters,
-            stored,
+            persisted,
             revocable,
         });
     }
@@ -372,12 +378,12 @@ impl Backlog {
     }
 
     /// Call this when the pack, and so all before it, is on this node's disk. Returns the callbacks to run.
-    pub fn stored(&mut self, epoch: Epoch, seq: u64) -> Vec<Stored> {
+    pub fn persisted(&mut self, epoch: Epoch, seq: u64) -> Vec<Persisted> {
         if self.epoch != Some(epoch) {
             return Vec::new();
         }
         let packs = self.unapplied.iter_mut().take_while(|sent| sent.seq <= seq);
-        packs.flat_map(|sent| std::mem::take(&mut sent.stored)).collect()
+        packs.flat_map(|sent| std::mem::take(&mut sent.persisted)).collect()
     }
 
     /// Call this when `apply` has refused the pack. If there is a gap before it, an earlier pack was lost. If it is

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mqtt::{QoS, ReasonCode};
-use state::{QueueSeq, Stored};
+use state::{QueueSeq, QueuedDelivery};
 
 use super::sender::{Outgoing, Sender};
 use super::window::{Awaits, packet_id_of};
@@ -12,17 +12,17 @@ use crate::{Conn, Metric};
 
 /// Sends a persistent session's queue to its client.
 #[derive(Clone, Copy, Debug)]
-pub struct StoredDeliveries<'a> {
+pub struct QueuedDeliveries<'a> {
     pub(crate) conn: &'a Arc<Conn>,
 }
 
-impl StoredDeliveries<'_> {
+impl QueuedDeliveries<'_> {
     /// Sends the queue of a persistent session in order, as far as the client's window and the outbox allow.
     /// Returns how many of `items` were taken. Positions below [`Self::next_seq`] were taken before and are
     /// skipped, so two threads may call this at once. If not all were taken,
     /// [`Service::wants_more`](crate::Service::wants_more) follows. `items` must begin at or below `next_seq`
     /// and include every unfinished position.
-    pub fn deliver(self, items: &[Stored], now_ms: u64) -> usize {
+    pub fn deliver(self, items: &[QueuedDelivery], now_ms: u64) -> usize {
         let conn = self.conn;
         if !conn.is_accepted() {
             return 0;
@@ -89,7 +89,7 @@ impl StoredDeliveries<'_> {
     }
 
     /// As [`Self::skip`], for a delivery that the client's ACL denies.
-    pub fn skip_denied(self, item: &Stored) -> bool {
+    pub fn skip_denied(self, item: &QueuedDelivery) -> bool {
         let is_skipped = self.skip(item.seq);
         if is_skipped {
             self.conn.deliveries().count_denied(&item.message.borrow());
@@ -124,8 +124,8 @@ impl StoredDeliveries<'_> {
 }
 
 /// Appends the PUBLISH of a stored delivery, or returns why it is dropped.
-fn append(mut sender: Sender<'_>, item: &Stored, now_ms: u64) -> Result<(), Metric> {
-    let &Stored { seq, qos, retain, dup, ref message, ref subscription_ids, .. } = item;
+fn append(mut sender: Sender<'_>, item: &QueuedDelivery, now_ms: u64) -> Result<(), Metric> {
+    let &QueuedDelivery { seq, qos, retain, dup, ref message, ref subscription_ids, .. } = item;
     if !dup && is_expired(message.expires_at_ms, now_ms) {
         return Err(Metric::DroppedExpired);
     }

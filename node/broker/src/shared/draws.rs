@@ -19,7 +19,7 @@ const DRAWN_AT_QOS_0: u32 = 64;
 
 /// The requests in progress.
 #[derive(Default)]
-pub(super) struct Backlog {
+pub(super) struct Draws {
     /// Shared subscriptions whose waiting messages have been requested.
     drawing: Mutex<BTreeSet<Arc<str>>>,
 }
@@ -29,7 +29,7 @@ impl SharedSubscriptions {
     pub(crate) fn deliver_assigned(self: &Arc<Self>, filter: &str, message: &Message, moves: u8) {
         let (share, publication) = (ToGroup { moves, ..ToGroup::new(filter) }, message.borrow());
         // The room that a message was drawn for may be gone. Returning it would move it to the end of the queue.
-        let is_drawn = self.backlog.drawing.lock().contains(filter);
+        let is_drawn = self.draws.drawing.lock().contains(filter);
         if is_drawn {
             self.deliver_or_queue(share, &publication, None)
         } else {
@@ -56,14 +56,14 @@ impl SharedSubscriptions {
 
     /// Requests up to `max` waiting messages, unless a request is in progress. Its completion requests the next ones.
     pub(super) fn draw(self: &Arc<Self>, filter: &Arc<str>, max: u32) {
-        if !self.node.may_acknowledge() || !self.backlog.drawing.lock().insert(filter.clone()) {
+        if !self.node.may_acknowledge() || !self.draws.drawing.lock().insert(filter.clone()) {
             return;
         }
         let (this, filter) = (self.clone(), filter.clone());
         self.node.log.propose(
             Command::Draw { filter: (&*filter).into(), max },
             Box::new(move |result| {
-                this.backlog.drawing.lock().remove(&filter);
+                this.draws.drawing.lock().remove(&filter);
                 if result.is_ok() {
                     this.pull(&filter, None);
                 }

@@ -1,0 +1,348 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use super::*;
+use state::Command;
+
+fn tick(elapsed_ms: u64) -> Vec<u8> {
+    postcard::to_stdvec(&Command::Tick { elapsed_ms }).expect("encodes")
+}
+
+fn ignore() -> Done {
+    Box::new(|_| {})
+}
+
+fn opened(now: Instant) -> ProposalQueue {
+    let mut queue = ProposalQueue::new(7);
+    queue.begin_epoch(3, tick(0), ignore());
+    assert_eq!(decode(&queue.next_packs(now).0).len(), 1);
+    assert_eq!(queue.applied(3, 0, now).map(|w| w.len()), Some(1));
+    queue
+}
+
+fn decode(packs: &[Bytes]) -> Vec<Pack> {
+    packs.iter().map(|p| Pack::decode(p).expect("a pack")).collect()
+}
+
+fn push(queue: &mut ProposalQueue, n: u64) {
+    assert!(queue.push(tick(n), None, ignore()).is_ok());
+}
+
+#[test]
+fn an_epoch_begins_with_a_pack_of_its_own() {
+    let now = Instant::now();
+    let mut queue = ProposalQueue::new(u64::MAX);
+    assert!(queue.push(tick(9), None, ignore()).is_err());
+    queue.begin_epoch(3, tick(1), ignore());
+    push(&mut queue, 2);
+    let packs = decode(&queue.next_packs(now).0);
+    assert_eq!(
+        packs,
+        [
+            Pack { origin: u64::MAX, epoch: 3, seq: 0, commands: vec![Command::Tick { elapsed_ms: 1 }] },
+            Pack { origin: u64::MAX, epoch: 3, seq: 1, commands: vec![Command::Tick { elapsed_ms: 2 }] },
+        ]
+    );
+}
+
+#[test]
+fn the_packs_in_flight_are_bounded_and_so_is_each() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    for n in 0..4000 {
+        push(&mut queue, n);
+    }
+    let packs = decode(&queue.next_packs(now).0);
+    assert_eq!(
+        packs.iter().map(|p| (p.seq, p.commands.len())).collect::<Vec<_>>(),
+        [(1, 512), (2, 512), (3, 512)]
+    );
+    assert!(queue.next_packs(now).0.is_empty());
+    assert!(queue.is_saturated());
+    assert_eq!(queue.applied(3, 1, now).map(|w| w.len()), Some(512));
+    assert_eq!(decode(&queue.next_packs(now).0)[0].seq, 4);
+}
+
+/// Bulk commands are pushed as publishers push them: until the queue is saturated.
+#[test]
+fn a_small_command_does_not_wait_for_bulk_commands_on_a_long_link() {
+    let (mut now, latency) = (Instant::now(), Duration::from_millis(40));
+    let mut queue = ProposalQueue::new(7);
+    queue.begin_epoch(3, tick(0), ignore());
+    let (mut in_flight, mut applied) = (queue.next_packs(now).0.len(), 0);
+    for _ in 0..20 {
+        now += latency;
+        for _ in 0..in_flight {
+            queue.applied(3, applied, now).expect("the oldest");
+            applied += 1;
+        }
+        while !queue.is_saturated() {
+            assert!(queue.push(vec![0; MAX_PACK_BYTES - HEADER_BYTES], None, ignore()).is_ok());
+        }
+        in_flight = queue.next_packs(now).0.len();
+    }
+    assert!(in_flight * MAX_PACK_BYTES > 3 << 20, "{in_flight} packs per round trip");
+    push(&mut queue, 1);
+    queue.next_packs(now);
+    queue.next_packs(now + LINGER);
+    assert!(queue.is_empty());
+}
+
+#[test]
+fn a_gap_causes_one_retransmission() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    (0..2000).for_each(|n| push(&mut queue, n));
+    assert_eq!(queue.next_packs(now).0.len(), 3);
+    for _ in 0..2 {
+        assert_eq!(queue.refused(3, 2), Resend::Now);
+        assert_eq!(queue.next_packs(now).0.len(), 3);
+        assert_eq!(queue.refused(3, 3), Resend::No);
+        assert!(queue.next_packs(now).0.is_empty());
+    }
+}
+
+#[test]
+fn patient_commands_wait_for_others_but_hold_up_none() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    let push_patient = |queue: &mut ProposalQueue| {
+        assert!(queue.push_while(tick(7), Box::new(|| true), ignore()).is_ok());
+    };
+    let soon = now + PATIENCE / 2;
+    push_patient(&mut queue);
+    assert_eq!(queue.next_packs(soon), (vec![], Some(now + PATIENCE)), "a pack was just sent");
+    push_patient(&mut queue);
+    assert_eq!(decode(&queue.next_packs(now + PATIENCE).0)[0].commands.len(), 2);
+    queue.applied(3, 1, now);
+
+    push_patient(&mut queue);
+    assert!(queue.next_packs(now + PATIENCE).0.is_empty());
+    assert_eq!(queue.push(tick(8), None, ignore()).ok(), Some(true), "the sender must be woken");
+    assert_eq!(decode(&queue.next_packs(now + PATIENCE).0)[0].commands.len(), 2);
+}
+
+#[test]
+fn a_command_larger_than_a_pack_goes_alone() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    let large =
+        postcard::to_stdvec(&Command::RouteAdd { filter: "x".repeat(100_000).into() }).expect("encodes");
+    push(&mut queue, 1);
+    assert!(queue.push(large, None, ignore()).is_ok());
+    push(&mut queue, 2);
+    let first = decode(&queue.next_packs(now).0);
+    assert_eq!(first.iter().map(|p| p.commands.len()).collect::<Vec<_>>(), [1, 1]);
+    queue.applied(3, 1, now);
+    assert_eq!(decode(&queue.next_packs(now).0)[0].commands, [Command::Tick { elapsed_ms: 2 }]);
+}
+
+#[test]
+fn a_huge_command_is_sent_in_parts_and_in_order() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    let huge = Command::RouteAdd { filter: "x".repeat(3 * MAX_PART_BYTES).into() };
+    let done = Arc::new(AtomicUsize::new(0));
+    let count = done.clone();
+    let waiter: Done = Box::new(move |_| {
+        count.fetch_add(1, Ordering::Relaxed);
+    });
+    push(&mut queue, 1);
+    assert!(queue.push(postcard::to_stdvec(&huge).expect("encodes"), None, waiter).is_ok());
+    push(&mut queue, 2);
+    let (mut whole, mut ticks, mut seq) = (Vec::new(), Vec::new(), 1);
+    loop {
+        let packs = queue.next_packs(now + LINGER).0;
+        if packs.is_empty() {
+            break;
+        }
+        assert!(packs.len() <= MIN_SLOTS && packs.iter().all(|p| p.len() < MAX_PART_BYTES + 100));
+        for pack in decode(&packs) {
+            assert_eq!(pack.seq, seq);
+            match &pack.commands[..] {
+                [Command::Part { bytes, last }] => {
+                    assert_eq!((ticks.as_slice(), done.load(Ordering::Relaxed)), ([1].as_slice(), 0));
+                    whole.extend_from_slice(bytes);
+                    assert_eq!(*last, whole.len() > 3 * MAX_PART_BYTES);
+                }
+                [Command::Tick { elapsed_ms }] => ticks.push(*elapsed_ms),
+                other => panic!("{other:?}"),
+            }
+            for waiter in queue.applied(3, seq, now).expect("the oldest") {
+                waiter(Err(super::super::Abandoned));
+            }
+            seq += 1;
+        }
+    }
+    assert_eq!(postcard::from_bytes(&whole), Ok(huge));
+    assert_eq!((ticks.as_slice(), done.load(Ordering::Relaxed)), ([1, 2].as_slice(), 1));
+    assert_eq!((queue.commands, queue.bytes), (0, 0));
+}
+
+#[test]
+fn only_what_waits_behind_the_command_being_sent_is_congestion() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    let huge = vec![0; MAX_WAITING_BYTES + 1];
+    assert!(queue.push(huge.clone(), None, ignore()).is_ok());
+    assert!(!queue.is_congested());
+    queue.next_packs(now);
+    assert!(!queue.is_congested());
+    assert!(queue.push(huge, None, ignore()).is_ok());
+    assert!(queue.is_congested());
+}
+
+#[test]
+fn only_a_busy_proposer_lingers() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    push(&mut queue, 1);
+    assert_eq!(queue.next_packs(now).0.len(), 1, "the previous pack was not busy");
+    queue.applied(3, 1, now);
+    for n in 0..4 {
+        push(&mut queue, n);
+    }
+    assert_eq!(queue.next_packs(now).0.len(), 1, "nor was that one");
+    push(&mut queue, 9);
+    let (packs, until) = queue.next_packs(now);
+    assert!(packs.is_empty());
+    assert_eq!(until, Some(now + LINGER));
+    assert_eq!(queue.next_packs(now + LINGER).0.len(), 1);
+}
+
+#[test]
+fn what_nobody_waits_for_goes_with_the_next_command() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    let leave = |queue: &mut ProposalQueue| queue.push_deferred(tick(1), ignore()).is_ok_and(|wakes| wakes);
+    assert!(!leave(&mut queue) && !queue.has_more());
+    assert_eq!(queue.next_packs(now), (Vec::new(), Some(now + DEFERRED_DELAY)));
+    let wakes = queue.push(tick(2), None, ignore());
+    assert!(wakes.is_ok_and(|wakes| wakes) && !leave(&mut queue) && queue.has_more());
+    assert_eq!(decode(&queue.next_packs(now).0)[0].commands.len(), 3);
+    queue.applied(3, 1, now);
+    leave(&mut queue);
+    assert_eq!(decode(&queue.next_packs(now + DEFERRED_DELAY).0)[0].commands.len(), 1, "none came");
+}
+
+#[test]
+fn everything_unapplied_is_sent_again_in_order() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    push(&mut queue, 1);
+    let first = queue.next_packs(now).0;
+    push(&mut queue, 2);
+    let second = queue.next_packs(now).0;
+    queue.send_all_again(now);
+    assert_eq!(queue.next_packs(now).0, [first, second].concat());
+    assert!(!queue.stalled(now));
+    assert!(queue.stalled(now + STALL));
+    assert_eq!(queue.refused(3, 0), Resend::No, "a repetition");
+    assert_eq!(queue.refused(3, 1), Resend::No, "the epoch has ended");
+    assert_eq!(queue.refused(2, 9), Resend::No, "another epoch");
+    assert_eq!(queue.refused(3, 2), Resend::Now, "a gap");
+    assert_eq!(queue.next_packs(now).0.len(), 2);
+}
+
+#[test]
+fn revoked_commands_are_not_sent_again() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    let wanted = ["a", "b"].map(|filter| (filter, Arc::new(AtomicBool::new(true))));
+    push(&mut queue, 1);
+    for (filter, wanted) in &wanted {
+        let command = Command::RouteAdd { filter: (*filter).into() };
+        let (encoded, wanted) = (postcard::to_stdvec(&command).expect("encodes"), wanted.clone());
+        let asked: StillNeeded = Box::new(move || wanted.load(Ordering::Relaxed));
+        assert!(queue.push_while(encoded, asked, ignore()).is_ok());
+        push(&mut queue, 2);
+    }
+    let sent = |queue: &mut ProposalQueue| {
+        queue.send_all_again(now);
+        let [pack] = &decode(&queue.next_packs(now).0)[..] else { panic!("one pack") };
+        let filters = pack.commands.iter().map(|command| match command {
+            Command::RouteAdd { filter } => filter.to_string(),
+            Command::Sweep { clients, routes } if clients.is_empty() && routes.is_empty() => "-".into(),
+            Command::Tick { elapsed_ms } => elapsed_ms.to_string(),
+            other => panic!("{other:?}"),
+        });
+        (pack.seq, filters.collect::<Vec<_>>().join(" "))
+    };
+    assert_eq!(sent(&mut queue), (1, "1 a 2 b 2".to_owned()));
+    wanted[0].1.store(false, Ordering::Relaxed);
+    assert_eq!(sent(&mut queue), (1, "1 - 2 b 2".to_owned()));
+    wanted[1].1.store(false, Ordering::Relaxed);
+    assert_eq!(sent(&mut queue), (1, "1 - 2 - 2".to_owned()));
+    assert_eq!(queue.applied(3, 1, now).map(|waiters| waiters.len()), Some(5));
+    assert_eq!((queue.commands, queue.bytes), (0, 0));
+}
+
+#[test]
+fn a_new_epoch_abandons_everything() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    let abandoned = Arc::new(AtomicUsize::new(0));
+    for n in 0..600 {
+        let abandoned = abandoned.clone();
+        let done: Done = Box::new(move |r| {
+            assert!(r.is_err());
+            abandoned.fetch_add(1, Ordering::Relaxed);
+        });
+        assert!(queue.push(tick(n), None, done).is_ok());
+    }
+    queue.next_packs(now);
+    for done in queue.begin_epoch(4, tick(0), ignore()) {
+        done(Err(super::super::Abandoned));
+    }
+    assert_eq!(abandoned.load(Ordering::Relaxed), 600);
+    assert_eq!(queue.commands(), 1);
+    assert!(queue.applied(3, 1, now).is_none());
+    assert_eq!(decode(&queue.next_packs(now).0)[0].epoch, 4);
+}
+
+#[test]
+fn congestion_is_reported_and_ends() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    for n in 0..=MAX_WAITING_COMMANDS as u64 {
+        assert!(!queue.is_congested());
+        push(&mut queue, n);
+    }
+    assert!(queue.is_congested());
+    for seq in 1u32.. {
+        queue.next_packs(now + LINGER * seq);
+        if queue.applied(3, seq.into(), now).is_none() {
+            break;
+        }
+        assert!(!queue.is_congested());
+    }
+    assert_eq!((queue.commands, queue.bytes), (0, 0));
+}
+
+#[test]
+fn stored_callbacks_run_once_and_never_after_the_pack_is_applied() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    let told = Arc::new(AtomicUsize::new(0));
+    let tell = || -> Persisted {
+        let told = told.clone();
+        Box::new(move || _ = told.fetch_add(1, Ordering::Relaxed))
+    };
+    let push = |queue: &mut ProposalQueue| {
+        assert!(queue.push(tick(1), Some(tell()), ignore()).is_ok());
+        queue.next_packs(now);
+    };
+    push(&mut queue);
+    push(&mut queue);
+    assert!(queue.persisted(2, 9).is_empty(), "of another epoch");
+    assert_eq!(queue.persisted(3, 1).len(), 1);
+    assert!(queue.persisted(3, 1).is_empty());
+    assert_eq!(queue.applied(3, 1, now).map(|w| w.len()), Some(1));
+    push(&mut queue);
+    // A later pack on disk covers the earlier ones.
+    queue.persisted(3, 3).into_iter().for_each(|persisted| persisted());
+    assert_eq!(told.load(Ordering::Relaxed), 2);
+    queue.applied(3, 2, now);
+    queue.applied(3, 3, now);
+    assert!(queue.persisted(3, 3).is_empty());
+}
