@@ -22,8 +22,8 @@ use crate::{Effect, NodeId, NodeInfo};
 /// member of a shared subscription is assigned no more than its window. 14: flows have queues of their own.
 /// 15: users may have bcrypt, PBKDF2 and salted SHA hashes, API keys may be for services, rules may use `connect`,
 /// `exact`, `share` and `$#`, a session gets one copy of a message per subscription identifier, and flows can read
-/// delivery events.
-pub const FEATURE_LEVEL: u32 = 15;
+/// delivery events. 16: see the constants below that have this level.
+pub const FEATURE_LEVEL: u32 = 16;
 /// Since this level there may be API keys.
 pub const API_KEYS_LEVEL: u32 = 2;
 /// Since this level a node may change its client limit after its start.
