@@ -6,7 +6,7 @@
 
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::errors::Fatal;
-use openraft::raft::StreamAppendResult;
+use openraft::raft::AppendResult;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use util::env;
@@ -23,7 +23,7 @@ const BATCH_BYTES: usize = 512 << 10;
 const MAX_BATCHES: usize = 64;
 
 type Requests = BoxStream<'static, AppendRequest>;
-type Answer = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>;
+type Answer = Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>;
 
 /// Submits the requests in order, and yields one answer for each, up to the first failure.
 pub(super) fn append_all(raft: Consensus, mut requests: Requests) -> impl Stream<Item = Answer> {

@@ -27,6 +27,7 @@ mod rejoin;
 mod replica;
 mod rotate;
 mod scope;
+mod server_watch;
 mod service;
 pub mod snapshot;
 mod status;

@@ -14,7 +14,7 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
 use openraft::raft::{
-    SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
+    AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
@@ -37,9 +37,9 @@ use crate::peer::{Channels, MAX_MESSAGE_BYTES, PeerChannel};
 
 /// Pauses between attempts to reach a node that does not answer; the last one repeats.
 const BACKOFF_MS: [u64; 4] = [20, 50, 100, 200];
-/// Time limit for a peer to accept a new append stream. The heartbeat interval, which openraft suggests, would be too
-/// short on a machine that lacks CPU.
-const OPEN_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time limit for a peer to accept a new append stream, and to answer a heartbeat. The heartbeat interval, which
+/// openraft suggests, would be too short on a machine that lacks CPU.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time limit for sending a snapshot. Keep-alive notices a dead connection much earlier.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
@@ -122,17 +122,24 @@ impl Peer {
     }
 
     /// Sends a single request, and waits for its answer.
-    async fn ask(&mut self, request: &AppendRequest) -> Result<StreamAppendResult<TypeConfig>, Error> {
+    async fn ask(&mut self, request: &AppendRequest) -> Result<AppendResult<TypeConfig>, Error> {
         // After a failure, or if the caller gives up, an answer may still be on its way. The stream is then dropped.
         let mut exchange = match self.exchange.take() {
             Some(exchange) => exchange,
             None => self.open_exchange().await?,
         };
         let sent = self.answers.sending(request.vote.leader_id().term, env::boot_ms());
-        let ended = |_| self.failed(&Status::unavailable("the append stream has ended"));
-        exchange.requests.send(wire::append_out(request)).await.map_err(ended)?;
-        let answer = exchange.answers.message().await.transpose();
-        let answer = answer.unwrap_or_else(|| Err(Status::unavailable("heartbeat timed out")));
+        let ended = || Status::unavailable("the append stream has ended");
+        exchange.requests.send(wire::append_out(request)).await.map_err(|_| self.failed(&ended()))?;
+        let answer = exchange.answers.message();
+        // openraft sends no further heartbeat until this one ends. Entries may take as long as the peer's disk does.
+        let answer = if request.entries.is_empty() {
+            let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
+            answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("heartbeat timed out")))
+        } else {
+            answer.await
+        };
+        let answer = answer.and_then(|answer| answer.ok_or_else(ended));
         let answer = self.answered(answer, Some(sent))?;
         if answer.is_ok() {
             self.exchange = Some(exchange);
@@ -143,7 +150,7 @@ impl Peer {
     async fn open_exchange(&self) -> Result<Exchange, Error> {
         let (requests, queue) = mpsc::channel(1);
         let mut client = self.consensus()?;
-        let answers = self.call(OPEN_TIMEOUT, client.append(ReceiverStream::new(queue))).await?;
+        let answers = self.call(ANSWER_TIMEOUT, client.append(ReceiverStream::new(queue))).await?;
         Ok(Exchange { requests, answers })
     }
 
@@ -152,10 +159,10 @@ impl Peer {
         &self,
         answer: Result<pb::AppendResponse, Status>,
         request: Option<SentRequest>,
-    ) -> Result<StreamAppendResult<TypeConfig>, Error> {
+    ) -> Result<AppendResult<TypeConfig>, Error> {
         let answer = answer.map_err(|status| self.failed(&status))?;
         let answer = append_answer(answer).map_err(|e| self.malformed(&e))?;
-        if !matches!(answer, Err(StreamAppendError::HigherVote(_)))
+        if !matches!(answer, Err(AppendError::HigherVote(_)))
             && let Some(request) = request
         {
             self.answers.answered(self.target, request);
@@ -212,7 +219,8 @@ impl NetTransferLeader<TypeConfig> for Peer {
             to: *req.to_node_id(),
             last_log: req.last_log_id().map(wire::log_id_out),
         };
-        let answer = self.call(option.hard_ttl().max(OPEN_TIMEOUT), client.transfer_leader(request)).await?;
+        let answer =
+            self.call(option.hard_ttl().max(ANSWER_TIMEOUT), client.transfer_leader(request)).await?;
         use pb::transfer_leader_response::Refused;
         Ok(match answer.refused {
             None => Ok(()),
@@ -233,7 +241,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
         &'s mut self,
         mut input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, Error>>, Error>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, Error>>, Error>>
     where
         S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
     {
@@ -260,7 +268,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
                 sending.lock().push_back(noted.sending(term, env::boot_ms()));
                 wire::append_out(&request)
             });
-            let answers = self.call(OPEN_TIMEOUT, client.append(requests)).await?;
+            let answers = self.call(ANSWER_TIMEOUT, client.append(requests)).await?;
             let peer: &Self = self;
             Ok(answers
                 .map(move |answer| {
@@ -272,12 +280,12 @@ impl NetStreamAppend<TypeConfig> for Peer {
     }
 }
 
-fn append_answer(answer: pb::AppendResponse) -> Result<StreamAppendResult<TypeConfig>, wire::Malformed> {
+fn append_answer(answer: pb::AppendResponse) -> Result<AppendResult<TypeConfig>, wire::Malformed> {
     use pb::append_response::Result as Answer;
     Ok(match answer.result.ok_or(wire::Malformed::Missing("a result"))? {
         Answer::Matched(m) => Ok(m.id.map(wire::log_id_in)),
-        Answer::Conflict(id) => Err(StreamAppendError::Conflict(wire::log_id_in(id))),
-        Answer::HigherVote(v) => Err(StreamAppendError::HigherVote(wire::vote_in(Some(v))?)),
+        Answer::Conflict(id) => Err(AppendError::Conflict { log_id: wire::log_id_in(id), hint: None }),
+        Answer::HigherVote(v) => Err(AppendError::HigherVote(wire::vote_in(Some(v))?)),
     })
 }
 

@@ -494,7 +494,7 @@ fn consensus_config(config: &NodeConfig, is_incomplete: bool) -> Result<Config, 
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_every),
         max_in_snapshot_log_to_keep: config.keep_log,
         purge_batch_size: PURGE_BATCH.min(config.keep_log.max(1)),
-        backoff: "20ms 50ms 100ms ..200ms".to_owned(),
+        backoff: Some("20ms 50ms 100ms ..200ms".to_owned()),
         ..Config::default()
     };
     config.validate().map_err(|e| StartError::Config(e.to_string()))

@@ -3,7 +3,8 @@
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use openraft::RaftState;
-use openraft::raft::{StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderRequest};
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest};
 use openraft::type_config::alias::SnapshotOf;
 use rookery_proto::consensus as pb;
 use rookery_proto::consensus::consensus_server::{Consensus as Service, ConsensusServer};
@@ -88,6 +89,10 @@ impl Handler {
         Err(Status::unavailable("this node has just started, and may have followed a leader before"))
     }
 
+    fn own_vote(&self) -> Vote {
+        self.node.raft().server_metrics().borrow_watched().vote
+    }
+
     /// Whether this node follows the sender already, and has the entries that a snapshot covers on disk. Installing it
     /// would end this node's epoch, and with it all connections, for nothing.
     async fn needs_no_snapshot(&self, vote: Vote, last: Option<LogId>) -> Result<bool, Status> {
@@ -114,7 +119,7 @@ impl Service for Handler {
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         self.admit(&request).await?;
         self.may_vote(request.get_ref().leadership_transfer)?;
-        let request = wire::vote_request_in(request.into_inner())?;
+        let request = wire::vote_request_in(request.into_inner(), self.own_vote())?;
         let answer = scoped(self.node.raft().vote(request)).await.map_err(stopped)?;
         let heard_ago_ms = Some(self.node.leadership().heard.ago_ms(env::boot_ms()));
         Ok(Response::new(pb::VoteResponse { heard_ago_ms, ..wire::vote_response_out(&answer) }))
@@ -126,7 +131,7 @@ impl Service for Handler {
     ) -> Result<Response<pb::VoteResponse>, Status> {
         self.admit(&request).await?;
         self.may_vote(false)?;
-        let request = wire::vote_request_in(request.into_inner())?;
+        let request = wire::vote_request_in(request.into_inner(), self.own_vote())?;
         let answer = scoped(self.node.raft().pre_vote(request)).await.map_err(stopped)?;
         Ok(Response::new(wire::vote_response_out(&answer)))
     }
@@ -350,12 +355,12 @@ async fn take_proposals(
     }
 }
 
-fn append_answer(answer: &StreamAppendResult<TypeConfig>) -> pb::AppendResponse {
+fn append_answer(answer: &AppendResult<TypeConfig>) -> pb::AppendResponse {
     use pb::append_response::Result as Answer;
     let result = match answer {
         Ok(matched) => Answer::Matched(pb::Matched { id: matched.as_ref().map(wire::log_id_out) }),
-        Err(StreamAppendError::Conflict(id)) => Answer::Conflict(wire::log_id_out(id)),
-        Err(StreamAppendError::HigherVote(vote)) => Answer::HigherVote(wire::vote_out(vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Answer::Conflict(wire::log_id_out(log_id)),
+        Err(AppendError::HigherVote(vote)) => Answer::HigherVote(wire::vote_out(vote)),
     };
     pb::AppendResponse { result: Some(result) }
 }

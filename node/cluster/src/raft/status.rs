@@ -86,7 +86,7 @@ impl Status {
             term: metrics.current_term,
             leader: metrics.current_leader,
             voters: membership.voter_ids().map(member).collect(),
-            learners: membership.learner_ids().map(member).collect(),
+            learners: membership.non_write_voter_ids().map(member).collect(),
             changing: is_joint || !is_committed,
             half_changed: is_joint && is_committed,
             followers: followers

@@ -79,7 +79,7 @@ impl Stopped {
             Member { node: id, name: node.name, peer_addr: node.peer_addr }
         };
         let voters = membership.voter_ids().map(member).collect();
-        let learners = membership.learner_ids().map(member).collect();
+        let learners = membership.non_write_voter_ids().map(member).collect();
         let (term, index) = last.map_or((0, 0), |id| (id.leader_id.term, id.index));
         Ok(Self { state, records, term, index, voters, learners })
     }
@@ -101,7 +101,7 @@ mod tests {
         LogId::new(CommittedLeaderIdOf::<TypeConfig> { term, node_id: 7 }, index)
     }
 
-    fn pack(seq: u64, command: Command) -> EntryPayload<Packed, u64, PeerNode> {
+    fn pack(seq: u64, command: Command) -> EntryPayload<Packed, Membership> {
         let pack = Pack { origin: 7, epoch: 1, seq, commands: vec![command] };
         EntryPayload::Normal(Packed(pack.encode().into()))
     }

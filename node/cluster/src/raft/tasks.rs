@@ -14,6 +14,7 @@ use super::growth::LogGrowth;
 use super::heard::Heard;
 use super::membership::SeenMembers;
 use super::proposer::Route;
+use super::server_watch::ServerWatch;
 use crate::peer::Channels;
 
 /// How often the size of the log is checked.
@@ -27,9 +28,9 @@ pub(super) async fn publish_changes(
     route: watch::Sender<Route>,
     leader: watch::Sender<Option<NodeId>>,
 ) {
-    let mut metrics = raft.server_metrics();
+    let mut metrics = ServerWatch::new(&raft);
     loop {
-        let now = metrics.borrow_and_update().clone();
+        let now = metrics.update();
         let next = Route { term: now.vote.leader_id().term, leader: now.current_leader };
         let present: Vec<(NodeId, String)> = now
             .membership_config

@@ -14,6 +14,7 @@ use util::env;
 use super::group::Group;
 use super::health::HealthRecord;
 use super::probe;
+use super::server_watch::ServerWatch;
 use super::status::Status;
 use super::voting_rules::{self, Peer};
 
@@ -67,11 +68,11 @@ impl VoterTracker {
     /// Completes when all expected voters vote, and this node knows that this is committed. From then on the others can
     /// continue after the loss of any node. `report` is called with what the node waits for, for operators.
     pub async fn wait_for_expected(&self, report: impl Fn(String)) {
-        let mut changes = self.group.raft.server_metrics();
+        let mut changes = ServerWatch::new(&self.group.raft);
         let deadline = env::now() + OLD_LEADER_TIMEOUT;
         loop {
             let answer = self.ask_expected_voters().await;
-            drop(changes.borrow_and_update());
+            changes.update();
             let committed = self.committed();
             let expected = match answer {
                 ExpectedVoters::Expected(voters) => Some(voters),

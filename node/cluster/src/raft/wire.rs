@@ -163,19 +163,26 @@ pub fn vote_request_out(request: &VoteRequest) -> pb::VoteRequest {
         group: GROUP,
         vote: Some(vote_out(&request.vote)),
         last_log: request.last_log_id.as_ref().map(log_id_out),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
+        transfer_from: request.leadership_transfer_from.as_ref().map(vote_out),
     }
 }
 
+/// `own` is the receiver's vote.
+///
 /// # Errors
 /// See [`Malformed`].
-pub fn vote_request_in(request: pb::VoteRequest) -> Result<VoteRequest, Malformed> {
+pub fn vote_request_in(request: pb::VoteRequest, own: Vote) -> Result<VoteRequest, Malformed> {
     check(request.wire, request.group)?;
-    Ok(VoteRequest {
-        vote: vote_in(request.vote)?,
-        last_log_id: request.last_log.map(log_id_in),
-        leadership_transfer: request.leadership_transfer,
-    })
+    let vote = vote_in(request.vote)?;
+    let leadership_transfer_from = match request.transfer_from {
+        Some(from) => Some(vote_in(Some(from))?),
+        // A node before feature level 16 does not name the leader. A transfer's target campaigns in the next term.
+        None => {
+            (request.leadership_transfer && own.leader_id().term + 1 == vote.leader_id().term).then_some(own)
+        }
+    };
+    Ok(VoteRequest { vote, last_log_id: request.last_log.map(log_id_in), leadership_transfer_from })
 }
 
 pub fn vote_response_out(response: &VoteResponse) -> pb::VoteResponse {
@@ -281,7 +288,20 @@ mod tests {
 
     #[test]
     fn leadership_transfer_is_carried() {
-        let request = VoteRequest { vote: Vote::new(3, 1), last_log_id: None, leadership_transfer: true };
-        assert_eq!(vote_request_in(vote_request_out(&request)), Ok(request));
+        for leadership_transfer_from in [None, Some(Vote::new_committed(2, 7))] {
+            let request = VoteRequest { vote: Vote::new(3, 1), last_log_id: None, leadership_transfer_from };
+            let sent = vote_request_out(&request);
+            assert_eq!(sent.leadership_transfer, leadership_transfer_from.is_some(), "for older nodes");
+            assert_eq!(vote_request_in(sent, Vote::new_committed(2, 9)), Ok(request));
+        }
+    }
+
+    #[test]
+    fn an_older_nodes_transfer_overrides_only_the_lease_of_the_preceding_term() {
+        let ordinary = vote_request_out(&VoteRequest::new(Vote::new(3, 1), None));
+        let transfer = pb::VoteRequest { leadership_transfer: true, ..ordinary };
+        let from = |own| vote_request_in(transfer, own).expect("well-formed").leadership_transfer_from;
+        assert_eq!(from(Vote::new_committed(2, 7)), Some(Vote::new_committed(2, 7)));
+        assert_eq!(from(Vote::new_committed(3, 7)), None);
     }
 }

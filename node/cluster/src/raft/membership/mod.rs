@@ -222,9 +222,10 @@ impl Membership {
                 .map_err(|_| ChangeError::Unknown("timed out waiting for a quorum".to_owned()))??;
             match result {
                 Ok(_) => return Ok(()),
-                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(E::InProgress(_))))
-                    if env::now() < deadline =>
-                {
+                // A new leader must commit an entry of its own term first.
+                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                    E::InProgress(_) | E::UncommittedLeaderLog(_),
+                ))) if env::now() < deadline => {
                     tokio::time::sleep(CHANGE_RETRY_INTERVAL).await;
                 }
                 Err(RaftError::APIError(ClientWriteError::ForwardToLeader(f))) => {
