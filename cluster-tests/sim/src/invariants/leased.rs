@@ -3,8 +3,7 @@
 //! A node that may have been declared down must know it on its own: its lease expires before any leader gives it up.
 //! Otherwise it would keep acknowledging for sessions and routes that others have taken over. In particular, a leader
 //! that was stopped and replaced must not renew its own lease from answers that had waited for it.
-//! Seen to fail when `quorum_round` (raft/node.rs) trusts openraft's report that a quorum has answered: seeds 209, 234,
-//! 370 and 430.
+//! Seen to fail when `quorum_round` (raft/leadership.rs) counts answers to requests that were sent before it began.
 
 use std::collections::BTreeSet;
 

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
-use openraft::{ReadPolicy, ServerState};
+use openraft::{LinearizerOption, ReadPolicy};
 use state::{LogIndex, NodeId};
 use util::env;
 
-use super::answers::Voters;
 use super::group::Group;
 use super::heard::Heard;
 use super::{ChangeError, scoped, voting_rules};
@@ -49,22 +47,7 @@ impl Leadership {
     /// # Errors
     /// This node does not lead, or reaches no quorum.
     pub async fn quorum_round(&self) -> Result<LogIndex, ChangeError> {
-        use openraft::errors::LinearizableReadError as E;
-        let round = self.group.answers.begin_round();
-        // A leader hears itself.
-        self.heard.record(env::boot_ms());
-        // This sends a heartbeat to all. Its own count of the answers cannot be relied on, see `Answers`.
-        let read = match scoped(self.group.raft.get_read_log_id(ReadPolicy::ReadIndex)).await {
-            Ok((read, _)) => read.index(),
-            Err(RaftError::APIError(E::ForwardToLeader(f))) => {
-                return Err(ChangeError::NotLeader(f.leader_id));
-            }
-            Err(RaftError::APIError(E::QuorumNotEnough(_))) => return Err(ChangeError::NoLeader),
-            Err(RaftError::Fatal(_)) => return Err(ChangeError::Stopped),
-        };
-        let limit = Duration::from_millis(self.group.config.election_max_ms);
-        let answered = tokio::time::timeout(limit, self.answered(round)).await;
-        answered.unwrap_or(Err(ChangeError::NoLeader)).map(|()| read)
+        self.round(ReadPolicy::ReadIndex.into()).await
     }
 
     /// Confirms with a quorum that this node leads, if possible by the answers to what it sends soon anyway.
@@ -72,36 +55,22 @@ impl Leadership {
     /// # Errors
     /// This node does not lead, or reaches no quorum.
     pub async fn heartbeat_round(&self) -> Result<(), ChangeError> {
-        let round = self.group.answers.begin_round();
-        // A leader hears itself.
-        self.heard.record(env::boot_ms());
-        match tokio::time::timeout(HEARTBEAT_ROUND_TIMEOUT, self.answered(round)).await {
-            Ok(answered) => answered,
-            Err(_) => self.quorum_round().await.map(drop),
+        let passive = LinearizerOption::new(Some(Duration::ZERO), false);
+        match self.round(passive.with_wait_timeout(HEARTBEAT_ROUND_TIMEOUT)).await {
+            Err(ChangeError::NoLeader) => self.quorum_round().await.map(drop),
+            confirmed => confirmed.map(drop),
         }
     }
 
-    /// Waits until a quorum has answered requests of the round.
-    async fn answered(&self, round: u64) -> Result<(), ChangeError> {
-        let mut leader = self.group.leader.clone();
-        loop {
-            let answer = self.group.answers.next();
-            {
-                let metrics = self.group.raft.server_metrics();
-                let now = metrics.borrow_watched();
-                if now.state != ServerState::Leader {
-                    return Err(ChangeError::NotLeader(now.current_leader));
-                }
-                let sets = now.membership_config.membership().get_joint_config();
-                let voters = Voters { me: self.group.me, sets };
-                if self.group.answers.confirm(now.vote.leader_id().term, round, &voters) {
-                    return Ok(());
-                }
-            }
-            tokio::select! {
-                () = answer => {}
-                changed = leader.changed() => changed.map_err(|_| ChangeError::Stopped)?,
-            }
+    async fn round(&self, option: LinearizerOption) -> Result<LogIndex, ChangeError> {
+        use openraft::errors::LinearizableReadError as E;
+        // A leader hears itself.
+        self.heard.record(env::boot_ms());
+        match scoped(self.group.raft.get_read_linearizer(option)).await {
+            Ok(linearizer) => Ok(linearizer.read_log_id().index()),
+            Err(RaftError::APIError(E::ForwardToLeader(f))) => Err(ChangeError::NotLeader(f.leader_id)),
+            Err(RaftError::APIError(E::QuorumNotEnough(_))) => Err(ChangeError::NoLeader),
+            Err(RaftError::Fatal(_)) => Err(ChangeError::Stopped),
         }
     }
 

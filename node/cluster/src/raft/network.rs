@@ -128,7 +128,7 @@ impl Peer {
             Some(exchange) => exchange,
             None => self.open_exchange().await?,
         };
-        let sent = self.answers.sending(request.vote.leader_id().term, env::boot_ms());
+        let sent = sent_now(request);
         let ended = || Status::unavailable("the append stream has ended");
         exchange.requests.send(wire::append_out(request)).await.map_err(|_| self.failed(&ended()))?;
         let answer = exchange.answers.message();
@@ -246,8 +246,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
         S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            // openraft pauses inside `input` after a failure. Dialling before polling it would dial a dead node
-            // without a pause, and use a whole core.
+            // A single request, such as a heartbeat, needs no stream of its own.
             let Some(first) = input.next().await else {
                 return Ok(stream::empty().boxed());
             };
@@ -262,10 +261,9 @@ impl NetStreamAppend<TypeConfig> for Peer {
             let mut client = self.consensus()?;
             // Answers come in the order of the requests, one for each.
             let sent: Arc<Mutex<VecDeque<SentRequest>>> = Arc::default();
-            let (sending, noted) = (sent.clone(), self.answers.clone());
+            let sending = sent.clone();
             let requests = stream::iter([first].into_iter().chain(second)).chain(input).map(move |request| {
-                let term = request.vote.leader_id().term;
-                sending.lock().push_back(noted.sending(term, env::boot_ms()));
+                sending.lock().push_back(sent_now(&request));
                 wire::append_out(&request)
             });
             let answers = self.call(ANSWER_TIMEOUT, client.append(requests)).await?;
@@ -278,6 +276,10 @@ impl NetStreamAppend<TypeConfig> for Peer {
                 .boxed())
         })
     }
+}
+
+fn sent_now(request: &AppendRequest) -> SentRequest {
+    SentRequest { term: request.vote.leader_id().term, at_ms: env::boot_ms() }
 }
 
 fn append_answer(answer: pb::AppendResponse) -> Result<AppendResult<TypeConfig>, wire::Malformed> {

@@ -195,7 +195,7 @@ impl Node {
             leader,
             runtime: runtime.clone(),
         });
-        let leadership = Leadership { group: group.clone(), heard: heard.clone() };
+        let leadership = Leadership { group: group.clone(), heard };
         let voters = Arc::new(VoterTracker::new(group.clone()));
         let membership =
             Arc::new(Membership::new(group.clone(), leadership.clone(), voters.clone(), seen.clone()));
@@ -210,7 +210,7 @@ impl Node {
         });
         // One task: several that wake up together also wake a second thread, which finds nothing to do.
         let periodic = {
-            let heartbeats = tasks::send_heartbeats(raft.clone(), heard, heartbeat);
+            let heartbeats = tasks::send_heartbeats(raft.clone(), heartbeat);
             let compaction = tasks::compact(raft.clone(), growth.clone(), compaction);
             let maintenance = maintenance::run(Arc::downgrade(&membership));
             async move {
@@ -477,12 +477,13 @@ impl WeakNode {
 }
 
 fn consensus_config(config: &NodeConfig, is_incomplete: bool) -> Result<Config, StartError> {
-    let timer_ms = config.heartbeat_ms.min(config.election_min_ms / 3);
+    let deadline_ms = config.heartbeat_ms.min(config.election_min_ms / 3);
     let config = Config {
         cluster_name: "rookery".to_owned(),
-        // `tasks` sends the heartbeats. This is for the timer that runs while no leader is heard.
-        heartbeat_interval: timer_ms,
-        heartbeat_min_interval: Some(timer_ms / 2),
+        // `tasks` sends the heartbeats, so the interval is only openraft's deadline for a response.
+        enable_tick: false,
+        heartbeat_interval: deadline_ms,
+        heartbeat_min_interval: Some(deadline_ms / 2),
         election_timeout_min: config.election_min_ms,
         election_timeout_max: config.election_max_ms,
         enable_pre_vote: Some(true),

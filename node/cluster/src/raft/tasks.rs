@@ -11,7 +11,6 @@ use util::env;
 
 use super::Consensus;
 use super::growth::LogGrowth;
-use super::heard::Heard;
 use super::membership::SeenMembers;
 use super::proposer::Route;
 use super::server_watch::ServerWatch;
@@ -57,27 +56,20 @@ pub(super) async fn publish_changes(
     }
 }
 
-/// Sends the leader's heartbeats. openraft's own timer ticks five times for each. So it runs only while this node misses
-/// a leader: one that is heard lets no election begin.
-pub(super) async fn send_heartbeats(raft: Consensus, heard: Arc<Heard>, interval: Duration) {
-    let mut metrics = raft.server_metrics();
-    let missed_after_ms = interval.as_millis() as u64 * 3 / 2;
+/// Sends the leader's heartbeats. Unlike openraft's timer, these ticks coincide with the node's other periodic work.
+pub(super) async fn send_heartbeats(raft: Consensus, interval: Duration) {
+    let mut metrics = ServerWatch::new(&raft);
     let mut ticks = env::ticks(interval);
-    let mut is_missed = true;
     loop {
-        ticks.tick().await;
-        let (leads, has_others) = {
-            let now = metrics.borrow_and_update();
-            (now.state == ServerState::Leader, now.membership_config.nodes().nth(1).is_some())
+        let now = metrics.update();
+        let is_running = if now.state == ServerState::Leader && now.membership_config.nodes().nth(1).is_some()
+        {
+            ticks.tick().await;
+            raft.trigger().heartbeat().await.is_ok()
+        } else {
+            metrics.changed().await.is_ok()
         };
-        if leads && has_others && raft.trigger().heartbeat().await.is_err() {
-            return;
-        }
-        let misses = !leads && heard.ago_ms(env::boot_ms()) > missed_after_ms;
-        if std::mem::replace(&mut is_missed, misses) != misses {
-            raft.runtime_config().tick(misses);
-        }
-        if leads && !has_others && metrics.changed().await.is_err() {
+        if !is_running {
             return;
         }
     }

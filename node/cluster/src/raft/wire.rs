@@ -122,17 +122,6 @@ pub fn unpinned(bytes: Bytes) -> Bytes {
     if bytes.len() < COPY_BELOW_BYTES { Bytes::copy_from_slice(&bytes) } else { bytes }
 }
 
-/// The commit that may accompany `vote`: none if a later leader made it.
-///
-/// openraft's replication stream checks that its leader still leads, and reads the commit afterwards. If its thread
-/// stalls in between while the node is deposed and elected again, it pairs the old vote and entries with the new term's
-/// commit, and a follower of the old term applies entries that were never committed (openraft#2245, fixed in 0.10.2).
-/// Streams only see commits of entries that their node appended as the leader, so such a commit names a later leader
-/// than the vote does. Both ends check, because either may run a release that does not.
-fn commit_under(vote: &Vote, commit: Option<LogId>) -> Option<LogId> {
-    commit.filter(|commit| commit.committed_leader_id() <= vote.leader_id())
-}
-
 pub fn append_out(request: &AppendRequest) -> pb::AppendRequest {
     pb::AppendRequest {
         wire: WIRE_VERSION,
@@ -140,7 +129,7 @@ pub fn append_out(request: &AppendRequest) -> pb::AppendRequest {
         vote: Some(vote_out(&request.vote)),
         prev_log: request.prev_log_id.as_ref().map(log_id_out),
         entries: request.entries.iter().map(entry_out).collect(),
-        leader_commit: commit_under(&request.vote, request.leader_commit).as_ref().map(log_id_out),
+        leader_commit: request.leader_commit.as_ref().map(log_id_out),
     }
 }
 
@@ -148,12 +137,11 @@ pub fn append_out(request: &AppendRequest) -> pb::AppendRequest {
 /// See [`Malformed`].
 pub fn append_in(request: pb::AppendRequest) -> Result<AppendRequest, Malformed> {
     check(request.wire, request.group)?;
-    let vote = vote_in(request.vote)?;
     Ok(AppendRequest {
-        vote,
+        vote: vote_in(request.vote)?,
         prev_log_id: request.prev_log.map(log_id_in),
         entries: request.entries.into_iter().map(entry_in).collect::<Result<_, _>>()?,
-        leader_commit: commit_under(&vote, request.leader_commit.map(log_id_in)),
+        leader_commit: request.leader_commit.map(log_id_in),
     })
 }
 
@@ -257,33 +245,13 @@ mod tests {
                 Entry { log_id: id(7, 3, 43), payload: EntryPayload::Normal(Packed(vec![1, 2, 3].into())) },
                 Entry { log_id: id(7, 3, 44), payload: EntryPayload::Membership(membership) },
             ],
-            leader_commit: None,
+            leader_commit: Some(id(6, 2, 40)),
         };
         let back = append_in(append_out(&request)).expect("well-formed");
         assert_eq!(back.vote, request.vote);
         assert_eq!(back.prev_log_id, request.prev_log_id);
         assert_eq!(back.entries, request.entries);
-        assert_eq!(back.leader_commit, None);
-    }
-
-    #[test]
-    fn a_later_leaders_commit_is_neither_sent_nor_accepted() {
-        // A term may have several leaders, ordered by node.
-        for (commit, is_kept) in
-            [(id(6, 9, 40), true), (id(7, 3, 41), true), (id(7, 4, 42), false), (id(9, 3, 43), false)]
-        {
-            let request = AppendRequest {
-                vote: Vote::new_committed(7, 3),
-                prev_log_id: None,
-                entries: Vec::new(),
-                leader_commit: Some(commit),
-            };
-            let (sent, expected) = (append_out(&request), is_kept.then_some(commit));
-            assert_eq!(sent.leader_commit.map(log_id_in), expected, "sending {commit}");
-            let unchecked = pb::AppendRequest { leader_commit: Some(log_id_out(&commit)), ..sent };
-            let received = append_in(unchecked).expect("well-formed");
-            assert_eq!(received.leader_commit, expected, "receiving {commit}");
-        }
+        assert_eq!(back.leader_commit, request.leader_commit);
     }
 
     #[test]

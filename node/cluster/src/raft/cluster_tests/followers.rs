@@ -156,37 +156,3 @@ async fn a_call_for_another_node_is_not_answered() {
     let refused = network::client(misdirected.consensus(77).expect("an address")).hello(request()).await;
     assert_eq!(refused.expect_err("refused").code(), tonic::Code::Unavailable);
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deposed_leaders_entries_are_not_committed_by_a_later_commit() {
-    use rookery_proto::consensus as pb;
-
-    let leader = TestNode::start(1, NodeConfig::default()).await;
-    let follower = TestNode::start(2, NodeConfig::default()).await;
-    let channels = leader.node.channels();
-    channels.learn(2, &follower.member.peer_addr);
-    follower.node.channels().introductions().introduce(1, channels.introductions().run());
-    let id = |term, index| Some(pb::LogId { term, node: 1, index });
-    let blank =
-        |index| pb::Entry { id: id(1, index), payload: Some(pb::entry::Payload::Blank(pb::Blank {})) };
-    let of_term_1 = |prev_log, entries, leader_commit| pb::AppendRequest {
-        wire: wire::WIRE_VERSION,
-        group: wire::GROUP,
-        vote: Some(pb::Ballot { term: 1, node: 1, committed: true }),
-        prev_log,
-        entries,
-        leader_commit,
-    };
-    let requests = [
-        // Term 1 committed up to index 1. The commit is from term 3, in which index 2 holds another entry.
-        of_term_1(None, (0..=2).map(blank).collect(), id(3, 5)),
-        of_term_1(id(1, 2), Vec::new(), id(1, 1)),
-    ];
-    let mut client = network::client(channels.consensus(2).expect("an address"));
-    let mut answers = client.append(futures::stream::iter(requests)).await.expect("admitted").into_inner();
-    while answers.message().await.expect("answered").is_some() {}
-
-    until("the commit of term 1 is applied", || follower.node.applied_index() >= 1).await;
-    let committed = |state: &RaftState<TypeConfig>| state.local_committed().map(|id| id.index());
-    assert_eq!(follower.node.raft().with_raft_state(committed).await.expect("runs"), Some(1));
-}
