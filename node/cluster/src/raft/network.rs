@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -21,7 +22,7 @@ use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
 use rookery_proto::consensus as pb;
 use rookery_proto::consensus::consensus_client::ConsensusClient;
-use state::NodeId;
+use state::{LogIndex, NodeId};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -45,17 +46,37 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 type Error = RPCError<TypeConfig>;
 
+/// The highest commit index that this node has sent to a follower.
+#[derive(Default)]
+pub(super) struct AnnouncedCommit(AtomicU64);
+
+impl AnnouncedCommit {
+    /// Call this before the request is sent.
+    fn record(&self, request: &AppendRequest) {
+        self.0.fetch_max(request.leader_commit.map_or(0, |id| id.index), Ordering::AcqRel);
+    }
+
+    pub(super) fn index(&self) -> LogIndex {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
 /// Creates the clients that openraft asks for.
 #[derive(Clone)]
 pub struct Network {
     channels: Channels,
     heard: Arc<Heard>,
     answers: Arc<Answers>,
+    announced: Arc<AnnouncedCommit>,
 }
 
 impl Network {
     pub fn new(channels: Channels, heard: Arc<Heard>, answers: Arc<Answers>) -> Self {
-        Self { channels, heard, answers }
+        Self { channels, heard, answers, announced: Arc::default() }
+    }
+
+    pub(super) fn announced(&self) -> Arc<AnnouncedCommit> {
+        self.announced.clone()
     }
 }
 
@@ -64,8 +85,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: NodeId, node: &PeerNode) -> Peer {
         self.channels.learn_from_log(target, &node.peer_addr);
-        let Self { channels, heard, answers } = self.clone();
-        Peer { target, channels, heard, answers, exchange: None }
+        let Self { channels, heard, answers, announced } = self.clone();
+        Peer { target, channels, heard, answers, announced, exchange: None }
     }
 }
 
@@ -76,6 +97,7 @@ pub struct Peer {
     channels: Channels,
     heard: Arc<Heard>,
     answers: Arc<Answers>,
+    announced: Arc<AnnouncedCommit>,
     exchange: Option<Exchange>,
 }
 
@@ -129,6 +151,7 @@ impl Peer {
             None => self.open_exchange().await?,
         };
         let sent = sent_now(request);
+        self.announced.record(request);
         let ended = || Status::unavailable("the append stream has ended");
         exchange.requests.send(wire::append_out(request)).await.map_err(|_| self.failed(&ended()))?;
         let answer = exchange.answers.message();
@@ -261,9 +284,10 @@ impl NetStreamAppend<TypeConfig> for Peer {
             let mut client = self.consensus()?;
             // Answers come in the order of the requests, one for each.
             let sent: Arc<Mutex<VecDeque<SentRequest>>> = Arc::default();
-            let sending = sent.clone();
+            let (sending, announced) = (sent.clone(), self.announced.clone());
             let requests = stream::iter([first].into_iter().chain(second)).chain(input).map(move |request| {
                 sending.lock().push_back(sent_now(&request));
+                announced.record(&request);
                 wire::append_out(&request)
             });
             let answers = self.call(ANSWER_TIMEOUT, client.append(requests)).await?;

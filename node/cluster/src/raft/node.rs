@@ -22,7 +22,7 @@ use super::group::{Group, RevertedLogs};
 use super::growth::{LogGrowth, SnapshotStats};
 use super::heard::Heard;
 use super::membership::{Membership, SeenMembers, maintenance};
-use super::network::Network;
+use super::network::{AnnouncedCommit, Network};
 use super::probe::{self, MemberReport};
 use super::proposer::{Proposer, Route};
 use super::rejoin::{self, Rejoin};
@@ -135,6 +135,7 @@ struct Inner {
     growth: Arc<LogGrowth>,
     route: watch::Receiver<Route>,
     applied: watch::Receiver<LogIndex>,
+    announced: Arc<AnnouncedCommit>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// What is wrong with this node, for operators.
     trouble: Mutex<Option<String>>,
@@ -171,6 +172,7 @@ impl Node {
         let heard = Arc::new(Heard::new(env::boot_ms()));
         let answers = Arc::new(Answers::default());
         let network = Network::new(channels.clone(), heard.clone(), answers.clone());
+        let announced = network.announced();
         let (growth, applied) = (machine.growth(), machine.applied_changes());
         let raft = env::spawn_on(
             &runtime,
@@ -238,6 +240,7 @@ impl Node {
             growth,
             route,
             applied,
+            announced,
             tasks,
             trouble: Mutex::default(),
         })))
@@ -366,11 +369,16 @@ impl Node {
         self.0.applied.clone()
     }
 
-    /// The last log index that this node knows to be committed.
+    /// The last log index that this node knows to be committed. It covers everything that this node has applied, or has
+    /// let a follower apply.
     pub fn commit_index(&self) -> LogIndex {
-        let metrics = self.0.group.raft.data_metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.local_committed.max(metrics.cluster_committed).map_or(0, |id| id.index())
+        let reported = {
+            let metrics = self.0.group.raft.data_metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.local_committed.max(metrics.cluster_committed).map_or(0, |id| id.index())
+        };
+        // openraft updates its metrics after it has passed a commit on to replication and to the state machine.
+        reported.max(self.0.announced.index()).max(self.applied_index())
     }
 
     /// Counts of this node's snapshots.

@@ -95,3 +95,46 @@ async fn a_quorum_confirms_the_leader_and_nobody_else() {
         tokio::time::timeout(Duration::from_millis(700), nodes[0].node.leadership().quorum_round()).await;
     assert!(!matches!(round, Ok(Ok(_))), "{round:?}");
 }
+
+/// Blocks openraft's core before it reports `index` as committed, until the sender of `resume` is dropped.
+#[derive(Debug)]
+struct StalledMetrics {
+    index: LogIndex,
+    resume: Mutex<std::sync::mpsc::Receiver<()>>,
+}
+
+impl openraft::metrics::MetricsRecorder for StalledMetrics {
+    fn set_committed_index(&self, index: u64) {
+        if index >= self.index {
+            let _ = tokio::task::block_in_place(|| self.resume.lock().recv());
+        }
+    }
+
+    fn record_apply_batch(&self, _: u64) {}
+    fn record_append_batch(&self, _: u64) {}
+    fn record_write_batch(&self, _: u64) {}
+    fn set_current_term(&self, _: u64) {}
+    fn set_last_log_index(&self, _: u64) {}
+    fn set_applied_index(&self, _: u64) {}
+    fn set_snapshot_index(&self, _: u64) {}
+    fn set_purged_index(&self, _: u64) {}
+    fn set_server_state(&self, _: u8) {}
+    fn increment_vote(&self) {}
+    fn increment_heartbeat(&self) {}
+    fn increment_append(&self) {}
+}
+
+/// A client that a follower has answered may ask any other node next, which then waits for this index.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_commit_index_covers_what_a_follower_has_applied() {
+    let nodes = three().await;
+    let leader = &nodes[0].node;
+    let index = nodes[0].tick(0).await.at.index + 1;
+    let (_stall, resume) = std::sync::mpsc::channel();
+    let stalled = StalledMetrics { index, resume: Mutex::new(resume) };
+    leader.raft().set_metrics_recorder(Some(Arc::new(stalled))).await.expect("runs");
+    drop(nodes[0].propose(Command::Tick { elapsed_ms: 1 }));
+    until("a follower applies it", || nodes[1..].iter().any(|n| n.node.applied_index() >= index)).await;
+    assert!(leader.status().committed < Some(index), "the metrics lag");
+    assert!(leader.commit_index() >= index);
+}
