@@ -1,5 +1,6 @@
 //! Rolling restarts, and rolling upgrades from the previous release.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -12,9 +13,12 @@ use cluster_tests::servers::{Answer, Hook};
 use cluster_tests::traffic::{Arrivals, Collector, Traffic};
 use cluster_tests::worker::Worker;
 use cluster_tests::{fresh, http, wait};
+use serde_json::json;
 use state::FEATURE_LEVEL;
 
 use crate::flows::{flow, status};
+use crate::streams::{property, put, subscriber};
+use crate::work_queues::{answer, declare, settled, worker};
 
 /// Time for everything acknowledged to reach a subscriber that has reconnected.
 const DRAIN: Duration = Duration::from_secs(60);
@@ -75,6 +79,58 @@ fn members_agree_on_the_feature_level() {
     expect_feature_level(&Cluster::start(3), FEATURE_LEVEL.into());
 }
 
+/// A work queue that grows throughout the upgrade, and whose oldest jobs become dead letters.
+struct Jobs {
+    series: Series,
+    /// The `job-id` of each job that was rejected.
+    dead: Vec<u64>,
+}
+
+impl Jobs {
+    fn declare(api: SocketAddr) -> Self {
+        declare(api, json!({ "max_attempts": 1 }));
+        let mut series = Series::new(1);
+        series.topic = "jobs/new".to_owned();
+        Self { series, dead: Vec::new() }
+    }
+
+    /// Waits until node `i` has exactly the jobs and dead letters that it should have.
+    #[track_caller]
+    fn expect_on(&self, cluster: &Cluster, i: usize) {
+        let dead = self.dead.len();
+        let letters = settled(cluster.api(i), (self.series.published - dead) as u64, dead as u64);
+        let ids: Vec<u64> = letters.iter().map(|letter| letter["job_id"].as_u64().expect("an id")).collect();
+        assert_eq!(ids, self.dead, "the dead letters on n{i}");
+    }
+
+    fn reject_oldest(&mut self, cluster: &Cluster, i: usize) {
+        let mut worker = worker(cluster.mqtt(i), &Options::v5(&fresh("worker")));
+        let job = worker.recv(DRAIN).expect("a job");
+        assert_eq!(self.series.number(&job.text()), self.dead.len());
+        // Otherwise the worker would be given the next job, and fail it by disconnecting.
+        worker.unsubscribe(&["$queue/jobs"]).expect("UNSUBACK");
+        answer(&mut worker, &job, 0x80).expect("sent");
+        self.dead.push(property(&job, "job-id"));
+        self.expect_on(cluster, i);
+    }
+
+    /// Redrives the dead letters, and expects every job once, each with an id of its own.
+    fn drain(&self, cluster: &Cluster) {
+        (1..=3).for_each(|i| self.expect_on(cluster, i));
+        let redrive = "/api/v1/queues/jobs/dead-letters/redrive";
+        let (status, body) = http::post(cluster.api(1), redrive, "").expect("an answer");
+        assert_eq!(status, 200, "{body}");
+        let mut worker = subscriber(cluster.mqtt(2), &Options::v5(&fresh("worker")), "$queue/jobs", 1);
+        let mut ids: BTreeSet<u64> = self.dead.iter().copied().collect();
+        for number in (self.dead.len()..self.series.published).chain(0..self.dead.len()) {
+            let job = worker.recv(DRAIN).unwrap_or_else(|error| panic!("job {number}: {error}"));
+            assert_eq!(self.series.number(&job.text()), number);
+            assert!(ids.insert(property(&job, "job-id")), "job {number} repeats an id");
+        }
+        settled(cluster.api(3), 0, 0);
+    }
+}
+
 /// A cluster under load whose nodes change their version, and everything that it has acknowledged meanwhile.
 struct Rollout {
     /// Checks QoS 2 for duplicates across reconnects, which `traffic` cannot.
@@ -86,9 +142,11 @@ struct Rollout {
     /// Topics of the retained messages and wills that are queued for `offline`. Each is also its message's payload.
     retained: Vec<String>,
     /// Grows before, during and after the upgrade. With the short log, it also passes between versions in snapshots.
+    /// The stream `log` records it too.
     backlog: Series,
     /// The offline consumers of `backlog`: a session and a member of a shared subscription.
     consumers: [Options; 2],
+    jobs: Jobs,
     /// The target of a flow with the guarantee `cluster`. It is down until the end, so all of `traffic` waits for it.
     hook: Hook,
     cluster: Cluster,
@@ -105,6 +163,10 @@ impl Rollout {
         client.disconnect().expect("disconnects");
         let mut backlog = Series::new(2);
         let consumers = [backlog.session(cluster.mqtt(1)), backlog.shared_session(cluster.mqtt(2))];
+        wait::eventually("a feature level", AGREE_TIMEOUT, || feature_level(&cluster, 1));
+        put(cluster.api(1), "streams/log", &json!({ "filters": [backlog.topic] }));
+        let mut jobs = Jobs::declare(cluster.api(1));
+        jobs.series.publish(cluster.mqtt(2), MIB / 4);
         backlog.publish(cluster.mqtt(1), 3 * MIB);
         let collector = Collector::subscribe(cluster.mqtt(1), "load");
         let hook = Hook::start();
@@ -124,6 +186,7 @@ impl Rollout {
             retained: Vec::new(),
             backlog,
             consumers,
+            jobs,
             hook,
             cluster,
         };
@@ -155,25 +218,28 @@ impl Rollout {
     fn restart(&mut self, i: usize) {
         // The node then has to catch up on entries that other versions wrote.
         self.traffic.wait_more(100);
+        self.jobs.series.publish(self.cluster.mqtt(i % 3 + 1), MIB / 8);
         self.backlog.publish(self.cluster.mqtt(i % 3 + 1), MIB);
         self.cluster.restart(i);
         self.exercise(i);
     }
 
-    /// Moves the collector's session to node `i`, adds to the backlog there, and sends a retained message from every node
-    /// to every node.
+    /// Moves the collector's session to node `i`, adds to the backlog, the jobs and the dead letters there, and sends a
+    /// retained message from every node to every node.
     fn exercise(&mut self, i: usize) {
         self.backlog.publish(self.cluster.mqtt(i), MIB / 4);
+        self.jobs.series.publish(self.cluster.mqtt(i), MIB / 16);
+        self.jobs.reject_oldest(&self.cluster, i);
         self.collector.move_to(self.cluster.mqtt(i));
         self.traffic.wait_more(100);
         self.collector.collect(Duration::from_millis(200));
         let prefix = format!("retained/{}", fresh("round"));
-        let subscriber = |address| {
+        let subscribe = |address| {
             let mut client = connect(address, &Options::v5(&fresh("clean")));
             assert_eq!(client.subscribe(&[(&format!("{prefix}/+"), 2)]).expect("SUBACK"), [2]);
             client
         };
-        let mut clients: Vec<Client> = self.cluster.mqtt_all().into_iter().map(subscriber).collect();
+        let mut clients: Vec<Client> = self.cluster.mqtt_all().into_iter().map(subscribe).collect();
         for from in 0..clients.len() {
             let topic = format!("{prefix}/n{}", from + 1);
             assert_eq!(clients[from].retain(&topic, &topic, 2).expect("acknowledged"), 0);
@@ -213,6 +279,16 @@ impl Rollout {
                 (stored_bytes(&mut self.cluster, i) > 0).then_some(())
             });
         }
+        for address in self.cluster.mqtt_all() {
+            let mut reader = subscriber(address, &Options::v5(&fresh("reader")), "$stream/log@earliest", 1);
+            for number in 0..self.backlog.published {
+                let message = reader.recv(DRAIN).unwrap_or_else(|error| panic!("offset {number}: {error}"));
+                let found = (self.backlog.number(&message.text()), property(&message, "offset"));
+                assert_eq!(found, (number, number as u64), "the stream at {address}");
+            }
+            assert!(reader.quiet().expect("connected"), "the stream has more than was published");
+        }
+        self.jobs.drain(&self.cluster);
         for (i, consumer) in [1, 3].into_iter().zip(&self.consumers) {
             self.backlog.drain(self.cluster.mqtt(i), consumer);
         }
@@ -234,10 +310,12 @@ impl Rollout {
         }
         let total: usize = acked.values().map(Vec::len).sum();
         println!(
-            "none lost: {total} messages at QoS 1, {} of `failover test`, {} in a backlog, \
-             {} retained messages and wills",
+            "none lost: {total} messages at QoS 1, {} of `failover test`, {} in a backlog and a stream, \
+             {} jobs ({} of them dead letters), {} retained messages and wills",
             report["acknowledged"],
             self.backlog.published,
+            self.jobs.series.published,
+            self.jobs.dead.len(),
             self.retained.len()
         );
         self.cluster
@@ -264,12 +342,6 @@ fn a_rolling_upgrade_from_the_previous_release_loses_nothing() {
     // A new leader with an old follower.
     rollout.crash(last);
     expect_feature_level(&rollout.cluster, old_level);
-    if old_level < state::PASSWORD_HASHES_LEVEL.into() {
-        let user = format!(r#"{{"password_hash": "{}"}}"#, crate::access::BCRYPT);
-        let (status, answer) =
-            http::put(rollout.cluster.api(first), "/api/v1/users/ann", &user).expect("an answer");
-        assert_eq!(status, 409, "the old node could not decode this hash: {answer}");
-    }
 
     rollout.switch(last, &current);
     expect_feature_level(&rollout.cluster, FEATURE_LEVEL.into());

@@ -19,13 +19,13 @@ use crate::streams::{get, property, put, refusal, subscriber};
 
 const QUOTA_EXCEEDED: u8 = 0x97;
 
-fn declare(api: SocketAddr, mut options: Value) {
+pub fn declare(api: SocketAddr, mut options: Value) {
     options["filters"] = json!(["jobs/#"]);
     put(api, "queues/jobs", &options);
 }
 
 /// It acknowledges nothing by itself.
-fn worker(at: SocketAddr, options: &Options) -> Client {
+pub fn worker(at: SocketAddr, options: &Options) -> Client {
     let mut client = connect(at, options);
     client.auto_ack = false;
     assert_eq!(client.subscribe(&[("$queue/jobs", 2)]).expect("SUBACK"), [1]);
@@ -39,14 +39,14 @@ fn enqueue(at: SocketAddr, payloads: impl IntoIterator<Item = impl ToString>) {
     }
 }
 
-fn answer(worker: &mut Client, job: &Publish, code: u8) -> mqtt::Result<()> {
+pub fn answer(worker: &mut Client, job: &Publish, code: u8) -> mqtt::Result<()> {
     let [high, low] = job.id.to_be_bytes();
     worker.send(&[0x40, 3, high, low, code])
 }
 
 /// Waits until the queue has this many jobs and dead letters, and returns the letters.
 #[track_caller]
-fn settled(api: SocketAddr, jobs: u64, dead_letters: u64) -> Vec<Value> {
+pub fn settled(api: SocketAddr, jobs: u64, dead_letters: u64) -> Vec<Value> {
     eventually("the queue settles", TIMEOUT, || {
         let queue = get(api, "queues/jobs");
         (queue["jobs"] == jobs && queue["dead_letters"] == dead_letters).then_some(())
