@@ -77,16 +77,18 @@ impl MessageStore {
     }
 
     /// Frees what is not `needed`. That must come from a state with committed commands only, frozen before this call.
-    /// One collection may run at a time. `keep_damaged`: damaged files stay, because their repair is incomplete.
+    /// `keep_damaged`: damaged files stay, because their repair is incomplete.
     ///
     /// # Errors
-    /// I/O errors. Nothing that is needed is lost.
+    /// I/O errors. Nothing that is needed is lost. A failed compaction is only a [fault](Self::fault), since the
+    /// caller can still make room by dropping messages.
     pub fn collect(
         &self,
         needed: &Needed,
         compaction: Compaction,
         keep_damaged: bool,
     ) -> io::Result<Collected> {
+        let _maintenance = self.maintenance.lock();
         let is_pinned = self.pins.load(Ordering::SeqCst) > 0;
         let (mut collector, buffered) = {
             let mut next_file = self.writer.lock();
@@ -136,7 +138,7 @@ impl MessageStore {
         // First: deleting needs no free space.
         collector.delete(&dead)?;
         if !dead.is_empty() || !victims.is_empty() {
-            collector.compact(&victims)?;
+            collected.has_more |= collector.compact(&victims).is_err();
             let is_deleted = |file| file < collector.ids.start && !collector.files.contains_key(&file);
             // A failure only postpones it.
             drop(self.index().remove_old_topics(needed, is_deleted));

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use fjall::compaction::Leveled;
 use fjall::config::FilterPolicy;
-use fjall::{Database, Keyspace, KeyspaceCreateOptions};
-use parking_lot::Mutex;
+use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use parking_lot::{Mutex, RwLock};
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -23,6 +23,8 @@ const INDEX_CACHE_BYTES: u64 = 4 << 20;
 const INDEX_TABLE_BYTES: u64 = 1 << 20;
 /// Descriptors that the index keeps open. The others are for clients.
 const INDEX_OPEN_FILES: usize = 32;
+/// A failed index still serves reads, so it is closed only if there is this much room to open it again.
+const REOPEN_BYTES: usize = 64 << 10;
 
 enum Index {
     /// It is opened at its first use, so that a node without a backlog has neither its files nor its thread.
@@ -33,7 +35,10 @@ enum Index {
 
 pub(crate) struct Directory {
     dir: PathBuf,
-    index: Mutex<Index>,
+    /// Every operation holds the read lock: fjall cannot be opened again while a handle to it exists.
+    index: RwLock<Index>,
+    /// The last error of the index since it was opened.
+    failure: Mutex<Option<String>>,
 }
 
 impl Directory {
@@ -45,7 +50,8 @@ impl Directory {
                 fs::remove_file(path)?;
             }
         }
-        let this = Self { dir: dir.to_owned(), index: Mutex::new(Index::Unopened) };
+        let this =
+            Self { dir: dir.to_owned(), index: RwLock::new(Index::Unopened), failure: Mutex::default() };
         let is_damaged = this.index_path().exists() && !this.has_intact_manifests().unwrap_or(false);
         if is_damaged || this.opening_marker().exists() {
             warn!("discarding the message store index, which may be corrupt");
@@ -83,43 +89,67 @@ impl Directory {
         Ok(true)
     }
 
-    /// `None`: there is no index, and none was asked for.
-    fn index(&self, create: bool) -> io::Result<Option<(Database, Keyspace)>> {
-        // The lock is held while opening: every other user would have to wait for that anyway.
-        let mut index = self.index.lock();
-        match &*index {
-            Index::Open(database, keyspace) => return Ok(Some((database.clone(), keyspace.clone()))),
-            Index::Closed => return Err(closed()),
-            Index::Unopened if !create && !self.index_path().exists() => return Ok(None),
-            Index::Unopened => {}
+    /// Runs `operation` on the index. `None`: there is no index, and `create` is false.
+    fn with_index<T>(
+        &self,
+        create: bool,
+        operation: impl FnOnce(&Keyspace) -> io::Result<T>,
+    ) -> io::Result<Option<T>> {
+        let note = |error: &io::Error| *self.failure.lock() = Some(error.to_string());
+        loop {
+            match &*self.index.read() {
+                Index::Open(_, keyspace) => return operation(keyspace).inspect_err(note).map(Some),
+                Index::Closed => return Err(closed()),
+                Index::Unopened if !create && !self.index_path().try_exists()? => return Ok(None),
+                Index::Unopened => {}
+            }
+            // The lock is held while opening: every other user would have to wait for that anyway.
+            let mut index = self.index.write();
+            if matches!(*index, Index::Unopened) {
+                *index = self.open_index().inspect_err(note)?;
+            }
         }
+    }
+
+    fn open_index(&self) -> io::Result<Index> {
+        let is_new = !self.index_path().try_exists()?;
         File::create(self.opening_marker())?;
-        let database = Database::builder(self.index_path())
-            .cache_size(INDEX_CACHE_BYTES)
-            .max_cached_files(Some(INDEX_OPEN_FILES))
-            .worker_threads(1)
-            .open()
-            .map_err(to_io)?;
         // Filters only help point reads, and all reads here are scans.
         let options = || {
             KeyspaceCreateOptions::default()
                 .filter_policy(FilterPolicy::disabled())
                 .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(INDEX_TABLE_BYTES)))
         };
-        let keyspace = database.keyspace("records", options).map_err(to_io)?;
+        let opened = Database::builder(self.index_path())
+            .cache_size(INDEX_CACHE_BYTES)
+            .max_cached_files(Some(INDEX_OPEN_FILES))
+            .worker_threads(1)
+            .open()
+            .and_then(|database| {
+                let keyspace = database.keyspace("records", options)?;
+                Ok(Index::Open(database, keyspace))
+            });
+        if opened.is_err() && is_new {
+            // fjall cannot open a database whose creation was interrupted.
+            ignore_not_found(fs::remove_dir_all(self.index_path()))?;
+        }
         fs::remove_file(self.opening_marker())?;
-        *index = Index::Open(database.clone(), keyspace.clone());
-        Ok(Some((database, keyspace)))
+        opened.map_err(to_io)
     }
 
     fn check_open(&self) -> io::Result<()> {
-        if matches!(*self.index.lock(), Index::Closed) { Err(closed()) } else { Ok(()) }
+        if matches!(*self.index.read(), Index::Closed) { Err(closed()) } else { Ok(()) }
     }
 }
 
 impl Disk for Directory {
     fn list(&self) -> io::Result<Vec<(FileId, u64)>> {
-        message_files(&self.dir)?.into_iter().map(|(id, path)| Ok((id, fs::metadata(path)?.len()))).collect()
+        let files = message_files(&self.dir)?.into_iter();
+        let lengths = files.filter_map(|(id, path)| match fs::metadata(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            metadata => Some(metadata.map(|metadata| (id, metadata.len()))),
+        });
+        lengths.collect()
     }
 
     fn read(&self, file: FileId, at: u64, len: usize) -> io::Result<Vec<u8>> {
@@ -156,40 +186,79 @@ impl Disk for Directory {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], order: Order, limit: usize) -> io::Result<Vec<Pair>> {
-        let Some((_database, keyspace)) = self.index(false)? else { return Ok(Vec::new()) };
-        let pairs = keyspace.range(from..to).map(|guard| guard.into_inner().map_err(to_io));
-        order.take(pairs.map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec()))), limit)
+        let scan = |keyspace: &Keyspace| -> io::Result<Vec<Pair>> {
+            let pairs = keyspace.range(from..to).map(|guard| guard.into_inner().map_err(to_io));
+            order.take(pairs.map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec()))), limit)
+        };
+        Ok(self.with_index(false, scan)?.unwrap_or_default())
     }
 
     fn update(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()> {
-        let Some((_database, keyspace)) = self.index(true)? else { return Ok(()) };
         // An ingestion writes a table directly. The journal would write everything twice, and a start would replay it
         // into memory.
-        let mut ingestion = keyspace.start_ingestion().map_err(to_io)?;
-        for (key, value) in changes {
-            match value {
-                Some(value) => ingestion.write(key, value),
-                None => ingestion.write_tombstone(key),
+        let ingest = |keyspace: &Keyspace| {
+            let mut ingestion = keyspace.start_ingestion()?;
+            for (key, value) in changes {
+                match value {
+                    Some(value) => ingestion.write(key, value)?,
+                    None => ingestion.write_tombstone(key)?,
+                }
             }
-            .map_err(to_io)?;
-        }
-        ingestion.finish().map_err(to_io)
+            ingestion.finish()
+        };
+        self.with_index(true, |keyspace| ingest(keyspace).map_err(to_io)).map(drop)
     }
 
     fn reset_index(&self) -> io::Result<()> {
-        let mut index = self.index.lock();
+        let mut index = self.index.write();
         if matches!(*index, Index::Closed) {
             return Err(closed());
         }
-        *index = Index::Unopened;
+        (*index, *self.failure.lock()) = (Index::Unopened, None);
         create_dir(&self.dir)?;
         File::create(self.opening_marker())?;
         ignore_not_found(fs::remove_dir_all(self.index_path()))?;
         fs::remove_file(self.opening_marker())
     }
 
+    fn index_failure(&self) -> Option<String> {
+        let failure = self.failure.lock().clone();
+        failure.or_else(|| {
+            let Index::Open(database, _) = &*self.index.read() else { return None };
+            // fjall's worker thread exits at its first error and poisons the database. Ingestions go on without being
+            // compacted, and only this call reports it.
+            database.persist(PersistMode::Buffer).err().map(|_| "its compaction has failed".to_owned())
+        })
+    }
+
+    fn reopen_index(&self) -> io::Result<()> {
+        self.check_writable(REOPEN_BYTES)?;
+        let mut index = self.index.write();
+        if matches!(*index, Index::Closed) {
+            return Err(closed());
+        }
+        // Opening starts a new worker, and removes the tables that failed writes have left behind.
+        *index = Index::Unopened;
+        if self.index_path().exists() {
+            *index = self.open_index()?;
+        }
+        *self.failure.lock() = None;
+        Ok(())
+    }
+
+    fn check_writable(&self, len: usize) -> io::Result<()> {
+        self.check_open()?;
+        create_dir(&self.dir)?;
+        let path = self.dir.join("probe").with_extension(UNFINISHED);
+        let written = File::create(&path).and_then(|mut file| {
+            file.write_all(&vec![0; len])?;
+            file.sync_all()
+        });
+        written.and(ignore_not_found(fs::remove_file(path)))
+    }
+
     fn close(&self) {
-        let open = std::mem::replace(&mut *self.index.lock(), Index::Closed);
+        let open = std::mem::replace(&mut *self.index.write(), Index::Closed);
         drop(open);
     }
 }
@@ -200,9 +269,6 @@ impl Disk for Directory {
 /// I/O errors.
 pub fn link_files(from: &Path, to: &Path) -> io::Result<()> {
     create_dir(to)?;
-    if !from.exists() {
-        return Ok(());
-    }
     for (_, path) in message_files(from)? {
         let linked = to.join(path.file_name().unwrap_or_default());
         // Copying onto a link from an earlier attempt would truncate the original.
@@ -217,7 +283,12 @@ pub fn link_files(from: &Path, to: &Path) -> io::Result<()> {
 
 fn message_files(dir: &Path) -> io::Result<Vec<(FileId, PathBuf)>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(dir)? {
+    let entries = match fs::read_dir(dir) {
+        // An operator has deleted it; the next write creates it again.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(files),
+        entries => entries?,
+    };
+    for entry in entries {
         let path = entry?.path();
         let stem = path.file_stem().and_then(|stem| stem.to_str());
         if let Some(id) = stem.and_then(|stem| FileId::from_str_radix(stem, 16).ok())

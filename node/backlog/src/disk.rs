@@ -53,6 +53,19 @@ pub(crate) trait Disk: Send + Sync {
     /// Empties the index, however damaged it is.
     fn reset_index(&self) -> io::Result<()>;
 
+    /// Why the index needs [`Self::reopen_index`], if it does.
+    fn index_failure(&self) -> Option<String> {
+        None
+    }
+
+    /// Closes the index and opens it again, with its content.
+    fn reopen_index(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Checks that a file of `len` bytes could be written now.
+    fn check_writable(&self, len: usize) -> io::Result<()>;
+
     /// Releases the disk. Later changes fail.
     fn close(&self) {}
 }

@@ -113,6 +113,7 @@ impl MessageStore {
         let records = std::iter::from_fn(|| read_record(&mut batch).transpose());
         let records: Vec<Arc<Record>> =
             records.map(|record| record.map(Arc::new)).collect::<Result<_, _>>()?;
+        self.check_headroom()?;
         let mut next_file = self.writer.lock();
         *next_file += 1;
         self.write_file(*next_file - 1, &records, &mut next_file)?;

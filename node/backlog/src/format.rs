@@ -7,8 +7,9 @@
 //! ```
 
 use std::io::{self, Read};
+use std::ops::Range;
 
-use state::Record;
+use state::{Annotation, Record};
 
 pub(crate) const FILE_HEADER: [u8; 8] = *b"RKRYMSG\x01";
 const FRAME_HEADER_LEN: usize = 8;
@@ -58,16 +59,31 @@ pub(crate) fn decode(frame: &[u8]) -> io::Result<Record> {
     Ok(record)
 }
 
-/// The frames of a file: where each begins, and its bytes. The last one may be truncated.
+/// The length of the frame at the start of `bytes`, if only its length field is damaged. A record is self-delimiting, and
+/// the checksum confirms the result.
+fn recovered_len(bytes: &[u8]) -> Option<usize> {
+    let (header, body) = bytes.split_at_checked(FRAME_HEADER_LEN)?;
+    let (_, after_record) = postcard::take_from_bytes::<Record>(body).ok()?;
+    let after_annotation = postcard::take_from_bytes::<Annotation>(after_record).ok().map(|(_, rest)| rest);
+    let mut lengths =
+        std::iter::once(after_record).chain(after_annotation).map(|rest| body.len() - rest.len());
+    let len = lengths.find(|len| header[4..] == checksum((*len as u32).to_le_bytes(), &body[..*len]))?;
+    Some(FRAME_HEADER_LEN + len)
+}
+
+/// The frames of a file: where each is, and its record.
 ///
-/// Damage to a length hides all later frames. They are not searched for: a payload could imitate one.
-pub(crate) fn frames(file: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+/// Damage to both the length and the rest of a frame hides all later frames. They are not searched for: a payload could
+/// imitate one.
+pub(crate) fn frames(file: &[u8]) -> impl Iterator<Item = (Range<usize>, io::Result<Record>)> {
     let mut at = FILE_HEADER.len();
     std::iter::from_fn(move || {
         let rest = file.get(at..).filter(|rest| !rest.is_empty())?;
-        let frame = &rest[..frame_len(rest).map_or(rest.len(), |len| len.min(rest.len()))];
-        at += frame.len();
-        Some((at - frame.len(), frame))
+        let claimed = frame_len(rest).map_or(rest.len(), |len| len.min(rest.len()));
+        let record = decode(&rest[..claimed]);
+        let len = if record.is_ok() { claimed } else { recovered_len(rest).unwrap_or(claimed) };
+        at += len;
+        Some((at - len..at, record))
     })
 }
 

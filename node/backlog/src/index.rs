@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use state::{Address, FeedId, Offset, Record};
 
 use crate::disk::{Disk, FileId, Order, Pair};
-use crate::format::damaged;
+use crate::format::{self, FILE_HEADER, damaged};
 use crate::topics::{index_key, topic_keys};
 
 const NEXT_FILE: u8 = 0;
@@ -36,6 +36,17 @@ pub(crate) struct FileInfo {
     /// How many slots the index has for it.
     pub slots: u64,
     pub is_damaged: bool,
+}
+
+impl FileInfo {
+    /// A file that could not be read or indexed. It may hold any offset, so it is never collected.
+    pub(crate) fn unindexed(bytes: u64) -> Self {
+        Self { bytes, max_offset: Offset::MAX, slots: 0, is_damaged: true }
+    }
+
+    pub(crate) fn is_indexed(&self) -> bool {
+        self.max_offset != Offset::MAX
+    }
 }
 
 /// One copy of a record, for one of its feeds.
@@ -78,6 +89,20 @@ pub(crate) struct FileEntries {
 }
 
 impl FileEntries {
+    /// The entries of the intact frames in a file's content.
+    pub(crate) fn of(content: &[u8]) -> Self {
+        let mut entries = Self::default();
+        (entries.info.bytes, entries.info.is_damaged) =
+            (content.len() as u64, !content.starts_with(&FILE_HEADER));
+        for (frame, record) in format::frames(content) {
+            match record {
+                Ok(record) => entries.add(&record, frame.start, frame.len()),
+                Err(_) => entries.info.is_damaged = true,
+            }
+        }
+        entries
+    }
+
     pub(crate) fn add(&mut self, record: &Record, at: usize, len: usize) {
         self.info.max_offset = self.info.max_offset.max(record.offset);
         let (at, len, sharers) = (at as u32, len as u32, record.targets.len() as u32);

@@ -5,6 +5,7 @@
 //! store     `MessageStore`: appends, flushes and reads;  buffer: records that are not in a file yet
 //! collect   deletes and compacts files
 //! verify    finds missing and damaged records
+//! recover   tracks I/O errors, and recovers from them
 //! export    records as bytes, for a peer or a backup
 //! format    message files;  index: where each record is
 //! topics    the index of streams by topic
@@ -22,6 +23,7 @@ mod export;
 mod format;
 mod index;
 mod memory;
+mod recover;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -34,5 +36,7 @@ pub use disk::{FileId, Order};
 pub use export::Export;
 pub use format::read_record;
 pub use memory::MemoryVolume;
+pub use recover::StoreFault;
 pub use store::MessageStore;
 pub use topics::{TopicHit, TopicHits};
+pub use verify::Probe;

@@ -99,6 +99,10 @@ impl Disk for MemoryVolume {
         Ok(())
     }
 
+    fn check_writable(&self, _len: usize) -> io::Result<()> {
+        if self.is_full() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
     fn reset_index(&self) -> io::Result<()> {
         self.0.lock().index.clear();
         Ok(())

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use state::{Address, FeedId, Record, RecordSource};
-use tracing::{error, warn};
+use tracing::warn;
 
 use crate::buffer::{Buffer, weight};
 use crate::directory::Directory;
@@ -17,6 +17,7 @@ use crate::disk::{Disk, FileId};
 use crate::format::{self, FILE_HEADER, damaged};
 use crate::index::{BUCKET_LEN, FileEntries, FileInfo, Index, Slot};
 use crate::memory::MemoryVolume;
+use crate::recover::Faults;
 
 /// The size of a file, and of the write buffer. It bounds the store's memory: small records take three times as much
 /// there, and a flush, a compaction and the scrub each hold a whole file.
@@ -38,6 +39,12 @@ pub struct MessageStore {
     /// The next file id. It is held while a file is written, so that ids give the order of writes, and a flush waits
     /// for the one under way. Readers and `append` never take it.
     pub(crate) writer: Mutex<FileId>,
+    /// Held by a collection and by a check: each compares the index with a copy of `files`, which the other changes.
+    /// Taken before `writer`.
+    pub(crate) maintenance: Mutex<()>,
+    pub(crate) faults: Mutex<Faults>,
+    /// Whether the volume has space for new records.
+    has_headroom: Box<dyn Fn() -> bool + Send + Sync>,
     pub(crate) pins: AtomicUsize,
     pub(crate) is_suspect: AtomicBool,
     /// Counts the hints of damage, and what that count was before the last check that found nothing missing.
@@ -76,6 +83,18 @@ impl MessageStore {
         Self::new(Box::new(volume.clone()), file_bytes).load()
     }
 
+    /// Writes new records only while `has_headroom` returns true. That leaves the last free space of a volume to the
+    /// writes that free more: the Raft log's, and those of a compaction.
+    #[must_use]
+    pub fn with_headroom(self, has_headroom: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { has_headroom: Box::new(has_headroom), ..self }
+    }
+
+    pub(crate) fn check_headroom(&self) -> io::Result<()> {
+        let full = || io::Error::new(io::ErrorKind::StorageFull, "no space left on the volume");
+        if (self.has_headroom)() { Ok(()) } else { self.check_write(Err(full())) }
+    }
+
     pub(crate) fn new(disk: Box<dyn Disk>, file_bytes: u64) -> Self {
         Self {
             disk,
@@ -85,6 +104,9 @@ impl MessageStore {
             in_files: AtomicU64::new(0),
             buffered: AtomicU64::new(0),
             writer: Mutex::new(0),
+            maintenance: Mutex::default(),
+            faults: Mutex::default(),
+            has_headroom: Box::new(|| true),
             pins: AtomicUsize::new(0),
             // Anything may have happened to the files while the node was down.
             is_suspect: AtomicBool::new(true),
@@ -119,35 +141,19 @@ impl MessageStore {
                         self.note_damage(file, &damaged("its length has changed"));
                     }
                 }
-                None => self.index_file(file, bytes, *next_file)?,
+                None => self.index_file(file, bytes, *next_file),
             }
         }
-        self.index().remove_files(&indexed.into_keys().collect::<Vec<_>>())
-    }
-
-    fn index_file(&self, file: FileId, len: u64, next_file: FileId) -> io::Result<()> {
-        // A file that cannot be read is repaired like one with a wrong checksum.
-        let bytes = self.disk.read(file, 0, len as usize).unwrap_or_default();
-        let mut entries = FileEntries::default();
-        (entries.info.bytes, entries.info.is_damaged) = (len, !bytes.starts_with(&FILE_HEADER));
-        for (at, frame) in format::frames(&bytes) {
-            match format::decode(frame) {
-                Ok(record) => entries.add(&record, at, frame.len()),
-                Err(_) => entries.info.is_damaged = true,
-            }
-        }
-        if entries.info.is_damaged {
-            error!(file = self.disk.describe(file), "a message file is corrupt");
-        }
-        self.register(file, entries.info);
-        self.index().insert(file, &entries, next_file)
+        // A failure only postpones it, and must not keep a node with a full disk from starting.
+        drop(self.index().remove_files(&indexed.into_keys().collect::<Vec<_>>()));
+        Ok(())
     }
 
     pub(crate) fn rebuild_index(&self, next_file: &mut FileId, why: &io::Error) -> io::Result<()> {
         warn!(error = %why, "rebuilding the message store index from its files");
         self.is_index_damaged.store(true, Ordering::Relaxed);
         self.suspect();
-        self.disk.reset_index()?;
+        self.check_write(self.disk.reset_index())?;
         self.load_files(next_file)?;
         self.is_index_damaged.store(false, Ordering::Relaxed);
         Ok(())
@@ -157,19 +163,20 @@ impl MessageStore {
         Index(&*self.disk)
     }
 
-    fn register(&self, file: FileId, info: FileInfo) {
+    pub(crate) fn register(&self, file: FileId, info: FileInfo) {
         let old = self.files.lock().insert(file, info);
         self.in_files.fetch_add(info.bytes, Ordering::Relaxed);
         self.in_files.fetch_sub(old.map_or(0, |old| old.bytes), Ordering::Relaxed);
     }
 
-    fn unregister(&self, file: FileId) {
+    pub(crate) fn unregister(&self, file: FileId) {
         let old = self.files.lock().remove(&file);
+        self.faults.lock().files.remove(&file);
         self.in_files.fetch_sub(old.map_or(0, |old| old.bytes), Ordering::Relaxed);
     }
 
     pub(crate) fn delete(&self, file: FileId) -> io::Result<()> {
-        self.disk.remove(file)?;
+        self.check_write(self.disk.remove(file))?;
         self.unregister(file);
         Ok(())
     }
@@ -229,6 +236,7 @@ impl MessageStore {
     }
 
     fn flush_file(&self, next_file: &mut FileId) -> io::Result<usize> {
+        self.check_headroom()?;
         let records = self.buffer.lock().oldest(self.file_bytes);
         *next_file += 1;
         self.write_file(*next_file - 1, &records, next_file)?;
@@ -253,30 +261,28 @@ impl MessageStore {
             entries.add(record, at, bytes.len() - at);
         }
         entries.info.bytes = bytes.len() as u64;
-        self.disk.write(file, &bytes)?;
+        self.check_write(self.disk.write(file, &bytes))?;
         self.register(file, entries.info);
         let indexed =
             self.index().insert(file, &entries, *next_file).or_else(|error| match is_damage(&error) {
-                true => self.rebuild_index(next_file, &error),
+                true => self.rebuild_index(next_file, &error).and_then(|()| {
+                    let is_indexed = self.files.lock().get(&file).is_some_and(FileInfo::is_indexed);
+                    if is_indexed { Ok(()) } else { Err(error) }
+                }),
                 false => Err(error),
             });
-        // The caller tries again with another file.
-        indexed.inspect_err(|_| drop(self.delete(file)))
+        if indexed.is_err() {
+            // The caller tries again with another file. If this one cannot be deleted, it is indexed later.
+            self.register(file, FileInfo::unindexed(entries.info.bytes));
+            drop(self.delete(file));
+        }
+        self.check_write(indexed)
     }
 
     /// Releases the directory. Later writes fail.
     pub fn close(&self) {
         let _writer = self.writer.lock();
         self.disk.close();
-    }
-
-    pub(crate) fn note_damage(&self, file: FileId, why: &io::Error) {
-        // A file that is not listed was compacted meanwhile.
-        let mark = |info: &mut FileInfo| !std::mem::replace(&mut info.is_damaged, true);
-        if is_damage(why) && self.files.lock().get_mut(&file).is_some_and(mark) {
-            error!(file = self.disk.describe(file), error = %why, "a message file is corrupt");
-            self.suspect();
-        }
     }
 
     /// Passes on the result of reading the index.
@@ -376,9 +382,14 @@ fn not_found() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "a stored message is missing on this node")
 }
 
-/// Whether the data is at fault, and not a shortage that passes.
+/// Whether the data is wrong or gone. Any other error may be transient.
+pub(crate) fn is_corruption(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    matches!(error.kind(), InvalidData | NotFound | UnexpectedEof)
+}
+
+/// Whether an error of the index calls for a rebuild.
 fn is_damage(error: &io::Error) -> bool {
     const EIO: i32 = 5;
-    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
-    matches!(error.kind(), InvalidData | NotFound | UnexpectedEof) || error.raw_os_error() == Some(EIO)
+    is_corruption(error) || error.raw_os_error() == Some(EIO)
 }

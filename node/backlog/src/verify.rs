@@ -10,6 +10,68 @@ use state::{Address, FeedRange, Needed};
 use crate::MessageStore;
 use crate::disk::FileId;
 use crate::format::{self, FILE_HEADER, damaged};
+use crate::index::{BUCKET_LEN, FileInfo, Run};
+
+/// The result of [`MessageStore::probe`].
+#[derive(Clone, Debug)]
+pub struct Probe {
+    pub missing: Needed,
+    /// Why this node may have some of them after all.
+    pub doubt: Option<String>,
+}
+
+/// Collects the wanted records that can be read.
+struct Present<'a> {
+    store: &'a MessageStore,
+    wanted: &'a Needed,
+    files: BTreeMap<FileId, FileInfo>,
+    ranges: Vec<FeedRange>,
+}
+
+impl<'a> Present<'a> {
+    /// Begins with the write buffer.
+    fn new(store: &'a MessageStore, wanted: &'a Needed) -> Self {
+        // The buffer before the files: records move only that way.
+        let (buffered, files) = {
+            let _no_flush = store.writer.lock();
+            (store.buffer.lock().addresses().collect::<Vec<_>>(), store.files.lock().clone())
+        };
+        let mut this = Self { store, wanted, files, ranges: Vec::new() };
+        buffered
+            .into_iter()
+            .filter(|address| wanted.contains(*address))
+            .for_each(|address| this.add(address));
+        this
+    }
+
+    fn add(&mut self, Address { feed, position }: Address) {
+        match self.ranges.last_mut() {
+            Some(last) if last.feed == feed && last.positions.end == position => last.positions.end += 1,
+            _ => self.ranges.push(FeedRange { feed, positions: position..position + 1 }),
+        }
+    }
+
+    /// Returns how many slots of known files the bucket has.
+    fn add_bucket(&mut self, runs: &[Run]) -> u64 {
+        // Only the copy that a read would use counts: the last one in the newest file.
+        let (mut newest, mut slots) = (BTreeMap::new(), 0);
+        for (run, info) in runs.iter().filter_map(|run| Some((run, *self.files.get(&run.file)?))) {
+            slots += run.slots.len() as u64;
+            newest.extend(run.slots.iter().map(|slot| (run.address(slot), (run.file, info, *slot))));
+        }
+        for (address, (file, info, slot)) in newest {
+            let is_readable = || !info.is_damaged || self.store.read_slots(file, &[(address, slot)]).is_ok();
+            if self.wanted.contains(address) && is_readable() {
+                self.add(address);
+            }
+        }
+        slots
+    }
+
+    fn into_missing(self) -> Needed {
+        self.wanted.without(&Needed::new(self.ranges, 0))
+    }
+}
 
 impl MessageStore {
     /// Has the next [`Self::take_suspicion`] return true. Does not block.
@@ -24,77 +86,91 @@ impl MessageStore {
         (self.cleared.load(Ordering::SeqCst) == suspicions).then_some(suspicions)
     }
 
+    /// Whether the last check found nothing missing, and nothing has hinted at damage since. Does not block.
+    pub fn is_verified(&self) -> bool {
+        self.verified().is_some()
+    }
+
     /// Whether anything has hinted at damage since the last call. Does not block.
     pub fn take_suspicion(&self) -> bool {
         self.is_suspect.swap(false, Ordering::Relaxed)
     }
 
-    /// The `needed` records that are absent, or unreadable in a file that is known to be damaged. Rebuilds the index
-    /// first if that is damaged.
+    /// The `needed` records that are absent, or unreadable in a file that is known to be damaged. First picks up files
+    /// that were fixed or put back, and rebuilds the index if that is damaged.
     ///
     /// # Errors
     /// I/O errors.
     pub fn missing(&self, needed: &Needed) -> io::Result<Needed> {
+        let _maintenance = self.maintenance.lock();
+        self.rescan()?;
         let suspicions = self.suspicions.load(Ordering::SeqCst);
-        let present = match self.present(needed) {
-            Ok(present) if !self.is_index_damaged.load(Ordering::Relaxed) => present,
+        let missing = match self.check_all(needed) {
+            Ok(missing) if !self.is_index_damaged.load(Ordering::Relaxed) => missing,
             Err(error) if !self.is_index_damaged.load(Ordering::Relaxed) => return Err(error),
             failed => {
                 let why = failed.err().unwrap_or_else(|| damaged("an earlier read has failed"));
                 self.rebuild_index(&mut self.writer.lock(), &why)?;
-                self.present(needed)?
+                self.check_all(needed)?
             }
         };
-        let (mut missing, mut present) = (Vec::new(), present.ranges().iter().peekable());
-        for FeedRange { feed, positions } in needed.ranges() {
-            let mut from = positions.start;
-            // What is present is part of what is needed, so each of its ranges lies within one of these.
-            while let Some(has) =
-                present.next_if(|has| has.feed == *feed && has.positions.start < positions.end)
-            {
-                missing.push(FeedRange { feed: *feed, positions: from..has.positions.start });
-                from = has.positions.end;
-            }
-            missing.push(FeedRange { feed: *feed, positions: from..positions.end });
-        }
-        let missing = Needed::new(missing, needed.next_offset);
         self.cleared.store(if missing.records() == 0 { suspicions } else { 0 }, Ordering::SeqCst);
         Ok(missing)
     }
 
-    fn present(&self, needed: &Needed) -> io::Result<Needed> {
-        let mut present: Vec<FeedRange> = Vec::new();
-        let mut add = |Address { feed, position }| match present.last_mut() {
-            Some(last) if last.feed == feed && last.positions.end == position => last.positions.end += 1,
-            _ => present.push(FeedRange { feed, positions: position..position + 1 }),
-        };
-        // The buffer before the files: records move only that way.
-        let (buffered, files) = {
-            let _no_flush = self.writer.lock();
-            (self.buffer.lock().addresses().collect::<Vec<_>>(), self.files.lock().clone())
-        };
-        buffered.into_iter().filter(|address| needed.contains(*address)).for_each(&mut add);
-        let mut slots = 0;
+    /// Scans the whole index, which also shows whether that is complete.
+    fn check_all(&self, needed: &Needed) -> io::Result<Needed> {
+        let (mut present, mut slots) = (Present::new(self, needed), 0);
         let scanned = self.index().for_each_bucket(|runs| {
-            // Only the copy that a read would use counts: the last one in the newest file.
-            let mut newest = BTreeMap::new();
-            for (run, info) in runs.iter().filter_map(|run| Some((run, files.get(&run.file)?))) {
-                slots += run.slots.len() as u64;
-                newest.extend(run.slots.iter().map(|slot| (run.address(slot), (run.file, info, *slot))));
-            }
-            for (address, (file, info, slot)) in newest {
-                let is_readable = || !info.is_damaged || self.read_slots(file, &[(address, slot)]).is_ok();
-                if needed.contains(address) && is_readable() {
-                    add(address);
-                }
-            }
+            slots += present.add_bucket(runs);
             Ok(())
         });
-        let is_complete = slots == files.values().map(|info| info.slots).sum::<u64>();
+        let is_complete = slots == present.files.values().map(|info| info.slots).sum::<u64>();
         self.check_index(
             scanned.and_then(|()| is_complete.then_some(()).ok_or(damaged("the index is incomplete"))),
         )?;
-        Ok(Needed::new(present, needed.next_offset))
+        Ok(present.into_missing())
+    }
+
+    /// As [`Self::missing`], for a few records, and without a scan of the whole index. It also tells records that are
+    /// lost from those that an I/O error may hide.
+    pub fn probe(&self, wanted: &Needed) -> Probe {
+        // A compaction would move records between the copy of `files` and the lookups.
+        let _maintenance = self.maintenance.lock();
+        let rescanned = self.rescan();
+        if matches!(rescanned, Ok(true)) {
+            self.suspect();
+        }
+        let mut present = Present::new(self, wanted);
+        let doubt = match rescanned.and_then(|_| self.probe_index(&mut present)) {
+            Err(error) => Some(format!("cannot read the message store: {error}")),
+            Ok(()) if self.is_index_damaged.load(Ordering::Relaxed) => {
+                Some("the message store index is being rebuilt".to_owned())
+            }
+            Ok(()) => {
+                let unindexed =
+                    present.files.iter().find(|(_, info)| !info.is_indexed()).map(|(file, _)| *file);
+                let unreadable = self.faults.lock().files.values().next().map(ToString::to_string);
+                unreadable
+                    .or(unindexed.map(|file| format!("{} is not indexed yet", self.disk.describe(file))))
+            }
+        };
+        Probe { missing: present.into_missing(), doubt }
+    }
+
+    fn probe_index(&self, present: &mut Present<'_>) -> io::Result<()> {
+        let mut done = None;
+        for FeedRange { feed, positions } in present.wanted.ranges() {
+            let mut next = Some(positions.start);
+            while let Some(position) = next.filter(|position| *position < positions.end) {
+                let (address, bucket) = (Address { feed: *feed, position }, (*feed, position / BUCKET_LEN));
+                if done.replace(bucket) != Some(bucket) {
+                    present.add_bucket(&self.check_index(self.index().bucket(address))?);
+                }
+                next = self.check_index(self.index().next_bucket(address))?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks every checksum of the file that follows `after`, and returns its id. `None`: there is no such file.
@@ -105,7 +181,7 @@ impl MessageStore {
             if bytes.len() as u64 != info.bytes || !bytes.starts_with(&FILE_HEADER) {
                 return Err(damaged("its length or its header has changed"));
             }
-            format::frames(&bytes).try_for_each(|(_, frame)| format::decode(frame).map(drop))
+            format::frames(&bytes).try_for_each(|(_, record)| record.map(drop))
         });
         if let Err(error) = checked {
             self.note_damage(file, &error);

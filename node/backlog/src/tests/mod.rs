@@ -3,6 +3,7 @@
 mod collecting;
 mod directory;
 mod reading;
+mod recovering;
 mod repairing;
 mod topics;
 

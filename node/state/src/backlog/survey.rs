@@ -54,6 +54,30 @@ impl Needed {
         self.ranges.get(at).is_some_and(|range| range.feed == feed && range.positions.contains(&position))
     }
 
+    /// The records that are not in `other`.
+    #[must_use]
+    pub fn without(&self, other: &Self) -> Self {
+        let mut left = Vec::new();
+        for FeedRange { feed, positions } in &self.ranges {
+            let mut from = positions.start;
+            for part in other.within(*feed, positions.clone()) {
+                left.push(FeedRange { feed: *feed, positions: from..part.start });
+                from = part.end;
+            }
+            left.push(FeedRange { feed: *feed, positions: from..positions.end });
+        }
+        Self::new(left, self.next_offset)
+    }
+
+    /// The parts of `positions` that it contains, in ascending order.
+    pub fn within(&self, feed: FeedId, positions: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        let Range { start, end } = positions;
+        let first = self.ranges.partition_point(|range| (range.feed, range.positions.end) <= (feed, start));
+        let ranges =
+            self.ranges[first..].iter().take_while(move |r| r.feed == feed && r.positions.start < end);
+        ranges.map(move |r| r.positions.start.max(start)..r.positions.end.min(end)).filter(|r| !r.is_empty())
+    }
+
     /// A record counts once for each feed that needs it.
     pub fn records(&self) -> u64 {
         self.ranges.iter().map(|range| range.positions.end - range.positions.start).sum()
