@@ -23,6 +23,12 @@ fn watch(api: SocketAddr) -> impl Iterator<Item = Value> {
     lines.filter_map(|line| Some(serde_json::from_str(line.strip_prefix("data: ")?).expect("JSON")))
 }
 
+/// The current alarm with this code.
+pub fn alarm(api: SocketAddr, code: &str) -> Option<Value> {
+    let live = watch(api).next().expect("an event");
+    live["alarms"].as_array()?.iter().find(|alarm| alarm["code"] == code).cloned()
+}
+
 /// Waits until the dashboard shows an alarm with this code.
 #[track_caller]
 pub fn wait_for_alarm(api: SocketAddr, code: &str) {

@@ -3,18 +3,21 @@
 
 use std::time::Duration;
 
-use cluster_tests::cluster::{Cluster, Setup};
+use cluster_tests::backlog::{MIB, Series, resume, short_log, stored_bytes};
+use cluster_tests::cluster::{Cluster, Setup, cli};
 use cluster_tests::faults::HostFeature;
 use cluster_tests::mqtt::{Client, Error, Options, Version};
 use cluster_tests::traffic::{Collector, Traffic};
 use cluster_tests::wait::eventually;
 use cluster_tests::{fresh, http};
 
+use crate::dashboard::alarm;
+
 const SOON: Duration = Duration::from_secs(30);
 const DRAIN: Duration = Duration::from_secs(60);
 
-/// The log starts with two files of 16 MiB, and a node needs another 64 MiB of free space.
-const DISK_BYTES: u64 = 160 << 20;
+/// The log starts with two files of 16 MiB, the reserve takes 24 MiB, and a node needs another 64 MiB of free space.
+const DISK_BYTES: u64 = 184 << 20;
 
 /// Three nodes with small disks. `None` if the test is skipped.
 fn small() -> Option<Cluster> {
@@ -114,9 +117,9 @@ fn a_follower_with_a_full_disk_refuses_writes_and_the_others_continue() {
         assert_eq!(code, 0);
         // The node also survives a crash in this state.
         cluster.kill9(victim);
-        cluster.disk(victim).relieve();
-        cluster.restart(victim);
         cluster.disk(victim).fill(0);
+        cluster.node(victim).spawn();
+        cluster.node(victim).wait_live();
         wait_short(cluster, victim);
     });
     let mut session = to(&cluster, victim, &options);
@@ -156,4 +159,50 @@ fn all_disks_are_full_and_all_recover() {
         assert_eq!(publisher.publish(&topic, "yes", 1).expect("acknowledged"), 0);
         assert_eq!(session.recv(SOON).expect("delivered").text(), "yes");
     }
+}
+
+/// Whatever has filled the volume also takes all that the running node releases.
+#[test]
+fn a_node_starts_and_frees_space_with_no_free_byte() {
+    let setup = Setup { disk_bytes: Some(DISK_BYTES), toml: short_log(""), ..Setup::default() };
+    let Some(mut cluster) = HostFeature::TmpfsMounts.or_skip(Cluster::set_up(1, setup)) else { return };
+    let (mut drained, mut purged) = (Series::new(1), Series::new(1));
+    let session = drained.session(cluster.mqtt(1));
+    assert_eq!(cli::run_json(cluster.api(1), &["stream", "add", "s", &purged.topic], "").code, Some(0));
+    // Every file has messages of both, so only a compaction can free those of one.
+    for _ in 0..16 {
+        drained.publish(cluster.mqtt(1), MIB / 16);
+        purged.publish(cluster.mqtt(1), MIB / 2);
+    }
+    let reserve = cluster.node(1).data_dir().join("reserve");
+    eventually("the running node has used up its share of the reserve", SOON, || {
+        cluster.disk(1).fill(0);
+        (reserve.metadata().expect("a reserve").len() == 9 << 20).then_some(())
+    });
+    for has_reserve in [true, false] {
+        cluster.kill9(1);
+        if !has_reserve {
+            std::fs::remove_file(&reserve).expect("the reserve");
+        }
+        cluster.disk(1).fill(0);
+        cluster.node(1).spawn();
+        cluster.node(1).wait_live();
+        wait_short(&mut cluster, 1);
+        if has_reserve {
+            let before = stored_bytes(&mut cluster, 1);
+            eventually("the stream is purged", SOON, || {
+                (cli::run_json(cluster.api(1), &["stream", "purge", "s"], "").code == Some(0)).then_some(())
+            });
+            eventually("its space is freed", SOON, || {
+                (stored_bytes(&mut cluster, 1) < before / 3).then_some(())
+            });
+        }
+    }
+    drained.expect(&mut resume(cluster.mqtt(1), &session), 0..drained.published);
+    cluster.disk(1).relieve();
+    cluster.node(1).wait_ready();
+    eventually("the store recovers, and the reserve is back", SOON, || {
+        let is_back = reserve.metadata().is_ok_and(|file| file.len() == 24 << 20);
+        (is_back && alarm(cluster.api(1), "store_failing").is_none()).then_some(())
+    });
 }

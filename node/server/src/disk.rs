@@ -3,12 +3,12 @@
 //! is space again.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster::store::LogStore;
+use cluster::store::{DataDir, LogStore};
 use rustix::fs::statvfs;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -16,6 +16,7 @@ use util::env;
 
 use super::member::Member;
 use super::node::Node;
+use super::reserve;
 
 /// How often to check the disk.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -101,7 +102,7 @@ fn default_budget(volume_bytes: u64, free_bytes: u64, stored_bytes: u64) -> u64 
 /// Watches the disk of `dir` until `stop`, and hands over leadership while it is full.
 pub(super) async fn watch(
     node: Arc<Node>,
-    dir: PathBuf,
+    dir: DataDir,
     log: LogStore,
     member: Arc<Member>,
     mut stop: watch::Receiver<bool>,
@@ -113,14 +114,21 @@ pub(super) async fn watch(
             _ = ticks.tick() => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
-        let path = dir.clone();
+        let (volume, min_bytes) = (dir.clone(), node.configuration().now().node.disk_free_min_bytes);
+        let measure = move || -> io::Result<_> {
+            let free_bytes = reserve::free_bytes(volume.root())?;
+            let releasable_bytes =
+                reserve::adjust(&volume, free_bytes, min_bytes.saturating_add(min_bytes / 4));
+            Ok((reserve::free_bytes(volume.root())?, releasable_bytes))
+        };
         // This can block on a network file system.
-        match env::blocking(move || statvfs(&path)).await {
-            Ok(stat) => {
-                let min_bytes = node.configuration().now().node.disk_free_min_bytes;
-                node.disk().measured(stat.f_bavail * stat.f_frsize, min_bytes, log.is_waiting());
+        match env::blocking(measure).await {
+            // The reserve serves the same purpose as the bound, so it counts towards it.
+            Ok((free_bytes, releasable_bytes)) => {
+                let min_bytes = min_bytes - releasable_bytes.min(min_bytes / 2);
+                node.disk().measured(free_bytes, min_bytes, log.is_waiting());
             }
-            Err(error) => warn!(%error, dir = %dir.display(), "cannot determine free disk space"),
+            Err(error) => warn!(%error, dir = %dir.root().display(), "cannot determine free disk space"),
         }
         member.raft.set_trouble(node.trouble());
         let lately = handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_PAUSE);

@@ -27,6 +27,7 @@ mod process;
 mod reach;
 mod recover;
 mod reload;
+mod reserve;
 mod restore;
 mod service_manager;
 mod steady_clock;

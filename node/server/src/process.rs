@@ -285,7 +285,11 @@ async fn bind(config: &Config, loops: usize) -> Result<Listeners, StartError> {
 
 async fn open_identity(dir: &DataDir, config: &Config) -> Result<Arc<Identity>, StartError> {
     let opening = dir.clone();
-    let identity = Arc::new(env::blocking(move || Identity::open(&opening)).await.map_err(StartError::Open)?);
+    let opened = env::blocking(move || {
+        crate::reserve::release_for_start(&opening);
+        Identity::open(&opening)
+    });
+    let identity = Arc::new(opened.await.map_err(StartError::Open)?);
     if !identity.is_forgotten() {
         Ok(identity)
     } else if config.cluster.rejoins() {

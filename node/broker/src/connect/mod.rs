@@ -113,7 +113,8 @@ impl ConnectHandler {
         if self.node.is_stopping() {
             return conn.handshake().refuse(ReasonCode::ServerUnavailable);
         }
-        if self.node.refuses_writes() {
+        // Draining or ending a persistent session is what frees space.
+        if self.node.refuses_writes() && !self.node.state().sessions().has_session(request.client_id) {
             return conn
                 .handshake()
                 .refuse(Reason::new(ReasonCode::QuotaExceeded, "this node's disk is full"));

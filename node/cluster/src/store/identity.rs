@@ -19,8 +19,9 @@ pub(super) use disk::lock;
 
 use super::DataDir;
 use super::error::OpenError;
-use super::files::{create_private_dir, remove_if_present, replace_private, sync_dir};
+use super::files::{create_private_dir, is_full, remove_if_present, replace_private, sync_dir};
 use super::memory::MemoryDisk;
+use super::segments::delete_spare;
 use disk::{ALONE, CLUSTER_ID, Disk, EPOCH, FORGOTTEN, FOUNDING, NAME, PEERS};
 
 /// Most bytes of the encoded address book. sled moves much larger values to files that it never syncs.
@@ -99,7 +100,14 @@ impl Identity {
     pub fn open_as(dir: &DataDir, id: u64) -> Result<Self, OpenError> {
         let root = dir.root();
         create_private_dir(root).map_err(OpenError::io(root))?;
-        Self::open_locked(dir, Arc::new(lock(&dir.lock())?), id)
+        let lock = Arc::new(lock(&dir.lock())?);
+        match Self::open_locked(dir, lock.clone(), id) {
+            // sled writes whenever it opens.
+            Err(OpenError::Io { source, .. }) if is_full(&source) && delete_spare(&dir.log()) => {
+                Self::open_locked(dir, lock, id)
+            }
+            opened => opened,
+        }
     }
 
     /// Completes the sealed replacement of this identity's directory `dir` and opens the new identity. The directory

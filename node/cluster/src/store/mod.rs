@@ -14,6 +14,7 @@
 //! <data>/flows/              messages that wait for the targets of flows on this node
 //! <data>/traces/             the output of operators' traces; not needed to recover the node
 //! <data>/history             24 hours of samples for the dashboard; not needed to recover the node
+//! <data>/reserve             disk space that the node releases when its volume is full
 //! <data>/restore             the backup for a new cluster, while it is uploaded
 //! <data>/successor/          new content that is about to replace this directory's (see `successor.rs`)
 //! ```
@@ -96,6 +97,10 @@ impl DataDir {
 
     pub fn history(&self) -> PathBuf {
         self.0.join("history")
+    }
+
+    pub fn reserve(&self) -> PathBuf {
+        self.0.join("reserve")
     }
 
     pub fn restore(&self) -> PathBuf {

@@ -139,7 +139,10 @@ impl Pool {
         file.sync_all()?;
         fs::rename(&from, path)?;
         sync_dir(&self.shelf.dir)?;
-        self.request_spare();
+        // A smaller file means that the disk is full, and the attempt would take its last free space for a moment.
+        if size >= self.shelf.size {
+            self.request_spare();
+        }
         Ok(file)
     }
 

@@ -23,6 +23,8 @@ use super::view::{Durable, Location};
 const KEPT_BUFFER_LEN: usize = 4 << 20;
 /// Bytes of a purge record's payload before the caller's marker.
 const PURGE_PREFIX_LEN: usize = 4;
+/// The size of a segment while the disk has no room for a regular one.
+const SMALL_SEGMENT_LEN: u32 = 1 << 20;
 
 /// The layout of the log on disk.
 #[derive(Clone, Copy, Debug)]
@@ -91,6 +93,11 @@ fn list(dir: &Path) -> io::Result<(Vec<u32>, Vec<PathBuf>)> {
     numbers.sort_unstable();
     spares.sort_unstable();
     Ok((numbers, spares))
+}
+
+/// Deletes a spare segment of the log in `dir`, which must not be open. Returns whether there was one.
+pub(super) fn delete_spare(dir: &Path) -> bool {
+    list(dir).is_ok_and(|(_, spares)| spares.first().is_some_and(|spare| fs::remove_file(spare).is_ok()))
 }
 
 /// Writes the records of the last file again and syncs them. They may have been in the page cache only: the previous
@@ -349,12 +356,19 @@ impl Segments {
     /// Begins the next segment, with room for `need` bytes of records.
     fn begin_segment(&mut self, need: usize, wait: Wait<'_>) -> io::Result<()> {
         let number = self.live.back().map_or(0, |s| s.number) + 1;
-        let capacity = u32::try_from(HEAD_LEN + need + SEAL_LEN)
-            .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a log record exceeds 4 GiB"))?
-            .max(self.layout.segment_len);
+        let need = u32::try_from(HEAD_LEN + need + SEAL_LEN)
+            .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a log record exceeds 4 GiB"))?;
+        let (regular, small) = (need.max(self.layout.segment_len), need.max(SMALL_SEGMENT_LEN));
         let path = self.dir.join(file_name(number));
-        let head = segment::head(number, self.layout.owner, capacity);
-        let file = Arc::new(retry_when_full(wait, || self.pool.take(&path, capacity, &head))?);
+        let take = |capacity| {
+            let head = segment::head(number, self.layout.owner, capacity);
+            self.pool.take(&path, capacity, &head).map(|file| (Arc::new(file), capacity))
+        };
+        // Freeing space takes log entries, so the log has to continue in what little is left.
+        let (file, capacity) = retry_when_full(wait, || {
+            take(regular)
+                .or_else(|error| if is_full(&error) && small < regular { take(small) } else { Err(error) })
+        })?;
         self.live.push_back(Segment { number, path, file, capacity, last_entry: None });
         self.at = HEAD_LEN as u32;
         self.carries = true;

@@ -101,7 +101,7 @@ impl Node {
             }
         });
         member.start_epoch();
-        let (on, stop) = (self.dir.root().to_owned(), self.lifecycle.stopping());
+        let (on, stop) = (self.dir.clone(), self.lifecycle.stopping());
         env::spawn_on(&self.runtime, disk::watch(self.clone(), on, written, member.clone(), stop));
         env::spawn_on(
             &self.runtime,
@@ -183,7 +183,9 @@ impl Node {
             let io = |source| OpenError::Io { path: dir.messages(), source };
             // Usually there are none.
             let _ = std::fs::remove_dir_all(dir.obsolete_spill());
+            let volume = dir.clone();
             let messages = MessageStore::open(&dir.messages()).map_err(io)?;
+            let messages = messages.with_headroom(move || crate::reserve::has_headroom(&volume));
             let disk_bytes =
                 disk::backlog_budget(dir.root(), configured_bytes, messages.bytes()).map_err(io)?;
             Ok((log, snapshots, messages, BacklogBudget { disk_bytes, memory_bytes }))
