@@ -13,7 +13,7 @@ use state::limits::DEAD_HOLES_MAX;
 use state::{FailureReason, Unchanged};
 
 use super::messages::properties_shown;
-use super::queues::find;
+use super::queues::{authorize_purge, find};
 use super::sinks::Sink;
 use crate::ErrorKind;
 use crate::caller::Caller;
@@ -115,6 +115,7 @@ async fn purge(
     name: String,
     id: Option<u64>,
 ) -> Result<Purged, ApiError> {
+    authorize_purge(&caller, "dead_letters_purged", &name)?;
     let purged = wait_committed(async {
         let purged = member.broker.work_queues.purge_dead(&name, id).await;
         purged.map_err(|error| explain(&member, &name, id, error))

@@ -277,14 +277,17 @@ fn queues() -> Vec<Route> {
             .named("removeQueue", "Remove a work queue, and disconnect its workers")
             .fails(&[Conflict, Timeout]),
         delete(OPERATOR, "/api/v1/queues/{name}/jobs", queues::purge)
-            .named("purgeQueue", "Purge a work queue's jobs, keeping its dead letters")
+            .named(
+                "purgeQueue",
+                "Purge a work queue's jobs, keeping its dead letters; a flow's queue requires `admin`",
+            )
             .fails(&[Conflict, Timeout]),
         get(VIEWER, "/api/v1/queues/{name}/workers", queues::workers)
             .named("listQueueWorkers", "List the workers of a work queue, on all nodes"),
         get(OPERATOR, "/api/v1/queues/{name}/dead-letters", dead_letters::list)
             .named("listDeadLetters", "List dead letters, without their payloads"),
         delete(OPERATOR, "/api/v1/queues/{name}/dead-letters", dead_letters::purge_all)
-            .named("purgeDeadLetters", "Purge all dead letters")
+            .named("purgeDeadLetters", "Purge all dead letters; a flow's queue requires `admin`")
             .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/queues/{name}/dead-letters/redrive", dead_letters::redrive_all)
             .named("redriveDeadLetters", "Redrive all dead letters as new jobs")
@@ -292,7 +295,7 @@ fn queues() -> Vec<Route> {
         get(OPERATOR, "/api/v1/queues/{name}/dead-letters/{letter}", dead_letters::show)
             .named("getDeadLetter", "Get a dead letter"),
         delete(OPERATOR, "/api/v1/queues/{name}/dead-letters/{letter}", dead_letters::purge_one)
-            .named("purgeDeadLetter", "Purge a dead letter")
+            .named("purgeDeadLetter", "Purge a dead letter; a flow's queue requires `admin`")
             .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/queues/{name}/dead-letters/{letter}/redrive", dead_letters::redrive_one)
             .named("redriveDeadLetter", "Redrive a dead letter as a new job")

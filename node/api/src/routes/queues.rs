@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use auth::Role;
 use axum::extract::State;
 use axum::{Extension, Json};
 use broker::audit;
@@ -16,6 +17,7 @@ use super::sinks::{Limit, Ranked, Sink, Top, declared_name, until_supported};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
+use crate::guard::forbidden;
 use crate::inquiry::Question;
 use crate::members::member_of;
 use crate::messages::Purged;
@@ -161,11 +163,22 @@ pub async fn remove(
     .await
 }
 
+/// Only an administrator may discard the messages of a flow. The refusal is audited as `action`.
+pub(super) fn authorize_purge(caller: &Caller, action: &'static str, name: &str) -> Result<(), ApiError> {
+    if flow_of_queue(name).is_none() || caller.admission.role() == Some(Role::Admin) {
+        return Ok(());
+    }
+    let what =
+        format!("the role {} is required to purge {name:?}, which is the queue of a flow", Role::Admin);
+    audit::noted(&caller.name, action, &name, Err(forbidden(what)))
+}
+
 pub async fn purge(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Reply<Purged> {
+    authorize_purge(&caller, "queue_purged", &name)?;
     let member = member_of(&node)?;
     run_to_completion(async move {
         let purged = Sink::Queue(&name).commit(member.broker.work_queues.purge(&name)).await;
