@@ -47,7 +47,28 @@ pub fn json(response: io::Result<(u16, String)>) -> Value {
 
 /// Status and body of a request. `body` is JSON or empty.
 pub fn request(method: &str, address: SocketAddr, path: &str, body: &str) -> io::Result<(u16, String)> {
-    let response = io::read_to_string(send(method, address, path, body)?)?;
+    read_response(send(method, address, path, body)?)
+}
+
+/// Like [`request`], with an API key.
+pub fn request_with_key(
+    key: &str,
+    method: &str,
+    address: SocketAddr,
+    path: &str,
+    body: &str,
+) -> io::Result<(u16, String)> {
+    read_response(send_with_headers(
+        &format!("Authorization: Bearer {key}\r\n"),
+        method,
+        address,
+        path,
+        body,
+    )?)
+}
+
+fn read_response(tcp: TcpStream) -> io::Result<(u16, String)> {
+    let response = io::read_to_string(tcp)?;
     let status = response.split(' ').nth(1).and_then(|code| code.parse().ok());
     let body = response.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
     status.zip(body).ok_or_else(|| io::Error::other(format!("not HTTP: {response:?}")))
@@ -55,6 +76,16 @@ pub fn request(method: &str, address: SocketAddr, path: &str, body: &str) -> io:
 
 /// Sends a request and returns the connection, so that the caller can read a streamed response.
 pub fn send(method: &str, address: SocketAddr, path: &str, body: &str) -> io::Result<TcpStream> {
+    send_with_headers("", method, address, path, body)
+}
+
+fn send_with_headers(
+    headers: &str,
+    method: &str,
+    address: SocketAddr,
+    path: &str,
+    body: &str,
+) -> io::Result<TcpStream> {
     let mut tcp = TcpStream::connect_timeout(&address, TIMEOUT)?;
     tcp.set_read_timeout(Some(TIMEOUT))?;
     tcp.set_write_timeout(Some(TIMEOUT))?;
@@ -64,7 +95,9 @@ pub fn send(method: &str, address: SocketAddr, path: &str, body: &str) -> io::Re
     } else {
         format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len())
     };
-    tcp.write_all(format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{content}\r\n{body}").as_bytes())?;
+    tcp.write_all(
+        format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{headers}{content}\r\n{body}").as_bytes(),
+    )?;
     Ok(tcp)
 }
 

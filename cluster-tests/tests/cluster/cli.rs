@@ -486,7 +486,7 @@ fn failures_have_their_exit_codes() {
 }
 
 /// Runs a command in a terminal and types `answer`. Returns its exit code and what the terminal showed.
-fn at_a_terminal(args: &[&str], answer: &str) -> (Option<i32>, String) {
+pub fn at_a_terminal(args: &[&str], answer: &str) -> (Option<i32>, String) {
     let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
     grantpt(&terminal).and_then(|()| unlockpt(&terminal)).expect("it can be used");
     let path = ptsname(&terminal, Vec::new()).expect("its name").into_string().expect("text");

@@ -25,6 +25,7 @@ mod dashboard;
 mod database_auth;
 mod delayed;
 mod delivery_events;
+mod destructive;
 mod disk_full;
 mod drain;
 mod durability;

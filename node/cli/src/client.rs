@@ -71,6 +71,11 @@ impl Api {
         self.json(Method::GET, path, Body::empty()).await
     }
 
+    /// Fails if a GET of `path` does. Ignores the body, which may be large.
+    pub async fn ensure_exists(&self, path: &str) -> Result<(), Failure> {
+        self.download(path).await.map(drop)
+    }
+
     pub async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, Failure> {
         let body = serde_json::to_vec(body).map_err(|e| Failure::new(Exit::Error, e.to_string()))?;
         self.json(Method::POST, path, Body::from(body)).await

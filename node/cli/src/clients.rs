@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use api::clients::{ClientEventInfo, ClientFilter, ClientInfo, KickRequest, Kicked, QueuedInfo};
+use api::clients::{ClientEventInfo, ClientFilter, ClientInfo, ClientPage, KickRequest, Kicked, QueuedInfo};
 use api::presubscriptions::{SubscribeRequest, Subscribed, SubscriptionRequest};
+use api::subscriptions::SubscriptionInfo;
 use schemars::JsonSchema;
 use serde::Serialize;
 use util::env;
@@ -11,8 +12,9 @@ use util::env;
 use super::args::{ClientFilterArgs, ClientsCommand, Format, SessionKind, SessionState};
 use super::client::{Api, escape};
 use super::exit::{Exit, Failure};
-use super::listing::{ensure_complete, list, query};
+use super::listing::{PAGE, ensure_complete, list, query};
 use super::out;
+use super::subscriptions::shared_queue_warning;
 
 /// Events other than drops that the table shows.
 const EVENTS_SHOWN_MAX: usize = 10;
@@ -60,7 +62,10 @@ pub async fn run(command: ClientsCommand, format: Format) -> Result<(), Failure>
                 out::table(["FILTER", "RESULT"], all.iter().map(|s| [s.filter.clone(), s.result.clone()]))
             })
         }
-        ClientsCommand::Unsubscribe { api, client, filters } => {
+        ClientsCommand::Unsubscribe { api, client, filters, yes } => {
+            if let Some(warning) = shared_queue_warning(&filters) {
+                out::confirm(&format!("{warning}Unsubscribe {}?", out::printable(&client)), yes)?;
+            }
             let api = Api::new(api.api);
             for filter in &filters {
                 let path = format!("{}/subscriptions?filter={}", path(&client), escape(filter));
@@ -70,21 +75,25 @@ pub async fn run(command: ClientsCommand, format: Format) -> Result<(), Failure>
             }
             out::done(format, &out::Removed { removed: filters })
         }
-        ClientsCommand::Kick { api, client: Some(client), keep_session, .. } => {
-            let path = format!("{}?keep_session={keep_session}", path(&client));
-            Api::new(api.api).delete::<()>(&path).await?;
+        ClientsCommand::Kick { api, client: Some(client), keep_session, yes, .. } => {
+            let api = Api::new(api.api);
+            if out::will_prompt(yes)
+                && let Some(question) = kick_question(&api, &client, keep_session).await?
+            {
+                out::confirm(&question, yes)?;
+            }
+            api.delete::<()>(&format!("{}?keep_session={keep_session}", path(&client))).await?;
             let session = if keep_session { "" } else { " and its session ended" };
             out::say(&format!("{} is disconnected{session}", out::printable(&client)));
             out::done(format, &Ended { clients: vec![client], ..Ended::default() })
         }
         ClientsCommand::Kick { api, client: None, filter, keep_session, rate, dry_run, yes } => {
-            if !dry_run {
-                let sessions = if keep_session { "" } else { " and end their sessions" };
-                out::confirm(&format!("disconnect all matching clients{sessions}?"), yes)?;
+            let (api, filter) = (Api::new(api.api), ClientFilter::from(filter));
+            if !dry_run && out::will_prompt(yes) {
+                out::confirm(&bulk_kick_question(&api, filter.clone(), keep_session).await?, yes)?;
             }
-            let request =
-                KickRequest { filter: filter.into(), keep_session, rate_per_s: rate, dry_run, cursor: None };
-            let (ended, result) = kick(&Api::new(api.api), request).await;
+            let request = KickRequest { filter, keep_session, rate_per_s: rate, dry_run, cursor: None };
+            let (ended, result) = kick(&api, request).await;
             // Show who was disconnected, also after a failure.
             if result.is_ok() || !ended.clients.is_empty() {
                 out::show(format, &ended, |ended| {
@@ -150,6 +159,51 @@ fn path_of(filter: &ClientFilter) -> String {
         ("like", filter.like.as_deref()),
     ];
     query("/api/v1/clients", &parameters)
+}
+
+/// The queued messages that a kick discards. A clean session ends with its connection.
+fn discarded_by_kick(client: &ClientInfo, keep_session: bool) -> u64 {
+    if keep_session && client.persistent { 0 } else { client.queued }
+}
+
+/// `None`: the kick only closes a connection.
+async fn kick_question(api: &Api, id: &str, keep_session: bool) -> Result<Option<String>, Failure> {
+    let client: ClientInfo = api.get(&path(id)).await?;
+    let queued = discarded_by_kick(&client, keep_session);
+    if queued == 0 && (keep_session || !client.persistent) {
+        return Ok(None);
+    }
+    let subscriptions =
+        list::<SubscriptionInfo>(api, &format!("{}/subscriptions?", path(id)), 0).await?.items;
+    let warning = shared_queue_warning(subscriptions.iter().map(|s| &s.filter)).unwrap_or_default();
+    Ok(Some(format!(
+        "{warning}End the session of {}, discarding its subscriptions ({}) and queued messages ({queued})?",
+        out::printable(id),
+        client.subscriptions
+    )))
+}
+
+/// Counts one page of the matching clients: there may be millions.
+async fn bulk_kick_question(
+    api: &Api,
+    mut filter: ClientFilter,
+    keep_session: bool,
+) -> Result<String, Failure> {
+    if keep_session {
+        filter.connected.get_or_insert(true);
+    }
+    let page: ClientPage = api.get(&format!("{}&limit={PAGE}", path_of(&filter))).await?;
+    let at_least = if page.next.is_some() || !page.unanswered.is_empty() { "at least " } else { "" };
+    let queued: u64 = page.clients.iter().map(|client| discarded_by_kick(client, keep_session)).sum();
+    let loss = if keep_session {
+        ", discarding the queued messages of clean sessions"
+    } else {
+        " and end their sessions, discarding their queued messages"
+    };
+    Ok(format!(
+        "Disconnect all matching clients ({at_least}{}){loss} ({at_least}{queued})?",
+        page.clients.len()
+    ))
 }
 
 /// Disconnects the clients in batches. Returns those that were disconnected, also after a failure.

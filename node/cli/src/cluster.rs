@@ -90,7 +90,10 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
             warn_of_two_voters(&fetch(&api).await?, &found.name);
             let name = out::printable(&found.name);
             let at_risk = if force { ", even if that loses acknowledged data" } else { "" };
-            out::confirm(&format!("Permanently remove {name} from the cluster{at_risk}?"), yes)?;
+            let question = format!(
+                "Messages that flows buffer on {name} are lost. Permanently remove {name} from the cluster{at_risk}?"
+            );
+            out::confirm(&question, yes)?;
             api.post::<()>("/api/v1/cluster/forget", &ForgetRequest { node, force }).await?;
             out::say(&format!("{name} is no longer a member"));
             out::done(format, &out::Removed { removed: found.name })

@@ -4,7 +4,7 @@ use api::delayed::{DelayedCleared, DelayedInfo};
 
 use super::args::{DelayedCommand, Format};
 use super::client::{Api, escape};
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 use super::listing::{list, query};
 use super::out;
 
@@ -15,17 +15,30 @@ pub async fn run(command: DelayedCommand, format: Format) -> Result<(), Failure>
             let listing = list::<DelayedInfo>(&Api::new(api.api), &path, limit).await?;
             out::show(format, &listing.items, |messages| table(messages))
         }
-        DelayedCommand::Cancel { api, id } => {
-            Api::new(api.api).delete::<()>(&format!("/api/v1/delayed/{}", escape(&id))).await?;
+        DelayedCommand::Cancel { api, id, yes } => {
+            let (api, path) = (Api::new(api.api), format!("/api/v1/delayed/{}", escape(&id)));
+            if out::will_prompt(yes) {
+                api.ensure_exists(&path).await?;
+                out::confirm(&format!("Discard the delayed message {}?", out::printable(&id)), yes)?;
+            }
+            api.delete::<()>(&path).await?;
             out::say(&format!("cancelled the delayed message {}", out::printable(&id)));
             out::done(format, &out::Removed { removed: id })
         }
         DelayedCommand::Clear { api, user, client, filter, yes } => {
-            out::confirm("Cancel all delayed messages that match?", yes)?;
             let selection =
                 [("user", user.as_deref()), ("client", client.as_deref()), ("filter", filter.as_deref())];
-            let cleared: DelayedCleared =
-                Api::new(api.api).delete(&query("/api/v1/delayed", &selection)).await?;
+            let (api, path) = (Api::new(api.api), query("/api/v1/delayed", &selection));
+            if out::will_prompt(yes) {
+                let count = match api.delete(&format!("{path}&dry_run=true")).await {
+                    Ok(DelayedCleared { cancelled }) => format!(" ({cancelled})"),
+                    // An older release rejects the parameter.
+                    Err(failure) if failure.exit == Exit::Usage => String::new(),
+                    Err(failure) => return Err(failure),
+                };
+                out::confirm(&format!("Discard all delayed messages that match{count}?"), yes)?;
+            }
+            let cleared: DelayedCleared = api.delete(&path).await?;
             out::say(&format!("delayed messages cancelled: {}", cleared.cancelled));
             out::done(format, &cleared)
         }

@@ -35,10 +35,20 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
             take_from(&mut definition, origin);
             put(&Api::new(api.api), &name, 0, &definition, format).await
         }
-        FlowCommand::Set { api, name, sql, to, origin, options } => {
+        FlowCommand::Set { api, name, sql, to, origin, options, yes } => {
             let api = Api::new(api.api);
             let (revision, mut definition) = match api.get::<FlowDetails>(&path(&name)).await {
-                Ok(details) => (details.revision, details.definition),
+                Ok(details) => {
+                    let waiting = details.status.map_or(0, |status| status.waiting);
+                    if waiting > 0 && sql.as_ref().is_some_and(|sql| *sql != details.definition.sql) {
+                        let question = format!(
+                            "Change the flow {name}, discarding those of its waiting messages ({waiting}) that the \
+                             new statement does not select?"
+                        );
+                        out::confirm(&question, yes)?;
+                    }
+                    (details.revision, details.definition)
+                }
                 Err(failure) if failure.exit == Exit::NotFound && sql.is_some() && to.is_some() => {
                     (0, Definition::default())
                 }
@@ -48,10 +58,15 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
             take_from(&mut definition, origin);
             put(&api, &name, revision, &definition, format).await
         }
-        FlowCommand::Rm { api, name } => {
+        FlowCommand::Rm { api, name, yes } => {
             let api = Api::new(api.api);
-            // A definition that this release cannot read can still be removed.
-            let status = api.get::<FlowDetails>(&path(&name)).await.ok().and_then(|details| details.status);
+            let details = match api.get::<FlowDetails>(&path(&name)).await {
+                Err(failure) if failure.exit == Exit::NotFound => return Err(failure),
+                // A definition that this release cannot read can still be removed.
+                details => details.ok(),
+            };
+            out::confirm(&removal_question(&name, details.as_ref()), yes)?;
+            let status = details.and_then(|details| details.status);
             api.delete::<()>(&path(&name)).await?;
             if let Some(FlowStatus { waiting, dead_letters, .. }) =
                 status.filter(|s| s.waiting + s.dead_letters > 0)
@@ -81,14 +96,22 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
             }
             out::file(format, "a file of flows", &String::from_utf8_lossy(&text))
         }
-        FlowCommand::Import { api, file, prune, dry_run } => {
-            let text = input::text(&file)?;
-            let path = format!("{FILE}?prune={prune}&dry_run={dry_run}");
-            let imported: FlowsImported =
-                Api::new(api.api).put_text(&path, text).await.map_err(|failure| {
+        FlowCommand::Import { api, file, prune, dry_run, yes } => {
+            let (api, text) = (Api::new(api.api), input::text(&file)?);
+            let import = async |dry_run: bool| {
+                let path = format!("{FILE}?prune={prune}&dry_run={dry_run}");
+                api.put_text::<FlowsImported>(&path, text.clone()).await.map_err(|failure| {
                     let message = failure.message.lines().map(|line| format!("{}: {line}", file.display()));
                     Failure { message: message.collect::<Vec<_>>().join("\n"), ..failure }
-                })?;
+                })
+            };
+            if !dry_run
+                && out::will_prompt(yes)
+                && let Some(question) = import_question(&import(true).await?)
+            {
+                out::confirm(&question, yes)?;
+            }
+            let imported = import(dry_run).await?;
             if imported.discarded > 0 {
                 let verb = if dry_run { "would discard" } else { "discarded" };
                 warn(&[format!(
@@ -103,6 +126,33 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
 
 pub(super) fn path(name: &str) -> String {
     format!("/api/v1/flows/{}", escape(name))
+}
+
+fn removal_question(name: &str, details: Option<&FlowDetails>) -> String {
+    let name = out::printable(name);
+    let Some(FlowDetails { status: Some(status), unanswered, .. }) = details else {
+        return format!("Remove the flow {name}, discarding all its waiting messages and dead letters?");
+    };
+    let at_least = if unanswered.is_empty() { "" } else { "at least " };
+    format!(
+        "Remove the flow {name}, discarding its waiting messages ({at_least}{}) and dead letters ({})?",
+        status.waiting, status.dead_letters
+    )
+}
+
+/// `None`: the import cannot discard anything.
+fn import_question(FlowsImported { removed, discarded, reevaluated, .. }: &FlowsImported) -> Option<String> {
+    let mut losses = Vec::new();
+    if !removed.is_empty() {
+        let names = out::printable(&removed.join(", "));
+        losses.push(format!("removes {names}, discarding waiting messages and dead letters ({discarded})"));
+    }
+    if *reevaluated > 0 {
+        losses.push(format!(
+            "changes statements, discarding those of their waiting messages ({reevaluated}) that they no longer select"
+        ));
+    }
+    (!losses.is_empty()).then(|| format!("The import {}. Continue?", losses.join(", and ")))
 }
 
 /// Changes what is given.

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
+use api::MemberState;
 use api::nodes::{DecommissionRequest, DrainRequest, NodeInfo, NodeList, SELF};
 use serde_json::json;
 use util::env;
@@ -67,9 +68,15 @@ pub async fn run(command: NodeCommand, format: Format) -> Result<(), Failure> {
             };
             warn_of_two_voters(&fetch(&Api::new(api.api.clone())).await?, &info.name);
             let name = out::printable(&info.name);
+            // A node that is up hands its buffers over first.
+            let warning = if info.state == MemberState::Down {
+                format!("Messages that flows buffer on {name} are lost. ")
+            } else {
+                String::new()
+            };
             out::confirm(
                 &format!(
-                    "Permanently remove {name} from the cluster and disconnect its {} clients?",
+                    "{warning}Permanently remove {name} from the cluster and disconnect its {} clients?",
                     info.clients
                 ),
                 yes,

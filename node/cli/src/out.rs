@@ -88,13 +88,18 @@ pub struct Removed<T> {
     pub removed: T,
 }
 
+/// Whether [`confirm`] would prompt. Requests that only serve the prompt depend on this, so that scripts make none.
+pub fn will_prompt(yes: bool) -> bool {
+    use std::io::IsTerminal as _;
+    !yes && io::stdin().is_terminal()
+}
+
 /// Asks before something that cannot be undone. Without a terminal, as in scripts, the answer is yes.
 ///
 /// # Errors
 /// The answer is no.
 pub fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
-    use std::io::IsTerminal as _;
-    if yes || !io::stdin().is_terminal() {
+    if !will_prompt(yes) {
         return Ok(());
     }
     let mut stderr = io::stderr().lock();

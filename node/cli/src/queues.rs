@@ -96,7 +96,9 @@ async fn run_dead(command: DeadCommand, format: Format) -> Result<(), Failure> {
         }
         DeadCommand::Purge { selection: DeadSelection { api, name, id, .. }, yes } => {
             let api = Api::new(api.api);
-            if id.is_none() {
+            if let Some(id) = id {
+                out::confirm(&format!("Discard dead letter {id} of the work queue {name}?"), yes)?;
+            } else {
                 let QueueInfo { dead_letters, .. } = api.get(&path(&name)).await?;
                 out::confirm(
                     &format!("Discard all dead letters ({dead_letters}) of the work queue {name}?"),

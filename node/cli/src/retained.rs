@@ -25,8 +25,13 @@ pub async fn run(command: RetainedCommand, format: Format) -> Result<(), Failure
             }
             out::show(format, &message, |message| describe(message, &payload))
         }
-        RetainedCommand::Rm { api, topic } => {
-            Api::new(api.api).delete::<()>(&path(&topic)).await?;
+        RetainedCommand::Rm { api, topic, yes } => {
+            let api = Api::new(api.api);
+            if out::will_prompt(yes) {
+                api.ensure_exists(&path(&topic)).await?;
+                out::confirm(&format!("Discard the retained message of {}?", out::printable(&topic)), yes)?;
+            }
+            api.delete::<()>(&path(&topic)).await?;
             out::say(&format!("removed the retained message of {}", out::printable(&topic)));
             out::done(format, &out::Removed { removed: topic })
         }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::args::{Format, StreamCommand};
 use super::backup::shown_time;
 use super::client::{Api, escape};
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 use super::listing::{PAGE, ensure_complete, query};
 use super::{out, retained, units};
 
@@ -24,10 +24,17 @@ pub(super) struct StreamDetails {
 
 pub async fn run(command: StreamCommand, format: Format) -> Result<(), Failure> {
     match command {
-        StreamCommand::Add { api, name, filters, max_age, max_bytes, replace } => {
+        StreamCommand::Add { api, name, filters, max_age, max_bytes, replace, yes } => {
             let (api, path) = (Api::new(api.api), path(&name));
             let request =
                 StreamRequest { name: Some(name), filters, max_age_ms: max_age.0, max_bytes: max_bytes.0 };
+            if replace && out::will_prompt(yes) {
+                match api.get(&path).await {
+                    Err(failure) if failure.exit == Exit::NotFound => {}
+                    old => retention_question(&old?, &request)
+                        .map_or(Ok(()), |question| out::confirm(&question, yes))?,
+                }
+            }
             let stream: StreamInfo =
                 if replace { api.put(&path, &request).await? } else { api.post(STREAMS, &request).await? };
             let (name, filters) = (&stream.name, out::printable(&stream.filters.join(", ")));
@@ -76,6 +83,26 @@ fn path(name: &str) -> String {
 async fn confirm(api: &Api, name: &str, action: &str, yes: bool) -> Result<(), Failure> {
     let StreamInfo { name, messages, .. } = api.get(&path(name)).await?;
     out::confirm(&format!("{action} the stream {name}, discarding its messages ({messages})?"), yes)
+}
+
+/// `None`: the new retention keeps all that the old one does of the stored messages.
+fn retention_question(old: &StreamInfo, new: &StreamRequest) -> Option<String> {
+    let lowered = |new: Option<u64>, old: Option<u64>| new.filter(|new| old.is_none_or(|old| *new < old));
+    // The age may not be known yet.
+    let is_too_old = |max: &u64| old.messages > 0 && old.oldest_age_ms.is_none_or(|age| age >= *max);
+    let by_age = lowered(new.max_age_ms, old.max_age_ms).filter(is_too_old);
+    let by_size = lowered(new.max_bytes, old.max_bytes).filter(|max| old.bytes > *max);
+    let by_age = by_age.map(|max| format!("older than {}", units::duration(max)));
+    let by_size = by_size.map(|max| format!("beyond the newest {} of {} bytes", max, old.bytes));
+    let losses: Vec<String> = by_age.into_iter().chain(by_size).collect();
+    (!losses.is_empty()).then(|| {
+        format!(
+            "Lower the retention of the stream {}, discarding those of its messages ({}) that are {}?",
+            old.name,
+            old.messages,
+            losses.join(" or ")
+        )
+    })
 }
 
 /// Prints each page as it arrives: a stream may be larger than memory.
@@ -173,6 +200,19 @@ mod tests {
         let Command::Stream(StreamCommand::Add { max_age, max_bytes, .. }) = cli.command else { panic!() };
         let config = StreamConfig::new(Vec::new());
         assert_eq!((max_age.0, max_bytes.0), (config.max_age_ms, config.max_bytes));
+    }
+
+    #[test]
+    fn only_a_retention_that_cuts_stored_messages_needs_confirmation() {
+        let old = StreamInfo { messages: 3, bytes: 90, oldest_age_ms: Some(5_000), ..StreamInfo::default() };
+        let asks = |old: &StreamInfo, max_age_ms, max_bytes| {
+            let new = StreamRequest { name: None, filters: Vec::new(), max_age_ms, max_bytes };
+            retention_question(old, &new).is_some()
+        };
+        assert!(asks(&old, Some(4_000), None) && asks(&old, None, Some(89)));
+        assert!(!asks(&old, None, None) && !asks(&old, Some(6_000), Some(90)));
+        assert!(asks(&StreamInfo { oldest_age_ms: None, ..old.clone() }, Some(6_000), None));
+        assert!(!asks(&StreamInfo { max_age_ms: Some(4_000), ..old }, Some(4_000), None), "unchanged");
     }
 
     #[test]

@@ -19,6 +19,16 @@ impl TopicArgs {
     }
 }
 
+/// What removing these subscriptions may discard, as the start of a prompt. Only a shared subscription loses its queue
+/// by an unsubscribe, so this is `None` without one.
+pub(super) fn shared_queue_warning<'a>(filters: impl IntoIterator<Item = &'a String>) -> Option<String> {
+    let shared = filters.into_iter().filter(|filter| ::mqtt::topic::parse_share(filter).is_some());
+    let shared: Vec<String> = shared.map(|filter| out::printable(filter)).collect();
+    (!shared.is_empty()).then(|| {
+        format!("Messages queued for {} are discarded if no other member remains. ", shared.join(", "))
+    })
+}
+
 pub async fn run_subs(SubsCommand::Ls(args): SubsCommand, format: Format) -> Result<(), Failure> {
     let of = [("client", args.client.as_deref()), ("node", args.node.as_deref())];
     let path = query("/api/v1/subscriptions", &[&of[..], &args.topics.parameters()].concat());

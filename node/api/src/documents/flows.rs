@@ -125,4 +125,7 @@ pub struct FlowsImported {
     /// Number of queued messages and dead letters discarded with the removed flows.
     #[serde(default)]
     pub discarded: u64,
+    /// Number of queued messages of flows whose statement changes. The new statement may filter them out.
+    #[serde(default)]
+    pub reevaluated: u64,
 }

@@ -114,6 +114,9 @@ pub struct Selection {
     client: Option<String>,
     /// Only messages for topics that this filter matches.
     filter: Option<String>,
+    /// Count the matching messages without cancelling them.
+    #[serde(default)]
+    dry_run: bool,
 }
 
 impl Selection {
@@ -152,7 +155,11 @@ pub async fn clear(
 ) -> Reply<DelayedCleared> {
     selection.check(levels_max(&node))?;
     run_to_completion(async move {
-        audit::noted(&caller.name, "delayed_cleared", &selection, cancel_all(&node, &selection).await)
+        let cleared = cancel_all(&node, &selection).await;
+        if selection.dry_run {
+            return cleared;
+        }
+        audit::noted(&caller.name, "delayed_cleared", &selection, cleared)
     })
     .await
 }
@@ -174,7 +181,11 @@ async fn cancel_all(node: &Node, selection: &Selection) -> Result<DelayedCleared
         after = Some((last.due_ms, *id));
         let selected = batch.iter().filter(|(_, delayed)| selection.matches(delayed));
         let ids: Vec<DelayedId> = selected.map(|(id, _)| *id).collect();
-        cancelled += wait_committed(try_join_all(ids.into_iter().map(cancel))).await?.iter().sum::<u64>();
+        cancelled += if selection.dry_run {
+            ids.len() as u64
+        } else {
+            wait_committed(try_join_all(ids.into_iter().map(cancel))).await?.iter().sum::<u64>()
+        };
         tokio::task::yield_now().await;
     }
 }

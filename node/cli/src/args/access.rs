@@ -30,6 +30,9 @@ pub enum GroupsCommand {
         /// Topic filters, each with its options: qos=0|1|2, no_local, retain_as_published, retain_handling=0|1|2.
         #[arg(value_name = "FILTER [OPTION]…")]
         subscriptions: Vec<String>,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
     /// Remove a group and unsubscribe its members' clients.
     Rm {
@@ -37,6 +40,9 @@ pub enum GroupsCommand {
         api: ApiArgs,
         /// The group name.
         group: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
     /// Add users to a group.
     Join {
@@ -57,6 +63,9 @@ pub enum GroupsCommand {
         /// Usernames.
         #[arg(required = true, value_name = "USER")]
         users: Vec<String>,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
 }
 

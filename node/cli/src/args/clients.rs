@@ -65,6 +65,9 @@ pub enum ClientsCommand {
         /// Topic filters.
         #[arg(required = true, value_name = "FILTER")]
         filters: Vec<String>,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
     /// Disconnect one client or all matching clients, and end their sessions.
     #[command(after_long_help = "Examples:\n  \

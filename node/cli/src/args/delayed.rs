@@ -21,6 +21,9 @@ pub enum DelayedCommand {
         api: ApiArgs,
         /// Message ID, from `rookery delayed ls`.
         id: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
     /// Cancel the delayed messages that match all given conditions: user, client and topic filter.
     #[command(

@@ -60,6 +60,9 @@ pub enum FlowCommand {
         origin: FlowOrigin,
         #[command(flatten)]
         options: FlowOptions,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
     /// Remove a flow and discard its buffered messages.
     Rm {
@@ -67,6 +70,9 @@ pub enum FlowCommand {
         api: ApiArgs,
         /// Flow name.
         name: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
     /// Dry-run a flow on sample messages: print its rows and what it would send.
     ///
@@ -131,6 +137,9 @@ pub enum FlowCommand {
         /// Show the changes without applying them.
         #[arg(long)]
         dry_run: bool,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
 }
 

@@ -37,5 +37,8 @@ pub enum RetainedCommand {
         api: ApiArgs,
         /// The topic.
         topic: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
 }

@@ -30,6 +30,9 @@ pub enum StreamCommand {
         /// within the new retention are kept.
         #[arg(long)]
         replace: bool,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
     /// List streams.
     Ls(ApiArgs),

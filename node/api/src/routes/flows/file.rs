@@ -93,11 +93,17 @@ pub async fn import(
         for (name, (definition, _)) in &changed {
             source_backlog::check(&node, name, definition).await?;
         }
+        let has_new_statement = |name: &str, new: &Definition| {
+            before.get(name).is_some_and(|old| !read(name, &old.text).is_ok_and(|old| old.sql == new.sql))
+        };
+        let rewritten = changed.iter().filter(|(name, (definition, _))| has_new_statement(name, definition));
+        let rewritten: Vec<String> = rewritten.map(|(name, _)| name.clone()).collect();
         let imported = FlowsImported {
             set: changed.iter().map(|(name, _)| name.clone()).collect(),
             unchanged: (count - changed.len()) as u64,
             removed: removed.clone(),
-            discarded: held_by(&node, &removed).await?,
+            discarded: total(&node, &removed, |status| status.waiting + status.dead_letters).await?,
+            reevaluated: total(&node, &rewritten, |status| status.waiting).await?,
         };
         if dry_run {
             return Ok(imported);
@@ -133,12 +139,12 @@ pub async fn import(
     .await
 }
 
-/// The waiting messages and dead letters of these flows.
-async fn held_by(node: &Arc<Node>, flows: &[String]) -> Result<u64, ApiError> {
+/// Sums `count` over the buffers and queues of these flows.
+async fn total(node: &Arc<Node>, flows: &[String], count: fn(FlowStatus) -> u64) -> Result<u64, ApiError> {
     let Counters { nodes, .. } = Counters::of(node, &*member_of(node)?, flows.to_vec()).await;
     let on_nodes = nodes.into_iter().flat_map(|(_, statuses)| statuses).flatten();
     let in_cluster = flows.iter().map(|flow| node.flows().with_queue(flow, FlowStatus::default()));
-    Ok(on_nodes.chain(in_cluster).map(|status| status.waiting + status.dead_letters).sum())
+    Ok(on_nodes.chain(in_cluster).map(count).sum())
 }
 
 fn of_flow(name: &str, error: &ApiError) -> ApiError {

@@ -101,7 +101,10 @@ async fn a_file_is_imported_as_a_whole() {
     let flow = |name: &str, to: &str| format!("[{name}]\nsql = 'SELECT * FROM \"s/+\"'\nto = '{to}'\n");
     let (a, b) = (flow("a", "topic:x"), flow("b", "topic:y"));
     let changes = |set: &[&str], unchanged: u64, removed: &[&str]| {
-        (200, json!({ "set": set, "unchanged": unchanged, "removed": removed, "discarded": 0 }))
+        (
+            200,
+            json!({ "set": set, "unchanged": unchanged, "removed": removed, "discarded": 0, "reevaluated": 0 }),
+        )
     };
     assert_eq!(import("?dry_run=true", &a).await, changes(&["a"], 0, &[]));
     assert_eq!(import("", &(a.clone() + &b)).await, changes(&["a", "b"], 0, &[]));
