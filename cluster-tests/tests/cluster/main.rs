@@ -46,6 +46,7 @@ mod growth;
 mod harness;
 mod identities;
 mod import;
+mod join_capacity;
 mod limits;
 mod listeners;
 mod listings;

@@ -6,6 +6,7 @@
 mod access;
 mod allocator;
 pub mod backup;
+mod capacity;
 mod client_id_conflicts;
 mod configuration;
 mod descriptors;

@@ -198,7 +198,7 @@ impl Member {
         let sink = Arc::new(broker::FromPeers(self.broker.clone()));
         let forward = self.forwarder.service(sink, self.lease.applied_watch()).into_server();
         let lease = self.lease_service.clone().into_server();
-        raft::routes(&self.raft, &self.verifier)
+        raft::routes(&self.raft, &self.verifier, crate::capacity::checker(&self.broker, self.id()))
             .add_service(self.for_members(forward))
             .add_service(self.for_members(lease))
             .add_service(self.for_members(peer::repair_server(self.broker.backlogs.store().clone())))

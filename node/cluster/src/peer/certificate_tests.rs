@@ -35,7 +35,11 @@ impl Server {
         let channels = Channels::new(me.clone(), Connector::new(&me.keyring), Handle::current());
         let keys = InterceptedService::new(keys_server(me.keyring.clone()), Verifier::new(channels));
         let admit: Admit = Arc::new(|joiner| Box::pin(async move { Ok(vec![joiner]) }));
-        let routes = Routes::new(keys).add_service(membership_server(me.clone(), admit));
+        let routes = Routes::new(keys).add_service(membership_server(
+            me.clone(),
+            super::testing::any_capacity(),
+            admit,
+        ));
         let incoming = incoming(listener, me.keyring.clone());
         env::spawn(async move { serve(routes, incoming, std::future::pending()).await });
         Self { me, at }
@@ -94,7 +98,7 @@ async fn a_node_without_a_certificate_can_only_join() {
     // The service for joining nodes answers on the same connection, even if it refuses.
     let error = MembershipClient::new(stranger).join(pb::JoinRequest::default()).await.expect_err("no token");
     assert_ne!(error.code(), Code::Unauthenticated, "{error:?}");
-    join(&token, &joining_node(), &Handle::current()).await.expect("joined");
+    join(&token, &joining_node(), None, &Handle::current()).await.expect("joined");
 }
 
 #[tokio::test]
@@ -149,7 +153,7 @@ async fn unencrypted_connections_are_closed() {
 async fn a_joining_node_trusts_only_the_ca_in_its_token() {
     let server = Server::start(identity(1, "a:1")).await;
     let token = server.token(other().fingerprint());
-    let error = join(&token, &joining_node(), &Handle::current()).await.expect_err("another CA");
+    let error = join(&token, &joining_node(), None, &Handle::current()).await.expect_err("another CA");
     assert_eq!(error, JoinError::NotAMember(server.at.clone()));
 }
 

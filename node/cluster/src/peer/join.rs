@@ -42,6 +42,9 @@ pub(super) const REFUSAL_LOG_INTERVAL_MS: u64 = 10_000;
 /// Adds a joining node to the cluster, and returns the members.
 pub type Admit = Arc<dyn Fn(Member) -> BoxFuture<'static, Result<Vec<Member>, NotAdmitted>> + Send + Sync>;
 
+/// Checks that a joining node with this capacity for stored messages, in bytes, can hold the cluster's backlog.
+pub type CheckCapacity = Arc<dyn Fn(u64) -> BoxFuture<'static, Result<(), NotAdmitted>> + Send + Sync>;
+
 /// Why a joining node with a valid token was not admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotAdmitted {
@@ -49,6 +52,15 @@ pub enum NotAdmitted {
     Unavailable(String),
     /// The joining node cannot become a member as it is.
     Unfit(String),
+}
+
+impl From<NotAdmitted> for Status {
+    fn from(why: NotAdmitted) -> Self {
+        match why {
+            NotAdmitted::Unavailable(why) => Self::unavailable(why),
+            NotAdmitted::Unfit(why) => Self::failed_precondition(why),
+        }
+    }
 }
 
 /// What a joining node gets.
@@ -81,16 +93,22 @@ pub enum JoinError {
 }
 
 /// Asks the members that the token names, one after the other, to admit `me`. May be repeated.
+/// `capacity_bytes` is this node's capacity for stored messages; `None` skips the check, for a node that has them already.
 ///
 /// # Errors
 /// See [`JoinError`].
-pub async fn join(token: &JoinToken, me: &Member, runtime: &Handle) -> Result<Joined, JoinError> {
+pub async fn join(
+    token: &JoinToken,
+    me: &Member,
+    capacity_bytes: Option<u64>,
+    runtime: &Handle,
+) -> Result<Joined, JoinError> {
     if token.expires_s <= env::wall_ms() / 1000 {
         return Err(JoinError::Expired);
     }
     let mut unreachable = Vec::new();
     for seed in &token.seeds {
-        match ask(token, me, runtime, seed).await {
+        match ask(token, me, capacity_bytes, runtime, seed).await {
             Err(JoinError::Unreachable(why)) => unreachable.push(format!("{seed}: {why}")),
             result => return result,
         }
@@ -101,7 +119,13 @@ pub async fn join(token: &JoinToken, me: &Member, runtime: &Handle) -> Result<Jo
     Err(JoinError::Unreachable(unreachable.join("; ")))
 }
 
-async fn ask(token: &JoinToken, me: &Member, runtime: &Handle, seed: &str) -> Result<Joined, JoinError> {
+async fn ask(
+    token: &JoinToken,
+    me: &Member,
+    capacity_bytes: Option<u64>,
+    runtime: &Handle,
+    seed: &str,
+) -> Result<Joined, JoinError> {
     let dialled = {
         let (token, seed) = (token.clone(), seed.to_owned());
         env::spawn_on(runtime, async move { dial(&token, &seed).await }).await
@@ -119,6 +143,7 @@ async fn ask(token: &JoinToken, me: &Member, runtime: &Handle, seed: &str) -> Re
         nonce: nonce.to_vec().into(),
         joiner: Some(me.clone().into()),
         proof: bytes::Bytes::new(),
+        capacity_bytes,
     };
     request.proof = hmac::sign(&key, &request_bytes(&request)).as_ref().to_vec().into();
     let mut client = MembershipClient::new(channel);
@@ -174,13 +199,18 @@ pub(super) async fn speak_over(
 }
 
 /// The member's side, mounted without [`super::Verifier`].
-pub fn membership_server(member: Identity, admit: Admit) -> MembershipServer<JoinService> {
-    let service = JoinService { member, admit, log: RateLimit::new(REFUSAL_LOG_INTERVAL_MS) };
+pub fn membership_server(
+    member: Identity,
+    check_capacity: CheckCapacity,
+    admit: Admit,
+) -> MembershipServer<JoinService> {
+    let service = JoinService { member, check_capacity, admit, log: RateLimit::new(REFUSAL_LOG_INTERVAL_MS) };
     MembershipServer::new(service).max_decoding_message_size(MAX_REQUEST)
 }
 
 pub struct JoinService {
     member: Identity,
+    check_capacity: CheckCapacity,
     admit: Admit,
     log: RateLimit,
 }
@@ -239,11 +269,11 @@ impl Membership for JoinService {
                 warn!(%from, suppressed, "rejected a join request: {}", status.message());
             }
         })?;
+        if let Some(capacity_bytes) = request.capacity_bytes {
+            (self.check_capacity)(capacity_bytes).await?;
+        }
         info!("node {:016x} ({}) at {} is joining with a token", joiner.node, joiner.name, joiner.peer_addr);
-        let members = (self.admit)(joiner).await.map_err(|why| match why {
-            NotAdmitted::Unavailable(why) => Status::unavailable(why),
-            NotAdmitted::Unfit(why) => Status::failed_precondition(why),
-        })?;
+        let members = (self.admit)(joiner).await?;
         let mut nonce = [0; NONCE_LEN];
         fill_random(&mut nonce).map_err(|e| Status::internal(e.to_string()))?;
         let mut sealed = self.member.keyring.grant().encode();

@@ -50,6 +50,8 @@ pub struct Sought {
     pub seeker: Member,
     /// The nodes that may found the cluster, as configured on the seeker: HOST:PORT, in order.
     pub seeds: Vec<String>,
+    /// The seeker's capacity for stored messages. Older releases do not send it.
+    pub capacity_bytes: Option<u64>,
 }
 
 /// Answers nodes that have the join secret.
@@ -100,6 +102,7 @@ pub async fn seek(secret: &JoinSecret, asked: &Sought, seed: &str) -> Result<(No
         seeker: Some(asked.seeker.clone().into()),
         seeds: asked.seeds.clone(),
         proof: bytes::Bytes::new(),
+        capacity_bytes: asked.capacity_bytes,
     };
     request.proof = hmac::sign(secret.key(), &request_bytes(&binding, &request)).as_ref().to_vec().into();
     let mut client = FormationClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
@@ -152,7 +155,7 @@ impl SeekService {
         });
         let seeker =
             seeker.ok_or_else(|| Status::invalid_argument("the discovery request has no node identity"))?;
-        Ok(Sought { seeker, seeds: request.seeds.clone() })
+        Ok(Sought { seeker, seeds: request.seeds.clone(), capacity_bytes: request.capacity_bytes })
     }
 }
 

@@ -203,3 +203,8 @@ impl Network {
         server::builder()
     }
 }
+
+/// Admits a joining node whatever its capacity.
+pub fn any_capacity() -> super::CheckCapacity {
+    std::sync::Arc::new(|_| Box::pin(async { Ok(()) }))
+}

@@ -25,12 +25,12 @@ use super::transfer::{Damaged, Sink};
 use super::types::{Packed, SnapshotData, TypeConfig};
 use super::wire::{self, Malformed};
 use crate::peer::{
-    Admit, Caller, CallerRun, MAX_MESSAGE_BYTES, Member, NotAdmitted, PeerId, Verifier, caller_address,
-    keys_server, membership_server,
+    Admit, Caller, CallerRun, CheckCapacity, MAX_MESSAGE_BYTES, Member, NotAdmitted, PeerId, Verifier,
+    caller_address, keys_server, membership_server,
 };
 
 /// The Raft routes, for members only, and the route for joining. Others may be added.
-pub fn routes(node: &Node, verifier: &Verifier) -> Routes {
+pub fn routes(node: &Node, verifier: &Verifier, check_capacity: CheckCapacity) -> Routes {
     let removed = node.clone_weak();
     verifier.refuse_removed(std::sync::Arc::new(move |id| {
         removed.get().is_some_and(|node| node.membership().is_removed(id))
@@ -39,7 +39,7 @@ pub fn routes(node: &Node, verifier: &Verifier) -> Routes {
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let keys = keys_server(node.channels().identity().keyring.clone());
-    let joining = membership_server(node.channels().identity().clone(), admit(node));
+    let joining = membership_server(node.channels().identity().clone(), check_capacity, admit(node));
     Routes::new(InterceptedService::new(server, verifier.clone()))
         .add_service(InterceptedService::new(keys, verifier.clone()))
         .add_service(joining)

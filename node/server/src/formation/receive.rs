@@ -3,24 +3,30 @@
 use std::sync::{Arc, Weak};
 
 use broker::audit;
-use cluster::peer::{self, Found, Receive};
+use cluster::peer::{self, Found, NotAdmitted, Receive, Sought};
 use cluster::raft::{Change, is_missing, name_is_taken};
 use tracing::info;
 
 use super::super::member::Member;
+use crate::capacity;
 
 /// Validity of the new node's token, seconds. It is used at once, but the clocks of the two nodes may differ.
 const TOKEN_TTL_S: u64 = 86_400;
 
 pub(in super::super) fn receive(member: &Arc<Member>) -> Receive {
     let member = Arc::downgrade(member);
-    Arc::new(move |sought| Box::pin(answer(member.clone(), sought.seeker)))
+    Arc::new(move |sought| Box::pin(answer(member.clone(), sought)))
 }
 
-async fn answer(member: Weak<Member>, joining: peer::Member) -> Found {
+async fn answer(member: Weak<Member>, sought: Sought) -> Found {
     let Some(member) = member.upgrade() else { return Found::Refused("is stopping".to_owned()) };
     let admitted = async {
-        make_room(&member, &joining).await?;
+        // The join checks this too, but by then the member with the same name would have been removed.
+        if let Some(capacity_bytes) = sought.capacity_bytes {
+            let checked = capacity::check(&member.broker, member.id(), capacity_bytes).await;
+            checked.map_err(|(NotAdmitted::Unavailable(why) | NotAdmitted::Unfit(why))| why)?;
+        }
+        make_room(&member, &sought.seeker).await?;
         member.join_token(TOKEN_TTL_S).map_err(|error| error.to_string())
     };
     match admitted.await {

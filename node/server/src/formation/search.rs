@@ -39,7 +39,7 @@ pub(crate) async fn start_search(node: &Arc<Node>) -> Result<(), StartError> {
 /// # Errors
 /// The join secret cannot be read.
 pub async fn why_not_restore(node: &Arc<Node>) -> Result<Option<String>, StartError> {
-    Ok(match Search::new(node).await?.ask_seeds().await {
+    Ok(match Search::new(node).await?.ask_seeds().await? {
         Step::Found => None,
         Step::Join(_) => Some("joining the existing cluster of a seed".to_owned()),
         Step::Wait(why) => Some(why),
@@ -93,7 +93,7 @@ impl Search {
             };
             answering?;
         }
-        match self.ask_seeds().await {
+        match self.ask_seeds().await? {
             Step::Join(token) => Bootstrap::lock(&self.node).await?.join(&token).await.map(|()| None),
             Step::Found if self.node.config().cluster.wait_for_restore => {
                 Ok(Some("waiting for `rookery cluster init --restore` (cluster.wait_for_restore)".to_owned()))
@@ -103,10 +103,11 @@ impl Search {
         }
     }
 
-    async fn ask_seeds(&self) -> Step {
+    async fn ask_seeds(&self) -> Result<Step, StartError> {
         let me = self.node.as_peer();
         let seeds = seeds(&self.node);
-        let asked = Sought { seeker: me.clone(), seeds: seeds.clone() };
+        let capacity_bytes = Some(self.node.capacity_bytes().await?);
+        let asked = Sought { seeker: me.clone(), seeds: seeds.clone(), capacity_bytes };
         let answers = seeds.iter().map(|seed| {
             let (secret, asked, seed) = (self.secret.clone(), asked.clone(), seed.clone());
             let asking = env::spawn_on(self.node.runtime(), async move {
@@ -117,7 +118,11 @@ impl Search {
         });
         let answers: Vec<_> = futures::future::join_all(answers).await.into_iter().flatten().collect();
         debug!(?answers, "queried the seeds");
-        step::next(&answers, seeds.first() == Some(&me.peer_addr), self.node.config().cluster.expect as usize)
+        Ok(step::next(
+            &answers,
+            seeds.first() == Some(&me.peer_addr),
+            self.node.config().cluster.expect as usize,
+        ))
     }
 
     /// While this node searches for a cluster, its peer port answers only other nodes that search. Its certificate is

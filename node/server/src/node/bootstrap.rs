@@ -13,7 +13,7 @@ use super::alone::Replacement;
 use crate::error::StartError;
 use crate::member::Member;
 use crate::restore::BackupStream;
-use crate::{formation, founding, restore, shown};
+use crate::{capacity, formation, founding, restore, shown};
 
 /// Pause between attempts to join through the configured seeds.
 const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,6 +80,16 @@ fn saved_keyring(node: &Node, cluster: ClusterId) -> Result<Keyring, StartError>
     let saved = node.identity.keys().map_or_else(Vec::new, |keys| keys.0);
     let damaged = |why| StartError::Keys { path: shown(&node.dir.keys()), why };
     Keyring::load(cluster, node.id(), &saved, founding::saving(&node.identity)).map_err(damaged)
+}
+
+impl Node {
+    /// The capacity for stored messages that this node reports when it joins a cluster.
+    pub(crate) async fn capacity_bytes(&self) -> Result<u64, StartError> {
+        let (dir, configured_bytes) = (self.dir.clone(), self.config().limits.max_backlog_bytes);
+        env::blocking(move || capacity::measure(dir.root(), configured_bytes))
+            .await
+            .map_err(StartError::Runtime)
+    }
 }
 
 /// One attempt to form or join a cluster. No other attempt runs while this exists.
@@ -168,8 +178,10 @@ impl<'a> Bootstrap<'a> {
                 )));
             }
         }
+        let capacity_bytes = self.node.capacity_bytes().await?;
         self.node.formation.stop_answering().await;
-        let joined = peer::join(token, &self.node.as_peer(), &self.node.runtime).await?;
+        let joined =
+            peer::join(token, &self.node.as_peer(), Some(capacity_bytes), &self.node.runtime).await?;
         self.begin_with(None).await?;
         let (identity, grant) = (self.node.identity.clone(), joined.grant);
         let keyring = env::blocking(move || founding::enter(&identity, joined.cluster, grant)).await?;
@@ -191,7 +203,7 @@ impl<'a> Bootstrap<'a> {
         if keyring.authority(token.ca).is_some() {
             return Ok(());
         }
-        let joined = peer::join(token, &self.node.as_peer(), &self.node.runtime).await?;
+        let joined = peer::join(token, &self.node.as_peer(), None, &self.node.runtime).await?;
         let replaced = keyring.clone();
         env::blocking(move || replaced.replace(joined.grant)).await?;
         keyring.renew_connections().await;

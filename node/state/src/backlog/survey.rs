@@ -170,6 +170,33 @@ impl FrozenBacklogs {
         }
     }
 
+    /// Approximate size of the needed records on disk, in bytes. A record counts once for each feed that needs it.
+    pub fn needed_bytes(&self) -> u64 {
+        let (mut entered, mut spans) = (BTreeMap::new(), Vec::new());
+        for (.., queue) in self.queues() {
+            for body in queue.bodies() {
+                if let Body::Stored { address, .. } = body {
+                    entered.insert(*address, Size::of(body.size_bytes()).on_disk());
+                }
+            }
+            let of_queue = queue.cursors().into_iter().flat_map(|cursors| cursors.spans(&self.feeds));
+            spans.extend(of_queue.map(|span| (span.feed, span.next.on_disk(), span.end.on_disk())));
+        }
+        spans.sort_unstable();
+        let mut bytes: u64 = entered.values().sum();
+        for feed in spans.chunk_by(|a, b| a.0 == b.0) {
+            // The spans of a feed overlap.
+            let mut counted_to = 0;
+            for &(_, start, end) in feed {
+                bytes += end.saturating_sub(start.max(counted_to));
+                counted_to = counted_to.max(end);
+            }
+        }
+        let streams = self.streams.iter().map(|(_, stream)| stream.size());
+        let queues = self.work_queues.iter().map(|(_, queue)| queue.size() + queue.dead.size());
+        bytes + streams.chain(queues).map(Size::on_disk).sum::<u64>()
+    }
+
     /// The consumers with stored messages whose whole queue exceeds `limit`.
     pub fn larger_than(&self, limit: Size) -> Vec<ConsumerId> {
         let is_larger = |queue: &Queue| {

@@ -106,7 +106,7 @@ async fn nodes_join_with_a_token_and_become_voters() {
 
     let second = TestNode::start(2, NodeConfig::default()).await;
     let good: JoinToken = token(in_an_hour, &["127.0.0.1:1", seed]).to_string().parse().expect("a token");
-    let joined = peer::join(&good, &second.member, &runtime).await.expect("joined");
+    let joined = peer::join(&good, &second.member, None, &runtime).await.expect("joined");
     assert_eq!((joined.cluster, joined.grant.authority), (me.cluster, authority()));
     assert_eq!(joined.members.iter().map(|m| m.node).collect::<Vec<_>>(), [1, 2]);
     second.up().await;
@@ -114,33 +114,33 @@ async fn nodes_join_with_a_token_and_become_voters() {
     // Through a member that does not lead, twice.
     let third = TestNode::start(3, NodeConfig::default()).await;
     let via_second = token(in_an_hour, &[second.member.peer_addr.as_str()]);
-    peer::join(&via_second, &third.member, &runtime).await.expect("joined");
-    peer::join(&via_second, &third.member, &runtime).await.expect("joined before");
+    peer::join(&via_second, &third.member, None, &runtime).await.expect("joined");
+    peer::join(&via_second, &third.member, None, &runtime).await.expect("joined before");
     third.up().await;
     until("three voters", || first.node.status().voters.len() == 3).await;
     third.tick(1).await;
 
     let late = Member { node: 4, name: "late".into(), peer_addr: "127.0.0.1:2".into() };
-    let refused = peer::join(&token(1, &[seed]), &late, &runtime).await.expect_err("refused");
+    let refused = peer::join(&token(1, &[seed]), &late, None, &runtime).await.expect_err("refused");
     assert_eq!(refused, JoinError::Expired);
     let mut prolonged = token(1, &[seed]);
     prolonged.expires_s = in_an_hour;
-    let refused = peer::join(&prolonged, &late, &runtime).await.expect_err("refused");
+    let refused = peer::join(&prolonged, &late, None, &runtime).await.expect_err("refused");
     assert!(matches!(&refused, JoinError::Refused(why) if why.contains("token is invalid")), "{refused}");
     // A token made by somebody else names another CA. With the right CA, its key is still wrong.
     let strangers = identity_by(Authority::generate(CLUSTER).expect("randomness"), 8, "x:1");
     let mut forged = JoinToken::issue(&strangers, in_an_hour, vec![seed.to_owned()]).expect("randomness");
-    let refused = peer::join(&forged, &late, &runtime).await.expect_err("refused");
+    let refused = peer::join(&forged, &late, None, &runtime).await.expect_err("refused");
     assert!(matches!(&refused, JoinError::NotAMember(who) if who == seed), "{refused}");
     forged.ca = token(1, &[]).ca;
-    let refused = peer::join(&forged, &late, &runtime).await.expect_err("refused");
+    let refused = peer::join(&forged, &late, None, &runtime).await.expect_err("refused");
     assert!(matches!(&refused, JoinError::Refused(why) if why.contains("token is invalid")), "{refused}");
     let mut foreign = forged.clone();
     foreign.cluster = ClusterId([1; 16]);
-    let refused = peer::join(&foreign, &late, &runtime).await.expect_err("refused");
+    let refused = peer::join(&foreign, &late, None, &runtime).await.expect_err("refused");
     assert!(matches!(&refused, JoinError::NotAMember(who) if who == seed), "{refused}");
     let nowhere = token(in_an_hour, &["127.0.0.1:1"]);
-    let refused = peer::join(&nowhere, &late, &runtime).await.expect_err("refused");
+    let refused = peer::join(&nowhere, &late, None, &runtime).await.expect_err("refused");
     assert!(matches!(refused, JoinError::Unreachable(_)), "{refused}");
     assert!(!first.node.status().is_member(4));
 }

@@ -147,7 +147,7 @@ impl TestNode {
             .await
             .expect("starts");
         let verifier = Verifier::new(channels);
-        let routes = routes(&node, &verifier);
+        let routes = routes(&node, &verifier, peer::testing::any_capacity());
         let incoming = peer::incoming(listener, keyring);
         handle.spawn(async move { peer::serve(routes, incoming, std::future::pending()).await });
         let name = format!("n{id}");

@@ -1,0 +1,87 @@
+//! Refuses a joining node that cannot hold the cluster's backlog. Every node stores all messages, so its disk budget
+//! would apply to the whole cluster, which would drop messages or refuse publishes until the backlog fits.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker::Broker;
+use cluster::peer::{CheckCapacity, NotAdmitted};
+use rustix::fs::statvfs;
+use state::NodeId;
+use util::env;
+
+use crate::disk::backlog_budget;
+
+/// How long a member that has just joined may take to receive the cluster's state.
+const STATE_TIMEOUT: Duration = Duration::from_secs(5);
+const MIB: u64 = 1 << 20;
+
+/// The capacity for stored messages of a node that has none yet, in bytes. A budget may exceed the free space. Blocks.
+pub(crate) fn measure(dir: &Path, configured_bytes: u64) -> io::Result<u64> {
+    let volume = statvfs(dir)?;
+    Ok(backlog_budget(dir, configured_bytes, 0)?.min(volume.f_bavail.saturating_mul(volume.f_frsize)))
+}
+
+/// [`check`], for the join service.
+pub(crate) fn checker(broker: &Arc<Broker>, me: NodeId) -> CheckCapacity {
+    let broker = broker.clone();
+    Arc::new(move |capacity_bytes| {
+        let broker = broker.clone();
+        Box::pin(async move { check(&broker, me, capacity_bytes).await })
+    })
+}
+
+/// On the member `me`: checks the capacity of a joining node.
+pub(crate) async fn check(broker: &Broker, me: NodeId, capacity_bytes: u64) -> Result<(), NotAdmitted> {
+    let has_state = broker.state().cluster().node(me).is_some();
+    if !has_state && tokio::time::timeout(STATE_TIMEOUT, broker.node.epoch_begun()).await.is_err() {
+        let why = "the member has not replicated the cluster's state yet";
+        return Err(NotAdmitted::Unavailable(why.to_owned()));
+    }
+    broker.node.log.catch_up().await;
+    let stats = broker.backlogs.stats();
+    // There are two upper bounds. The store includes garbage, and is no bound while it lacks records.
+    let store_bytes = if stats.missing == 0 { stats.bytes } else { u64::MAX };
+    if fits(capacity_bytes, store_bytes, stats.budget_bytes) {
+        return Ok(());
+    }
+    // The state counts a record once for each feed that has it.
+    let frozen = broker.state().freeze_backlogs();
+    let backlog_bytes = env::blocking(move || frozen.needed_bytes()).await.min(store_bytes);
+    if fits(capacity_bytes, backlog_bytes, stats.budget_bytes) {
+        return Ok(());
+    }
+    Err(NotAdmitted::Unfit(format!(
+        "it has room for {} MiB of stored messages, but the cluster holds {} MiB, and every node stores all of \
+         them: give it a larger volume, raise its limits.max_backlog_bytes (by default at most half of the \
+         volume), or reduce the backlog",
+        capacity_bytes / MIB,
+        backlog_bytes.div_ceil(MIB)
+    )))
+}
+
+/// A backlog overshoots the budget, so a node with the member's own budget always fits. Volumes of the same nominal size
+/// may differ by 1 %.
+fn fits(capacity_bytes: u64, backlog_bytes: u64, member_budget_bytes: u64) -> bool {
+    capacity_bytes >= backlog_bytes.min(member_budget_bytes - member_budget_bytes / 100)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_needs_room_for_the_backlog_or_the_budget_of_the_member() {
+        assert!(fits(300, 300, 1_000) && !fits(299, 300, 1_000));
+        assert!(fits(990, 1_200, 1_000) && !fits(989, 1_200, 1_000));
+    }
+
+    #[test]
+    fn a_budget_counts_only_up_to_the_free_space() {
+        let dir = std::env::temp_dir();
+        assert_eq!(measure(&dir, MIB).expect("a volume"), MIB);
+        assert!(measure(&dir, 1 << 50).expect("a volume") < 1 << 50);
+    }
+}
