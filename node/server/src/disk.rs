@@ -82,14 +82,43 @@ impl Disk {
 }
 
 /// The disk budget for backlogs: `configured_bytes`, or else half of the volume. It is less on a small volume and on one
-/// that others have filled, so that the budget is exhausted before the disk is. Blocks.
+/// that others have filled, so that the budget is exhausted before the disk is. It is more if the store has been moved
+/// to a volume that is too small for it: only a configured budget makes a node drop what it has. Blocks.
 pub(crate) fn backlog_budget(dir: &Path, configured_bytes: u64, stored_bytes: u64) -> io::Result<u64> {
     if configured_bytes > 0 {
+        if is_well_above(stored_bytes, configured_bytes) {
+            warn!(
+                stored_bytes,
+                budget_bytes = configured_bytes,
+                "the message store exceeds limits.max_backlog_bytes: the whole cluster drops messages or refuses \
+                 publishes until it fits"
+            );
+        }
         return Ok(configured_bytes);
     }
     let volume = statvfs(dir)?;
     let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
-    Ok(default_budget(bytes(volume.f_blocks), bytes(volume.f_bavail), stored_bytes))
+    let budget_bytes = default_budget(bytes(volume.f_blocks), bytes(volume.f_bavail), stored_bytes);
+    let kept_bytes = covering(budget_bytes, stored_bytes);
+    if kept_bytes > budget_bytes {
+        warn!(
+            stored_bytes,
+            budget_bytes,
+            "the message store exceeds the default budget of this volume: raising the budget to keep the \
+             messages; enlarge the volume, or set limits.max_backlog_bytes"
+        );
+    }
+    Ok(kept_bytes)
+}
+
+/// Whether the excess is more than the overshoot of a store that runs at its budget.
+fn is_well_above(stored_bytes: u64, budget_bytes: u64) -> bool {
+    stored_bytes > budget_bytes + budget_bytes / 20
+}
+
+/// Raises a budget that would cut the store. The margin keeps the store below the 95 % from which the janitor may cut.
+fn covering(budget_bytes: u64, stored_bytes: u64) -> u64 {
+    if is_well_above(stored_bytes, budget_bytes) { stored_bytes + stored_bytes / 16 } else { budget_bytes }
 }
 
 fn default_budget(volume_bytes: u64, free_bytes: u64, stored_bytes: u64) -> u64 {
@@ -163,6 +192,16 @@ mod tests {
         assert!(!disk.is_short());
         disk.measured(1 << 30, 100, true);
         assert!(disk.is_short() && disk.trouble().expect("told").contains("writes are blocked"));
+    }
+
+    #[test]
+    fn the_default_budget_covers_a_store_that_was_moved_to_a_smaller_volume() {
+        let dir = std::env::temp_dir();
+        let volume = statvfs(&dir).expect("a volume");
+        let stored_bytes = volume.f_blocks * volume.f_frsize / 4 * 3;
+        assert!(backlog_budget(&dir, 0, stored_bytes).expect("a volume") / 20 * 19 > stored_bytes);
+        assert_eq!(backlog_budget(&dir, 1 << 20, stored_bytes).expect("a volume"), 1 << 20);
+        assert_eq!(covering(1_000, 1_050), 1_000, "an overshoot must not raise the budget with each restart");
     }
 
     #[test]
