@@ -37,6 +37,33 @@ test('a role is offered only what it may do with a queue', async () => {
   await close();
 });
 
+test("only an administrator is offered to purge a flow's queue", async () => {
+  const url = await mocked();
+  const { page, close } = await open(`${url}#/queues`);
+  await page.route('**/api/v1/queues/flow*/**', asThumbnails);
+  await page.route('**/api/v1/queues/flow*', asThumbnails);
+  await page.goto(`${url}#/queues/flow:hot?tab=dead-letters`);
+  for (const [role, count] of [
+    ['operator', 0],
+    ['admin', 2],
+  ]) {
+    await page.route('**/api/v1/me', (route) => route.fulfill({ json: { name: 'n1', role, key: 'ann' } }));
+    await page.reload();
+    await page.getByRole('button', { name: 'Redrive all…' }).waitFor();
+    assert.equal(await page.getByRole('button', { name: /^Purge/ }).count(), count, role);
+  }
+  await close();
+
+  function asThumbnails(route) {
+    return route.continue({
+      url: route
+        .request()
+        .url()
+        .replace(/flow(:|%3A)hot/, 'thumbnails'),
+    });
+  }
+});
+
 test('a stream and a queue are created, used and removed', async () => {
   const [{ url }, other] = await cluster();
   const { page, faults, close } = await open(`${url}#/streams`);

@@ -20,6 +20,7 @@
   const queue = load((signal) => api.get<QueueInfo>(path`queues/${name}`, {}, signal), 2000);
   /** The queue of a flow is configured and removed with its flow. */
   const isDeclared = !name.startsWith('flow:');
+  const mayPurge = $derived(session.may(isDeclared ? 'operator' : 'admin'));
   const showsDead = $derived(session.may('operator') && route.query.get('tab') === 'dead-letters');
   const tabs = $derived([
     { title: shared.status, href: href(['queues', name]), current: !showsDead },
@@ -55,12 +56,14 @@
       {#if isDeclared && session.may('admin')}<Button onclick={() => (editing = true)}>
           {shared.edit}…
         </Button>{/if}
-      <Confirm
-        label={t.purge}
-        title={shared.purgeTitle(name)}
-        text={t.purgeText(number(jobs))}
-        action={purge}
-      />
+      {#if mayPurge}
+        <Confirm
+          label={t.purge}
+          title={shared.purgeTitle(name)}
+          text={t.purgeText(number(jobs))}
+          action={purge}
+        />
+      {/if}
       {#if isDeclared && session.may('admin')}
         <Confirm
           label={shared.remove}
@@ -74,7 +77,7 @@
   <Loaded of={queue}>
     {#snippet children(info)}
       {#if showsDead}
-        <DeadLetters {name} count={info.dead_letters} changed={() => queue.reload()} />
+        <DeadLetters {name} {mayPurge} count={info.dead_letters} changed={() => queue.reload()} />
       {:else}
         <div class="columns">
           <Panel title={t.jobs}>

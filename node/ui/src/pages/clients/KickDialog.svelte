@@ -50,4 +50,5 @@
     <label class="row"><input type="checkbox" bind:checked={end} />{t.endToo}</label>
   {/if}
   {#if ends && kind === 'client'}<p>{t.endText(number(client.subscriptions), number(client.queued))}</p>{/if}
+  {#if ends && kind !== 'client'}<p>{t.endAllText}</p>{/if}
 </Dialog>

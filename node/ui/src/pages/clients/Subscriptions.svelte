@@ -6,7 +6,7 @@
   import { paged } from '../../lib/paged.svelte';
   import { visible } from '../../lib/payload';
   import { session } from '../../lib/session.svelte';
-  import { Button, Empty, Failure, Input, Listed, Panel, QosField, Table } from '../../lib/ui';
+  import { Button, Dialog, Empty, Failure, Input, Listed, Panel, QosField, Table } from '../../lib/ui';
   import type { Subscription } from './types';
 
   let { id }: { id: string } = $props();
@@ -16,6 +16,7 @@
   );
   let filter = $state('');
   let qos = $state<Qos>(1);
+  let leaving = $state<string>();
   const attempt = new Attempt();
 
   /** The answer has the filter without placeholders. */
@@ -35,12 +36,16 @@
       return t.subscribed(made?.filter ?? '');
     });
   }
-  const remove = (filter: string) =>
-    attempt.run(async () => {
-      await api.delete(path`clients/${id}/subscriptions`, { filter });
-      found.reload();
-      return t.unsubscribed(filter);
-    });
+  async function unsubscribe(filter: string) {
+    await api.delete(path`clients/${id}/subscriptions`, { filter });
+    found.reload();
+    return t.unsubscribed(filter);
+  }
+  /** A shared subscription loses its queue with its last member, so leaving one needs confirmation. */
+  function remove(filter: string) {
+    if (filter.startsWith('$share/')) leaving = filter;
+    else void attempt.run(() => unsubscribe(filter));
+  }
   /** What a subscription asks for besides its QoS. */
   const options = (subscription: Subscription) =>
     [
@@ -107,6 +112,19 @@
     {#snippet empty()}<Empty title={t.noSubscriptions} />{/snippet}
   </Listed>
 </Panel>
+
+{#if leaving}
+  {@const shared = leaving}
+  <Dialog
+    bind:open={() => true, (open) => open || (leaving = undefined)}
+    title={t.removeFilter(visible(shared))}
+    confirm={t.remove}
+    danger
+    action={() => unsubscribe(shared)}
+  >
+    <p>{t.removeSharedText}</p>
+  </Dialog>
+{/if}
 
 <style>
   form {

@@ -2,6 +2,7 @@
   import { untrack } from 'svelte';
   import { ApiError, api, path } from '../../lib/api';
   import { Attempt } from '../../lib/attempt.svelte';
+  import { number } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
   import { load } from '../../lib/load.svelte';
   import { route } from '../../lib/route.svelte';
@@ -35,6 +36,7 @@
   let name = $state('');
   const attempt = new Attempt();
   const isChanged = $derived(!isSame(draft, base?.definition ?? first));
+  const reevaluated = $derived(draft.sql === base?.definition.sql ? 0 : (details?.status?.waiting ?? 0));
 
   // Others may change it meanwhile. What somebody types here is not thrown away.
   const isOvertaken = $derived(Boolean(details && base && details.revision > base.revision));
@@ -178,6 +180,7 @@
         </div>
       </details>
       {#if isOvertaken}<p class="warn" role="status">{t.overtaken}</p>{/if}
+      {#if reevaluated > 0}<p class="warn" role="status">{t.wouldReevaluate(number(reevaluated))}</p>{/if}
       {#if attempt.error && !mistake}<Failure error={attempt.error} />{/if}
       <div class="row">
         {#if session.may('admin')}

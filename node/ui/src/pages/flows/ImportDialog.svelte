@@ -1,5 +1,6 @@
 <script lang="ts">
   import { request } from '../../lib/api';
+  import { number } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
   import { load } from '../../lib/load.svelte';
   import { Dialog, Failure, Field } from '../../lib/ui';
@@ -16,6 +17,8 @@
     set: string[];
     unchanged: number;
     removed: string[];
+    discarded: number;
+    reevaluated: number;
   }
   async function send(dry_run: boolean, signal?: AbortSignal): Promise<Changes> {
     const query = { prune, dry_run };
@@ -53,7 +56,7 @@
   {#if changes.error}
     <Failure error={changes.error} />
   {:else if changes.value}
-    {@const { set, unchanged, removed } = changes.value}
+    {@const { set, unchanged, removed, discarded, reevaluated } = changes.value}
     <div role="status">
       <p>{t.wouldSet(set.length, unchanged)}</p>
       {#if set.length > 0}<p class="mono">{set.slice(0, 50).join(', ')}</p>{/if}
@@ -61,6 +64,8 @@
         <p class="bad">{t.wouldRemove(removed.length)}</p>
         <p class="mono">{removed.slice(0, 50).join(', ')}</p>
       {/if}
+      {#if discarded > 0}<p class="bad">{t.wouldDiscard(number(discarded))}</p>{/if}
+      {#if reevaluated > 0}<p class="bad">{t.wouldReevaluate(number(reevaluated))}</p>{/if}
     </div>
   {/if}
 </Dialog>

@@ -14,9 +14,10 @@
     name: string;
     /** All of the queue's dead letters, which may be more than are listed. */
     count: number;
+    mayPurge: boolean;
     changed: () => void;
   }
-  let { name, count, changed }: Props = $props();
+  let { name, count, mayPurge, changed }: Props = $props();
   const t = $derived(language.texts.queues);
   const shared = $derived(language.texts.streams);
   const words = $derived(language.texts.messages);
@@ -70,13 +71,15 @@
       disabled={count === 0}
       action={() => redrive(all)}
     />
-    <Confirm
-      label={t.purgeAll}
-      title={t.purgeAllTitle}
-      text={t.purgeDeadText(number(count))}
-      disabled={count === 0}
-      action={() => purge(all)}
-    />
+    {#if mayPurge}
+      <Confirm
+        label={t.purgeAll}
+        title={t.purgeAllTitle}
+        text={t.purgeDeadText(number(count))}
+        disabled={count === 0}
+        action={() => purge(all)}
+      />
+    {/if}
   {/snippet}
   <Listed of={found}>
     {#snippet children(letters)}
@@ -128,7 +131,7 @@
         [t.failedAt, time(letter.failed_ms)],
       ]}
     />
-    <p><Button onclick={confirmPurge}>{shared.purge}…</Button></p>
+    {#if mayPurge}<p><Button onclick={confirmPurge}>{shared.purge}…</Button></p>{/if}
   </Dialog>
   <Dialog
     bind:open={purging}

@@ -148,6 +148,7 @@ export default {
   unsubscribed: (filter: string) => `Unsubscribed from ${filter}.`,
   remove: 'Remove',
   removeFilter: (filter: string) => `Remove ${filter}`,
+  removeSharedText: 'Messages queued for this shared subscription are discarded if no other member remains.',
   noSubscriptions: 'No subscriptions',
   noLocal: 'No Local',
   retainAsPublished: 'Retain As Published',
@@ -166,6 +167,7 @@ export default {
   endTitle: (id: string) => `End the session of ${id}`,
   endText: (subscriptions: string, waiting: string) =>
     `Its subscriptions (${subscriptions}) and queued messages (${waiting}) will be deleted.`,
+  endAllText: 'Their subscriptions and queued messages will be deleted.',
   ended: (id: string) => `The session of ${id} has ended.`,
 
   ban: 'Ban',

@@ -209,5 +209,8 @@ export default {
   importNow: 'Import',
   wouldSet: (set: number, unchanged: number) => `New or changed: ${set}. Unchanged: ${unchanged}.`,
   wouldRemove: (count: number) => `To be removed: ${count}.`,
+  wouldDiscard: (count: string) => `This discards their queued messages and dead letters (${count}).`,
+  wouldReevaluate: (count: string) =>
+    `Queued messages (${count}) are discarded unless the new statement selects them.`,
   imported: (set: number, removed: number) => `Flows imported: ${set}, removed: ${removed}.`,
 };

@@ -133,6 +133,7 @@ const texts: typeof en = {
   unsubscribed: (filter) => `已取消订阅 ${filter}。`,
   remove: '移除',
   removeFilter: (filter) => `移除 ${filter}`,
+  removeSharedText: '如果没有其他成员，此共享订阅中排队的消息将被丢弃。',
   noSubscriptions: '没有订阅',
   noLocal: '不接收自己的消息',
   retainAsPublished: '保持 RETAIN 标志',
@@ -150,6 +151,7 @@ const texts: typeof en = {
   endSession: '结束会话',
   endTitle: (id) => `结束 ${id} 的会话`,
   endText: (subscriptions, waiting) => `其订阅（${subscriptions} 个）和等待的消息（${waiting} 条）将会丢失。`,
+  endAllText: '它们的订阅和等待的消息将会丢失。',
   ended: (id) => `${id} 的会话已结束。`,
 
   ban: '封禁',

@@ -187,6 +187,8 @@ const texts: typeof en = {
   importNow: '导入',
   wouldSet: (set, unchanged) => `新增或更改：${set} 个；保持不变：${unchanged} 个。`,
   wouldRemove: (count) => `将被移除：${count} 个。`,
+  wouldDiscard: (count) => `其排队的消息和死信（${count} 条）将被丢弃。`,
+  wouldReevaluate: (count) => `排队的消息（${count} 条）中，未被新语句选中的将被丢弃。`,
   imported: (set, removed) => `已导入 ${set} 个数据流，移除 ${removed} 个。`,
 };
 export default texts;
