@@ -9,6 +9,7 @@ mod alone;
 mod api_access;
 mod authentication;
 mod backlog;
+mod backlog_copies;
 mod backlog_damage;
 mod backlog_limits;
 mod backup;

@@ -5,7 +5,7 @@ use crate::deliver::retained;
 use std::io;
 use std::sync::Arc;
 
-use cluster::raft::{Persisted, Replica, SnapshotView};
+use cluster::raft::{Completeness, Persisted, Replica, SnapshotView};
 use futures::future::BoxFuture;
 use session::tap::event;
 use state::limits::ONLINE_MAX;
@@ -145,7 +145,20 @@ impl Replica for Applier {
     }
 
     fn fetch_messages(&self) -> BoxFuture<'static, ()> {
-        Box::pin(self.0.backlogs.clone().catch_up())
+        let backlogs = self.0.backlogs.clone();
+        Box::pin(async move { backlogs.repair.catch_up().await })
+    }
+
+    fn sync_messages(&self) {
+        self.0.backlogs.repair.sync();
+    }
+
+    fn completeness(&self) -> Completeness {
+        self.0.backlogs.repair.completeness()
+    }
+
+    fn has_messages(&self) -> bool {
+        self.0.backlogs.store().bytes() > 0 || self.completeness() != Completeness::Complete
     }
 
     fn install(&self, index: LogIndex, from: &mut dyn io::Read) -> io::Result<()> {

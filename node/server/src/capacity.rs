@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use broker::Broker;
 use cluster::peer::{CheckCapacity, NotAdmitted};
+use cluster::raft::Completeness;
 use rustix::fs::statvfs;
 use state::NodeId;
 use util::env;
@@ -42,8 +43,9 @@ pub(crate) async fn check(broker: &Broker, me: NodeId, capacity_bytes: u64) -> R
     }
     broker.node.log.catch_up().await;
     let stats = broker.backlogs.stats();
+    let is_complete = broker.backlogs.repair.completeness() == Completeness::Complete;
     // There are two upper bounds. The store includes garbage, and is no bound while it lacks records.
-    let store_bytes = if stats.missing == 0 { stats.bytes } else { u64::MAX };
+    let store_bytes = if is_complete { stats.bytes } else { u64::MAX };
     if fits(capacity_bytes, store_bytes, stats.budget_bytes) {
         return Ok(());
     }

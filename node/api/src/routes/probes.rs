@@ -89,6 +89,12 @@ fn not_ready(node: &Node) -> Vec<String> {
             if !node.mqtt().is_listening() {
                 reasons.push(node.mqtt().why_not_listening());
             }
+            let completeness = member.raft.completeness();
+            if !completeness.is_ready() {
+                reasons.push(completeness.to_string());
+                // A node that starts gives the same reason for not listening.
+                reasons.dedup();
+            }
             if member.broker.drain.is_draining() {
                 reasons.push("draining".to_owned());
             }

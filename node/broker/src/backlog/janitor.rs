@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backlog::{Compaction, FileId};
+use cluster::raft::Completeness;
 use state::limits::{QueueLimits, WhenFull};
-use state::{Advance, Backlog, Command, ConsumerId, Evictor, FrozenBacklogs, Size};
-use tracing::warn;
+use state::{Advance, Backlog, Command, ConsumerId, Evictor, FrozenBacklogs, Needed, Size};
+use tracing::{error, warn};
 use util::env::{self, Instant};
 
-use super::repair::report_unrepaired;
+use super::repair::Generation;
 use super::{Backlogs, INTERVAL};
 
 /// The pause after a round is this many times the duration of its local work, within these bounds.
@@ -80,13 +81,16 @@ impl Janitor {
         loop {
             ticks.tick().await;
             // Before its epoch begins, the node's state may lag behind its files.
-            if !self.backlogs.node.is_alive() {
-                continue;
-            }
+            self.backlogs.node.epoch_begun().await;
             self.scrub().await;
             let is_new_damage =
                 self.backlogs.store.take_suspicion() && !std::mem::replace(&mut self.needs_repair, true);
-            let is_urgent = is_new_damage || self.backlogs.store.bytes() > self.backlogs.budget.disk_bytes;
+            // Readiness waits for this.
+            let is_unverified = self.backlogs.repair.completeness() == Completeness::Unverified;
+            self.needs_repair |= is_unverified;
+            let is_urgent = is_new_damage
+                || is_unverified
+                || self.backlogs.store.bytes() > self.backlogs.budget.disk_bytes;
             if (env::now() < self.next_round && !is_urgent) || !self.has_work() {
                 continue;
             }
@@ -160,9 +164,34 @@ impl Janitor {
         done
     }
 
+    /// A failure does not end the round: collecting garbage may be what makes room for the next attempt.
+    async fn repair(&mut self, generation: Generation, needed: &Arc<Needed>) {
+        let repair = &self.backlogs.repair;
+        let before = repair.completeness();
+        let result = repair.run(generation, needed).await;
+        let now = repair.completeness();
+        (self.needs_repair, self.collected) = (result.is_err() || now != Completeness::Complete, None);
+        if env::now() < self.next_report {
+            return;
+        }
+        match (result, now) {
+            (Err(error), _) => error!(
+                %error,
+                "cannot repair the message store; retrying. Free space on this node's volume, or fix the disk. Its \
+                 peers keep their copies"
+            ),
+            // At first, peers may merely have deleted what this node has not seen consumed yet.
+            (_, Completeness::Stranded(missing) | Completeness::Lost(missing)) if before.missing() > 0 => {
+                error!(missing, "consumers on this node are blocked: {now}");
+            }
+            _ => return,
+        }
+        self.next_report = env::now() + REPORT_INTERVAL;
+    }
+
     async fn round(&mut self) -> io::Result<()> {
         let backlogs = self.backlogs.clone();
-        let fingerprint = self.fingerprint();
+        let (fingerprint, generation) = (self.fingerprint(), backlogs.repair.generation());
         let frozen = Arc::new(backlogs.node.state().freeze_backlogs());
         let survey = self.timed(with_frozen(&frozen, FrozenBacklogs::survey)).await;
         {
@@ -173,12 +202,7 @@ impl Janitor {
         self.surveyed = Some(fingerprint);
         let needed = Arc::new(survey.needed);
         if self.needs_repair {
-            let missing = backlogs.repair(&needed).await?;
-            (self.needs_repair, self.collected) = (missing > 0, None);
-            if missing > 0 && env::now() >= self.next_report {
-                report_unrepaired(missing);
-                self.next_report = env::now() + REPORT_INTERVAL;
-            }
+            self.repair(generation, &needed).await;
         }
         let budget = backlogs.budget.disk_bytes;
         let may_have_garbage = self.collected.is_none_or(|last| last.released != fingerprint.released);

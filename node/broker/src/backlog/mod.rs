@@ -1,10 +1,11 @@
-//! This node's work on the message store. `node/backlog/DESIGN.md` has the design.
+//! This node's work on the message store. `node/backlog/DESIGN.md` has the design, and follows a stored message step by
+//! step.
 //!
 //! ```text
 //! fill     moves stored messages into the queues of consumers that have room
 //! janitor  garbage collection, the disk budget, limits and expiry
 //! oldest   the ages of streams and work queues;  properties: what their messages are sent with
-//! repair   fetches missing records from peers
+//! repair   checks that the store is complete, and fetches missing records from peers
 //! ```
 
 mod fill;
@@ -24,11 +25,12 @@ use cluster::peer::Dial;
 use cluster::raft::{Abandoned, SnapshotView};
 use parking_lot::Mutex;
 use state::limits::WhenFull;
-use state::{Command, ConsumerId, Effect, Frozen, Pressure, Size, State};
+use state::{Command, ConsumerId, Effect, Frozen, Needed, Pressure, Size, State};
 use tokio::sync::{Notify, Semaphore, watch};
 use util::env;
 
 use self::janitor::Janitor;
+use self::repair::Repair;
 use crate::lifecycle::spawn_until;
 use crate::node::LocalNode;
 use crate::node::log::Log;
@@ -73,7 +75,7 @@ pub struct BacklogStats {
 pub struct Backlogs {
     node: Arc<LocalNode>,
     store: Arc<MessageStore>,
-    peers: Arc<dyn Dial>,
+    pub repair: Repair,
     budget: BacklogBudget,
     stats: Mutex<BacklogStats>,
     flush_due: Notify,
@@ -94,8 +96,8 @@ impl Backlogs {
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
+            repair: Repair::new(node.clone(), store.clone(), peers),
             store,
-            peers,
             budget,
             stats: Mutex::default(),
             flush_due: Notify::new(),
@@ -111,7 +113,18 @@ impl Backlogs {
     }
 
     pub fn stats(&self) -> BacklogStats {
-        BacklogStats { bytes: self.store.bytes(), budget_bytes: self.budget.disk_bytes, ..*self.stats.lock() }
+        BacklogStats {
+            bytes: self.store.bytes(),
+            budget_bytes: self.budget.disk_bytes,
+            missing: self.repair.completeness().missing(),
+            repaired: self.repair.repaired(),
+            ..*self.stats.lock()
+        }
+    }
+
+    /// The records that this node lacked at the last check.
+    pub fn missing(&self) -> Arc<Needed> {
+        self.repair.missing()
     }
 
     /// The state at one moment, for a backup, and a pin on the stored messages that it refers to. It holds everything

@@ -11,6 +11,10 @@ pub trait Dial: Send + Sync + 'static {
     fn bulk(&self, node: NodeId) -> Option<PeerChannel>;
     /// The connection for Raft and leases; `None` while the address is unknown.
     fn consensus(&self, node: NodeId) -> Option<PeerChannel>;
+    /// The other nodes whose addresses are known.
+    fn nodes(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
     /// See [`Channels::note_refusal`].
     fn note_refusal(&self, _peer: NodeId, _status: &Status) {}
 }
@@ -22,6 +26,10 @@ impl Dial for Channels {
 
     fn consensus(&self, node: NodeId) -> Option<PeerChannel> {
         Self::consensus(self, node)
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        self.known().into_iter().map(|(node, _)| node).collect()
     }
 
     fn note_refusal(&self, peer: NodeId, status: &Status) {

@@ -44,7 +44,7 @@ pub use join_secret::{JoinSecret, JoinSecretError};
 pub use keyring::{Grant, Keyring, Save, Step, StepError, TrustState};
 pub use member::Member;
 pub use recent_ips::RecentIps;
-pub use repair::{fetch_records, repair_server};
+pub use repair::{FetchError, fetch_records, repair_server, serves_records};
 pub use rotation::{KeysService, keys_server};
 pub use seek::{Found, Receive, SeekError, SeekService, Sought, formation_server, seek};
 pub use server::{incoming, listen, pausable, serve};

@@ -1,5 +1,6 @@
 //! Copies stored messages between members: to a new node, and to one whose files are damaged.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,17 @@ const CHUNK_BYTES: usize = 256 << 10;
 const RANGES_MAX: usize = 65_536;
 /// How long a peer may be silent.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    /// The peer does not answer, or sends damaged records.
+    #[error(transparent)]
+    Peer(#[from] Status),
+    /// This node cannot write them.
+    #[error(transparent)]
+    Store(io::Error),
+}
 
 /// The service of a member. Mount it for members only.
 pub fn repair_server(store: Arc<MessageStore>) -> RepairServer<impl Repair> {
@@ -56,16 +68,23 @@ fn chunks(batch: Bytes) -> impl Iterator<Item = pb::RecordsChunk> {
     })
 }
 
+/// Whether the peer answers a request for no records.
+pub async fn serves_records(peer: PeerChannel) -> bool {
+    let mut client = RepairClient::new(peer);
+    let answer = tokio::time::timeout(PROBE_TIMEOUT, client.fetch(pb::FetchRequest::default())).await;
+    matches!(answer, Ok(Ok(_)))
+}
+
 /// Adds to `store` what the peer has of the `missing` records. `imported` is called with the number in each batch.
 ///
 /// # Errors
-/// The peer does not answer, or the store cannot be written. Earlier batches stay.
+/// See [`FetchError`]. Earlier batches stay.
 pub async fn fetch_records(
     peer: PeerChannel,
     missing: &Needed,
     store: &Arc<MessageStore>,
     mut imported: impl FnMut(u64),
-) -> Result<(), Status> {
+) -> Result<(), FetchError> {
     let stalled = |_| Status::deadline_exceeded("timed out");
     let mut client = RepairClient::new(peer);
     for ranges in missing.ranges().chunks(RANGES_MAX) {
@@ -81,9 +100,10 @@ pub async fn fetch_records(
             if chunk.ends_batch {
                 let (store, batch) = (store.clone(), std::mem::take(&mut batch));
                 let count = env::blocking(move || store.import(&batch)).await;
-                imported(
-                    count.map_err(|error| Status::internal(format!("cannot store the messages: {error}")))?,
-                );
+                imported(count.map_err(|error| match error.kind() {
+                    io::ErrorKind::InvalidData => FetchError::Peer(Status::data_loss(error.to_string())),
+                    _ => FetchError::Store(error),
+                })?);
             }
         }
     }

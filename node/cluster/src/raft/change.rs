@@ -6,6 +6,8 @@ use rookery_proto::consensus as pb;
 use state::NodeId;
 use util::env;
 
+use super::copies::Copies;
+use super::membership::Removal;
 use super::node::{ChangeError, Node};
 use super::wire::{GROUP, Malformed, WIRE_VERSION};
 use super::{network, rotate};
@@ -24,7 +26,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub enum Change {
     /// Add a learner, or change a member's address.
     Add(Member),
+    /// Refused unless a quorum of the remaining voters holds every stored message.
     Remove(NodeId),
+    /// Remove a node whose data is gone, whatever the others lack.
+    ForceRemove(NodeId),
     /// Changes nothing, but is refused if `Remove` would be refused now.
     CheckRemoval(NodeId),
     /// Make a member that has lost a part of its log a learner, until it has caught up.
@@ -32,10 +37,7 @@ pub enum Change {
     /// To this node, or to the most advanced voter.
     TransferLeader(Option<NodeId>),
     /// Replace the authority `from` by a new one; with `force`, leave members behind that do not answer.
-    Rotate {
-        from: Fingerprint,
-        force: bool,
-    },
+    Rotate { from: Fingerprint, force: bool },
 }
 
 impl Change {
@@ -79,10 +81,24 @@ impl Node {
         self.change(Change::Remove(self.id())).await
     }
 
+    /// Checks that the members that `is_up` selects can do without the stored messages of `node` for a while.
+    ///
+    /// # Errors
+    /// [`ChangeError::Refused`]: they are still copying them.
+    pub async fn check_drain(&self, node: NodeId, is_up: impl Fn(NodeId) -> bool) -> Result<(), ChangeError> {
+        if !self.group().replica.has_messages() {
+            return Ok(());
+        }
+        let status = self.status();
+        let copies = Copies::ask(self.group(), &status, is_up).await;
+        copies.check_drain(&status, node).map_err(|error| ChangeError::Refused(error.to_string()))
+    }
+
     pub(super) async fn change_here(&self, change: Change) -> Result<(), ChangeError> {
         match change {
             Change::Add(member) => self.membership().admit(member).await,
-            Change::Remove(node) => self.membership().remove(node).await,
+            Change::Remove(node) => self.membership().remove(node, Removal::KeepingCopies).await,
+            Change::ForceRemove(node) => self.membership().remove(node, Removal::Forced).await,
             Change::CheckRemoval(node) => self.membership().check_removal(node).await,
             Change::Readmit(node) => self.membership().readmit(node).await,
             Change::TransferLeader(to) => self.leadership().transfer(to).await.map(|_| ()),
@@ -100,7 +116,7 @@ pub(super) async fn forward(channels: &Channels, leader: NodeId, change: Change)
     let (timeout, _) = change.time_limits();
     // A rotation renews the very connection that carries this request.
     let is_cut = matches!(change, Change::Rotate { .. });
-    let request = pb::ChangeRequest { wire: WIRE_VERSION, group: GROUP, change: Some(change.into()) };
+    let request = pb::ChangeRequest::from(change);
     let answer = tokio::time::timeout(timeout, client.change(request))
         .await
         .map_err(|_| ChangeError::Unknown("timed out waiting for the leader".to_owned()))?;
@@ -120,11 +136,18 @@ pub(super) async fn forward(channels: &Channels, leader: NodeId, change: Change)
     }
 }
 
+impl From<Change> for pb::ChangeRequest {
+    fn from(change: Change) -> Self {
+        let check_copies = matches!(change, Change::Remove(_));
+        Self { wire: WIRE_VERSION, group: GROUP, change: Some(change.into()), check_copies }
+    }
+}
+
 impl From<Change> for pb::change_request::Change {
     fn from(change: Change) -> Self {
         match change {
             Change::Add(member) => Self::AddLearner(member.into()),
-            Change::Remove(node) => Self::Remove(node),
+            Change::Remove(node) | Change::ForceRemove(node) => Self::Remove(node),
             Change::CheckRemoval(node) => Self::CheckRemoval(node),
             Change::Readmit(node) => Self::Readmit(node),
             Change::TransferLeader(to) => Self::Transfer(pb::TransferTo { node: to.unwrap_or(0) }),
@@ -135,14 +158,16 @@ impl From<Change> for pb::change_request::Change {
     }
 }
 
-impl TryFrom<pb::change_request::Change> for Change {
+impl TryFrom<pb::ChangeRequest> for Change {
     type Error = Malformed;
 
-    fn try_from(change: pb::change_request::Change) -> Result<Self, Malformed> {
+    fn try_from(request: pb::ChangeRequest) -> Result<Self, Malformed> {
         use pb::change_request::Change as C;
-        Ok(match change {
+        Ok(match request.change.ok_or(Malformed::Missing("a change"))? {
             C::AddLearner(member) => Self::Add(member.into()),
-            C::Remove(node) => Self::Remove(node),
+            C::Remove(node) if request.check_copies => Self::Remove(node),
+            // An older release does not say whether its operator used force, and has checked for itself.
+            C::Remove(node) => Self::ForceRemove(node),
             C::CheckRemoval(node) => Self::CheckRemoval(node),
             C::Readmit(node) => Self::Readmit(node),
             C::Transfer(to) => Self::TransferLeader((to.node != 0).then_some(to.node)),

@@ -10,13 +10,14 @@ use tokio::sync::watch;
 use util::env;
 
 use super::answers::Answers;
-use super::{ChangeError, Consensus, NodeConfig, Status, scoped};
+use super::{ChangeError, Consensus, NodeConfig, Replica, Status, scoped};
 use crate::peer::Channels;
 
 pub(super) struct Group {
     pub me: NodeId,
     pub config: NodeConfig,
     pub raft: Consensus,
+    pub replica: Arc<dyn Replica>,
     pub channels: Channels,
     pub answers: Arc<Answers>,
     pub reverted: RevertedLogs,

@@ -191,7 +191,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
             // The snapshot must be durable before it becomes the state, because the log before it is purged next.
             let finished = match own {
                 Some(own) => own,
-                None => snapshots.take_over(&announced, snapshot)?,
+                None => {
+                    replica.sync_messages();
+                    snapshots.take_over(&announced, snapshot)?
+                }
             };
             let index = announced.last_log_id.map_or(0, |id| id.index);
             with_reader(&finished.data, |from| replica.install(index, from))?;

@@ -6,6 +6,8 @@ mod change;
 #[cfg(test)]
 mod cluster_tests;
 pub mod codec;
+mod completeness;
+mod copies;
 mod discovery;
 mod group;
 mod growth;
@@ -43,6 +45,7 @@ mod window;
 pub mod wire;
 
 pub use change::Change;
+pub use completeness::Completeness;
 pub use discovery::Discovery;
 pub use growth::SnapshotStats;
 pub use leadership::Leadership;

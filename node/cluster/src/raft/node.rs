@@ -27,7 +27,9 @@ use super::probe::{self, MemberReport};
 use super::proposer::{Proposer, Route};
 use super::rejoin::{self, Rejoin};
 use super::types::PeerNode;
-use super::{Consensus, Leadership, Machine, RaftLog, Status, VoterTracker, scoped, tasks, transfer};
+use super::{
+    Completeness, Consensus, Leadership, Machine, RaftLog, Status, VoterTracker, scoped, tasks, transfer,
+};
 use crate::peer::{Channels, Member};
 use crate::store::{Identity, LogStore};
 
@@ -191,6 +193,7 @@ impl Node {
             me,
             config,
             raft: raft.clone(),
+            replica: replica.clone(),
             channels: channels.clone(),
             answers,
             reverted: RevertedLogs::default(),
@@ -276,7 +279,17 @@ impl Node {
 
     /// What is wrong with this node, for operators. Other nodes may ask for it.
     pub fn trouble(&self) -> Option<String> {
-        self.0.trouble.lock().clone()
+        let noted = self.0.trouble.lock().clone();
+        match (noted, self.completeness()) {
+            (noted, Completeness::Complete) => noted,
+            (None, incomplete) => Some(incomplete.to_string()),
+            (Some(noted), Completeness::Unverified) => Some(noted),
+            (Some(noted), incomplete) => Some(format!("{noted}, and {incomplete}")),
+        }
+    }
+
+    pub fn completeness(&self) -> Completeness {
+        self.0.group.replica.completeness()
     }
 
     pub fn set_trouble(&self, trouble: Option<String>) {

@@ -40,7 +40,7 @@ pub async fn is_missing(channels: &Channels, member: NodeId, is_up: impl Fn() ->
     }
 }
 
-pub(super) async fn responds(channels: &Channels, member: NodeId) -> bool {
+async fn responds(channels: &Channels, member: NodeId) -> bool {
     ask_member(channels, member).await.is_some()
 }
 

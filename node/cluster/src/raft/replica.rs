@@ -5,6 +5,8 @@ use std::io;
 use futures::future::BoxFuture;
 use state::{At, Command, Epoch, Frozen, LogIndex, NodeId, Outcome, Pack, PackError};
 
+use super::Completeness;
+
 /// The replicated state behind the log. Called from one thread, in log order.
 pub trait Replica: Send + Sync + 'static {
     /// Applies the pack committed at `index` in `term` and carries out its local effects. `None`: the pack
@@ -38,10 +40,23 @@ pub trait Replica: Send + Sync + 'static {
     /// The bytes are damaged or of a newer format; the state is then unchanged.
     fn install(&self, index: LogIndex, from: &mut dyn io::Read) -> io::Result<()>;
 
-    /// Fetches the stored messages that a snapshot from another node refers to. Until this completes, the node does not
-    /// count as having the snapshot.
+    /// Makes buffered messages durable, before a snapshot from another node replaces the log that has them. Blocks.
+    fn sync_messages(&self) {}
+
+    /// Tries to fetch the stored messages that a snapshot from another node refers to. The node acknowledges the
+    /// snapshot only afterwards. What it lacks then shows in [`Self::completeness`].
     fn fetch_messages(&self) -> BoxFuture<'static, ()> {
         Box::pin(async {})
+    }
+
+    /// Callable from any thread.
+    fn completeness(&self) -> Completeness {
+        Completeness::Complete
+    }
+
+    /// Whether the cluster may have stored messages. Callable from any thread.
+    fn has_messages(&self) -> bool {
+        false
     }
 }
 

@@ -291,7 +291,9 @@ impl Service for Handler {
                 .map(Into::into)
                 .collect(),
             trouble: self.node.trouble().unwrap_or_default(),
+            // In this order: a snapshot voids the completeness before it counts as applied.
             applied: Some(self.node.applied_index()),
+            completeness: Some(self.node.completeness().into()),
             expected_voters: expected_voters as u32,
             run: channels.introductions().run(),
             known,
@@ -311,8 +313,7 @@ impl Service for Handler {
     ) -> Result<Response<pb::ChangeResponse>, Status> {
         let request = request.into_inner();
         wire::check(request.wire, request.group)?;
-        let change = request.change.ok_or(Malformed::Missing("a change"))?;
-        let answer = match self.node.change_here(change.try_into()?).await {
+        let answer = match self.node.change_here(request.try_into()?).await {
             Ok(()) => pb::ChangeResponse::default(),
             Err(ChangeError::NotLeader(leader)) => pb::ChangeResponse {
                 not_leader: true,

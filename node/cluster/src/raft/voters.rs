@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use state::NodeId;
 use util::env;
 
+use super::copies::Copies;
 use super::group::Group;
 use super::health::HealthRecord;
 use super::probe;
@@ -29,6 +30,8 @@ pub struct VoterTracker {
     group: Arc<Group>,
     /// Recorded while this node leads.
     health: Mutex<HealthRecord>,
+    /// What the members last said of their stored messages, while a change of the voters waits for those.
+    copies: Mutex<Copies>,
     /// The zone that each member reports.
     zones: Mutex<BTreeMap<NodeId, String>>,
     /// [`super::NodeConfig::founders`], until those vote.
@@ -58,11 +61,21 @@ struct Committed {
 impl VoterTracker {
     pub(super) fn new(group: Arc<Group>) -> Self {
         let zones = Mutex::new(BTreeMap::from([(group.me, group.config.zone.clone())]));
-        Self { health: Mutex::default(), zones, founders: AtomicUsize::new(group.config.founders), group }
+        Self {
+            health: Mutex::default(),
+            copies: Mutex::default(),
+            zones,
+            founders: AtomicUsize::new(group.config.founders),
+            group,
+        }
     }
 
     pub(super) fn set_zone(&self, node: NodeId, zone: String) {
         self.zones.lock().insert(node, zone);
+    }
+
+    pub(super) fn set_copies(&self, copies: Copies) {
+        *self.copies.lock() = copies;
     }
 
     /// Completes when all expected voters vote, and this node knows that this is committed. From then on the others can
@@ -94,13 +107,15 @@ impl VoterTracker {
     /// On the leader: how many nodes must vote before the node `joining` serves clients.
     pub(super) fn expected_voters(&self, joining: NodeId) -> Option<usize> {
         let status = self.group.status();
-        let expected =
-            || voting_rules::expected_voters(&self.peers(&status), joining, self.group.config.voters);
+        let expected = || {
+            let copies = self.copies.lock().clone();
+            voting_rules::expected_voters(&self.peers(&status, &copies), joining, self.group.config.voters)
+        };
         status.is_leader().then(|| expected().max(self.founders.load(Ordering::Relaxed)))
     }
 
     /// On the leader: the members and their health, which this also records.
-    pub(super) fn peers(&self, status: &Status) -> Vec<Peer> {
+    pub(super) fn peers(&self, status: &Status, copies: &Copies) -> Vec<Peer> {
         let now_ms = env::boot_ms();
         let (mut health, zones) = (self.health.lock(), self.zones.lock());
         health.note(status, now_ms);
@@ -111,6 +126,7 @@ impl VoterTracker {
             zone: zones.get(&node).cloned().unwrap_or_default(),
             health: health.health(node, now_ms),
             lapses: health.lapses(node),
+            completeness: copies.of(node),
         };
         let voters = status.voters.iter().map(|m| peer(m.node, true));
         voters.chain(status.learners.iter().map(|m| peer(m.node, false))).collect()

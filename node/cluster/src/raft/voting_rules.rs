@@ -2,6 +2,7 @@
 
 use state::NodeId;
 
+use super::Completeness;
 use super::health::{Health, is_alive};
 use super::status::Status;
 
@@ -35,6 +36,7 @@ pub struct Peer {
     pub health: Health,
     /// How often it changed from well to missing.
     pub lapses: u32,
+    pub completeness: Completeness,
 }
 
 /// A change of who votes.
@@ -86,12 +88,13 @@ fn replace_dead(peers: &[Peer], rules: Rules) -> Option<Reconfiguration> {
 }
 
 /// If no learner can take over, dead voters lose their votes where that makes the quorum smaller. Of five voters with
-/// two dead ones, three are left, which survive the loss of another.
+/// two dead ones, three are left, which survive the loss of another. A quorum of them must hold the stored messages.
 fn release_dead(peers: &[Peer], rules: Rules) -> Option<Reconfiguration> {
+    let copies = voters(peers).filter(|p| p.health.is_well() && p.completeness.may_vote()).count();
     let voters = voters(peers).count();
     let fewer = if voters % 2 == 1 { 2 } else { 1 };
     let dead = dead_voters(peers, rules);
-    (dead.len() >= fewer && voters - fewer >= MIN_SAFE_VOTERS)
+    (dead.len() >= fewer && voters - fewer >= MIN_SAFE_VOTERS && copies > (voters - fewer) / 2)
         .then(|| Reconfiguration { add: Vec::new(), remove: dead[..fewer].iter().map(|p| p.node).collect() })
 }
 
@@ -130,9 +133,13 @@ fn dead_voters(peers: &[Peer], rules: Rules) -> Vec<&Peer> {
     dead.into_iter().map(|(_, p)| p).collect()
 }
 
-/// Whether a learner may get a vote. With so few voters that the loss of one may stop the cluster, it only has to have
-/// caught up.
+/// Whether a learner may get a vote.
 fn is_ready(learner: &Peer, voters: usize) -> bool {
+    is_stable(learner, voters) && learner.completeness.may_vote()
+}
+
+/// With so few voters that the loss of one may stop the cluster, a learner only has to have caught up with the log.
+fn is_stable(learner: &Peer, voters: usize) -> bool {
     match learner.health {
         Health::Well(for_ms) => {
             voters < MIN_SAFE_VOTERS
@@ -153,9 +160,16 @@ fn learners(peers: &[Peer]) -> impl Iterator<Item = &Peer> {
 /// How many voters there will be once every learner that is about to get a vote has it. `joining` is the learner that
 /// asks. It counts as caught up, even if the leader has not noticed that yet.
 pub fn expected_voters(peers: &[Peer], joining: NodeId, target: usize) -> usize {
+    let asker_votes = voters(peers).any(|p| p.node == joining);
+    let will_be_a_copy = |p: &Peer| match p.completeness {
+        Completeness::Unverified | Completeness::Complete | Completeness::Lost(_) => true,
+        // Copying a large backlog takes long, and a voter that restarts meanwhile may be the only node that can serve.
+        Completeness::Fetching(_) => !asker_votes,
+        Completeness::Failing(_) | Completeness::Stranded(_) => false,
+    };
     let mut voters = voters(peers).count();
     let is_coming = |p: &&Peer| match p.health {
-        Health::Well(_) => is_ready(p, voters),
+        Health::Well(_) => is_stable(p, voters) && will_be_a_copy(p),
         Health::Missing(for_ms) => {
             (p.node == joining || for_ms < COMING_MS) && (voters < MIN_SAFE_VOTERS || p.lapses == 0)
         }
@@ -204,7 +218,8 @@ pub fn check_removal(status: &Status, peers: &[Peer], node: NodeId) -> Result<Op
     if !status.is_voter(node) {
         return Ok(None);
     }
-    let ready: Vec<&Peer> = learners(peers).filter(|p| p.health.is_well()).collect();
+    let ready: Vec<&Peer> =
+        learners(peers).filter(|p| p.health.is_well() && p.completeness.may_vote()).collect();
     let others: Vec<&Peer> = voters(peers).filter(|p| p.node != node).collect();
     let replacement = best_learner(&ready, &others).map(|p| p.node);
     let staying: Vec<NodeId> =
@@ -241,7 +256,7 @@ mod tests {
 
     /// Node 1 leads. Each word is a member: `v` for a voter or `l` for a learner, its number, and the letter of its
     /// zone, if it has one. Then `-`: missing for 10 s; `.`: missing since now; `~`: went missing once, and has been
-    /// well again for 5 s.
+    /// well again for 5 s; `?`: is fetching stored messages.
     fn peers(text: &str) -> Vec<Peer> {
         text.split_whitespace().map(peer).collect()
     }
@@ -259,6 +274,7 @@ mod tests {
             node,
             votes: word.starts_with('v'),
             leads: node == 1,
+            completeness: if has('?') { Completeness::Fetching(1) } else { Completeness::Complete },
             zone: word[2..].matches(char::is_alphabetic).collect(),
             health,
             lapses: has('~').into(),
@@ -393,6 +409,29 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn no_change_relies_on_a_node_that_lacks_stored_messages() {
+        for text in [
+            "v1 l2? l3?",
+            "v1 l2 l3?",
+            "v1 v2 l3?",
+            "v1 v2 v3- l4?",
+            "v1a v2a v3b l4c?",
+            "v1 v2? v3? v4- v5-",
+        ] {
+            assert!(next_change(&peers(&text.replace('?', "")), RULES).is_some(), "{text}");
+            assert_eq!(next_change(&peers(text), RULES), None, "{text}");
+        }
+        let lost = |word| Peer { completeness: Completeness::Lost(1), ..peer(word) };
+        assert!(next_change(&["v1", "l2", "l3"].map(lost), RULES).is_some(), "no member has more");
+    }
+
+    #[test]
+    fn only_learners_wait_for_the_vote_of_one_that_fetches_stored_messages() {
+        let restored = peers("v1 l2 l3?");
+        assert_eq!([1, 2, 3].map(|asker| expected_voters(&restored, asker, 3)), [1, 3, 3]);
     }
 
     #[test]

@@ -45,7 +45,7 @@ async fn make_room(member: &Member, joining: &peer::Member) -> Result<(), String
         if !is_missing(&member.channels, lost.node, is_up).await {
             return Err(name_is_taken(&lost));
         }
-        let removed = member.raft.change(Change::Remove(lost.node)).await;
+        let removed = member.raft.change(Change::ForceRemove(lost.node)).await;
         let by = format!("the node at {}", joining.peer_addr);
         audit::noted(&by, "node_replace", &lost.name, removed).map_err(|why| {
             format!("member {} is down, but this node cannot replace it yet: {why}", lost.name)

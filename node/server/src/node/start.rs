@@ -119,8 +119,8 @@ impl Node {
         let node = self.clone();
         let serving = member.clone();
         env::spawn(async move {
-            // Accept clients once this node has applied the start of its epoch, all expected voters vote, and the
-            // cluster uses the features of its members.
+            // Accept clients once this node has applied the start of its epoch and has the stored messages, all
+            // expected voters vote, and the cluster uses the features of its members.
             serving.broker.node.epoch_begun().await;
             let mut stopping = node.lifecycle.stopping();
             tokio::select! {
@@ -158,6 +158,7 @@ impl Node {
     }
 
     async fn wait_for_voters(&self, member: &Member) {
+        member.broker.backlogs.repair.settled(|why| self.mqtt.set_waits_for(Some(why.to_string()))).await;
         member.raft.voters().wait_for_expected(|why| self.mqtt.set_waits_for(Some(why))).await;
         self.mqtt.set_waits_for(Some("the members are negotiating a feature level".to_owned()));
         member.feature_level_agreed().await;

@@ -157,7 +157,8 @@ pub async fn forget(
                 wait_until_down(&member, id, &wanted).await?;
                 check_copies(&member, id)?;
             }
-            Ok::<_, ApiError>(member.raft.change(Change::Remove(id)).await?)
+            let change = if force { Change::ForceRemove(id) } else { Change::Remove(id) };
+            Ok::<_, ApiError>(member.raft.change(change).await?)
         };
         audit::noted(&caller.name, "node_forget", &(&wanted, force), removed.await)
     })

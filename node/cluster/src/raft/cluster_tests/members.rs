@@ -1,6 +1,7 @@
 //! Who is a member, and who of them votes.
 
 use super::*;
+use crate::raft::membership::Removal;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn learners_take_over_the_votes_of_the_dead_one_after_the_other() {
@@ -82,12 +83,12 @@ async fn removal_that_would_lose_the_quorum_is_refused() {
         followers.iter().any(|f| f.node == 3 && f.answered_ms_ago.is_some_and(|ms| ms > 1100))
     })
     .await;
-    let refused = nodes[0].node.membership().remove(2).await;
+    let refused = nodes[0].node.membership().remove(2, Removal::KeepingCopies).await;
     assert!(
         matches!(&refused, Err(ChangeError::Refused(why)) if why.contains("only 1 of the 2")),
         "{refused:?}"
     );
-    nodes[0].node.membership().remove(3).await.expect("the dead one can go");
+    nodes[0].node.membership().remove(3, Removal::KeepingCopies).await.expect("the dead one can go");
     nodes[1].tick(1).await;
 }
 

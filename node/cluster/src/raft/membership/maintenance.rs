@@ -11,6 +11,7 @@ use util::env;
 
 use super::Membership;
 use crate::peer::Member;
+use crate::raft::copies::Copies;
 use crate::raft::voting_rules::{self, Reconfiguration, Rules};
 
 /// How often the leader checks whether it should change the membership.
@@ -43,9 +44,16 @@ impl Membership {
         let rules =
             Rules { voters: self.group.config.voters, dead_after_ms: self.group.config.dead_after_ms };
         // Needed even if there is nothing to change, because it records the members' health.
-        let peers = self.voters.peers(&status);
-        if !status.is_leader() || status.changing {
-            return;
+        let mut peers = self.voters.peers(&status, &Copies::all(&status));
+        if !status.is_leader() || status.changing || voting_rules::next_change(&peers, rules).is_none() {
+            return self.voters.set_copies(Copies::default());
+        }
+        // Members are asked only while a change is due, so an idle cluster pays nothing for it.
+        if self.group.replica.has_messages() {
+            let is_well = |node| peers.iter().any(|peer| peer.node == node && peer.health.is_well());
+            let copies = Copies::ask(&self.group, &status, is_well).await;
+            peers = self.voters.peers(&self.group.status(), &copies);
+            self.voters.set_copies(copies);
         }
         let Some(Reconfiguration { add, remove }) = voting_rules::next_change(&peers, rules) else { return };
         let change = ChangeMembers::Batch(vec![

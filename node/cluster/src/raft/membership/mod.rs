@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -15,9 +14,11 @@ use state::NodeId;
 use tracing::info;
 use util::env;
 
+use super::copies::Copies;
 use super::group::Group;
 use super::types::PeerNode;
-use super::{ChangeError, Leadership, Status, VoterTracker, probe, scoped, voting_rules};
+use super::voting_rules::{self, RemovalError};
+use super::{ChangeError, Leadership, Status, VoterTracker, probe, scoped};
 use crate::peer::Member;
 
 /// Pause before a membership change is tried again because another one is under way.
@@ -27,6 +28,13 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The nodes that were seen as members, to distinguish a removed node from an unknown one.
 pub(super) type SeenMembers = Mutex<BTreeSet<NodeId>>;
+
+/// Whether a member may go although the others lack stored messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Removal {
+    KeepingCopies,
+    Forced,
+}
 
 pub(super) struct Membership {
     group: Arc<Group>,
@@ -120,13 +128,13 @@ impl Membership {
     /// # Errors
     /// See [`ChangeError`]; refused if the live voters that stay would not be a quorum. A leader that has to remove
     /// itself hands over leadership first, and returns `NotLeader` with its successor.
-    pub(super) async fn remove(&self, node: NodeId) -> Result<(), ChangeError> {
+    pub(super) async fn remove(&self, node: NodeId, removal: Removal) -> Result<(), ChangeError> {
         let _one_at_a_time = self.lock().await;
         let status = self.group.leading()?;
         if !status.is_member(node) {
             return self.leadership.quorum_round().await.map(drop);
         }
-        let replacement = self.replacement_for(&status, node).await?;
+        let replacement = self.replacement_for(&status, node, removal).await?;
         if node == self.group.me {
             if voting_rules::successor(&status).is_none()
                 && let Some(replacement) = replacement
@@ -150,7 +158,7 @@ impl Membership {
     /// # Errors
     /// See [`ChangeError`].
     pub(super) async fn check_removal(&self, node: NodeId) -> Result<(), ChangeError> {
-        self.replacement_for(&self.group.leading()?, node).await.map(drop)
+        self.replacement_for(&self.group.leading()?, node, Removal::KeepingCopies).await.map(drop)
     }
 
     /// On the leader: makes a member that has lost a part of its log a learner, until it has caught up.
@@ -166,7 +174,8 @@ impl Membership {
         // Do this even if its vote cannot be taken, because an operator may let it continue nevertheless.
         self.allow_log_revert(node, &status).await?;
         if status.is_voter(node) {
-            let replacement = self.replacement_for(&status, node).await?;
+            // It stays a member, so its messages remain available.
+            let replacement = self.replacement_for(&status, node, Removal::Forced).await?;
             self.commit(replace_voter(node, replacement), true).await?;
         } else {
             // A leader that was replaced may not know that the node votes by now.
@@ -189,22 +198,37 @@ impl Membership {
     /// The learner that takes over the vote of a member that loses it, if there is one.
     ///
     /// # Errors
-    /// The other voters would not be a quorum.
-    async fn replacement_for(&self, status: &Status, node: NodeId) -> Result<Option<NodeId>, ChangeError> {
-        let peers = self.voters.peers(status);
-        let mut status = status.clone();
-        if status.is_voter(node) {
-            // Ask them all, because a node that has just died still counts as alive. A change that no quorum confirms
-            // would stay half done.
-            let asked = status
-                .followers
-                .iter()
-                .filter(|f| f.node != node)
-                .map(|f| probe::responds(&self.group.channels, f.node));
-            let mut answers = join_all(asked).await.into_iter();
-            status.followers.retain(|f| f.node == node || answers.next().unwrap_or(false));
+    /// The other voters would not be a quorum, or too few of them hold every stored message.
+    async fn replacement_for(
+        &self,
+        status: &Status,
+        node: NodeId,
+        removal: Removal,
+    ) -> Result<Option<NodeId>, ChangeError> {
+        let needs_copies = removal == Removal::KeepingCopies && self.group.replica.has_messages();
+        if !status.is_voter(node) && !needs_copies {
+            return Ok(None);
         }
-        voting_rules::check_removal(&status, &peers, node).map_err(|e| ChangeError::Refused(e.to_string()))
+        // Ask them all, because a node that has just died still counts as alive. A change that no quorum confirms would
+        // stay half done.
+        let copies = Copies::ask(&self.group, status, |member| member != node).await;
+        let peers = self.voters.peers(status, &copies);
+        let mut status = status.clone();
+        status.followers.retain(|f| f.node == node || copies.has_answered(f.node));
+        let replacement = voting_rules::check_removal(&status, &peers, node);
+        let is_learner_behind =
+            || status.learners.iter().any(|learner| copies.of(learner.node).missing() > 0);
+        let replacement = match replacement {
+            // The check below says what the learner lacks.
+            Err(RemovalError::LastVoter) if needs_copies && is_learner_behind() => None,
+            other => other.map_err(|e| ChangeError::Refused(e.to_string()))?,
+        };
+        if needs_copies {
+            copies
+                .check_removal(&status, node, replacement)
+                .map_err(|e| ChangeError::Refused(e.to_string()))?;
+        }
+        Ok(replacement)
     }
 
     pub(super) async fn commit(
