@@ -188,6 +188,8 @@ pub enum Event {
     Faults { active: usize },
     /// A node loses power, or is switched off after it has left the cluster.
     Crashed { node: usize },
+    /// A new cluster has replaced the old one, by a restore or a recovery. Its terms and log indexes begin anew.
+    Refounded,
     /// A machine's clock drifts or jumps.
     ClockFault,
     /// A node has been elected.

@@ -51,8 +51,10 @@ pub struct Machine {
     pub clock: Arc<HostClock>,
     pub disk: MemoryDisk,
     /// Holds the message store.
-    pub volume: MemoryVolume,
-    file_bytes: u64,
+    volume: Mutex<MemoryVolume>,
+    /// A fault has hit the volume, and the node may not know yet.
+    damaged: AtomicBool,
+    pub file_bytes: u64,
     backlog_budget: BacklogBudget,
     sync: MemorySync,
     consensus: NodeConfig,
@@ -81,7 +83,8 @@ impl Machine {
             id: Identity::in_memory(&disk).node_id(),
             clock: Arc::default(),
             disk,
-            volume: MemoryVolume::default(),
+            volume: Mutex::default(),
+            damaged: AtomicBool::new(false),
             file_bytes: scenario.file_bytes,
             backlog_budget: BacklogBudget {
                 memory_bytes: scenario.queue_memory_bytes,
@@ -103,6 +106,24 @@ impl Machine {
 
     pub fn member(&self) -> Option<Arc<Member>> {
         lock(&self.member).clone()
+    }
+
+    pub fn volume(&self) -> MemoryVolume {
+        lock(&self.volume).clone()
+    }
+
+    pub fn is_damaged(&self) -> bool {
+        self.damaged.load(Ordering::Relaxed)
+    }
+
+    pub fn set_damaged(&self, is_damaged: bool) {
+        self.damaged.store(is_damaged, Ordering::Relaxed);
+    }
+
+    /// Erases the log and the snapshots of a machine that is off, and replaces its message store.
+    pub fn wipe(&self, volume: MemoryVolume) {
+        self.disk.erase_raft();
+        *lock(&self.volume) = volume;
     }
 
     /// `None` outside of an epoch: until one begins, the node's state may be older than its files.
@@ -208,7 +229,7 @@ impl Machine {
         peer::Member { node: self.id, name: self.host(), peer_addr: self.info().peer_addr }
     }
 
-    /// Runs the node until it crashes. The first machine forms the cluster if it has not yet.
+    /// Runs the node until it crashes. The founder forms the cluster if it has not yet.
     async fn run(self: Arc<Self>, world: World, history: History, kernel: Kernel) -> Exit {
         simulated::use_clock(self.clock.clone());
         while !self.is_admitted() {
@@ -222,7 +243,7 @@ impl Machine {
             consensus: self.consensus.clone(),
             log: LogStore::in_memory(&self.disk, self.sync),
             snapshots: Snapshots::in_memory(&self.disk),
-            messages: Arc::new(MessageStore::in_memory(&self.volume, self.file_bytes)?),
+            messages: Arc::new(MessageStore::in_memory(&self.volume(), self.file_bytes)?),
             backlog_budget: self.backlog_budget,
             connector: kernel.connector(),
             known: others.map(|m| (m.id, m.info().peer_addr)).collect(),
@@ -238,13 +259,14 @@ impl Machine {
         tokio::spawn(peer::serve(undated(member.routes()), peers, std::future::pending()));
         tokio::spawn(trace_applied(self.number, member.raft.clone()));
         tokio::spawn(raft::scoped(operate(member.raft.clone(), world.clone())));
-        if self.number == 1 && member.raft.initialize(self.as_peer()).await? {
+        if self.number == world.founder() && member.raft.initialize(self.as_peer()).await? {
             for founder in &world.machines()[1..FOUNDERS] {
                 world.request_change(Change::Add(founder.as_peer()), usize::MAX);
             }
         }
         member.start_epoch();
         member.broker.node.epoch_begun().await;
+        member.broker.backlogs.repair.settled(drop).await;
         member.feature_level_agreed().await;
         if self.runs_flow {
             tokio::spawn(flow::run(member.broker.clone(), history));

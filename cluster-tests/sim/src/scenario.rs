@@ -1,7 +1,7 @@
 //! Draws a scenario from a seed: which clients take part, which faults happen and how often. Each seed omits many of
 //! them, so that the remaining ones occur often and in combinations that are rare otherwise.
 
-use super::faults::{Kind, StoreFault};
+use super::faults::{Kind, Refounding, StoreFault};
 use super::rng::Rng;
 
 /// The random stream for scenarios.
@@ -9,6 +9,7 @@ const STREAM: u64 = 1000;
 /// Separate ones, which leave the other draws of a seed unchanged.
 const SINKS_STREAM: u64 = 2000;
 const MEMBERS_STREAM: u64 = 2001;
+const COPIES_STREAM: u64 = 2002;
 
 /// The settings of the streams and the work queue that vary between seeds.
 #[derive(Clone, Copy, Debug)]
@@ -91,6 +92,10 @@ pub struct Scenario {
     pub absentee: bool,
     /// The faults of the message store that may happen, besides the others.
     pub store_faults: Vec<StoreFault>,
+    /// The cluster is replaced once by a new one with its data.
+    pub refounding: Option<Refounding>,
+    /// Nodes are restarted or cut off while they fetch stored messages.
+    pub interrupts_catch_up: bool,
     /// The size of a message file.
     pub file_bytes: u64,
     /// A node's budget for queued messages in memory. With a tiny one, connected consumers overflow to the store too.
@@ -111,6 +116,7 @@ impl Scenario {
         let snapshots = [(500, 200), (60, 20), (2_000, 500)];
         let (snapshot_every, keep_log) = rng.pick(&snapshots);
         let store_fault_percent = rng.pick(&[0, 40, 80]);
+        let mut copies = Rng::new(seed, COPIES_STREAM);
         let drawn = Self {
             faults,
             stops_leaders: false,
@@ -140,9 +146,14 @@ impl Scenario {
             sinks: Sinks::draw(seed),
             absentee: rng.chance(60),
             store_faults: StoreFault::ALL.into_iter().filter(|_| rng.chance(store_fault_percent)).collect(),
+            refounding: None,
+            interrupts_catch_up: copies.chance(50),
             file_bytes: rng.pick(&[1 << 10, 4 << 10]),
             queue_memory_bytes: rng.pick(&[u64::MAX, u64::MAX, 16 << 10, 1 << 10]),
         };
+        if copies.chance(20) {
+            return drawn.with_refounding(copies.pick(&[Refounding::Restore, Refounding::Recover]));
+        }
         if !rng.chance(7) {
             return drawn;
         }
@@ -155,6 +166,25 @@ impl Scenario {
             faults_ms: 25_000,
             clean: true,
             ..drawn
+        }
+    }
+
+    /// Omits the workloads whose guarantees a new cluster does not give: it renumbers deliveries at QoS 2, and its
+    /// clock and its claims do not follow those of the old one.
+    fn with_refounding(self, how: Refounding) -> Self {
+        Self {
+            refounding: Some(how),
+            absentee: true,
+            store_faults: Vec::new(),
+            exactly_once: 0,
+            delayed: false,
+            expiry: false,
+            wills: false,
+            edges: false,
+            presence: false,
+            twins: false,
+            devices: false,
+            ..self
         }
     }
 }

@@ -22,11 +22,14 @@ impl StoreView {
         self.store.bytes()
     }
 
-    /// Fails if a needed record is absent or known to be damaged. Unlike a failed read, that does not prompt the node
-    /// to fetch it.
+    /// The needed records that are absent or known to be damaged. Unlike a failed read, this does not prompt the node
+    /// to fetch them.
+    pub fn missing(&self) -> Result<Needed, String> {
+        self.store.missing(&self.needed).map_err(|error| format!("cannot be checked: {error}"))
+    }
+
     pub fn check_complete(&self) -> Result<(), String> {
-        let missing =
-            self.store.missing(&self.needed).map_err(|error| format!("cannot be checked: {error}"))?;
+        let missing = self.missing()?;
         if missing.records() == 0 { Ok(()) } else { Err(format!("lacks {:?}", missing.ranges())) }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cluster::raft::Change;
@@ -18,6 +19,8 @@ struct Inner {
     machines: Vec<Arc<Machine>>,
     seen: Mutex<Seen>,
     wishes: Mutex<ChangeRequests>,
+    /// The number of the machine that has founded the present cluster.
+    founder: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -54,7 +57,12 @@ impl World {
             live: vec![Vec::new(); machines.len()],
             ..Seen::default()
         };
-        Self(Arc::new(Inner { machines, seen: Mutex::new(seen), wishes: Mutex::default() }))
+        Self(Arc::new(Inner {
+            machines,
+            seen: Mutex::new(seen),
+            wishes: Mutex::default(),
+            founder: AtomicUsize::new(1),
+        }))
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
@@ -73,6 +81,17 @@ impl World {
     /// The machines that are members of the cluster.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Machine>> {
         self.0.machines.iter().filter(|m| m.is_admitted() && !m.is_gone())
+    }
+
+    pub fn founder(&self) -> usize {
+        self.0.founder.load(Ordering::Relaxed)
+    }
+
+    /// Has all other members join the new cluster of `founder`.
+    pub fn refound(&self, founder: usize) {
+        self.0.founder.store(founder, Ordering::Relaxed);
+        let others = self.members().filter(|machine| machine.number != founder);
+        self.wishes().open = others.map(|machine| (Change::Add(machine.as_peer()), usize::MAX)).collect();
     }
 
     /// Clients know the nodes 1 to this number.

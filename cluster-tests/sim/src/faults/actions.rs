@@ -57,7 +57,7 @@ impl Faults {
         }
     }
 
-    fn stop(&self, sim: &mut Sim<'_>, node: usize) {
+    pub(super) fn stop(&self, sim: &mut Sim<'_>, node: usize) {
         let machine = self.world.machine(node);
         machine.lose_power();
         self.history.world(Event::Crashed { node });

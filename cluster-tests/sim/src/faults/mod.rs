@@ -1,18 +1,22 @@
 //! Faults of the nodes while clients work, drawn from the seed.
 
 mod actions;
+mod refound;
 mod store;
+
+use std::sync::Arc;
 
 use cluster::raft::Change;
 use turmoil::Sim;
 
 use self::store::StoreFaults;
 use super::history::{Event, History};
-use super::node::{FOUNDERS, MACHINES};
+use super::node::{FOUNDERS, MACHINES, Machine};
 use super::rng::Rng;
 use super::scenario::Scenario;
 use super::world::World;
 
+pub use self::refound::Refounding;
 pub use self::store::StoreFault;
 
 /// Durations of a fault, milliseconds: shorter and longer than leases and elections take.
@@ -25,6 +29,11 @@ const STALL_MS: (u64, u64) = (800, 3500);
 const STALL_GAP_MS: (u64, u64) = (100, 1500);
 /// How often a change of the membership is tried.
 const CHANGE_TRIES: usize = 20;
+/// When a cluster is replaced, after the first faults, and how often that is tried then, milliseconds.
+const REFOUND_MS: (u64, u64) = (3_000, 9_000);
+const REFOUND_POLL_MS: u64 = 100;
+/// The time between two interruptions of nodes that fetch stored messages, milliseconds.
+const INTERRUPT_GAP_MS: (u64, u64) = (0, 2_000);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -110,6 +119,9 @@ pub struct Faults {
     clients: Vec<String>,
     next_ms: u64,
     next_stall_ms: u64,
+    next_interrupt_ms: u64,
+    /// Until it has happened.
+    refounding: Option<(u64, Refounding)>,
     store: StoreFaults,
     later: Vec<(u64, Action)>,
     active: usize,
@@ -128,6 +140,8 @@ impl Faults {
         let mut rng = rng;
         let next_ms = now_ms + rng.between(scenario.pause_ms.0, scenario.pause_ms.1);
         let store = StoreFaults::new(Rng::new(rng.between(0, u64::MAX), 0), scenario.store_faults.clone());
+        let refounding =
+            scenario.refounding.map(|how| (now_ms + rng.between(REFOUND_MS.0, REFOUND_MS.1), how));
         let scenario = scenario.clone();
         Self {
             rng,
@@ -137,6 +151,8 @@ impl Faults {
             clients,
             next_ms,
             next_stall_ms: now_ms,
+            next_interrupt_ms: now_ms,
+            refounding,
             store,
             later: Vec::new(),
             active: 0,
@@ -168,7 +184,27 @@ impl Faults {
             let until_ms = now_ms + self.rng.between(SHORT_MS.0, SHORT_MS.1);
             self.crash(sim, node, until_ms);
         }
+        if let Some((_, how)) = self.refounding.filter(|(due_ms, _)| !self.ended && now_ms >= *due_ms) {
+            self.refounding = (!self.refound(sim, how, now_ms)).then_some((now_ms + REFOUND_POLL_MS, how));
+        }
+        if !self.ended && self.scenario.interrupts_catch_up && now_ms >= self.next_interrupt_ms {
+            self.interrupt_catch_up(sim, now_ms);
+        }
         self.tell();
+    }
+
+    /// Restarts a node that is fetching stored messages, or cuts it off from its peers.
+    fn interrupt_catch_up(&mut self, sim: &mut Sim<'_>, now_ms: u64) {
+        let is_fetching =
+            |m: &&Arc<Machine>| m.member().is_some_and(|m| m.broker.backlogs.stats().missing > 0);
+        let Some(node) = self.world.members().find(is_fetching).map(|machine| machine.number) else { return };
+        let until_ms = now_ms + self.rng.between(SHORT_MS.0, SHORT_MS.1);
+        self.next_interrupt_ms = now_ms + self.rng.between(INTERRUPT_GAP_MS.0, INTERRUPT_GAP_MS.1);
+        super::trace(&format!("the catch-up of n{node} is interrupted until {until_ms}"));
+        match self.rng.chance(70) {
+            true => self.crash(sim, node, until_ms),
+            false => self.cut(sim, node, until_ms, true, false),
+        }
     }
 
     /// Ends all faults. A change of the membership that has begun may still complete.

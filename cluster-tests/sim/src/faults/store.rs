@@ -50,17 +50,19 @@ impl StoreFaults {
         }
         self.next_ms = now_ms + POLL_MS;
         if let Some(victim) = &self.victim {
-            victim.volume.set_full(false);
+            victim.volume().set_full(false);
             if victim.is_gone() || has_recovered(victim) {
                 crate::trace(&format!("the store of {} has recovered", victim.host()));
+                victim.set_damaged(false);
                 (self.victim, self.next_ms) = (None, now_ms + self.rng.between(GAP_MS.0, GAP_MS.1));
             }
             return None;
         }
         let victim = self.rng.pick(&world.members().collect::<Vec<_>>()).clone();
-        if victim.volume.files().is_empty() || !is_replicated(&victim, world) {
+        if victim.volume().files().is_empty() || !is_replicated(&victim, world) {
             return None;
         }
+        victim.set_damaged(true);
         self.inject(&victim);
         self.next_ms = now_ms + self.rng.between(LASTS_MS.0, LASTS_MS.1);
         let number = self.victim.insert(victim).number;
@@ -70,12 +72,12 @@ impl StoreFaults {
     /// Damage stays: the node has to repair it.
     pub fn end(&self) {
         if let Some(victim) = &self.victim {
-            victim.volume.set_full(false);
+            victim.volume().set_full(false);
         }
     }
 
     fn inject(&mut self, victim: &Machine) {
-        let (rng, volume) = (&mut self.rng, &victim.volume);
+        let (rng, volume) = (&mut self.rng, victim.volume());
         let (kind, file) = (rng.pick(&self.kinds), rng.pick(&volume.files()));
         crate::trace(&format!("{kind:?} in the store of {}, file {file}", victim.host()));
         match kind {

@@ -42,7 +42,7 @@ impl Bounds {
         // Only committed entries can be in a snapshot.
         let applied = status.applied.unwrap_or(0);
         let excused = self.applied_while_full.entry(machine.number).or_default();
-        if machine.volume.is_full() {
+        if machine.volume().is_full() {
             *excused = applied;
         }
         let kept = applied.saturating_sub(status.purged.unwrap_or(0).max(*excused));

@@ -2,6 +2,7 @@
 //! violation.
 
 mod bounds;
+mod copies;
 mod delivered;
 mod expired;
 mod flow_ids;
@@ -86,6 +87,7 @@ impl Invariants {
             Box::new(routes_equal::RoutesEqual::default()),
             Box::new(state_equal::StateEqual::new(cast.sessions())),
             Box::new(stored::SameStores),
+            Box::new(copies::Copies::default()),
             Box::new(bounds::Bounds::default()),
         ];
         if scenario.sinks.is_some() {

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
+use crate::history::{Entry, Event};
 use crate::world::World;
 
 #[derive(Default)]
@@ -17,6 +18,13 @@ pub struct OneLeader {
 }
 
 impl Invariant for OneLeader {
+    fn see(&mut self, entry: &Entry) -> Option<String> {
+        if matches!(entry.event, Event::Refounded) {
+            self.acted.clear();
+        }
+        None
+    }
+
     fn look(&mut self, world: &World) -> Option<String> {
         for machine in world.members() {
             let Some(member) = machine.member() else { continue };

@@ -12,6 +12,7 @@ use state::{Counts, LogIndex, Size, State};
 
 use super::Invariant;
 use crate::actors::cast::{self, MEMBERS, QOS2_PUBLISHERS, SHARED_PUBLISHERS, Subscriber, WILL_CLIENTS};
+use crate::history::{Entry, Event};
 use crate::node::Machine;
 use crate::world::World;
 
@@ -72,6 +73,13 @@ impl StateEqual {
 }
 
 impl Invariant for StateEqual {
+    fn see(&mut self, entry: &Entry) -> Option<String> {
+        if matches!(entry.event, Event::Refounded) {
+            self.seen.clear();
+        }
+        None
+    }
+
     fn look(&mut self, world: &World) -> Option<String> {
         for machine in world.members() {
             let Some(member) = machine.member() else { continue };

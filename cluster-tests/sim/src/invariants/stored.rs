@@ -3,8 +3,8 @@
 //! Once nothing happens any more, no node lacks a record that its state refers to, all nodes read the same message at
 //! each address, and a store is empty if no backlog needs it. This is checked twice: with the absentee's backlog in the
 //! stores, and after it has been delivered.
-//! Seen to fail when `catch_up` (broker/backlog/repair.rs) fetches nothing after a snapshot is installed: seed 50; and
-//! when the janitor (broker/backlog/janitor.rs) never collects: seed 26.
+//! Seen to fail when nothing is fetched (broker/backlog/repair.rs) after a snapshot is installed: seed 50; and when the
+//! janitor (broker/backlog/janitor.rs) never collects: seed 26.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ type Contents = Vec<(Address, Arc<Record>)>;
 fn contents(machine: &Machine) -> Result<Contents, String> {
     let store = machine.store().ok_or("has no epoch")?;
     if store.needed.records() == 0 {
-        let (bytes, files) = (store.bytes(), machine.volume.files());
+        let (bytes, files) = (store.bytes(), machine.volume().files());
         let is_empty = bytes == 0 && files.is_empty();
         return is_empty
             .then(Vec::new)

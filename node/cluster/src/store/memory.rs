@@ -79,6 +79,12 @@ impl MemoryDisk {
         self.image.lock().life += 1;
     }
 
+    /// Removes the log and the snapshots of a node that is off. Its identity stays.
+    pub fn erase_raft(&self) {
+        let mut image = self.image.lock();
+        (image.log, image.snapshots) = Default::default();
+    }
+
     /// Makes each sync of the log that starts from now on take this much longer.
     pub fn set_slowdown(&self, slowdown: Duration) {
         self.image.lock().slowdown = slowdown;
