@@ -283,8 +283,13 @@ fn postgres_behind_pgbouncer() {
 
 fn check_mysql(url: &str, query: impl Fn(&str) -> Vec<String>) -> Broker {
     query(&sql_schema("enum('publish', 'subscribe', 'all')"));
+    // `init_connect` does not run for administrators.
+    query("REVOKE ALL ON *.* FROM rookery; GRANT SELECT ON plant.* TO rookery");
+    query("SET GLOBAL init_connect = 'SET NAMES latin1; SET sql_select_limit = 1; START TRANSACTION'");
     let mut broker = Broker::start(url, PASSWORD, SQL_QUERIES);
     check_logins(&mut broker);
+    query(&format!("INSERT INTO mqtt_user VALUES ('new', '{SHA256}', 'pepper', false)"));
+    broker.log_in("new", "secret");
     assert!(!may_publish(&mut broker.log_in("ann", "secret"), "own/ann/locked"));
     check_reconnect(&broker, || {
         let ours = query("SELECT id FROM information_schema.processlist WHERE user = 'rookery'");

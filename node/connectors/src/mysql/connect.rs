@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mysql_async::prelude::Queryable as _;
 use mysql_async::{ClientIdentity, Conn, DriverError, Error, IoError, OptsBuilder, SslOpts};
 use rustls::RootCertStore;
 use rustls::crypto::aws_lc_rs;
@@ -11,7 +10,7 @@ use tokio::time::timeout;
 use util::env;
 
 use super::errors::told;
-use super::within;
+use super::{session, within};
 use crate::dial::resolve;
 use crate::table::{Encryption, Host, Server};
 use crate::{Context, Secrets};
@@ -53,13 +52,7 @@ pub async fn open(
     let opened = timeout(limit, opening).await;
     let (mut conn, warning) =
         opened.map_err(|_| format!("no response to a new connection in {} ms", limit.as_millis()))??;
-    // A statement that nobody waits for any more must not wait for a lock.
-    let seconds = limit.as_secs().max(1);
-    let strict = format!(
-        "SET SESSION sql_mode = concat(@@sql_mode, ',STRICT_ALL_TABLES'), time_zone = '+00:00', \
-         lock_wait_timeout = {seconds}, innodb_lock_wait_timeout = {seconds}"
-    );
-    within(limit, conn.query_drop(strict)).await?.map_err(|error| told(&error))?;
+    within(limit, session::configure(&mut conn, limit)).await?.map_err(|error| told(&error))?;
     Ok((conn, warning))
 }
 

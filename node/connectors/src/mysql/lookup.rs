@@ -40,6 +40,7 @@ impl Driver for Lookup {
         let (mut conn, warning) = connect::open(server, *timeout, context).await?;
         // The server ends a query that has timed out here. MySQL and MariaDB each execute only their own comment.
         let (milliseconds, seconds) = (timeout.as_millis(), timeout.as_secs_f64());
+        // `autocommit` is already set, and only keeps the list from being empty.
         let limits = format!(
             "SET SESSION autocommit = 1 /*!50708 , max_execution_time = {milliseconds} */ \
              /*M!100101 , max_statement_time = {seconds} */"

@@ -3,6 +3,7 @@
 mod connect;
 mod errors;
 mod lookup;
+mod session;
 
 use std::collections::HashSet;
 use std::future::Future;
@@ -71,18 +72,21 @@ impl MySql {
         Ok(())
     }
 
-    async fn run_each(&mut self, sql: &str, rows: &[Ready<'_>]) -> mysql_async::Result<()> {
-        let is_one = rows.len() == 1;
-        if !is_one {
-            self.conn.query_drop("START TRANSACTION").await?;
-        }
+    /// Returns whether all rows are known to be committed. Even a single row gets a `COMMIT`, because a procedure may
+    /// leave a transaction open.
+    async fn run_each(&mut self, sql: &str, rows: &[Ready<'_>]) -> mysql_async::Result<bool> {
+        self.conn.query_drop("START TRANSACTION").await?;
+        let mut has_uncommitted = false;
         for row in rows {
             self.conn.exec_drop(sql, values(&row.cells)).await?;
+            let is_open = session::is_in_transaction(&self.conn);
+            if has_uncommitted && !is_open {
+                // The server does not say whether that was a commit or a rollback.
+                return Ok(false);
+            }
+            has_uncommitted = is_open;
         }
-        if !is_one {
-            self.conn.query_drop("COMMIT").await?;
-        }
-        Ok(())
+        self.conn.query_drop("COMMIT").await.map(|()| true)
     }
 }
 
@@ -155,7 +159,11 @@ impl Database for MySql {
     }
 
     async fn define(&mut self, sql: &str) -> Result<(), Refusal> {
-        let done = within(self.plan.timeout, self.conn.query_drop(sql)).await;
+        let defining = async {
+            session::prefer_transactional_engine(&mut self.conn).await?;
+            self.conn.query_drop(sql).await
+        };
+        let done = within(self.plan.timeout, defining).await;
         done.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |_| false))
     }
 
@@ -210,9 +218,17 @@ impl Database for MySql {
     async fn run(&mut self, own: &Own, rows: &[Ready<'_>]) -> Result<(), Refusal> {
         self.check(rows)?;
         let done = within(self.plan.timeout, self.run_each(&own.sql, rows)).await;
-        let Err(error) = done.map_err(Refusal::Unanswered)? else { return Ok(()) };
+        let error = match done.map_err(Refusal::Unanswered)? {
+            Ok(true) => return Ok(()),
+            Ok(false) => {
+                let why = "sql ended the transaction of a batch, which may have rolled back earlier rows: remove \
+                     COMMIT and ROLLBACK from the procedure, or set batch=1";
+                return Err(Refusal::Failed(why.to_owned()));
+            }
+            Err(error) => error,
+        };
         let refusal = refusal(&error, |_| false);
-        if rows.len() > 1 && matches!(refusal, Refusal::Rows(_) | Refusal::Failed(_)) {
+        if matches!(refusal, Refusal::Rows(_) | Refusal::Failed(_)) {
             let back = within(self.plan.timeout, self.conn.query_drop("ROLLBACK")).await;
             back.and_then(|back| back.map_err(|error| told(&error))).map_err(Refusal::Unanswered)?;
         }

@@ -8,6 +8,7 @@ mod catalog;
 mod connect;
 mod errors;
 mod lookup;
+mod session;
 mod tls;
 
 use std::borrow::Cow;
@@ -18,6 +19,7 @@ use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 
 use bytes::BytesMut;
+use futures::TryFutureExt as _;
 use tokio::time::timeout;
 use tokio_postgres::types::{self, Format, IsNull, ToSql, Type};
 use tokio_postgres::{Client, Error};
@@ -46,6 +48,8 @@ struct Postgres {
     connection: Connection,
     plan: Arc<Plan>,
     context: Arc<Context>,
+    /// See [`session`]. Never reset, because a pooler's server connections may differ.
+    needs_overrides: bool,
 }
 
 impl Postgres {
@@ -65,6 +69,39 @@ impl Postgres {
     fn client(&self) -> &Client {
         &self.connection.client
     }
+
+    /// Repeated with each layout, since a configuration reload also changes open sessions.
+    async fn check_settings(&mut self) -> Result<(), String> {
+        if !self.needs_overrides {
+            let checked = self.within(session::needs_overrides(self.client())).await?;
+            self.needs_overrides = checked.map_err(|error| told(&error))?;
+        }
+        Ok(())
+    }
+
+    /// Runs the requests as one transaction, in one round trip. Returns the number of affected rows.
+    async fn commit<'a>(&'a self, mut requests: Vec<Request<'a>>) -> Result<u64, Error> {
+        // A pooler in statement mode refuses transaction blocks, so there is none unless it is needed.
+        if self.needs_overrides || requests.len() > 1 {
+            let begin = if self.needs_overrides { session::BEGIN_WITH_OVERRIDES } else { "BEGIN" };
+            // After an error COMMIT rolls back.
+            requests.insert(0, Box::pin(self.client().batch_execute(begin).map_ok(|()| 0)));
+            requests.push(Box::pin(self.client().batch_execute("COMMIT").map_ok(|()| 0)));
+        }
+        pipeline(requests).await
+    }
+
+    async fn run_each(&self, sql: &str, rows: &[Ready<'_>]) -> Result<(), Error> {
+        let client = self.client();
+        let done = self.commit(rows.iter().map(|row| execute(client, sql, &row.cells)).collect()).await;
+        match (done, rows) {
+            (Err(error), [row]) if self.needs_overrides && session::forbids_transaction_block(&error) => {
+                execute(client, sql, &row.cells).await?;
+                session::flush_earlier_commits(client).await
+            }
+            (done, _) => done.map(drop),
+        }
+    }
 }
 
 impl Database for Postgres {
@@ -73,7 +110,7 @@ impl Database for Postgres {
 
     async fn connect(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Self, String> {
         let connection = Connection::open(&plan.server, plan.timeout, context).await?;
-        Ok(Self { connection, plan: plan.clone(), context: context.clone() })
+        Ok(Self { connection, plan: plan.clone(), context: context.clone(), needs_overrides: false })
     }
 
     fn is_closed(&self) -> bool {
@@ -85,6 +122,7 @@ impl Database for Postgres {
     }
 
     async fn layout(&mut self, table: &Table, id: Option<&str>) -> Result<Option<Layout>, String> {
+        self.check_settings().await?;
         self.within(catalog::layout(self.client(), table, id)).await?.map_err(|error| told(&error))
     }
 
@@ -103,29 +141,30 @@ impl Database for Postgres {
             let key: Vec<_> = into.key.iter().map(|name| Dialect::Postgres.quote(name)).collect();
             sql.push_str(&format!(" ON CONFLICT ({}) DO NOTHING", key.join(", ")));
         }
-        let done = self.within(execute(self.client(), &sql, parameters)).await;
+        let inserting = async {
+            if self.commit(vec![execute(self.client(), &sql, parameters)]).await? == 0 {
+                // An earlier attempt has committed the rows, but may have been cancelled while it waited for a standby.
+                session::flush_earlier_commits(self.client()).await?;
+            }
+            Ok(())
+        };
+        let done = self.within(inserting).await;
         done.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |name| into.has(name)))?;
         Ok(Vec::new())
     }
 
     async fn describe(&mut self, own: &Own) -> Result<Vec<(Kind, String)>, String> {
+        self.check_settings().await?;
         self.within(catalog::parameters(self.client(), &own.sql)).await?.map_err(|error| told(&error))
     }
 
     async fn run(&mut self, own: &Own, rows: &[Ready<'_>]) -> Result<(), Refusal> {
-        let client = self.client();
-        let mut requests: Vec<_> = rows.iter().map(|row| execute(client, &own.sql, &row.cells)).collect();
-        if rows.len() > 1 {
-            // After an error COMMIT rolls back.
-            requests.insert(0, Box::pin(client.batch_execute("BEGIN")));
-            requests.push(Box::pin(client.batch_execute("COMMIT")));
-        }
-        let done = self.within(pipeline(requests)).await;
+        let done = self.within(self.run_each(&own.sql, rows)).await;
         done.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |name| own.has(name)))
     }
 }
 
-type Request<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
+type Request<'a> = Pin<Box<dyn Future<Output = Result<u64, Error>> + Send + 'a>>;
 
 /// Runs an unnamed statement in one round trip.
 fn execute<'a, 'b: 'a>(
@@ -139,24 +178,25 @@ fn execute<'a, 'b: 'a>(
         for value in &values {
             parameters.push((value, INFERRED.clone()));
         }
-        client.execute_typed(sql, &parameters).await.map(drop)
+        client.execute_typed(sql, &parameters).await
     })
 }
 
-/// Sends all requests, in order, before it waits for the first response. Returns the first error.
-async fn pipeline(mut requests: Vec<Request<'_>>) -> Result<(), Error> {
+/// Sends all requests, in order, before it waits for the first response. Returns the number of affected rows, or the
+/// first error.
+async fn pipeline(mut requests: Vec<Request<'_>>) -> Result<u64, Error> {
     let mut responses = Vec::with_capacity(requests.len());
     for request in &mut requests {
         responses.push(futures::poll!(request));
     }
-    let mut result = Ok(());
+    let mut result = Ok(0);
     // Every response is awaited: a pooler must see the transaction end before the next request.
     for (request, response) in requests.into_iter().zip(responses) {
         let done = match response {
             Poll::Ready(done) => done,
             Poll::Pending => request.await,
         };
-        result = result.and(done);
+        result = result.and_then(|rows| Ok(rows + done?));
     }
     result
 }

@@ -7,6 +7,7 @@ mod postgres;
 mod rows;
 mod schema;
 mod server;
+mod sessions;
 mod values;
 
 use std::sync::Arc;
@@ -37,6 +38,7 @@ async fn rows_reach_postgresql() {
 async fn rows_reach_mariadb() {
     let Some(server) = Server::start(Product::MariaDb).await else { return };
     shared_cases(&server).await;
+    sessions::mysql_defaults_are_overridden(&server).await;
 }
 
 #[tokio::test]
@@ -45,6 +47,7 @@ async fn rows_reach_mysql() {
     shared_cases(&server).await;
     failures::errors_have_remedies(&server).await;
     failures::outages_lose_nothing(&mut server).await;
+    sessions::mysql_defaults_are_overridden(&server).await;
 }
 
 #[derive(Debug, PartialEq)]
