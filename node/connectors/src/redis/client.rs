@@ -1,7 +1,7 @@
 //! Routes commands to the servers that own their keys. A command is sent again only after `MOVED` or `ASK`, which
 //! guarantee that it was not executed.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use ::redis::cluster_routing::Slot;
@@ -10,7 +10,7 @@ use futures::future::join_all;
 
 use super::connection::{Connection, Limits};
 use super::discovery::Discovery;
-use super::{Cause, Endpoint, Error, Scope};
+use super::{Cause, Endpoint, Error, Replication, Scope};
 use crate::Context;
 use crate::servers::Server;
 
@@ -25,6 +25,10 @@ pub struct Client {
     owners: HashMap<Slot, Server>,
     connections: HashMap<Server, Connection>,
     generation: u64,
+    replication: Option<Replication>,
+    /// Servers whose replicas did not acknowledge the last writes. They are probed before they get more, or every retry
+    /// would add duplicates.
+    unreplicated: HashSet<Server>,
 }
 
 /// A command on its way to a server.
@@ -37,7 +41,30 @@ struct Attempt {
 impl Client {
     pub fn new(endpoint: &Arc<Endpoint>, context: &Arc<Context>) -> Self {
         let discovery = Discovery::new(Arc::clone(endpoint), Arc::clone(context));
-        Self { discovery, default: None, owners: HashMap::new(), connections: HashMap::new(), generation: 0 }
+        Self {
+            discovery,
+            default: None,
+            owners: HashMap::new(),
+            connections: HashMap::new(),
+            generation: 0,
+            replication: None,
+            unreplicated: HashSet::new(),
+        }
+    }
+
+    /// A command then succeeds only once the replicas of its server have acknowledged it.
+    #[must_use]
+    pub(super) fn with_replication(self, replication: Option<Replication>) -> Self {
+        Self { replication, ..self }
+    }
+
+    /// Checks that a connected server has enough replicas.
+    pub(super) async fn check_replicas(&mut self, server: &Server) -> Result<(), Error> {
+        let (Some(replication), Some(connection)) = (self.replication, self.connections.get_mut(server))
+        else {
+            return Ok(());
+        };
+        replication.probe(connection).await.map_err(|cause| cause.at(server))
     }
 
     /// Closes all connections. The next command resolves names, reads secrets and discovers the topology again.
@@ -123,17 +150,29 @@ impl Client {
         commands: &[Cmd],
         limits: Limits,
     ) -> Vec<(usize, Result<Value, Error>)> {
-        let Self { discovery, connections, .. } = self;
-        let discovery = &*discovery;
+        let Self { discovery, connections, replication, unreplicated, .. } = self;
+        let (discovery, replication) = (&*discovery, *replication);
         let exchanges = routes.into_iter().map(|(server, attempts)| {
             let open = connections.remove(&server).filter(Connection::is_open);
+            let probe = replication.filter(|_| unreplicated.contains(&server));
             async move {
                 let mut connection = match open {
                     Some(connection) => Ok(connection),
                     None => discovery.connect(&server).await,
                 };
+                if let (Some(replication), Ok(open)) = (probe, &mut connection)
+                    && let Err(cause) = replication.probe(open).await
+                {
+                    connection = Err(cause);
+                }
                 let replies = match &mut connection {
-                    Ok(connection) => exchange(connection, &attempts, commands, limits).await,
+                    Ok(connection) => {
+                        let mut replies = exchange(connection, &attempts, commands, limits).await;
+                        if let Some(replication) = replication {
+                            replication.confirm(connection, &mut replies).await;
+                        }
+                        replies
+                    }
                     Err(cause) => vec![Err(cause.clone()); attempts.len()],
                 };
                 (server, connection, attempts, replies)
@@ -141,6 +180,11 @@ impl Client {
         });
         let mut results = Vec::new();
         for (server, connection, attempts, replies) in join_all(exchanges.collect::<Vec<_>>()).await {
+            if replies.iter().any(|reply| matches!(reply, Err(Cause::Unreplicated(_)))) {
+                unreplicated.insert(server.clone());
+            } else if replies.iter().any(Result::is_ok) {
+                unreplicated.remove(&server);
+            }
             let replies = replies.into_iter().map(|reply| reply.map_err(|cause| cause.at(&server)));
             results.extend(attempts.iter().map(|attempt| attempt.index).zip(replies));
             connections.extend(connection.ok().map(|connection| (server, connection)));

@@ -52,6 +52,9 @@ pub enum Cause {
     /// The command may or may not have been executed.
     #[error("{0}")]
     Unanswered(String),
+    /// Too few replicas have acknowledged, so a failover could undo the command.
+    #[error("{0}")]
+    Unreplicated(String),
     /// The connection was closed because the reply exceeded this many bytes.
     #[error("the reply exceeds {} MiB", .0 >> 20)]
     TooLarge(usize),
@@ -98,7 +101,7 @@ impl Cause {
 
     pub fn scope(&self) -> Scope {
         match self {
-            Self::Unreachable(_) | Self::Redirect { .. } => Scope::Target,
+            Self::Unreachable(_) | Self::Unreplicated(_) | Self::Redirect { .. } => Scope::Target,
             Self::Reply(text) if BAD_ROWS.iter().any(|prefix| text.starts_with(prefix)) => Scope::Row,
             Self::Reply(text)
                 if self.code().is_some_and(|code| OUTAGES.contains(&code))

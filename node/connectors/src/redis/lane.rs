@@ -16,11 +16,12 @@ pub struct Lane {
 
 impl Lane {
     pub fn new(redis: Arc<Redis>, context: &Arc<Context>) -> Self {
-        Self { client: Client::new(&redis.endpoint, context), redis }
+        Self { client: Client::new(&redis.endpoint, context).with_replication(redis.replication), redis }
     }
 
     async fn verify(&mut self) -> Result<(), Error> {
         let server = self.client.connect().await?;
+        self.client.check_replicas(&server).await?;
         if let Some(stream) = self.redis.command.fixed_stream() {
             return match self.client.query(cmd("XLEN").arg(stream), Limits::default()).await {
                 Err(error) if !error.cause.is_forbidden_command() => Err(error),

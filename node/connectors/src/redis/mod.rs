@@ -12,6 +12,7 @@ mod error;
 mod lane;
 mod lookup;
 mod meter;
+mod replication;
 
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ use error::Scope;
 pub use error::{Cause, Error};
 use lane::Lane;
 pub use lookup::Lookup;
+use replication::Replication;
 
 /// Entries that a stream keeps by default, about.
 const MAXLEN: usize = 1_000_000;
@@ -35,6 +37,7 @@ struct Redis {
     endpoint: Arc<Endpoint>,
     command: Command,
     batching: Batching,
+    replication: Option<Replication>,
 }
 
 pub fn connector(
@@ -60,8 +63,9 @@ pub fn connector(
         rows: options.number("batch", 1000, 1..=10_000)?,
         lanes: options.number("lanes", 1, 1..=64)?,
     };
-    options.finish(&[&KNOWN[..], &endpoint.known()].concat())?;
-    Ok(Box::new(Arc::new(Redis { endpoint, command, batching })))
+    let replication = Replication::take(&mut options)?;
+    options.finish(&[&KNOWN[..], &replication::KNOWN, &endpoint.known()].concat())?;
+    Ok(Box::new(Arc::new(Redis { endpoint, command, batching, replication })))
 }
 
 impl Connector for Arc<Redis> {

@@ -3,6 +3,7 @@
 mod action;
 mod link;
 mod recovery;
+mod replication;
 mod source;
 mod topology;
 

@@ -8,12 +8,12 @@ use super::{EARLIEST, Node, add, ask, consume, deliver_all, item, items, number,
 
 const RPUSH: &[(&str, &str)] = &[("command", "RPUSH list:${who} ${t}")];
 
-fn port(redis: &Redis) -> String {
+pub fn port(redis: &Redis) -> String {
     redis.server.address.port().to_string()
 }
 
 /// Waits until the replica has everything that the master has now.
-fn sync(master: &Redis, replica: &Redis) {
+pub fn sync(master: &Redis, replica: &Redis) {
     let token = format!("at {}", master.run(&["TIME"]).concat());
     // In the slot of the stream.
     master.run(&["SET", "{hot}sync", &token]);
@@ -29,7 +29,7 @@ fn sync(master: &Redis, replica: &Redis) {
 }
 
 /// Sends one row until it is delivered.
-async fn deliver_eventually(action: &mut dyn Action, row: Item) {
+pub async fn deliver_eventually(action: &mut dyn Action, row: Item) {
     let rows = [row];
     retry("delivery", async || (action.deliver(&rows).await.outcomes == [Outcome::Delivered]).then_some(()))
         .await;
