@@ -88,6 +88,7 @@ mod tls;
 mod tls_abuse;
 mod tls_reload;
 mod traces;
+mod unique_ids;
 mod upgrade;
 mod websocket;
 mod work_queues;

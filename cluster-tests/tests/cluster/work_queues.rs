@@ -218,6 +218,7 @@ fn every_acknowledged_job_is_finished_or_dead_although_nodes_are_killed() {
     declare(cluster.api(1), json!({ "max_attempts": 4, "backoff_ms": 10, "prefetch": 4 }));
     let (nodes, is_over, (finish, finished)) = (cluster.mqtt_all(), AtomicBool::new(false), channel());
     let is_poison = |n: u64| n % 50 == 7;
+    let (reject, rejected) = channel();
     let work = |at: SocketAddr, options: &Options, deadline: Instant| -> mqtt::Result<()> {
         let mut client = Client::connect(at, options)?;
         client.auto_ack = false;
@@ -228,7 +229,9 @@ fn every_acknowledged_job_is_finished_or_dead_although_nodes_are_killed() {
                 job => job?,
             };
             let n: u64 = job.text().trim().parse().expect("a number");
-            if !is_poison(n) {
+            if is_poison(n) {
+                reject.send(property(&job, "job-id")).expect("a receiver");
+            } else {
                 finish.send(n).expect("a receiver");
             }
             answer(&mut client, &job, if is_poison(n) { 0x80 } else { 0 })?;
@@ -256,6 +259,6 @@ fn every_acknowledged_job_is_finished_or_dead_although_nodes_are_killed() {
     });
     let letters = settled(cluster.api(2), 0, 6);
     let dead: BTreeSet<u64> = letters.iter().filter_map(|letter| letter["job_id"].as_u64()).collect();
-    assert_eq!(dead, (0..300).filter(|n| is_poison(*n)).collect());
+    assert_eq!(dead, rejected.try_iter().collect(), "every attempt at a job has the id of its dead letter");
     assert_eq!(finished.try_iter().collect::<BTreeSet<_>>(), (0..300).filter(|n| !is_poison(*n)).collect());
 }

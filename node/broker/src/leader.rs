@@ -77,6 +77,10 @@ impl LeaderDuties {
                 () = ended(&mut delivery) => {}
                 _ = stop.wait_for(|stop| *stop) => return,
             }
+            // Wills and delayed messages may go to queues.
+            if self.node.state().has_sinks() {
+                self.node.reseed_ids();
+            }
             if delivery.is_none() {
                 delivery = self.delayed.publish_due();
             }

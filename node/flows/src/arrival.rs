@@ -16,9 +16,10 @@ pub(crate) const HOPS_MAX: u32 = 8;
 /// What a waiting message takes in memory besides its texts, bytes: a round number above what was measured.
 const OVERHEAD_BYTES: usize = 256;
 
-/// Names a waiting message. It is unique in the cluster, and the same when the message is read again.
+/// Names a waiting message. It is unique, also across copies of a cluster, and the same when the message is read again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Id {
+    /// Identifies whatever counts the messages. It is random, except in ids of older releases and of sources.
     pub node: u64,
     /// One life of whatever counts the messages.
     pub epoch: u64,

@@ -41,8 +41,8 @@ pub struct Parts {
     pub node: Arc<str>,
     /// The cluster's id, which messages to other brokers carry.
     pub cluster_id: Arc<str>,
-    pub node_id: u64,
-    /// No other start of this node has the same.
+    /// Random for each start. It makes ids unique although a copy of the data directory repeats the epoch.
+    pub nonce: u64,
     pub epoch: u64,
     /// For waiting messages. Nothing else may be in it.
     pub folder: PathBuf,
@@ -118,15 +118,16 @@ impl Flows {
     /// # Errors
     /// A thread cannot be started.
     pub fn start(parts: Parts) -> io::Result<Arc<Self>> {
-        let Parts { node, node_id, epoch, folder, limits, free_bytes, secrets, reach, files, .. } = parts;
+        let Parts { node, nonce, epoch, folder, limits, free_bytes, secrets, reach, files, .. } = parts;
         let cluster = parts.cluster_id;
-        let origin = Origin { node: node_id, epoch };
+        let origin = Origin { node: nonce, epoch };
         let (interests, intake) = (Arc::<Interests>::default(), Arc::<Intake>::default());
         let sorter = Sorter {
             interests: interests.clone(),
             intake: intake.clone(),
             node: node.clone(),
             origin,
+            started_ms: env::wall_ms(),
             next: 0,
             seen: 0,
         };

@@ -238,13 +238,17 @@ impl Tap for FlowTap {
     }
 }
 
+/// More than the thread can assign, so that the index does not run ahead of the clock.
+const INDEXES_PER_MS: u64 = 4096;
+
 /// Puts messages into the queues of the flows that want them.
 pub(crate) struct Sorter {
     pub interests: Arc<Interests>,
     pub intake: Arc<Intake>,
     pub node: Arc<str>,
     pub origin: Origin,
-    /// Counts the entries of all queues, so that two flows can share a table.
+    pub started_ms: u64,
+    /// The next index. All queues share it, so that two flows can share a table.
     pub next: u64,
     /// Counts the messages.
     pub seen: u64,
@@ -267,7 +271,9 @@ impl Sorter {
     }
 
     fn sort(&mut self, arrival: Arrival, handled: &[Arc<str>]) {
-        let Self { interests, node, origin, next, seen, .. } = self;
+        let Self { interests, node, origin, started_ms, next, seen, .. } = self;
+        // The rollback of a running virtual machine also resets `next`, but the wall clock moves on.
+        *next = (*next).max(arrival.at_ms.saturating_sub(*started_ms) * INDEXES_PER_MS);
         *seen += 1;
         let (fields, arrival) = (arrival.fields(), Arc::new(arrival));
         let name = |index| Id { node: origin.node, epoch: origin.epoch, index };

@@ -7,7 +7,7 @@ use super::{Command, Epoch, NodeId, Pack};
 /// First byte of an encoded pack.
 const VERSION: u8 = 1;
 /// How many kinds of [`Command`] this build knows.
-const COMMAND_KINDS: u32 = 44;
+const COMMAND_KINDS: u32 = 45;
 
 /// Why bytes are not a pack.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -123,11 +123,7 @@ mod tests {
 
     #[test]
     fn the_last_kind_of_command_is_known() {
-        let last = Command::Flow(crate::FlowCommand {
-            flow: "f".into(),
-            max_bytes: 1,
-            action: crate::FlowAction::Route { filters: Vec::new() },
-        });
+        let last = Command::Reseed { seed: 1, is_clock_step: false };
         let bytes = postcard::to_stdvec(&last).expect("encodable");
         assert_eq!(u32::from(bytes[0]) + 1, COMMAND_KINDS);
     }

@@ -274,6 +274,13 @@ pub enum Command {
     /// Since [`FLOW_QUEUES_LEVEL`](crate::FLOW_QUEUES_LEVEL), as is the following.
     FilteredPublish(Box<FilteredPublish>),
     Flow(FlowCommand),
+    /// A random seed for the ids of the messages that queues take from now on. Since
+    /// [`UNIQUE_IDS_LEVEL`](crate::UNIQUE_IDS_LEVEL).
+    Reseed {
+        seed: u64,
+        /// The origin's wall clock has stepped, as it does after the rollback of a running virtual machine.
+        is_clock_step: bool,
+    },
 }
 
 /// A [`Command::Publish`] or [`Command::Retain`] that some flows reject. The origin evaluates their conditions, because

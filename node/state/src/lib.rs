@@ -52,7 +52,7 @@ pub use cluster::features::{
     API_KEYS_LEVEL, CLOCK_LEVEL, COMPLETENESS_LEVEL, COPY_PER_IDENTIFIER_LEVEL, DELAYED_LEVEL,
     DELAYED_QUOTA_LEVEL, DELIVERY_EVENTS_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL, FLOW_QUEUES_LEVEL,
     FLOWS_LEVEL, LOGINS_LEVEL, PASSWORD_HASHES_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL,
-    RULE_EXTENSIONS_LEVEL, SERVICE_KEYS_LEVEL, STORE_LEVEL, STREAMS_LEVEL, VERIFIERS_LEVEL,
+    RULE_EXTENSIONS_LEVEL, SERVICE_KEYS_LEVEL, STORE_LEVEL, STREAMS_LEVEL, UNIQUE_IDS_LEVEL, VERIFIERS_LEVEL,
 };
 pub use cluster::nodes::NodeStatus;
 pub use cluster::settings::flows::Flow;
@@ -88,6 +88,7 @@ pub use streams::{Stream, StreamCommand, StreamConfig, Streams};
 pub use sweep::{Due, SweepCursor};
 pub use work_queues::dead::{DeadLetters, Failure, FailureReason};
 pub use work_queues::flows::{FlowAction, FlowCommand, FlowLetter, FlowState, flow_of_queue, flow_queue};
+pub use work_queues::ids::IdRanges;
 pub use work_queues::queue::{JobTotals, WorkQueue};
 pub use work_queues::{Assignment, JobId, JobResult, Lease, WorkCommand, WorkQueueConfig, WorkQueues};
 

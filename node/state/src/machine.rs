@@ -18,10 +18,11 @@ use crate::sessions::presubscribe::follow_groups;
 use crate::sessions::subscribe::SubscriptionHandler;
 use crate::streams::handler::StreamHandler;
 use crate::work_queues::handler::WorkHandler;
+use crate::work_queues::ids::IdSeed;
 use crate::{
     Change, Cluster, Command, DelayedMessages, Effect, FLOW_QUEUES_LEVEL, FilteredPublish, LogIndex, Outcome,
     Pack, PackError, QueueMemory, RetainedView, RoutingView, SessionsView, Settings, Start, Streams,
-    WorkQueues,
+    UNIQUE_IDS_LEVEL, WorkQueues,
 };
 
 /// Everything the cluster agrees on.
@@ -224,6 +225,10 @@ impl State {
     fn command(&mut self, command: &Command, cx: &mut Context) -> Outcome {
         let Self { cluster, routing, .. } = self;
         match command {
+            // The node may have started from a copy of its data.
+            Command::NodeUp { .. } if cluster.node(cx.origin).is_some_and(|node| node.epoch > 1) => {
+                self.queues.feeds.id_seed.positions_may_repeat();
+            }
             // `apply` has handled them; anywhere else in a pack they mean nothing.
             Command::NodeUp { .. } | Command::Part { .. } => {}
             // Only their position in the log matters.
@@ -234,7 +239,11 @@ impl State {
             Command::Farewell => cluster.node_down(cx.origin, None, &mut cx.effects),
             Command::Raise { level } => {
                 let had_flow_queues = cluster.feature_level >= FLOW_QUEUES_LEVEL;
+                let is_new = cluster.feature_level == 0;
                 cluster.raise(*level);
+                if is_new && cluster.feature_level >= UNIQUE_IDS_LEVEL {
+                    self.queues.feeds.id_seed = IdSeed::PRISTINE;
+                }
                 self.queues.set_clock(cluster);
                 if !had_flow_queues && cluster.feature_level >= FLOW_QUEUES_LEVEL {
                     self.adopt_flows(cx);
@@ -359,6 +368,12 @@ impl State {
             Command::Draw { filter, max } => self.dispatcher(cx).draw_waiting(filter, *max),
 
             Command::Date(report) => self.queues.feeds.date.report = *report,
+            Command::Reseed { seed, is_clock_step } => {
+                self.queues.feeds.id_seed.reseed(*seed);
+                if *is_clock_step {
+                    self.queues.feeds.id_seed.positions_may_repeat();
+                }
+            }
             Command::Stream(command) => {
                 let Self { cluster, routing, sessions, queues, .. } = self;
                 return StreamHandler { cluster, routing, sessions, queues, cx }.apply(command);

@@ -78,8 +78,8 @@ impl Jobs {
             return Err(format!("{totals:?} with {} jobs and {dead} dead letters", queue.enqueued()));
         }
         finished.extend(self.done.iter().map(|job| (*job, self.messages[job])));
-        if let Some(job) = (0..queue.enqueued()).find(|job| !finished.contains_key(job)) {
-            return Err(format!("job {job} is gone, but neither done nor a dead letter"));
+        if let gone @ 1.. = queue.enqueued().saturating_sub(finished.len() as u64) {
+            return Err(format!("{gone} jobs are gone, but neither done nor dead letters"));
         }
         let finished: BTreeSet<_> = finished.into_values().collect();
         match self.acknowledged.difference(&finished).next() {

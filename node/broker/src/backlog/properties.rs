@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mqtt::{Message, encode};
-use state::{Address, BY_TOPIC, Lease, Record};
+use state::{Address, BY_TOPIC, Record};
 
 /// They follow the publisher's own properties, which may have the same names. `ts` is in microseconds, as in EMQX.
 fn properties(record: &Record, numbers: &[(&str, u64)]) -> Vec<u8> {
@@ -23,11 +23,8 @@ pub(crate) fn stream_properties(record: &Record, offset: u64) -> Vec<u8> {
     properties(record, &[("offset", offset)])
 }
 
-pub(crate) fn job_message(record: &Record, lease: Lease) -> Message {
-    with_properties(
-        &record.message,
-        properties(record, &[("job-id", lease.job), ("attempt", lease.attempt.into())]),
-    )
+pub(crate) fn job_message(record: &Record, job_id: u64, attempt: u32) -> Message {
+    with_properties(&record.message, properties(record, &[("job-id", job_id), ("attempt", attempt.into())]))
 }
 
 /// The message as a session gets it from this address.

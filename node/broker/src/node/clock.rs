@@ -130,6 +130,7 @@ impl LocalNode {
         let wall_ms = env::wall_ms();
         // Stored after the proposal, so that no other thread's publish gets ahead of it.
         if self.dated_ms.load(Ordering::Acquire) != wall_ms {
+            self.reseed_ids();
             self.log.propose_deferred(Command::Date(DateReport { wall_ms, clock_ms: self.clock.now_ms() }));
             self.dated_ms.store(wall_ms, Ordering::Release);
         }

@@ -5,6 +5,7 @@ pub mod clients;
 pub mod clock;
 mod epoch;
 pub mod log;
+mod reseed;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -74,6 +75,7 @@ pub struct LocalNode {
     clock_known: AtomicBool,
     /// The wall clock of the last `Command::Date`.
     dated_ms: AtomicU64,
+    last_seed: reseed::LastSeed,
     /// A planned stop has begun: no client is accepted, and no further epoch follows.
     stopping: AtomicBool,
     disk_is_short: Box<dyn Fn() -> bool + Send + Sync>,
@@ -102,6 +104,7 @@ impl LocalNode {
             begun: Notify::new(),
             clock_known: AtomicBool::new(false),
             dated_ms: AtomicU64::new(0),
+            last_seed: reseed::LastSeed::default(),
             stopping: AtomicBool::new(false),
             disk_is_short: services.disk_is_short,
             steady_ms: services.steady_ms,

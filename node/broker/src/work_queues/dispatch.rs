@@ -168,7 +168,7 @@ impl Dispatch {
         }
     }
 
-    async fn hand_out(&mut self, Assignment { epoch, name, feed, leases, total, .. }: Assignment) {
+    async fn hand_out(&mut self, Assignment { epoch, name, feed, leases, ids, total, .. }: Assignment) {
         match self.pool(&name) {
             Some((current, pool)) if current == feed && pool.epoch == epoch => pool.assigned = total,
             _ => return,
@@ -187,7 +187,9 @@ impl Dispatch {
                 };
                 let (_batch, now_ms) = (session::WriteBatch::begin(), self.node.clock.now_ms());
                 for (lease, record) in run.iter().zip(&records) {
-                    if let Err(result) = send(pool, &self.acl, feed, *lease, record, now_ms) {
+                    if let Err(result) =
+                        send(pool, &self.acl, feed, *lease, ids.job_id(lease.job), record, now_ms)
+                    {
                         pool.settle(*lease, result);
                     }
                 }
@@ -203,13 +205,14 @@ fn send(
     acl: &Acl,
     feed: FeedId,
     lease: Lease,
+    job_id: u64,
     record: &Record,
     now_ms: u64,
 ) -> Result<(), JobResult> {
     if (1..=now_ms).contains(&record.message.expires_at_ms) {
         return Err(JobResult::Failed(FailureReason::Expired));
     }
-    let (message, ack_timeout_ms) = (job_message(record, lease), pool.config.ack_timeout_ms);
+    let (message, ack_timeout_ms) = (job_message(record, job_id, lease.attempt), pool.config.ack_timeout_ms);
     let ticket = JobTicket { feed, lease, size_bytes: record.message.size_bytes() as u32 };
     while let Some(worker) = pool.next_worker() {
         // The rules or the queue's filters may have changed since it subscribed.

@@ -26,7 +26,7 @@ impl Node {
         let flows = Flows::start(Parts {
             node: "n1".into(),
             cluster_id: "c".into(),
-            node_id: 1,
+            nonce: 1,
             epoch,
             folder: folder.to_owned(),
             limits: LIMITS,

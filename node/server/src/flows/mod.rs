@@ -44,7 +44,7 @@ impl FlowRunner {
         let parts = Parts {
             node: node.info().name.as_str().into(),
             cluster_id: node.cluster_id().map(|id| id.to_string()).unwrap_or_default().into(),
-            node_id: node.id(),
+            nonce: env::random_u64(),
             epoch: node.epoch(),
             folder: node.data_dir().flows(),
             limits: Limits {

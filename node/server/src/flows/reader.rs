@@ -11,7 +11,7 @@ use broker::Consumed;
 use flows::{Arrival, Cluster as _, Id, Waiting, WorkerQueue, envelope};
 use futures::future::{BoxFuture, pending};
 use state::shared::key_of;
-use state::{FeedId, FlowAction, QueueSeq, Record, Size, flow_queue};
+use state::{FeedId, FlowAction, IdRanges, QueueSeq, Record, Size, flow_queue};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -25,7 +25,7 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CUT_OFF_MS: u64 = 5_000;
 const WARNING_INTERVAL_MS: u64 = 10_000;
 
-type Reading = BoxFuture<'static, io::Result<Vec<Arc<Record>>>>;
+type Reading = BoxFuture<'static, io::Result<(Vec<Arc<Record>>, IdRanges)>>;
 
 /// The queue, while this node reads it.
 struct Cursor {
@@ -123,13 +123,11 @@ impl QueueReader {
             return Step::Lost;
         }
         let broker = self.session.broker().clone();
-        let extent = broker
-            .state()
-            .work_queues()
-            .get(&self.queue)
-            .map(|queue| (queue.feed, queue.oldest().unwrap_or(queue.enqueued())..queue.enqueued()));
+        let extent = broker.state().work_queues().get(&self.queue).map(|queue| {
+            (queue.feed, queue.oldest().unwrap_or(queue.enqueued())..queue.enqueued(), queue.ids.clone())
+        });
         let is_reader = self.cursor.is_some() || self.session.queues.is_reader(&self.session.flow);
-        let Some((feed, positions)) = extent.filter(|_| is_reader) else {
+        let Some((feed, positions, ids)) = extent.filter(|_| is_reader) else {
             match self.session.queues.has_queues() {
                 true => self.session.changed().await,
                 // The session may come into use.
@@ -162,12 +160,12 @@ impl QueueReader {
         }
         let positions = from..positions.end.min(from + max as u64);
         let read = || -> Reading {
-            Box::pin(async move { broker.flow_queues.read(feed, positions, max_bytes).await })
+            Box::pin(async move { Ok((broker.flow_queues.read(feed, positions, max_bytes).await?, ids)) })
         };
         let records = cursor.reading.get_or_insert_with(read).await;
         cursor.reading = None;
         match records {
-            Ok(records) => Step::Messages(cursor.take(&self.session.client, &records)),
+            Ok((records, ids)) => Step::Messages(cursor.take(&self.session.client, &records, &ids)),
             Err(error) => {
                 if self.warnings.permit().is_some() {
                     warn!(flow = %self.session.flow, %error, "cannot read a flow's queue until it is repaired");
@@ -180,13 +178,13 @@ impl QueueReader {
 }
 
 impl Cursor {
-    fn take(&mut self, client: &str, records: &[Arc<Record>]) -> Vec<Waiting> {
+    fn take(&mut self, client: &str, records: &[Arc<Record>], ids: &IdRanges) -> Vec<Waiting> {
         let messages = records.iter().filter_map(|record| {
             let (at, at_ms) = (record.target(self.feed)?.at, record.timestamp_ms());
             self.open.push_back(at + Size::of(record.message.size_bytes()));
             self.next = at.messages + 1;
-            // Positions start over in a new flow of the same name, and go back after a restore. The timestamp does not.
-            let id = Id { node: key_of(client), epoch: at_ms, index: at.messages };
+            // Messages that an older release has queued have no salt, and rely on the timestamp when positions repeat.
+            let id = Id { node: key_of(client) ^ ids.salt(at.messages), epoch: at_ms, index: at.messages };
             Some(envelope::open(client, id, at_ms, record.message.clone()))
         });
         messages.collect()

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use flows::{Arrival, Id, Waiting, envelope};
 use mqtt::Message;
 use state::FlowAction;
-use state::shared::key_of;
 use tracing::{info, warn};
 use util::env;
 
@@ -20,6 +19,7 @@ pub(super) async fn enqueue(queues: Queues, flow: String, filters: Vec<Box<str>>
         return warn!(%flow, "existing retained messages are not sent until all nodes are upgraded");
     }
     let (client, now_ms, mut count) = (client_of(&flow), env::wall_ms(), 0);
+    let nonce = env::random_u64();
     for (at, filter) in filters.iter().enumerate() {
         let mut from = Some(Box::<str>::default());
         while let Some(topic) = from {
@@ -36,8 +36,7 @@ pub(super) async fn enqueue(queues: Queues, flow: String, filters: Vec<Box<str>>
             });
             let sealed = page.into_iter().map(|message| {
                 count += 1;
-                // Far above the positions in the queue, which the ids of other messages have here.
-                let id = Id { node: key_of(&client), epoch: now_ms, index: (1 << 63) | count };
+                let id = Id { node: nonce, epoch: now_ms, index: count };
                 envelope::seal(
                     &client,
                     &Waiting::unfiltered(id, Arc::new(Arrival::new(now_ms, message))),

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::date::Date;
 use super::{Annotation, FeedId, Offset, Record, Size, Target};
 use crate::cow::CowMap;
+use crate::work_queues::ids::IdSeed;
 use crate::{Effect, Failure};
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -36,6 +37,7 @@ pub(crate) struct Counters {
 pub(crate) struct Feeds {
     pub counters: Counters,
     pub date: Date,
+    pub id_seed: IdSeed,
     by_filter: CowMap<Feed>,
     /// Stored messages that wait for shared subscriptions. Derived.
     shared_waiting: u64,

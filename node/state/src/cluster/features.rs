@@ -80,6 +80,8 @@ pub const RULE_EXTENSIONS_LEVEL: u32 = 15;
 pub const COPY_PER_IDENTIFIER_LEVEL: u32 = 15;
 /// Since this level flows may read delivery events.
 pub const DELIVERY_EVENTS_LEVEL: u32 = 15;
+/// Since this level nodes propose [`Command::Reseed`](crate::Command::Reseed), and job and row ids depend on it.
+pub const UNIQUE_IDS_LEVEL: u32 = 16;
 /// Since this level every member reports whether it holds all stored messages, and the leader checks that for a removal.
 pub const COMPLETENESS_LEVEL: u32 = 16;
 

@@ -103,7 +103,11 @@ impl Contents {
                         contents.count(kind, &mut rest, sinks)?;
                     }
                 }
-                kind::META..=kind::BEHIND_GROUPS | kind::OUTAGE..=kind::PLACE | kind::FLOW_STATE => {}
+                kind::META..=kind::BEHIND_GROUPS
+                | kind::OUTAGE..=kind::PLACE
+                | kind::FLOW_STATE
+                | kind::ID_SEED
+                | kind::ID_RANGES => {}
                 other => return Err(unknown(other)),
             }
         }

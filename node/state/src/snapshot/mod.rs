@@ -73,6 +73,9 @@ mod kind {
     pub const FLOW_STATE: u8 = 42;
     // Since `SERVICE_KEYS_LEVEL`. Replaces `API_KEY`, so that no reader can take the key without its scope.
     pub const SCOPED_API_KEY: u8 = 50;
+    // Since `UNIQUE_IDS_LEVEL`. `ID_RANGES` follows its `WORK_QUEUE`.
+    pub const ID_SEED: u8 = 60;
+    pub const ID_RANGES: u8 = 61;
     pub const END: u8 = 255;
 }
 

@@ -244,6 +244,12 @@ impl Loader {
                 let queue = routing.work_queues.get_mut(&name);
                 queue.ok_or_else(|| damaged("the snapshot has flow state without a queue"))?.flow = flow;
             }
+            kind::ID_SEED => queues.feeds.id_seed = take(bytes)?,
+            kind::ID_RANGES => {
+                let (name, ids): (Arc<str>, _) = take(bytes)?;
+                let queue = routing.work_queues.get_mut(&name);
+                queue.ok_or_else(|| damaged("the snapshot has id ranges without a queue"))?.ids = ids;
+            }
             kind::END => {
                 let end: End = take(bytes)?;
                 if end.items != self.items {

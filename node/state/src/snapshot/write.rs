@@ -20,6 +20,7 @@ use crate::routing::routes::EpochIds;
 use crate::routing::shared::{GroupCursor, MemberCounts};
 use crate::sessions::Claimed;
 use crate::sessions::session::Session;
+use crate::work_queues::ids::IdSeed;
 use crate::{
     Cluster, Delayed, FlowState, FrozenBacklogs, Incarnation, Needed, Places, State, Streams, WorkQueues,
 };
@@ -213,6 +214,12 @@ impl Frozen {
         self.work_queues.iter().try_for_each(|queue| records.item(kind::WORK_QUEUE, &queue))?;
         for (name, queue) in self.work_queues.iter().filter(|(_, queue)| queue.flow != FlowState::default()) {
             records.item(kind::FLOW_STATE, &(name, &queue.flow))?;
+        }
+        if self.feeds.id_seed != IdSeed::default() {
+            records.item(kind::ID_SEED, &self.feeds.id_seed)?;
+        }
+        for (name, queue) in self.work_queues.iter().filter(|(_, queue)| !queue.ids.is_empty()) {
+            records.item(kind::ID_RANGES, &(name, &queue.ids))?;
         }
         let items = records.items;
         records.item(kind::END, &End { items })?;

@@ -131,6 +131,26 @@ fn a_dead_letter_keeps_its_cause_and_is_redriven_once() {
 }
 
 #[test]
+fn jobs_keep_their_ids_in_snapshots_and_dead_letters_when_the_seed_changes() {
+    let mut rig = rig(WorkQueueConfig { max_attempts: 1, ..config() });
+    rig.run(2, settle(&rig, vec![], 3));
+    rig.publish_all("jobs/a", 0..1);
+    for seed in [1 << 40, 2 << 40] {
+        rig.run(1, Command::Reseed { seed, is_clock_step: false });
+        rig.publish_all("jobs/a", 0..1);
+    }
+    let ids = [0, 1, 2].map(|position| queue(&rig).ids.job_id(position));
+    assert!(ids[0] == 0 && ids[1] > 2 && ids[1].abs_diff(ids[2]) > 2, "{ids:?}");
+
+    rig.state = restored(&rig.state);
+    rig.down(1, 2);
+    rig.tick(250);
+    rig.run(1, bury(&rig));
+    let failure = |id| stored(&rig, queue(&rig).dead.feed, id).annotation.as_ref()?.failure;
+    assert_eq!([0, 1, 2].map(|id| failure(id).expect("a dead letter").job), ids);
+}
+
+#[test]
 fn a_full_queue_refuses_the_whole_publish_and_counts_what_it_drops() {
     let mut rig = rig(WorkQueueConfig { max_messages: Some(1), ..config() });
     rig.offline("c", &[sub("jobs/#", 1)]);

@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::JobId;
 use crate::backlog::feeds::Feeds;
 use crate::limits::DEAD_HOLES_MAX;
 use crate::{FeedId, Size, Unchanged};
@@ -44,7 +43,8 @@ impl FailureReason {
 /// What a dead letter says besides its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    pub job: JobId,
+    /// The `job-id` that workers saw.
+    pub job: u64,
     /// The job's timestamp.
     pub enqueued_ms: u64,
     pub attempts: u32,

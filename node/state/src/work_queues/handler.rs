@@ -79,6 +79,7 @@ impl WorkHandler<'_> {
         index.remove_sink(&queue.config.filters, &Sink::Queue(Arc::clone(name)));
         self.cx.effects.push(Effect::Undeclared { feed: queue.feed });
         work_queues.remove(name);
+        self.feeds.id_seed.positions_may_repeat();
         Ok(self.purged(name, count))
     }
 
@@ -115,7 +116,7 @@ impl WorkHandler<'_> {
             let Some((attempts, reason)) = queue.take_exhausted(job, message.size_bytes()) else { continue };
             queue.dead.append(
                 message.size_bytes(),
-                Failure { job, enqueued_ms, attempts, reason },
+                Failure { job: queue.ids.job_id(job), enqueued_ms, attempts, reason },
                 self.feeds,
             );
             self.feeds.commit(message, self.cluster.clock_ms(), &mut self.cx.effects);

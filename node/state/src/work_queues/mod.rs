@@ -7,6 +7,7 @@
 //! ```text
 //! queue    one queue: its cursor, the jobs that are under way, and the nodes' credit
 //! dead     dead letters
+//! ids      the ids by which consumers deduplicate
 //! flows    the queues of flows
 //! handler  applies a `WorkCommand`
 //! ```
@@ -14,6 +15,7 @@
 pub(crate) mod dead;
 pub(crate) mod flows;
 pub(crate) mod handler;
+pub(crate) mod ids;
 pub(crate) mod queue;
 
 use std::collections::BTreeMap;
@@ -23,12 +25,13 @@ use mqtt::Message;
 use serde::{Deserialize, Serialize};
 
 use self::dead::FailureReason;
+use self::ids::IdRanges;
 use self::queue::WorkQueue;
 use crate::limits::{JOB_ATTEMPTS_MAX, JOB_DELAY_MAX_MS, JOB_PREFETCH_MAX};
 use crate::streams::syntax::{QUEUE_PREFIX, SyntaxError, check_filters};
 use crate::{Cluster, Effect, Epoch, FeedId, NodeId};
 
-/// The position of a job in the feed of its queue.
+/// The position of a job in the feed of its queue. Workers see [`IdRanges::job_id`] instead.
 pub type JobId = u64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +137,7 @@ pub struct Assignment {
     pub name: Arc<str>,
     pub feed: FeedId,
     pub leases: Vec<Lease>,
+    pub ids: IdRanges,
     /// Leases of this queue to this epoch so far, these included.
     pub total: u64,
 }

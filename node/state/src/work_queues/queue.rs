@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::dead::{DeadLetters, FailureReason};
 use super::flows::FlowState;
+use super::ids::IdRanges;
 use super::{Assignment, JobId, JobResult, Lease, WorkQueueConfig};
 use crate::backlog::feeds::Feeds;
 use crate::limits::{HANDED_OUT_MAX, JOB_BACKOFF_MAX_MS, JOB_DEADLINE_SLACK_MS, JOBS_UNDER_WAY_MAX};
@@ -60,6 +61,9 @@ pub struct WorkQueue {
     /// A snapshot has it as an item of its own.
     #[serde(skip)]
     pub flow: FlowState,
+    /// Also an item of its own.
+    #[serde(skip)]
+    pub ids: IdRanges,
     tail: Size,
     /// The first job that was never leased.
     next: JobId,
@@ -83,6 +87,7 @@ impl WorkQueue {
             dead: DeadLetters::new(feeds.next_id()),
             totals: JobTotals::default(),
             flow: FlowState::default(),
+            ids: IdRanges::default(),
             tail: Size::default(),
             next: 0,
             bytes: 0,
@@ -149,6 +154,8 @@ impl WorkQueue {
 
     /// Appends the message being published.
     pub(crate) fn append(&mut self, size_bytes: usize, feeds: &mut Feeds) {
+        let position = self.tail.messages;
+        self.ids.append(position, self.oldest().unwrap_or(position), self.feed, feeds.id_seed);
         feeds.append_dated(self.feed, &mut self.tail, size_bytes);
         self.bytes += size_bytes as u64;
     }
@@ -216,7 +223,8 @@ impl WorkQueue {
         }
         for ((node, epoch), leases) in leases {
             let (name, total) = (Arc::clone(name), self.credits[&(node, epoch)].assigned);
-            effects.push(Effect::Jobs(Assignment { node, epoch, name, feed: self.feed, leases, total }));
+            let (feed, ids) = (self.feed, self.ids.clone());
+            effects.push(Effect::Jobs(Assignment { node, epoch, name, feed, leases, ids, total }));
         }
         count
     }
