@@ -106,6 +106,7 @@ impl Contents {
                 kind::META..=kind::BEHIND_GROUPS
                 | kind::OUTAGE..=kind::PLACE
                 | kind::FLOW_STATE
+                | kind::SCOPED_API_KEY
                 | kind::ID_SEED
                 | kind::ID_RANGES => {}
                 other => return Err(unknown(other)),

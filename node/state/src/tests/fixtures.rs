@@ -290,6 +290,7 @@ fn service_keys_are_read_as_they_were_first_written() {
     let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
     let (_, key) = read.settings().find_api_key(&hash).expect("a key");
     assert_eq!((key.role, key.scope.as_ref()), (Role::Groups, Some(&scope)));
+    Contents::read(&mut bytes(&rig.state).as_slice()).expect("a backup can be checked");
 }
 
 /// It came with feature level 6.
