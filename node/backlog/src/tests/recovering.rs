@@ -253,8 +253,9 @@ fn the_index_is_compacted_again_after_its_worker_has_failed() {
     store.recover();
     assert!(matches!(store.fault(), Some(StoreFault::Index { .. })));
     (0..60).for_each(|_| assert!(write_one()));
+    // Without compactions, each write only adds a table.
+    assert!((0..1_000).any(|_| write_one() && ids().len() < 40), "{} tables", ids().len());
     store.recover();
     assert_eq!(store.fault(), None);
-    assert!(ids().len() < 40, "{} tables", ids().len());
     assert_complete(&store, &needed(0..written));
 }
