@@ -217,6 +217,8 @@ tests:
         values: 3x40
       - series: rookery_backlog_missing_messages{job="a", instance="n2"}
         values: 3x4 0x36
+      - series: rookery_backlog_store_failing{job="a", instance="n1"}
+        values: 1x40
     alert_rule_test:
       - eval_time: 6m
         alertname: RookeryBacklogBudget
@@ -229,7 +231,13 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, instance: n1, severity: critical}
             exp_annotations:
-              summary: "3 stored messages are damaged or missing on n1, and no peer has repaired them. Make sure that the other nodes are up, and check its disk."
+              summary: "3 stored messages are damaged or missing on n1, and no peer has repaired them. Make sure that the other nodes are up, and check its disk. If no node has a copy, run `rookery cluster discard-unreadable`."
+      - eval_time: 6m
+        alertname: RookeryStoreFailing
+        exp_alerts:
+          - exp_labels: {job: a, instance: n1, severity: critical}
+            exp_annotations:
+              summary: "The message store of n1 has I/O errors. Its log names the error: check free space, file permissions and the disk. It recovers without a restart."
 
   - name: the authentication service does not answer one node and rarely fails another
     interval: 15s

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -207,4 +207,18 @@ pub fn wait_stored(cluster: &mut Cluster, i: usize, bytes: usize) {
             && cluster.metric(i, "rookery_snapshot_writing") == 0.0;
         is_stored.then_some(())
     });
+}
+
+/// Flips a bit of `marker` in the message file of node `i` that contains it, once there is one. Returns that file.
+#[track_caller]
+pub fn corrupt(cluster: &mut Cluster, i: usize, marker: &str) -> PathBuf {
+    eventually(&format!("a message file of n{i} has {marker}"), TIMEOUT, || {
+        message_files(cluster, i).into_iter().rev().find_map(|(path, _)| {
+            let content = fs::read(&path).ok()?;
+            let at = content.windows(marker.len()).position(|window| window == marker.as_bytes())?;
+            let file = fs::File::options().write(true).open(&path).ok()?;
+            file.write_all_at(&[content[at] ^ 1], at as u64).expect("written");
+            Some(path)
+        })
+    })
 }

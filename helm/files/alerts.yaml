@@ -120,7 +120,14 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} stored messages are damaged or missing on {{ $labels.instance }}, and no peer has repaired them. Make sure that the other nodes are up, and check its disk."
+          summary: "{{ $value }} stored messages are damaged or missing on {{ $labels.instance }}, and no peer has repaired them. Make sure that the other nodes are up, and check its disk. If no node has a copy, run `rookery cluster discard-unreadable`."
+      - alert: RookeryStoreFailing
+        expr: rookery_backlog_store_failing > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The message store of {{ $labels.instance }} has I/O errors. Its log names the error: check free space, file permissions and the disk. It recovers without a restart."
       - alert: RookeryForwardsRefused
         expr: sum by (job, instance) (rate(rookery_forwards_refused_total[5m])) > 0
         for: 5m

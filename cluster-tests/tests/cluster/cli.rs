@@ -196,6 +196,7 @@ fn form(cluster: &mut Cluster, operator: &mut Operator) {
     let printed = operator.run("cluster transfer-leader", &format!("--to n{to}"), "");
     assert_eq!(operator.word(&printed, "leader"), format!("n{to}"));
     operator.run("cluster rotate-ca", "", "");
+    operator.run("cluster discard-unreadable", "", "");
 }
 
 /// Tries the commands for users, rules, bans and backups.

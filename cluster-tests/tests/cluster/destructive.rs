@@ -6,11 +6,11 @@ use std::fs;
 use std::time::Duration;
 
 use ::cli::verbs::VERBS;
-use cluster_tests::backlog::connect;
+use cluster_tests::backlog::{connect, corrupt};
 use cluster_tests::cluster::{Cluster, rookery};
-use cluster_tests::http;
 use cluster_tests::mqtt::{Client, Options, Props};
 use cluster_tests::wait::eventually;
+use cluster_tests::{fresh, http};
 use serde_json::{Value, json};
 
 use self::Target::*;
@@ -45,6 +45,8 @@ enum Target {
     /// One message.
     Retained,
     Delayed,
+    /// A stream with one corrupt message.
+    Unreadable,
     /// The only node, which cannot be removed, so only the prompt and the refusals are tried.
     Node,
     StoppedNode,
@@ -113,6 +115,8 @@ const CASES: &[Case] = &[
         route: Some(("cancelDelayed", "DELETE delayed/{id}", "", OPERATOR)) },
     Case { target: Delayed, command: Some(("delayed clear", "--filter d", "that match (3)")),
         route: Some(("clearDelayed", "DELETE delayed?filter=d", "", OPERATOR)) },
+    Case { target: Unreadable, command: Some(("cluster discard-unreadable", "", "unreadable messages (1)")),
+        route: Some(("discardUnreadable", "POST cluster/discard-unreadable", "{}", ADMIN)) },
     Case { target: Node, command: Some(("cluster leave", "", "Permanently remove n1")),
         route: Some(("leaveCluster", "POST cluster/leave", "{}", ADMIN)) },
     Case { target: Node, command: Some(("cluster forget", "n1", "flows buffer on n1 are lost")),
@@ -206,7 +210,7 @@ impl Lab {
     /// Changes when the target is harmed.
     fn state(&self, target: Target) -> Value {
         match target {
-            Stream => self.get("streams/s", "/messages"),
+            Stream | Unreadable => self.get("streams/s", "/messages"),
             Jobs => self.get("queues/q", "/jobs"),
             DeadLetters => self.get("queues/q", "/dead_letters"),
             FlowBacklog => self.get("queues/flow:f", "/jobs"),
@@ -238,6 +242,21 @@ impl Lab {
                 self.request("admin", "DELETE streams/s", "");
                 self.expect("PUT streams/s", r#"{"filters": ["s"]}"#);
                 self.publish("s");
+            }
+            Unreadable => {
+                self.request("admin", "DELETE streams/s", "");
+                self.expect("PUT streams/s", r#"{"filters": ["s"]}"#);
+                // Large enough to be flushed to a file.
+                let marker = fresh("unreadable");
+                for first in [&*marker, "", ""] {
+                    let payload = first.to_owned() + &"x".repeat(800 << 10);
+                    assert_eq!(self.publisher.publish("s", payload, 1).expect("a PUBACK"), 0);
+                }
+                corrupt(&mut self.cluster, 1, &marker);
+                eventually("a read fails", SOON, || {
+                    (self.request("admin", "GET streams/s/messages?start=earliest", "").0 != 200)
+                        .then_some(())
+                });
             }
             Jobs | DeadLetters => {
                 self.request("admin", "DELETE queues/q?force=true", "");

@@ -12,6 +12,7 @@ mod backlog;
 mod backlog_copies;
 mod backlog_damage;
 mod backlog_limits;
+mod backlog_unreadable;
 mod backup;
 mod backup_generations;
 mod bad_input;

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use server::{Lag, Member, Node};
 use session::Cause;
-use state::{Incarnation, NodeId, Span};
+use state::{FeedRange, Incarnation, NodeId, Offset, Span};
 use tonic::Status;
 use util::env;
 
@@ -21,7 +21,7 @@ use super::routes::flows::counters;
 use super::routes::live::history;
 use super::routes::live::vitals::Vitals;
 use super::routes::{
-    clients, configuration, nodes, presubscriptions, queues, settings, streams, subscriptions,
+    clients, configuration, nodes, presubscriptions, queues, settings, streams, subscriptions, unreadable,
 };
 use super::subscriptions::SubscriptionFilter;
 
@@ -114,6 +114,11 @@ pub(super) enum Question {
         queue: String,
         limit: usize,
     },
+    /// Which of these stored messages it cannot read. All have offsets below `next_offset`.
+    Probe {
+        ranges: Vec<FeedRange>,
+        next_offset: Offset,
+    },
 }
 
 /// A node's part of a page.
@@ -180,6 +185,9 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
     if let Question::Workers { queue, limit } = &question {
         return json(&queues::workers_here(&node, &member, queue, *limit).await);
     }
+    if let Question::Probe { ranges, next_offset } = question {
+        return json(&unreadable::probe_here(&member, ranges, next_offset).await);
+    }
     // This may scan many clients, and read queued messages from disk.
     env::blocking(move || match question {
         Question::Connections { span, filter, limit } => {
@@ -217,6 +225,7 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
         | Question::Vitals
         | Question::ScanClients { .. }
         | Question::Worst { .. }
+        | Question::Probe { .. }
         | Question::Workers { .. } => json(&false),
     })
     .await

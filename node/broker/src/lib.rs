@@ -56,6 +56,8 @@ use crate::subscribe::overlap::OverlapPolicy;
 use crate::subscribe::presubscribe::Presubscriptions;
 use crate::subscribe::sources::Sources;
 
+pub use self::backlog::damage::{UNREADABLE_REMEDY, kind_and_name, list_consumers};
+pub use self::backlog::discard::Inspection;
 pub use self::backlog::{BacklogBudget, BacklogStats, Backlogs};
 pub use access::Acl;
 pub use access::log_in::LogInRules;

@@ -21,7 +21,9 @@ pub enum SinkError {
     BeyondEnd { offset: u64, next: u64 },
     #[error("no topic of the stream matches {0:?}: use full topics, such as those of its filter {1:?}")]
     Disjoint(String, String),
-    #[error("this node cannot read the message store: {0}")]
+    #[error(
+        "this node cannot read the message store: {0}; if no node has a copy, run `rookery cluster discard-unreadable`"
+    )]
     Unreadable(#[from] io::Error),
     /// A change may still be applied.
     #[error(transparent)]

@@ -22,6 +22,7 @@ use super::client::{Api, Download};
 use super::exit::{Exit, Failure};
 use super::out;
 
+const PATH: &str = "/api/v1/backup";
 const BUFFER_BYTES: usize = 256 << 10;
 /// The extension of a backup that is still being written.
 const PARTIAL: &str = "partial";
@@ -43,8 +44,9 @@ pub async fn run(args: BackupArgs, format: Format) -> Result<(), Failure> {
             if args.keep.is_some() {
                 return Err(Failure::new(Exit::Usage, "--keep needs a file, not stdout"));
             }
-            let mut backup = Api::new(args.api.api).download("/api/v1/backup").await?;
-            copy(&mut backup, &mut io::stdout().lock()).await.map(drop)
+            let api = Api::new(args.api.api);
+            let mut backup = api.download(PATH).await?;
+            copy(&api, &mut backup, &mut io::stdout().lock()).await.map(drop)
         }
         (None, Some(file)) => {
             let api = Api::new(args.api.api);
@@ -59,9 +61,19 @@ pub async fn run(args: BackupArgs, format: Format) -> Result<(), Failure> {
     }
 }
 
-async fn copy(backup: &mut Download, to: &mut dyn Write) -> Result<u64, Failure> {
+async fn copy(api: &Api, backup: &mut Download, to: &mut dyn Write) -> Result<u64, Failure> {
     let mut bytes = 0;
-    while let Some(piece) = backup.next().await? {
+    loop {
+        let piece = match backup.next().await {
+            Ok(Some(piece)) => piece,
+            Ok(None) => break,
+            // A node that finds a damaged message can only abort its response. It refuses the next one, with the reason.
+            Err(aborted) if aborted.exit == Exit::Unhealthy => {
+                let refused = api.download(PATH).await.err();
+                return Err(refused.filter(|refused| refused.exit == aborted.exit).unwrap_or(aborted));
+            }
+            Err(failure) => return Err(failure),
+        };
         to.write_all(&piece)?;
         bytes += piece.len() as u64;
     }
@@ -92,8 +104,8 @@ async fn download(api: &Api, file: &Path) -> Result<(Partial, Header, u64), Fail
     let mut to =
         OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(with_path(&path))?;
     let partial = Partial(path);
-    let mut backup = api.download("/api/v1/backup").await?;
-    let bytes = copy(&mut backup, &mut to).await.map_err(|failure| Failure {
+    let mut backup = api.download(PATH).await?;
+    let bytes = copy(api, &mut backup, &mut to).await.map_err(|failure| Failure {
         message: format!("backup failed: {}: {}", partial.0.display(), failure.message),
         ..failure
     })?;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use api::nodes::NodeInfo;
+use api::unreadable::DiscardRequest;
 use api::{
     CaStatus, ClusterStatus, ForgetRequest, JoinRequest, JoinToken, Member, MemberState, NewLeader, Role,
     RotateRequest, TokenRequest, TransferRequest,
@@ -16,7 +17,7 @@ use super::args::{ClusterCommand, Format, NodeArgs};
 use super::client::Api;
 use super::endpoint::Endpoint;
 use super::exit::{Exit, Failure};
-use super::{backup, node, out, recover};
+use super::{backup, node, out, recover, unreadable};
 
 /// The environment variable for the token of `join`. It is never an argument, since everyone on the machine
 /// can read those.
@@ -99,6 +100,10 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
             out::done(format, &out::Removed { removed: found.name })
         }
         ClusterCommand::Recover { sources, dry_run, yes } => recover::run(sources, dry_run, yes, format),
+        ClusterCommand::DiscardUnreadable { api, dry_run, force, yes } => {
+            let request = DiscardRequest { dry_run, force, max_messages: None };
+            unreadable::discard(Api::new(api.api), request, yes, format).await
+        }
         ClusterCommand::RotateCa { api, force, yes } => {
             if force {
                 out::confirm("Continue without unreachable members?", yes)?;

@@ -39,6 +39,7 @@ mod streams;
 mod subscriptions;
 mod trace;
 mod units;
+mod unreadable;
 mod users;
 pub mod verbs;
 

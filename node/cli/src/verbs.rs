@@ -72,6 +72,7 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("cluster leave", document::<out::Removed<String>>()),
     ("cluster forget", document::<out::Removed<String>>()),
     ("cluster recover", document::<recover::Recovery>()),
+    ("cluster discard-unreadable", document::<api::unreadable::UnreadableMessages>()),
     ("cluster rotate-ca", document::<CaStatus>()),
     ("cluster transfer-leader", document::<NewLeader>()),
     ("node ls", document::<Vec<NodeInfo>>()),

@@ -281,6 +281,8 @@ pub enum Command {
         /// The origin's wall clock has stepped, as it does after the rollback of a running virtual machine.
         is_clock_step: bool,
     },
+    /// Since [`DISCARD_LEVEL`](crate::DISCARD_LEVEL).
+    Discard(crate::Discard),
 }
 
 /// A [`Command::Publish`] or [`Command::Retain`] that some flows reject. The origin evaluates their conditions, because
@@ -466,7 +468,7 @@ pub enum Outcome {
     Delayed {
         id: Option<DelayedId>,
     },
-    /// Of `Stream` and `WorkQueue`: how many messages were removed or moved.
+    /// Of `Stream`, `WorkQueue` and `Discard`: how many messages were removed or moved.
     Counted(u64),
     /// The client id has a newer owner; the sender must close its connection.
     Stale,

@@ -30,11 +30,13 @@ pub enum DropReason {
     Overloaded,
     /// An operator purged or removed a work queue, or its dead letters.
     Purged,
+    /// No node could read the stored message, and an operator discarded it.
+    Unreadable,
 }
 
 impl DropReason {
     /// In the order of the discriminants.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::QueueFull,
         Self::MessageExpired,
         Self::SessionExpired,
@@ -46,6 +48,7 @@ impl DropReason {
         Self::Disconnected,
         Self::Overloaded,
         Self::Purged,
+        Self::Unreadable,
     ];
 
     /// The identifier in metrics, logs and the API.
@@ -62,6 +65,7 @@ impl DropReason {
             Self::Disconnected => "disconnected",
             Self::Overloaded => "overloaded",
             Self::Purged => "purged",
+            Self::Unreadable => "unreadable",
         }
     }
 
@@ -78,6 +82,7 @@ impl DropReason {
             Self::Disconnected => "the subscriber disconnected",
             Self::Overloaded => "the cluster had no capacity for a QoS 0 publish",
             Self::Purged => "an operator purged the work queue",
+            Self::Unreadable => "an operator discarded the message as unreadable",
         }
     }
 
@@ -90,6 +95,7 @@ impl DropReason {
                 | Self::CleanStart
                 | Self::Disconnected
                 | Self::Purged
+                | Self::Unreadable
         )
     }
 }

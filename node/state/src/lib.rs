@@ -42,17 +42,19 @@ mod tests;
 mod work_queues;
 
 pub use backlog::{
-    Address, Advance, Annotation, BY_TOPIC, Backlog, Body, DateReport, Evictor, FeedId, FeedRange, Filled,
-    FrozenBacklogs, Needed, Offset, Pressure, QueueListing, Record, RecordSource, Size, Survey, Target,
+    Address, Advance, Annotation, BY_TOPIC, Backlog, Body, DateReport, Discard, Evictor, FeedId, FeedRange,
+    Filled, FrozenBacklogs, Gap, Holes, Needed, Offset, Pressure, QueueListing, Record, RecordSource, Size,
+    Survey, Target, bisect_readable,
 };
 pub use cluster::Cluster;
 pub use cluster::clock::ClockReport;
 pub use cluster::drain::Drain;
 pub use cluster::features::{
     API_KEYS_LEVEL, CLOCK_LEVEL, COMPLETENESS_LEVEL, COPY_PER_IDENTIFIER_LEVEL, DELAYED_LEVEL,
-    DELAYED_QUOTA_LEVEL, DELIVERY_EVENTS_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL, FLOW_QUEUES_LEVEL,
-    FLOWS_LEVEL, LOGINS_LEVEL, PASSWORD_HASHES_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL, ROOM_LEVEL,
-    RULE_EXTENSIONS_LEVEL, SERVICE_KEYS_LEVEL, STORE_LEVEL, STREAMS_LEVEL, UNIQUE_IDS_LEVEL, VERIFIERS_LEVEL,
+    DELAYED_QUOTA_LEVEL, DELIVERY_EVENTS_LEVEL, DISCARD_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL,
+    FLOW_QUEUES_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL, PASSWORD_HASHES_LEVEL, PRESUBSCRIPTION_LEVEL, RETAIN_LEVEL,
+    ROOM_LEVEL, RULE_EXTENSIONS_LEVEL, SERVICE_KEYS_LEVEL, STORE_LEVEL, STREAMS_LEVEL, UNIQUE_IDS_LEVEL,
+    VERIFIERS_LEVEL,
 };
 pub use cluster::nodes::NodeStatus;
 pub use cluster::settings::flows::Flow;

@@ -338,6 +338,10 @@ impl State {
                 let mut handler = BacklogHandler { cluster, routing, sessions, queues, cx };
                 advances.iter().for_each(|advance| handler.advance(advance));
             }
+            Command::Discard(discard) => {
+                let Self { cluster, routing, sessions, queues, .. } = self;
+                return BacklogHandler { cluster, routing, sessions, queues, cx }.discard(discard);
+            }
 
             Command::RouteAdd { filter } => routing.add_route(&mut cluster.nodes, cx.epoch_id, filter),
             Command::RouteRemove { filter } => routing.remove_route(&mut cluster.nodes, cx.epoch_id, filter),

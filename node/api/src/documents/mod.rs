@@ -20,6 +20,7 @@ pub mod settings;
 pub mod streams;
 pub mod subscriptions;
 pub mod traces;
+pub mod unreadable;
 
 pub use cluster::*;
 pub use error::*;

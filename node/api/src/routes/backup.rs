@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
-use broker::audit;
+use broker::{Inspection, UNREADABLE_REMEDY, audit, list_consumers};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use server::Node;
@@ -50,6 +50,19 @@ pub async fn make(
         let what = "timed out committing the start of the backup; check that the cluster has a quorum";
         ApiError::new(ErrorKind::Unavailable, what)
     })?;
+    // Once the body has begun, the response can only be aborted, without a reason.
+    let (unreadable, state, pin) = env::blocking(move || {
+        let found = Inspection::of(&state, &pin).map(|found| {
+            (found.missing.records() > 0).then(|| list_consumers(&found.consumers_of(&found.missing)))
+        });
+        (found, state, pin)
+    })
+    .await;
+    if let Some(error) =
+        refusal(&node.info().name, unreadable, pin.store().fault().map(|f| (f.to_string(), f.remedy())))
+    {
+        return audit::noted(&caller.name, "backup", &0, Err(error));
+    }
     let header = Header {
         cluster: node.cluster_id().map(|id| id.to_string()).unwrap_or_default(),
         made_at_ms: env::wall_ms(),
@@ -59,7 +72,6 @@ pub async fn make(
     let (sender, pieces) = mpsc::channel(PIECES);
     let mut outgoing = Outgoing { to: sender, runtime: Handle::current(), bytes: 0 };
     env::spawn(env::blocking(move || {
-        let _turn = turn;
         let mut to = BufWriter::with_capacity(PIECE_BYTES, &mut outgoing);
         let written = backup::write(&header, &state, pin.store(), &mut to).and_then(|()| to.flush());
         // Dropping the writer would flush it, even after a failure.
@@ -70,6 +82,8 @@ pub async fn make(
             &outgoing.bytes,
             written.as_ref().copied().map_err(|e| e as _),
         );
+        // Before the caller learns of a failure, since it then repeats the request to get the reason.
+        drop(turn);
         if let Err(error) = written {
             // Abort the response, so that the caller sees that the backup is incomplete.
             let _ = outgoing.runtime.block_on(outgoing.to.send(Err(error)));
@@ -77,6 +91,23 @@ pub async fn make(
     }));
     let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
     Ok(Octets((kind, Body::from_stream(ReceiverStream::new(pieces))).into_response()))
+}
+
+/// `unreadable`: the consumers whose messages this node lacks, if any. `fault`: the store's I/O error, and its remedy.
+fn refusal(
+    name: &str,
+    unreadable: io::Result<Option<String>>,
+    fault: Option<(String, &str)>,
+) -> Option<ApiError> {
+    let what = match unreadable {
+        Ok(affected) => format!("{name} cannot read stored messages of {}", affected?),
+        Err(error) => format!("{name} cannot check its message store: {error}"),
+    };
+    let remedy = match fault {
+        Some((fault, remedy)) => format!("{fault}; {remedy}"),
+        None => format!("back up another node, {UNREADABLE_REMEDY}"),
+    };
+    Some(ApiError::new(ErrorKind::Unavailable, format!("the backup would be incomplete: {what}; {remedy}")))
 }
 
 /// Forms a new cluster of this node alone, with the content of the backup.

@@ -23,6 +23,7 @@ pub(super) mod streams;
 pub(super) mod subscriptions;
 mod topics;
 mod traces;
+pub(super) mod unreadable;
 
 use std::sync::{Arc, LazyLock};
 
@@ -121,6 +122,9 @@ fn cluster() -> Vec<Route> {
         post(ADMIN, "/api/v1/cluster/rotate-ca", cluster::ca::rotate)
             .named("rotateCa", "Rotate the cluster's CA and secret")
             .fails(&[Unsafe, Timeout]),
+        post(ADMIN, "/api/v1/cluster/discard-unreadable", unreadable::discard)
+            .named("discardUnreadable", "Discard the stored messages that no member can read")
+            .fails(&[Conflict, Unsafe]),
         get(ADMIN, "/api/v1/backup", backup::make)
             .named("getBackup", "Download a backup of the cluster")
             .fails(&[Conflict]),

@@ -175,6 +175,7 @@ fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static str)> {
         ("restoreCluster", "/api/v1/cluster/restore", json!("a backup"), 409, "already in a cluster"),
         ("joinCluster", "/api/v1/cluster/join", json!({ "token": "x" }), 403, "token"),
         ("transferLeader", "/api/v1/cluster/transfer-leader", json!({ "to": "n2" }), 404, "n2"),
+        ("discardUnreadable", "/api/v1/cluster/discard-unreadable", json!({}), 200, r#""messages":0"#),
         ("forgetNode", "/api/v1/cluster/forget", json!({ "node": "n2" }), 404, "n2"),
         ("decommissionNode", "/api/v1/nodes/@self/decommission", json!({ "timeout_s": 0 }), 412, "unsafe"),
         ("leaveCluster", "/api/v1/cluster/leave", none, 412, "unsafe"),

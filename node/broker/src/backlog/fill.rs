@@ -88,7 +88,7 @@ impl Backlogs {
                 // Expired messages take no room from others.
                 evictor.skip_expired(&mut backlog)?;
             }
-            evictor.enforce(&mut backlog, &limits)?;
+            evictor.enforce(&mut backlog, &limits);
         }
         backlog.fill(page, &*self.store)?;
         Ok(Some(backlog.into_advance()))

@@ -209,7 +209,8 @@ impl Janitor {
         let mut excess = 0;
         if backlogs.store.bytes() > 0 && (may_have_garbage || backlogs.store.bytes() > budget) {
             let compaction = if self.is_nearly_full() { Compaction::Thorough } else { Compaction::Cheap };
-            let (store, keep_damaged) = (backlogs.store.clone(), self.needs_repair);
+            let (store, keep_damaged) =
+                (backlogs.store.clone(), self.needs_repair || !backlogs.store.is_verified());
             let collect = env::blocking(move || store.collect(&needed, compaction, keep_damaged));
             let collected = self.timed(collect).await?;
             self.collected = (!collected.has_more).then_some(fingerprint);
@@ -242,22 +243,15 @@ impl Janitor {
         }
         if limits.size() != Size::MAX && self.backlogs.node.is_chosen_for(DUTY) {
             let over = with_frozen(frozen, move |frozen| frozen.larger_than(limits.size())).await;
-            let enforce =
-                move |evictor: &mut Evictor<'_>, backlog: &mut Backlog, _| evictor.enforce(backlog, &limits);
+            let enforce = move |evictor: &mut Evictor<'_>, backlog: &mut Backlog, _| {
+                Ok(evictor.enforce(backlog, &limits))
+            };
             self.advance_each(over.into_iter().map(|consumer| (consumer, Size::MAX)), enforce).await;
         }
         if excess > 0 {
             // What each may keep is absolute, so nodes that do this at the same time drop no more than one does.
             let cuts = with_frozen(frozen, move |frozen| frozen.cuts_to_free(excess)).await;
-            // Otherwise one record that no peer has would let its backlog fill the disk.
-            let is_damaged = self.needs_repair;
-            let cut = move |evictor: &mut Evictor<'_>, backlog: &mut Backlog, keep| {
-                let whole = backlog.clone();
-                evictor.evict_to(backlog, keep).or_else(|error| {
-                    *backlog = whole;
-                    if is_damaged { Ok(evictor.evict_past_damage(backlog, keep)) } else { Err(error) }
-                })
-            };
+            let cut = |evictor: &mut Evictor<'_>, backlog: &mut Backlog, keep| Ok(evictor.cut(backlog, keep));
             self.advance_each(cuts.into_iter(), cut).await;
         }
     }

@@ -2,12 +2,15 @@
 //! step.
 //!
 //! ```text
+//! damage   recovers from I/O errors, and names the consumers of missing records;  discard: gives those up
 //! fill     moves stored messages into the queues of consumers that have room
 //! janitor  garbage collection, the disk budget, limits and expiry
 //! oldest   the ages of streams and work queues;  properties: what their messages are sent with
 //! repair   checks that the store is complete, and fetches missing records from peers
 //! ```
 
+pub(crate) mod damage;
+pub(crate) mod discard;
 mod fill;
 mod janitor;
 pub(crate) mod oldest;
@@ -78,6 +81,7 @@ pub struct Backlogs {
     pub repair: Repair,
     budget: BacklogBudget,
     stats: Mutex<BacklogStats>,
+    affected: Mutex<Option<Arc<str>>>,
     flush_due: Notify,
     budget_reached: Notify,
     /// Whether queues exceeded their memory after the last entry.
@@ -100,6 +104,7 @@ impl Backlogs {
             store,
             budget,
             stats: Mutex::default(),
+            affected: Mutex::default(),
             flush_due: Notify::new(),
             budget_reached: Notify::new(),
             is_memory_short: AtomicBool::new(false),
@@ -175,6 +180,7 @@ impl Backlogs {
     /// Spawns the background tasks. Call this before the log is replayed, which fills the write buffer.
     pub fn spawn_tasks(self: &Arc<Self>, stop: &watch::Receiver<bool>) {
         spawn_until(stop, self.clone().write());
+        spawn_until(stop, self.clone().watch_damage());
         spawn_until(stop, self.clone().report_pressure());
         spawn_until(stop, Janitor::new(self.clone()).run());
     }
@@ -184,8 +190,8 @@ impl Backlogs {
             self.flush_due.notified().await;
             while self.store.is_flush_due() {
                 let store = self.store.clone();
-                if let Err(error) = env::blocking(move || store.flush_full()).await {
-                    tracing::warn!(%error, "cannot write a message file; retrying (the messages are still in the Raft log)");
+                // The store reports the fault, and the Raft log still has the messages.
+                if env::blocking(move || store.flush_full()).await.is_err() {
                     tokio::time::sleep(FLUSH_RETRY).await;
                 }
             }

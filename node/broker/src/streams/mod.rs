@@ -155,6 +155,7 @@ impl Streams {
             store: self.backlogs.store().clone(),
             feed: stream.feed,
             filter: filter.map(Arc::from),
+            holes: stream.holes.clone(),
         };
         let head = || self.get(name).map(|stream| stream.head.messages);
         let place = stream.place(start, env::wall_ms());

@@ -12,7 +12,7 @@ use auth::Ask;
 use mqtt::{Publication, QoS, ReasonCode, SubOptions, Version};
 use session::{Cause, Delivery, Reason};
 use state::{
-    Address, Body, Command, DropReason, Filled, Outcome, Place, Record, Size, Start, StreamCommand,
+    Address, Body, Command, DropReason, Filled, Holes, Outcome, Place, Record, Size, Start, StreamCommand,
     StreamPage,
 };
 
@@ -70,7 +70,7 @@ impl Replay {
             },
         };
         let (store, filter) = (streams.backlogs.store().clone(), reader.filter.clone());
-        let scanner = Scanner { store, feed: place.feed, filter };
+        let scanner = Scanner { store, feed: place.feed, filter, holes: Holes::default() };
         streams.readers.listen(place.feed, &reader);
         let (search, committed) = (None, None);
         let mut this = Self {
@@ -150,9 +150,11 @@ impl Replay {
         }
     }
 
-    fn offsets(&self) -> Option<Range<u64>> {
+    /// The stream's current offsets. Also updates the scanner's holes.
+    fn offsets(&mut self) -> Option<Range<u64>> {
         let state = self.streams.node.state();
         let stream = state.streams().get(&self.reader.stream)?;
+        self.scanner.holes = stream.holes.clone();
         (stream.feed == self.scanner.feed).then(|| stream.offsets())
     }
 

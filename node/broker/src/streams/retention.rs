@@ -1,21 +1,28 @@
 //! Removes the messages that exceed a stream's age or size.
 
-use std::io;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use state::{Address, Command, Record, Size, Stream, StreamCommand};
+use state::{Address, Command, FeedId, Record, Size, Stream, StreamCommand, bisect_readable};
 use util::env;
 
 use super::Streams;
-use super::scan::Scanner;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A stream's tail at the moment when retention met an unreadable record. That record's own time is unknown, but
+/// everything before `tail` was received by `clock_ms`.
+#[derive(Clone, Copy)]
+struct AgeBound {
+    tail: Size,
+    clock_ms: u64,
+}
 
 impl Streams {
     /// Never returns. Each stream is trimmed by one node.
     pub(super) async fn enforce_retention(&self) {
-        let mut ticks = env::ticks(INTERVAL);
+        let (mut ticks, mut bounds) = (env::ticks(INTERVAL), BTreeMap::<FeedId, AgeBound>::new());
         loop {
             ticks.tick().await;
             let all = self.node.state().streams().clone();
@@ -23,10 +30,13 @@ impl Streams {
             let heads =
                 filled().map(|(_, stream)| Address { feed: stream.feed, position: stream.head.messages });
             self.oldest.refresh(&self.backlogs, heads.collect()).await;
+            bounds.retain(|feed, bound| {
+                filled().any(|(_, stream)| stream.feed == *feed && stream.head.messages < bound.tail.messages)
+            });
             for (name, stream) in filled() {
                 if self.node.may_acknowledge() && self.is_over_limits(stream) && self.node.is_chosen_for(name)
                 {
-                    self.trim(name, stream).await;
+                    self.trim(name, stream, &mut bounds).await;
                 }
             }
         }
@@ -40,31 +50,41 @@ impl Streams {
     }
 
     fn is_over_limits(&self, stream: &Stream) -> bool {
+        // If the oldest record is unreadable, only a search can tell.
+        let may_be_old =
+            || self.oldest.get(stream.feed).is_none_or(|oldest| oldest.received_ms < self.cutoff_ms(stream));
         stream.config.max_bytes.is_some_and(|max| stream.size().bytes > max)
-            || self.oldest.get(stream.feed).is_some_and(|oldest| oldest.received_ms < self.cutoff_ms(stream))
+            || (stream.config.max_age_ms.is_some() && may_be_old())
     }
 
-    async fn trim(&self, name: &Arc<str>, stream: &Stream) {
-        let (feed, tail, offsets, cutoff_ms) =
-            (stream.feed, stream.tail, stream.offsets(), self.cutoff_ms(stream));
+    /// An unreadable record goes once its neighbours or an [`AgeBound`] prove that it is over the limits.
+    async fn trim(&self, name: &Arc<str>, stream: &Stream, bounds: &mut BTreeMap<FeedId, AgeBound>) {
+        let (&Stream { feed, head, tail, .. }, cutoff_ms) = (stream, self.cutoff_ms(stream));
         let first_byte = stream.config.max_bytes.map_or(0, |max| tail.bytes.saturating_sub(max));
-        let scanner = Scanner { store: self.backlogs.store().clone(), feed, filter: None };
-        let new_head = move || -> io::Result<Size> {
+        let store = self.backlogs.store().clone();
+        let search = move || {
             let at = |record: &Record| record.target(feed).map(|target| target.at).unwrap_or_default();
             // The newest message stays even if it exceeds the size by itself, or its readers might never get it.
             let is_excess = |at: Size| at.bytes < first_byte && at.messages + 1 < tail.messages;
-            let kept = scanner.partition_point(offsets, |r| r.received_ms < cutoff_ms || is_excess(at(r)))?;
-            Ok(if kept == tail.messages { tail } else { at(&*scanner.record(kept)?) })
+            let read = |offset: u64| store.try_read(feed, offset..offset + 1, 0).ok()?.pop();
+            let is_over = |record: &Arc<Record>| record.received_ms < cutoff_ms || is_excess(at(record));
+            let (removed, kept) = bisect_readable(head.messages..tail.messages, read, is_over);
+            let to = removed.map_or(head, |record| at(&record) + Size::of(record.message.size_bytes()));
+            // Records between the two are unreadable, and the last of them has at least one byte.
+            let kept = kept.map_or(tail, |record| at(&record));
+            Ok((if is_excess(kept - Size::of(1)) { kept } else { to }, kept))
         };
-        // A missing record postpones it until the store is repaired.
-        if let Ok(to) = self.scan(name, stream.head.messages, new_head).await
-            && to != stream.head
-        {
-            self.node.log.propose_detached(Command::Stream(StreamCommand::Trim {
-                name: name.clone(),
-                feed,
-                to,
-            }));
+        let Ok((mut to, kept)) = self.scan(name, head.messages, search).await else { return };
+        if to.messages < kept.messages {
+            let clock_ms = self.node.state().cluster().clock_ms();
+            let bound = *bounds.entry(feed).or_insert(AgeBound { tail, clock_ms });
+            if bound.clock_ms < cutoff_ms && bound.tail.messages > to.messages {
+                to = bound.tail;
+            }
+        }
+        if to.messages > head.messages {
+            let trim = StreamCommand::Trim { name: name.clone(), feed, to };
+            self.node.log.propose_detached(Command::Stream(trim));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use backlog::{MessageStore, Order};
 use mqtt::topic::{has_wildcard, matches};
-use state::{FeedId, Record, Seek, Size};
+use state::{FeedId, Holes, Record, Seek, Size};
 
 /// Records that one call examines, by their bytes.
 const SCANNED_BYTES: u64 = 4 << 20;
@@ -47,6 +47,7 @@ pub(super) struct Scanner {
     pub feed: FeedId,
     /// `None`: all topics.
     pub filter: Option<Arc<str>>,
+    pub holes: Holes,
 }
 
 impl Scanner {
@@ -69,6 +70,7 @@ impl Scanner {
         max: Size,
         accept: Option<Accept<'_>>,
     ) -> io::Result<Page> {
+        let offsets = self.holes.first_run(offsets);
         let mut page = Page { records: Vec::new(), next: offsets.start };
         let filled = self.fill_from_index(&mut page, offsets.end, max, accept).and_then(|is_indexed| {
             if is_indexed || page.next > offsets.start {
@@ -184,6 +186,8 @@ impl Scanner {
         max: u64,
         accept: Option<Accept<'_>>,
     ) -> io::Result<(Vec<u64>, u64, u64)> {
+        let start = offsets.start;
+        let Some(offsets) = self.holes.runs(offsets).last() else { return Ok((Vec::new(), start, 0)) };
         if let Some(topic) = self.topic()
             && let Some(found) = self.store.find_topic(
                 self.feed,
@@ -208,21 +212,20 @@ impl Scanner {
         Ok((hits, from, cost))
     }
 
-    pub(super) fn record(&self, offset: u64) -> io::Result<Arc<Record>> {
+    fn record(&self, offset: u64) -> io::Result<Arc<Record>> {
         let records = self.store.try_read(self.feed, offset..offset + 1, 0)?;
         records.into_iter().next().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     /// The first of `offsets` whose record is not `is_before`, or their end.
-    pub(super) fn partition_point(
-        &self,
-        offsets: Range<u64>,
-        is_before: impl Fn(&Record) -> bool,
-    ) -> io::Result<u64> {
+    fn partition_point(&self, offsets: Range<u64>, is_before: impl Fn(&Record) -> bool) -> io::Result<u64> {
         let Range { mut start, mut end } = offsets;
         while start < end {
             let middle = start.midpoint(end);
-            if is_before(&*self.record(middle)?) { start = middle + 1 } else { end = middle }
+            match self.holes.first_run(middle..end).next() {
+                Some(offset) if is_before(&*self.record(offset)?) => start = offset + 1,
+                _ => end = middle,
+            }
         }
         Ok(start)
     }

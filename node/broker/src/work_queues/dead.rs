@@ -5,7 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use mqtt::Message;
-use state::{Command, Failure, FeedId, Record, RecordSource as _, Unchanged, WorkCommand, WorkQueue};
+use state::{
+    Address, Command, Failure, FeedId, Record, RecordSource as _, Unchanged, WorkCommand, WorkQueue,
+};
 use tracing::warn;
 
 use super::WorkQueues;
@@ -30,8 +32,11 @@ impl WorkQueues {
     /// Turns the queue's exhausted jobs into dead letters.
     pub(super) async fn bury(&self, name: &Arc<str>) {
         while let Ok(queue) = self.get(name) {
-            let ids: Vec<u64> = queue.exhausted().take(BATCH).collect();
-            // A missing record postpones it until the store is repaired.
+            // A missing record postpones only its own job.
+            let missing = self.backlogs.missing();
+            let is_readable =
+                |position: &u64| !missing.contains(Address { feed: queue.feed, position: *position });
+            let ids: Vec<u64> = queue.exhausted().filter(is_readable).take(BATCH).collect();
             let records = self.read(queue.feed, ids, BATCH_BYTES).await.unwrap_or_default();
             let Some((_, first)) = records.first() else { return };
             let jobs = records.iter().map(|(id, r)| (*id, r.message.clone(), r.timestamp_ms())).collect();
@@ -154,9 +159,17 @@ impl WorkQueues {
     /// See [`SinkError`].
     pub async fn purge_dead(&self, name: &str, only: Option<u64>) -> Result<u64, SinkError> {
         self.node.log.catch_up().await;
-        let feed = self.get(name)?.feed;
+        let queue = self.get(name)?;
+        let (feed, all) = (queue.feed, queue.dead.size());
+        let may_estimate = self.node.state().cluster().feature_level() >= state::DISCARD_LEVEL;
         let only = match only {
-            Some(id) => Some((id, self.dead_letter(name, id).await?.message.size_bytes() as u32)),
+            Some(id) => match self.dead_letter(name, id).await {
+                // Its size is unknown, so it counts as an average one. Older releases would not correct that estimate.
+                Err(SinkError::Unreadable(_)) if may_estimate => {
+                    Some((id, (all.bytes / all.messages.max(1)) as u32))
+                }
+                letter => Some((id, letter?.message.size_bytes() as u32)),
+            },
             None => None,
         };
         self.node

@@ -105,6 +105,24 @@ pub enum ClusterCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Discard the stored messages that no member can read, so that their consumers continue.
+    ///
+    /// Asks every member, and keeps each message of which one has a copy. Fails if a member is down or has I/O errors.
+    /// The messages are counted as dropped, with the reason `unreadable`.
+    #[command(after_long_help = "Example:\n  rookery cluster discard-unreadable --dry-run")]
+    DiscardUnreadable {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// Only show what would be discarded.
+        #[arg(long)]
+        dry_run: bool,
+        /// Discard even if a member that may have a copy is down or has I/O errors.
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
     /// Rotate the cluster secret and the internal CA that authenticates nodes, or resume a rotation. Use it when a
     /// node's disk is lost or its operator is no longer trusted.
     RotateCa {

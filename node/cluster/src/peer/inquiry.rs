@@ -43,11 +43,24 @@ impl Channels {
     /// # Errors
     /// There is no answer.
     pub async fn inquire(&self, node: NodeId, question: &impl Serialize) -> Result<Bytes, Status> {
+        self.inquire_within(node, question, ANSWER_TIMEOUT).await
+    }
+
+    /// As [`Self::inquire`], for a question that may take longer.
+    ///
+    /// # Errors
+    /// As [`Self::inquire`].
+    pub async fn inquire_within(
+        &self,
+        node: NodeId,
+        question: &impl Serialize,
+        timeout: Duration,
+    ) -> Result<Bytes, Status> {
         let json = serde_json::to_vec(question).map_err(|error| Status::internal(error.to_string()))?;
         let channel = self.bulk(node).ok_or_else(|| Status::unavailable("its address is unknown"))?;
         let mut client = InquiryClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let asked = client.ask(Question { json: json.into() });
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, asked).await;
+        let answer = tokio::time::timeout(timeout, asked).await;
         let answer = answer.map_err(|_| Status::deadline_exceeded("timed out"))??;
         Ok(answer.into_inner().json)
     }

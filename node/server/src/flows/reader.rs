@@ -124,10 +124,11 @@ impl QueueReader {
         }
         let broker = self.session.broker().clone();
         let extent = broker.state().work_queues().get(&self.queue).map(|queue| {
-            (queue.feed, queue.oldest().unwrap_or(queue.enqueued())..queue.enqueued(), queue.ids.clone())
+            let positions = queue.oldest().unwrap_or(queue.enqueued())..queue.enqueued();
+            (queue.feed, positions, queue.ids.clone(), queue.holes.clone())
         });
         let is_reader = self.cursor.is_some() || self.session.queues.is_reader(&self.session.flow);
-        let Some((feed, positions, ids)) = extent.filter(|_| is_reader) else {
+        let Some((feed, positions, ids, holes)) = extent.filter(|_| is_reader) else {
             match self.session.queues.has_queues() {
                 true => self.session.changed().await,
                 // The session may come into use.
@@ -147,8 +148,8 @@ impl QueueReader {
             return Step::Again;
         };
         // A purge, or the last acknowledgement of the previous reader, may have moved the head.
-        let from = cursor.next.max(positions.start);
-        if cursor.reading.is_none() && from >= positions.end {
+        let positions = holes.first_run(cursor.next.max(positions.start)..positions.end);
+        if cursor.reading.is_none() && positions.is_empty() {
             let has_open = !cursor.open.is_empty();
             tokio::select! {
                 biased;
@@ -158,7 +159,7 @@ impl QueueReader {
             }
             return Step::Again;
         }
-        let positions = from..positions.end.min(from + max as u64);
+        let positions = positions.start..positions.end.min(positions.start + max as u64);
         let read = || -> Reading {
             Box::pin(async move { Ok((broker.flow_queues.read(feed, positions, max_bytes).await?, ids)) })
         };

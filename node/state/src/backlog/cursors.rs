@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::feeds::Feeds;
-use super::{FeedId, Size};
+use super::{FeedId, Gap, Size};
 use crate::routing::subscribers::Sub;
 
 /// What a consumer has yet to get of one subscription. A change of the subscription closes its cursor and opens
@@ -133,6 +133,28 @@ impl Cursors {
             cursor.next = *to;
         }
         self.remove_finished(feeds);
+    }
+
+    /// Splits the cursors around these gaps. Returns how many messages they lose.
+    pub(crate) fn discard(&mut self, gaps: &[Gap], feeds: &mut Feeds) -> u64 {
+        let mut count = 0;
+        for mut cursor in std::mem::take(&mut self.cursors) {
+            let feed = feeds.of(&cursor.filter);
+            for gap in gaps.iter().filter(|gap| gap.feed == feed.id) {
+                let Some((from, to)) = gap.within(cursor.next, cursor.end.unwrap_or(feed.tail)) else {
+                    continue;
+                };
+                if from.messages > cursor.next.messages {
+                    feeds.add_cursor(&cursor.filter, false);
+                    self.cursors.push(Cursor { end: Some(from), ..cursor.clone() });
+                }
+                feeds.note_pending(&cursor.filter, (to - from).messages, 0);
+                (cursor.next, count) = (to, count + (to - from).messages);
+            }
+            self.cursors.push(cursor);
+        }
+        self.remove_finished(feeds);
+        count
     }
 
     /// Unregisters all cursors: their consumer has ended.

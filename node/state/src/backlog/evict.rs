@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::io;
+use std::ops::Range;
 
 use super::cursors::Span;
 use super::plan::target_in;
@@ -56,7 +57,8 @@ impl<'a> Evictor<'a> {
         Ok(head)
     }
 
-    /// Drops the expired messages at the front of each cursor. Returns whether there were any.
+    /// Drops the expired messages at the front of each cursor. Returns whether there were any. A record that cannot be
+    /// read counts as not expired.
     ///
     /// # Errors
     /// See [`RecordSource::read`].
@@ -65,7 +67,7 @@ impl<'a> Evictor<'a> {
         for index in 0..backlog.spans.len() {
             for _ in 0..backlog.spans[index].pending().messages.min(EXPIRED_MAX as u64) {
                 let span = backlog.spans[index];
-                let head = self.head(span.feed, span.next.messages)?;
+                let Ok(head) = self.head(span.feed, span.next.messages) else { break };
                 if !is_expired(head.expires_at_ms, backlog.clock_ms) {
                     break;
                 }
@@ -94,15 +96,22 @@ impl<'a> Evictor<'a> {
 
     /// Drops the stored messages that exceed a consumer's limits. Returns whether the queue as a whole exceeded them:
     /// `apply` then drops the older messages that wait in memory.
-    ///
-    /// # Errors
-    /// See [`RecordSource::read`].
-    pub fn enforce(&mut self, backlog: &mut Backlog, limits: &QueueLimits) -> io::Result<bool> {
+    pub fn enforce(&mut self, backlog: &mut Backlog, limits: &QueueLimits) -> bool {
         let is_over = (backlog.in_memory + backlog.pending()).exceeds(limits.size());
         if is_over {
-            self.evict_to(backlog, limits.size() - backlog.protected)?;
+            self.cut(backlog, limits.size() - backlog.protected);
         }
-        Ok(is_over)
+        is_over
+    }
+
+    /// As [`Self::evict_to`], but passes records that cannot be read. Otherwise one of them would let its backlog fill
+    /// the disk.
+    pub fn cut(&mut self, backlog: &mut Backlog, keep: Size) -> bool {
+        let (spans, evicted) = (backlog.spans.clone(), backlog.advance.evicted);
+        self.evict_to(backlog, keep).unwrap_or_else(|_| {
+            (backlog.spans, backlog.advance.evicted) = (spans, evicted);
+            self.evict_past_damage(backlog, keep)
+        })
     }
 
     /// Drops the oldest stored messages until at most `keep` is left. The newest one always stays, so that a message
@@ -142,24 +151,24 @@ impl<'a> Evictor<'a> {
         Ok(last.is_some())
     }
 
-    /// As [`Self::evict_to`], for a backlog with records that no node has. Each cursor loses the same share, up to a
-    /// record that can be read, so it may drop less than it should but never more.
-    pub fn evict_past_damage(&mut self, backlog: &mut Backlog, keep: Size) -> bool {
+    /// Each cursor loses the same share, as far as readable records prove that it is over, so this may drop less than
+    /// it should but never more.
+    fn evict_past_damage(&mut self, backlog: &mut Backlog, keep: Size) -> bool {
         let (all, mut has_dropped) = (backlog.pending(), false);
+        let excess = all - keep;
         for span in backlog.spans.iter_mut().filter(|span| span.pending().messages > 1) {
-            let keep_bytes = scaled(span.pending().bytes, keep.bytes, all.bytes);
-            let (mut low, mut high, mut cut) = (span.next.messages, span.end.messages - 1, span.next);
-            while low < high {
-                let middle = low.midpoint(high);
-                match self.head(span.feed, middle) {
-                    Ok(head) if (span.end - head.at).bytes > keep_bytes => {
-                        (low, cut) = (middle + 1, head.end)
-                    }
-                    Ok(_) => high = middle,
-                    // Damage may lie on either side of the cut, but only a later record can prove that it is over.
-                    Err(_) => low = middle + 1,
-                }
-            }
+            let Span { feed, next, end, .. } = *span;
+            let share = Size {
+                messages: scaled(span.pending().messages, excess.messages, all.messages),
+                bytes: scaled(span.pending().bytes, excess.bytes, all.bytes),
+            };
+            let keep = span.pending() - share;
+            let is_over = |at: Size| (end - at).exceeds(keep) && at.messages + 1 < end.messages;
+            let read = |position| self.head(feed, position).ok();
+            let (dropped, kept) = bisect_readable(next.messages..end.messages, read, |head| is_over(head.at));
+            // The unreadable record before the first kept one has at least one byte.
+            let kept = kept.filter(|head| head.at.messages > next.messages && is_over(head.at - Size::of(1)));
+            let cut = kept.map(|head| head.at).or(dropped.map(|head| head.end)).unwrap_or(next);
             backlog.advance.evicted += (cut - span.next).messages;
             has_dropped |= std::mem::replace(&mut span.next, cut) != cut;
         }
@@ -182,4 +191,44 @@ impl<'a> Evictor<'a> {
         }
         Ok(last)
     }
+}
+
+/// A binary search among records of which some cannot be read. Returns the last readable one that `is_before`, and the
+/// first that is not. With several runs of unreadable records, either may be further from the boundary.
+pub fn bisect_readable<T>(
+    positions: Range<u64>,
+    mut read: impl FnMut(u64) -> Option<T>,
+    is_before: impl Fn(&T) -> bool,
+) -> (Option<T>, Option<T>) {
+    let (Range { mut start, mut end }, mut before, mut after) = (positions, None, None);
+    while start < end {
+        let middle = start.midpoint(end);
+        match first_readable(middle..end, &mut read) {
+            Some((position, record)) if is_before(&record) => (start, before) = (position + 1, Some(record)),
+            Some((_, record)) => (end, after) = (middle, Some(record)),
+            None => end = middle,
+        }
+    }
+    (before, after)
+}
+
+/// An exponential search, since a lost file is a long run. `positions` is not empty.
+fn first_readable<T>(positions: Range<u64>, read: &mut impl FnMut(u64) -> Option<T>) -> Option<(u64, T)> {
+    let (mut low, mut step) = (positions.start, 1u64);
+    let mut found = loop {
+        let probe = low.saturating_add(step - 1).min(positions.end - 1);
+        match read(probe) {
+            Some(record) => break (probe, record),
+            None if probe + 1 == positions.end => return None,
+            None => (low, step) = (probe + 1, step.saturating_mul(2)),
+        }
+    };
+    while low < found.0 {
+        let middle = low.midpoint(found.0);
+        match read(middle) {
+            Some(record) => found = (middle, record),
+            None => low = middle + 1,
+        }
+    }
+    Some(found)
 }

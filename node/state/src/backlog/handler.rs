@@ -73,8 +73,7 @@ impl BacklogHandler<'_> {
             ConsumerId::Session(client) => self.advance_session(client, advance, &mut qcx),
             ConsumerId::Group(full) => {
                 self.routing.shared.advance(full, advance, self.queues, &mut qcx);
-                Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx)
-                    .refilled(full);
+                self.group_advanced(full);
             }
             ConsumerId::Stream(name) => {
                 let to = advance.moves.first().map(|(_, to)| *to).unwrap_or_default();
@@ -95,6 +94,14 @@ impl BacklogHandler<'_> {
         if session.queue.advance(advance, self.queues, qcx) && session.owner.is_some() {
             session.queue.rejoin(&mut self.queues.feeds);
         }
+        self.session_advanced(client);
+    }
+
+    pub(super) fn group_advanced(&mut self, full: &Arc<str>) {
+        Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx).refilled(full);
+    }
+
+    pub(super) fn session_advanced(&mut self, client: &Arc<str>) {
         self.update_index(client);
         let Self { cluster, routing, sessions, queues, cx } = self;
         if sessions.session(client).is_some_and(|session| session.owner.is_some()) {

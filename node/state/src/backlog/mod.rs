@@ -10,14 +10,17 @@
 //! cursors  one consumer's cursors
 //! handler  opens and closes the cursors of sessions, and applies an `Advance`
 //! plan     computes an `Advance` from the store;  evict: the same for limits and the disk budget
+//! discard  removes records that no node can read;  holes: what that leaves in streams and work queues
 //! survey   all backlogs at one moment: what the store has to keep
 //! ```
 
 pub(crate) mod cursors;
 pub(crate) mod date;
+mod discard;
 mod evict;
 pub(crate) mod feeds;
 pub(crate) mod handler;
+mod holes;
 mod plan;
 mod survey;
 
@@ -31,7 +34,9 @@ use serde::{Deserialize, Serialize};
 use crate::{ConsumerId, Failure};
 
 pub use date::DateReport;
-pub use evict::Evictor;
+pub use discard::{Discard, Gap};
+pub use evict::{Evictor, bisect_readable};
+pub use holes::Holes;
 pub use plan::{Backlog, QueueListing};
 pub use survey::{FeedRange, FrozenBacklogs, Needed, Survey};
 

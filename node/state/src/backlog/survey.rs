@@ -123,7 +123,7 @@ impl State {
 
 impl FrozenBacklogs {
     /// Each queue with its consumer's name, and whether that is a group. The order is the same on every node.
-    fn queues(&self) -> impl Iterator<Item = (&Arc<str>, bool, &Queue)> {
+    pub(super) fn queues(&self) -> impl Iterator<Item = (&Arc<str>, bool, &Queue)> {
         let sessions = self.claims.sorted().filter_map(|(id, c)| Some((id, false, &c.session()?.queue)));
         sessions.chain(self.groups.sorted().map(|(full, queue)| (full, true, &**queue)))
     }
@@ -160,7 +160,7 @@ impl FrozenBacklogs {
             offline_messages += if is_offline { messages } else { 0 };
         }
         let of_consumers = ranges.len();
-        ranges.extend(self.streams.iter().map(|(_, s)| FeedRange { feed: s.feed, positions: s.offsets() }));
+        ranges.extend(self.streams.iter().flat_map(|(_, stream)| stream.needed()));
         ranges.extend(self.work_queues.iter().flat_map(|(_, queue)| queue.needed()));
         let sink_messages = ranges[of_consumers..].iter().map(|r| r.positions.end - r.positions.start).sum();
         Survey {
@@ -258,7 +258,7 @@ impl FrozenBacklogs {
     }
 }
 
-fn consumer(name: &Arc<str>, is_group: bool) -> ConsumerId {
+pub(super) fn consumer(name: &Arc<str>, is_group: bool) -> ConsumerId {
     let name = Arc::clone(name);
     if is_group { ConsumerId::Group(name) } else { ConsumerId::Session(name) }
 }

@@ -5,6 +5,7 @@
 
 mod context;
 mod cow_queue;
+mod discard;
 mod entry;
 mod memory;
 mod overflow;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::read::{check_head, record, take, unknown};
 use super::{ClaimItem, DelayedItem, RetainedItem, kind};
 use crate::queues::{MessageItem, OverflowItem, TimedMessageItem};
-use crate::{Ban, Body, FeedId, Flow, Record, Stream, WorkQueue};
+use crate::{Ban, Body, FeedId, Flow, Holes, Record, Stream, WorkQueue};
 
 /// Numbers of what a new cluster gets from a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -98,6 +98,8 @@ impl Contents {
                 | kind::FLOW
                 | kind::STREAM
                 | kind::WORK_QUEUE
+                | kind::STREAM_HOLES
+                | kind::QUEUE_HOLES
                 | kind::DELAYED => {
                     while !rest.is_empty() {
                         contents.count(kind, &mut rest, sinks)?;
@@ -167,6 +169,12 @@ impl Contents {
                 self.jobs += queue.size().messages;
                 self.dead_letters += queue.dead.size().messages;
                 sinks.extend([queue.feed, queue.dead.feed]);
+            }
+            kind::STREAM_HOLES | kind::QUEUE_HOLES => {
+                let (_, holes): (Arc<str>, Holes) = take(bytes)?;
+                let total =
+                    if kind == kind::STREAM_HOLES { &mut self.stream_messages } else { &mut self.jobs };
+                *total = total.saturating_sub(holes.count());
             }
             kind::FLOW => {
                 take::<(Arc<str>, Flow)>(bytes)?;

@@ -76,6 +76,9 @@ mod kind {
     // Since `UNIQUE_IDS_LEVEL`. `ID_RANGES` follows its `WORK_QUEUE`.
     pub const ID_SEED: u8 = 60;
     pub const ID_RANGES: u8 = 61;
+    // Since `DISCARD_LEVEL`. Each follows its `STREAM` or `WORK_QUEUE`.
+    pub const STREAM_HOLES: u8 = 70;
+    pub const QUEUE_HOLES: u8 = 71;
     pub const END: u8 = 255;
 }
 

@@ -250,6 +250,16 @@ impl Loader {
                 let queue = routing.work_queues.get_mut(&name);
                 queue.ok_or_else(|| damaged("the snapshot has id ranges without a queue"))?.ids = ids;
             }
+            kind::STREAM_HOLES => {
+                let (name, holes): (Arc<str>, _) = take(bytes)?;
+                let stream = routing.streams.all_mut().get_mut(&name);
+                stream.ok_or_else(|| damaged("the snapshot has holes without a stream"))?.holes = holes;
+            }
+            kind::QUEUE_HOLES => {
+                let (name, holes): (Arc<str>, _) = take(bytes)?;
+                let queue = routing.work_queues.get_mut(&name);
+                queue.ok_or_else(|| damaged("the snapshot has holes without a queue"))?.holes = holes;
+            }
             kind::END => {
                 let end: End = take(bytes)?;
                 if end.items != self.items {

@@ -118,9 +118,13 @@ impl Frozen {
 
     /// The records of the message store that it refers to. They are not part of what [`Self::write`] writes.
     pub fn needed(&self) -> Needed {
+        self.backlogs().survey().needed
+    }
+
+    pub fn backlogs(&self) -> FrozenBacklogs {
         let (claims, groups, feeds) = (self.claims.clone(), self.backlogs.clone(), self.feeds.clone());
         let (streams, work_queues) = (self.streams.clone(), self.work_queues.clone());
-        FrozenBacklogs { claims, groups, feeds, streams, work_queues }.survey().needed
+        FrozenBacklogs { claims, groups, feeds, streams, work_queues }
     }
 
     /// # Errors
@@ -220,6 +224,12 @@ impl Frozen {
         }
         for (name, queue) in self.work_queues.iter().filter(|(_, queue)| !queue.ids.is_empty()) {
             records.item(kind::ID_RANGES, &(name, &queue.ids))?;
+        }
+        for (name, stream) in self.streams.iter().filter(|(_, stream)| !stream.holes.is_empty()) {
+            records.item(kind::STREAM_HOLES, &(name, &stream.holes))?;
+        }
+        for (name, queue) in self.work_queues.iter().filter(|(_, queue)| !queue.holes.is_empty()) {
+            records.item(kind::QUEUE_HOLES, &(name, &queue.holes))?;
         }
         let items = records.items;
         records.item(kind::END, &End { items })?;

@@ -12,7 +12,7 @@ use crate::queues::{QueueContext, Queues};
 use crate::routing::Routing;
 use crate::routing::sinks::Sink;
 use crate::sessions::Sessions;
-use crate::{Body, Cluster, Effect, Filled, Outcome, Size, Unchanged};
+use crate::{Body, Cluster, Effect, Filled, Holes, Outcome, Size, Unchanged};
 
 pub(crate) struct StreamHandler<'a> {
     pub cluster: &'a Cluster,
@@ -41,12 +41,12 @@ impl StreamHandler<'_> {
             Some(_) if !replace => return Outcome::Unchanged(Unchanged::Exists),
             Some(old) => {
                 index.remove_sink(&old.config.filters, &sink);
-                Stream { config, ..*old }
+                Stream { config, ..old.clone() }
             }
             None if streams.len() >= STREAMS_MAX => return Outcome::Unchanged(Unchanged::Full),
             None => {
                 let feed = self.queues.feeds.next_id() | BY_TOPIC;
-                Stream { config, feed, head: Size::default(), tail: Size::default() }
+                Stream { config, feed, head: Size::default(), tail: Size::default(), holes: Holes::default() }
             }
         };
         index.add_sink(&stream.config.filters, &sink);
@@ -69,9 +69,12 @@ impl StreamHandler<'_> {
         let StreamPage { client, incarnation, filter, from, to, entries } = page;
         let name = StreamFilter::parse(filter).and_then(Result::ok).map(|parsed| parsed.name);
         let stream = name.and_then(|name| self.routing.streams.get(name)).filter(|s| s.feed == to.feed);
-        let Some(offsets) = stream.map(Stream::offsets) else { return Outcome::Stale };
+        let Some(stream) = stream else { return Outcome::Stale };
         // A record that retention has passed since it was read may be deleted already.
-        let is_retained = |filled: &Filled| matches!(filled.body, Body::Stored { address, .. } if offsets.contains(&address.position));
+        let is_retained = |filled: &Filled| {
+            let Body::Stored { address, .. } = filled.body else { return false };
+            stream.offsets().contains(&address.position) && !stream.holes.contains(address.position)
+        };
         if self.sessions.places.get(client, filter) != *from || !entries.iter().all(is_retained) {
             return Outcome::Stale;
         }

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use self::places::StreamPage;
 use self::syntax::{SyntaxError, check_filters};
 use crate::backlog::feeds::Feeds;
-use crate::{FeedId, Size};
+use crate::{FeedId, FeedRange, Gap, Holes, Size};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamConfig {
@@ -60,6 +60,9 @@ pub struct Stream {
     pub head: Size,
     /// The totals of all that was ever recorded.
     pub tail: Size,
+    /// All are after `head`. A snapshot has them as an item of their own.
+    #[serde(skip)]
+    pub holes: Holes,
 }
 
 impl Stream {
@@ -67,8 +70,19 @@ impl Stream {
         self.head.messages..self.tail.messages
     }
 
+    /// The bytes include those of holes, until retention passes them.
     pub fn size(&self) -> Size {
-        self.tail - self.head
+        self.tail - self.head - Size { messages: self.holes.count(), bytes: 0 }
+    }
+
+    /// The records that the store has to keep.
+    pub(crate) fn needed(&self) -> impl Iterator<Item = FeedRange> {
+        self.holes.runs(self.offsets()).map(|positions| FeedRange { feed: self.feed, positions })
+    }
+
+    fn move_head(&mut self, to: Size) {
+        let head = self.holes.pass(to);
+        self.head = if head.messages >= self.tail.messages { self.tail } else { head };
     }
 }
 
@@ -131,12 +145,21 @@ impl Streams {
         let Some(stream) = self.all_mut().get_mut(name).filter(|stream| stream.feed == feed) else {
             return 0;
         };
-        let to = if to.messages >= stream.tail.messages { stream.tail } else { to };
-        let removed = (to - stream.head).messages;
-        if removed > 0 {
-            stream.head = to;
+        let before = stream.size();
+        if to.messages.min(stream.tail.messages) > stream.head.messages {
+            stream.move_head(to);
             feeds.note_release();
         }
-        removed
+        (before - stream.size()).messages
+    }
+
+    /// Returns how many messages the stream loses.
+    pub(crate) fn discard(&mut self, name: &str, gaps: &[Gap]) -> u64 {
+        let Some(stream) = self.all_mut().get_mut(name) else { return 0 };
+        let (feed, offsets) = (stream.feed, stream.offsets());
+        let own = gaps.iter().filter(|gap| gap.feed == feed);
+        let count = own.map(|gap| stream.holes.add(gap, offsets.clone())).sum();
+        stream.move_head(stream.head);
+        count
     }
 }

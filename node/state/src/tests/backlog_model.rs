@@ -293,7 +293,7 @@ impl Model {
         let planned = match plan {
             Plan::Fill(max) => return self.rig.next_page(consumer, messages(max)),
             Plan::Expire => evictor.skip_expired(&mut backlog),
-            Plan::Enforce if may_drop => evictor.enforce(&mut backlog, &self.setup.limits),
+            Plan::Enforce if may_drop => Ok(evictor.enforce(&mut backlog, &self.setup.limits)),
             Plan::Cut(keep) if may_drop && self.setup.is_lossy => {
                 evictor.evict_to(&mut backlog, messages(keep))
             }

@@ -128,16 +128,19 @@ fn a_full_disk_refuses_only_what_would_be_stored() {
 
 #[test]
 fn a_cut_passes_missing_records_and_drops_no_more_than_it_would_without_damage() {
-    for (missing, dropped) in
-        [(0..1, 80), (0..79, 80), (40..60, 80), (95..100, 80), (70..90, 50), (0..100, 0)]
+    let cases =
+        [(0..1, 80), (0..79, 80), (0..80, 80), (40..60, 80), (95..100, 80), (70..90, 70), (0..100, 0)];
+    for ((missing, dropped), by_bytes) in
+        cases.into_iter().flat_map(|case| [(case.clone(), true), (case, false)])
     {
         let mut rig = Rig::with_store(QueueLimits::UNLIMITED);
         rig.offline("c", &[sub("a", 1)]);
         rig.publish_all("a", 100..200);
         rig.records.by_address.retain(|address, _| !missing.contains(&address.position));
         let mut backlog = rig.state.backlog(&session("c")).expect("a backlog");
-        let keep = Size { bytes: backlog.pending().bytes / 5, ..Size::MAX };
-        assert_eq!(Evictor::new(&rig.records).evict_past_damage(&mut backlog, keep), dropped > 0);
+        let keep =
+            if by_bytes { Size { bytes: backlog.pending().bytes / 5, ..Size::MAX } } else { messages(20) };
+        assert_eq!(Evictor::new(&rig.records).cut(&mut backlog, keep), dropped > 0);
         rig.advance(backlog.into_advance());
         assert_eq!(rig.dropped_for(DropReason::QueueFull), dropped, "{missing:?}");
     }

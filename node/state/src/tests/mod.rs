@@ -6,6 +6,7 @@ mod bounds;
 mod clock;
 mod delayed;
 mod delivery;
+mod discarding;
 mod dividing;
 mod draining;
 mod elsewhere;

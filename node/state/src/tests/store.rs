@@ -80,7 +80,7 @@ impl Rig {
     pub fn next_page(&self, consumer: &ConsumerId, page: Size) -> Option<Advance> {
         let (mut backlog, limits) = (self.state.backlog(consumer)?, self.state.cluster().queue_limits(1));
         if limits.when_full == WhenFull::DropOldest {
-            Evictor::new(&self.records).enforce(&mut backlog, &limits).expect("needed records");
+            Evictor::new(&self.records).enforce(&mut backlog, &limits);
         }
         backlog.fill(page, &self.records).expect("needed records");
         Some(backlog.into_advance())

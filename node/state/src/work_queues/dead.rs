@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backlog::feeds::Feeds;
 use crate::limits::DEAD_HOLES_MAX;
-use crate::{FeedId, Size, Unchanged};
+use crate::{FeedId, Gap, Size, Unchanged};
 
 /// Why an attempt at a job has failed. New ones go to the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,12 +97,30 @@ impl DeadLetters {
         if id > self.head && self.holes.len() >= DEAD_HOLES_MAX {
             return Err(Unchanged::Full);
         }
-        self.holes.insert(id);
+        self.take(id..id + 1);
+        self.release(size_bytes as u64);
+        Ok(())
+    }
+
+    /// Removes the letters in a gap, whatever the number of holes, and returns how many.
+    pub(super) fn discard(&mut self, gap: &Gap) -> u64 {
+        let before = self.size();
+        self.take(gap.positions.start.max(self.head)..gap.positions.end.min(self.tail.messages));
+        let count = (before - self.size()).messages;
+        self.release(gap.bytes_of(count, before));
+        count
+    }
+
+    fn take(&mut self, ids: Range<u64>) {
+        self.holes.extend(ids);
         while self.holes.remove(&self.head) {
             self.head += 1;
         }
-        self.bytes = self.bytes.saturating_sub(size_bytes as u64);
-        Ok(())
+    }
+
+    /// The size of an unreadable letter may be an estimate, whose error ends when no letter is left.
+    fn release(&mut self, bytes: u64) {
+        self.bytes = if self.size().messages == 0 { 0 } else { self.bytes.saturating_sub(bytes) };
     }
 
     /// Discards all, and returns how many.

@@ -12,7 +12,7 @@ use super::ids::IdRanges;
 use super::{Assignment, JobId, JobResult, Lease, WorkQueueConfig};
 use crate::backlog::feeds::Feeds;
 use crate::limits::{HANDED_OUT_MAX, JOB_BACKOFF_MAX_MS, JOB_DEADLINE_SLACK_MS, JOBS_UNDER_WAY_MAX};
-use crate::{Cluster, Effect, Epoch, FeedId, FeedRange, NodeId, Size};
+use crate::{Cluster, Effect, Epoch, FeedId, FeedRange, Gap, Holes, NodeId, Size};
 
 /// One epoch of a node.
 pub(super) type Holder = (NodeId, Epoch);
@@ -64,6 +64,9 @@ pub struct WorkQueue {
     /// Also an item of its own.
     #[serde(skip)]
     pub ids: IdRanges,
+    /// All are after `next`. Also an item of its own.
+    #[serde(skip)]
+    pub holes: Holes,
     tail: Size,
     /// The first job that was never leased.
     next: JobId,
@@ -88,6 +91,7 @@ impl WorkQueue {
             totals: JobTotals::default(),
             flow: FlowState::default(),
             ids: IdRanges::default(),
+            holes: Holes::default(),
             tail: Size::default(),
             next: 0,
             bytes: 0,
@@ -105,7 +109,8 @@ impl WorkQueue {
 
     /// The unfinished jobs.
     pub fn size(&self) -> Size {
-        Size { messages: self.tail.messages - self.next + self.jobs.len() as u64, bytes: self.bytes }
+        let unleased = (self.tail.messages - self.next).saturating_sub(self.holes.count());
+        Size { messages: unleased + self.jobs.len() as u64, bytes: self.bytes }
     }
 
     /// Jobs ever appended, redriven ones included.
@@ -147,7 +152,7 @@ impl WorkQueue {
     /// The records that the store has to keep.
     pub(crate) fn needed(&self) -> impl Iterator<Item = FeedRange> {
         let jobs =
-            self.jobs.keys().map(|id| *id..id + 1).chain(std::iter::once(self.next..self.tail.messages));
+            self.jobs.keys().map(|id| *id..id + 1).chain(self.holes.runs(self.next..self.tail.messages));
         let of = |feed| move |positions: Range<u64>| FeedRange { feed, positions };
         jobs.map(of(self.feed)).chain(self.dead.ranges().map(of(self.dead.feed)))
     }
@@ -165,10 +170,43 @@ impl WorkQueue {
     pub(super) fn advance(&mut self, to: Size) -> bool {
         let is_ahead = to.messages > self.next && !to.exceeds(self.tail);
         if is_ahead {
-            self.totals.acknowledged += to.messages - self.next;
-            (self.next, self.bytes) = (to.messages, self.tail.bytes - to.bytes);
+            let before = self.size();
+            self.move_next(to.messages);
+            self.bytes = self.tail.bytes;
+            self.release(to.bytes);
+            self.totals.acknowledged += (before - self.size()).messages;
         }
         is_ahead
+    }
+
+    fn move_next(&mut self, to: JobId) {
+        self.next = self.holes.pass(Size { messages: to, bytes: 0 }).messages;
+    }
+
+    /// The size of a discarded job may be an estimate, whose error ends when the queue is empty.
+    fn release(&mut self, bytes: u64) {
+        self.bytes = if self.size().messages == 0 { 0 } else { self.bytes.saturating_sub(bytes) };
+    }
+
+    /// Removes the jobs and dead letters in these gaps, and returns how many.
+    pub(crate) fn discard(&mut self, gaps: &[Gap]) -> u64 {
+        let mut total = 0;
+        for gap in gaps.iter().filter(|gap| !gap.positions.is_empty()) {
+            if gap.feed == self.dead.feed {
+                total += self.dead.discard(gap);
+            } else if gap.feed == self.feed {
+                let before = self.size();
+                for id in self.jobs.range(gap.positions.clone()).map(|(id, _)| *id).collect::<Vec<_>>() {
+                    self.take(id);
+                }
+                self.holes.add(gap, self.next..self.tail.messages);
+                self.move_next(self.next);
+                let count = (before - self.size()).messages;
+                self.release(gap.bytes_of(count, before));
+                total += count;
+            }
+        }
+        total
     }
 
     /// The jobs in a stage with their times, the earliest first.
@@ -216,7 +254,7 @@ impl WorkQueue {
                 self.jobs.get(&id).map_or((1, None), |job| (job.attempts + 1, job.reason));
             let until_ms = clock_ms + self.config.ack_timeout_ms + JOB_DEADLINE_SLACK_MS;
             self.put(id, Job { stage: Stage::Leased(holder), until_ms, attempts, reason });
-            self.next = self.next.max(id + 1);
+            self.move_next(self.next.max(id + 1));
             self.credits.entry(holder).or_default().assigned += 1;
             leases.entry(holder).or_default().push(Lease { job: id, attempt: attempts });
             (self.last_served, count) = (holder, count + 1);
@@ -257,7 +295,7 @@ impl WorkQueue {
 
     fn finish(&mut self, id: JobId, size_bytes: usize) {
         self.take(id);
-        self.bytes = self.bytes.saturating_sub(size_bytes as u64);
+        self.release(size_bytes as u64);
     }
 
     fn fail(&mut self, id: JobId, reason: FailureReason, clock_ms: u64) {
@@ -319,6 +357,7 @@ impl WorkQueue {
     pub(super) fn purge(&mut self) -> u64 {
         let count = self.size().messages;
         (self.next, self.bytes) = (self.tail.messages, 0);
+        self.holes = Holes::default();
         self.jobs.clear();
         self.order.clear();
         count

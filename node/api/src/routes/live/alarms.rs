@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use broker::BacklogStats;
+use broker::{BacklogStats, UNREADABLE_REMEDY};
 use server::{Member, Node};
 use session::overload::Level;
 use state::{DropReason, flow_of_queue};
@@ -79,7 +79,9 @@ fn lasting(seconds: u64) -> String {
 pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
     let mut alarms = Vec::new();
     alarms.extend(disk(node));
-    alarms.extend(backlog(&node.info().name, &member.broker.backlogs.stats()));
+    let backlogs = &member.broker.backlogs;
+    let fault = backlogs.store().fault().map(|fault| (fault.to_string(), fault.remedy()));
+    alarms.extend(backlog(&node.info().name, &backlogs.stats(), backlogs.affected().as_deref(), fault));
     alarms.extend(drops(&node.info().name, |reason| member.broker.node.drops.recent(reason)));
     alarms.extend(load(node));
     alarms.extend(access_to_cluster(node, member));
@@ -107,7 +109,13 @@ fn disk(node: &Node) -> Option<Alarm> {
     })
 }
 
-fn backlog(name: &str, stats: &BacklogStats) -> Vec<Alarm> {
+/// `affected`: the consumers of the missing messages. `fault`: the store's I/O error, and its remedy.
+fn backlog(
+    name: &str,
+    stats: &BacklogStats,
+    affected: Option<&str>,
+    fault: Option<(String, &str)>,
+) -> Vec<Alarm> {
     let mut alarms = Vec::new();
     let share = stats.bytes as f64 / stats.budget_bytes.max(1) as f64;
     if stats.budget_bytes > 0 && share >= BACKLOG_HIGH {
@@ -117,10 +125,16 @@ fn backlog(name: &str, stats: &BacklogStats) -> Vec<Alarm> {
         alarms.push(warning("backlog_budget", text, help).at(share * 100.0));
     }
     if stats.missing > 0 {
-        let text = format!("{} stored messages are corrupt or missing on {name}", stats.missing);
-        let help = "the node repairs them from its peers: make sure they are up, and check its disk";
-        alarms.push(critical("backlog_damaged", text, help).at(stats.missing as f64));
+        let whose = affected.map(|affected| format!(": {affected}")).unwrap_or_default();
+        let text = format!("{} stored messages are corrupt or missing on {name}{whose}", stats.missing);
+        let help = match &fault {
+            Some((_, remedy)) => (*remedy).to_owned(),
+            None => format!("the node repairs them from its peers; if this persists, {UNREADABLE_REMEDY}"),
+        };
+        let alarm = critical("backlog_damaged", text, help).at(stats.missing as f64);
+        alarms.push(Alarm { subject: affected.map(str::to_owned), ..alarm });
     }
+    alarms.extend(fault.map(|(fault, remedy)| critical("store_failing", format!("{name}: {fault}"), remedy)));
     alarms
 }
 
@@ -149,7 +163,8 @@ fn drops(name: &str, recent: impl Fn(DropReason) -> u64) -> Vec<Alarm> {
             | DropReason::SessionExpired
             | DropReason::CleanStart
             | DropReason::Disconnected
-            | DropReason::Purged => return None,
+            | DropReason::Purged
+            | DropReason::Unreadable => return None,
         };
         let count = Some(recent(reason)).filter(|count| *count > 0)?;
         let plural = if count == 1 { "" } else { "s" };
@@ -473,11 +488,20 @@ mod tests {
     #[test]
     fn a_nearly_full_or_damaged_store_is_reported() {
         let of = |bytes, budget_bytes, missing| {
-            codes(backlog("n1", &BacklogStats { bytes, budget_bytes, missing, ..BacklogStats::default() }))
+            codes(backlog(
+                "n1",
+                &BacklogStats { bytes, budget_bytes, missing, ..BacklogStats::default() },
+                None,
+                None,
+            ))
         };
         assert!(of(79, 100, 0).is_empty() && of(79, 0, 0).is_empty());
         assert_eq!(of(80, 100, 0), ["backlog_budget"]);
         assert_eq!(of(0, 100, 1), ["backlog_damaged"]);
+        let stats = BacklogStats { missing: 1, ..BacklogStats::default() };
+        let alarms = backlog("n1", &stats, None, Some(("cannot write".to_owned(), "free up disk space")));
+        assert!(alarms.iter().all(|alarm| alarm.help == "free up disk space"), "nothing is lost");
+        assert_eq!(codes(alarms), ["backlog_damaged", "store_failing"]);
     }
 
     #[test]

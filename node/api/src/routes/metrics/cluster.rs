@@ -256,7 +256,7 @@ pub(super) const FAMILIES: &[Entry] = &[
         "rookery_messages_discarded_total",
         "Messages that were discarded, once per subscriber or denied publish. Each counts on one node, so sum over \
          the nodes. Requested by clients: message_expired, session_expired, clean_start, disconnected. Requested by \
-         an operator: purged. Unexpected: queue_full, denied, too_large, slow_subscriber, no_member, overloaded",
+         an operator: purged, unreadable. Unexpected: queue_full, denied, too_large, slow_subscriber, no_member, overloaded",
         |c, to| {
             for reason in DropReason::ALL {
                 to.set_of([reason.name()], c.member.broker.node.drops.total(reason));
@@ -276,6 +276,11 @@ pub(super) const FAMILIES: &[Entry] = &[
         "rookery_backlog_missing_messages",
         "Stored messages that are corrupt or missing on this node, and not repaired yet",
         |c, to| to.set(c.backlog.missing),
+    ),
+    Entry::gauge(
+        "rookery_backlog_store_failing",
+        "1 while the message store on this node has an I/O error that it keeps retrying",
+        |c, to| to.set(c.member.broker.backlogs.store().fault().is_some()),
     ),
     Entry::counter(
         "rookery_backlog_repaired_messages_total",

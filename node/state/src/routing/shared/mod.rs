@@ -261,6 +261,16 @@ impl Shared {
         });
     }
 
+    /// Returns how many messages the group loses.
+    pub(crate) fn discard(&mut self, full: &str, gaps: &[crate::Gap], queues: &mut Queues) -> u64 {
+        let discard = |queue: &mut Queue| {
+            let count = queue.discard(gaps, queues);
+            queue.rejoin(&mut queues.feeds);
+            count
+        };
+        self.change_backlog(full, discard).unwrap_or(0)
+    }
+
     /// Queues a message until a member can take it. False if there is no room. [`Feeds::commit`] must follow.
     pub(crate) fn wait(
         &mut self,

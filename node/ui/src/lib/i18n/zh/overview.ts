@@ -120,9 +120,13 @@ const texts: typeof en = {
       `积压消息已占用 ${node} 磁盘配额的 ${Math.round(value ?? 0)}%`,
       '用 `rookery clients ls` 找出积压最多的会话，将其排空或结束；或调高 limits.max_backlog_bytes',
     ],
-    backlog_damaged: ({ node, value }) => [
-      `${node} 上有 ${value} 条已存储的消息损坏或丢失`,
-      '节点会从其他节点修复这些消息：请确保其他节点在线，并检查该节点的磁盘',
+    backlog_damaged: ({ node, subject, value }) => [
+      `${node} 上有 ${value} 条已存储的消息损坏或丢失${subject ? `：${subject}` : ''}`,
+      '节点会从其他节点修复：请确保其他节点在线，并检查磁盘；若所有节点都没有副本，请运行 `rookery cluster discard-unreadable`',
+    ],
+    store_failing: ({ node }) => [
+      `${node} 的消息存储发生 I/O 错误`,
+      '错误见节点的日志：请检查磁盘空间、文件权限和磁盘；修复后节点会自动恢复，无需重启',
     ],
     logins_refused: ({ node, value }) => [
       `${node} 每秒有 ${value} 次认证失败`,
