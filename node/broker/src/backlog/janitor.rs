@@ -27,7 +27,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The scrub reads one file in this time, and all of them once in `SCRUB_CYCLE`.
 const SCRUB_STEP: Duration = Duration::from_secs(1);
 const SCRUB_CYCLE: Duration = Duration::from_secs(6 * 3600);
-/// How often missing messages are logged.
+/// How often a failing repair is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Consumers in one command.
 const TRIMMED_MAX: usize = 256;
@@ -167,26 +167,19 @@ impl Janitor {
     /// A failure does not end the round: collecting garbage may be what makes room for the next attempt.
     async fn repair(&mut self, generation: Generation, needed: &Arc<Needed>) {
         let repair = &self.backlogs.repair;
-        let before = repair.completeness();
         let result = repair.run(generation, needed).await;
-        let now = repair.completeness();
-        (self.needs_repair, self.collected) = (result.is_err() || now != Completeness::Complete, None);
-        if env::now() < self.next_report {
-            return;
-        }
-        match (result, now) {
-            (Err(error), _) => error!(
+        let is_complete = result.is_ok() && repair.completeness() == Completeness::Complete;
+        (self.needs_repair, self.collected) = (!is_complete, None);
+        if let Err(error) = result
+            && env::now() >= self.next_report
+        {
+            error!(
                 %error,
                 "cannot repair the message store; retrying. Free space on this node's volume, or fix the disk. Its \
                  peers keep their copies"
-            ),
-            // At first, peers may merely have deleted what this node has not seen consumed yet.
-            (_, Completeness::Stranded(missing) | Completeness::Lost(missing)) if before.missing() > 0 => {
-                error!(missing, "consumers on this node are blocked: {now}");
-            }
-            _ => return,
+            );
+            self.next_report = env::now() + REPORT_INTERVAL;
         }
-        self.next_report = env::now() + REPORT_INTERVAL;
     }
 
     async fn round(&mut self) -> io::Result<()> {
