@@ -225,8 +225,12 @@ impl FrozenBacklogs {
             }
             let Some(all) = queue.cursors() else { continue };
             let pending = all.pending(&self.feeds);
-            let spans = all.spans(&self.feeds).filter(|span| span.pending().messages > 0);
-            cursors.extend(spans.map(|span| (span.feed, weight(span.pending()), weight(pending))));
+            // A discard or a changed subscription splits a cursor into consecutive spans of one feed.
+            let mut by_feed = BTreeMap::<FeedId, u64>::new();
+            for span in all.spans(&self.feeds).filter(|span| span.pending().messages > 0) {
+                *by_feed.entry(span.feed).or_default() += weight(span.pending());
+            }
+            cursors.extend(by_feed.into_iter().map(|(feed, bytes)| (feed, bytes, weight(pending))));
             backlogs.extend((pending.messages > 1).then(|| (consumer(name, is_group), pending)));
         }
         for (name, stream) in self.streams.iter().filter(|(_, stream)| stream.size().messages > 1) {

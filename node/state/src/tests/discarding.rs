@@ -130,6 +130,19 @@ proptest! {
 }
 
 #[test]
+fn the_budget_cuts_a_backlog_with_gaps_only_by_the_excess() {
+    let mut rig = rig();
+    rig.offline("c", &[sub("a", 1)]);
+    rig.publish_all("a", 100..200);
+    let command = lose(&mut rig, &(0..100).step_by(10).collect());
+    discard(&mut rig, command, 10);
+    let size_bytes = message("a", "100", 1).size_bytes();
+    let cuts = rig.state.freeze_backlogs().cuts_to_free(10 * Size::of(size_bytes).on_disk());
+    let kept: Vec<u64> = cuts.iter().map(|(_, keep)| keep.bytes / size_bytes as u64).collect();
+    assert!(matches!(kept[..], [79 | 80]), "{kept:?}");
+}
+
+#[test]
 fn a_lost_qos_2_message_that_may_have_been_sent_still_releases_its_packet_id() {
     let mut rig = rig();
     rig.offline("c", &[sub("a", 2)]);
