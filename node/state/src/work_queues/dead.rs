@@ -112,7 +112,13 @@ impl DeadLetters {
     }
 
     fn take(&mut self, ids: Range<u64>) {
-        self.holes.extend(ids);
+        if ids.contains(&self.head) {
+            // After a lost store, that is every letter.
+            self.holes = self.holes.split_off(&ids.end);
+            self.head = ids.end;
+        } else {
+            self.holes.extend(ids);
+        }
         while self.holes.remove(&self.head) {
             self.head += 1;
         }
