@@ -108,6 +108,10 @@ impl MessageStore {
         let (mut dead, mut sparse, mut small) = (Vec::new(), Vec::new(), Vec::new());
         for (file, info) in &collector.files {
             let Usage { live_slots, live_bytes, .. } = usage[file];
+            if !info.is_indexed() {
+                // It cannot be read, so repair stores its records again. Counting both would make the budget drop others.
+                continue;
+            }
             if info.max_offset >= needed.next_offset {
                 // It may hold records that this state has not seen yet.
                 collected.live_bytes += info.bytes;

@@ -132,13 +132,13 @@ impl MessageStore {
     /// Adds a file that the index lacks. If that fails, the file is kept, and [`Self::rescan`] tries again.
     pub(crate) fn index_file(&self, file: FileId, len: u64, next_file: FileId) {
         self.register(file, FileInfo::unindexed(len));
-        self.reread(file, len, next_file);
+        self.adopt(file, self.disk.read(file, 0, len as usize), next_file);
     }
 
-    /// Reads a file that is marked as damaged, and adopts its content if that has improved. Returns whether it has.
-    fn reread(&self, file: FileId, len: u64, next_file: FileId) -> bool {
+    /// Adopts the content of a file that is marked as damaged, if that has improved. Returns whether it has.
+    fn adopt(&self, file: FileId, content: io::Result<Vec<u8>>, next_file: FileId) -> bool {
         let Some(known) = self.files.lock().get(&file).copied() else { return false };
-        let entries = match self.disk.read(file, 0, len as usize) {
+        let entries = match content {
             Ok(content) => FileEntries::of(&content),
             Err(error) => {
                 self.note_damage(file, &error);
@@ -151,11 +151,10 @@ impl MessageStore {
         if !has_more && (found.is_damaged || found.slots < known.slots) {
             return false;
         }
-        if has_more || found.bytes != known.bytes {
-            let inserted = self.check_index(self.index().insert(file, &entries, next_file));
-            if self.check_write(inserted).is_err() {
-                return false;
-            }
+        // Even if it has the same size: it may be another node's file of this name. Leftover entries cause a rebuild.
+        let inserted = self.check_index(self.index().insert(file, &entries, next_file));
+        if self.check_write(inserted).is_err() {
+            return false;
         }
         if found.is_damaged {
             error!(file = self.disk.describe(file), "a message file is corrupt");
@@ -168,8 +167,11 @@ impl MessageStore {
     /// have vanished. Returns whether any has improved. The caller holds [`Self::maintenance`].
     pub(crate) fn rescan(&self) -> io::Result<bool> {
         let (present, mut known) = {
-            let _no_flush = self.writer.lock();
-            (self.disk.list()?, self.files.lock().clone())
+            let mut next_file = self.writer.lock();
+            let present = self.disk.list()?;
+            // A file that was put back must not be overwritten by the next flush.
+            *next_file = present.iter().map(|(file, _)| file + 1).fold(*next_file, FileId::max);
+            (present, self.files.lock().clone())
         };
         let mut has_improved = false;
         for (file, len) in present {
@@ -179,9 +181,10 @@ impl MessageStore {
                 Some(_) => {}
                 None => self.register(file, FileInfo::unindexed(len)),
             }
-            let mut next_file = self.writer.lock();
-            *next_file = (*next_file).max(file + 1);
-            if self.reread(file, len, *next_file) {
+            // Without the lock, which would stall flushes: a bad sector takes seconds to fail.
+            let content = self.disk.read(file, 0, len as usize);
+            let next_file = self.writer.lock();
+            if self.adopt(file, content, *next_file) {
                 info!(file = self.disk.describe(file), "a message file is readable again");
                 has_improved = true;
             }

@@ -236,7 +236,10 @@ impl MessageStore {
     }
 
     fn flush_file(&self, next_file: &mut FileId) -> io::Result<usize> {
-        self.check_headroom()?;
+        // A snapshot may write the last partial file into the headroom, or the log could never be purged.
+        if self.is_flush_due() {
+            self.check_headroom()?;
+        }
         let records = self.buffer.lock().oldest(self.file_bytes);
         *next_file += 1;
         self.write_file(*next_file - 1, &records, next_file)?;

@@ -142,7 +142,12 @@ fn an_unreadable_file_is_reported_and_kept_and_read_again_once_it_is_fixed() {
             assert!(store.missing(&needed).expect("an index").records() > 0);
             assert!(matches!(store.fault(), Some(StoreFault::Read { .. })));
             assert!(store.probe(&needed).doubt.is_some());
-            store.collect(&needed, Compaction::Thorough, false).expect("a collection");
+            let collected = store.collect(&needed, Compaction::Thorough, false).expect("a collection");
+            let unreadable_bytes = disk.0.read(1, 0, usize::MAX).expect("a file").len() as u64;
+            assert!(
+                has_index || collected.live_bytes + unreadable_bytes <= store.bytes(),
+                "it counts as live"
+            );
 
             disk.1.lock().unreadable = None;
             if restarts {
@@ -180,6 +185,25 @@ fn a_file_that_is_copied_back_in_pieces_is_picked_up_without_a_restart() {
 }
 
 #[test]
+fn a_file_that_is_replaced_by_another_of_the_same_size_is_reported() {
+    let (volume, in_feed) = (MemoryVolume::default(), |at| record_at(at, &[(1, at)], "same size"));
+    let store = in_memory(&volume);
+    for offsets in [20..24, 24..28] {
+        offsets.for_each(|offset| store.append(in_feed(offset)));
+        store.flush().expect("a flush");
+    }
+    let other = volume.read(1, 0, usize::MAX).expect("a file");
+    assert_eq!(volume.read(0, 0, usize::MAX).expect("a file").len(), other.len());
+    volume.write(0, &other).expect("a copy");
+    store.read(1, 20..21, 0).expect_err("another record is in its place");
+    let needed = Needed::new(vec![FeedRange { feed: 1, positions: 20..28 }], ALL_SEEN);
+    assert_eq!(
+        store.missing(&needed).expect("an index").ranges(),
+        [FeedRange { feed: 1, positions: 20..24 }]
+    );
+}
+
+#[test]
 fn any_flipped_bit_costs_at_most_one_record_even_without_the_index() {
     let needed = Needed::new(vec![FeedRange { feed: 1, positions: 0..4 }], ALL_SEEN);
     let annotation = Some(Box::new(state::Annotation { timestamp_ms: 7, failure: None }));
@@ -204,10 +228,12 @@ fn the_last_free_space_is_left_to_compaction() {
         move || has_headroom.load(Ordering::Relaxed)
     });
     append(&store, 100..101);
+    store.flush().expect("a snapshot may write a partial file");
+    append(&store, 101..300);
     assert_eq!(store.flush().map_err(|error| error.kind()), Err(io::ErrorKind::StorageFull));
     store.recover();
     assert!(matches!(store.fault(), Some(StoreFault::Write { .. })));
-    store.collect(&needed(99..101), Compaction::Cheap, false).expect("a collection");
+    store.collect(&needed(299..300), Compaction::Cheap, false).expect("a collection");
     assert!(store.bytes() < 200);
     has_headroom.store(true, Ordering::Relaxed);
     store.recover();
