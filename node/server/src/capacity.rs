@@ -18,11 +18,14 @@ use crate::disk::backlog_budget;
 /// How long a member that has just joined may take to receive the cluster's state.
 const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 const MIB: u64 = 1 << 20;
+/// The least that the reserve, the store's headroom and the Raft log take.
+const OVERHEAD_BYTES: u64 = 64 * MIB;
 
 /// The capacity for stored messages of a node that has none yet, in bytes. A budget may exceed the free space. Blocks.
 pub(crate) fn measure(dir: &Path, configured_bytes: u64) -> io::Result<u64> {
     let volume = statvfs(dir)?;
-    Ok(backlog_budget(dir, configured_bytes, 0)?.min(volume.f_bavail.saturating_mul(volume.f_frsize)))
+    let usable_bytes = volume.f_bavail.saturating_mul(volume.f_frsize).saturating_sub(OVERHEAD_BYTES);
+    Ok(backlog_budget(dir, configured_bytes, 0)?.min(usable_bytes))
 }
 
 /// [`check`], for the join service.
