@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use cluster_tests::backlog::{MIB, Series, TIMEOUT, message_files, short_log, stored_bytes, wait_stored};
+use cluster_tests::backlog::{
+    MIB, Series, TIMEOUT, message_files, resume, short_log, stored_bytes, wait_stored,
+};
 use cluster_tests::cluster::{Cluster, CommandOutput, PATIENT, cli, rookery};
 use cluster_tests::mqtt::Options;
 use cluster_tests::wait::eventually;
@@ -93,4 +95,28 @@ fn messages_that_no_member_has_fail_the_health_check_but_neither_readiness_nor_p
     assert_eq!(cluster.status().expect("a status").voters(), 3);
     let refused = cli::leave(cluster.api(1));
     assert!(refused.stderr.contains("may have the only copy"), "{refused:?}");
+}
+
+#[test]
+fn a_node_that_cannot_check_its_store_is_no_copy() {
+    let mut cluster = Cluster::start_with(3, &short_log(""));
+    let (mut series, session) = fill(&cluster, 5 * MIB);
+    wait_stored(&mut cluster, 3, 3 * MIB);
+    // Unlike permissions, a file in the directory's place also stops root.
+    let (store, aside) = (cluster.node(3).data_dir().join("messages"), cluster.path().join("aside"));
+    fs::rename(&store, &aside).expect("moved away");
+    fs::write(&store, "").expect("a file");
+    let client = resume(cluster.mqtt(3), &session);
+    eventually("n3 reports it", TIMEOUT, || {
+        cli::cluster(cluster.api(1), &["status"]).stderr.contains("disk error").then_some(())
+    });
+    assert!(!cluster.node(3).answers("/readyz"));
+    let refused = cli::leave(cluster.api(1));
+    assert!(refused.stderr.contains("may have the only copy"), "{refused:?}");
+
+    drop(client);
+    fs::remove_file(&store).expect("removed");
+    fs::rename(&aside, &store).expect("moved back");
+    succeeds(&wait_healthy(&cluster, 1));
+    series.drain(cluster.mqtt(3), &session);
 }

@@ -82,7 +82,7 @@ pub(super) async fn wait_committed<T, E: Into<ApiError>>(
     tokio::time::timeout(COMMIT_TIMEOUT, change).await.map_err(|_| unfinished())?.map_err(Into::into)
 }
 
-/// The leader decides whether enough copies remain. This covers a rolling upgrade, in which it may be too old to.
+/// The leader decides whether enough copies remain. This covers a rolling upgrade, in which it may lack that check.
 ///
 /// # Errors
 /// Another node lacks stored messages, of which `leaving` may have the only copy.

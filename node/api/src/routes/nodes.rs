@@ -121,8 +121,7 @@ async fn set_drain(
             let member = member_of(&node)?;
             let (id, name) = named(&member, &wanted)?;
             if drain.is_some() {
-                let is_up = |other| member.broker.state().cluster().node(other).is_some_and(|known| known.up);
-                member.raft.check_drain(id, is_up).await?;
+                member.raft.check_drain(id).await?;
             }
             propose_drain(&member, id, &name, drain).await?;
             node_info(&node, &member, id).await

@@ -27,6 +27,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The scrub reads one file in this time, and all of them once in `SCRUB_CYCLE`.
 const SCRUB_STEP: Duration = Duration::from_secs(1);
 const SCRUB_CYCLE: Duration = Duration::from_secs(6 * 3600);
+/// The least pause while records are lost: each round scans the index once for every peer.
+const LOST_RETRY: Duration = Duration::from_secs(2);
 /// How often a failing repair is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Consumers in one command.
@@ -102,6 +104,9 @@ impl Janitor {
             let busy = std::mem::take(&mut self.busy);
             let after = |factor: u32| env::now() + (busy * factor).clamp(PAUSE_MIN, PAUSE_MAX);
             (self.next_round, self.next_statistics) = (after(PAUSE_FACTOR), after(STATISTICS_PAUSE_FACTOR));
+            if matches!(self.backlogs.repair.completeness(), Completeness::Lost(_)) {
+                self.next_round = self.next_round.max(env::now() + LOST_RETRY);
+            }
         }
     }
 
@@ -262,7 +267,7 @@ impl Janitor {
                 let mut evictor = Evictor::new(&*backlogs.store);
                 let advance = |(consumer, size): (ConsumerId, Size)| {
                     let mut backlog = backlogs.node.state().backlog(&consumer)?;
-                    // A backlog with a missing record waits for its repair.
+                    // Only expiry stops at an unreadable record.
                     plan(&mut evictor, &mut backlog, size).ok()?.then(|| backlog.into_advance())
                 };
                 batch.into_iter().filter_map(advance).collect()

@@ -119,9 +119,12 @@ impl Repair {
         let result = self.fetch(generation, needed).await;
         self.update(generation, |findings| {
             findings.completeness = match (&result, findings.completeness) {
+                // A peer that has just died is still listed as up. It had nothing, so that must not end readiness.
+                (
+                    Ok(Completeness::Fetching(now)),
+                    Completeness::Lost(before) | Completeness::Stranded(before),
+                ) if *now <= before => Completeness::Stranded(*now),
                 (Ok(verdict), _) => *verdict,
-                // A check that could not run has found nothing missing.
-                (Err(_), Completeness::Complete) => Completeness::Complete,
                 (Err(_), before) => Completeness::Failing(before.missing()),
             };
         });
@@ -140,9 +143,9 @@ impl Repair {
             return Ok(Completeness::Complete);
         }
         // Not the nodes that the state lists as live: after a restore it lists none, and a snapshot may be outdated.
-        let mut silent: BTreeSet<NodeId> = self.peers.nodes().into_iter().collect();
+        let mut unresponsive: BTreeSet<NodeId> = self.peers.nodes().into_iter().collect();
         // In the order in which they answer, so that a dead peer delays nothing that a live one has.
-        let mut probes: FuturesUnordered<_> = silent
+        let mut probes: FuturesUnordered<_> = unresponsive
             .iter()
             .filter_map(|&peer| {
                 let channel = self.peers.bulk(peer)?;
@@ -163,7 +166,7 @@ impl Repair {
                 self.update(generation, |findings| findings.completeness = Completeness::Fetching(left));
             };
             match fetch_records(channel, &missing, &self.store, imported).await {
-                Ok(()) => _ = silent.remove(&peer),
+                Ok(()) => _ = unresponsive.remove(&peer),
                 Err(FetchError::Peer(status)) => {
                     warn!(peer, error = status.message(), "cannot fetch stored messages from a peer");
                 }
@@ -174,15 +177,15 @@ impl Repair {
         if missing.records() < before {
             info!(messages = before - missing.records(), "fetched missing stored messages from a peer");
         }
-        Ok(self.verdict(missing.records(), &silent))
+        Ok(self.verdict(missing.records(), &unresponsive))
     }
 
-    /// `silent`: the peers that have not sent all that they have.
-    fn verdict(&self, missing: u64, silent: &BTreeSet<NodeId>) -> Completeness {
+    /// `unresponsive`: the peers that have not sent all that they have.
+    fn verdict(&self, missing: u64, unresponsive: &BTreeSet<NodeId>) -> Completeness {
         let state = self.node.state();
         // A node that has never been up has no records of its own.
         let is_any_up =
-            silent.iter().filter_map(|peer| state.cluster().node(*peer)).map(|node| node.up).max();
+            unresponsive.iter().filter_map(|peer| state.cluster().node(*peer)).map(|node| node.up).max();
         match is_any_up {
             _ if missing == 0 => Completeness::Complete,
             Some(true) => Completeness::Fetching(missing),

@@ -81,16 +81,17 @@ impl Node {
         self.change(Change::Remove(self.id())).await
     }
 
-    /// Checks that the members that `is_up` selects can do without the stored messages of `node` for a while.
+    /// Checks that the other members do not depend on `node` for stored messages. It also queries those that are down:
+    /// a node loses its lease while it installs a snapshot.
     ///
     /// # Errors
     /// [`ChangeError::Refused`]: they are still copying them.
-    pub async fn check_drain(&self, node: NodeId, is_up: impl Fn(NodeId) -> bool) -> Result<(), ChangeError> {
+    pub async fn check_drain(&self, node: NodeId) -> Result<(), ChangeError> {
         if !self.group().replica.has_messages() {
             return Ok(());
         }
         let status = self.status();
-        let copies = Copies::ask(self.group(), &status, is_up).await;
+        let copies = Copies::ask(self.group(), &status, |_| true).await;
         copies.check_drain(&status, node).map_err(|error| ChangeError::Refused(error.to_string()))
     }
 

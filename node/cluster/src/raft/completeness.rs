@@ -30,7 +30,7 @@ impl Completeness {
         }
     }
 
-    /// Whether the node will have more by waiting. It does not serve clients before that ends.
+    /// Whether the node is still catching up. It does not serve clients before that ends.
     pub fn is_catching_up(self) -> bool {
         matches!(self, Self::Unverified | Self::Fetching(_))
     }
@@ -41,7 +41,7 @@ impl Completeness {
         matches!(self, Self::Complete | Self::Stranded(_) | Self::Lost(_))
     }
 
-    /// Whether the node may get a vote. With [`Self::Lost`], it has everything that any member has.
+    /// Whether the node may be promoted to voter. With [`Self::Lost`], it has everything that any member has.
     pub(super) fn may_vote(self) -> bool {
         matches!(self, Self::Complete | Self::Lost(_))
     }

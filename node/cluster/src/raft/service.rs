@@ -291,7 +291,7 @@ impl Service for Handler {
                 .map(Into::into)
                 .collect(),
             trouble: self.node.trouble().unwrap_or_default(),
-            // In this order: a snapshot voids the completeness before it counts as applied.
+            // In this order: a snapshot invalidates the completeness before it counts as applied.
             applied: Some(self.node.applied_index()),
             completeness: Some(self.node.completeness().into()),
             expected_voters: expected_voters as u32,

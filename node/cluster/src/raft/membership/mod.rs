@@ -29,7 +29,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The nodes that were seen as members, to distinguish a removed node from an unknown one.
 pub(super) type SeenMembers = Mutex<BTreeSet<NodeId>>;
 
-/// Whether a member may go although the others lack stored messages.
+/// Whether a member may be removed although the others lack stored messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Removal {
     KeepingCopies,
