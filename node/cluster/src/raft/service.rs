@@ -81,7 +81,7 @@ impl Handler {
         }
     }
 
-    /// openraft refuses to vote against a leader that it has heard lately, but forgets it with the process.
+    /// Leaders of feature level 10 rely on a follower not to vote against them soon, even if it restarts.
     fn may_vote(&self, leader_asks_for_it: bool) -> Result<(), Status> {
         if leader_asks_for_it || !self.node.leadership().may_have_heard_a_leader() {
             return Ok(());

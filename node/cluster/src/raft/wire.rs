@@ -137,11 +137,15 @@ pub fn append_out(request: &AppendRequest) -> pb::AppendRequest {
 /// See [`Malformed`].
 pub fn append_in(request: pb::AppendRequest) -> Result<AppendRequest, Malformed> {
     check(request.wire, request.group)?;
+    let vote = vote_in(request.vote)?;
+    // A deposed leader of feature level 10 can pair its old vote with a later term's commit (openraft#2245). Its
+    // follower would then apply entries that were never committed.
+    let is_own = |commit: &LogId| commit.committed_leader_id() <= vote.leader_id();
     Ok(AppendRequest {
-        vote: vote_in(request.vote)?,
+        vote,
         prev_log_id: request.prev_log.map(log_id_in),
         entries: request.entries.into_iter().map(entry_in).collect::<Result<_, _>>()?,
-        leader_commit: request.leader_commit.map(log_id_in),
+        leader_commit: request.leader_commit.map(log_id_in).filter(is_own),
     })
 }
 
@@ -252,6 +256,19 @@ mod tests {
         assert_eq!(back.prev_log_id, request.prev_log_id);
         assert_eq!(back.entries, request.entries);
         assert_eq!(back.leader_commit, request.leader_commit);
+    }
+
+    #[test]
+    fn a_later_leaders_commit_is_not_accepted() {
+        // A term may have several leaders, ordered by node.
+        for (commit, is_kept) in
+            [(id(6, 9, 40), true), (id(7, 3, 41), true), (id(7, 4, 42), false), (id(9, 3, 43), false)]
+        {
+            let (vote, leader_commit) = (Vote::new_committed(7, 3), Some(commit));
+            let request = AppendRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit };
+            let received = append_in(append_out(&request)).expect("well-formed");
+            assert_eq!(received.leader_commit, is_kept.then_some(commit), "{commit}");
+        }
     }
 
     #[test]
