@@ -6,7 +6,8 @@ use crate::raft::membership::Removal;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn learners_take_over_the_votes_of_the_dead_one_after_the_other() {
     let mut nodes = five([""; 5]).await;
-    until("three vote", || voters(&nodes[0]).len() == 3).await;
+    // The joint configuration still needs the first node.
+    until("three vote", || voters(&nodes[0]).len() == 3 && !nodes[0].node.status().changing).await;
     for _ in 0..2 {
         let lead = leader(&nodes).expect("somebody leads");
         nodes[lead].kill();
