@@ -67,12 +67,14 @@ impl Client {
         replication.probe(connection).await.map_err(|cause| cause.at(server))
     }
 
-    /// Closes all connections. The next command resolves names, reads secrets and discovers the topology again.
+    /// Closes the connections. The next command resolves names, reads secrets and discovers the topology again.
     pub fn reset(&mut self) {
         self.generation += 1;
         self.default = None;
         self.owners.clear();
-        self.connections.clear();
+        // Only the connection that wrote can wait for those writes. On a new one, any connected replica satisfies `WAIT`.
+        self.connections
+            .retain(|server, connection| self.unreplicated.contains(server) && connection.is_open());
     }
 
     /// Changes whenever the client starts over, and so may reach another server than before.
@@ -95,7 +97,7 @@ impl Client {
         }
         self.reset();
         let (server, connection) = self.discovery.locate().await?;
-        self.connections.insert(server.clone(), connection);
+        self.connections.entry(server.clone()).or_insert(connection);
         Ok(self.default.insert(server).clone())
     }
 
@@ -160,20 +162,20 @@ impl Client {
                     Some(connection) => Ok(connection),
                     None => discovery.connect(&server).await,
                 };
-                if let (Some(replication), Ok(open)) = (probe, &mut connection)
-                    && let Err(cause) = replication.probe(open).await
-                {
-                    connection = Err(cause);
-                }
-                let replies = match &mut connection {
-                    Ok(connection) => {
+                let refusal = match (probe, &mut connection) {
+                    (Some(replication), Ok(open)) => replication.probe(open).await.err(),
+                    _ => None,
+                };
+                let replies = match (&mut connection, refusal) {
+                    (Ok(_), Some(cause)) => vec![Err(cause); attempts.len()],
+                    (Ok(connection), None) => {
                         let mut replies = exchange(connection, &attempts, commands, limits).await;
                         if let Some(replication) = replication {
                             replication.confirm(connection, &mut replies).await;
                         }
                         replies
                     }
-                    Err(cause) => vec![Err(cause.clone()); attempts.len()],
+                    (Err(cause), _) => vec![Err(cause.clone()); attempts.len()],
                 };
                 (server, connection, attempts, replies)
             }
@@ -182,7 +184,7 @@ impl Client {
         for (server, connection, attempts, replies) in join_all(exchanges.collect::<Vec<_>>()).await {
             if replies.iter().any(|reply| matches!(reply, Err(Cause::Unreplicated(_)))) {
                 unreplicated.insert(server.clone());
-            } else if replies.iter().any(Result::is_ok) {
+            } else if replies.iter().any(|reply| matches!(reply, Ok(_) | Err(Cause::Reply(_)))) {
                 unreplicated.remove(&server);
             }
             let replies = replies.into_iter().map(|reply| reply.map_err(|cause| cause.at(&server)));

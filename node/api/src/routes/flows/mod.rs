@@ -18,7 +18,7 @@ use server::Node;
 use server::flows::wait_until_routed;
 use sql::{Source, Statement, is_delivery_event};
 use state::limits::FLOW_BYTES_MAX;
-use state::{Change, DELIVERY_EVENTS_LEVEL, FLOWS_LEVEL, Flow};
+use state::{Change, DELIVERY_EVENTS_LEVEL, FLOWS_LEVEL, Flow, REDIS_WAIT_LEVEL};
 
 use super::settings::{change_shown, until_understood};
 use crate::ErrorKind;
@@ -190,12 +190,16 @@ async fn until_all_nodes_run<'a>(
     definitions: impl IntoIterator<Item = &'a Definition>,
 ) -> Result<(), ApiError> {
     let is_delivery = |source: &Source| matches!(source, Source::Event(name) if is_delivery_event(name));
-    let reads_deliveries = definitions.into_iter().any(|definition| {
+    let definitions: Vec<&Definition> = definitions.into_iter().collect();
+    let reads_deliveries = definitions.iter().any(|definition| {
         Statement::parse(&definition.sql).is_ok_and(|statement| statement.sources().iter().any(is_delivery))
     });
     until_understood(node, FLOWS_LEVEL, "flows").await?;
     if reads_deliveries {
         until_understood(node, DELIVERY_EVENTS_LEVEL, "delivery events").await?;
+    }
+    if definitions.iter().any(|definition| definition.with.contains_key("wait_replicas")) {
+        until_understood(node, REDIS_WAIT_LEVEL, "flows with wait_replicas").await?;
     }
     Ok(())
 }

@@ -43,6 +43,9 @@ async fn rows_wait_for_a_replica_without_piling_up_on_the_master() {
     assert_eq!(ask(&replica, &["XLEN", "hot"]), ask(&master, &["XLEN", "hot"]));
     replica.server.hang();
     outage(&mut *action).await;
+    let written = ask(&master, &["XLEN", "hot"]);
+    outage(&mut *action).await;
+    assert_eq!(ask(&master, &["XLEN", "hot"]), written, "retries write nothing while a replica lags");
     replica.server.resume();
 
     master.run(&["ACL", "SETUSER", "default", "-wait"]);
