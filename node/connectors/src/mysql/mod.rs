@@ -75,7 +75,10 @@ impl MySql {
     /// Returns whether all rows are known to be committed. Even a single row gets a `COMMIT`, because a procedure may
     /// leave a transaction open.
     async fn run_each(&mut self, sql: &str, rows: &[Ready<'_>]) -> mysql_async::Result<bool> {
-        self.conn.query_drop("START TRANSACTION").await?;
+        // A procedure may set the isolation level, which it cannot inside a transaction.
+        if rows.len() > 1 {
+            self.conn.query_drop("START TRANSACTION").await?;
+        }
         let mut has_uncommitted = false;
         for row in rows {
             self.conn.exec_drop(sql, values(&row.cells)).await?;

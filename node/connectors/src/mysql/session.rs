@@ -18,11 +18,17 @@ pub async fn configure(conn: &mut Conn, lock_timeout: Duration) -> Result<()> {
     let (seconds, unlimited) = (lock_timeout.as_secs().max(1), u64::MAX);
     // A select limit would truncate a table's columns, or a user's rules.
     conn.query_drop(format!(
-        "SET SESSION autocommit = 1, completion_type = 0, sql_mode = {SQL_MODE}, time_zone = '+00:00', \
+        "SET SESSION autocommit = 1, sql_mode = {SQL_MODE}, time_zone = '+00:00', \
          unique_checks = 1, sql_select_limit = {unlimited}, lock_wait_timeout = {seconds}, \
          innodb_lock_wait_timeout = {seconds}"
     ))
     .await?;
+    // Only if necessary: ProxySQL pins a session that sets it, and some compatible servers lack it.
+    let completion =
+        conn.query_first::<mysql_async::Row, _>("SHOW SESSION VARIABLES LIKE 'completion_type'").await?;
+    if completion.is_some_and(|row| super::text(&row, 1) != "NO_CHAIN") {
+        conn.query_drop("SET SESSION completion_type = 0").await?;
+    }
     // Autocommit does not end a transaction that `init_connect` has started explicitly.
     conn.query_drop("COMMIT").await
 }
@@ -32,10 +38,12 @@ pub async fn prefer_transactional_engine(conn: &mut Conn) -> Result<()> {
     const IS_NEEDED: &str = "SELECT 1 FROM information_schema.engines d, information_schema.engines i \
         WHERE d.engine = @@default_storage_engine AND d.transactions = 'NO' \
         AND i.engine = 'InnoDB' AND i.support IN ('YES', 'DEFAULT')";
-    if conn.query_first::<mysql_async::Row, _>(IS_NEEDED).await?.is_some() {
-        conn.query_drop("SET SESSION default_storage_engine = InnoDB").await?;
+    match conn.query_first::<mysql_async::Row, _>(IS_NEEDED).await {
+        Ok(Some(_)) => conn.query_drop("SET SESSION default_storage_engine = InnoDB").await,
+        // Compatible servers may have no storage engines.
+        Ok(None) | Err(mysql_async::Error::Server(_)) => Ok(()),
+        Err(error) => Err(error),
     }
-    Ok(())
 }
 
 /// Whether a transaction was open after the last successful statement.
