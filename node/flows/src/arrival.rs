@@ -19,7 +19,7 @@ const OVERHEAD_BYTES: usize = 256;
 /// Names a waiting message. It is unique, also across copies of a cluster, and the same when the message is read again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Id {
-    /// Identifies whatever counts the messages. It is random, except in ids of older releases and of sources.
+    /// Identifies the ID generator. It is random, except in ids of older releases and of sources.
     pub node: u64,
     /// One life of whatever counts the messages.
     pub epoch: u64,

@@ -238,7 +238,7 @@ impl Tap for FlowTap {
     }
 }
 
-/// More than the thread can assign, so that the index does not run ahead of the clock.
+/// Exceeds the thread's peak rate, so that the index does not run ahead of the clock.
 const INDEXES_PER_MS: u64 = 4096;
 
 /// Puts messages into the queues of the flows that want them.

@@ -1,4 +1,4 @@
-//! Finds the stored messages that this node cannot read, and discards those that an operator gives up.
+//! Finds the stored messages that this node cannot read, and discards them at an operator's request.
 
 use std::io;
 use std::sync::Arc;

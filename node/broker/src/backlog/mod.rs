@@ -2,7 +2,7 @@
 //! step.
 //!
 //! ```text
-//! damage   recovers from I/O errors, and names the consumers of missing records;  discard: gives those up
+//! damage   recovers from I/O errors, and names the consumers of missing records;  discard: drops those
 //! fill     moves stored messages into the queues of consumers that have room
 //! janitor  garbage collection, the disk budget, limits and expiry
 //! oldest   the ages of streams and work queues;  properties: what their messages are sent with

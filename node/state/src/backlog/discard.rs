@@ -120,7 +120,7 @@ impl FrozenBacklogs {
 }
 
 impl BacklogHandler<'_> {
-    /// `Command::Discard`. Counts the messages that it has removed, once per consumer.
+    /// `Command::Discard`. Counts the messages that it has removed, once per matching subscription.
     pub(crate) fn discard(&mut self, Discard { gaps, consumers }: &Discard) -> Outcome {
         let mut total = 0u64;
         for consumer in consumers {

@@ -104,7 +104,7 @@ impl<'a> Evictor<'a> {
         is_over
     }
 
-    /// As [`Self::evict_to`], but passes records that cannot be read. Otherwise one of them would let its backlog fill
+    /// As [`Self::evict_to`], but skips records that cannot be read. Otherwise one of them would let its backlog fill
     /// the disk.
     pub fn cut(&mut self, backlog: &mut Backlog, keep: Size) -> bool {
         let (spans, evicted) = (backlog.spans.clone(), backlog.advance.evicted);
