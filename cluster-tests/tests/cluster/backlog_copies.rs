@@ -47,16 +47,11 @@ fn survives_its_founder(
     series.drain(cluster.mqtt(2), &session);
 }
 
-/// n1 has recovered its own data.
-fn recovered() -> (Cluster, (Series, Options)) {
-    let mut cluster = Cluster::spawned(3, &short_log(""));
-    cli::init(cluster.api(1));
-    let backlog = fill(&cluster, BACKLOG_BYTES);
-    cluster.kill9(1);
+/// Makes a new cluster of the stopped n1.
+fn recover(cluster: &mut Cluster) {
     let config = cluster.node(1).write_config();
     succeeds(&rookery(&["cluster", "recover", "--yes", "--config", config.to_str().expect("a path")]));
     cluster.restart(1);
-    (cluster, backlog)
 }
 
 #[test]
@@ -71,7 +66,11 @@ fn a_restored_cluster_is_healthy_only_with_three_copies() {
 
 #[test]
 fn a_recovered_cluster_is_healthy_only_with_three_copies_even_if_a_node_restarts_while_it_copies() {
-    let (cluster, backlog) = recovered();
+    let mut cluster = Cluster::spawned(3, &short_log(""));
+    cli::init(cluster.api(1));
+    let backlog = fill(&cluster, BACKLOG_BYTES);
+    cluster.kill9(1);
+    recover(&mut cluster);
     survives_its_founder(cluster, backlog, |cluster| {
         eventually("n2 begins to copy", TIMEOUT, || message_files(cluster, 2).pop());
         cluster.kill9(2);
@@ -86,7 +85,8 @@ fn messages_that_no_member_has_fail_the_health_check_but_neither_readiness_nor_p
     wait_stored(&mut cluster, 1, 3 * MIB);
     cluster.kill9(1);
     fs::remove_file(&message_files(&mut cluster, 1)[0].0).expect("deleted");
-    cluster.restart(1);
+    // The old log may still have the messages, and would give them to joining nodes.
+    recover(&mut cluster);
     let status = cli::cluster(cluster.api(1), &["status"]);
     assert!(status.code != Some(0) && status.stderr.contains("no member can read"), "{status:?}");
 
