@@ -56,6 +56,13 @@ pub enum End {
     Newer,
 }
 
+/// What begins at an offset.
+enum Frame {
+    Intact,
+    Absent,
+    Bad { length: u64, sum: u32 },
+}
+
 impl Records {
     fn open(path: &Path) -> io::Result<Result<Self, End>> {
         let file = File::open(path)?;
@@ -81,27 +88,61 @@ impl Records {
         self.file.seek(SeekFrom::Start(offset)).map(|_| ())
     }
 
-    /// Reads the next message into `self.message`.
-    fn next(&mut self) -> io::Result<Result<(), End>> {
-        let left = self.len.saturating_sub(self.offset);
-        if left < PREFIX_LEN as u64 {
-            return Ok(Err(End::Clean));
+    /// Reads the next message into `self.message`, and returns whether it is intact.
+    fn next(&mut self) -> io::Result<Result<bool, End>> {
+        let start = self.offset;
+        let (length, sum) = match self.frame()? {
+            Frame::Intact => return Ok(Ok(true)),
+            // After a loss of power, what was not written may be zeros.
+            Frame::Absent | Frame::Bad { length: 0, sum: 0 } => return Ok(Err(End::Clean)),
+            Frame::Bad { length, sum } => (length, sum),
+        };
+        let body = start + PREFIX_LEN as u64;
+        // An intact successor proves the length.
+        self.seek(body + length)?;
+        if matches!(self.frame()?, Frame::Intact) {
+            return self.seek(body + length).map(|()| Ok(false));
         }
+        if self.find_by_checksum(body, sum)? {
+            return Ok(Ok(true));
+        }
+        self.seek(start)?;
+        Ok(Err(if body + length > self.len { End::Clean } else { End::Damaged }))
+    }
+
+    /// Moves on only if the record is intact.
+    fn frame(&mut self) -> io::Result<Frame> {
+        let Some(after) = self.len.checked_sub(self.offset + PREFIX_LEN as u64) else {
+            return Ok(Frame::Absent);
+        };
         let mut prefix = [0; PREFIX_LEN];
         self.file.read_exact(&mut prefix)?;
         let (length, sum) = record::prefix(prefix);
-        let after = left - PREFIX_LEN as u64;
-        // After a loss of power, what was not written may be zeros.
-        if length == 0 || length as u64 > after {
-            return Ok(Err(End::Clean));
+        if length > 0 && length as u64 <= after {
+            self.message.resize(length, 0);
+            self.file.read_exact(&mut self.message)?;
+            if crc32c::crc32c(&self.message) == sum {
+                self.offset += (PREFIX_LEN + length) as u64;
+                return Ok(Frame::Intact);
+            }
         }
-        self.message.resize(length, 0);
-        self.file.read_exact(&mut self.message)?;
-        if crc32c::crc32c(&self.message) != sum {
-            return Ok(Err(if length as u64 == after { End::Clean } else { End::Damaged }));
-        }
-        self.offset += (PREFIX_LEN + length) as u64;
-        Ok(Ok(()))
+        Ok(Frame::Bad { length: length as u64, sum })
+    }
+
+    /// Reads a record whose length is damaged: it ends where its checksum matches.
+    fn find_by_checksum(&mut self, body: u64, sum: u32) -> io::Result<bool> {
+        self.seek(body)?;
+        self.message.clear();
+        self.file.read_to_end(&mut self.message)?;
+        let mut running = 0;
+        let last = self.message.iter().position(|byte| {
+            running = crc32c::crc32c_append(running, &[*byte]);
+            running == sum
+        });
+        let Some(last) = last else { return Ok(false) };
+        self.message.truncate(last + 1);
+        self.seek(body + self.message.len() as u64)?;
+        Ok(record::read(self.origin, &self.message).is_ok())
     }
 }
 
@@ -133,6 +174,7 @@ pub fn scan(folder: &Path) -> io::Result<Found> {
             Ok((segment, End::Damaged)) => {
                 let bytes = segment.bytes;
                 tracing::warn!(path = %shown, "flow buffer is corrupt: skipping everything after byte {bytes}");
+                found.lost += estimate_rest(&path, &segment);
                 found.segments.push(segment);
             }
             Ok((_, End::Newer)) => {
@@ -146,7 +188,13 @@ pub fn scan(folder: &Path) -> io::Result<Found> {
     Ok(found)
 }
 
-/// Counts the messages of a file after the first `done`.
+/// How many messages follow the readable part of a file, judging by the size of those before.
+fn estimate_rest(path: &Path, readable: &Segment) -> u64 {
+    let rest = fs::metadata(path).map_or(0, |file| file.len().saturating_sub(readable.bytes));
+    (rest * (readable.done + readable.records) / readable.bytes.max(1)).max(1)
+}
+
+/// Counts the messages of a file after the first `done`, corrupt ones included.
 fn measure(path: &Path, number: u64, done: u64) -> io::Result<(Segment, End)> {
     let mut segment = Segment::new(number);
     let mut records = match Records::open(path)? {
@@ -180,6 +228,8 @@ pub struct Chunk {
     pub next: Cursor,
     /// Further records were expected, and cannot be read.
     pub ends_early: bool,
+    /// The record after the messages is corrupt, and `next` is past it.
+    pub skips_one: bool,
 }
 
 /// Reads messages from one file.
@@ -188,7 +238,7 @@ pub struct Chunk {
 /// The file cannot be read at the moment.
 pub fn read(folder: &Path, read: &Read) -> io::Result<Chunk> {
     let Read { from, skip, records: wanted, bytes } = *read;
-    let mut chunk = Chunk { messages: Vec::new(), next: from, ends_early: false };
+    let mut chunk = Chunk { messages: Vec::new(), next: from, ends_early: false, skips_one: false };
     let opened = match Records::open(&path_of(folder, from.number)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Err(End::Damaged),
         opened => opened?,
@@ -200,23 +250,22 @@ pub fn read(folder: &Path, read: &Read) -> io::Result<Chunk> {
     records.seek(from.offset.max(HEADER_LEN as u64))?;
     let mut size = 0;
     while (chunk.messages.len() as u64) < wanted && (size < bytes || chunk.messages.is_empty()) {
-        let is_good = records.next()?.is_ok();
-        let is_skipped = chunk.next.record < from.record + skip;
-        let message =
-            if is_good && !is_skipped { record::read(records.origin, &records.message).ok() } else { None };
-        match message {
-            Some(message) => {
-                size += message.arrival.size_bytes();
-                chunk.messages.push(message);
-            }
-            None if is_good && is_skipped => {}
-            None => {
-                chunk.ends_early = true;
-                break;
-            }
-        }
+        let Ok(is_intact) = records.next()? else {
+            chunk.ends_early = true;
+            break;
+        };
+        let is_wanted = chunk.next.record >= from.record + skip;
         chunk.next.record += 1;
         chunk.next.offset = records.offset;
+        if !is_wanted {
+            continue;
+        }
+        let Some(message) = record::read(records.origin, &records.message).ok().filter(|_| is_intact) else {
+            chunk.skips_one = true;
+            break;
+        };
+        size += message.arrival.size_bytes();
+        chunk.messages.push(message);
     }
     Ok(chunk)
 }

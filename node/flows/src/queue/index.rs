@@ -60,6 +60,8 @@ impl Segment {
 pub struct Found {
     pub segments: Vec<Segment>,
     pub next_number: u64,
+    /// An estimate of the messages in the unreadable ends of files.
+    pub lost: u64,
 }
 
 /// The position of a record in a file.
@@ -196,10 +198,10 @@ impl QueueIndex {
         Next::Read(Read { from, skip: next - from.record, records, bytes })
     }
 
-    /// Takes over what was read. Returns the messages, and how many were lost because the file ends early; `None`: the
+    /// Takes over what was read. Returns the messages, and how many were lost to damage; `None`: the
     /// file has gone meanwhile.
     pub fn took(&mut self, read: &Read, chunk: Chunk) -> Option<(Vec<Waiting>, u64)> {
-        let Chunk { messages, next, ends_early } = chunk;
+        let Chunk { messages, next, ends_early, skips_one } = chunk;
         if self.taken_upto != read.from.record + read.skip {
             return None;
         }
@@ -211,7 +213,8 @@ impl QueueIndex {
             self.taken_upto += 1;
         }
         self.cursor = next;
-        let mut lost = 0;
+        let mut lost = u64::from(skips_one);
+        self.taken_upto += lost;
         if ends_early
             && let Some(segment) = self.segments.iter().find(|segment| segment.number == read.from.number)
         {

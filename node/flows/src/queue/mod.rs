@@ -79,6 +79,9 @@ impl Queue {
             tracing::warn!(%path, %error, "cannot read a flow buffer");
             index::Found::default()
         });
+        if found.lost > 0 {
+            self.counters.dropped(found.lost, UNREADABLE);
+        }
         self.with(|inner| {
             if !inner.is_removed {
                 inner.index.begin(found);
@@ -160,7 +163,9 @@ impl Queue {
                     tokio::time::sleep(READ_PAUSE).await;
                     continue;
                 }
-                Err(_) => files::Chunk { messages: Vec::new(), next: read.from, ends_early: true },
+                Err(_) => {
+                    files::Chunk { messages: Vec::new(), next: read.from, ends_early: true, skips_one: false }
+                }
             };
             attempts = 0;
             let took = self.with(|inner| if inner.is_open { inner.index.took(&read, chunk) } else { None });

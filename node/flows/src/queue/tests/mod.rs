@@ -208,7 +208,7 @@ fn without_room_in_memory_new_messages_are_dropped() {
 }
 
 #[tokio::test]
-async fn damaged_files_cost_their_rest_and_no_more() {
+async fn a_damaged_byte_costs_at_most_one_message_which_is_counted() {
     let dir = tempfile::tempdir().expect("a folder");
     let folder = dir.path().join("f");
     let first = keeper(1, Limits { disk_bytes: 128 << 10, ..LIMITS });
@@ -226,16 +226,17 @@ async fn damaged_files_cost_their_rest_and_no_more() {
         queue.amount().messages
     };
     assert_eq!(count(&folder), 1_000);
-    let mut least = 1_000;
-    for at in (0..bytes.len()).step_by(97) {
+    for at in (record::HEADER_LEN..bytes.len()).step_by(97) {
         let mut bad = bytes.clone();
         bad[at] ^= 0x10;
         fs::write(&whole[1], &bad).expect("writable");
-        let left = count(&folder);
-        assert!(left < 1_000, "byte {at}");
-        least = least.min(left);
+        let (queue, counters) = queue(&folder, &keeper(2, LIMITS));
+        let mut received = 0;
+        while received + counters.status().dropped < 1_000 {
+            received += queue.take(1_000).await.len() as u64;
+        }
+        assert!(received >= 999 && received + counters.status().dropped == 1_000, "byte {at}: {received}");
     }
-    assert!(least > 1_000 / 2, "only one file is lost: {least}");
     fs::write(&whole[1], &bytes).expect("writable");
     // A last record that was not written completely, or is zeros after a loss of power.
     for at in (record::HEADER_LEN..last.len()).step_by(97) {
