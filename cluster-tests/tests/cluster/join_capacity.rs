@@ -61,9 +61,11 @@ fn a_restored_cluster_refuses_a_node_that_is_too_small_for_its_stream() {
     assert_eq!(saved.code, Some(0), "{saved:?}");
 
     let mut cluster = Cluster::spawned(2, "");
+    respawn(&mut cluster, 2, MIB);
+    let refused = cli::cluster(cluster.api(2), &["init", "--restore", &file]);
+    assert!(refused.code != Some(0) && refused.stderr.contains("limits.max_backlog_bytes"), "{refused:?}");
     let restored = cli::cluster(cluster.api(1), &["init", "--restore", &file]);
     assert_eq!(restored.code, Some(0), "{restored:?}");
-    respawn(&mut cluster, 2, MIB);
     expect_refusal(&mut cluster, 2);
 }
 

@@ -112,7 +112,7 @@ pub(crate) fn backlog_budget(dir: &Path, configured_bytes: u64, stored_bytes: u6
 }
 
 /// Whether the excess is more than the overshoot of a store that runs at its budget.
-fn is_well_above(stored_bytes: u64, budget_bytes: u64) -> bool {
+pub(crate) fn is_well_above(stored_bytes: u64, budget_bytes: u64) -> bool {
     stored_bytes > budget_bytes + budget_bytes / 20
 }
 
@@ -123,9 +123,18 @@ fn covering(budget_bytes: u64, stored_bytes: u64) -> u64 {
 
 fn default_budget(volume_bytes: u64, free_bytes: u64, stored_bytes: u64) -> u64 {
     // A start on a full disk must not make the node drop what it has.
-    let available = (stored_bytes + free_bytes) / 5 * 4;
-    let share = volume_bytes.saturating_sub(RESERVED_BYTES).clamp(volume_bytes / 16, volume_bytes / 2);
-    share.min(available.max(stored_bytes + BUDGET_HEADROOM))
+    let least = share_of(volume_bytes).min(stored_bytes + BUDGET_HEADROOM);
+    affordable_budget(volume_bytes, free_bytes, stored_bytes).max(least)
+}
+
+fn share_of(volume_bytes: u64) -> u64 {
+    volume_bytes.saturating_sub(RESERVED_BYTES).clamp(volume_bytes / 16, volume_bytes / 2)
+}
+
+/// The part of the volume's share for which there is room. A running node raises its default budget to this, because a
+/// start on a full volume would otherwise limit the whole cluster until the next one.
+fn affordable_budget(volume_bytes: u64, free_bytes: u64, stored_bytes: u64) -> u64 {
+    share_of(volume_bytes).min((stored_bytes + free_bytes) / 5 * 4)
 }
 
 /// Watches the disk of `dir` until `stop`, and hands over leadership while it is full.
@@ -138,6 +147,8 @@ pub(super) async fn watch(
 ) {
     let mut ticks = env::ticks(POLL_INTERVAL);
     let mut handed_over: Option<env::Instant> = None;
+    let (backlogs, has_default_budget) =
+        (&member.broker.backlogs, node.config().limits.max_backlog_bytes == 0);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
@@ -148,14 +159,23 @@ pub(super) async fn watch(
             let free_bytes = reserve::free_bytes(volume.root())?;
             let releasable_bytes =
                 reserve::adjust(&volume, free_bytes, min_bytes.saturating_add(min_bytes / 4));
-            Ok((reserve::free_bytes(volume.root())?, releasable_bytes))
+            let stat = statvfs(volume.root())?;
+            let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+            Ok((bytes(stat.f_blocks), bytes(stat.f_bavail), releasable_bytes))
         };
         // This can block on a network file system.
         match env::blocking(measure).await {
             // The reserve serves the same purpose as the bound, so it counts towards it.
-            Ok((free_bytes, releasable_bytes)) => {
+            Ok((volume_bytes, free_bytes, releasable_bytes)) => {
                 let min_bytes = min_bytes - releasable_bytes.min(min_bytes / 2);
                 node.disk().measured(free_bytes, min_bytes, log.is_waiting());
+                if has_default_budget {
+                    backlogs.raise_disk_budget(affordable_budget(
+                        volume_bytes,
+                        free_bytes,
+                        backlogs.store().bytes(),
+                    ));
+                }
             }
             Err(error) => warn!(%error, dir = %dir.root().display(), "cannot determine free disk space"),
         }
@@ -202,6 +222,14 @@ mod tests {
         assert!(backlog_budget(&dir, 0, stored_bytes).expect("a volume") / 20 * 19 > stored_bytes);
         assert_eq!(backlog_budget(&dir, 1 << 20, stored_bytes).expect("a volume"), 1 << 20);
         assert_eq!(covering(1_000, 1_050), 1_000, "an overshoot must not raise the budget with each restart");
+    }
+
+    #[test]
+    fn the_default_budget_grows_back_with_free_space_but_not_with_the_store() {
+        let affordable =
+            |free: u64, stored: u64| affordable_budget(2_048 << 20, free << 20, stored << 20) >> 20;
+        assert_eq!(default_budget(2_048 << 20, 0, 4 << 20) >> 20, 260);
+        assert_eq!([affordable(1_900, 4), affordable(400, 100), affordable(100, 400)], [1_024, 400, 400]);
     }
 
     #[test]

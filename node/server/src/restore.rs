@@ -15,6 +15,7 @@ use tokio::io::AsyncWriteExt as _;
 use util::env;
 
 use crate::backup::Backup;
+use crate::disk::is_well_above;
 
 /// How long to wait for more of an upload.
 const STALL: Duration = Duration::from_secs(30);
@@ -27,11 +28,13 @@ pub type BackupStream = BoxStream<'static, io::Result<Bytes>>;
 /// remains of an earlier attempt. Returns the cluster that made the backup.
 ///
 /// # Errors
-/// An error of the disk or the upload; see also [`Backup::open`].
+/// An error of the disk or the upload; the backup's messages exceed `budget_bytes`, unless that is 0. See also
+/// [`Backup::open`].
 pub async fn begin_with(
     dir: &DataDir,
     founder: Member,
     backup: Option<BackupStream>,
+    budget_bytes: u64,
 ) -> io::Result<Option<ClusterId>> {
     let received = match backup {
         Some(upload) => Some(receive(dir, upload).await?),
@@ -48,6 +51,15 @@ pub async fn begin_with(
         let backup = Backup::open(BufReader::with_capacity(BUFFER_BYTES, file))?;
         let ancestor = backup.header().cluster.parse().ok();
         let state = backup.restore(&messages)?;
+        if budget_bytes > 0 && is_well_above(messages.bytes(), budget_bytes) {
+            let what = format!(
+                "it has {} MiB of stored messages, and limits.max_backlog_bytes would drop all but {} MiB: raise that \
+                 limit, and restart this node",
+                messages.bytes().div_ceil(1 << 20),
+                budget_bytes >> 20
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+        }
         let snapshots = Snapshots::in_folder(&dir.snapshots()).map_err(io::Error::other)?;
         snapshots.write_founding(&founder, &state.freeze())?;
         Ok(ancestor)

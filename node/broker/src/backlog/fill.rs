@@ -63,7 +63,7 @@ impl Backlogs {
     /// How much to read for the consumer. `None`: nothing, or it is up to another node.
     fn page_for(&self, consumer: &ConsumerId) -> Option<Size> {
         let node = &self.node;
-        let is_memory_short = node.queue_memory.footprint_bytes() >= self.budget.memory_bytes;
+        let is_memory_short = node.queue_memory.footprint_bytes() >= self.memory_budget;
         let page = node.state().fill_size(consumer, is_memory_short).filter(|_| node.is_alive())?;
         let is_ours = match consumer {
             ConsumerId::Session(client) => node

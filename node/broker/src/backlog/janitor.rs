@@ -90,9 +90,8 @@ impl Janitor {
             // Readiness waits for this.
             let is_unverified = self.backlogs.repair.completeness() == Completeness::Unverified;
             self.needs_repair |= is_unverified;
-            let is_urgent = is_new_damage
-                || is_unverified
-                || self.backlogs.store.bytes() > self.backlogs.budget.disk_bytes;
+            let is_urgent =
+                is_new_damage || is_unverified || self.backlogs.store.bytes() > self.backlogs.disk_budget();
             if (env::now() < self.next_round && !is_urgent) || !self.has_work() {
                 continue;
             }
@@ -133,7 +132,7 @@ impl Janitor {
     }
 
     fn is_nearly_full(&self) -> bool {
-        self.backlogs.store.bytes() >= self.backlogs.budget.disk_bytes / 5 * 4
+        self.backlogs.store.bytes() >= self.backlogs.disk_budget() / 5 * 4
     }
 
     fn is_expiry_due(&self) -> bool {
@@ -202,7 +201,7 @@ impl Janitor {
         if self.needs_repair {
             self.repair(generation, &needed).await;
         }
-        let budget = backlogs.budget.disk_bytes;
+        let budget = backlogs.disk_budget();
         let may_have_garbage = self.collected.is_none_or(|last| last.released != fingerprint.released);
         let mut excess = 0;
         if backlogs.store.bytes() > 0 && (may_have_garbage || backlogs.store.bytes() > budget) {

@@ -20,7 +20,7 @@ mod repair;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use backlog::{MessageStore, Pin};
@@ -79,7 +79,8 @@ pub struct Backlogs {
     node: Arc<LocalNode>,
     store: Arc<MessageStore>,
     pub repair: Repair,
-    budget: BacklogBudget,
+    disk_budget: AtomicU64,
+    memory_budget: u64,
     stats: Mutex<BacklogStats>,
     affected: Mutex<Option<Arc<str>>>,
     flush_due: Notify,
@@ -102,7 +103,8 @@ impl Backlogs {
             node: node.clone(),
             repair: Repair::new(node.clone(), store.clone(), peers),
             store,
-            budget,
+            disk_budget: AtomicU64::new(budget.disk_bytes),
+            memory_budget: budget.memory_bytes,
             stats: Mutex::default(),
             affected: Mutex::default(),
             flush_due: Notify::new(),
@@ -117,10 +119,19 @@ impl Backlogs {
         &self.store
     }
 
+    pub fn disk_budget(&self) -> u64 {
+        self.disk_budget.load(Ordering::Relaxed)
+    }
+
+    /// It never shrinks while the node runs: that would drop messages.
+    pub fn raise_disk_budget(&self, bytes: u64) {
+        self.disk_budget.fetch_max(bytes, Ordering::Relaxed);
+    }
+
     pub fn stats(&self) -> BacklogStats {
         BacklogStats {
             bytes: self.store.bytes(),
-            budget_bytes: self.budget.disk_bytes,
+            budget_bytes: self.disk_budget(),
             missing: self.repair.completeness().missing(),
             repaired: self.repair.repaired(),
             ..*self.stats.lock()
@@ -156,9 +167,9 @@ impl Backlogs {
         if self.store.is_flush_due() {
             self.flush_due.notify_one();
         }
-        let is_memory_short = self.node.queue_memory.footprint_bytes() >= self.budget.memory_bytes;
+        let is_memory_short = self.node.queue_memory.footprint_bytes() >= self.memory_budget;
         let was_memory_short = self.is_memory_short.swap(is_memory_short, Ordering::Relaxed);
-        if (before < self.budget.disk_bytes && self.store.bytes() >= self.budget.disk_bytes)
+        if (before < self.disk_budget() && self.store.bytes() >= self.disk_budget())
             || (is_memory_short && !was_memory_short)
         {
             self.budget_reached.notify_one();
@@ -220,8 +231,8 @@ impl Backlogs {
             };
             let memory_bytes = self.node.queue_memory.footprint_bytes();
             let pressure = Pressure {
-                disk: !can_cut && is_short(self.store.bytes(), self.budget.disk_bytes, reported.disk),
-                memory: is_short(memory_bytes, self.budget.memory_bytes, reported.memory),
+                disk: !can_cut && is_short(self.store.bytes(), self.disk_budget(), reported.disk),
+                memory: is_short(memory_bytes, self.memory_budget, reported.memory),
                 missing: self.stats().missing > 0,
             };
             if pressure != reported {
@@ -235,7 +246,7 @@ impl Backlogs {
     fn can_cut(&self, state: &State) -> bool {
         let of_queues = state.work_queues().iter().map(|(_, queue)| queue.size() + queue.dead.size());
         let uncut_bytes: u64 = of_queues.map(Size::on_disk).sum();
-        state.cluster().when_full() == WhenFull::DropOldest && uncut_bytes < self.budget.disk_bytes / 2
+        state.cluster().when_full() == WhenFull::DropOldest && uncut_bytes < self.disk_budget() / 2
     }
 
     /// Runs a read of the store on a blocking thread.

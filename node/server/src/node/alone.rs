@@ -86,7 +86,9 @@ impl<'a> Replacement<'a> {
         // The node gets a new id, since the backup may contain the present one.
         let identity = env::blocking(move || successor(&dir, env::random_u64().max(1))).await?;
         let founder = peer::Member { node: identity.node_id(), ..self.node.as_peer() };
-        let restored = restore::begin_with(&self.node.dir.successor(), founder, Some(backup)).await;
+        let budget_bytes = self.node.config().limits.max_backlog_bytes;
+        let restored =
+            restore::begin_with(&self.node.dir.successor(), founder, Some(backup), budget_bytes).await;
         let ancestor = restored.map_err(StartError::Backup)?;
         env::blocking(move || founding::found(&identity, false, ancestor).map(drop)).await?;
         self.restart_with_successor().await

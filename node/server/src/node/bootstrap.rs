@@ -213,6 +213,7 @@ impl<'a> Bootstrap<'a> {
 
     async fn begin_with(&self, backup: Option<BackupStream>) -> Result<Option<ClusterId>, StartError> {
         let wrong = if backup.is_some() { StartError::Backup } else { StartError::Runtime };
-        restore::begin_with(&self.node.dir, self.node.as_peer(), backup).await.map_err(wrong)
+        let budget_bytes = self.node.config().limits.max_backlog_bytes;
+        restore::begin_with(&self.node.dir, self.node.as_peer(), backup, budget_bytes).await.map_err(wrong)
     }
 }
