@@ -129,6 +129,16 @@ fn every_kind_of_consumer_is_named_and_continues_after_a_discard() {
 }
 
 #[test]
+fn one_discard_also_finds_damage_that_nothing_has_read() {
+    let (mut cluster, mut series) = (Cluster::start_with(1, &short_log("")), Series::with_size(1, MIB / 8));
+    series.session(cluster.mqtt(1));
+    series.publish(cluster.mqtt(1), 5 * MIB);
+    publish(&mut cluster, &mut series);
+    [1, 2, 20, 38].into_iter().for_each(|number| _ = corrupt(&mut cluster, 1, &marker(number)));
+    assert_eq!(succeeds(&cluster, 1, "cluster discard-unreadable")["messages"], 4);
+}
+
+#[test]
 fn a_discard_keeps_what_a_member_has_or_may_have() {
     let (mut cluster, mut series) = (Cluster::start_with(3, &short_log("")), Series::new(1));
     let session = series.session(cluster.mqtt(1));

@@ -65,7 +65,12 @@ async fn run(node: &Node, request: &DiscardRequest) -> Result<UnreadableMessages
         let what = format!("this requires feature level {DISCARD_LEVEL}: upgrade all nodes first");
         return Err(ApiError::new(ErrorKind::Conflict, what));
     }
-    let (inspection, _pin) = env::blocking(move || (Inspection::of(&state, &pin), pin)).await;
+    let inspect = move || {
+        // Otherwise each run would find only the damage that a read has already hit.
+        std::iter::successors(pin.store().scrub(None), |file| pin.store().scrub(Some(*file))).for_each(drop);
+        (Inspection::of(&state, &pin), pin)
+    };
+    let (inspection, _pin) = env::blocking(inspect).await;
     let inspection = Arc::new(inspection.map_err(|error| {
         ApiError::new(ErrorKind::Unavailable, format!("this node cannot check its message store: {error}"))
     })?);
