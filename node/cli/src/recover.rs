@@ -71,7 +71,7 @@ pub fn run(sources: SourceArgs, dry_run: bool, yes: bool, format: Format) -> Res
     if missing > 0 {
         out::say(&format!(
             "warning: {missing} stored messages are missing or damaged on this node. Their consumers will stop at the \
-             first of them, until their sessions are removed."
+             first of them, until you run `rookery cluster discard-unreadable`."
         ));
     }
     recovery.kept = Some(dir.root().join(format!("cluster-{}", recovery.cluster)));
