@@ -4,7 +4,8 @@
 //! messages. Such a *hollow* node must not say that it is complete, on which readiness, health and drains rest; it must
 //! not be promoted; and no member may be removed unless a quorum of the remaining voters is not hollow. Damage that a
 //! node cannot know of yet is excused. In the end, every member is complete and the votes are given out.
-//! SEEN_TO_FAIL
+//! Seen to fail when `Repair` (broker/backlog/repair.rs) always reports `Complete`, and asks only the peers that the state
+//! lists as live: seeds 1, 7, 12, 16, 17 and 28.
 
 use std::collections::{BTreeMap, BTreeSet};
 
