@@ -98,6 +98,20 @@ fn messages_that_no_member_has_fail_the_health_check_but_neither_readiness_nor_p
 }
 
 #[test]
+fn a_removal_notices_files_that_were_just_deleted() {
+    let mut cluster = Cluster::start_with(3, &short_log(""));
+    let (mut series, session) = fill(&cluster, 5 * MIB);
+    (2..=3).for_each(|i| wait_stored(&mut cluster, i, 3 * MIB));
+    for i in 2..=3 {
+        message_files(&mut cluster, i).iter().for_each(|(path, _)| drop(fs::remove_file(path)));
+    }
+    // The first attempts prompt the repair.
+    eventually("n1 leaves", TIMEOUT, || (cli::leave(cluster.api(1)).code == Some(0)).then_some(()));
+    cluster.node(1).wait_exit();
+    series.drain(cluster.mqtt(2), &session);
+}
+
+#[test]
 fn a_node_that_cannot_check_its_store_is_no_copy() {
     let mut cluster = Cluster::start_with(3, &short_log(""));
     let (mut series, session) = fill(&cluster, 5 * MIB);
@@ -108,7 +122,7 @@ fn a_node_that_cannot_check_its_store_is_no_copy() {
     fs::write(&store, "").expect("a file");
     let client = resume(cluster.mqtt(3), &session);
     eventually("n3 reports it", TIMEOUT, || {
-        cli::cluster(cluster.api(1), &["status"]).stderr.contains("disk error").then_some(())
+        cli::cluster(cluster.api(1), &["status"]).stderr.contains("because of a disk error").then_some(())
     });
     assert!(!cluster.node(3).answers("/readyz"));
     let refused = cli::leave(cluster.api(1));

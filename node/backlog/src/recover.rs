@@ -91,6 +91,16 @@ impl MessageStore {
         }
     }
 
+    /// Whether files have vanished, changed their length or failed since the last check. That prompts another one.
+    pub fn has_unchecked_changes(&self) -> bool {
+        // Not during a collection, which takes long and would notice them itself.
+        if self.maintenance.try_lock().is_some_and(|_maintenance| self.rescan().is_err()) {
+            self.suspect();
+            return true;
+        }
+        !self.is_verified() && self.files.lock().values().any(|info| info.is_damaged)
+    }
+
     /// Passes on the result of a write.
     pub(crate) fn check_write(&self, result: io::Result<()>) -> io::Result<()> {
         result.inspect_err(|error| {

@@ -157,6 +157,11 @@ impl Replica for Applier {
         self.0.backlogs.repair.completeness()
     }
 
+    fn recheck(&self) -> BoxFuture<'static, Completeness> {
+        let backlogs = self.0.backlogs.clone();
+        Box::pin(async move { backlogs.repair.recheck().await })
+    }
+
     fn has_messages(&self) -> bool {
         self.0.backlogs.store().bytes() > 0 || self.completeness() != Completeness::Complete
     }

@@ -11,6 +11,8 @@ use util::env;
 use super::Backlogs;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// How often the directory is compared with the known files. The scrub would take hours to miss one.
+const LISTING_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the affected consumers are looked up again and logged, while the same records are missing.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Consumers that a message names.
@@ -51,12 +53,16 @@ impl Backlogs {
     pub(super) async fn watch_damage(self: Arc<Self>) {
         let mut ticks = env::ticks(INTERVAL);
         let (mut seen, mut named) = (Arc::<Needed>::default(), Arc::<Needed>::default());
-        let mut next_report = env::now();
+        let (mut next_report, mut next_listing) = (env::now(), env::now() + LISTING_INTERVAL);
         loop {
             ticks.tick().await;
             if self.store.bytes() > 0 || self.store.fault().is_some() {
                 let store = self.store.clone();
                 env::blocking(move || store.recover()).await;
+            }
+            if env::now() >= next_listing {
+                self.repair.recheck().await;
+                next_listing = env::now() + LISTING_INTERVAL;
             }
             let (missing, completeness) = (self.missing(), self.repair.completeness());
             let is_steady = std::mem::replace(&mut seen, missing.clone()).ranges() == missing.ranges();

@@ -56,6 +56,15 @@ impl Repair {
         self.findings.borrow().completeness
     }
 
+    /// As [`Self::completeness`], but it also notices files that have vanished or changed since the last check.
+    pub(crate) async fn recheck(&self) -> Completeness {
+        let store = self.store.clone();
+        let has_changed = self.completeness() == Completeness::Complete
+            && store.bytes() > 0
+            && env::blocking(move || store.has_unchecked_changes()).await;
+        if has_changed { Completeness::Unverified } else { self.completeness() }
+    }
+
     /// Completes when this node has fetched what it can. `report` is called with what it waits for.
     pub async fn settled(&self, report: impl Fn(Completeness)) {
         let mut findings = self.findings.subscribe();

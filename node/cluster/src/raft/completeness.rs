@@ -58,7 +58,10 @@ impl fmt::Display for Completeness {
                 write!(f, "cannot repair its message store because of a disk error; see its log")
             }
             Self::Stranded(n) => write!(f, "missing {n} stored messages; start the members that are down"),
-            Self::Lost(n) => write!(f, "missing {n} stored messages that no member can read"),
+            Self::Lost(n) => write!(
+                f,
+                "missing {n} stored messages that no member can read; see `rookery cluster discard-unreadable --dry-run`"
+            ),
         }
     }
 }

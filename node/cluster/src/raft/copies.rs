@@ -16,8 +16,8 @@ pub(super) struct Copies(BTreeMap<NodeId, Completeness>);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TooFewCopies {
     #[error(
-        "the node to be removed may have the only copy of stored messages ({0}); keep it running until `rookery \
-         cluster status` is healthy. If its data is permanently lost, use `rookery cluster forget --force`"
+        "the node to be removed may have the only copy of stored messages ({0}); start it if it is down, and retry \
+         when `rookery cluster status` is healthy. If its data is permanently lost, use `rookery cluster forget --force`"
     )]
     Removal(String),
     #[error(
@@ -28,14 +28,15 @@ pub(super) enum TooFewCopies {
 }
 
 impl Copies {
-    /// Asks the members that `asked` selects. If the cluster stores no messages, every member that answers is complete.
+    /// Queries the members that `asked` selects. Each looks at its directory first, since files may have vanished after
+    /// its last check. If the cluster stores no messages, every member that responds is complete.
     pub(super) async fn ask(group: &Group, status: &Status, asked: impl Fn(NodeId) -> bool) -> Self {
         let others =
             status.members().map(|member| member.node).filter(|node| *node != group.me && asked(*node));
         let answers =
-            others.map(|node| async move { Some((node, probe::ask_member(&group.channels, node).await?)) });
+            others.map(|node| async move { Some((node, probe::ask_copy(&group.channels, node).await?)) });
         let answers = join_all(answers).await.into_iter().flatten();
-        let has_messages = group.replica.has_messages();
+        let (own, has_messages) = (group.replica.recheck().await, group.replica.has_messages());
         let reports = answers.map(|(node, answer)| {
             // An older release acknowledges a snapshot only after it has tried to fetch the messages.
             let completeness = answer.completeness.map_or(Completeness::Complete, Completeness::from);
@@ -46,7 +47,7 @@ impl Copies {
                 _ => (node, completeness),
             }
         });
-        Self(reports.chain([(group.me, group.replica.completeness())]).collect())
+        Self(reports.chain([(group.me, own)]).collect())
     }
 
     /// Of a cluster that stores no messages.
@@ -64,6 +65,8 @@ impl Copies {
 
     /// # Errors
     /// Fewer than a quorum of the voters that stay, with the `replacement` of the one that leaves, are complete.
+    /// While a member is incomplete, they must also be a quorum of the present voters: when one of three is being replaced,
+    /// only two vote, and removing another would leave a single copy.
     pub(super) fn check_removal(
         &self,
         status: &Status,
@@ -72,7 +75,10 @@ impl Copies {
     ) -> Result<(), TooFewCopies> {
         let voters = status.voters.iter().map(|member| member.node);
         let staying: Vec<NodeId> = voters.filter(|node| *node != leaving).chain(replacement).collect();
-        match self.complete_among(staying.iter().copied()) > staying.len() / 2 {
+        let is_any_incomplete =
+            self.0.iter().any(|(node, of)| *node != leaving && *of != Completeness::Complete);
+        let voters = if is_any_incomplete { staying.len().max(status.voters.len()) } else { staying.len() };
+        match self.complete_among(staying.iter().copied()) > voters / 2 {
             true => Ok(()),
             false => Err(TooFewCopies::Removal(self.describe_others(status, leaving))),
         }
@@ -130,6 +136,14 @@ mod tests {
         let only_the_learner =
             copies(&[Some(Fetching(1)), Some(Fetching(1)), Some(Complete), Some(Complete)]);
         assert!(only_the_learner.check_removal(&status, 4, None).is_err());
+        let replacing = Status::led_by_1(&[1, 2], &[3], &[]);
+        assert!(
+            copies(&[Some(Complete), None, Some(Fetching(1))]).check_removal(&replacing, 2, None).is_err()
+        );
+        assert_eq!(
+            copies(&[Some(Complete), Some(Complete), None]).check_removal(&replacing, 3, None),
+            Ok(())
+        );
     }
 
     #[test]

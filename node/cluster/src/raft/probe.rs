@@ -47,10 +47,23 @@ async fn responds(channels: &Channels, member: NodeId) -> bool {
 /// Asks a member over the existing Raft connection. If that fails immediately, the connection may belong to a
 /// process that has ended, so the member is asked again over a new one.
 pub(super) async fn ask_member(channels: &Channels, member: NodeId) -> Option<pb::HelloResponse> {
-    match ask(channels.consensus(member)?).await {
+    send_to_member(channels, member, request()).await
+}
+
+/// As [`ask_member`], and has it check its message files first.
+pub(super) async fn ask_copy(channels: &Channels, member: NodeId) -> Option<pb::HelloResponse> {
+    send_to_member(channels, member, pb::HelloRequest { recheck: true, ..request() }).await
+}
+
+async fn send_to_member(
+    channels: &Channels,
+    member: NodeId,
+    request: pb::HelloRequest,
+) -> Option<pb::HelloResponse> {
+    match send(channels.consensus(member)?, request.clone()).await {
         Ok(answer) => Some(answer),
         Err(status) if status.code() == tonic::Code::DeadlineExceeded => None,
-        Err(_) => ask(channels.dial(&channels.address(member)?).ok()?).await.ok(),
+        Err(_) => send(channels.dial(&channels.address(member)?).ok()?, request).await.ok(),
     }
 }
 
@@ -66,7 +79,7 @@ pub(super) async fn ask_all(
 
 /// Asks a node without greeting it.
 pub(super) async fn ask(channel: PeerChannel) -> Result<pb::HelloResponse, tonic::Status> {
-    hello(channel, None, "").await
+    send(channel, request()).await
 }
 
 /// Sends a hello. It is a greeting if it has `known`, what this node remembers of the other.
@@ -75,13 +88,15 @@ pub(super) async fn hello(
     known: Option<Memory>,
     zone: &str,
 ) -> Result<pb::HelloResponse, tonic::Status> {
+    send(channel, pb::HelloRequest { known: known.map(Into::into), zone: zone.to_owned(), ..request() }).await
+}
+
+fn request() -> pb::HelloRequest {
+    pb::HelloRequest { wire: WIRE_VERSION, group: GROUP, ..pb::HelloRequest::default() }
+}
+
+async fn send(channel: PeerChannel, request: pb::HelloRequest) -> Result<pb::HelloResponse, tonic::Status> {
     let mut client = network::client(channel);
-    let request = pb::HelloRequest {
-        wire: WIRE_VERSION,
-        group: GROUP,
-        known: known.map(Into::into),
-        zone: zone.to_owned(),
-    };
     match tokio::time::timeout(HELLO_TIMEOUT, client.hello(request)).await {
         Ok(answer) => answer.map(tonic::Response::into_inner),
         Err(_) => Err(tonic::Status::deadline_exceeded("timed out")),

@@ -54,6 +54,11 @@ pub trait Replica: Send + Sync + 'static {
         Completeness::Complete
     }
 
+    /// As [`Self::completeness`], after a look at the message files.
+    fn recheck(&self) -> BoxFuture<'static, Completeness> {
+        Box::pin(std::future::ready(self.completeness()))
+    }
+
     /// Whether the cluster may have stored messages. Callable from any thread.
     fn has_messages(&self) -> bool {
         false

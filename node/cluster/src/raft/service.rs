@@ -270,6 +270,9 @@ impl Service for Handler {
                 Err(Twin { address }) => twin = address,
             }
         }
+        // In this order: a snapshot invalidates the completeness before it counts as applied.
+        let (applied, replica) = (self.node.applied_index(), &self.node.group().replica);
+        let completeness = if request.recheck { replica.recheck().await } else { replica.completeness() };
         let channels = self.node.channels();
         let status = self.node.status();
         let identity = channels.identity();
@@ -291,9 +294,8 @@ impl Service for Handler {
                 .map(Into::into)
                 .collect(),
             trouble: self.node.trouble().unwrap_or_default(),
-            // In this order: a snapshot invalidates the completeness before it counts as applied.
-            applied: Some(self.node.applied_index()),
-            completeness: Some(self.node.completeness().into()),
+            applied: Some(applied),
+            completeness: Some(completeness.into()),
             expected_voters: expected_voters as u32,
             run: channels.introductions().run(),
             known,
