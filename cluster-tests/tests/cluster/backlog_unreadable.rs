@@ -107,6 +107,8 @@ fn every_kind_of_consumer_is_named_and_continues_after_a_discard() {
     assert_eq!(succeeds(&cluster, 1, "cluster discard-unreadable")["messages"], 5);
     assert_eq!(cluster.metric(1, DISCARDED), 5.0);
     series.expect(&mut reader, BAD + 1..series.published);
+    let mut latest = subscriber(&cluster, "latest", &format!("$stream/s@last:{}", series.published - BAD));
+    assert_eq!(series.receive(&mut latest), BAD - 1, "the hole does not count");
     for number in (0..series.published).filter(|number| *number != BAD) {
         assert!(of_flow.recv(TIMEOUT).expect("a row").text().contains(&marker(number)), "row {number}");
     }

@@ -159,7 +159,7 @@ impl Scanner {
                 let found = self.partition_point(offsets, |record| record.timestamp_ms() < ms)?;
                 return Ok(Search { end: 0, found, ..search });
             }
-            Seek::Last(count) if self.filter.is_none() && accept.is_none() => {
+            Seek::Last(count) if self.filter.is_none() && accept.is_none() && self.holes.is_empty() => {
                 return Ok(Search {
                     end: 0,
                     found: offsets.end.saturating_sub(count).max(offsets.start),
