@@ -74,7 +74,8 @@ fn a_recovered_cluster_is_healthy_only_with_three_copies_even_if_a_node_restarts
     survives_its_founder(cluster, backlog, |cluster| {
         eventually("n2 begins to copy", TIMEOUT, || message_files(cluster, 2).pop());
         cluster.kill9(2);
-        cluster.node(2).spawn();
+        cluster.restart(2);
+        assert!(stored_bytes(cluster, 2) >= BACKLOG_BYTES, "n2 was ready without the backlog");
     });
 }
 
