@@ -9,11 +9,11 @@ use std::time::Duration;
 use broker::Broker;
 use cluster::peer::{CheckCapacity, NotAdmitted};
 use cluster::raft::Completeness;
-use rustix::fs::statvfs;
 use state::NodeId;
 use util::env;
 
 use crate::disk::backlog_budget;
+use crate::volume::Volume;
 
 /// How long a member that has just joined may take to receive the cluster's state.
 const STATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,8 +23,7 @@ const OVERHEAD_BYTES: u64 = 64 * MIB;
 
 /// The capacity for stored messages of a node that has none yet, in bytes. A budget may exceed the free space. Blocks.
 pub(crate) fn measure(dir: &Path, configured_bytes: u64) -> io::Result<u64> {
-    let volume = statvfs(dir)?;
-    let usable_bytes = volume.f_bavail.saturating_mul(volume.f_frsize).saturating_sub(OVERHEAD_BYTES);
+    let usable_bytes = Volume::of(dir)?.free_bytes.saturating_sub(OVERHEAD_BYTES);
     Ok(backlog_budget(dir, configured_bytes, 0)?.min(usable_bytes))
 }
 

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster::store::{DataDir, LogStore};
-use rustix::fs::statvfs;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use util::env;
@@ -17,6 +16,7 @@ use util::env;
 use super::member::Member;
 use super::node::Node;
 use super::reserve;
+use super::volume::Volume;
 
 /// How often to check the disk.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -96,9 +96,8 @@ pub(crate) fn backlog_budget(dir: &Path, configured_bytes: u64, stored_bytes: u6
         }
         return Ok(configured_bytes);
     }
-    let volume = statvfs(dir)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
-    let budget_bytes = default_budget(bytes(volume.f_blocks), bytes(volume.f_bavail), stored_bytes);
+    let volume = Volume::of(dir)?;
+    let budget_bytes = default_budget(volume.bytes, volume.free_bytes, stored_bytes);
     let kept_bytes = covering(budget_bytes, stored_bytes);
     if kept_bytes > budget_bytes {
         warn!(
@@ -154,26 +153,25 @@ pub(super) async fn watch(
             _ = ticks.tick() => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
-        let (volume, min_bytes) = (dir.clone(), node.configuration().now().node.disk_free_min_bytes);
+        let (data_dir, min_bytes) = (dir.clone(), node.configuration().now().node.disk_free_min_bytes);
         let measure = move || -> io::Result<_> {
-            let free_bytes = reserve::free_bytes(volume.root())?;
+            let free_bytes = Volume::of(data_dir.root())?.free_bytes;
             let releasable_bytes =
-                reserve::adjust(&volume, free_bytes, min_bytes.saturating_add(min_bytes / 4));
-            let stat = statvfs(volume.root())?;
-            let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-            Ok((bytes(stat.f_blocks), bytes(stat.f_bavail), releasable_bytes))
+                reserve::adjust(&data_dir, free_bytes, min_bytes.saturating_add(min_bytes / 4));
+            // Again, because resizing the reserve changes it.
+            Ok((Volume::of(data_dir.root())?, releasable_bytes))
         };
-        // This can block on a network file system.
         match env::blocking(measure).await {
-            // The reserve serves the same purpose as the bound, so it counts towards it.
-            Ok((volume_bytes, free_bytes, releasable_bytes)) => {
+            Ok((volume, releasable_bytes)) => {
+                // The reserve serves the same purpose as the bound, so it counts towards it.
                 let min_bytes = min_bytes - releasable_bytes.min(min_bytes / 2);
-                node.disk().measured(free_bytes, min_bytes, log.is_waiting());
+                node.disk().measured(volume.free_bytes, min_bytes, log.is_waiting());
                 if has_default_budget {
+                    let stored_bytes = backlogs.store().bytes();
                     backlogs.raise_disk_budget(affordable_budget(
-                        volume_bytes,
-                        free_bytes,
-                        backlogs.store().bytes(),
+                        volume.bytes,
+                        volume.free_bytes,
+                        stored_bytes,
                     ));
                 }
             }
@@ -217,8 +215,7 @@ mod tests {
     #[test]
     fn the_default_budget_covers_a_store_that_was_moved_to_a_smaller_volume() {
         let dir = std::env::temp_dir();
-        let volume = statvfs(&dir).expect("a volume");
-        let stored_bytes = volume.f_blocks * volume.f_frsize / 4 * 3;
+        let stored_bytes = Volume::of(&dir).expect("a volume").bytes / 4 * 3;
         assert!(backlog_budget(&dir, 0, stored_bytes).expect("a volume") / 20 * 19 > stored_bytes);
         assert_eq!(backlog_budget(&dir, 1 << 20, stored_bytes).expect("a volume"), 1 << 20);
         assert_eq!(covering(1_000, 1_050), 1_000, "an overshoot must not raise the budget with each restart");

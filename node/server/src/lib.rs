@@ -37,6 +37,7 @@ mod sys;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod traces;
+mod volume;
 
 use std::path::Path;
 

@@ -5,13 +5,13 @@
 //! these steps alone: see [`has_headroom`].
 
 use std::fs::{File, OpenOptions};
-use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
-use std::path::Path;
 
 use cluster::store::DataDir;
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::{FallocateFlags, fallocate};
 use tracing::{debug, warn};
+
+use crate::volume::Volume;
 
 const RESERVE_BYTES: u64 = 24 << 20;
 /// The free space that a start is given.
@@ -23,22 +23,17 @@ const WORKING_BYTES: u64 = 6 << 20;
 /// The message store writes new records only with this much free space, which still leaves [`WORKING_BYTES`].
 const HEADROOM_BYTES: u64 = 10 << 20;
 
-pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
-    let volume = statvfs(dir)?;
-    Ok(volume.f_bavail.saturating_mul(volume.f_frsize))
-}
-
 /// Whether the message store may write new records. Blocks.
 pub(crate) fn has_headroom(dir: &DataDir) -> bool {
-    !free_bytes(dir.root()).is_ok_and(|free| free < HEADROOM_BYTES)
+    !Volume::of(dir.root()).is_ok_and(|volume| volume.free_bytes < HEADROOM_BYTES)
 }
 
 /// Makes room for a start, if the volume is full. Blocks.
 pub(crate) fn release_for_start(dir: &DataDir) {
     // If this fails, so does the start, and it reports why.
-    let Ok(free) = free_bytes(dir.root()) else { return };
+    let Ok(volume) = Volume::of(dir.root()) else { return };
     let held = held_bytes(dir);
-    resize(dir, held, held.saturating_sub(START_BYTES.saturating_sub(free)));
+    resize(dir, held, held.saturating_sub(START_BYTES.saturating_sub(volume.free_bytes)));
 }
 
 /// Releases a step on a full volume, or fills the reserve as far as that leaves `spare_bytes` free. Returns how much a
