@@ -62,7 +62,7 @@ struct BrokerState {
     requests: Vec<Request>,
     /// Packet ids of the QoS 1 publishes, in their order.
     at_least_once: Vec<u16>,
-    /// The session's stored deliveries that are not complete.
+    /// The session's queued deliveries that are not complete.
     stored: BTreeMap<QueueSeq, QueuedDelivery>,
     /// Those that were delivered with their PUBREC already recorded.
     resumed: BTreeSet<QueueSeq>,

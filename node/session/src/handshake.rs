@@ -117,7 +117,7 @@ impl Handshake<'_> {
             }
             out.packets += 1;
             if grant.persistent {
-                out.cold().sending = Some(Box::new(Sending::stored_from(grant.queue_head)));
+                out.cold().sending = Some(Box::new(Sending::queued_from(grant.queue_head)));
             }
             // Before the client can see it, and leave.
             self.conn.context().counters.increment(Metric::Connections);

@@ -167,7 +167,7 @@ pub trait Service: Send + Sync + 'static {
     /// The client has answered a job of [`PacedDeliveries::send_job`](super::PacedDeliveries::send_job).
     fn job_acknowledged(&self, _conn: &Arc<Conn>, _ticket: JobTicket, _code: ReasonCode) {}
 
-    /// There is room (again) for stored deliveries from [`QueuedDeliveries::next_seq`](super::QueuedDeliveries::next_seq) on, for
+    /// There is room (again) for queued deliveries from [`QueuedDeliveries::next_seq`](super::QueuedDeliveries::next_seq) on, for
     /// [`RetainedDeliveries::send`](super::RetainedDeliveries::send), or for [`PacedDeliveries`](super::PacedDeliveries), or after
     /// [`Conn::notify_when_room`].
     fn wants_more(&self, conn: &Arc<Conn>);

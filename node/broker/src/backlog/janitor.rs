@@ -172,8 +172,7 @@ impl Janitor {
     async fn repair(&mut self, generation: Generation, needed: &Arc<Needed>) {
         let repair = &self.backlogs.repair;
         let result = repair.run(generation, needed).await;
-        let is_complete = result.is_ok() && repair.completeness() == Completeness::Complete;
-        (self.needs_repair, self.collected) = (!is_complete, None);
+        (self.needs_repair, self.collected) = (repair.completeness() != Completeness::Complete, None);
         if let Err(error) = result
             && env::now() >= self.next_report
         {

@@ -1,4 +1,4 @@
-//! Acknowledgements of stored deliveries, collected before they go to the log.
+//! Acknowledgements of queued deliveries, collected before they go to the log.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -150,7 +150,7 @@ impl SessionQueues {
         }
     }
 
-    /// The client acknowledged stored deliveries.
+    /// The client acknowledged queued deliveries.
     pub(crate) fn acknowledged(self: &Arc<Self>, conn: &Arc<Conn>, steps: &[(QueueSeq, DeliveryStep)]) {
         let Some((client, incarnation)) = conn.claim() else { return };
         if !self.redeliver_refused && steps.iter().any(|(_, step)| *step == DeliveryStep::Refused) {

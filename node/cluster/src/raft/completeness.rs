@@ -16,7 +16,7 @@ pub enum Completeness {
     Fetching(u64),
     /// This node's own disk keeps it from checking its store, or from adding to it.
     Failing(u64),
-    /// Only a member that is down can have them.
+    /// Only a member that is down, or has stopped responding, can have them.
     Stranded(u64),
     /// Every member was asked, and none has them.
     Lost(u64),

@@ -50,7 +50,7 @@ impl Copies {
         Self(reports.chain([(group.me, own)]).collect())
     }
 
-    /// Of a cluster that stores no messages.
+    /// As if every member were complete.
     pub(super) fn all(status: &Status) -> Self {
         Self(status.members().map(|member| (member.node, Completeness::Complete)).collect())
     }

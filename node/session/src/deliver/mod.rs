@@ -160,7 +160,7 @@ impl Deliveries<'_> {
     }
 
     /// Handles PUBACK, PUBREC or PUBCOMP. Adds to `steps` what the cluster has to record. Returns whether
-    /// more stored deliveries can be sent now.
+    /// more queued deliveries can be sent now.
     ///
     /// # Errors
     /// The delivery does not await this packet.

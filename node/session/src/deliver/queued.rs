@@ -123,7 +123,7 @@ impl QueuedDeliveries<'_> {
     }
 }
 
-/// Appends the PUBLISH of a stored delivery, or returns why it is dropped.
+/// Appends the PUBLISH of a queued delivery, or returns why it is dropped.
 fn append(mut sender: Sender<'_>, item: &QueuedDelivery, now_ms: u64) -> Result<(), Metric> {
     let &QueuedDelivery { seq, qos, retain, dup, ref message, ref subscription_ids, .. } = item;
     if !dup && is_expired(message.expires_at_ms, now_ms) {

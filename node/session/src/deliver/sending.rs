@@ -103,7 +103,7 @@ pub(crate) struct Sending {
 }
 
 impl Sending {
-    pub fn stored_from(head: QueueSeq) -> Self {
+    pub fn queued_from(head: QueueSeq) -> Self {
         Self { window: Window::starting_at(head), stored: true, ..Self::default() }
     }
 

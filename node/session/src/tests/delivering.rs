@@ -163,7 +163,7 @@ fn aliases_go_to_the_first_topics() {
 }
 
 #[test]
-fn stored_deliveries_are_sent_once_and_in_order() {
+fn queued_deliveries_are_sent_once_and_in_order() {
     let mut h = Harness::connected(Version::V5, Limits { inflight_max: 3, ..Limits::default() }, true);
     let items: Vec<QueuedDelivery> =
         (0..5).map(|seq| stored(seq, &[b'a' + seq as u8], QoS::AtLeastOnce)).collect();
@@ -209,7 +209,7 @@ fn stored_qos_2_sends_pubrel_once_pubrec_is_recorded() {
 }
 
 #[test]
-fn stored_deliveries_that_cannot_be_sent_are_reported_as_done() {
+fn queued_deliveries_that_cannot_be_sent_are_reported_as_done() {
     let mut h = Harness::new(Limits::default());
     h.service.persistent.store(true, Ordering::Relaxed);
     h.connect(&Connect { maximum_packet_size: Some(50), client_id: "c", ..Connect::new(Version::V5) });

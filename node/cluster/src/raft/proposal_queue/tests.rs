@@ -320,7 +320,7 @@ fn congestion_is_reported_and_ends() {
 }
 
 #[test]
-fn stored_callbacks_run_once_and_never_after_the_pack_is_applied() {
+fn persisted_callbacks_run_once_and_never_after_the_pack_is_applied() {
     let now = Instant::now();
     let mut queue = opened(now);
     let told = Arc::new(AtomicUsize::new(0));
