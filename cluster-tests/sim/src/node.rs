@@ -244,6 +244,7 @@ impl Machine {
             log: LogStore::in_memory(&self.disk, self.sync),
             snapshots: Snapshots::in_memory(&self.disk),
             messages: Arc::new(MessageStore::in_memory(&self.volume(), self.file_bytes)?),
+            memory: accounting::MemoryAccount::new(0),
             backlog_budget: self.backlog_budget,
             connector: kernel.connector(),
             known: others.map(|m| (m.id, m.info().peer_addr)).collect(),

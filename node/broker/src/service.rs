@@ -4,6 +4,7 @@ use crate::deliver::retained;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use accounting::MemoryAccount;
 use auth::Access;
 use cluster::peer::forward::{Delivering, Sink, ToGroup};
 use mqtt::{Ack, Connect, Publication, QoS, ReasonCode};
@@ -173,6 +174,10 @@ impl Service for Front {
                 "reason": session::drop_reason(why),
             })
         });
+    }
+
+    fn memory(&self) -> Arc<MemoryAccount> {
+        self.broker.node.memory.clone()
     }
 
     fn delivery_interest(&self) -> Arc<DeliveryInterest> {

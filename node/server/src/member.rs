@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use accounting::MemoryAccount;
 use backlog::MessageStore;
 use broker::{Applier, BacklogBudget, Broker, BrokerConfig, LeaseLossRules, NodeServices, Permissions};
 use cluster::peer::forward::{ForwardConfig, Forwarder};
@@ -43,6 +44,7 @@ pub struct Parts {
     pub log: LogStore,
     pub snapshots: Snapshots,
     pub messages: Arc<MessageStore>,
+    pub memory: Arc<MemoryAccount>,
     pub backlog_budget: BacklogBudget,
     pub connector: Connector,
     /// The last known addresses of the other members.
@@ -115,6 +117,7 @@ impl Member {
             lease: lease.clone(),
             peers: dial.clone(),
             messages: parts.messages,
+            memory: parts.memory,
             disk_is_short: Box::new(move || parts.disk.is_short()),
             steady_ms: Box::new({
                 let clock = clock.clone();

@@ -102,6 +102,7 @@ impl Watched {
             if configured.replace(max_bytes) != Some(max_bytes) {
                 limit_bytes = memory_limit_bytes(max_bytes).unwrap_or(0);
                 self.overload.memory_limit_bytes.store(limit_bytes, Ordering::Relaxed);
+                self.context.memory.set_limit(limit_bytes);
             }
             let inputs = self.measure(&server, pulse, limit_bytes);
             self.set_memory_short(memory.sample(&inputs, limit_bytes, &self.context.pressure));
@@ -127,6 +128,7 @@ impl Watched {
         let resident = resident_bytes().unwrap_or(0);
         let (loops, consensus) = (server.longest_turn(), pulse.take());
         overload.resident_bytes.store(resident, Ordering::Relaxed);
+        self.context.memory.set_resident(resident);
         overload.loop_lag_us.store(loops.as_micros() as u64, Ordering::Relaxed);
         overload.consensus_lag_us.store(consensus.as_micros() as u64, Ordering::Relaxed);
         overload.loop_lags.observe(loops);

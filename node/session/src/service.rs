@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use accounting::MemoryAccount;
 use mqtt::{Ack, Connect, Publication, QoS, ReasonCode, SubOptions, Version};
 use state::{DeliveryStep, Incarnation, QueueSeq};
 
@@ -188,6 +189,11 @@ pub trait Service: Send + Sync + 'static {
 
     /// A delivery at `qos` was dropped. The connection may be locked.
     fn dropped(&self, _conn: &Conn, _message: &Publication<'_>, _qos: QoS, _why: Metric) {}
+
+    /// The account that connections and their buffers are charged to. Asked once.
+    fn memory(&self) -> Arc<MemoryAccount> {
+        Arc::default()
+    }
 
     /// Decides whether the next three methods are called. Asked once; the broker may change it at any time.
     fn delivery_interest(&self) -> Arc<DeliveryInterest> {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use accounting::MemoryAccount;
 use arc_swap::{ArcSwap, Guard};
 use auth::Certificate;
 
@@ -22,6 +23,7 @@ pub struct Context {
     pub(super) publish_bytes_rate: LiveRate,
     traced: AtomicBool,
     pub(super) delivery_interest: Arc<DeliveryInterest>,
+    pub memory: Arc<MemoryAccount>,
     pub counters: Counters,
     pub pressure: Pressure,
     pub service: Arc<dyn Service>,
@@ -35,6 +37,7 @@ impl Context {
             limits: ArcSwap::from_pointee(limits),
             traced: AtomicBool::new(false),
             delivery_interest: service.delivery_interest(),
+            memory: service.memory(),
             counters: Counters::default(),
             pressure: Pressure::default(),
             service,

@@ -10,6 +10,7 @@ mod reseed;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use accounting::MemoryAccount;
 use backlog::MessageStore;
 use cluster::peer::Dial;
 use cluster::peer::forward::Forwarder;
@@ -39,6 +40,7 @@ pub struct NodeServices {
     /// The connections to the other nodes.
     pub peers: Arc<dyn Dial>,
     pub messages: Arc<MessageStore>,
+    pub memory: Arc<MemoryAccount>,
     /// Whether the disk is so full that only necessary writes should happen.
     pub disk_is_short: Box<dyn Fn() -> bool + Send + Sync>,
     /// A wall clock that does not change when the machine's clock is set, milliseconds.
@@ -52,6 +54,7 @@ pub struct NodeServices {
 /// This node's view of the cluster.
 pub struct LocalNode {
     pub log: Log,
+    pub memory: Arc<MemoryAccount>,
     pub queue_memory: Arc<QueueMemory>,
     /// Accounts for every message that is discarded.
     pub drops: Drops,
@@ -89,6 +92,7 @@ impl LocalNode {
         Arc::new(Self {
             log: Log::new(services.proposer, services.lease.clone()),
             state: ShardedRwLock::new(State::new(queue_memory.clone())),
+            memory: services.memory,
             queue_memory,
             messages: services.messages,
             drops: Drops::default(),

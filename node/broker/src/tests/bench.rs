@@ -168,6 +168,7 @@ impl Bench {
             lease: lease.clone(),
             peers: Arc::new(Nowhere),
             messages: Arc::default(),
+            memory: Arc::default(),
             disk_is_short: Box::new(|| false),
             // `commit_in` sets it.
             steady_ms: Box::new(|| 0),

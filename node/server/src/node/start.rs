@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use accounting::MemoryAccount;
 use backlog::MessageStore;
 use broker::BacklogBudget;
 use broker::telemetry::Spans;
@@ -23,7 +24,7 @@ use crate::error::StartError;
 use crate::formation::{join_secret, receive};
 use crate::listeners::offered;
 use crate::member::{Member, Parts};
-use crate::memory::memory_budget;
+use crate::memory::{memory_budget, memory_limit_bytes};
 use crate::overload::{self, Watched};
 use crate::{client_id_conflicts, disk, reach, shown, sys, traces};
 
@@ -61,6 +62,7 @@ impl Node {
             log,
             snapshots,
             messages: Arc::new(messages),
+            memory: MemoryAccount::new(memory_limit_bytes(config.limits.max_memory_bytes).unwrap_or(0)),
             backlog_budget,
             connector: Connector::new(&keyring),
             known,

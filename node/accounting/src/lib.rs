@@ -1,0 +1,14 @@
+//! Who holds how much of a node's shared resources, and who may take more. `DESIGN.md` has the rules.
+
+// Unit tests run in real time and order their own tasks.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
+
+mod category;
+mod memory;
+mod owner;
+mod reservation;
+
+pub use category::{Category, Class};
+pub use memory::{MemoryAccount, MemoryUsage};
+pub use owner::Owner;
+pub use reservation::{Exhausted, Reservation};

@@ -1,0 +1,36 @@
+use std::fmt;
+use std::sync::Arc;
+
+/// Whom a resource is charged to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Owner {
+    /// All clients of an authenticated user.
+    User(Arc<str>),
+    /// An anonymous client, by its client ID.
+    Client(Arc<str>),
+    Stream(Arc<str>),
+    Queue(Arc<str>),
+    Flow(Arc<str>),
+    /// The node itself, and requests of its operators.
+    Node,
+}
+
+impl Owner {
+    /// The owner of a client: its authenticated user, otherwise its client ID.
+    pub fn of_client(user: Option<&Arc<str>>, client_id: &Arc<str>) -> Self {
+        user.map_or_else(|| Self::Client(client_id.clone()), |user| Self::User(user.clone()))
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::User(name) => write!(f, "user {name:?}"),
+            Self::Client(id) => write!(f, "client {id:?}"),
+            Self::Stream(name) => write!(f, "stream {name:?}"),
+            Self::Queue(name) => write!(f, "queue {name:?}"),
+            Self::Flow(name) => write!(f, "flow {name:?}"),
+            Self::Node => f.write_str("this node"),
+        }
+    }
+}
