@@ -31,7 +31,7 @@ pub enum Compaction {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Collected {
-    /// About how much of the store is still needed.
+    /// About what [`MessageStore::disk_bytes`] would be without garbage: the needed records and their part of the index.
     pub live_bytes: u64,
     /// Another collection would free more.
     pub has_more: bool,
@@ -103,7 +103,7 @@ impl MessageStore {
             *next_file = ids.end;
             (Collector { store: self, needed, files, ids }, self.buffer.lock().bytes())
         };
-        let usage = collector.usage()?;
+        let (usage, index_bytes) = (collector.usage()?, self.index_bytes());
         let mut collected = Collected { live_bytes: buffered, has_more: is_pinned };
         let (mut dead, mut sparse, mut small) = (Vec::new(), Vec::new(), Vec::new());
         for (file, info) in &collector.files {
@@ -128,6 +128,10 @@ impl MessageStore {
                 () => {}
             }
         }
+        let (slots, live_slots) =
+            usage.values().fold((0, 0), |sum, of| (sum.0 + of.slots, sum.1 + of.live_slots));
+        collected.live_bytes +=
+            (u128::from(index_bytes) * u128::from(live_slots) / u128::from(slots.max(1))) as u64;
         if small.len() >= SMALL_FILES_MAX {
             sparse.append(&mut small);
         }

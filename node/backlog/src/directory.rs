@@ -209,6 +209,10 @@ impl Disk for Directory {
         self.with_index(true, |keyspace| ingest(keyspace).map_err(to_io)).map(drop)
     }
 
+    fn index_bytes(&self) -> u64 {
+        self.with_index(false, |keyspace| Ok(keyspace.disk_space())).ok().flatten().unwrap_or(0)
+    }
+
     fn reset_index(&self) -> io::Result<()> {
         let mut index = self.index.write();
         if matches!(*index, Index::Closed) {

@@ -50,6 +50,11 @@ pub(crate) trait Disk: Send + Sync {
     /// Changes the index atomically. The keys ascend; `None` removes one.
     fn update(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()>;
 
+    /// The size of the index on disk.
+    fn index_bytes(&self) -> u64 {
+        0
+    }
+
     /// Empties the index, however damaged it is.
     fn reset_index(&self) -> io::Result<()>;
 

@@ -61,6 +61,7 @@ impl MessageStore {
 
     /// Looks for a failure of the index, and retries what has failed. Call it periodically.
     pub fn recover(&self) {
+        self.measure_index();
         let had_fault = self.fault().is_some();
         // A reopened index counts as failing until the next call, by when its compaction has been retried.
         let index = self.disk.index_failure().map(|error| StoreFault::Index { error });

@@ -36,6 +36,7 @@ pub struct MessageStore {
     /// The sum of `files`, and the size of `buffer`.
     in_files: AtomicU64,
     buffered: AtomicU64,
+    in_index: AtomicU64,
     /// The next file id. It is held while a file is written, so that ids give the order of writes, and a flush waits
     /// for the one under way. Readers and `append` never take it.
     pub(crate) writer: Mutex<FileId>,
@@ -103,6 +104,7 @@ impl MessageStore {
             files: Mutex::default(),
             in_files: AtomicU64::new(0),
             buffered: AtomicU64::new(0),
+            in_index: AtomicU64::new(0),
             writer: Mutex::new(0),
             maintenance: Mutex::default(),
             faults: Mutex::default(),
@@ -184,6 +186,20 @@ impl MessageStore {
     /// The size of all records, buffered ones and garbage included. Does not block.
     pub fn bytes(&self) -> u64 {
         self.in_files.load(Ordering::Relaxed) + self.buffered.load(Ordering::Relaxed)
+    }
+
+    /// What counts against the disk budget: [`Self::bytes`] and [`Self::index_bytes`]. Does not block.
+    pub fn disk_bytes(&self) -> u64 {
+        self.bytes() + self.index_bytes()
+    }
+
+    /// The size of the index, garbage included. Does not block.
+    pub fn index_bytes(&self) -> u64 {
+        self.in_index.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn measure_index(&self) {
+        self.in_index.store(self.disk.index_bytes(), Ordering::Relaxed);
     }
 
     /// Whether [`Self::flush_full`] has work. Does not block.
@@ -279,6 +295,7 @@ impl MessageStore {
             self.register(file, FileInfo::unindexed(entries.info.bytes));
             drop(self.delete(file));
         }
+        self.measure_index();
         self.check_write(indexed)
     }
 

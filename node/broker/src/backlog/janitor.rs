@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backlog::{Compaction, FileId};
+use backlog::FileId;
 use cluster::raft::Completeness;
 use state::limits::{QueueLimits, WhenFull};
 use state::{Advance, Backlog, Command, ConsumerId, Evictor, FrozenBacklogs, Needed, Size};
@@ -204,11 +204,8 @@ impl Janitor {
         let may_have_garbage = self.collected.is_none_or(|last| last.released != fingerprint.released);
         let mut excess = 0;
         if backlogs.store.bytes() > 0 && (may_have_garbage || backlogs.store.bytes() > budget) {
-            let compaction = if self.is_nearly_full() { Compaction::Thorough } else { Compaction::Cheap };
-            let (store, keep_damaged) =
-                (backlogs.store.clone(), self.needs_repair || !backlogs.store.is_verified());
-            let collect = env::blocking(move || store.collect(&needed, compaction, keep_damaged));
-            let collected = self.timed(collect).await?;
+            let keep_damaged = self.needs_repair || !backlogs.store.is_verified();
+            let collected = self.timed(backlogs.collect(needed, keep_damaged)).await?;
             self.collected = (!collected.has_more).then_some(fingerprint);
             self.surveyed = self.collected;
             // Thorough compaction leaves up to 5 % of garbage, which is no reason to drop messages.

@@ -9,6 +9,7 @@
 //! repair   checks that the store is complete, and fetches missing records from peers
 //! ```
 
+mod collector;
 pub(crate) mod damage;
 pub(crate) mod discard;
 mod fill;
