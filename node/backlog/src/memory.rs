@@ -26,6 +26,13 @@ impl MemoryVolume {
         self.0.lock().files.keys().copied().collect()
     }
 
+    /// The size of the files and of the index entries.
+    pub fn bytes(&self) -> u64 {
+        let image = self.0.lock();
+        let index = image.index.iter().map(|(key, value)| key.len() + value.len());
+        image.files.values().map(Vec::len).chain(index).sum::<usize>() as u64
+    }
+
     /// Changes a file behind the store's back.
     pub fn damage(&self, file: FileId, damage: impl FnOnce(&mut Vec<u8>)) {
         self.0.lock().files.get_mut(&file).map(damage);
