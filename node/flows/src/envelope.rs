@@ -24,6 +24,8 @@ const DELIVERED: &str = "flow-delivered";
 /// Always the last one: what follows belongs to the message.
 const ID: &str = "flow-id";
 
+const NAMES: [&str; 8] = [REASON, CLIENT_ID, USERNAME, ADDRESS, TIMESTAMP, EVENT, DELIVERED, ID];
+
 const REASON_BYTES_MAX: usize = 1_024;
 
 /// `client_id`: the flow's. `reason`: why it is a dead letter.
@@ -77,6 +79,22 @@ pub fn reason(letter: &Message) -> Option<&str> {
         Property::UserProperty(REASON, why) => Some(why),
         _ => None,
     }
+}
+
+/// The properties of a dead letter for its readers, who could not tell the publisher's from the envelope's of the same
+/// name. The stored ones stay as they are, for a redrive.
+pub fn unambiguous_properties(letter: &Message) -> Vec<u8> {
+    let (mut all, mut properties) = (Properties::new(&letter.properties), Vec::new());
+    for property in all.by_ref() {
+        let is_last = matches!(property, Property::UserProperty(ID, _));
+        // It was decoded from this form, so it fits.
+        let _ = encode::property(&mut properties, property);
+        if is_last {
+            break;
+        }
+    }
+    session::stamps::append_renamed(&mut properties, all, |name| NAMES.contains(&name));
+    properties
 }
 
 fn unseal(envelope: &Message) -> Option<Waiting> {
@@ -165,6 +183,13 @@ mod tests {
             let waiting = Waiting { delivered, ..Waiting::matched(id, Arc::new(arrival)) };
             let letter = seal(FLOW, &waiting, Some("bad\0row"));
             assert_eq!(reason(&letter), Some("bad row"));
+            let shown = unambiguous_properties(&letter);
+            let ids =
+                Properties::new(&shown).filter(|property| matches!(property, Property::UserProperty(ID, _)));
+            assert_eq!(
+                (ids.count(), Properties::new(&shown).count()),
+                (1, Properties::new(&letter.properties).count())
+            );
             assert_eq!(open(FLOW, ID_OF_RECORD, 5, letter), waiting);
         }
     }

@@ -69,6 +69,20 @@ pub fn strip(properties: &[u8]) -> Option<Vec<u8>> {
     Some(kept)
 }
 
+/// Appends a publisher's properties to a message to which the broker adds its own. User properties with a reserved name
+/// get the prefix `publisher-`, since client libraries differ in which of several values they return.
+pub fn append_renamed(out: &mut Vec<u8>, properties: Properties<'_>, is_reserved: impl Fn(&str) -> bool) {
+    for property in properties {
+        // It was decoded from this form, and reserved names are short, so it fits.
+        let _ = match property {
+            Property::UserProperty(name, value) if is_reserved(name) => {
+                encode::user_property(out, &format!("publisher-{name}"), value)
+            }
+            _ => encode::property(out, property),
+        };
+    }
+}
+
 /// The user who published a message, if it is stamped.
 pub fn username(properties: &[u8]) -> Option<&str> {
     Properties::new(properties).find_map(|property| match property {

@@ -49,11 +49,15 @@ pub async fn show(State(node): State<Arc<Node>>, Path((name, id)): Path<(String,
     let letter = member.broker.work_queues.dead_letter(&name, id).await;
     let letter = letter.map_err(|error| explain(&member, &name, Some(id), error))?;
     let message = &letter.message;
+    let properties = match letter.failure.reason {
+        FailureReason::Flow => properties_shown(&flows::envelope::unambiguous_properties(message)),
+        _ => properties_shown(&message.properties),
+    };
     Ok(Json(DeadLetter {
         info: info(&letter),
         qos: message.qos as u8,
         publisher: message.publisher.to_string(),
-        properties: properties_shown(&message.properties),
+        properties,
         payload_base64: STANDARD.encode(&message.payload),
     }))
 }

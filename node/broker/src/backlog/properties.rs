@@ -2,13 +2,20 @@
 
 use std::sync::Arc;
 
-use mqtt::{Message, encode};
+use mqtt::{Message, Properties, encode};
+use session::stamps;
 use state::{Address, BY_TOPIC, Record};
 
-/// They follow the publisher's own properties, which may have the same names. `ts` is in microseconds, as in EMQX.
+/// They follow the publisher's own properties, which are renamed if they have the same names. `ts` is in microseconds,
+/// as in EMQX.
 fn properties(record: &Record, numbers: &[(&str, u64)]) -> Vec<u8> {
-    let mut properties = record.message.properties.to_vec();
-    for (name, value) in numbers.iter().chain(&[("ts", record.timestamp_ms().saturating_mul(1000))]) {
+    let timestamp = [("ts", record.timestamp_ms().saturating_mul(1000))];
+    let (own, added) = (&record.message.properties, || numbers.iter().chain(&timestamp));
+    let mut properties = Vec::with_capacity(own.len());
+    stamps::append_renamed(&mut properties, Properties::new(own), |name| {
+        added().any(|(added, _)| *added == name)
+    });
+    for (name, value) in added() {
         // Only a string of 64 KiB is too long.
         let _ = encode::user_property(&mut properties, name, &value.to_string());
     }
