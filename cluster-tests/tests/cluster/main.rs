@@ -48,6 +48,7 @@ mod growth;
 mod harness;
 mod identities;
 mod import;
+mod isolation_flows;
 mod join_capacity;
 mod limits;
 mod listeners;

@@ -10,6 +10,8 @@ use auth::{Network, Password};
 use util::text;
 use zeroize::Zeroizing;
 
+use crate::Sealer;
+
 /// Longest secret, bytes: room for a chain of certificates.
 const SECRET_MAX_BYTES: u64 = 1 << 20;
 const BEGIN: &str = "${secret.";
@@ -22,6 +24,8 @@ pub struct Context {
     pub node: Arc<str>,
     /// The cluster's id, which messages to other brokers carry, so that they do not go round in circles.
     pub cluster: Arc<str>,
+    /// Authenticates that id. Without one, nothing is sealed, and unsealed marks are believed.
+    pub sealer: Option<Arc<Sealer>>,
     pub secrets: Secrets,
     pub reach: Reach,
     /// The folder below which flows may write files; `None`: they may not.

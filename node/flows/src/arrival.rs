@@ -4,15 +4,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use mqtt::{Message, Properties, Property};
+use mqtt::Message;
 use sql::{Input, Value};
 
 /// A flow publishes under the client id that consists of this and its name.
 pub const CLIENT_PREFIX: &str = "$flow/";
-/// Counts the flows that a message has passed. The first one leaves it out.
-pub(crate) use connectors::FLOW_HOPS as HOPS;
-/// Most flows that may pass a message on, one after the other.
-pub(crate) const HOPS_MAX: u32 = 8;
 /// What a waiting message takes in memory besides its texts, bytes: a round number above what was measured.
 const OVERHEAD_BYTES: usize = 256;
 
@@ -140,40 +136,11 @@ impl Arrival {
             event: fields,
         }
     }
-
-    /// How many flows have passed it on, one after the other. Other publishers' counts are believed, because a loop may
-    /// lead through a bridge, but only up to [`HOPS_MAX`]: a higher one would suppress the dead letter.
-    pub fn hops(&self) -> u32 {
-        let counted = Properties::new(&self.message.properties).find_map(|property| match property {
-            Property::UserProperty(HOPS, count) => count.parse().ok(),
-            _ => None,
-        });
-        if self.message.publisher.starts_with(CLIENT_PREFIX) {
-            counted.unwrap_or(1)
-        } else {
-            counted.unwrap_or(0).min(HOPS_MAX)
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{arrival, message};
-
-    #[test]
-    fn flows_are_counted_by_property_or_publisher() {
-        let mut counted = Vec::new();
-        mqtt::encode::user_property(&mut counted, "other", "9").expect("short");
-        mqtt::encode::user_property(&mut counted, HOPS, "3").expect("short");
-        for (publisher, properties, hops) in
-            [("c1", &[][..], 0), ("$flow/a", &[], 1), ("$flow/a", &counted, 3), ("c1", &counted, 3)]
-        {
-            let message =
-                Message { publisher: publisher.into(), properties: properties.into(), ..message("t", "p") };
-            assert_eq!(arrival(message).hops(), hops, "{publisher}");
-        }
-    }
 
     #[test]
     fn ids_are_hexadecimal() {

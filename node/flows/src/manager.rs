@@ -11,7 +11,8 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use connectors::{Reach, Secrets};
+use accounting::{Category, MemoryAccount};
+use connectors::{Reach, Sealer, Secrets};
 use parking_lot::{Mutex, RwLock};
 use session::tap::Tap;
 use tokio::sync::{Notify, watch};
@@ -23,17 +24,19 @@ use super::counters::Counters;
 use super::flow::{Flow, Taker};
 use super::folders::{self, Folders, folder_of};
 use super::inflow::{Inflow, Inlet};
+use super::intake::Intake;
 use super::interests::Interests;
 use super::plan::{Plan, Surroundings};
 use super::queue::{Keeper, Limits, Origin, Queue, Reader};
-use super::tap::{FlowTap, Intake, Sorter};
+use super::tap::{FlowTap, Sorter};
 use super::worker::{Services, Worker};
-use super::{Cluster, FlowStatus, Guarantee, Publish, WorkerQueue};
+use super::{Cluster, FlowStatus, Guarantee, MemoryBounds, Publish, WorkerQueue};
 
 /// How long [`Flows::stop`] lets batches that are under way finish.
 const FINISH: Duration = Duration::from_millis(1_200);
 /// How long it writes to the disk.
 const WRITE: Duration = Duration::from_millis(800);
+const MEMORY_REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What the flows of a node need.
 pub struct Parts {
@@ -41,12 +44,14 @@ pub struct Parts {
     pub node: Arc<str>,
     /// The cluster's id, which messages to other brokers carry.
     pub cluster_id: Arc<str>,
+    pub sealer: Arc<Sealer>,
     /// Random for each start. It makes ids unique although a copy of the data directory repeats the epoch.
     pub nonce: u64,
     pub epoch: u64,
     /// For waiting messages. Nothing else may be in it.
     pub folder: PathBuf,
     pub limits: Limits,
+    pub memory: Arc<MemoryAccount>,
     /// How much the disk still has room for; 0 until that is known.
     pub free_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
     pub secrets: Secrets,
@@ -65,6 +70,7 @@ pub struct Flows {
     interests: Arc<Interests>,
     intake: Arc<Intake>,
     keeper: Arc<Keeper>,
+    memory: Arc<MemoryAccount>,
     wanted: Mutex<Wanted>,
     running: RwLock<HashMap<Arc<str>, Running>>,
     /// There are changes to carry out.
@@ -109,6 +115,7 @@ struct Tasks {
     manager: JoinHandle<()>,
     letters: JoinHandle<()>,
     losses: JoinHandle<()>,
+    memory: JoinHandle<()>,
     keeper: JoinHandle<()>,
 }
 
@@ -119,9 +126,10 @@ impl Flows {
     /// A thread cannot be started.
     pub fn start(parts: Parts) -> io::Result<Arc<Self>> {
         let Parts { node, nonce, epoch, folder, limits, free_bytes, secrets, reach, files, .. } = parts;
-        let cluster = parts.cluster_id;
+        let (cluster, sealer) = (parts.cluster_id, Some(parts.sealer));
+        let bounds = MemoryBounds::of_node(parts.memory.usage().limit);
         let origin = Origin { node: nonce, epoch };
-        let (interests, intake) = (Arc::<Interests>::default(), Arc::<Intake>::default());
+        let (interests, intake) = (Arc::<Interests>::default(), Intake::new(bounds.intake_bytes));
         let sorter = Sorter {
             interests: interests.clone(),
             intake: intake.clone(),
@@ -133,12 +141,13 @@ impl Flows {
         };
         let sorter = thread::Builder::new().name("flows".to_owned()).spawn(move || sorter.run())?;
         let flows = Arc::new(Self {
-            around: Surroundings { node, cluster, secrets, reach, files },
+            around: Surroundings { node, cluster, sealer, secrets, reach, files },
             folder,
-            services: Services::new(parts.publish, parts.cluster, limits.memory_bytes),
+            services: Services::new(parts.publish, parts.cluster, limits.memory_bytes, bounds.evaluations),
             interests,
             intake,
             keeper: Keeper::new(origin, limits, free_bytes),
+            memory: parts.memory,
             wanted: Mutex::default(),
             running: RwLock::default(),
             changed: Notify::new(),
@@ -151,6 +160,7 @@ impl Flows {
             manager: env::spawn(flows.clone().manage()),
             letters: env::spawn(flows.clone().tell_of_drops()),
             losses: env::spawn(flows.clone().watch_cluster()),
+            memory: env::spawn(flows.clone().report_memory()),
             keeper: env::spawn(flows.keeper.clone().run()),
         };
         *flows.tasks.lock() = Some(tasks);
@@ -232,6 +242,7 @@ impl Flows {
         tasks.manager.abort();
         tasks.letters.abort();
         tasks.losses.abort();
+        tasks.memory.abort();
         self.carried_out.send_replace(None);
         let running = std::mem::take(&mut *self.running.write());
         let mut workers = Vec::new();
@@ -253,6 +264,17 @@ impl Flows {
         self.keeper.end();
         if timeout(WRITE, tasks.keeper).await.is_err() {
             tracing::warn!("the disk is slow: some flow messages may be lost");
+        }
+        self.memory.set(Category::Flows, 0);
+    }
+
+    /// Samples the parts' own counters, so that no message costs a further shared write.
+    async fn report_memory(self: Arc<Self>) {
+        let mut ticks = env::ticks(MEMORY_REPORT_INTERVAL);
+        loop {
+            ticks.tick().await;
+            let bytes = self.intake.memory_bytes() + self.services.memory_bytes();
+            self.memory.set(Category::Flows, bytes as u64 + self.keeper.queued_bytes());
         }
     }
 

@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use connectors::{Context, Reach, Secrets};
+use connectors::{Content, Context, Provenance, Reach, Sealer, Secrets};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use sql::Statement;
+use sql::{Statement, Value};
 
 use super::definition::filters;
 use super::inflow::Inlet;
-use super::{Checked, Definition, Guarantee, Routing};
+use super::{Arrival, CLIENT_PREFIX, Checked, Definition, Guarantee, Routing};
 
 /// What all flows of a node have in common.
 #[derive(Debug, Default)]
@@ -18,6 +18,7 @@ pub(crate) struct Surroundings {
     pub node: Arc<str>,
     /// The cluster's id.
     pub cluster: Arc<str>,
+    pub sealer: Option<Arc<Sealer>>,
     pub secrets: Secrets,
     pub reach: Reach,
     pub files: Option<PathBuf>,
@@ -57,11 +58,19 @@ impl Plan {
     /// Reads a definition as the cluster stores it.
     pub fn read(name: &str, text: &str, around: &Surroundings) -> Self {
         let flow = name.into();
-        let Surroundings { node, cluster, secrets, reach, files } = around;
-        let (secrets, reach) = (secrets.clone(), reach.clone());
+        let Surroundings { node, cluster, sealer, secrets, reach, files } = around;
+        let (sealer, secrets, reach) = (sealer.clone(), secrets.clone(), reach.clone());
         let (node, cluster, files) = (node.clone(), cluster.clone(), files.clone());
-        let context =
-            Arc::new(Context { flow, node, cluster, secrets, reach, files, legacy_client_ids: false });
+        let context = Arc::new(Context {
+            flow,
+            node,
+            cluster,
+            sealer,
+            secrets,
+            reach,
+            files,
+            legacy_client_ids: false,
+        });
         let read = serde_json::from_str(text).map_err(|error| error.to_string());
         let checked = read.and_then(|definition: Definition| {
             let checked = definition.check(name).map_err(|error| error.to_string())?;
@@ -100,6 +109,29 @@ impl Plan {
             Work::Send(checked) | Work::Pause(checked) => Some(&checked.statement),
             Work::Wait { statement, .. } => statement.as_ref(),
         }
+    }
+
+    /// What is known about the path of a message. `fields`: see [`Arrival::fields`].
+    ///
+    /// Clients cannot connect under the ID of a flow, and sources verify what they read. All other properties are a
+    /// client's, whether they came with a publish, a will or a request to the API.
+    pub fn provenance(&self, arrival: &Arrival, fields: Option<&Value>) -> Provenance {
+        let message = &*arrival.message;
+        if self.inlet.is_some() {
+            return Provenance::trusted(&message.properties, 0);
+        }
+        if message.publisher.starts_with(CLIENT_PREFIX) {
+            return Provenance::trusted(&message.properties, 1);
+        }
+        // A delivery event has the payload and properties of its message, and the topic in a field.
+        let topic = match fields {
+            Some(Value::Map(fields)) => fields.iter().find(|(name, _)| **name == *"topic"),
+            _ => None,
+        };
+        let topic = topic.map(|(_, topic)| topic.to_text());
+        let content =
+            Content { topic: topic.as_deref().unwrap_or(&message.topic), payload: &message.payload };
+        Provenance::of_client(self.context.sealer.as_deref(), content, &message.properties)
     }
 
     /// Why this node cannot use the definition.

@@ -4,18 +4,16 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use connectors::{Item, Report};
+use connectors::{HOPS_MAX, Item, Provenance, Report};
 use futures::future::{BoxFuture, join_all};
 use mqtt::{Message, QoS};
 use serde_json::json;
 
-use super::arrival::HOPS_MAX;
 use super::flow::Flow;
-use super::republish::properties;
 use super::worker::Failure;
 use super::{Republish, Waiting};
 
-const TOO_MANY_HOPS: &str =
+pub(crate) const TOO_MANY_HOPS: &str =
     "hop limit reached: this message has passed through 8 flows, which may form a loop";
 
 /// Why a message was not published.
@@ -34,17 +32,12 @@ pub trait Publish: Send + Sync {
     fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>>;
 }
 
-/// How many flows have passed a message on, after this one.
-pub(crate) fn next_hop(hops: u32) -> Result<u32, &'static str> {
-    if hops < HOPS_MAX { Ok(hops + 1) } else { Err(TOO_MANY_HOPS) }
-}
-
 /// A message of a flow about one of its messages.
-fn message(client_id: &str, topic: &str, payload: Vec<u8>, hops: u32) -> Message {
+fn message(client_id: &str, topic: &str, payload: Vec<u8>, properties: Vec<u8>) -> Message {
     Message {
         topic: topic.into(),
         payload: payload.into(),
-        properties: properties(&[], false, hops).into(),
+        properties: properties.into(),
         qos: QoS::AtLeastOnce,
         retain: false,
         expires_at_ms: 0,
@@ -53,18 +46,10 @@ fn message(client_id: &str, topic: &str, payload: Vec<u8>, hops: u32) -> Message
 }
 
 impl Republish {
-    /// Publishes a message for each row. `hops`: of the messages that the rows were made from.
-    pub(crate) async fn deliver(
-        &self,
-        publish: &dyn Publish,
-        client_id: &str,
-        items: &[Item],
-        hops: &[u32],
-    ) -> Report {
-        let all = items.iter().zip(hops).map(|(item, hops)| {
-            let message = next_hop(*hops).map_err(str::to_owned);
-            let message = message.and_then(|hops| self.message(client_id, item, hops));
-            let published = message.map(|message| publish.publish(message));
+    /// Publishes a message for each row.
+    pub(crate) async fn deliver(&self, publish: &dyn Publish, client_id: &str, items: &[Item]) -> Report {
+        let all = items.iter().map(|item| {
+            let published = self.message(client_id, item).map(|message| publish.publish(message));
             async move {
                 match published {
                     Ok(published) => published.await,
@@ -90,6 +75,7 @@ pub(crate) fn dead_letter(
     flow: &Flow,
     topic: &str,
     waiting: &Waiting,
+    provenance: &Provenance,
     Failure { row, why, .. }: &Failure,
     with_payload: bool,
 ) -> Result<Arc<Message>, &'static str> {
@@ -119,16 +105,11 @@ pub(crate) fn dead_letter(
         text.push_str(&row.to_json());
         text.push('}');
     }
-    let hops = arrival.hops();
-    if hops > HOPS_MAX {
+    if provenance.hops > HOPS_MAX {
         return Err(TOO_MANY_HOPS);
     }
-    let mut letter = message(&flow.client_id, topic, text.into_bytes(), hops + 1);
-    if hops == HOPS_MAX {
-        // Other clusters cap the count. The user properties record the bridges passed, which ends a loop there.
-        letter.properties = properties(&original.properties, false, hops + 1).into();
-    }
-    Ok(Arc::new(letter))
+    let properties = provenance.for_notification().into_next_hop();
+    Ok(Arc::new(message(&flow.client_id, topic, text.into_bytes(), properties)))
 }
 
 /// Tells of messages that were dropped.
@@ -140,5 +121,5 @@ pub(crate) fn letter_of_loss(
     dropped: u64,
 ) -> Arc<Message> {
     let letter = json!({ "flow": flow, "reason": why, "dropped": dropped });
-    Arc::new(message(client_id, topic, letter.to_string().into_bytes(), 1))
+    Arc::new(message(client_id, topic, letter.to_string().into_bytes(), Vec::new()))
 }

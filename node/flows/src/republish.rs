@@ -8,7 +8,6 @@ use mqtt::{Message, Properties, Property, QoS, encode, topic};
 use sql::Template;
 
 use super::BadFlow;
-use super::arrival::HOPS;
 
 /// A message for each row.
 pub struct Republish {
@@ -107,14 +106,13 @@ impl Republish {
         }
     }
 
-    /// `hops`: how many flows have passed the message on, after this one.
-    pub(crate) fn message(&self, client_id: &str, item: &Item, hops: u32) -> Result<Arc<Message>, String> {
+    pub(crate) fn message(&self, client_id: &str, item: &Item) -> Result<Arc<Message>, String> {
         let topic = self.topic(item)?;
         let (payload, is_unchanged) = self.payload(item);
         Ok(Arc::new(Message {
             topic: topic.into(),
             payload: payload.into(),
-            properties: properties(&item.properties, is_unchanged, hops).into(),
+            properties: properties(&item.properties, is_unchanged).into(),
             qos: self.qos.unwrap_or(item.qos),
             retain: self.retain.unwrap_or(item.retain),
             expires_at_ms: 0,
@@ -125,16 +123,11 @@ impl Republish {
 
 /// The properties of a message that a flow publishes. `of_message`: those of the message that it was made from. What is
 /// said about its payload holds only if that is unchanged.
-pub(crate) fn properties(of_message: &[u8], is_unchanged: bool, hops: u32) -> Vec<u8> {
-    let kept = Properties::new(of_message).filter(|property| match property {
-        Property::UserProperty(name, _) => *name != HOPS,
-        _ => is_unchanged,
-    });
-    let hops = (hops > 1).then(|| hops.to_string());
-    let hops = hops.as_deref().map(|hops| Property::UserProperty(HOPS, hops));
+fn properties(of_message: &[u8], is_unchanged: bool) -> Vec<u8> {
+    let is_kept = |property: &Property<'_>| is_unchanged || matches!(property, Property::UserProperty(..));
     let mut out = Vec::new();
-    for property in kept.chain(hops) {
-        // They come from a packet or are short, so this cannot fail.
+    for property in Properties::new(of_message).filter(is_kept) {
+        // It was decoded from this form, so it fits.
         let _ = encode::property(&mut out, property);
     }
     out
@@ -174,9 +167,7 @@ mod tests {
     fn a_message_stays_as_it_is_without_another_topic() {
         let mut wire = Vec::new();
         encode::property(&mut wire, Property::ContentType("text/plain")).expect("short");
-        for (name, value) in [("a", "1"), (HOPS, "2")] {
-            encode::user_property(&mut wire, name, value).expect("short");
-        }
+        encode::user_property(&mut wire, "a", "1").expect("short");
         let column = |name: &str| (Arc::from(name), Value::Text("x".into()));
         for (topic, options, columns, expected) in [
             ("", &[][..], &["payload"][..], ("s/1", "x", QoS::ExactlyOnce, true, true)),
@@ -202,12 +193,12 @@ mod tests {
                 row: Row(columns.iter().map(|name| column(name)).collect()),
                 ..Item::default()
             };
-            let message = take(topic, options, true).expect(topic).message("$flow/f", &item, 3).expect(topic);
+            let message = take(topic, options, true).expect(topic).message("$flow/f", &item).expect(topic);
             let properties = ForwardProperties::from_wire(&message.properties).expect("properties");
             let payload = String::from_utf8_lossy(&message.payload);
             let has_type = properties.content_type().is_some();
             assert_eq!((&*message.topic, &*payload, message.qos, message.retain, has_type), expected);
-            assert!(properties.user_properties().iter().eq([("a", "1"), (HOPS, "3")]));
+            assert!(properties.user_properties().iter().eq([("a", "1")]));
         }
     }
 }

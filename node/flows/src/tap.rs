@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use accounting::Owner;
 use mqtt::{Message, Publication, QoS};
-use parking_lot::{Condvar, Mutex};
 use serde_json::Value as Json;
 use session::tap::{DeliveryEvents, Tap};
 use session::{Conn, DeliveryInterest};
@@ -13,12 +13,11 @@ use util::env;
 
 use super::deliveries::{Deliveries, RECIPIENT_BYTES};
 use super::flow::Taker;
+use super::intake::{Intake, Offer};
 use super::interests::Interests;
 use super::queue::Origin;
 use super::{Arrival, Cluster, Id, Waiting};
 
-/// What waits to be looked at, bytes.
-const INTAKE_MAX_BYTES: usize = 16 << 20;
 /// Conditions that are evaluated for one publish on its event loop. Further flows store the message, and filter it later.
 const CONDITIONS_PER_PUBLISH: usize = 16;
 /// After an expensive condition, so many messages of its flow are left to the worker. This bounds the flow's share of the
@@ -26,76 +25,11 @@ const CONDITIONS_PER_PUBLISH: usize = 16;
 const DEFERRED_AFTER_EXPENSIVE: u32 = 32;
 const TOO_BUSY: &str = "the node is too busy to evaluate flows for every message";
 
-/// Messages and events that the thread `flows` has not looked at yet.
-#[derive(Default)]
-pub(crate) struct Intake {
-    inner: Mutex<Inner>,
-    some: Condvar,
-}
-
-enum Offer {
-    /// An arrival, and the queues in the cluster of flows that must not take it here.
-    Arrival(Arrival, Vec<Arc<str>>),
-    Deliveries(Deliveries),
-}
-
-impl Offer {
-    fn size_bytes(&self) -> usize {
-        match self {
-            Self::Arrival(arrival, _) => arrival.size_bytes(),
-            Self::Deliveries(deliveries) => deliveries.size_bytes(),
-        }
-    }
-}
-
-#[derive(Default)]
-struct Inner {
-    arrivals: Vec<Offer>,
-    bytes: usize,
-    is_waited_for: bool,
-    is_over: bool,
-}
-
-impl Intake {
-    /// Returns false if there is no room.
-    fn push(&self, offer: Offer) -> bool {
-        let bytes = offer.size_bytes();
-        let mut inner = self.inner.lock();
-        if inner.bytes >= INTAKE_MAX_BYTES || inner.is_over {
-            return inner.is_over;
-        }
-        inner.bytes += bytes;
-        inner.arrivals.push(offer);
-        let is_waited_for = std::mem::take(&mut inner.is_waited_for);
-        drop(inner);
-        if is_waited_for {
-            self.some.notify_one();
-        }
-        true
-    }
-
-    fn free_bytes(&self) -> usize {
-        INTAKE_MAX_BYTES.saturating_sub(self.inner.lock().bytes)
-    }
-
-    /// Everything that has come; `None`: nothing more will.
-    fn take(&self) -> Option<Vec<Offer>> {
-        let mut inner = self.inner.lock();
-        while inner.arrivals.is_empty() {
-            if inner.is_over {
-                return None;
-            }
-            inner.is_waited_for = true;
-            self.some.wait(&mut inner);
-        }
-        inner.bytes = 0;
-        Some(std::mem::take(&mut inner.arrivals))
-    }
-
-    /// Takes nothing more.
-    pub fn end(&self) {
-        self.inner.lock().is_over = true;
-        self.some.notify_one();
+/// The owner of a connection, or of the client `publisher` if that has none any more.
+fn owner(conn: Option<&Conn>, publisher: &str) -> Owner {
+    match conn.and_then(Conn::principal) {
+        Some(user) => Owner::User(user.name.clone()),
+        None => Owner::Client(conn.map_or(publisher, |conn| conn.client()).into()),
     }
 }
 
@@ -137,12 +71,14 @@ impl FlowTap {
 
     fn take(&self, message: Arc<Message>, from: Option<&Conn>, fields: Option<Json>, handled: Vec<Arc<str>>) {
         let address = self.address_of(from);
-        let from = from.filter(|_| self.interests.ask_origin());
-        let username = from.and_then(Conn::principal).map(|who| Box::from(&*who.name));
+        let username = from
+            .filter(|_| self.interests.ask_origin())
+            .and_then(Conn::principal)
+            .map(|who| Box::from(&*who.name));
         let event = fields.map(|fields| fields.to_string().into());
         let is_event = event.is_some();
         let arrival = Arrival { at_ms: env::wall_ms(), message: message.clone(), username, address, event };
-        if !self.intake.push(Offer::Arrival(arrival, handled.clone())) {
+        if !self.intake.push(Offer::Arrival(arrival, handled.clone()), || owner(from, &message.publisher)) {
             self.interests.each(&message.topic, is_event, |taker| {
                 if !handled.contains(&taker.flow.cluster_queue) {
                     taker.flow.counters.dropped(1, TOO_BUSY);
@@ -223,8 +159,9 @@ impl Tap for FlowTap {
 
     fn deliveries(&self, events: DeliveryEvents, to: Option<&Conn>) {
         let (name, count) = (events.name, events.recipients.len() as u64);
+        let message = events.message.clone();
         let deliveries = Deliveries { events, at_ms: env::wall_ms(), address: self.address_of(to) };
-        if !self.intake.push(Offer::Deliveries(deliveries)) {
+        if !self.intake.push(Offer::Deliveries(deliveries), || owner(to, &message.publisher)) {
             self.events_lost(name, count, TOO_BUSY);
         }
     }

@@ -6,15 +6,12 @@ import { STREAM } from './rookery.js'
 export const QUEUE = 'chat-agent'
 export const JOBS = 'chat/jobs/+'
 
-/** A client could set `flow-hops` to fill a flow with dead letters. */
-const FIRST_HOP = 'user_properties."flow-hops" IS NULL'
-
 const FLOWS = {
   // A receiver's PUBACK becomes the sender's delivery tick. Receipts have no id, and copies come from the receiver.
   'chat-delivered': {
     sql: `SELECT topic(3) AS org, from_username AS sender, username AS receiver, user_properties.id AS message
           FROM "$events/message_acked"
-          WHERE topic =~ '/e/+/im/u/+' AND username != from_username AND message IS NOT NULL AND ${FIRST_HOP}`,
+          WHERE topic =~ '/e/+/im/u/+' AND username != from_username AND message IS NOT NULL`,
     to: `topic:/e/\${org}/delivered/\${sender}`
   },
   // The sixth byte is the kind of the first item.
@@ -22,7 +19,7 @@ const FLOWS = {
     sql: `SELECT topic, user_properties."${SENDER}" AS sender, user_properties.to AS "to",
             base64_encode(payload) AS message
           FROM "/e/+/im/+/+"
-          WHERE subbits(payload, 41, 8) = ${RECALL} AND ${FIRST_HOP}`,
+          WHERE subbits(payload, 41, 8) = ${RECALL}`,
     to: 'topic:chat/jobs/recall',
     guarantee: 'cluster'
   },

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use mqtt::topic::{self, matches};
 use mqtt::{Publication, QoS, SubOptions};
@@ -16,6 +16,7 @@ use crate::deliver::fanout::ids;
 
 /// Subscriptions that get values before others may join or leave.
 const BATCH: usize = 64;
+const CLUSTER_TOPIC: &str = "$SYS/broker/cluster";
 
 /// Values by topic.
 pub type SysValues = BTreeMap<String, String>;
@@ -36,6 +37,7 @@ pub struct SysSubscribers {
     is_open: AtomicBool,
     subscriptions: Mutex<SysSubscriptions>,
     joined: Notify,
+    cluster_properties: OnceLock<Vec<u8>>,
 }
 
 #[derive(Default)]
@@ -80,11 +82,11 @@ impl SysInterest {
 }
 
 impl SysSubscription {
-    fn publish(&self, conn: &Arc<Conn>, topic: &str, value: &str, now_ms: u64) {
+    fn publish(&self, conn: &Arc<Conn>, topic: &str, value: &str, properties: &[u8], now_ms: u64) {
         let publication = Publication {
             topic,
             payload: value.as_bytes(),
-            properties: &[],
+            properties,
             qos: QoS::AtMostOnce,
             // The value is all that is known about the topic, so no retained message has to come before it.
             retain: true,
@@ -107,6 +109,11 @@ impl SysSubscribers {
     /// completes.
     pub fn open(&self) {
         self.is_open.store(true, Ordering::Relaxed);
+    }
+
+    /// Sets the properties of `$SYS/broker/cluster`, the only topic here that bridges are known to have access to.
+    pub fn set_cluster_properties(&self, properties: Vec<u8>) {
+        self.cluster_properties.get_or_init(|| properties);
     }
 
     /// Completes when somebody has subscribed since the last call.
@@ -174,7 +181,8 @@ impl SysSubscribers {
             let Some(conn) = subscription.conn.upgrade() else { continue };
             for (topic, value) in values {
                 if (subscription.is_new || last_values.get(topic) != Some(value)) && matches(&key.1, topic) {
-                    subscription.publish(&conn, topic, value, now_ms);
+                    let properties = self.cluster_properties.get().filter(|_| topic == CLUSTER_TOPIC);
+                    subscription.publish(&conn, topic, value, properties.map_or(&[], Vec::as_slice), now_ms);
                 }
             }
             subscription.is_new = false;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use auth::Network;
-use util::settings::{range, section};
+use util::settings::{AutoOr, auto_or, range, section};
 
 section! {
     /// `flows.*`
@@ -21,7 +21,7 @@ section! {
         /// rejects publishes when full.
         buffer_bytes: u64 = 1_073_741_824, range(1_048_576..=1_125_899_906_842_624);
         /// Maximum bytes of the buffer to also keep in memory. Messages and rows in flight may use the same
-        /// amount again.
-        buffer_memory_bytes: u64 = 67_108_864, range(1_048_576..=1_125_899_906_842_624);
+        /// amount again. "auto": 1/32 of the memory limit, between 4 and 64 MiB.
+        buffer_memory_bytes: AutoOr<u64> = AutoOr::Auto, auto_or(range(1_048_576..=1_125_899_906_842_624));
     }
 }

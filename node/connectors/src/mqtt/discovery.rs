@@ -1,10 +1,13 @@
-//! Asks a remote broker for its cluster id, so that messages that have been there are not sent back.
+//! Asks a remote broker for its cluster id and key, so that messages that have been there are not sent back.
 
 use std::time::Duration;
 
 use ::mqtt::{Publish, SubAck, SubOptions, SubscribeFilter, Version, encode};
 use client::Error;
 use util::env::{self, Instant};
+
+use super::form::RemoteCluster;
+use crate::seal::PublicKey;
 
 /// Where a Rookery cluster publishes its id.
 const TOPIC: &str = "$SYS/broker/cluster";
@@ -28,7 +31,9 @@ enum Stage {
 
 #[derive(Default)]
 pub struct Discovery {
-    pub cluster: Option<String>,
+    pub cluster: Option<RemoteCluster>,
+    /// `cluster` was announced on this connection. After a reconnect, it may have been upgraded or restored.
+    is_current: bool,
     stage: Stage,
     attempts: u32,
 }
@@ -37,7 +42,7 @@ impl Discovery {
     /// Starts an attempt, unless the id is known or the attempts are used up.
     pub fn request(&mut self, patience: Duration) {
         if !self.is_pending() {
-            let is_needed = self.cluster.is_none() && self.attempts < ATTEMPTS_MAX;
+            let is_needed = !self.is_current && self.attempts < ATTEMPTS_MAX;
             self.stage = if is_needed { Stage::Requested(patience) } else { Stage::Idle };
         }
     }
@@ -78,12 +83,16 @@ impl Discovery {
 
     pub fn message(&mut self, publish: &Publish<'_>) {
         if publish.topic == TOPIC {
-            self.cluster = String::from_utf8(publish.payload.to_vec()).ok();
+            let key = PublicKey::announced(&publish.forward_properties());
+            self.cluster =
+                String::from_utf8(publish.payload.to_vec()).ok().map(|id| RemoteCluster { id, key });
+            (self.is_current, self.attempts) = (true, 0);
             self.stage = Stage::Idle;
         }
     }
 
     pub fn lost(&mut self) {
+        self.is_current = false;
         self.stage = Stage::Idle;
     }
 

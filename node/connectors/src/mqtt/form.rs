@@ -1,16 +1,18 @@
 //! Makes a message of a row.
 
 use std::fmt;
+use std::sync::Arc;
 
-use ::mqtt::{ForwardProperties, Property, Publication, QoS, encode, topic};
+use ::mqtt::{ForwardProperties, Properties, Property, Publication, QoS, encode, topic};
 use sql::Template;
 use util::settings::HostPort;
 
-use crate::{BadTarget, Item, Options, TopicLevels, TopicTemplate};
+use crate::seal::{Content, PublicKey, Seal, Sealer};
+use crate::{BadTarget, Context, Item, Options, Provenance, TopicLevels, TopicTemplate};
 
 /// A user property that comes once for each cluster that a message has passed: with the cluster's id when it has left, and
 /// with that and the broker that it came from when it has arrived.
-const HOPS: &str = "rookery-hops";
+pub const HOPS: &str = "rookery-hops";
 
 /// The way between a cluster and another broker. A cluster without an id has none.
 #[derive(Clone, Debug, Default)]
@@ -18,8 +20,16 @@ pub struct Hops {
     cluster: String,
     /// Notes the arrival of a message from the broker. Whoever may read it does not learn the broker's address.
     arrival: String,
+    pub sealer: Option<Arc<Sealer>>,
     /// The cluster that the broker belongs to, if it has told.
-    pub there: Option<String>,
+    pub there: Option<RemoteCluster>,
+}
+
+#[derive(Clone, Debug)]
+pub struct RemoteCluster {
+    pub id: String,
+    /// `None`: it does not seal its messages, or the bridge speaks MQTT 3.1.1. Its marks have to be believed.
+    pub key: Option<PublicKey>,
 }
 
 /// FNV-1a, which is the same on every node and in every release.
@@ -30,47 +40,61 @@ pub fn stable_hash(text: &str) -> u64 {
 }
 
 /// The cluster of a hop.
-fn cluster_of(hop: &str) -> &str {
+pub fn cluster_of(hop: &str) -> &str {
     hop.split('<').next().unwrap_or_default()
 }
 
 impl Hops {
-    pub fn new(cluster: &str, broker: &HostPort) -> Self {
+    pub fn new(context: &Context, broker: &HostPort) -> Self {
+        let cluster = &*context.cluster;
         if cluster.is_empty() {
             return Self::default();
         }
         let hash = stable_hash(&broker.to_string());
-        Self { cluster: cluster.to_owned(), arrival: format!("{cluster}<{hash:016x}"), there: None }
+        let arrival = format!("{cluster}<{hash:016x}");
+        Self { cluster: cluster.to_owned(), arrival, sealer: context.sealer.clone(), there: None }
     }
 
     /// Whether a message must not go to the broker: it came from there, has been there, or has left the cluster before.
-    fn end_here(&self, properties: &ForwardProperties<'_>) -> bool {
-        self.any(properties, |hop| {
-            hop == self.cluster || hop == self.arrival || Some(cluster_of(hop)) == self.there.as_deref()
-        })
+    /// `properties`: those of its [`Provenance`], so only the remote cluster's signature is left to check.
+    fn end_here(&self, properties: &[u8]) -> bool {
+        let has_been_there = |RemoteCluster { id, key }: &RemoteCluster| {
+            let is_sealed = |key| Seal::last(properties, id).is_some_and(|seal| seal.is_signed_by(key));
+            self.any(properties, |hop| cluster_of(hop) == id) && key.as_ref().is_none_or(is_sealed)
+        };
+        self.any(properties, |hop| hop == self.cluster || hop == self.arrival)
+            || self.there.as_ref().is_some_and(has_been_there)
     }
 
     /// Whether a message has passed another cluster, which may be that of the broker.
     pub fn begin_elsewhere(&self, properties: &[u8]) -> bool {
-        let properties = ForwardProperties::from_wire(properties).unwrap_or_default();
-        self.any(&properties, |hop| cluster_of(hop) != self.cluster)
+        self.any(properties, |hop| cluster_of(hop) != self.cluster)
     }
 
-    /// Whether a message from the broker has been in the cluster before.
-    pub fn have_begun_here(&self, properties: &ForwardProperties<'_>) -> bool {
-        self.any(properties, |hop| cluster_of(hop) == self.cluster)
+    fn any(&self, properties: &[u8], is_it: impl Fn(&str) -> bool) -> bool {
+        let is_match = |property| matches!(property, Property::UserProperty(HOPS, hop) if is_it(hop));
+        !self.cluster.is_empty() && Properties::new(properties).any(is_match)
     }
 
-    fn any(&self, properties: &ForwardProperties<'_>, is_it: impl Fn(&str) -> bool) -> bool {
-        let mut passed = properties.user_properties().iter().filter(|(name, _)| *name == HOPS);
-        !self.cluster.is_empty() && passed.any(|(_, id)| is_it(id))
-    }
-
-    /// Notes in the properties of a message that it has arrived.
-    pub fn note_arrival(&self, properties: &mut Vec<u8>) {
+    /// The verified properties of a message from the broker, with a note of its arrival. `None`: it has been in the
+    /// cluster before.
+    pub fn admit(&self, content: Content<'_>, properties: &[u8]) -> Option<Vec<u8>> {
+        let provenance = Provenance::of_remote_broker(self.sealer.as_deref(), content, properties);
+        let mut properties = provenance.into_properties();
+        if self.any(&properties, |hop| cluster_of(hop) == self.cluster) {
+            return None;
+        }
         if !self.arrival.is_empty() {
             // Both texts are short, so this cannot fail.
-            let _ = encode::user_property(properties, HOPS, &self.arrival);
+            let _ = encode::user_property(&mut properties, HOPS, &self.arrival);
+        }
+        Some(self.sealed(content, properties))
+    }
+
+    fn sealed(&self, content: Content<'_>, properties: Vec<u8>) -> Vec<u8> {
+        match &self.sealer {
+            Some(sealer) => sealer.seal(content, &properties),
+            None => properties,
         }
     }
 }
@@ -160,15 +184,21 @@ impl Form {
             (None, [(name, value)]) if **name == *"payload" => (value.to_bytes().into_owned(), true),
             (None, _) => (item.row.to_json().into_bytes(), false),
         };
+        let (fault, topic) = (topic.as_ref().err().cloned(), topic.unwrap_or_default());
+        let has_returned = hops.end_here(&item.properties);
         let properties = ForwardProperties::from_wire(&item.properties).unwrap_or_default();
+        let mut properties = forwarded(&properties, is_unchanged, &hops.cluster);
+        if !has_returned {
+            properties = hops.sealed(Content { topic: &topic, payload: &payload }, properties);
+        }
         Draft {
-            fault: topic.as_ref().err().cloned(),
-            topic: topic.unwrap_or_default(),
+            fault,
+            topic,
             payload,
-            properties: forwarded(&properties, is_unchanged, &hops.cluster),
+            properties,
             qos: self.qos.unwrap_or(item.qos),
             retain: self.retain.unwrap_or(item.retain),
-            has_returned: hops.end_here(&properties),
+            has_returned,
         }
     }
 }

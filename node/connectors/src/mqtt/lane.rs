@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ::mqtt::Version;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
@@ -84,7 +85,9 @@ impl Lane {
             let number = numbers.take();
             (Link::open(broker, context, broker.publisher(flow, context, number.number)), number)
         });
-        let mut hops = Hops::new(&context.cluster, &broker.place);
+        let mut hops = Hops::new(context, &broker.place);
+        // Older versions have no properties to carry a seal.
+        hops.sealer.take_if(|_| broker.version != Version::V5);
         let has_travelled = items.iter().any(|item| hops.begin_elsewhere(&item.properties));
         link.update(|session| {
             session.keeps_handshakes |= form.may_send_once();

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::mqtt::{ForwardProperties, Packet, QoS, decode_from_server, topic};
+use ::mqtt::{Packet, QoS, decode_from_server, topic};
 use futures::future::ready;
 use tokio::time::timeout;
 use util::env;
@@ -17,7 +17,7 @@ use crate::mqtt::link::Link;
 use crate::mqtt::reader::Reader;
 use crate::mqtt::session::Session;
 use crate::tls;
-use crate::{BadTarget, Context, Options};
+use crate::{BadTarget, Content, Context, Options};
 
 /// How long to wait for messages.
 const MOMENT: Duration = Duration::from_millis(500);
@@ -67,7 +67,7 @@ pub fn source(
     }
     options.finish(&known)?;
     Ok(Box::new(Topics {
-        hops: Hops::new(&context.cluster, &broker.place),
+        hops: Hops::new(context, &broker.place),
         identity: broker.subscriber(flow, context),
         broker: Arc::new(broker),
         context: context.clone(),
@@ -121,10 +121,9 @@ impl Topics {
         let Ok(Packet::Publish(publish)) = decode_from_server(&arrival.packet, self.broker.version) else {
             return None;
         };
-        let mut properties = publish.forward_properties().into_owned();
-        let hops = ForwardProperties::from_wire(&properties).unwrap_or_default();
-        let is_left_out = arrival.is_echo || self.hops.have_begun_here(&hops) || !self.names(publish.topic);
-        self.hops.note_arrival(&mut properties);
+        let content = Content { topic: publish.topic, payload: publish.payload };
+        let is_wanted = !arrival.is_echo && self.names(publish.topic);
+        let properties = is_wanted.then(|| self.hops.admit(content, &publish.forward_properties())).flatten();
         Some(Record {
             number: arrival.number,
             id: format!("{:x}-{}", self.name, arrival.number),
@@ -133,8 +132,8 @@ impl Topics {
             payload: publish.payload.to_vec(),
             qos: publish.qos,
             retain: publish.retain,
-            properties,
-            is_left_out,
+            is_left_out: properties.is_none(),
+            properties: properties.unwrap_or_default(),
             at_ms: arrival.at_ms,
         })
     }

@@ -120,6 +120,11 @@ impl Keeper {
         (taken + recent, disk)
     }
 
+    /// Bytes of the messages in memory that no worker has taken yet.
+    pub fn queued_bytes(&self) -> u64 {
+        self.used().recent
+    }
+
     fn used(&self) -> Size {
         let [taken, recent, disk] = self.used.each_ref().map(|bytes| bytes.load(Ordering::Relaxed));
         Size { taken, recent, disk }

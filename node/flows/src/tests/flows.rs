@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use connectors::{Reach, Secrets};
+use accounting::{Category, MemoryAccount};
+use connectors::{Reach, Sealer, Secrets};
 use mqtt::{Message, Version};
 use serde_json::json;
 use session::testing::Harness;
@@ -18,18 +19,22 @@ struct Node {
     flows: Arc<Flows>,
     published: Arc<Published>,
     cluster: Arc<ScriptedCluster>,
+    memory: Arc<MemoryAccount>,
 }
 
 impl Node {
     fn start(folder: &Path, epoch: u64) -> Self {
         let (published, cluster) = (Arc::<Published>::default(), Arc::<ScriptedCluster>::default());
+        let memory = MemoryAccount::new(0);
         let flows = Flows::start(Parts {
             node: "n1".into(),
             cluster_id: "c".into(),
+            sealer: Sealer::new("c".into(), b"secret"),
             nonce: 1,
             epoch,
             folder: folder.to_owned(),
             limits: LIMITS,
+            memory: memory.clone(),
             free_bytes: Box::new(|| u64::MAX),
             secrets: Secrets::default(),
             reach: Reach::default(),
@@ -37,7 +42,7 @@ impl Node {
             publish: published.clone(),
             cluster: cluster.clone(),
         });
-        Self { flows: flows.expect("a thread"), published, cluster }
+        Self { flows: flows.expect("a thread"), published, cluster, memory }
     }
 
     /// Sets all flows, and waits until each of them is there.
@@ -48,13 +53,7 @@ impl Node {
 
     async fn set_texts(&self, texts: &[(&str, String)]) {
         self.flows.set(texts.iter().map(|(name, text)| (*name, text.as_str())));
-        until(|| {
-            let is_there = texts.iter().all(|(name, _)| self.flows.status(name).is_some());
-            is_there && self.flows.statuses().len() == texts.len()
-        })
-        .await;
-        // It takes messages a moment later than it has a status.
-        sleep(Duration::from_millis(20)).await;
+        assert!(self.flows.settled().await);
     }
 
     fn publish(&self, message: &Message) {
@@ -285,5 +284,19 @@ async fn names_stay_below_the_folder() {
     node.set(&[]).await;
     until(|| std::fs::read_dir(&folder).is_ok_and(|entries| entries.count() == 0)).await;
     assert!(dir.path().exists());
+    node.flows.stop().await;
+}
+
+#[tokio::test]
+async fn messages_and_rows_in_flight_are_in_the_memory_account() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let node = Node::start(dir.path(), 1);
+    node.set(&[("copy", r#"SELECT payload FROM "in""#, "topic:out")]).await;
+    node.published.script.lock().extend(vec![Err(NotPublished::Later("full".to_owned())); 1_000]);
+    node.publish(&message("in", &"x".repeat(100_000)));
+    let accounted = || node.memory.usage().of(Category::Flows);
+    until(|| (200_000..210_000).contains(&accounted())).await;
+    node.published.script.lock().clear();
+    until(|| accounted() == 0).await;
     node.flows.stop().await;
 }

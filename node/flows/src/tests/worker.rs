@@ -42,7 +42,7 @@ pub(super) fn plan(target: &Arc<Target>, change: impl FnOnce(&mut Definition, &m
 }
 
 pub(super) fn services() -> Arc<Services> {
-    Services::new(Arc::<Published>::default(), Arc::<ScriptedCluster>::default(), LIMITS.memory_bytes)
+    Services::new(Arc::<Published>::default(), Arc::<ScriptedCluster>::default(), LIMITS.memory_bytes, 2)
 }
 
 /// A flow as one process runs it.
@@ -63,7 +63,7 @@ impl Process {
         let flow = Flow::new("f".into(), counters, queue.clone());
         let (plan, plans) = watch::channel(plan);
         let (published, cluster) = (Arc::<Published>::default(), Arc::<ScriptedCluster>::default());
-        let services = Services::new(published.clone(), cluster.clone(), LIMITS.memory_bytes);
+        let services = Services::new(published.clone(), cluster.clone(), LIMITS.memory_bytes, 2);
         let worker = Worker {
             flow: flow.clone(),
             backlog: Box::new(Reader::new(queue)),
@@ -354,21 +354,19 @@ async fn a_message_at_the_hop_limit_gets_one_dead_letter() {
         let definition = Definition { sql, to: to.to_owned(), ..Definition::default() };
         let plan = Plan::new(&definition, definition.check("f").expect(to), Arc::default());
         let process = Process::start(&dir.path().join("f"), 1, Arc::new(plan));
-        process.push_with_hops(0, "client", "8");
-        process.push_with_hops(1, "client", "9");
         process.push_with_hops(2, "$flow/other", "8");
         process.wait_until_all_is_done().await;
         let letters = process.published.messages.lock().clone();
         let payload = |letter: &Arc<Message>| {
             serde_json::from_slice::<Json>(&letter.payload).expect("JSON")["payload"].clone()
         };
-        assert_eq!(letters.iter().map(payload).collect::<Vec<_>>(), ["8", "9", "8"], "{to}");
+        assert_eq!(letters.iter().map(payload).collect::<Vec<_>>(), ["8"], "{to}");
 
         let id = waiting(process.keeper.origin(), 3, "").id;
         let letter = Message { topic: "t".into(), ..Message::clone(&letters[0]) };
         process.flow.queue.push(Waiting::matched(id, Arc::new(arrival(letter))));
         process.wait_until_all_is_done().await;
-        assert_eq!((process.flow.status().failed, process.published.messages.lock().len()), (4, 3), "{to}");
+        assert_eq!((process.flow.status().failed, process.published.messages.lock().len()), (2, 1), "{to}");
         process.die();
     }
 }

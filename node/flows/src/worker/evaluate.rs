@@ -1,21 +1,20 @@
 //! Makes the rows of a message. Cheap statements run inline; others run on a blocking thread, a few at a time.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use connectors::Item;
+use connectors::{HOPS_MAX, Item};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use util::env;
 
 use crate::plan::Plan;
-use crate::publish::next_hop;
-use crate::republish::properties;
+use crate::publish::TOO_MANY_HOPS;
 use crate::{Checked, Waiting};
 
-/// Expensive evaluations of a node at the same time. The language bounds the memory of each.
-const EVALUATIONS: usize = 2;
+/// Estimated memory of an expensive evaluation per byte of its message, which is mostly the parsed payload.
+const EVALUATION_BYTES_PER_BYTE: usize = 8;
 /// Rows of one message beyond this size need a permit for as long as they are held.
 const OVERSIZED_BYTES: usize = 8 << 20;
-const OVERSIZED_MESSAGES: usize = 2;
 /// What a row takes besides its values and its key.
 const ROW_OVERHEAD_BYTES: usize = 256;
 
@@ -38,18 +37,21 @@ impl Evaluated {
 pub(crate) struct Evaluator {
     running: Arc<Semaphore>,
     oversized: Arc<Semaphore>,
-}
-
-impl Default for Evaluator {
-    fn default() -> Self {
-        Self {
-            running: Semaphore::new(EVALUATIONS).into(),
-            oversized: Semaphore::new(OVERSIZED_MESSAGES).into(),
-        }
-    }
+    memory_bytes: Arc<AtomicUsize>,
 }
 
 impl Evaluator {
+    /// `concurrency`: of expensive evaluations. The language bounds the memory of each.
+    pub fn new(concurrency: usize) -> Self {
+        let permits = || Arc::new(Semaphore::new(concurrency));
+        Self { running: permits(), oversized: permits(), memory_bytes: Arc::default() }
+    }
+
+    /// An estimate for the evaluations that are running.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes.load(Relaxed)
+    }
+
     /// For a message that is too expensive for [`inline`].
     pub(super) async fn offload(
         &self,
@@ -73,9 +75,12 @@ impl Evaluator {
         // The semaphore is fair, so a flow with many expensive messages takes turns with the others.
         let permit = self.running.clone().acquire_owned().await;
         let (plan, waiting) = (plan.clone(), waiting.clone());
+        let memory_bytes = self.memory_bytes.clone();
         env::blocking(move || {
-            let _permit = permit;
+            let (_permit, bytes) = (permit, waiting.arrival.size_bytes() * EVALUATION_BYTES_PER_BYTE);
+            memory_bytes.fetch_add(bytes, Relaxed);
             let evaluated = plan.sending().and_then(|checked| evaluate(&plan, checked, &waiting, false));
+            memory_bytes.fetch_sub(bytes, Relaxed);
             evaluated.expect("a plan that sends, and no inline budget")
         })
         .await
@@ -109,18 +114,23 @@ fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) 
         Ok(items) => items,
         Err(failed) => return Some(Evaluated::Failed(failed.to_string())),
     };
-    let hops = arrival.hops();
-    // Other systems may send it back.
-    if hops > 0 && checked.can_loop() {
-        let properties: Arc<[u8]> = match next_hop(hops) {
-            Ok(hops) => properties(&arrival.message.properties, true, hops).into(),
-            Err(why) => return Some(Evaluated::Failed(why.to_owned())),
-        };
-        items.iter_mut().for_each(|item| item.properties = properties.clone());
+    if checked.can_loop() {
+        let provenance = plan.provenance(arrival, fields.as_ref());
+        if provenance.hops >= HOPS_MAX {
+            return Some(Evaluated::Failed(TOO_MANY_HOPS.to_owned()));
+        }
+        let properties = provenance.into_next_hop();
+        if *properties != *arrival.message.properties {
+            let properties: Arc<[u8]> = properties.into();
+            items.iter_mut().for_each(|item| item.properties = properties.clone());
+        }
     }
+    // The rows share one copy of these.
+    let mut shared_bytes = arrival.message.size_bytes() - arrival.message.payload.len();
     let undelivered = (0..).zip(items).filter(|(index, _)| !waiting.was_delivered(plan.checksum, *index));
     let sized = undelivered.map(|(index, item)| {
-        let bytes = item.row.size_bytes() + item.key.len() + ROW_OVERHEAD_BYTES;
+        let bytes =
+            item.row.size_bytes() + item.key.len() + ROW_OVERHEAD_BYTES + std::mem::take(&mut shared_bytes);
         (item, index, bytes)
     });
     Some(Evaluated::Rows(sized.collect()))

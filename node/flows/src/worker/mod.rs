@@ -5,13 +5,14 @@
 //! evaluate      makes rows
 //! scheduler     the error policy: batches, retries and dead letters;  parked: who is to blame for a failure
 //! pipeline      runs all of that, and calls the target
-//! dead_letters  stores and publishes them
+//! dead_letters  stores and publishes them;  reserve: whose are kept beyond the limit
 //! ```
 
 mod dead_letters;
 mod evaluate;
 mod parked;
 mod pipeline;
+mod reserve;
 mod scheduler;
 mod window;
 
@@ -26,6 +27,7 @@ use util::rate_limit::RateLimit;
 
 use self::evaluate::Evaluator;
 use self::pipeline::Pipeline;
+pub(crate) use self::reserve::DeadLetterReserve;
 pub(crate) use self::scheduler::Failure;
 use self::window::{Budget, Window};
 use super::backoff::Backoff;
@@ -57,15 +59,25 @@ pub(crate) struct Services {
 
 impl Services {
     /// `memory_bytes`: for the messages and rows under way.
-    pub fn new(publish: Arc<dyn Publish>, cluster: Arc<dyn Cluster>, memory_bytes: u64) -> Arc<Self> {
+    pub fn new(
+        publish: Arc<dyn Publish>,
+        cluster: Arc<dyn Cluster>,
+        memory_bytes: u64,
+        evaluations: usize,
+    ) -> Arc<Self> {
         Arc::new(Self {
             publish,
             cluster,
             is_leaving: AtomicBool::new(false),
             budget: Budget::new(usize::try_from(memory_bytes).unwrap_or(usize::MAX)),
-            evaluator: Evaluator::default(),
+            evaluator: Evaluator::new(evaluations),
             warnings: RateLimit::new(WARNING_INTERVAL_MS),
         })
+    }
+
+    /// The memory of messages and rows in flight, and of evaluations.
+    pub fn memory_bytes(&self) -> usize {
+        self.budget.used_bytes() + self.evaluator.memory_bytes()
     }
 }
 

@@ -143,13 +143,13 @@ impl<'a> Pipeline<'a> {
             };
             self.count(&waiting, &evaluated);
             {
-                let (bytes, hops) = (evaluated.bytes(), waiting.arrival.hops());
+                let bytes = evaluated.bytes();
                 let State { window, scheduler, .. } = &mut *self.state.lock();
                 match evaluated {
                     Evaluated::Rows(rows) => {
                         window.evaluated(rows.len(), bytes, permit);
                         for (item, index, bytes) in rows {
-                            scheduler.push(item, Ticket::new(number, index, bytes, hops));
+                            scheduler.push(item, Ticket::new(number, index, bytes));
                         }
                     }
                     Evaluated::Unmatched | Evaluated::ConditionFailed(_) => window.evaluated(0, 0, None),
@@ -211,8 +211,7 @@ impl<'a> Pipeline<'a> {
                 action.get_or_insert_with(|| connector.open(&self.plan.context)).deliver(&batch.items).await
             }
             Destination::Topic(republish) => {
-                let hops: Vec<u32> = batch.tickets.iter().map(|ticket| ticket.hops).collect();
-                republish.deliver(&*self.services.publish, &self.flow.client_id, &batch.items, &hops).await
+                republish.deliver(&*self.services.publish, &self.flow.client_id, &batch.items).await
             }
         }
     }
@@ -248,7 +247,14 @@ impl<'a> Pipeline<'a> {
                 (state.window.take_failed(dead_letters::BATCH_BYTES), state.is_stopping)
             };
             if !failed.is_empty() {
-                dead_letters::record(self.flow, self.services, &self.checked.dead_letters, &failed).await;
+                dead_letters::record(
+                    self.flow,
+                    self.services,
+                    self.plan,
+                    &self.checked.dead_letters,
+                    &failed,
+                )
+                .await;
                 failed.iter().for_each(|message| self.state.lock().window.finish(message.number));
                 self.changed.notify_waiters();
             } else if is_stopping {

@@ -27,8 +27,6 @@ pub(crate) struct Ticket {
     /// Its place among the rows of that message.
     pub index: u32,
     pub bytes: usize,
-    /// How many flows have passed its message on.
-    pub hops: u32,
     /// It may be in a batch of at most so many rows, because larger ones with it have failed. 0: any.
     batch_max: usize,
     failures: u32,
@@ -38,8 +36,8 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
-    pub fn new(message: u64, index: u32, bytes: usize, hops: u32) -> Self {
-        Self { message, index, bytes, hops, ..Self::default() }
+    pub fn new(message: u64, index: u32, bytes: usize) -> Self {
+        Self { message, index, bytes, ..Self::default() }
     }
 }
 

@@ -26,6 +26,10 @@ impl Budget {
         Arc::new(Self { limit, used: AtomicUsize::new(0) })
     }
 
+    pub fn used_bytes(&self) -> usize {
+        self.used.load(Relaxed)
+    }
+
     fn share(&self) -> usize {
         (self.limit.saturating_sub(self.used.load(Relaxed)) / SHARE_OF_REST).max(SHARE_MIN_BYTES)
     }

@@ -9,11 +9,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use broker::{Broker, Published};
-use connectors::{Reach, Secrets};
-use flows::{FlowStatus, Flows, Limits, NotPublished, Parts, Publish};
+use connectors::{Reach, Sealer, Secrets};
+use flows::{FlowStatus, Flows, Limits, MemoryBounds, NotPublished, Parts, Publish};
 use futures::future::BoxFuture;
 use mqtt::{Message, ReasonCode};
-use state::NodeId;
+use state::{NodeId, SEALS_LEVEL};
 use tokio::sync::watch;
 use util::env;
 
@@ -25,6 +25,8 @@ use super::node::Node;
 /// How long a change may take until it is in force.
 const IN_FORCE_WITHIN: Duration = Duration::from_secs(10);
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A new feature level is no event.
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the flows of a node.
 #[derive(Default)]
@@ -41,16 +43,22 @@ impl FlowRunner {
         let config = node.config();
         let (watched, broker) = (node.clone(), member.broker.clone());
         let queues = Queues::new(&broker, config.flows.buffer_bytes);
+        let cluster_id: Arc<str> = node.cluster_id().map(|id| id.to_string()).unwrap_or_default().into();
+        let sealer = Sealer::new(cluster_id.clone(), &member.channels.identity().keyring.seed());
+        let memory = broker.node.memory.clone();
+        let bounds = MemoryBounds::of_node(memory.usage().limit);
         let parts = Parts {
             node: node.info().name.as_str().into(),
-            cluster_id: node.cluster_id().map(|id| id.to_string()).unwrap_or_default().into(),
+            cluster_id,
+            sealer: sealer.clone(),
             nonce: env::random_u64(),
             epoch: node.epoch(),
             folder: node.data_dir().flows(),
             limits: Limits {
                 disk_bytes: config.flows.buffer_bytes,
-                memory_bytes: config.flows.buffer_memory_bytes,
+                memory_bytes: config.flows.buffer_memory_bytes.unwrap_or(bounds.buffer_bytes),
             },
+            memory,
             free_bytes: Box::new(move || watched.disk().free_bytes()),
             secrets: Secrets::new(config.flows.secrets_dir.clone()),
             reach: Reach { allowed: config.flows.allowed_networks.clone() },
@@ -61,12 +69,13 @@ impl FlowRunner {
         let flows = Flows::start(parts).map_err(StartError::Runtime)?;
         broker.observers.set_tap(flows.tap());
         let _ = self.running.set((flows.clone(), queues.clone()));
+        let enforcing = enforce_seals(sealer, broker.clone());
         let following = follow(flows, broker, node.id(), self.revision.clone(), node.lifecycle().stopping());
         env::spawn(async move {
             tokio::select! {
                 biased;
                 () = following => {}
-                () = queues.reconcile() => {}
+                _ = futures::future::join(enforcing, queues.reconcile()) => {}
             }
         });
         Ok(())
@@ -120,6 +129,15 @@ impl FlowRunner {
         let reached = reached.wait_for(|reached| *reached >= revision);
         tokio::time::timeout(IN_FORCE_WITHIN, reached).await.is_ok()
     }
+}
+
+/// Has this node and other clusters require seals, once no node of an older release can send messages without one.
+async fn enforce_seals(sealer: Arc<Sealer>, broker: Arc<Broker>) {
+    while broker.state().cluster().feature_level() < SEALS_LEVEL {
+        tokio::time::sleep(LEVEL_POLL_INTERVAL).await;
+    }
+    sealer.enforce();
+    broker.subscriptions.sys.set_cluster_properties(sealer.announcement());
 }
 
 /// Tells the flows what the cluster's settings say, until the node stops.

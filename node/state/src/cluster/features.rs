@@ -82,6 +82,8 @@ pub const COPY_PER_IDENTIFIER_LEVEL: u32 = 15;
 pub const DELIVERY_EVENTS_LEVEL: u32 = 15;
 /// Since this level nodes propose [`Command::Reseed`](crate::Command::Reseed), and job and row ids depend on it.
 pub const UNIQUE_IDS_LEVEL: u32 = 16;
+/// Since this level all nodes seal the messages that they bridge, so loop-prevention marks without a seal are ignored.
+pub const SEALS_LEVEL: u32 = 16;
 /// Since this level every member reports whether it holds all stored messages, and the leader checks that for a removal.
 pub const COMPLETENESS_LEVEL: u32 = 16;
 /// Since this level an operator can [discard](crate::Command::Discard) stored messages that no node can read.

@@ -1,0 +1,116 @@
+//! A client's properties do not steer flows, bridges, streams or work queues.
+
+use cluster_tests::backlog::{TIMEOUT, connect};
+use cluster_tests::cluster::{Cluster, PATIENT};
+use cluster_tests::http;
+use cluster_tests::mqtt::{Client, Options, Prop, Props, Will, prop};
+use serde_json::json;
+
+use crate::flows::{ARRIVES, flow};
+use crate::streams::{put, subscriber};
+
+fn props(pairs: &[(&str, &str)]) -> Props {
+    let pair =
+        |(name, value): &(&str, &str)| (prop::USER_PROPERTY, Prop::Pair((*name).into(), (*value).into()));
+    Props(pairs.iter().map(pair).collect())
+}
+
+fn publish(client: &mut Client, topic: &str, payload: &str, props: Props) {
+    assert!(client.publish_with(topic, payload, 1, false, props).expect("PUBACK") < 0x80);
+}
+
+/// Waits until the cluster requires seals, and returns its id.
+fn cluster_id(cluster: &Cluster) -> String {
+    let deadline = std::time::Instant::now() + ARRIVES;
+    loop {
+        let mut reader = subscriber(cluster.mqtt(1), &Options::v5("sys"), "$SYS/broker/cluster", 0);
+        let message = reader.recv(TIMEOUT).expect("the id");
+        if !message.props.user().is_empty() {
+            return message.text();
+        }
+        assert!(std::time::Instant::now() < deadline, "the cluster announces no key");
+    }
+}
+
+#[test]
+fn forged_and_copied_marks_do_not_skip_a_bridge() {
+    let config = format!("{PATIENT}\n[flows]\nallowed_networks = [\"127.0.0.0/8\"]\n");
+    let [a, b] = [(); 2].map(|()| Cluster::start_with(1, &config));
+    let (id_a, id_b) = (cluster_id(&a), cluster_id(&b));
+    for (from, to) in [(&a, &b), (&b, &a)] {
+        let to = format!("mqtt://{}", to.mqtt(1));
+        flow(from.api(1), &["add", "bridge", r#"SELECT payload FROM "t""#, "--to", &to]);
+    }
+    let mut at_a = subscriber(a.mqtt(1), &Options::v5("reader"), "t", 1);
+    let mut at_b = subscriber(b.mqtt(1), &Options::v5("reader"), "t", 1);
+    let mut client = connect(a.mqtt(1), &Options::v5("client"));
+
+    // One message in each direction yields authentic seals of both clusters.
+    publish(&mut client, "t", "from a", Props::default());
+    let sealed_by_a = at_b.recv(ARRIVES).expect("bridged").props;
+    publish(&mut connect(b.mqtt(1), &Options::v5("remote")), "t", "from b", Props::default());
+    assert_eq!(at_a.recv(ARRIVES).expect("published").text(), "from a");
+    let bridged = at_a.recv(ARRIVES).expect("bridged");
+    assert_eq!([bridged.text(), at_b.recv(ARRIVES).expect("published").text()], ["from b"; 2]);
+
+    let forgeries = [
+        props(&[("rookery-hops", &id_a)]),
+        props(&[("rookery-hops", &id_b)]),
+        props(&[("rookery-hops", "elsewhere"), ("flow-hops", "8")]),
+        props(&sealed_by_a.user()),
+        props(&bridged.props.user()),
+    ];
+    for (number, forged) in forgeries.into_iter().enumerate() {
+        let text = number.to_string();
+        publish(&mut client, "t", &text, forged);
+        // An echo of an earlier message would show up here.
+        for reader in [&mut at_a, &mut at_b] {
+            assert_eq!(reader.recv(ARRIVES).expect("not skipped").text(), text);
+        }
+    }
+}
+
+#[test]
+fn a_forged_hop_count_stops_no_flow_and_no_delivery_event() {
+    let cluster = Cluster::start_with(1, PATIENT);
+    let (api, mqtt) = (cluster.api(1), cluster.mqtt(1));
+    flow(api, &["add", "first", r#"SELECT payload FROM "in""#, "--to", "topic:between"]);
+    flow(api, &["add", "second", r#"SELECT payload FROM "between""#, "--to", "topic:out"]);
+    let sql = r#"SELECT payload FROM "$events/message_delivered" WHERE topic = 'chat'"#;
+    flow(api, &["add", "receipts", sql, "--to", "topic:out"]);
+    let mut reader = subscriber(mqtt, &Options::v5("reader"), "out", 1);
+    let _recipient = subscriber(mqtt, &Options::v5("recipient"), "chat", 1);
+
+    let pairs = [("flow-hops", "8"), ("rookery-hops", "elsewhere")];
+    let will = Will { props: props(&pairs), ..Will::new("in", "will", 1) };
+    let mut client = connect(mqtt, &Options::v5("client").will(will));
+    for topic in ["in", "$delayed/1/in", "chat"] {
+        publish(&mut client, topic, topic, props(&pairs));
+    }
+    client.crash();
+    let request = json!({ "topic": "in", "payload": "api", "user_properties": pairs });
+    assert_eq!(http::post(api, "/api/v1/publish", &request.to_string()).expect("an answer").0, 200);
+    let mut texts = reader.texts(5, ARRIVES).expect("all five");
+    texts.sort();
+    assert_eq!(texts, ["$delayed/1/in", "api", "chat", "in", "will"]);
+}
+
+#[test]
+fn a_publisher_cannot_shadow_the_properties_of_streams_and_jobs() {
+    let cluster = Cluster::start_with(1, PATIENT);
+    let (api, mqtt) = (cluster.api(1), cluster.mqtt(1));
+    put(api, "streams/history", &json!({ "filters": ["t"] }));
+    put(api, "queues/jobs", &json!({ "filters": ["t"] }));
+    let own = ["job-id", "attempt", "offset", "ts"].map(|name| (name, "own"));
+    publish(&mut connect(mqtt, &Options::v5("client")), "t", "x", props(&own));
+    for (filter, expected) in [
+        ("$stream/history@earliest", &["job-id", "attempt", "publisher-offset", "publisher-ts"]),
+        ("$queue/jobs", &["publisher-job-id", "publisher-attempt", "offset", "publisher-ts"]),
+    ] {
+        let message = subscriber(mqtt, &Options::v5("reader"), filter, 1).recv(TIMEOUT).expect("a message");
+        let all = message.props.user();
+        let names: Vec<_> = all.iter().filter(|(_, value)| *value == "own").map(|(name, _)| *name).collect();
+        assert_eq!(names, expected, "{filter}");
+        assert_eq!(all.iter().filter(|(name, _)| *name == "ts").count(), 1);
+    }
+}
