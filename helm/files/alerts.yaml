@@ -108,7 +108,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has dropped messages in the last 5 minutes ({{ $labels.reason }}). The log lines `messages dropped` name a client and a topic; `rookery clients show` has the details."
       - alert: RookeryBacklogBudget
-        expr: rookery_backlog_bytes / (rookery_backlog_budget_bytes > 0) >= 0.8
+        expr: (rookery_backlog_bytes + rookery_backlog_index_bytes or rookery_backlog_bytes) / (rookery_backlog_budget_bytes > 0) >= 0.8
         for: 1m
         labels:
           severity: warning

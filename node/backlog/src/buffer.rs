@@ -11,6 +11,9 @@ use crate::topics::{TopicKey, topic_keys};
 
 /// About what a frame takes besides its message, for each feed.
 const FRAME_OVERHEAD: u64 = 32;
+/// The memory of a record and its message besides their contents, and of each feed's entries in the buffer.
+const RECORD_MEMORY: u64 = 288;
+const TARGET_MEMORY: u64 = 80;
 
 #[derive(Default)]
 pub(crate) struct Buffer {
@@ -18,11 +21,18 @@ pub(crate) struct Buffer {
     by_address: BTreeMap<Address, Arc<Record>>,
     by_topic: BTreeSet<TopicKey>,
     bytes: u64,
+    memory_bytes: u64,
 }
 
 /// About what a record takes in a file.
 pub(crate) fn weight(record: &Record) -> u64 {
     record.message.size_bytes() as u64 + FRAME_OVERHEAD * record.targets.len() as u64
+}
+
+/// About what a record takes in memory. The allocator's size classes add a sixteenth on average.
+pub(crate) fn footprint(record: &Record) -> u64 {
+    let bytes = record.message.size_bytes() as u64;
+    bytes + bytes / 16 + RECORD_MEMORY + TARGET_MEMORY * record.targets.len() as u64
 }
 
 impl Buffer {
@@ -34,20 +44,25 @@ impl Buffer {
         self.bytes
     }
 
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.memory_bytes
+    }
+
     pub(crate) fn addresses(&self) -> impl Iterator<Item = Address> {
         self.by_address.keys().copied()
     }
 
     pub(crate) fn push(&mut self, record: Arc<Record>) {
         self.bytes += weight(&record);
+        self.memory_bytes += footprint(&record);
         self.by_address.extend(record.targets.iter().map(|target| (target.address(), Arc::clone(&record))));
         self.by_topic.extend(topic_keys(&record));
         self.records.push_back(record);
     }
 
-    /// The oldest records, up to the one that reaches `bytes`.
-    pub(crate) fn oldest(&self, bytes: u64) -> Vec<Arc<Record>> {
-        take_bytes(self.records.iter(), bytes)
+    /// The oldest records after the first `skipped`, up to the one that reaches `bytes`.
+    pub(crate) fn oldest(&self, skipped: usize, bytes: u64) -> Vec<Arc<Record>> {
+        take_bytes(self.records.range(skipped..), bytes)
     }
 
     pub(crate) fn remove_oldest(&mut self, count: usize) {
@@ -65,6 +80,7 @@ impl Buffer {
 
     fn forget(&mut self, record: &Arc<Record>) {
         self.bytes -= weight(record);
+        self.memory_bytes -= footprint(record);
         for target in &record.targets {
             // A later record with the same address stays readable.
             if self.by_address.get(&target.address()).is_some_and(|newest| Arc::ptr_eq(newest, record)) {

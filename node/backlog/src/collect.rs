@@ -1,24 +1,27 @@
 //! Garbage collection. A record goes only when the replicated state has passed it and no longer refers to it.
+//!
+//! A pass scans the index once, and deletes the files that are all garbage. Its compactions follow in bounded steps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use state::{Address, Needed, Record};
+use state::{Address, FeedId, Needed, Record};
 
 use crate::MessageStore;
-use crate::buffer::weight;
+use crate::buffer::{footprint, weight};
 use crate::disk::FileId;
 use crate::format::{self, damaged};
-use crate::index::{FileInfo, Slot};
+use crate::index::{BUCKET_LEN, FileInfo, Run};
+use crate::sweep::Sweep;
+use crate::usage::Charge;
 
-/// Most records that one collection moves: their slots are held in memory.
-const MOVED_MAX: u64 = 131_072;
 /// Files below an eighth of the usual size are merged once there are this many.
 const SMALL_FILES_MAX: usize = 16;
-/// Entries of deleted files that are removed from the index at a time.
-const STALE_BATCH: usize = 65_536;
+/// A step reads at most this many full files, and writes one.
+const STEP_FILES: u64 = 8;
 
 /// Which files are rewritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +36,7 @@ pub enum Compaction {
 pub struct Collected {
     /// About what [`MessageStore::disk_bytes`] would be without garbage: the needed records and their part of the index.
     pub live_bytes: u64,
-    /// Another collection would free more.
+    /// Not all garbage is freed yet: steps are left, or the store is pinned.
     pub has_more: bool,
 }
 
@@ -53,20 +56,49 @@ impl Drop for Pin {
     }
 }
 
-#[derive(Clone, Copy, Default)]
-struct Usage {
+/// The collection that is in progress.
+#[derive(Default)]
+pub(crate) struct Progress {
+    pass: Option<Pass>,
+    /// Outlives the passes, which may replace each other faster than it completes.
+    sweep: Sweep,
+}
+
+struct Pass {
+    needed: Needed,
+    compaction: Compaction,
+    victims: VecDeque<FileUsage>,
+    /// The ids of its output. They are below those of later flushes, whose records must win.
+    ids: Range<FileId>,
+    /// [`MessageStore::suspicions`] before the scan.
+    suspicions: u64,
+    is_sweep_next: bool,
+}
+
+/// What the index says about a file.
+#[derive(Default)]
+struct FileUsage {
+    file: FileId,
+    info: FileInfo,
     slots: u64,
     live_slots: u64,
     live_bytes: u64,
+    /// The sum of [`digest`] over the live slots. A compaction finds them by reading the file, and must agree.
+    digest: u64,
+    /// The frame and the feed of each needed record that has a newer copy.
+    superseded: Vec<(u32, FeedId)>,
+    /// The start and length of the live frames of a damaged file, which cannot be read sequentially.
+    frames: Vec<(u32, u32)>,
 }
 
-/// One pass over the files that existed when it began.
-struct Collector<'a> {
-    store: &'a MessageStore,
-    needed: &'a Needed,
-    files: BTreeMap<FileId, FileInfo>,
-    /// The ids of its output. They are below those of later flushes, whose records must win.
-    ids: std::ops::Range<FileId>,
+impl FileUsage {
+    fn garbage_bytes(&self) -> u64 {
+        self.info.bytes.saturating_sub(self.live_bytes + format::FILE_HEADER.len() as u64)
+    }
+}
+
+fn digest(Address { feed, position }: Address, at: u32) -> u64 {
+    (feed.rotate_left(32) ^ position).wrapping_add(1).wrapping_mul(at.into())
 }
 
 impl MessageStore {
@@ -76,21 +108,26 @@ impl MessageStore {
         Pin(Arc::clone(self))
     }
 
-    /// Frees what is not `needed`. That must come from a state with committed commands only, frozen before this call.
+    fn is_pinned(&self) -> bool {
+        self.pins.load(Ordering::SeqCst) > 0
+    }
+
+    /// Begins a pass, which replaces the previous one: deletes the files without a `needed` record, and leaves the rest
+    /// to [`Self::collect_step`]. `needed` must come from a state with committed commands only, frozen before this call.
     /// `keep_damaged`: damaged files stay, because their repair is incomplete.
     ///
     /// # Errors
-    /// I/O errors. Nothing that is needed is lost. A failed compaction is only a [fault](Self::fault), since the
-    /// caller can still make room by dropping messages.
+    /// I/O errors. Nothing that is needed is lost.
     pub fn collect(
         &self,
         needed: &Needed,
         compaction: Compaction,
         keep_damaged: bool,
     ) -> io::Result<Collected> {
-        let _maintenance = self.maintenance.lock();
-        let is_pinned = self.pins.load(Ordering::SeqCst) > 0;
-        let (mut collector, buffered) = {
+        let mut progress = self.maintenance.lock();
+        progress.pass = None;
+        let (is_pinned, suspicions) = (self.is_pinned(), self.suspicions.load(Ordering::SeqCst));
+        let (files, ids, mut live_bytes, index) = {
             let mut next_file = self.writer.lock();
             if !is_pinned {
                 let is_needed = |record: &Record| record.targets.iter().any(|t| needed.contains(t.address()));
@@ -101,179 +138,196 @@ impl MessageStore {
             let files = self.files.lock().clone();
             let ids = *next_file..*next_file + files.len() as u64;
             *next_file = ids.end;
-            (Collector { store: self, needed, files, ids }, self.buffer.lock().bytes())
+            let buffered = self.buffer.lock().bytes();
+            (files, ids, buffered, self.disk.index_size())
         };
-        let (usage, index_bytes) = (collector.usage()?, self.index_bytes());
-        let mut collected = Collected { live_bytes: buffered, has_more: is_pinned };
+        let (mut slots, mut live_slots) = (0, 0);
         let (mut dead, mut sparse, mut small) = (Vec::new(), Vec::new(), Vec::new());
-        for (file, info) in &collector.files {
-            let Usage { live_slots, live_bytes, .. } = usage[file];
+        for usage in self.scan_usage(files, needed)?.into_values() {
+            let info = usage.info;
+            slots += info.slots;
             if !info.is_indexed() {
                 // It cannot be read, so repair stores its records again. Counting both would make the budget drop others.
                 continue;
             }
             if info.max_offset >= needed.next_offset {
                 // It may hold records that this state has not seen yet.
-                collected.live_bytes += info.bytes;
+                (live_bytes, live_slots) = (live_bytes + info.bytes, live_slots + info.slots);
                 continue;
             }
-            collected.live_bytes += live_bytes;
-            let garbage = info.bytes.saturating_sub(live_bytes + format::FILE_HEADER.len() as u64);
-            let is_sparse = garbage * if compaction == Compaction::Cheap { 2 } else { 20 } >= info.bytes;
+            (live_bytes, live_slots) = (live_bytes + usage.live_bytes, live_slots + usage.live_slots);
+            let is_sparse =
+                usage.garbage_bytes() * if compaction == Compaction::Cheap { 2 } else { 20 } >= info.bytes;
             match () {
                 () if is_pinned || (info.is_damaged && keep_damaged) => {}
-                () if live_slots == 0 => dead.push(*file),
-                () if is_sparse || info.is_damaged => sparse.push(*file),
-                () if info.bytes < self.file_bytes / 8 => small.push(*file),
+                () if usage.live_slots == 0 => dead.push(usage),
+                () if is_sparse || info.is_damaged => sparse.push(usage),
+                () if info.bytes < self.file_bytes / 8 => small.push(usage),
                 () => {}
             }
         }
-        let (slots, live_slots) =
-            usage.values().fold((0, 0), |sum, of| (sum.0 + of.slots, sum.1 + of.live_slots));
-        collected.live_bytes +=
-            (u128::from(index_bytes) * u128::from(live_slots) / u128::from(slots.max(1))) as u64;
+        let indexed_slots = slots + progress.sweep.stale_slots();
+        live_bytes += (u128::from(index.table_bytes) * u128::from(live_slots)
+            / u128::from(indexed_slots.max(1))) as u64;
+        // The sparsest first. The classes are coarse and the sort is stable, so that neighbours stay together.
+        sparse.sort_by_key(|usage| usage.live_bytes * 8 / usage.info.bytes.max(1));
         if small.len() >= SMALL_FILES_MAX {
             sparse.append(&mut small);
         }
-        let mut moved = 0;
-        let is_within = |file: &&FileId| {
-            let before = moved;
-            moved += usage[*file].live_slots;
-            before < MOVED_MAX
-        };
-        let victims: Vec<FileId> = sparse.iter().take_while(is_within).copied().collect();
-        collected.has_more |= victims.len() < sparse.len();
         // First: deleting needs no free space.
-        collector.delete(&dead)?;
-        if !dead.is_empty() || !victims.is_empty() {
-            collected.has_more |= collector.compact(&victims).is_err();
-            let is_deleted = |file| file < collector.ids.start && !collector.files.contains_key(&file);
-            // A failure only postpones it.
-            drop(self.index().remove_old_topics(needed, is_deleted));
-        }
-        Ok(collected)
+        self.delete_all(&dead, &mut progress.sweep)?;
+        let has_steps = !is_pinned && (!sparse.is_empty() || self.is_sweep_due(&progress.sweep, compaction));
+        progress.pass = has_steps.then(|| Pass {
+            needed: needed.clone(),
+            compaction,
+            victims: sparse.into(),
+            ids,
+            suspicions,
+            is_sweep_next: false,
+        });
+        Ok(Collected { live_bytes, has_more: is_pinned || has_steps })
     }
-}
 
-impl Collector<'_> {
-    /// Visits every slot of the files, and says whether it is the copy that counts of a needed record. Removes the
-    /// entries of deleted files on the way.
-    fn for_each_slot(&self, mut visit: impl FnMut(FileId, Address, &Slot, bool)) -> io::Result<()> {
-        let (index, mut stale) = (self.store.index(), Vec::new());
-        // A failure only postpones it, and must not keep a full disk from being freed.
-        let remove = |keys| drop(index.remove(keys));
-        let scanned = index.for_each_bucket(|runs| {
-            let mut seen = 0u128;
-            for run in runs.iter().rev() {
-                if !self.files.contains_key(&run.file) {
-                    stale.extend((run.file < self.ids.start).then(|| run.key()));
-                    continue;
-                }
-                for slot in run.slots.iter().rev() {
-                    let (address, bit) = (run.address(slot), 1 << (slot.position % 128));
-                    visit(run.file, address, slot, seen & bit == 0 && self.needed.contains(address));
-                    seen |= bit;
-                }
-            }
-            if stale.len() >= STALE_BATCH {
-                remove(std::mem::take(&mut stale));
-            }
+    /// Compacts a few files, or a part of the index. Returns whether the pass has more steps.
+    ///
+    /// # Errors
+    /// I/O errors, which end the pass. Nothing that is needed is lost.
+    pub fn collect_step(&self) -> io::Result<bool> {
+        let mut progress = self.maintenance.lock();
+        let Some(mut pass) = progress.pass.take().filter(|_| !self.is_pinned()) else { return Ok(false) };
+        let (_pacing, sweep) = (self.pace_writers(), &mut progress.sweep);
+        if self.is_sweep_due(sweep, pass.compaction) && (pass.is_sweep_next || pass.victims.is_empty()) {
+            let swept = self.sweep_step(sweep, &pass.needed, pass.ids.start);
+            // A full disk may fail it, and compactions make room.
+            swept.or_else(|error| if pass.victims.is_empty() { Err(error) } else { Ok(()) })?;
+        } else {
+            self.compact(&mut pass, sweep)?;
+        }
+        pass.is_sweep_next = !pass.is_sweep_next;
+        let has_more = !pass.victims.is_empty() || self.is_sweep_due(sweep, pass.compaction);
+        progress.pass = has_more.then_some(pass);
+        Ok(has_more)
+    }
+
+    fn scan_usage(
+        &self,
+        files: BTreeMap<FileId, FileInfo>,
+        needed: &Needed,
+    ) -> io::Result<BTreeMap<FileId, FileUsage>> {
+        let unused = |(file, info)| (file, FileUsage { file, info, ..FileUsage::default() });
+        let mut usage: BTreeMap<_, _> = files.into_iter().map(unused).collect();
+        let scanned = self.index().for_each_bucket(|runs| {
+            add_bucket(&mut usage, runs, needed);
             Ok(())
         });
-        remove(stale);
-        self.store.check_index(scanned)
-    }
-
-    fn usage(&self) -> io::Result<BTreeMap<FileId, Usage>> {
-        let mut usage: BTreeMap<_, _> = self.files.keys().map(|file| (*file, Usage::default())).collect();
-        self.for_each_slot(|file, _, slot, is_live| {
-            let usage = usage.entry(file).or_default();
-            usage.slots += 1;
-            if is_live {
-                usage.live_slots += 1;
-                // Exact again after a compaction, which removes the feeds that no longer need the record.
-                usage.live_bytes += u64::from(slot.len.div_ceil(slot.sharers.max(1)));
-            }
-        })?;
-        self.check_complete(|file| usage[file].slots, self.files.keys())?;
+        // A file must not be taken for garbage because the index has lost its entries.
+        let is_complete = usage.values().all(|usage| usage.slots == usage.info.slots);
+        self.check_index(
+            scanned.and_then(|()| is_complete.then_some(()).ok_or(damaged("the index is incomplete"))),
+        )?;
         Ok(usage)
     }
 
-    /// A file must not be taken for garbage because the index has lost its entries.
-    fn check_complete<'f>(
-        &self,
-        slots: impl Fn(&FileId) -> u64,
-        mut files: impl Iterator<Item = &'f FileId>,
-    ) -> io::Result<()> {
-        let is_complete = files.all(|file| slots(file) == self.files[file].slots);
-        self.store.check_index(if is_complete { Ok(()) } else { Err(damaged("the index is incomplete")) })
+    fn delete_all(&self, files: &[FileUsage], sweep: &mut Sweep) -> io::Result<()> {
+        files.iter().try_for_each(|usage| self.delete(usage.file).map(|()| sweep.add_stale(usage.slots)))
     }
 
-    fn delete(&mut self, files: &[FileId]) -> io::Result<()> {
-        for file in files {
-            self.store.delete(*file)?;
-            self.files.remove(file);
-        }
-        // The next start removes them otherwise.
-        drop(self.store.index().remove_files(files));
-        Ok(())
-    }
-
-    /// Moves the live records of these files to new ones.
-    fn compact(&mut self, victims: &[FileId]) -> io::Result<()> {
-        let mut slots: BTreeMap<_, _> = victims.iter().map(|file| (*file, (0, Vec::new()))).collect();
-        self.for_each_slot(|file, address, slot, is_live| {
-            if let Some((all, live)) = slots.get_mut(&file) {
-                *all += 1;
-                live.extend(is_live.then_some((address, *slot)));
-            }
-        })?;
-        self.check_complete(|file| slots[file].0, victims.iter())?;
-        let (mut records, mut bytes, mut emptied) = (Vec::new(), 0, Vec::new());
-        for (file, (_, live)) in slots {
-            // A file with a needed record that cannot be read stays until that is repaired.
-            let Ok(salvaged) =
-                self.salvage(file, live).inspect_err(|error| self.store.note_damage(file, error))
-            else {
+    /// Moves the live records of the next victims to a new file.
+    fn compact(&self, pass: &mut Pass, sweep: &mut Sweep) -> io::Result<()> {
+        let (mut records, mut emptied, mut bytes, mut read) = (Vec::new(), Vec::new(), 0, 0);
+        while bytes < self.file_bytes
+            && read < STEP_FILES * self.file_bytes
+            && let Some(mut victim) = pass.victims.pop_front()
+        {
+            // Since the scan, the file may have been replaced, and a newer copy may have been damaged.
+            let is_unchanged = self.files.lock().get(&victim.file) == Some(&victim.info)
+                && (victim.superseded.is_empty()
+                    || self.suspicions.load(Ordering::SeqCst) == pass.suspicions);
+            if !is_unchanged {
                 continue;
-            };
-            bytes += salvaged.iter().map(|record| weight(record)).sum::<u64>();
-            records.extend(salvaged);
-            emptied.push(file);
-            if bytes >= self.store.file_bytes {
-                self.replace(&std::mem::take(&mut emptied), &std::mem::take(&mut records))?;
-                bytes = 0;
+            }
+            read += victim.info.bytes;
+            match self.salvage(&mut victim, &pass.needed) {
+                Ok(salvaged) => {
+                    bytes += salvaged.iter().map(|record| weight(record)).sum::<u64>();
+                    records.extend(salvaged);
+                    emptied.push(victim);
+                }
+                // A file with a needed record that cannot be read stays until that is repaired.
+                Err(error) => self.note_damage(victim.file, &error),
             }
         }
-        self.replace(&emptied, &records)
-    }
-
-    /// The records in these slots, each with only the feeds that still need it.
-    fn salvage(&self, file: FileId, mut live: Vec<(Address, Slot)>) -> io::Result<Vec<Arc<Record>>> {
-        let bytes = self.store.disk.read(file, 0, self.files[&file].bytes as usize)?;
-        live.sort_unstable_by_key(|(address, slot)| (slot.at, *address));
-        let record = |slots: &[(Address, Slot)]| {
-            let Slot { at, len, .. } = slots[0].1;
-            let mut record =
-                format::decode(bytes.get(at as usize..at as usize + len as usize).unwrap_or_default())?;
-            record
-                .targets
-                .retain(|target| slots.binary_search_by_key(&target.address(), |(a, _)| *a).is_ok());
-            if record.targets.len() != slots.len() {
-                return Err(damaged("a record is misplaced"));
-            }
-            Ok(Arc::new(record))
-        };
-        live.chunk_by(|a, b| a.1.at == b.1.at).map(record).collect()
-    }
-
-    fn replace(&mut self, emptied: &[FileId], records: &[Arc<Record>]) -> io::Result<()> {
         if !records.is_empty() {
+            let _memory = Charge::new(&self.usage.working, records.iter().map(|r| footprint(r)).sum());
             // `ids.start` stays: it divides deleted files from new ones.
-            let file =
-                self.ids.next_back().ok_or_else(|| io::Error::other("a compaction has too many files"))?;
-            self.store.write_file(file, records, &mut self.store.writer.lock())?;
+            let file = pass.ids.next_back().filter(|file| !self.files.lock().contains_key(file));
+            let file = file.ok_or_else(|| io::Error::other("a compaction has no free file id"))?;
+            self.write_file(file, &records, &mut self.writer.lock())?;
         }
-        self.delete(emptied)
+        self.delete_all(&emptied, sweep)
+    }
+
+    /// The live records of a file, each with only the feeds that still need it.
+    fn salvage(&self, victim: &mut FileUsage, needed: &Needed) -> io::Result<Vec<Arc<Record>>> {
+        let bytes = self.disk.read(victim.file, 0, victim.info.bytes as usize)?;
+        victim.superseded.sort_unstable();
+        victim.frames.sort_unstable();
+        victim.frames.dedup();
+        let (mut records, mut slots, mut sum) = (Vec::new(), 0, 0u64);
+        let mut add = |at: u32, mut record: Record| {
+            record.targets.retain(|target| {
+                needed.contains(target.address())
+                    && victim.superseded.binary_search(&(at, target.feed)).is_err()
+            });
+            for target in &record.targets {
+                (slots, sum) = (slots + 1, sum.wrapping_add(digest(target.address(), at)));
+            }
+            if !record.targets.is_empty() {
+                records.push(Arc::new(record));
+            }
+        };
+        if victim.info.is_damaged {
+            for &(at, len) in &victim.frames {
+                add(
+                    at,
+                    format::decode(bytes.get(at as usize..at as usize + len as usize).unwrap_or_default())?,
+                );
+            }
+        } else {
+            for (frame, record) in format::frames(&bytes) {
+                add(frame.start as u32, record?);
+            }
+        }
+        if (slots, sum) != (victim.live_slots, victim.digest) {
+            return Err(damaged("a record is misplaced"));
+        }
+        Ok(records)
+    }
+}
+
+/// Adds the slots of one bucket. Only the newest copy of a needed record is live.
+fn add_bucket(files: &mut BTreeMap<FileId, FileUsage>, runs: &[Run], needed: &Needed) {
+    let Some(Run { feed, bucket, .. }) = runs.first() else { return };
+    let first = bucket * BUCKET_LEN;
+    let bits =
+        |range: Range<u64>| (u128::MAX >> (BUCKET_LEN - (range.end - range.start))) << (range.start - first);
+    let wanted = needed.within(*feed, first..first + BUCKET_LEN).fold(0, |all, range| all | bits(range));
+    let mut seen = 0u128;
+    for run in runs.iter().rev() {
+        let Some(usage) = files.get_mut(&run.file) else { continue };
+        usage.slots += run.slots.len() as u64;
+        for slot in run.slots.iter().rev() {
+            let bit = wanted & (1 << (slot.position % 128));
+            if seen & bit != 0 {
+                usage.superseded.push((slot.at, run.feed));
+            } else if bit != 0 {
+                usage.live_slots += 1;
+                // Exact again after a compaction, which removes the feeds that no longer need the record.
+                usage.live_bytes += u64::from(slot.len.div_ceil(slot.sharers.max(1)));
+                usage.digest = usage.digest.wrapping_add(digest(run.address(slot), slot.at));
+                usage.frames.extend(usage.info.is_damaged.then_some((slot.at, slot.len)));
+            }
+            seen |= bit;
+        }
     }
 }

@@ -2,18 +2,18 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fjall::compaction::Leveled;
 use fjall::config::FilterPolicy;
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use parking_lot::{Mutex, RwLock};
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::disk::{Disk, FileId, Order, Pair};
+use crate::disk::{Disk, FileId, IndexSize, NewFiles, Order, Pair};
 
 const EXTENSION: &str = "messages";
 const UNFINISHED: &str = "tmp";
@@ -21,6 +21,12 @@ const INDEX_CACHE_BYTES: u64 = 4 << 20;
 /// The index grows by some 50 kB at a time, and its first level is rewritten every four times. With the default of 64 MiB,
 /// that would write more than the messages do.
 const INDEX_TABLE_BYTES: u64 = 1 << 20;
+/// An index up to this size is compacted as a whole, which needs as much space again.
+const MAJOR_COMPACTION_BYTES: u64 = 8 << 20;
+/// Fewer tombstones than this are left to fjall's own compactions.
+const ENTRIES_PER_TOMBSTONE: u64 = 256;
+/// The metadata of a table in memory.
+const TABLE_MEMORY: u64 = 1 << 10;
 /// Descriptors that the index keeps open. The others are for clients.
 const INDEX_OPEN_FILES: usize = 32;
 /// A failed index still serves reads, so it is closed only if there is this much room to open it again.
@@ -39,6 +45,10 @@ pub(crate) struct Directory {
     index: RwLock<Index>,
     /// The last error of the index since it was opened.
     failure: Mutex<Option<String>>,
+    /// Each scan holds the read lock. See [`Self::settled_seqno`].
+    scans: RwLock<()>,
+    /// The sequence number at which [`IndexSize::other_bytes`] was measured, and its value.
+    measured: Mutex<(Option<u64>, u64)>,
 }
 
 impl Directory {
@@ -50,8 +60,13 @@ impl Directory {
                 fs::remove_file(path)?;
             }
         }
-        let this =
-            Self { dir: dir.to_owned(), index: RwLock::new(Index::Unopened), failure: Mutex::default() };
+        let this = Self {
+            dir: dir.to_owned(),
+            index: RwLock::new(Index::Unopened),
+            failure: Mutex::default(),
+            scans: RwLock::default(),
+            measured: Mutex::default(),
+        };
         let is_damaged = this.index_path().exists() && !this.has_intact_manifests().unwrap_or(false);
         if is_damaged || this.opening_marker().exists() {
             warn!("discarding the message store index, which may be corrupt");
@@ -95,7 +110,7 @@ impl Directory {
         create: bool,
         operation: impl FnOnce(&Keyspace) -> io::Result<T>,
     ) -> io::Result<Option<T>> {
-        let note = |error: &io::Error| *self.failure.lock() = Some(error.to_string());
+        let note = |error: &io::Error| self.note_failure(error);
         loop {
             match &*self.index.read() {
                 Index::Open(_, keyspace) => return operation(keyspace).inspect_err(note).map(Some),
@@ -111,7 +126,18 @@ impl Directory {
         }
     }
 
+    fn note_failure(&self, error: &io::Error) {
+        *self.failure.lock() = Some(error.to_string());
+    }
+
+    /// No scan, running or future, reads the index as of an earlier sequence number.
+    fn settled_seqno(&self, database: &Database) -> u64 {
+        let _no_scans = self.scans.write();
+        database.visible_seqno()
+    }
+
     fn open_index(&self) -> io::Result<Index> {
+        *self.measured.lock() = (None, 0);
         let is_new = !self.index_path().try_exists()?;
         File::create(self.opening_marker())?;
         // Filters only help point reads, and all reads here are scans.
@@ -161,19 +187,30 @@ impl Disk for Directory {
     }
 
     fn write(&self, file: FileId, bytes: &[u8]) -> io::Result<()> {
+        self.write_all(&mut std::iter::once(Ok((file, bytes.to_vec()))))
+    }
+
+    fn write_all(&self, files: &mut NewFiles<'_>) -> io::Result<()> {
         self.check_open()?;
-        let (path, unfinished) = (self.path(file), self.path(file).with_extension(UNFINISHED));
+        // An operator may have deleted it; a repair then fills it again.
+        create_dir(&self.dir)?;
+        let mut unfinished = Vec::new();
         let write = || {
-            // An operator may have deleted it; a repair then fills it again.
-            create_dir(&self.dir)?;
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unfinished)?;
-            file.write_all(bytes)?;
-            file.sync_all()?;
-            fs::rename(&unfinished, &path)?;
+            let mut handles = Vec::new();
+            for file in files {
+                let (file, bytes) = file?;
+                let path = self.path(file).with_extension(UNFINISHED);
+                let mut handle = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+                unfinished.push(path);
+                handle.write_all(&bytes)?;
+                handles.push(handle);
+            }
+            sync_concurrently(&handles)?;
+            unfinished.iter().try_for_each(|path| fs::rename(path, path.with_extension(EXTENSION)))?;
             File::open(&self.dir)?.sync_all()
         };
-        // The next start removes it if this fails too.
-        write().inspect_err(|_| drop(fs::remove_file(&unfinished)))
+        // The next start removes them if this fails too.
+        write().inspect_err(|_| unfinished.iter().for_each(|path| drop(fs::remove_file(path))))
     }
 
     fn remove(&self, file: FileId) -> io::Result<()> {
@@ -187,6 +224,7 @@ impl Disk for Directory {
 
     fn scan(&self, from: &[u8], to: &[u8], order: Order, limit: usize) -> io::Result<Vec<Pair>> {
         let scan = |keyspace: &Keyspace| -> io::Result<Vec<Pair>> {
+            let _scanning = self.scans.read();
             let pairs = keyspace.range(from..to).map(|guard| guard.into_inner().map_err(to_io));
             order.take(pairs.map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec()))), limit)
         };
@@ -209,8 +247,45 @@ impl Disk for Directory {
         self.with_index(true, |keyspace| ingest(keyspace).map_err(to_io)).map(drop)
     }
 
-    fn index_bytes(&self) -> u64 {
-        self.with_index(false, |keyspace| Ok(keyspace.disk_space())).ok().flatten().unwrap_or(0)
+    fn index_size(&self) -> IndexSize {
+        let Index::Open(_, keyspace) = &*self.index.read() else { return IndexSize::default() };
+        let (table_bytes, tables) = (keyspace.disk_space(), keyspace.table_count() as u64);
+        let pinned_bytes = keyspace.tree.pinned_block_index_size() as u64 + tables * TABLE_MEMORY;
+        let memory_bytes = table_bytes.min(INDEX_CACHE_BYTES) + pinned_bytes;
+        IndexSize { table_bytes, other_bytes: self.measured.lock().1, memory_bytes }
+    }
+
+    fn tidy_index(&self) {
+        let Index::Open(database, keyspace) = &*self.index.read() else { return };
+        if self.measured.lock().0 == Some(database.visible_seqno()) {
+            return;
+        }
+        // fjall deletes replaced tables only in a later compaction, which an idle store never has. A failure only
+        // postpones it.
+        let seqno = self.settled_seqno(database);
+        drop(keyspace.tree.get_version_history_lock().maintenance(keyspace.path(), seqno));
+        let table_bytes = keyspace.disk_space();
+        let all_bytes = allocated_bytes(&self.index_path());
+        *self.measured.lock() = (Some(seqno), all_bytes.saturating_sub(table_bytes));
+    }
+
+    fn compact_index(&self) -> io::Result<bool> {
+        let Index::Open(database, keyspace) = &*self.index.read() else { return Ok(false) };
+        let (tree, seqno) = (&keyspace.tree, self.settled_seqno(database));
+        if tree.tombstone_count() * ENTRIES_PER_TOMBSTONE <= tree.approximate_len() as u64 {
+            return Ok(false);
+        }
+        let version = tree.current_version().id();
+        let compacted = if tree.disk_space() <= MAJOR_COMPACTION_BYTES {
+            tree.major_compact(INDEX_TABLE_BYTES, seqno)
+        } else {
+            // Every level but the last is over its target, so tombstones sink to the keys that they remove.
+            let eager = Leveled::default().with_l0_threshold(1).with_level_ratio_policy(vec![1.0]);
+            tree.compact(Arc::new(eager.with_table_target_size(INDEX_TABLE_BYTES)), seqno)
+        };
+        compacted.map_err(|error| to_io(error.into())).inspect_err(|error| self.note_failure(error))?;
+        // fjall's own worker may have held the tables.
+        Ok(database.active_compactions() > 0 || tree.current_version().id() != version)
     }
 
     fn reset_index(&self) -> io::Result<()> {
@@ -302,6 +377,28 @@ fn message_files(dir: &Path) -> io::Result<Vec<(FileId, PathBuf)>> {
         }
     }
     Ok(files)
+}
+
+/// The file system commits them together, so on a disk with slow syncs they take as long as one.
+fn sync_concurrently(files: &[File]) -> io::Result<()> {
+    let Some((first, others)) = files.split_first() else { return Ok(()) };
+    std::thread::scope(|scope| {
+        let spawn = |file| std::thread::Builder::new().spawn_scoped(scope, move || File::sync_all(file));
+        let threads = others.iter().map(spawn).collect::<io::Result<Vec<_>>>()?;
+        first.sync_all()?;
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}
+
+/// Ignores errors, since compactions delete files meanwhile. fjall's journal is sparse.
+fn allocated_bytes(dir: &Path) -> u64 {
+    let of_entry = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => allocated_bytes(&entry.path()),
+        found => found.map_or(0, |file| file.len().min(file.blocks() * 512)),
+    };
+    fs::read_dir(dir).into_iter().flatten().flatten().map(of_entry).sum()
 }
 
 fn create_dir(dir: &Path) -> io::Result<()> {

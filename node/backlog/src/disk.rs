@@ -28,6 +28,18 @@ impl Order {
     }
 }
 
+/// Files with their contents, which are produced one at a time.
+pub(crate) type NewFiles<'a> = dyn Iterator<Item = io::Result<(FileId, Vec<u8>)>> + 'a;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct IndexSize {
+    /// The current tables, with the removed keys and tombstones that they still have.
+    pub table_bytes: u64,
+    /// Manifests, replaced tables, and the output of a running compaction.
+    pub other_bytes: u64,
+    pub memory_bytes: u64,
+}
+
 /// Immutable message files, and an ordered map that indexes them.
 pub(crate) trait Disk: Send + Sync {
     /// Each file with its length.
@@ -38,6 +50,15 @@ pub(crate) trait Disk: Send + Sync {
 
     /// Creates a file, atomically and durably.
     fn write(&self, file: FileId, bytes: &[u8]) -> io::Result<()>;
+
+    /// As [`Self::write`] for each, but with shared syncs. After an error, any of them may exist.
+    fn write_all(&self, files: &mut NewFiles<'_>) -> io::Result<()> {
+        for file in files {
+            let (file, bytes) = file?;
+            self.write(file, &bytes)?;
+        }
+        Ok(())
+    }
 
     fn remove(&self, file: FileId) -> io::Result<()>;
 
@@ -50,9 +71,17 @@ pub(crate) trait Disk: Send + Sync {
     /// Changes the index atomically. The keys ascend; `None` removes one.
     fn update(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()>;
 
-    /// The size of the index on disk.
-    fn index_bytes(&self) -> u64 {
-        0
+    /// Makes no system call, but may wait for an update.
+    fn index_size(&self) -> IndexSize {
+        IndexSize::default()
+    }
+
+    /// Deletes what compactions of the index have left behind, and measures [`IndexSize::other_bytes`].
+    fn tidy_index(&self) {}
+
+    /// One bounded step towards freeing the space of removed keys. Returns whether another would free more.
+    fn compact_index(&self) -> io::Result<bool> {
+        Ok(false)
     }
 
     /// Empties the index, however damaged it is.

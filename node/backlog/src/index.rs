@@ -22,14 +22,14 @@ use crate::format::{self, FILE_HEADER, damaged};
 use crate::topics::{index_key, topic_keys};
 
 const NEXT_FILE: u8 = 0;
-const FILE: u8 = 1;
-const RUN: u8 = 2;
+pub(crate) const FILE: u8 = 1;
+pub(crate) const RUN: u8 = 2;
 pub(crate) const TOPIC: u8 = 3;
 pub(crate) const BUCKET_LEN: u64 = 128;
 /// Keys that are read or removed at a time.
 pub(crate) const PAGE: usize = 4096;
 
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileInfo {
     pub bytes: u64,
     pub max_offset: Offset,
@@ -73,10 +73,6 @@ pub(crate) struct Run {
 impl Run {
     pub(crate) fn address(&self, slot: &Slot) -> Address {
         Address { feed: self.feed, position: self.bucket * BUCKET_LEN + u64::from(slot.position) }
-    }
-
-    pub(crate) fn key(&self) -> Vec<u8> {
-        key(RUN, &[self.feed, self.bucket, self.file])
     }
 }
 
@@ -133,15 +129,21 @@ impl Index<'_> {
         pairs.iter().map(|(key, value)| Ok((parts::<1>(key)?[0], decode(value)?))).collect()
     }
 
-    pub(crate) fn insert(self, file: FileId, entries: &FileEntries, next_file: FileId) -> io::Result<()> {
-        let mut changes =
-            vec![(vec![NEXT_FILE], encode(&next_file)?), (key(FILE, &[file]), encode(&entries.info)?)];
-        for ((feed, bucket), slots) in &entries.runs {
-            changes.push((key(RUN, &[*feed, *bucket, file]), encode(slots)?));
+    /// Adds these files in one update. Their ids ascend.
+    pub(crate) fn insert(self, files: Vec<(FileId, FileEntries)>, next_file: FileId) -> io::Result<()> {
+        let mut changes = vec![(vec![NEXT_FILE], encode(&next_file)?)];
+        // The newest first: the sort is stable, and the first of equal topic keys stays.
+        for (file, entries) in files.into_iter().rev() {
+            changes.push((key(FILE, &[file]), encode(&entries.info)?));
+            for ((feed, bucket), slots) in entries.runs {
+                changes.push((key(RUN, &[feed, bucket, file]), encode(&slots)?));
+            }
+            for (key, slot) in entries.topics {
+                changes.push((key, encode(&(file, slot))?));
+            }
         }
-        for (key, slot) in &entries.topics {
-            changes.push((key.clone(), encode(&(file, slot))?));
-        }
+        changes.sort_by(|a, b| a.0.cmp(&b.0));
+        changes.dedup_by(|a, b| a.0 == b.0);
         self.0.update(changes)
     }
 

@@ -2,8 +2,9 @@
 //! decides what is stored and what may go. `DESIGN.md` has the decisions.
 //!
 //! ```text
-//! store     `MessageStore`: appends, flushes and reads;  buffer: records that are not in a file yet
-//! collect   deletes and compacts files
+//! store     `MessageStore`: appends and reads;  buffer: records that are not in a file yet;  flush: writes them
+//! usage     disk and memory usage, and backpressure
+//! collect   deletes and compacts files;  sweep: does the same for the index
 //! verify    finds missing and damaged records
 //! recover   tracks I/O errors, and recovers from them
 //! export    records as bytes, for a peer or a backup
@@ -20,14 +21,17 @@ mod collect;
 mod directory;
 mod disk;
 mod export;
+mod flush;
 mod format;
 mod index;
 mod memory;
 mod recover;
 mod store;
+mod sweep;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod usage;
 mod verify;
 
 pub use collect::{Collected, Compaction, Pin};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::disk::{Disk, FileId, Order, Pair};
+use crate::disk::{Disk, FileId, IndexSize, Order, Pair};
 use crate::index::TOPIC;
 
 /// Clones share it; it outlives the crashes of its node.
@@ -104,6 +104,12 @@ impl Disk for MemoryVolume {
             };
         }
         Ok(())
+    }
+
+    fn index_size(&self) -> IndexSize {
+        let table_bytes =
+            self.0.lock().index.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
+        IndexSize { table_bytes, ..IndexSize::default() }
     }
 
     fn check_writable(&self, _len: usize) -> io::Result<()> {

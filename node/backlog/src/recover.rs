@@ -59,8 +59,9 @@ impl MessageStore {
         faults.write.as_ref().or(faults.files.values().next()).or(faults.index.as_ref()).cloned()
     }
 
-    /// Looks for a failure of the index, and retries what has failed. Call it periodically.
+    /// Measures the index, looks for a failure of it, and retries what has failed. Call it periodically.
     pub fn recover(&self) {
+        self.disk.tidy_index();
         self.measure_index();
         let had_fault = self.fault().is_some();
         // A reopened index counts as failing until the next call, by when its compaction has been retried.
@@ -163,7 +164,7 @@ impl MessageStore {
             return false;
         }
         // Even if it has the same size: it may be another node's file of this name. Leftover entries cause a rebuild.
-        let inserted = self.check_index(self.index().insert(file, &entries, next_file));
+        let inserted = self.check_index(self.index().insert(vec![(file, entries)], next_file));
         if self.check_write(inserted).is_err() {
             return false;
         }

@@ -1,4 +1,4 @@
-//! Appends, flushes and reads records.
+//! Appends and reads records.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,20 +12,18 @@ use state::{Address, FeedId, Record, RecordSource};
 use tracing::warn;
 
 use crate::buffer::{Buffer, weight};
+use crate::collect::Progress;
 use crate::directory::Directory;
 use crate::disk::{Disk, FileId};
-use crate::format::{self, FILE_HEADER, damaged};
-use crate::index::{BUCKET_LEN, FileEntries, FileInfo, Index, Slot};
+use crate::format::{self, damaged};
+use crate::index::{BUCKET_LEN, FileInfo, Index, Slot};
 use crate::memory::MemoryVolume;
 use crate::recover::Faults;
+use crate::usage::{Backpressure, Usage};
 
-/// The size of a file, and of the write buffer. It bounds the store's memory: small records take three times as much
+/// The size of a file, and of the write buffer. It bounds the store's memory: small records take several times as much
 /// there, and a flush, a compaction and the scrub each hold a whole file.
-const FILE_BYTES: u64 = 2 << 20;
-/// With this much in the buffer, the disk does not keep up.
-const CONGESTED_BYTES: u64 = 4 * FILE_BYTES;
-/// Slowing publishers down has not helped. A few large messages during one slow fsync must not reach it.
-const OVERRUN_BYTES: u64 = 16 * FILE_BYTES;
+pub(crate) const FILE_BYTES: u64 = 2 << 20;
 
 /// One node's stored messages. Methods block, unless they say otherwise.
 pub struct MessageStore {
@@ -33,19 +31,17 @@ pub struct MessageStore {
     pub(crate) file_bytes: u64,
     pub(crate) buffer: Mutex<Buffer>,
     pub(crate) files: Mutex<BTreeMap<FileId, FileInfo>>,
-    /// The sum of `files`, and the size of `buffer`.
-    in_files: AtomicU64,
-    buffered: AtomicU64,
-    in_index: AtomicU64,
+    pub(crate) usage: Usage,
+    pub(crate) backpressure: Backpressure,
     /// The next file id. It is held while a file is written, so that ids give the order of writes, and a flush waits
     /// for the one under way. Readers and `append` never take it.
     pub(crate) writer: Mutex<FileId>,
     /// Held by a collection and by a check: each compares the index with a copy of `files`, which the other changes.
     /// Taken before `writer`.
-    pub(crate) maintenance: Mutex<()>,
+    pub(crate) maintenance: Mutex<Progress>,
     pub(crate) faults: Mutex<Faults>,
     /// Whether the volume has space for new records.
-    has_headroom: Box<dyn Fn() -> bool + Send + Sync>,
+    pub(crate) has_headroom: Box<dyn Fn() -> bool + Send + Sync>,
     pub(crate) pins: AtomicUsize,
     pub(crate) is_suspect: AtomicBool,
     /// Counts the hints of damage, and what that count was before the last check that found nothing missing.
@@ -102,9 +98,8 @@ impl MessageStore {
             file_bytes,
             buffer: Mutex::default(),
             files: Mutex::default(),
-            in_files: AtomicU64::new(0),
-            buffered: AtomicU64::new(0),
-            in_index: AtomicU64::new(0),
+            usage: Usage::default(),
+            backpressure: Backpressure::default(),
             writer: Mutex::new(0),
             maintenance: Mutex::default(),
             faults: Mutex::default(),
@@ -124,6 +119,8 @@ impl MessageStore {
             self.rebuild_index(&mut next_file, &error)?;
         }
         drop(next_file);
+        self.disk.tidy_index();
+        self.measure_index();
         Ok(self)
     }
 
@@ -167,14 +164,14 @@ impl MessageStore {
 
     pub(crate) fn register(&self, file: FileId, info: FileInfo) {
         let old = self.files.lock().insert(file, info);
-        self.in_files.fetch_add(info.bytes, Ordering::Relaxed);
-        self.in_files.fetch_sub(old.map_or(0, |old| old.bytes), Ordering::Relaxed);
+        self.usage.in_files.fetch_add(info.bytes, Ordering::Relaxed);
+        self.usage.in_files.fetch_sub(old.map_or(0, |old| old.bytes), Ordering::Relaxed);
     }
 
     pub(crate) fn unregister(&self, file: FileId) {
         let old = self.files.lock().remove(&file);
         self.faults.lock().files.remove(&file);
-        self.in_files.fetch_sub(old.map_or(0, |old| old.bytes), Ordering::Relaxed);
+        self.usage.in_files.fetch_sub(old.map_or(0, |old| old.bytes), Ordering::Relaxed);
     }
 
     pub(crate) fn delete(&self, file: FileId) -> io::Result<()> {
@@ -183,120 +180,18 @@ impl MessageStore {
         Ok(())
     }
 
-    /// The size of all records, buffered ones and garbage included. Does not block.
-    pub fn bytes(&self) -> u64 {
-        self.in_files.load(Ordering::Relaxed) + self.buffered.load(Ordering::Relaxed)
-    }
-
-    /// What counts against the disk budget: [`Self::bytes`] and [`Self::index_bytes`]. Does not block.
-    pub fn disk_bytes(&self) -> u64 {
-        self.bytes() + self.index_bytes()
-    }
-
-    /// The size of the index, garbage included. Does not block.
-    pub fn index_bytes(&self) -> u64 {
-        self.in_index.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn measure_index(&self) {
-        self.in_index.store(self.disk.index_bytes(), Ordering::Relaxed);
-    }
-
-    /// Whether [`Self::flush_full`] has work. Does not block.
-    pub fn is_flush_due(&self) -> bool {
-        self.buffered.load(Ordering::Relaxed) >= self.file_bytes
-    }
-
-    /// Whether the disk falls behind, so that publishers should be slowed down. Does not block.
-    pub fn is_congested(&self) -> bool {
-        self.buffered.load(Ordering::Relaxed) >= CONGESTED_BYTES
-    }
-
-    /// Whether it is so far behind that publishes should be refused. Does not block.
-    pub fn is_overrun(&self) -> bool {
-        self.buffered.load(Ordering::Relaxed) >= OVERRUN_BYTES
-    }
-
     pub(crate) fn change_buffer(&self, change: impl FnOnce(&mut Buffer)) {
         let mut buffer = self.buffer.lock();
         change(&mut buffer);
-        self.buffered.store(buffer.bytes(), Ordering::Relaxed);
+        self.usage.buffered.store(buffer.bytes(), Ordering::Relaxed);
+        self.usage.buffer_memory.store(buffer.memory_bytes(), Ordering::Relaxed);
     }
 
     /// Adds a record, which can be read at once. It replaces any earlier one with its address, so the log can be
     /// replayed. Does not block.
     pub fn append(&self, record: Arc<Record>) {
+        self.usage.appended.fetch_add(weight(&record), Ordering::Relaxed);
         self.change_buffer(|buffer| buffer.push(record));
-    }
-
-    /// Makes everything durable that was appended before the call.
-    ///
-    /// # Errors
-    /// I/O errors. What was not written stays in the buffer.
-    pub fn flush(&self) -> io::Result<()> {
-        let mut next_file = self.writer.lock();
-        let mut left = self.buffer.lock().len();
-        while left > 0 {
-            left = left.saturating_sub(self.flush_file(&mut next_file)?);
-        }
-        Ok(())
-    }
-
-    /// Writes a file if the buffer has enough for one.
-    ///
-    /// # Errors
-    /// As [`Self::flush`].
-    pub fn flush_full(&self) -> io::Result<()> {
-        let mut next_file = self.writer.lock();
-        if self.is_flush_due() { self.flush_file(&mut next_file).map(drop) } else { Ok(()) }
-    }
-
-    fn flush_file(&self, next_file: &mut FileId) -> io::Result<usize> {
-        // A snapshot may write the last partial file into the headroom, or the log could never be purged.
-        if self.is_flush_due() {
-            self.check_headroom()?;
-        }
-        let records = self.buffer.lock().oldest(self.file_bytes);
-        *next_file += 1;
-        self.write_file(*next_file - 1, &records, next_file)?;
-        self.change_buffer(|buffer| buffer.remove_oldest(records.len()));
-        Ok(records.len())
-    }
-
-    /// `next_file` is the content of [`Self::writer`].
-    pub(crate) fn write_file(
-        &self,
-        file: FileId,
-        records: &[Arc<Record>],
-        next_file: &mut FileId,
-    ) -> io::Result<()> {
-        // Growing by doubling would leave twice the file's size to the allocator.
-        let estimate = records.iter().map(|record| weight(record) as usize).sum::<usize>();
-        let (mut bytes, mut entries) = (Vec::with_capacity(estimate + estimate / 8), FileEntries::default());
-        bytes.extend_from_slice(&FILE_HEADER);
-        for record in records {
-            let at = bytes.len();
-            format::encode(record, &mut bytes)?;
-            entries.add(record, at, bytes.len() - at);
-        }
-        entries.info.bytes = bytes.len() as u64;
-        self.check_write(self.disk.write(file, &bytes))?;
-        self.register(file, entries.info);
-        let indexed =
-            self.index().insert(file, &entries, *next_file).or_else(|error| match is_damage(&error) {
-                true => self.rebuild_index(next_file, &error).and_then(|()| {
-                    let is_indexed = self.files.lock().get(&file).is_some_and(FileInfo::is_indexed);
-                    if is_indexed { Ok(()) } else { Err(error) }
-                }),
-                false => Err(error),
-            });
-        if indexed.is_err() {
-            // The caller tries again with another file. If this one cannot be deleted, it is indexed later.
-            self.register(file, FileInfo::unindexed(entries.info.bytes));
-            drop(self.delete(file));
-        }
-        self.measure_index();
-        self.check_write(indexed)
     }
 
     /// Releases the directory. Later writes fail.
@@ -409,7 +304,7 @@ pub(crate) fn is_corruption(error: &io::Error) -> bool {
 }
 
 /// Whether an error of the index calls for a rebuild.
-fn is_damage(error: &io::Error) -> bool {
+pub(crate) fn is_damage(error: &io::Error) -> bool {
     const EIO: i32 = 5;
     is_corruption(error) || error.raw_os_error() == Some(EIO)
 }

@@ -4,23 +4,23 @@
 //! 3 │ feed │ segment │ hash of the topic │ position   → the file and the frame of the last copy that was written
 //! ```
 //!
-//! New keys overlap only those of their own segment, which bounds what an LSM compaction rewrites, and retention removes
-//! whole segments. A lookup takes one scan per segment.
+//! New keys overlap only those of their own segment, which bounds what an LSM compaction rewrites, and confines stale
+//! keys to the oldest segments. A lookup takes one scan per segment.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use state::{Address, BY_TOPIC, FeedId, Needed, Record};
+use state::{Address, BY_TOPIC, FeedId, Record};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::MessageStore;
 use crate::disk::{FileId, Order};
-use crate::index::{Index, PAGE, Slot, TOPIC, decode, key, parts};
+use crate::index::{Slot, TOPIC, decode, key, parts};
 
 /// Positions of a feed.
-const SEGMENT_LEN: u64 = 1 << 19;
+pub(crate) const SEGMENT_LEN: u64 = 1 << 19;
 
 /// A feed, the hash of a topic, and a position.
 pub(crate) type TopicKey = (FeedId, u64, u64);
@@ -107,40 +107,5 @@ impl MessageStore {
             _ => self.try_read(address.feed, address.position..address.position + 1, 0)?,
         };
         records.into_iter().next().ok_or_else(|| io::ErrorKind::NotFound.into())
-    }
-}
-
-impl Index<'_> {
-    /// Removes the entries of segments that retention has passed. An entry stays while its file exists: `needed` may be
-    /// older than that.
-    pub(crate) fn remove_old_topics(
-        self,
-        needed: &Needed,
-        is_deleted: impl Fn(FileId) -> bool,
-    ) -> io::Result<()> {
-        let mut from = vec![TOPIC];
-        loop {
-            let Some((first, _)) = self.0.scan(&from, &[TOPIC + 1], Order::Ascending, 1)?.pop() else {
-                return Ok(());
-            };
-            let [feed, ..] = parts::<4>(&first)?;
-            let ranges = needed.ranges();
-            let oldest =
-                ranges.get(ranges.partition_point(|range| range.feed < feed)).filter(|r| r.feed == feed);
-            let end =
-                key(TOPIC, &[feed, oldest.map_or(u64::MAX, |range| range.positions.start / SEGMENT_LEN)]);
-            let pairs = if first < end {
-                self.0.scan(&first, &end, Order::Ascending, 16 * PAGE)?
-            } else {
-                Vec::new()
-            };
-            from =
-                pairs.last().map_or_else(|| key(TOPIC, &[feed + 1]), |(last, _)| [last, &[0][..]].concat());
-            let is_stale =
-                |value: &[u8]| decode::<(FileId, Slot)>(value).is_ok_and(|(file, _)| is_deleted(file));
-            self.remove(
-                pairs.into_iter().filter(|(_, value)| is_stale(value)).map(|(key, _)| key).collect(),
-            )?;
-        }
     }
 }

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use cluster::raft::{Completeness, Persisted, Replica, SnapshotView};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt as _};
 use session::tap::event;
 use state::limits::ONLINE_MAX;
 use state::{
@@ -68,7 +68,6 @@ impl Replica for Applier {
             (outcomes, has_learned_the_time)
         };
         if is_recovering {
-            backlogs.flush_replayed();
             node.lease.applied(index, false);
             return Ok(outcomes);
         }
@@ -109,6 +108,11 @@ impl Replica for Applier {
         }
         node.lease.applied(index, outcomes.is_some() && pack.commands.iter().any(others_wait_for));
         Ok(outcomes)
+    }
+
+    fn backpressure(&self) -> Option<BoxFuture<'static, ()>> {
+        let (backlogs, is_replaying) = (&self.0.backlogs, self.0.is_recovering());
+        backlogs.must_wait(is_replaying).then(|| backlogs.clone().wait_for_room(is_replaying).boxed())
     }
 
     fn takes_long(&self, command: &Command) -> bool {

@@ -47,13 +47,16 @@ pub(crate) async fn check(broker: &Broker, me: NodeId, capacity_bytes: u64) -> R
     let stats = broker.backlogs.stats();
     let is_complete = broker.backlogs.repair.completeness() == Completeness::Complete;
     // There are two upper bounds. The store includes garbage, and is no bound while it lacks records.
-    let store_bytes = if is_complete { stats.bytes } else { u64::MAX };
+    let store_bytes = if is_complete { stats.bytes + stats.index_bytes } else { u64::MAX };
     if fits(capacity_bytes, store_bytes, stats.budget_bytes) {
         return Ok(());
     }
-    // The state counts a record once for each feed that has it.
+    // The state counts a record once for each feed that has it, and knows nothing of the index.
     let frozen = broker.state().freeze_backlogs();
-    let backlog_bytes = env::blocking(move || frozen.needed_bytes()).await.min(store_bytes);
+    let record_bytes = env::blocking(move || frozen.needed_bytes()).await;
+    let index_bytes =
+        u128::from(stats.index_bytes) * u128::from(record_bytes) / u128::from(stats.bytes.max(1));
+    let backlog_bytes = (record_bytes + stats.index_bytes.min(index_bytes as u64)).min(store_bytes);
     if fits(capacity_bytes, backlog_bytes, stats.budget_bytes) {
         return Ok(());
     }

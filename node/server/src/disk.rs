@@ -25,7 +25,7 @@ const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
 
 /// The default budget leaves at least this much room for new messages.
 const BUDGET_HEADROOM: u64 = 256 << 20;
-/// What the log, the store's index and `node.disk_free_min_bytes` take with default settings.
+/// What the log, the snapshots of a small state, the reserve and `node.disk_free_min_bytes` take with default settings.
 const RESERVED_BYTES: u64 = 320 << 20;
 
 /// The last known state of the disk.
@@ -167,7 +167,7 @@ pub(super) async fn watch(
                 let min_bytes = min_bytes - releasable_bytes.min(min_bytes / 2);
                 node.disk().measured(volume.free_bytes, min_bytes, log.is_waiting());
                 if has_default_budget {
-                    let stored_bytes = backlogs.store().bytes();
+                    let stored_bytes = backlogs.store().disk_bytes();
                     backlogs.raise_disk_budget(affordable_budget(
                         volume.bytes,
                         volume.free_bytes,

@@ -34,6 +34,7 @@ mod service_manager;
 mod steady_clock;
 mod survey;
 mod sys;
+mod system_memory;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod traces;

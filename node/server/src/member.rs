@@ -27,6 +27,7 @@ use super::drain;
 use super::error::StartError;
 use super::host::Host;
 use super::steady_clock::SteadyClock;
+use super::system_memory::{self, SystemMemory};
 
 /// Pause between attempts to store a new epoch on disk.
 const EPOCH_RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -106,7 +107,11 @@ impl Member {
         }
         let dial = Arc::new(channels.clone());
         let proposer = Proposer::new(me, broker::run_persisted);
-        let forwarder = Forwarder::start(ForwardConfig::default(), me, dial.clone(), stopped.clone());
+        proposer.set_max_bytes(system_memory::queue_bytes(&parts.memory, raft::MAX_WAITING_BYTES));
+        let queue_bytes = system_memory::queue_bytes(&parts.memory, ForwardConfig::default().queue_bytes);
+        let forwarding =
+            ForwardConfig { queue_bytes, queue_qos0_bytes: queue_bytes / 2, ..ForwardConfig::default() };
+        let forwarder = Forwarder::start(forwarding, me, dial.clone(), stopped.clone());
         let clock = SteadyClock::resume(parts.identity.clone()).await;
         let lease = Lease::new(env::blocking(PauseWitnesses::of_this_machine).await);
         let epoch_ended = Arc::new(Notify::new());
@@ -140,6 +145,14 @@ impl Member {
         broker.backlogs.spawn_tasks(&stopped);
         let log_writes = parts.log.stats().writes.clone();
         let log = RaftLog::new(parts.log).with_proposer(proposer.clone());
+        let system_memory = SystemMemory {
+            account: broker.node.memory.clone(),
+            messages: broker.backlogs.store().clone(),
+            log: log.clone(),
+            proposer: proposer.clone(),
+            forwarder: forwarder.clone(),
+        };
+        env::spawn(system_memory.report(stopped.clone()));
         let purged = log.purged().map_err(StartError::Runtime)?;
         let complete = proposer.observer();
         let observer: raft::Observer = Box::new(move |at, seq, outcomes| {

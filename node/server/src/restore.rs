@@ -51,11 +51,11 @@ pub async fn begin_with(
         let backup = Backup::open(BufReader::with_capacity(BUFFER_BYTES, file))?;
         let ancestor = backup.header().cluster.parse().ok();
         let state = backup.restore(&messages)?;
-        if budget_bytes > 0 && is_well_above(messages.bytes(), budget_bytes) {
+        if budget_bytes > 0 && is_well_above(messages.disk_bytes(), budget_bytes) {
             let what = format!(
                 "it has {} MiB of stored messages, and limits.max_backlog_bytes would drop all but {} MiB: raise that \
                  limit, and restart this node",
-                messages.bytes().div_ceil(1 << 20),
+                messages.disk_bytes().div_ceil(1 << 20),
                 budget_bytes >> 20
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));

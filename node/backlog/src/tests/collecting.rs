@@ -55,13 +55,13 @@ proptest! {
                 Act::Flush => flushed = if store.flush().is_ok() { next } else { flushed },
                 Act::Consume(feed, count) => heads[feed] = (heads[feed] + count).min([next, next.div_ceil(3)][feed]),
                 Act::Survey => surveyed = survey(heads, next),
-                Act::Collect(compaction) => _ = store.collect(&surveyed, compaction, false),
+                Act::Collect(compaction) => _ = store.collect_all(&surveyed, compaction, false),
                 Act::SetFull(is_full) => volume.set_full(is_full),
                 Act::LoseIndex(nth) => {
                     let mut seen = 0..;
                     volume.lose_index(|| seen.next().is_some_and(|n| n % nth == 0));
                     // Before anything has noticed.
-                    drop(store.collect(&surveyed, Compaction::Thorough, false));
+                    drop(store.collect_all(&surveyed, Compaction::Thorough, false));
                 }
                 Act::Restart(replayed) => {
                     store = in_memory(&volume);
@@ -70,7 +70,7 @@ proptest! {
             }
             assert_complete(&store, &survey(heads, next));
         }
-        store.collect(&Needed::new(Vec::new(), next), Compaction::Cheap, false).expect("a collection");
+        store.collect_all(&Needed::new(Vec::new(), next), Compaction::Cheap, false).expect("a collection");
         prop_assert_eq!((store.bytes(), volume.files()), (0, Vec::new()));
     }
 }
@@ -80,10 +80,10 @@ fn a_compaction_frees_the_garbage_between_needed_records() {
     let store = in_memory(&MemoryVolume::default());
     write(&store, 0..900);
     let (before, thirds) = (store.bytes(), Needed::new(vec![FeedRange { feed: 2, positions: 0..300 }], 900));
-    store.collect(&thirds, Compaction::Cheap, false).expect("a collection");
+    store.collect_all(&thirds, Compaction::Cheap, false).expect("a collection");
     assert!(store.bytes() < before * 2 / 5, "{} of {before}", store.bytes());
     assert_complete(&store, &thirds);
-    let (compacted, collected) = (store.bytes(), store.collect(&thirds, Compaction::Thorough, false));
+    let (compacted, collected) = (store.bytes(), store.collect_all(&thirds, Compaction::Thorough, false));
     let Collected { live_bytes, has_more } = collected.expect("a collection");
     assert!(store.bytes() == compacted && live_bytes > compacted * 19 / 20 && !has_more);
 }
@@ -93,7 +93,7 @@ fn small_files_are_merged() {
     let volume = MemoryVolume::default();
     let store = in_memory(&volume);
     (0..20).for_each(|n| write(&store, 2 * n..2 * n + 2));
-    store.collect(&needed(0..40), Compaction::Cheap, false).expect("a collection");
+    store.collect_all(&needed(0..40), Compaction::Cheap, false).expect("a collection");
     assert!(volume.files().len() <= 2);
     assert_complete(&store, &needed(0..40));
 }
@@ -104,10 +104,10 @@ fn nothing_is_collected_while_the_store_is_pinned() {
     write(&store, 0..100);
     append(&store, 100..110);
     let pin = store.pin();
-    assert!(store.collect(&needed(0..0), Compaction::Thorough, false).expect("a collection").has_more);
+    assert!(store.collect_all(&needed(0..0), Compaction::Thorough, false).expect("a collection").has_more);
     assert_complete(&store, &needed(0..110));
     drop(pin);
-    store.collect(&needed(0..0), Compaction::Cheap, false).expect("a collection");
+    store.collect_all(&needed(0..0), Compaction::Cheap, false).expect("a collection");
     assert_eq!(store.bytes(), 0);
 }
 
@@ -118,7 +118,7 @@ fn a_full_disk_is_freed_by_deleting_files() {
     write(&store, 0..500);
     let before = store.bytes();
     volume.set_full(true);
-    drop(store.collect(&needed(410..500), Compaction::Thorough, false));
+    drop(store.collect_all(&needed(410..500), Compaction::Thorough, false));
     assert!(store.bytes() < before / 3);
     assert_complete(&store, &needed(410..500));
 }

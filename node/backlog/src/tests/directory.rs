@@ -46,7 +46,7 @@ fn assert_works(dir: &Path, offsets: Range<u64>) {
     assert_complete(&store, &needed(offsets.clone()));
     write(&store, offsets.end..offsets.end + 1);
     let all = needed(offsets.start..offsets.end + 1);
-    store.collect(&all, Compaction::Cheap, false).expect("a collection");
+    store.collect_all(&all, Compaction::Cheap, false).expect("a collection");
     assert_complete(&store, &all);
 }
 
@@ -103,7 +103,7 @@ fn power_loss_with_an_earlier_or_torn_index_loses_nothing() {
     let earlier = copy_of(dir.path());
     let store = in_directory(dir.path());
     write(&store, 100..200);
-    store.collect(&needed(70..200), Compaction::Thorough, false).expect("a collection");
+    store.collect_all(&needed(70..200), Compaction::Thorough, false).expect("a collection");
     drop(store);
     let index = files(dir.path()).into_iter().filter(|file| file.starts_with("index"));
     let index: Vec<_> = index.collect();
@@ -133,7 +133,7 @@ fn an_index_that_a_process_died_of_is_not_opened_again() {
 fn an_empty_store_has_no_index_and_a_closed_one_releases_its_directory() {
     let dir = tempdir().expect("a directory");
     let store = in_directory(dir.path());
-    store.collect(&needed(0..0), Compaction::Cheap, false).expect("a collection");
+    store.collect_all(&needed(0..0), Compaction::Cheap, false).expect("a collection");
     assert_complete(&store, &needed(0..0));
     assert_eq!(files(dir.path()).len(), 0);
     write(&store, 0..10);
@@ -153,6 +153,6 @@ fn linked_files_make_an_independent_store() {
         link_files(from.path(), &linked).expect("links");
     }
     assert_works(&linked, 0..100);
-    in_directory(&linked).collect(&needed(0..0), Compaction::Cheap, false).expect("a collection");
+    in_directory(&linked).collect_all(&needed(0..0), Compaction::Cheap, false).expect("a collection");
     assert_works(from.path(), 0..100);
 }

@@ -6,6 +6,7 @@ mod reading;
 mod recovering;
 mod repairing;
 mod topics;
+mod usage;
 
 use std::ops::Range;
 use std::path::Path;
@@ -20,6 +21,20 @@ use crate::directory::Directory;
 const FILE_BYTES: u64 = 2_000;
 /// Beyond the offset of every record.
 const ALL_SEEN: u64 = u64::MAX;
+
+impl MessageStore {
+    /// A pass with all its steps.
+    fn collect_all(
+        &self,
+        needed: &Needed,
+        compaction: Compaction,
+        keep_damaged: bool,
+    ) -> std::io::Result<Collected> {
+        let collected = self.collect(needed, compaction, keep_damaged)?;
+        while self.collect_step()? {}
+        Ok(collected)
+    }
+}
 
 /// A record at these positions of these feeds.
 fn record_at(offset: u64, places: &[(FeedId, u64)], payload: &str) -> Arc<Record> {

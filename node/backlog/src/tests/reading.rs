@@ -62,7 +62,7 @@ fn the_newest_record_with_an_address_wins() {
     check(&store);
     store.flush().expect("a flush");
     check(&store);
-    store.collect(&needed(0..4), Compaction::Thorough, false).expect("a collection");
+    store.collect_all(&needed(0..4), Compaction::Thorough, false).expect("a collection");
     check(&store);
     volume.lose_index(|| true);
     check(&in_memory(&volume));

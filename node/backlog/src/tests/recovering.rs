@@ -99,7 +99,7 @@ fn survives(failing: Range<u64>, errno: i32) -> u64 {
     let store = std::iter::repeat_with(|| disk.open()).find_map(Result::ok).expect("endless");
     append(&store, 100..150);
     drop((store.flush(), store.missing(&needed)));
-    drop(store.collect(&needed, Compaction::Thorough, false));
+    drop(store.collect_all(&needed, Compaction::Thorough, false));
     is_readable(&store, &needed);
     store.scrub(None);
     let probe = store.probe(&needed);
@@ -112,7 +112,7 @@ fn survives(failing: Range<u64>, errno: i32) -> u64 {
     store.recover();
     store.flush().expect("a flush");
     assert_complete(&store, &needed);
-    store.collect(&needed, Compaction::Thorough, false).expect("a collection");
+    store.collect_all(&needed, Compaction::Thorough, false).expect("a collection");
     assert_eq!(store.fault(), None, "{failing:?}, errno {errno}");
     assert_eq!(store.bytes(), disk.0.list().expect("files").iter().map(|(_, len)| len).sum::<u64>());
     assert!(store.try_read(1, 0..1, 0).is_err(), "{failing:?}, errno {errno}: garbage is left");
@@ -142,7 +142,7 @@ fn an_unreadable_file_is_reported_and_kept_and_read_again_once_it_is_fixed() {
             assert!(store.missing(&needed).expect("an index").records() > 0);
             assert!(matches!(store.fault(), Some(StoreFault::Read { .. })));
             assert!(store.probe(&needed).doubt.is_some());
-            let collected = store.collect(&needed, Compaction::Thorough, false).expect("a collection");
+            let collected = store.collect_all(&needed, Compaction::Thorough, false).expect("a collection");
             let unreadable_bytes = disk.0.read(1, 0, usize::MAX).expect("a file").len() as u64;
             assert!(
                 has_index || collected.live_bytes + unreadable_bytes <= store.bytes(),
@@ -176,7 +176,7 @@ fn a_file_that_is_copied_back_in_pieces_is_picked_up_without_a_restart() {
         assert_eq!((probe.missing, probe.doubt), (store.missing(&needed).expect("an index"), None));
         for len in [0, content.len() / 2, content.len()] {
             assert!(store.missing(&needed).expect("an index").records() > 0);
-            store.collect(&needed, Compaction::Thorough, !store.is_verified()).expect("a collection");
+            store.collect_all(&needed, Compaction::Thorough, !store.is_verified()).expect("a collection");
             volume.write(1, &content[..len]).expect("a copy");
         }
         assert_complete(&store, &needed);
@@ -233,7 +233,7 @@ fn the_last_free_space_is_left_to_compaction() {
     assert_eq!(store.flush().map_err(|error| error.kind()), Err(io::ErrorKind::StorageFull));
     store.recover();
     assert!(matches!(store.fault(), Some(StoreFault::Write { .. })));
-    store.collect(&needed(299..300), Compaction::Cheap, false).expect("a collection");
+    store.collect_all(&needed(299..300), Compaction::Cheap, false).expect("a collection");
     assert!(store.bytes() < 200);
     has_headroom.store(true, Ordering::Relaxed);
     store.recover();

@@ -41,7 +41,7 @@ fn every_bit_flip_and_truncation_of_a_file_is_found_and_repaired() {
             let is_whole = store.missing(&needed).expect("an index").records() == 0;
             assert_eq!(is_whole, is_readable(&store, &needed), "{when}: {damaged:?}");
             repair(&store, &peer, &needed);
-            store.collect(&needed, Compaction::Cheap, false).expect("a collection");
+            store.collect_all(&needed, Compaction::Cheap, false).expect("a collection");
             assert_complete(&store, &needed);
             // No damaged file is left.
             let store = in_memory(&volume);
@@ -63,7 +63,7 @@ fn a_deleted_file_is_repaired_even_if_the_index_is_lost_too() {
         store.take_suspicion();
         assert!(!is_readable(&store, &needed) && store.take_suspicion());
         repair(&store, &peer, &needed);
-        store.collect(&needed, Compaction::Cheap, false).expect("a collection");
+        store.collect_all(&needed, Compaction::Cheap, false).expect("a collection");
         assert_complete(&store, &needed);
         assert_eq!(store.bytes(), volume.list().expect("files").iter().map(|(_, len)| len).sum::<u64>());
     }

@@ -25,8 +25,10 @@ fn retained(positions: Range<u64>) -> Needed {
 
 /// The last records stay in the write buffer.
 fn filled(store: Arc<MessageStore>) -> Arc<MessageStore> {
-    POSITIONS.for_each(|position| store.append(of_stream(position)));
-    store.flush_full().expect("a flush");
+    let buffered = POSITIONS.end - 40;
+    (POSITIONS.start..buffered).for_each(|position| store.append(of_stream(position)));
+    store.flush().expect("a flush");
+    (buffered..POSITIONS.end).for_each(|position| store.append(of_stream(position)));
     assert_eq!(store.missing(&retained(POSITIONS)).expect("an index").records(), 0);
     store
 }
@@ -91,10 +93,10 @@ fn a_collection_keeps_the_entries_of_retained_records_and_removes_the_others() {
     let entries =
         || volume.scan(&[TOPIC], &[TOPIC + 1], Order::Ascending, usize::MAX).expect("an index").len();
     let rest = POSITIONS.end - 100..POSITIONS.end;
-    store.collect(&retained(rest.clone()), Compaction::Thorough, false).expect("a collection");
+    store.collect_all(&retained(rest.clone()), Compaction::Thorough, false).expect("a collection");
     assert_eq!(search(&store, rest.clone(), Order::Ascending, 9), Some(expected(rest)));
-    assert_eq!(entries(), 150, "the older segment is removed");
-    store.collect(&retained(0..0), Compaction::Thorough, false).expect("a collection");
+    assert!((100..150).contains(&entries()), "only those of retained records and of their files stay");
+    store.collect_all(&retained(0..0), Compaction::Thorough, false).expect("a collection");
     assert_eq!(entries(), 0);
 }
 

@@ -4,6 +4,7 @@
 //! ```text
 //! damage   recovers from I/O errors, and names the consumers of missing records;  discard: drops those
 //! fill     moves stored messages into the queues of consumers that have room
+//! flusher  writes buffered records, and holds up `apply` for a slow disk;  collector: compacts files and the index
 //! janitor  garbage collection, the disk budget, limits and expiry
 //! oldest   the ages of streams and work queues;  properties: what their messages are sent with
 //! repair   checks that the store is complete, and fetches missing records from peers
@@ -13,6 +14,7 @@ mod collector;
 pub(crate) mod damage;
 pub(crate) mod discard;
 mod fill;
+mod flusher;
 mod janitor;
 pub(crate) mod oldest;
 pub(crate) mod properties;
@@ -41,8 +43,6 @@ use crate::node::log::Log;
 
 /// How often pressure is checked, and the janitor looks for work.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Pause after a failed write.
-const FLUSH_RETRY: Duration = Duration::from_secs(1);
 /// Reads of the store at a time. Each takes a blocking thread and a page of memory.
 const READERS: usize = 8;
 
@@ -63,8 +63,9 @@ impl Default for BacklogBudget {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BacklogStats {
-    /// The size of this node's message store.
+    /// The size of the records in this node's message store, and of their index. Both count against the budget.
     pub bytes: u64,
+    pub index_bytes: u64,
     pub budget_bytes: u64,
     /// Stored messages that this node should have and cannot read.
     pub missing: u64,
@@ -84,7 +85,8 @@ pub struct Backlogs {
     memory_budget: u64,
     stats: Mutex<BacklogStats>,
     affected: Mutex<Option<Arc<str>>>,
-    flush_due: Notify,
+    flusher: flusher::Flusher,
+    collector: collector::Collector,
     budget_reached: Notify,
     /// Whether queues exceeded their memory after the last entry.
     is_memory_short: AtomicBool,
@@ -100,6 +102,8 @@ impl Backlogs {
         peers: Arc<dyn Dial>,
         budget: BacklogBudget,
     ) -> Arc<Self> {
+        store.set_ceiling(budget.disk_bytes);
+        store.set_memory_limit(node.memory.usage().limit);
         Arc::new(Self {
             node: node.clone(),
             repair: Repair::new(node.clone(), store.clone(), peers),
@@ -108,7 +112,8 @@ impl Backlogs {
             memory_budget: budget.memory_bytes,
             stats: Mutex::default(),
             affected: Mutex::default(),
-            flush_due: Notify::new(),
+            flusher: flusher::Flusher::default(),
+            collector: collector::Collector::default(),
             budget_reached: Notify::new(),
             is_memory_short: AtomicBool::new(false),
             filling: Mutex::default(),
@@ -127,11 +132,13 @@ impl Backlogs {
     /// It never shrinks while the node runs: that would drop messages.
     pub fn raise_disk_budget(&self, bytes: u64) {
         self.disk_budget.fetch_max(bytes, Ordering::Relaxed);
+        self.store.raise_ceiling(bytes);
     }
 
     pub fn stats(&self) -> BacklogStats {
         BacklogStats {
             bytes: self.store.bytes(),
+            index_bytes: self.store.index_bytes(),
             budget_bytes: self.disk_budget(),
             missing: self.repair.completeness().missing(),
             repaired: self.repair.repaired(),
@@ -159,29 +166,21 @@ impl Backlogs {
     /// state refers to them.
     #[inline]
     pub(crate) fn append(&self, effects: &[Effect]) {
-        let before = self.store.bytes();
+        let before = self.store.disk_bytes();
         for effect in effects {
             if let Effect::Store(record) = effect {
                 self.store.append(record.clone());
             }
         }
         if self.store.is_flush_due() {
-            self.flush_due.notify_one();
+            self.flusher.due.notify_one();
         }
         let is_memory_short = self.node.queue_memory.footprint_bytes() >= self.memory_budget;
         let was_memory_short = self.is_memory_short.swap(is_memory_short, Ordering::Relaxed);
-        if (before < self.disk_budget() && self.store.bytes() >= self.disk_budget())
+        if (before < self.disk_budget() && self.store.disk_bytes() >= self.disk_budget())
             || (is_memory_short && !was_memory_short)
         {
             self.budget_reached.notify_one();
-        }
-    }
-
-    /// Replay is faster than the disk, and no publisher can be slowed down. It may block: the node serves nobody yet.
-    pub(crate) fn flush_replayed(&self) {
-        if self.store.is_flush_due() {
-            // The writer task tries again, and reports the error.
-            let _ = self.store.flush_full();
         }
     }
 
@@ -191,23 +190,11 @@ impl Backlogs {
 
     /// Spawns the background tasks. Call this before the log is replayed, which fills the write buffer.
     pub fn spawn_tasks(self: &Arc<Self>, stop: &watch::Receiver<bool>) {
-        spawn_until(stop, self.clone().write());
+        spawn_until(stop, self.clone().run_flusher());
+        spawn_until(stop, self.clone().run_collector());
         spawn_until(stop, self.clone().watch_damage());
         spawn_until(stop, self.clone().report_pressure());
         spawn_until(stop, Janitor::new(self.clone()).run());
-    }
-
-    async fn write(self: Arc<Self>) {
-        loop {
-            self.flush_due.notified().await;
-            while self.store.is_flush_due() {
-                let store = self.store.clone();
-                // The store reports the fault, and the Raft log still has the messages.
-                if env::blocking(move || store.flush_full()).await.is_err() {
-                    tokio::time::sleep(FLUSH_RETRY).await;
-                }
-            }
-        }
     }
 
     /// Keeps the cluster informed of what this node is short of.

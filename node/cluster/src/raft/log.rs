@@ -3,8 +3,11 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
+use futures::Stream;
 use openraft::async_runtime::AsyncRuntime;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
@@ -24,11 +27,13 @@ pub struct RaftLog {
     store: LogStore,
     /// Notified when one of its packs is on this node's disk.
     proposer: Option<Proposer>,
+    /// Bytes of packs that were read for the state machine, and are not applied yet.
+    pub(super) prefetched: Arc<AtomicUsize>,
 }
 
 impl RaftLog {
     pub fn new(store: LogStore) -> Self {
-        Self { store, proposer: None }
+        Self { store, proposer: None, prefetched: Arc::default() }
     }
 
     /// Notifies this node's proposer, if it asks for that, when one of its packs is on this node's disk.
@@ -51,6 +56,12 @@ impl RaftLog {
         &self.store
     }
 
+    /// The memory of cached, unsynced and prefetched entries.
+    pub fn memory_bytes(&self) -> u64 {
+        // Prefetched entries share the cache's buffers, unless the state machine lags behind it.
+        self.store.memory_bytes().max(self.prefetched.load(Ordering::Relaxed)) as u64
+    }
+
     /// Log id of the last purged entry.
     ///
     /// # Errors
@@ -59,7 +70,7 @@ impl RaftLog {
         self.store.purged().map_or(Ok(None), |(_, marker)| codec::decode_log_id(marker))
     }
 
-    async fn read(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
+    pub(super) async fn read(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
         let payloads = match self.store.read_cached(range.clone(), max_bytes) {
             Some(payloads) => payloads,
             None => {
@@ -116,6 +127,18 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
         self.read(bounds(&range), usize::MAX).await
+    }
+
+    /// Only the state machine reads this.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend {
+        let (entries, error) = match self.prefetch(bounds(&range)).await {
+            Ok(entries) => (entries, None),
+            Err(error) => (Vec::new(), Some(Err(error))),
+        };
+        futures::stream::iter(entries.into_iter().map(Ok).chain(error))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -1,5 +1,6 @@
 //! openraft's state machine: passes committed packs to the [`Replica`] and manages its snapshots.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use super::codec::{LogId, SnapshotMeta, StoredMembership};
 use super::growth::LogGrowth;
 use super::snapshot::{Finished, Snapshots, run_blocking, run_in_place, with_reader};
 use super::types::{Packed, SnapshotData, TypeConfig};
-use super::{Replica, SnapshotView};
+use super::{RaftLog, Replica, SnapshotView};
 use crate::store::OpenError;
 
 /// Called after each pack was applied, with its position, its sequence number and its outcomes (`None`: it changed
@@ -43,6 +44,8 @@ pub struct Machine {
     /// The index of `applied`, for those who wait for it.
     applied_index: watch::Sender<LogIndex>,
     membership: StoredMembership,
+    /// Has the packs that were left out of prefetched entries.
+    log: Option<RaftLog>,
 }
 
 impl Machine {
@@ -60,7 +63,21 @@ impl Machine {
         let current = Arc::new(Mutex::new(snapshots.newest(purged)?));
         let (growth, membership) = (Arc::default(), StoredMembership::default());
         let applied_index = watch::channel(0).0;
-        Ok(Self { replica, observer, snapshots, current, growth, applied: None, applied_index, membership })
+        Ok(Self {
+            replica,
+            observer,
+            snapshots,
+            current,
+            growth,
+            applied: None,
+            applied_index,
+            membership,
+            log: None,
+        })
+    }
+
+    pub(super) fn with_log(self, log: RaftLog) -> Self {
+        Self { log: Some(log), ..self }
     }
 
     pub(super) fn replica(&self) -> Arc<dyn Replica> {
@@ -139,12 +156,19 @@ impl RaftStateMachine<TypeConfig> for Machine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let (mut commands, mut bytes) = (0, 0);
+        let (mut commands, mut bytes, mut reread) = (0, 0, VecDeque::new());
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             match entry.payload {
                 EntryPayload::Blank => self.advance(entry.log_id),
-                EntryPayload::Normal(packed) => {
+                EntryPayload::Normal(mut packed) => {
+                    if let Some(room) = self.replica.backpressure() {
+                        self.replica.flush();
+                        room.await;
+                    }
+                    if let Some(log) = &self.log {
+                        packed = log.take_prefetched(entry.log_id, packed, &mut reread).await?;
+                    }
                     commands += self.apply_pack(entry.log_id, &packed)?;
                     bytes += packed.0.len();
                     self.growth.applied(entry.log_id.index, packed.0.len());

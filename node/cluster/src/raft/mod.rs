@@ -20,6 +20,7 @@ mod membership;
 mod network;
 mod node;
 mod past;
+mod prefetch;
 mod probe;
 mod proposal_queue;
 mod proposer;

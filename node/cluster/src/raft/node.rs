@@ -37,6 +37,9 @@ use crate::store::{Identity, LogStore};
 pub const MAX_APPEND_ENTRIES: u64 = 64;
 /// Entries purged from the log at a time.
 const PURGE_BATCH: u64 = 256;
+/// Commits that may wait for the state machine. At this many, openraft stops serving appends and heartbeats, so its
+/// default of 1,024 would turn one slow flush of the message store into an election.
+const APPLY_QUEUE_LEN: u64 = 1 << 17;
 /// A leader that is stopped waits this long for its successor.
 const STOP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -164,7 +167,7 @@ impl Node {
     ) -> Result<Self, StartError> {
         let me = channels.identity().node;
         let (store, incomplete) = (log.store().clone(), identity.incomplete());
-        let replica = machine.replica();
+        let (replica, machine) = (machine.replica(), machine.with_log(log.clone()));
         let raft_config = Arc::new(consensus_config(&config, incomplete.is_some())?);
         if let Some(folder) = config.incoming_dir.clone() {
             let cleaned = env::spawn_on(&runtime, async move { transfer::clean(&folder).await });
@@ -516,6 +519,7 @@ fn consensus_config(config: &NodeConfig, is_incomplete: bool) -> Result<Config, 
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_every),
         max_in_snapshot_log_to_keep: config.keep_log,
         purge_batch_size: PURGE_BATCH.min(config.keep_log.max(1)),
+        state_machine_channel_size: Some(APPLY_QUEUE_LEN),
         backoff: Some("20ms 50ms 100ms ..200ms".to_owned()),
         ..Config::default()
     };

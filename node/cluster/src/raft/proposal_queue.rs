@@ -42,6 +42,8 @@ pub const STALL: Duration = Duration::from_millis(1500);
 pub const MAX_WAITING_COMMANDS: usize = 64 * 1024;
 /// More bytes waiting than this is congestion. The command that is being sent does not count.
 pub const MAX_WAITING_BYTES: usize = 64 << 20;
+/// The memory of a waiting command's callback and of what that captures, besides the message.
+const WAITER_BYTES: usize = 256;
 /// Varints of origin, epoch, sequence and count.
 const HEADER_BYTES: usize = 40;
 
@@ -66,6 +68,8 @@ pub struct ProposalQueue {
     last_refused: Option<u64>,
     commands: usize,
     bytes: usize,
+    /// [`MAX_WAITING_BYTES`], or less on a node with little memory.
+    pub max_bytes: usize,
     last_busy: bool,
     /// No command is accepted, except for the first one of a new epoch.
     pub paused: bool,
@@ -121,6 +125,7 @@ impl ProposalQueue {
             last_refused: None,
             commands: 0,
             bytes: 0,
+            max_bytes: MAX_WAITING_BYTES,
             last_busy: false,
             paused: false,
             last_sealed: None,
@@ -138,7 +143,12 @@ impl ProposalQueue {
         let mut waiters = Vec::with_capacity(self.commands);
         waiters.extend(self.unapplied.drain(..).flat_map(|s| s.waiters));
         waiters.extend(self.queue.drain(..).flat_map(|f| f.waiters));
-        *self = Self { commits: self.commits.clone(), paused: self.paused, ..Self::new(self.origin) };
+        *self = Self {
+            commits: self.commits.clone(),
+            paused: self.paused,
+            max_bytes: self.max_bytes,
+            ..Self::new(self.origin)
+        };
         waiters
     }
 
@@ -235,9 +245,14 @@ impl ProposalQueue {
         self.commands
     }
 
+    /// A publish is held twice: encoded, and by its callback.
+    pub fn memory_bytes(&self) -> usize {
+        2 * self.bytes + self.commands * WAITER_BYTES
+    }
+
     pub fn is_congested(&self) -> bool {
         let first = self.queue.front().map_or(0, |f| f.encoded.len() - f.parted);
-        self.commands > MAX_WAITING_COMMANDS || self.bytes - first > MAX_WAITING_BYTES
+        self.commands > MAX_WAITING_COMMANDS || self.bytes - first > self.max_bytes
     }
 
     /// Whether enough is in flight or queued to keep the link to the log busy. More would only delay other commands.
@@ -249,7 +264,7 @@ impl ProposalQueue {
     /// Fill level, by commands or by bytes; 1: full.
     pub fn congestion(&self) -> f64 {
         let commands = self.commands as f64 / MAX_WAITING_COMMANDS as f64;
-        commands.max(self.bytes as f64 / MAX_WAITING_BYTES as f64)
+        commands.max(self.bytes as f64 / self.max_bytes as f64)
     }
 
     /// Whether no command waits to be sent.

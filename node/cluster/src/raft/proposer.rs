@@ -147,6 +147,16 @@ impl Proposer {
         self.0.queue.lock().commands()
     }
 
+    /// The memory of those commands.
+    pub fn memory_bytes(&self) -> u64 {
+        self.0.queue.lock().memory_bytes() as u64
+    }
+
+    /// The queue is congested beyond this size.
+    pub fn set_max_bytes(&self, bytes: usize) {
+        self.0.queue.lock().max_bytes = bytes;
+    }
+
     /// Fill level of the queue. From 1 on, everything that can be refused is refused.
     pub fn congestion(&self) -> f64 {
         self.0.queue.lock().congestion()

@@ -16,6 +16,11 @@ pub trait Replica: Send + Sync + 'static {
     /// The pack is of a newer version than this node, which must stop.
     fn apply(&self, index: LogIndex, term: u64, pack: Pack) -> Result<Option<Vec<Outcome>>, PackError>;
 
+    /// `Some`: the next pack has to wait for this. The node still appends to its log, votes and answers heartbeats.
+    fn backpressure(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
     /// Whether it may take some tenths of a second to apply this command, because it concerns very many clients.
     fn takes_long(&self, _command: &Command) -> bool {
         false

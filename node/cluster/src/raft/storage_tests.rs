@@ -34,6 +34,8 @@ use crate::store::{LogOptions, LogStore, MemoryDisk, MemorySync};
 struct Recorder {
     elapsed: Mutex<Vec<u64>>,
     flushes: Mutex<usize>,
+    /// The next pack waits for this.
+    room: Mutex<Option<tokio::sync::oneshot::Receiver<()>>>,
 }
 
 struct View(Vec<u64>);
@@ -55,6 +57,11 @@ impl Replica for Recorder {
         });
         self.elapsed.lock().extend(elapsed);
         Ok(Some(vec![Outcome::Ok; pack.commands.len()]))
+    }
+
+    fn backpressure(&self) -> Option<futures::future::BoxFuture<'static, ()>> {
+        let room = self.room.lock().take()?;
+        Some(Box::pin(async { room.await.expect("room") }))
     }
 
     fn epoch_of(&self, _: NodeId) -> Epoch {
@@ -564,4 +571,21 @@ async fn a_failed_write_of_a_snapshot_is_tried_again() {
     assert_eq!(built.meta.last_log_id, Some(log_id(1, 1)));
     let kept = machine.get_current_snapshot().await.unwrap().expect("it was written in the end");
     assert_eq!(snapshot::verify(&kept.snapshot).unwrap(), built.meta);
+}
+
+#[tokio::test]
+async fn apply_waits_for_the_replica_and_reads_packs_that_were_not_prefetched() {
+    let (disk, recorder) = (MemoryDisk::default(), Arc::new(Recorder::default()));
+    let mut log = RaftLog::new(LogStore::in_memory(&disk, MemorySync::AtOnce));
+    log.blocking_append([tick(0, 5), tick(1, 7)]).await.expect("a log");
+    let machine = Machine::open(recorder.clone(), Snapshots::in_memory(&disk), None, None);
+    let mut machine = machine.expect("a machine").with_log(log);
+    let (make_room, room) = tokio::sync::oneshot::channel();
+    *recorder.room.lock() = Some(room);
+    let entries = [tick(0, 5), normal(1, 1, Bytes::new())].map(|entry| Ok((entry, None)));
+    let mut applying = std::pin::pin!(machine.apply(stream::iter(entries)));
+    assert!(futures::poll!(&mut applying).is_pending() && recorder.elapsed.lock().is_empty());
+    make_room.send(()).expect("a waiter");
+    applying.await.expect("both packs");
+    assert_eq!(*recorder.elapsed.lock(), [5, 7]);
 }

@@ -48,7 +48,7 @@ impl LogOptions {
     pub const DEFAULT_MAX_SPARES: usize = 4;
     /// 8 MiB.
     pub const DEFAULT_CACHE_BYTES: usize = 8 << 20;
-    pub const DEFAULT_CACHE_MIN_ENTRIES: usize = 64;
+    pub const DEFAULT_CACHE_MIN_ENTRIES: usize = 16;
     const DEFAULT_CACHED_FOR: Duration = Duration::from_secs(5);
 
     pub fn new(owner: u64) -> Self {
@@ -302,6 +302,11 @@ impl LogStore {
     /// The disk is full: nothing becomes durable until there is room.
     pub fn is_waiting(&self) -> bool {
         self.inner.shared.waiting.load(Ordering::Relaxed)
+    }
+
+    /// The memory of cached and unsynced entries, and of the locations of all.
+    pub fn memory_bytes(&self) -> usize {
+        self.inner.shared.state.lock().view.memory_bytes()
     }
 
     pub fn stats(&self) -> &LogStats {

@@ -132,6 +132,11 @@ impl View {
         self.purged.as_ref()
     }
 
+    pub fn memory_bytes(&self) -> usize {
+        let locations = (self.next - self.first) as usize * size_of::<Location>();
+        self.tail_bytes + self.tail.capacity() * size_of::<Cached>() + locations
+    }
+
     /// Index of the first entry that is in memory.
     pub fn tail_first(&self) -> u64 {
         self.next - self.tail.len() as u64

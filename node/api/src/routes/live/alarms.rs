@@ -117,7 +117,7 @@ fn backlog(
     fault: Option<(String, &str)>,
 ) -> Vec<Alarm> {
     let mut alarms = Vec::new();
-    let share = stats.bytes as f64 / stats.budget_bytes.max(1) as f64;
+    let share = (stats.bytes + stats.index_bytes) as f64 / stats.budget_bytes.max(1) as f64;
     if stats.budget_bytes > 0 && share >= BACKLOG_HIGH {
         let text = format!("backlogs use {:.0}% of the disk budget on {name}", share * 100.0);
         let help = "find the largest with `rookery clients ls`, and drain or delete them; or raise \

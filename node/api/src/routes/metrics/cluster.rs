@@ -268,6 +268,11 @@ pub(super) const FAMILIES: &[Entry] = &[
         to.set(c.backlog.bytes);
     }),
     Entry::gauge(
+        "rookery_backlog_index_bytes",
+        "Disk space used by the index of stored messages on this node; counts against the budget",
+        |c, to| to.set(c.backlog.index_bytes),
+    ),
+    Entry::gauge(
         "rookery_backlog_budget_bytes",
         "Disk budget for stored messages on this node: limits.max_backlog_bytes",
         |c, to| to.set(c.backlog.budget_bytes),

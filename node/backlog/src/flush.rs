@@ -1,0 +1,160 @@
+//! Writes records to files. A flush that has fallen behind writes several files with one round of syncs.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use state::Record;
+
+use crate::MessageStore;
+use crate::buffer::weight;
+use crate::disk::FileId;
+use crate::format::{self, FILE_HEADER};
+use crate::index::{FileEntries, FileInfo};
+use crate::store::is_damage;
+use crate::usage::Charge;
+
+/// The most files in a batch. Its index update alone takes six syncs, however large it is.
+const BATCH_FILES: usize = 8;
+/// A batch also ends at this many slots, whose index entries are held in memory.
+const BATCH_SLOTS: usize = 65_536;
+/// The memory of a slot on its way to the index: on average, and with an entry in the topic index.
+const SLOT_MEMORY: u64 = 128;
+
+impl MessageStore {
+    /// Makes everything durable that was appended before the call.
+    ///
+    /// # Errors
+    /// I/O errors. What was not written stays in the buffer.
+    pub fn flush(&self) -> io::Result<()> {
+        let mut next_file = self.writer.lock();
+        let mut left = self.buffer.lock().len();
+        while left > 0 {
+            left = left.saturating_sub(self.flush_batch(&mut next_file)?);
+        }
+        Ok(())
+    }
+
+    /// Writes a batch of full files, if the buffer has enough for one.
+    ///
+    /// # Errors
+    /// As [`Self::flush`].
+    pub fn flush_full(&self) -> io::Result<()> {
+        let mut next_file = self.writer.lock();
+        if self.is_flush_due() { self.flush_batch(&mut next_file).map(drop) } else { Ok(()) }
+    }
+
+    /// Returns how many records it has written.
+    fn flush_batch(&self, next_file: &mut FileId) -> io::Result<usize> {
+        let flushed = self.write_oldest(next_file);
+        self.backpressure.is_flush_failing.store(flushed.is_err(), Ordering::Relaxed);
+        flushed
+    }
+
+    fn write_oldest(&self, next_file: &mut FileId) -> io::Result<usize> {
+        // A snapshot may write the last partial file into the headroom, or the log could never be purged.
+        if self.is_flush_due() {
+            self.check_headroom()?;
+        }
+        let (mut batch, mut taken, mut slots) = (Vec::new(), 0, 0);
+        while batch.len() < BATCH_FILES && slots < BATCH_SLOTS {
+            let records = self.buffer.lock().oldest(taken, self.file_bytes);
+            if !batch.is_empty() && total_weight(&records) < self.file_bytes {
+                break;
+            }
+            (taken, slots) = (taken + records.len(), slots + total_slots(&records));
+            batch.push(records);
+        }
+        let _memory = Charge::new(&self.usage.working, self.file_bytes + slots as u64 * SLOT_MEMORY);
+        let first = *next_file;
+        *next_file += batch.len() as u64;
+        let contents = (first..).zip(batch.iter().map(Vec::as_slice));
+        let files =
+            self.create_files(contents.take_while(|(file, _)| *file == first || (self.has_headroom)()))?;
+        let written = &batch[..files.len()];
+        let indexing: Vec<_> =
+            written.iter().map(|records| Charge::new(&self.usage.indexing, total_weight(records))).collect();
+        self.index_files(files, next_file)?;
+        // File by file, because `apply` waits for this lock.
+        for (records, _indexing) in written.iter().zip(indexing) {
+            self.change_buffer(|buffer| buffer.remove_oldest(records.len()));
+        }
+        Ok(written.iter().map(Vec::len).sum())
+    }
+
+    /// Writes records that are not in the buffer. `next_file` is the content of [`Self::writer`].
+    pub(crate) fn write_file(
+        &self,
+        file: FileId,
+        records: &[Arc<Record>],
+        next_file: &mut FileId,
+    ) -> io::Result<()> {
+        let bytes = total_weight(records);
+        let _memory = Charge::new(&self.usage.working, bytes + total_slots(records) as u64 * SLOT_MEMORY);
+        let unfinished = Charge::new(&self.usage.unfinished, bytes);
+        let files = self.create_files(std::iter::once((file, records)))?;
+        drop(unfinished);
+        self.index_files(files, next_file)
+    }
+
+    /// Encodes one file at a time.
+    fn create_files<'a>(
+        &self,
+        contents: impl Iterator<Item = (FileId, &'a [Arc<Record>])>,
+    ) -> io::Result<Vec<(FileId, FileEntries)>> {
+        let mut files = Vec::new();
+        let written = self.disk.write_all(&mut contents.map(|(file, records)| {
+            let (bytes, entries) = encode(records)?;
+            files.push((file, entries));
+            Ok((file, bytes))
+        }));
+        if written.is_err() {
+            // The caller tries again with other files. One that cannot be deleted is indexed later.
+            files.iter().for_each(|(file, _)| drop(self.disk.remove(*file)));
+        }
+        self.check_write(written)?;
+        files.iter().for_each(|(file, entries)| self.register(*file, entries.info));
+        Ok(files)
+    }
+
+    fn index_files(&self, files: Vec<(FileId, FileEntries)>, next_file: &mut FileId) -> io::Result<()> {
+        let lengths: Vec<_> = files.iter().map(|(file, entries)| (*file, entries.info.bytes)).collect();
+        let indexed = self.index().insert(files, *next_file).or_else(|error| match is_damage(&error) {
+            true => self.rebuild_index(next_file, &error).and_then(|()| {
+                let is_indexed = |file| self.files.lock().get(file).is_some_and(FileInfo::is_indexed);
+                if lengths.iter().all(|(file, _)| is_indexed(file)) { Ok(()) } else { Err(error) }
+            }),
+            false => Err(error),
+        });
+        if indexed.is_err() {
+            for (file, bytes) in lengths {
+                self.register(file, FileInfo::unindexed(bytes));
+                drop(self.delete(file));
+            }
+        }
+        self.measure_index();
+        self.check_write(indexed)
+    }
+}
+
+fn total_weight(records: &[Arc<Record>]) -> u64 {
+    records.iter().map(|record| weight(record)).sum()
+}
+
+fn total_slots(records: &[Arc<Record>]) -> usize {
+    records.iter().map(|record| record.targets.len()).sum()
+}
+
+fn encode(records: &[Arc<Record>]) -> io::Result<(Vec<u8>, FileEntries)> {
+    // Growing by doubling would leave twice the file's size to the allocator.
+    let estimate = total_weight(records) as usize;
+    let (mut bytes, mut entries) = (Vec::with_capacity(estimate + estimate / 8), FileEntries::default());
+    bytes.extend_from_slice(&FILE_HEADER);
+    for record in records {
+        let at = bytes.len();
+        format::encode(record, &mut bytes)?;
+        entries.add(record, at, bytes.len() - at);
+    }
+    entries.info.bytes = bytes.len() as u64;
+    Ok((bytes, entries))
+}
