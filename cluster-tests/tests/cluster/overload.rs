@@ -114,11 +114,12 @@ fn a_node_short_of_memory_refuses_growth_and_new_clients_but_resumes_sessions() 
     let mut publisher_v3 = login::connect(node, &Options::v311(&fresh("old"))).expect("connects");
     assert_eq!(publisher.retain("kept", "12345", 1).expect("PUBACK"), 0);
 
-    // Resident memory drifts, so every attempt sets the limit to what the node uses now.
+    // Memory drifts, so every attempt sets the limit to just below what the node uses now.
     let mut at_the_limit = |what: &str, attempt: &mut dyn FnMut() -> bool| {
         eventually(what, Duration::from_secs(60), || {
-            let resident = cluster.metric(1, "rookery_memory_bytes");
-            reload_memory_limit(&mut cluster, (resident * 0.98) as u64);
+            let used = cluster.metric(1, "rookery_memory_accounted_bytes")
+                + cluster.metric(1, "rookery_memory_unaccounted_bytes");
+            reload_memory_limit(&mut cluster, (used * 0.97) as u64);
             (cluster.metric(1, "rookery_overload_level") >= 3.0 && attempt()).then_some(())
         });
     };
@@ -142,7 +143,12 @@ fn a_node_short_of_memory_refuses_growth_and_new_clients_but_resumes_sessions() 
             true
         });
     }
-    assert_eq!(connack(node, &Options::v311(&fresh("old"))), (UNAVAILABLE_3, None));
+    at_the_limit("a 3.x client is refused", &mut || {
+        connack(node, &Options::v311(&fresh("old"))) == (UNAVAILABLE_3, None)
+    });
+    assert!(cluster.metric(1, "rookery_state_refused_total") >= 4.0);
+    let connections = cluster.metric(1, "rookery_memory_accounted_bytes{category=\"connections\"}");
+    assert!((100.0..10_000.0).contains(&connections), "{connections} bytes");
     assert_eq!(cluster.metric(1, "rookery_publishes_refused_total{reason=\"limit\"}"), 4.0);
     assert!(cluster.node(1).log().contains("this node is overloaded"), "the overload is not logged");
 

@@ -9,6 +9,6 @@ mod owner;
 mod reservation;
 
 pub use category::{Category, Class};
-pub use memory::{MemoryAccount, MemoryUsage};
+pub use memory::{MemoryAccount, MemoryUsage, share_of};
 pub use owner::Owner;
 pub use reservation::{Exhausted, Reservation};

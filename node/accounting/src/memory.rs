@@ -14,6 +14,15 @@ use crate::{Category, Class, Owner};
 /// many fleets share one user name, and the next owner still finds room.
 pub(crate) const HELD_PER_FREE: u64 = 8;
 
+/// Clients that drain may take the node this far, in percent of the limit: 88 % of the container by default.
+const OVERDRAFT_CEILING: u64 = 110;
+
+/// How much of `free` bytes an owner that holds `held` may take.
+pub fn share_of(free: u64, held: u64) -> u64 {
+    // Solves held + x = HELD_PER_FREE * (free - x).
+    free.saturating_mul(HELD_PER_FREE).saturating_sub(held) / (HELD_PER_FREE + 1)
+}
+
 /// A class's budget, in percent of the limit.
 struct Bounds {
     /// Granted however much the rest of the node uses.
@@ -28,8 +37,8 @@ impl Class {
         match self {
             // The minimum lets backlogs drain on a node that is full of state.
             Self::Buffer => Some(Bounds { min: 6, max: 25, ceiling: 80 }),
-            // The maximum leaves room to load the state again and to replay the log.
-            Self::State => Some(Bounds { min: 0, max: 65, ceiling: 85 }),
+            // The maximum leaves room in the container for a second copy, which exists while a snapshot is installed.
+            Self::State => Some(Bounds { min: 0, max: 55, ceiling: 85 }),
             Self::Connection => Some(Bounds { min: 0, max: 100, ceiling: 100 }),
             Self::System => None,
         }
@@ -75,7 +84,7 @@ impl MemoryAccount {
         self.limit.store(bytes, Relaxed);
     }
 
-    /// Records the resident memory of the process. What no category explains shrinks the budgets.
+    /// Records the anonymous resident memory of the process. What no category explains shrinks the budgets.
     pub fn set_resident(&self, bytes: u64) {
         self.unaccounted.store(bytes.saturating_sub(self.usage().accounted()), Relaxed);
     }
@@ -133,6 +142,19 @@ impl MemoryUsage {
         part(ceiling).saturating_sub(others).clamp(part(min), part(max))
     }
 
+    /// The budget of `class` on a node that uses nothing else.
+    pub fn max_budget(&self, class: Class) -> u64 {
+        class.bounds().filter(|_| self.limit > 0).map_or(u64::MAX, |bounds| self.limit / 100 * bounds.max)
+    }
+
+    /// What is left until the node refuses even the clients that drain.
+    pub fn free_with_overdraft(&self) -> u64 {
+        if self.limit == 0 {
+            return u64::MAX;
+        }
+        (self.limit / 100 * OVERDRAFT_CEILING).saturating_sub(self.accounted() + self.unaccounted)
+    }
+
     /// What is left of the budget of `class`.
     pub fn free(&self, class: Class) -> u64 {
         self.budget(class).saturating_sub(self.of_class(class))
@@ -140,7 +162,6 @@ impl MemoryUsage {
 
     /// How much more of `class` an owner that holds `held` bytes of it may take.
     pub fn room(&self, class: Class, held: u64) -> u64 {
-        // Solves held + x = HELD_PER_FREE * (free - x).
-        self.free(class).saturating_mul(HELD_PER_FREE).saturating_sub(held) / (HELD_PER_FREE + 1)
+        share_of(self.free(class), held)
     }
 }

@@ -63,6 +63,11 @@ impl Reservation {
         self.bytes
     }
 
+    /// What all reservations of its owner hold in its class.
+    pub fn held_by_owner(&self) -> u64 {
+        self.held().load(Relaxed)
+    }
+
     /// How much this reservation may grow now. It never takes more than it leaves to its owner, so one slow client does
     /// not starve the other clients of its user.
     pub fn room(&self) -> u64 {

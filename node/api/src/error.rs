@@ -57,9 +57,9 @@ impl From<ChangeFailed> for ApiError {
     fn from(failed: ChangeFailed) -> Self {
         let kind = match &failed {
             ChangeFailed::Unchanged(Unchanged::NotFound) => ErrorKind::NotFound,
-            ChangeFailed::Unchanged(Unchanged::Conflict | Unchanged::Full | Unchanged::Exists) => {
-                ErrorKind::Conflict
-            }
+            ChangeFailed::Unchanged(
+                Unchanged::Conflict | Unchanged::Full | Unchanged::Exists | Unchanged::NoMemory,
+            ) => ErrorKind::Conflict,
             ChangeFailed::Abandoned(_) => ErrorKind::Unavailable,
         };
         Self::new(kind, failed.to_string())

@@ -50,6 +50,7 @@ impl Replica for Applier {
                 check_outdated(node.me, &effects)?;
             }
             node.clock.follow(&state);
+            self.0.admission.account(&state);
             let has_learned_the_time = !is_recovering
                 && node.update_clock_known(&state)
                 && state.cluster().feature_level() >= CLOCK_LEVEL;
@@ -181,6 +182,7 @@ impl Replica for Applier {
         publisher.note_wills(index);
         // It may refer to records that this node lacks.
         self.0.backlogs.store().suspect();
+        self.0.admission.account(&state);
         let old = std::mem::replace(&mut *node.state_mut(), state);
         if is_recovering {
             node.lease.applied(index, false);

@@ -9,6 +9,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
 mod access;
+mod admission;
 mod apply;
 mod backlog;
 mod connect;
@@ -37,6 +38,7 @@ use state::shared::Sharing;
 use util::sharded::ReadGuard;
 
 use crate::access::log_in::LogInPolicy;
+use crate::admission::StateAdmission;
 use crate::connect::ConnectHandler;
 use crate::connect::disconnect::DisconnectHandler;
 use crate::connect::drain::Drainer;
@@ -104,6 +106,7 @@ pub struct Broker {
     pub observers: Arc<Observers>,
     pub log_ins: Arc<LogInPolicy>,
     pub acl: Arc<Acl>,
+    pub admission: Arc<StateAdmission>,
     pub stamps: Arc<SenderStamps>,
     pub gate: Arc<LeaseGate>,
     pub consumers: Arc<Consumers>,
@@ -133,7 +136,8 @@ impl Broker {
         let node = LocalNode::new(services);
         let backlogs = Backlogs::new(&node, store, peers, config.backlog);
         let (observers, log_ins, stamps) = (Arc::default(), Arc::default(), Arc::default());
-        let index = Arc::new(IndexLock::new(SubscriberIndex::default()));
+        let index = Arc::new(IndexLock::new(SubscriberIndex::new(&node.memory)));
+        let admission = StateAdmission::new(&node, &index);
         let acl = Acl::new(&node, &observers, config.permissions);
         let gate = LeaseGate::new(&node, config.lease_loss);
         let queues = SessionQueues::new(&node, &acl, &gate, &backlogs, config.sharing.redeliver_refused);
@@ -141,11 +145,13 @@ impl Broker {
         let dispatcher = Dispatcher::new(&node, &acl, &index, &queues, &consumers);
         let shared = SharedSubscriptions::new(&node, &index, &dispatcher, config.sharing);
         let delayed = DelayedMessages::new(&node, &acl, &observers, config.delayed);
-        let publisher = Publisher::new(&node, &gate, &acl, &observers, &dispatcher, &shared, &delayed);
+        let publisher =
+            Publisher::new(&node, &gate, &acl, &admission, &observers, &dispatcher, &shared, &delayed);
         let streams = Streams::new(&node, &acl, &backlogs);
         let work_queues = WorkQueues::new(&node, &acl, &backlogs);
         let sources = Sources::new(&node, &streams, &work_queues);
-        let subscriptions = Subscriptions::new(&node, &gate, &acl, &observers, &index, &queues, sources);
+        let subscriptions =
+            Subscriptions::new(&node, &gate, &acl, &admission, &observers, &index, &queues, sources);
         let presubscriptions = Presubscriptions::new(&node, &acl, &observers, &log_ins, &subscriptions);
         let events = ConnectionEvents::new(&node, &observers, &log_ins, &dispatcher, &shared);
         Arc::new(Self {
@@ -153,6 +159,7 @@ impl Broker {
                 &node,
                 &gate,
                 &acl,
+                &admission,
                 &stamps,
                 &log_ins,
                 &presubscriptions,
@@ -168,6 +175,7 @@ impl Broker {
             observers,
             log_ins,
             acl,
+            admission,
             stamps,
             gate,
             backlogs,

@@ -79,6 +79,7 @@ impl Broker {
             self.queues.flush_progress();
             self.shared.advertise_pending();
             self.shared.draw_waiting(&self.backlogs, &mut last_drawn);
+            self.admission.report_budget();
             self.node.log.flush_deferred();
             self.node.drops.report();
         }

@@ -506,6 +506,7 @@ impl Loop {
         }
         self.advance_setup(token, Setup::Over);
         let mut slot = self.slots.remove(token.0 & (SLOTS - 1));
+        self.mailbox.context.counters.subtract(Metric::SocketBytes, slot.memory_bytes());
         // A client that closed only its own side may still read.
         slot.conn.writer().flush();
         if !slot.lingers() {

@@ -276,6 +276,18 @@ impl Slot {
         }
     }
 
+    /// What an idle connection of this kind takes, as `scripts/bench` measures it.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        const TCP_BYTES: u64 = 192;
+        const WEBSOCKET_BYTES: u64 = 576;
+        const TLS_BYTES: u64 = 4_096;
+        match self.layers.as_deref() {
+            Some(Layers { tls: Some(_), .. }) => TLS_BYTES,
+            Some(Layers { websocket: Some(_), .. }) => WEBSOCKET_BYTES,
+            _ => TCP_BYTES,
+        }
+    }
+
     fn tls(&self) -> Option<&TlsTransport> {
         self.layers.as_ref().and_then(|layers| layers.tls.as_deref())
     }

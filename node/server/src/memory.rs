@@ -12,10 +12,18 @@ const PART: f64 = 0.8;
 
 /// Resident memory of this process, bytes. `None`: the system does not report it.
 pub fn resident_bytes() -> Option<u64> {
+    resident_and_anonymous_bytes().map(|(resident, _)| resident)
+}
+
+/// As [`resident_bytes`], and the part of it that the kernel cannot reclaim: all but mapped files, such as the binary.
+pub(crate) fn resident_and_anonymous_bytes() -> Option<(u64, u64)> {
     // One read has it all. It happens ten times a second.
     let mut text = [0; 4096];
     let length = File::open("/proc/self/status").ok()?.read(&mut text).ok()?;
-    kib_of(&String::from_utf8_lossy(&text[..length]), "VmRSS:")
+    let text = String::from_utf8_lossy(&text[..length]);
+    let resident = kib_of(&text, "VmRSS:")?;
+    // Some sandboxes report only the total.
+    Some((resident, kib_of(&text, "RssAnon:").unwrap_or(resident)))
 }
 
 /// The memory limit of the node, bytes: `configured`, or if that is 0 the greater part of what its control

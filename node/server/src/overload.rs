@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use session::overload::{Controller, Inputs, Level, MemoryPolicy};
+use accounting::Category;
+use session::overload::{Controller, Inputs, Level};
 use session::{Context, Metric};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
@@ -15,10 +16,13 @@ use util::env::{self, Instant};
 
 use super::configuration::Configuration;
 use super::member::Member;
-use super::memory::{memory_limit_bytes, resident_bytes};
+use super::memory::{memory_limit_bytes, resident_and_anonymous_bytes, resident_bytes};
 
 /// Time between two samples while the node has no clients to protect, and little else to do.
 const IDLE_PERIOD: Duration = Duration::from_millis(5 * Controller::PERIOD_MS);
+
+/// How long a refusal for memory is reported after it has ended, in samples, so that the level does not flap.
+const REFUSAL_HOLD_SAMPLES: u32 = 10;
 
 /// The measured load, for metrics.
 #[derive(Debug, Default)]
@@ -89,7 +93,7 @@ impl Watched {
         let mut configured = None;
         let mut limit_bytes = 0;
         let mut controller = Controller::default();
-        let mut memory = MemoryPolicy::default();
+        let mut refusal_samples = 0_u32;
         let mut level = Level::Normal;
         let mut said = None;
         // Nothing wakes this thread: it polls.
@@ -105,9 +109,12 @@ impl Watched {
                 self.context.memory.set_limit(limit_bytes);
             }
             let inputs = self.measure(&server, pulse, limit_bytes);
-            self.set_memory_short(memory.sample(&inputs, limit_bytes, &self.context.pressure));
             let next = controller.sample(&inputs);
             self.context.pressure.set_level(next);
+            // At its limit the memory account refuses clients by itself. Operators see that as the same level.
+            refusal_samples =
+                if inputs.memory >= 1.0 { REFUSAL_HOLD_SAMPLES } else { refusal_samples.saturating_sub(1) };
+            let next = if refusal_samples > 0 { Level::Refuse } else { next };
             self.overload.level.store(next as u8, Ordering::Relaxed);
             if next != level {
                 self.tell(level, next, &inputs);
@@ -125,32 +132,24 @@ impl Watched {
 
     fn measure(&self, server: &net::Server, pulse: &Pulse, limit_bytes: u64) -> Inputs {
         let overload = &*self.overload;
-        let resident = resident_bytes().unwrap_or(0);
+        let (resident, anonymous) = resident_and_anonymous_bytes().unwrap_or_default();
         let (loops, consensus) = (server.longest_turn(), pulse.take());
         overload.resident_bytes.store(resident, Ordering::Relaxed);
-        self.context.memory.set_resident(resident);
+        let memory = &self.context.memory;
+        memory.set(Category::Connections, self.context.counters.get(Metric::SocketBytes));
+        memory.set_resident(anonymous);
+        let usage = memory.usage();
+        let used = usage.accounted() + usage.unaccounted;
         overload.loop_lag_us.store(loops.as_micros() as u64, Ordering::Relaxed);
         overload.consensus_lag_us.store(consensus.as_micros() as u64, Ordering::Relaxed);
         overload.loop_lags.observe(loops);
         overload.consensus_lags.observe(consensus);
         Inputs {
-            memory: if limit_bytes == 0 { 0.0 } else { resident as f64 / limit_bytes as f64 },
+            memory: if limit_bytes == 0 { 0.0 } else { used as f64 / limit_bytes as f64 },
             loop_lag_ms: loops.as_secs_f64() * 1_000.0,
             consensus_lag_ms: consensus.as_secs_f64() * 1_000.0,
             proposals: self.member.raft.proposer().congestion(),
             forwards: self.member.forwarder.congestion(),
-        }
-    }
-
-    fn set_memory_short(&self, is_short: bool) {
-        if self.member.broker.publisher.memory.set_short(is_short) == is_short {
-            return;
-        }
-        let (resident_bytes, limit_bytes) = self.overload.memory_bytes();
-        if is_short {
-            warn!(resident_bytes, limit_bytes, "low on memory: refusing new retained and delayed messages");
-        } else {
-            info!(resident_bytes, limit_bytes, "accepting new retained and delayed messages again");
         }
     }
 

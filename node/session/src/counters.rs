@@ -11,6 +11,8 @@ use util::sharded::Sharded;
 pub enum Metric {
     /// Gauge: sockets that the event loops hold.
     Sockets,
+    /// Gauge: the estimated memory of these sockets, without their buffers.
+    SocketBytes,
     /// Gauge: sockets whose client has not been accepted yet.
     Handshakes,
     /// Gauge: accepted clients.
@@ -74,8 +76,9 @@ impl Metric {
     pub const COUNT: usize = Self::ALL.len();
 
     /// In the order of the discriminants.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
         Self::Sockets,
+        Self::SocketBytes,
         Self::Handshakes,
         Self::Connections,
         Self::SocketsAccepted,
@@ -248,6 +251,10 @@ impl Counters {
     /// For gauges. The shards wrap; their sum does not.
     pub fn decrement(&self, metric: Metric) {
         self.mine().metrics[metric as usize].fetch_sub(1, Relaxed);
+    }
+
+    pub fn subtract(&self, metric: Metric, n: u64) {
+        self.add(metric, n.wrapping_neg());
     }
 
     pub fn get(&self, metric: Metric) -> u64 {

@@ -283,6 +283,8 @@ pub enum Command {
     },
     /// Since [`DISCARD_LEVEL`](crate::DISCARD_LEVEL).
     Discard(crate::Discard),
+    /// How much state the origin has memory for. Since [`STATE_BUDGET_LEVEL`](crate::STATE_BUDGET_LEVEL).
+    StateBudget(crate::StateBudget),
 }
 
 /// A [`Command::Publish`] or [`Command::Retain`] that some flows reject. The origin evaluates their conditions, because

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
+use util::heap;
 use util::linear::Tables;
 
 const SHARDS: usize = 256;
@@ -21,6 +22,7 @@ const LEAF_TARGET: usize = 28;
 pub(crate) struct CowMap<V> {
     shards: Box<[Arc<Shard<V>>]>,
     len: usize,
+    key_bytes: usize,
     hasher: RandomState,
 }
 
@@ -49,13 +51,23 @@ pub(crate) fn shard_of(key: &str) -> usize {
 impl<V> Default for CowMap<V> {
     fn default() -> Self {
         let shards = (0..SHARDS).map(|_| Arc::default()).collect();
-        Self { shards, len: 0, hasher: RandomState::default() }
+        Self { shards, len: 0, key_bytes: 0, hasher: RandomState::default() }
     }
 }
 
 impl<V: Clone> CowMap<V> {
     pub(crate) fn len(&self) -> usize {
         self.len
+    }
+
+    /// Estimated memory, without what the values allocate.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.table_bytes() + self.key_bytes
+    }
+
+    /// As [`Self::heap_bytes`], for a map that shares its keys with another.
+    pub(crate) fn table_bytes(&self) -> usize {
+        heap::table::<(Arc<str>, V)>(self.len)
     }
 
     #[inline]
@@ -130,6 +142,7 @@ impl<V: Clone> CowMap<V> {
         if let Some((_, old)) = shard.find_mut(hash, |(k, _)| *k == key) {
             return Some(std::mem::replace(old, value));
         }
+        self.key_bytes += heap::arc(key.len());
         shard.insert(hash, (key, value), |(k, _)| self.hasher.hash_one(&**k));
         self.len += 1;
         None
@@ -140,8 +153,10 @@ impl<V: Clone> CowMap<V> {
         let shard = &mut self.shards[shard_of(key)];
         shard.find(hash, |(k, _)| **k == *key)?;
         let removed = Arc::make_mut(shard).remove(hash, |(k, _)| **k == *key, |(k, _)| hasher.hash_one(&**k));
-        self.len -= usize::from(removed.is_some());
-        removed.map(|(_, value)| value)
+        let (key, value) = removed?;
+        self.len -= 1;
+        self.key_bytes -= heap::arc(key.len());
+        Some(value)
     }
 }
 

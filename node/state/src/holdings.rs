@@ -67,9 +67,18 @@ impl State {
         // No `..`: a new field does not compile until it is counted here, or explained.
         let Self { cluster, routing, sessions, delayed, queues, seen: _ } = self;
         // Routes, chunks and drains end with a node's epoch, and the index is derived.
-        let Routing { retained, shared, streams, work_queues, routes: _, index: _ } = routing;
-        let Cluster { settings, nodes: _, chunks: _, drains: _, pressures: _, clock: _, feature_level: _ } =
-            cluster;
+        let Routing { retained, shared, streams, work_queues, routes: _, index: _, subscriber_bytes: _ } =
+            routing;
+        let Cluster {
+            settings,
+            nodes: _,
+            chunks: _,
+            drains: _,
+            state_budgets: _,
+            pressures: _,
+            clock: _,
+            feature_level: _,
+        } = cluster;
         let of_clients = [
             Holding::new(sessions.persistent(), "persistent session"),
             Holding::new(shared.waiting(&queues.feeds), "queued shared-subscription message"),

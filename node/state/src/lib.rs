@@ -11,7 +11,7 @@
 //! ├ streams   named feeds with retention;  work_queues: named feeds of jobs, and their dead letters
 //! └ delayed   delayed messages and their quotas
 //! sweep       what is due for the leader to sweep
-//! listing     listings for operators, almost without a lock;  holdings: totals
+//! listing     listings for operators, almost without a lock;  holdings: totals;  memory: bytes
 //! snapshot    encoding of the state;  cow: how it is frozen;  restore: a backup as a new cluster's first state
 //! ```
 
@@ -30,6 +30,7 @@ mod holdings;
 pub mod limits;
 mod listing;
 mod machine;
+mod memory;
 mod queues;
 mod restore;
 mod routing;
@@ -54,13 +55,14 @@ pub use cluster::features::{
     DELAYED_QUOTA_LEVEL, DELIVERY_EVENTS_LEVEL, DISCARD_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL,
     FLOW_QUEUES_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL, PASSWORD_HASHES_LEVEL, PRESUBSCRIPTION_LEVEL,
     REDIS_WAIT_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, RULE_EXTENSIONS_LEVEL, SEALS_LEVEL, SERVICE_KEYS_LEVEL,
-    STORE_LEVEL, STREAMS_LEVEL, UNIQUE_IDS_LEVEL, VERIFIERS_LEVEL,
+    STATE_BUDGET_LEVEL, STORE_LEVEL, STREAMS_LEVEL, UNIQUE_IDS_LEVEL, VERIFIERS_LEVEL,
 };
 pub use cluster::nodes::NodeStatus;
 pub use cluster::settings::flows::Flow;
 pub use cluster::settings::scoped::GroupChange;
 pub use cluster::settings::user_groups::UserGroup;
 pub use cluster::settings::{ApiKey, Ban, Change, Settings, Unchanged};
+pub use cluster::state_budget::StateBudget;
 pub use codec::PackError;
 pub use command::*;
 pub use delayed::usage::DelayedLimit;
@@ -69,6 +71,9 @@ pub use dropped::{ConsumerId, DropReason, Dropped};
 pub use holdings::{Counts, Holding};
 pub use listing::{Listed, Span, Walked, rank, walk_clients, walk_routes};
 pub use machine::{Seen, State};
+pub use memory::{
+    StateMemory, UserTotals, clean_subscription_cost, persistent_subscription_cost, stored_message_cost,
+};
 pub use queues::{DeliveryPage, Loaded, Pending, QueueMemory};
 pub use routing::overlap::Overlap;
 pub use routing::retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};

@@ -256,7 +256,11 @@ impl State {
             }
             Command::Drain { node, drain } => return cluster.drain(*node, *drain, &mut cx.effects),
             Command::Room { connections_max } => cluster.nodes.set_room(cx.epoch_id, *connections_max),
-            Command::Removed { node } => cluster.clock.wall_clocks.removed(*node),
+            Command::StateBudget(budget) => _ = cluster.state_budgets.insert(cx.origin, *budget),
+            Command::Removed { node } => {
+                cluster.clock.wall_clocks.removed(*node);
+                cluster.state_budgets.remove(node);
+            }
             Command::WallClock { wall_ms } => cluster.clock.wall_clock_reported(cx, *wall_ms),
             Command::Tick { elapsed_ms } => {
                 cluster.clock.tick(*elapsed_ms);

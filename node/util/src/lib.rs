@@ -9,6 +9,7 @@ pub mod durations;
 pub mod env;
 #[cfg(feature = "testing")]
 pub mod fixture;
+pub mod heap;
 pub mod histogram;
 pub mod linear;
 pub mod pem;

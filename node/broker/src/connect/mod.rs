@@ -29,6 +29,7 @@ use self::events::ConnectionEvents;
 use self::flush::Flushes;
 use crate::access::Acl;
 use crate::access::log_in::LogInPolicy;
+use crate::admission::{NO_MEMORY, Reserved, StateAdmission};
 use crate::deliver::queue::SessionQueues;
 use crate::lease::{LeaseCheck, LeaseGate, refuse_without_lease};
 use crate::node::LocalNode;
@@ -55,6 +56,8 @@ struct PendingConnect {
     retry_until: Instant,
     /// The node of the connection that it displaces has had its chance to commit a DISCONNECT.
     has_flushed: bool,
+    /// Memory for the claim, until it is applied.
+    reserved: Reserved,
 }
 
 /// A client id that a connection owns according to the log.
@@ -72,6 +75,7 @@ pub(crate) struct ConnectHandler {
     node: Arc<LocalNode>,
     gate: Arc<LeaseGate>,
     acl: Arc<Acl>,
+    admission: Arc<StateAdmission>,
     stamps: Arc<SenderStamps>,
     log_ins: Arc<LogInPolicy>,
     presubscriptions: Arc<Presubscriptions>,
@@ -88,6 +92,7 @@ impl ConnectHandler {
         node: &Arc<LocalNode>,
         gate: &Arc<LeaseGate>,
         acl: &Arc<Acl>,
+        admission: &Arc<StateAdmission>,
         stamps: &Arc<SenderStamps>,
         log_ins: &Arc<LogInPolicy>,
         presubscriptions: &Arc<Presubscriptions>,
@@ -98,6 +103,7 @@ impl ConnectHandler {
             node: node.clone(),
             gate: gate.clone(),
             acl: acl.clone(),
+            admission: admission.clone(),
             stamps: stamps.clone(),
             log_ins: log_ins.clone(),
             presubscriptions: presubscriptions.clone(),
@@ -123,7 +129,11 @@ impl ConnectHandler {
         if lease == LeaseCheck::Refuse {
             return refuse_without_lease(conn);
         }
-        let pending = self.prepare(conn, request);
+        let mut pending = self.prepare(conn, request);
+        let Ok(reserved) = self.admission.log_in(&pending.log_in) else {
+            return conn.handshake().refuse(Reason::new(ReasonCode::QuotaExceeded, NO_MEMORY));
+        };
+        pending.reserved = reserved;
         if lease == LeaseCheck::Serve {
             return self.claim(pending);
         }
@@ -164,7 +174,15 @@ impl ConnectHandler {
             elapsed_ms: 0,
         });
         let retry_until = env::now() + RETRY_WINDOW.saturating_sub(Duration::from_millis(elapsed_ms));
-        PendingConnect { conn: conn.clone(), log_in, assigned, seen, retry_until, has_flushed: false }
+        PendingConnect {
+            conn: conn.clone(),
+            log_in,
+            assigned,
+            seen,
+            retry_until,
+            has_flushed: false,
+            reserved: None,
+        }
     }
 
     /// Step 2: proposes the claim, after a flush of the previous owner's node if a will is at stake.
@@ -224,7 +242,8 @@ impl ConnectHandler {
         };
         match applied.outcome {
             Outcome::Claimed { incarnation, session_present } => {
-                let PendingConnect { conn, log_in: LogIn { claim, .. }, assigned, .. } = pending;
+                let PendingConnect { conn, log_in: LogIn { claim, .. }, assigned, reserved, .. } = pending;
+                drop(reserved);
                 let (client, expiry_s) = (claim.client, claim.expiry_s);
                 self.confirm(conn, Claimed { client, assigned, incarnation, session_present, expiry_s });
             }

@@ -26,9 +26,9 @@ impl Publisher {
         if self.node.refuses_writes() {
             return refuse(conn, ticket, PublishRefusal::DiskShort);
         }
-        if self.memory.refuses(publication) {
+        let Ok(reserved) = self.admission.publish(publication, Some(conn)) else {
             return refuse(conn, ticket, PublishRefusal::Limit);
-        }
+        };
         if congested && !cannot_refuse && self.node.is_overrun() {
             return refuse(conn, ticket, PublishRefusal::LogFull);
         }
@@ -77,6 +77,7 @@ impl Publisher {
         let command = command.skipping(skipped);
         let (this, publisher) = (self.clone(), conn.clone());
         let done = Box::new(move |result: Result<Applied, Abandoned>| {
+            drop(reserved);
             // If it was abandoned, this epoch has ended, and the connection with it. Return before locking: the
             // caller of `propose` may hold that lock.
             let Ok(applied) = result else { return };

@@ -9,7 +9,6 @@ pub mod delayed;
 mod direct;
 mod explain;
 mod logged;
-mod memory;
 pub mod operator;
 pub mod stamps;
 
@@ -24,8 +23,8 @@ use smallvec::SmallVec;
 use state::{DropReason, NodeId, NodeIds, Online, SharedMatch};
 
 use self::delayed::{DelayedMessages, NotDelayed};
-use self::memory::MemoryGuard;
 use crate::access::Acl;
+use crate::admission::StateAdmission;
 use crate::deliver::Dispatcher;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
@@ -90,7 +89,7 @@ pub struct Publisher {
     dispatcher: Arc<Dispatcher>,
     shared: Arc<SharedSubscriptions>,
     delayed: Arc<DelayedMessages>,
-    pub memory: MemoryGuard,
+    admission: Arc<StateAdmission>,
     /// The last applied entry that may have published a will.
     last_will_index: AtomicU64,
     /// Publishes that other nodes have confirmed. They are acknowledged once there is a lease.
@@ -98,10 +97,12 @@ pub struct Publisher {
 }
 
 impl Publisher {
+    #[expect(clippy::too_many_arguments, reason = "a component names each of its dependencies")]
     pub(crate) fn new(
         node: &Arc<LocalNode>,
         gate: &Arc<LeaseGate>,
         acl: &Arc<Acl>,
+        admission: &Arc<StateAdmission>,
         observers: &Arc<Observers>,
         dispatcher: &Arc<Dispatcher>,
         shared: &Arc<SharedSubscriptions>,
@@ -115,7 +116,7 @@ impl Publisher {
             dispatcher: dispatcher.clone(),
             shared: shared.clone(),
             delayed: delayed.clone(),
-            memory: MemoryGuard::new(node),
+            admission: admission.clone(),
             last_will_index: AtomicU64::default(),
             deferred_acks: Mutex::default(),
         })

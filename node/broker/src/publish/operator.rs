@@ -47,12 +47,10 @@ impl Publisher {
             answer(Ok(Published::refused(ReasonCode::NotAuthorized)));
         } else if let Err(why) = self.delayed.check(&message.topic) {
             answer(Ok(Published::refused(why.code())));
-        } else if self.node.refuses_writes()
-            || self.node.is_overrun()
-            || self.memory.refuses(&message.borrow())
+        } else if !self.node.refuses_writes()
+            && !self.node.is_overrun()
+            && let Ok(reserved) = self.admission.publish(&message.borrow(), None)
         {
-            answer(Ok(Published::refused(ReasonCode::QuotaExceeded)));
-        } else {
             self.node.date_publish();
             let this = self.clone();
             let (message, command) =
@@ -68,6 +66,7 @@ impl Publisher {
             self.node.log.propose(
                 command.skipping(&self.rejecting_flows(&message.borrow())),
                 Box::new(move |result| {
+                    drop(reserved);
                     let applied = match result {
                         Ok(applied) => applied,
                         Err(abandoned) => return answer(Err(abandoned)),
@@ -81,6 +80,8 @@ impl Publisher {
                     });
                 }),
             );
+        } else {
+            answer(Ok(Published::refused(ReasonCode::QuotaExceeded)));
         }
         async { outcome.await.unwrap_or(Err(Abandoned)) }
     }

@@ -10,6 +10,7 @@ use super::Subscriptions;
 use super::filters::Filters;
 use super::index::is_shared;
 use super::sources::Refusal;
+use crate::admission::{NO_MEMORY, Reserved};
 
 impl Subscriptions {
     /// The reason code of each subscription, and why the first one was refused if its code does not tell.
@@ -33,6 +34,25 @@ impl Subscriptions {
         let mut codes: Vec<ReasonCode> = items.iter().map(code).collect();
         self.enforce_limits(conn, items, &mut codes);
         (codes, reason)
+    }
+
+    /// Reserves memory for the subscriptions that `codes` grant, and refuses those for which there is none.
+    pub(super) fn reserve(
+        &self,
+        conn: &Conn,
+        items: &[SubscribeItem<'_>],
+        codes: &mut [ReasonCode],
+        reason: &mut Option<String>,
+    ) -> Reserved {
+        let granted = items.iter().zip(&*codes).filter(|(_, code)| !code.is_error());
+        let filters: Vec<&str> = granted.map(|(item, _)| item.filter).collect();
+        let (reserved, admitted) = self.admission.subscriptions(conn, &filters);
+        let granted = codes.iter_mut().filter(|code| !code.is_error());
+        for (code, _) in granted.zip(admitted).filter(|(_, is_admitted)| !is_admitted) {
+            *code = ReasonCode::QuotaExceeded;
+            reason.get_or_insert_with(|| NO_MEMORY.to_owned());
+        }
+        reserved
     }
 
     fn authorize_one(&self, conn: &Conn, item: &SubscribeItem<'_>) -> Result<ReasonCode, Refusal> {

@@ -3,6 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use state::clean_subscription_cost;
+
 use super::index::is_shared;
 
 /// The filters of a connection that has any.
@@ -19,11 +21,13 @@ pub struct More {
     all: HashSet<Arc<str>>,
     /// The number of shared subscriptions among them.
     shared: usize,
+    cost: usize,
 }
 
 impl More {
     fn insert(&mut self, filter: Arc<str>) {
         self.shared += usize::from(is_shared(&filter));
+        self.cost += clean_subscription_cost(&filter);
         self.all.insert(filter);
     }
 }
@@ -46,6 +50,7 @@ impl Filters {
     pub fn remove(&mut self, filter: &str) {
         let Self::More(more) = self else { return };
         more.all.remove(filter);
+        more.cost -= clean_subscription_cost(filter);
         more.shared -= usize::from(is_shared(filter));
         if more.all.len() > 1 {
             return more.all.shrink_to(2 * more.all.len());
@@ -93,6 +98,14 @@ impl Filters {
         match self {
             Self::One(only) => usize::from(is_shared(only)),
             Self::More(more) => more.shared,
+        }
+    }
+
+    /// What the connection's owner is charged for them, in bytes.
+    pub fn cost(&self) -> usize {
+        match self {
+            Self::One(only) => clean_subscription_cost(only),
+            Self::More(more) => more.cost,
         }
     }
 

@@ -4,10 +4,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use mqtt::topic::Index;
+use accounting::{Category, MemoryAccount, Owner, Reservation};
+use mqtt::topic::{Index, has_wildcard};
 use smallvec::SmallVec;
-use state::Subscription;
 use state::shared::{Slot, key_of};
+use state::{Subscription, UserTotals, clean_subscription_cost};
+use util::heap;
 use util::linear::LinearMap;
 use util::sharded::ShardedRwLock;
 
@@ -147,6 +149,29 @@ pub struct SubscriberIndex {
     subscriptions: usize,
     generations: u64,
     group_ids: u32,
+    /// The sum of [`subscription_bytes`] and [`group_bytes`].
+    entry_bytes: usize,
+    by_user: UserTotals,
+    /// Holds [`Self::heap_bytes`] in the node's memory account.
+    memory: Option<Reservation>,
+}
+
+/// A subscription's entries among the filter's subscribers and among the connection's filters. The text of an exact
+/// filter is shared with its route.
+fn subscription_bytes(filter: &str) -> usize {
+    let text = if has_wildcard(filter) || is_shared(filter) { heap::arc(filter.len()) } else { 0 };
+    size_of::<Subscriber>() + heap::table::<Arc<str>>(1) + text
+}
+
+fn group_bytes(filter: &str) -> usize {
+    heap::table::<(Box<str>, Group)>(1)
+        + heap::table::<(u32, Box<str>)>(1)
+        + 2 * heap::block(filter.len())
+        + 4 * size_of::<(Subscriber, Slot)>()
+}
+
+fn user_of(subscriber: &Subscriber) -> Option<Arc<str>> {
+    subscriber.conn.principal().map(|principal| principal.name.clone())
 }
 
 pub fn is_shared(filter: &str) -> bool {
@@ -154,6 +179,30 @@ pub fn is_shared(filter: &str) -> bool {
 }
 
 impl SubscriberIndex {
+    pub fn new(memory: &Arc<MemoryAccount>) -> Self {
+        Self { memory: Some(memory.reservation(Category::Sessions, &Owner::Node)), ..Self::default() }
+    }
+
+    /// Estimated memory.
+    pub fn heap_bytes(&self) -> usize {
+        self.by_filter.heap_bytes()
+            + heap::table::<(u64, Filters)>(self.by_conn.len())
+            + self.by_user.heap_bytes()
+            + self.entry_bytes
+    }
+
+    /// What the user is charged for its clean subscriptions on this node.
+    pub fn charged_bytes(&self, user: &str) -> usize {
+        self.by_user.get(user)
+    }
+
+    fn account(&mut self) {
+        let bytes = self.heap_bytes() as u64;
+        if let Some(memory) = &mut self.memory {
+            memory.resize(bytes);
+        }
+    }
+
     /// Adds or replaces a subscription. Returns whether it is new, and what to propose. `wait` is held until
     /// the filter is live.
     pub fn subscribe(
@@ -162,12 +211,13 @@ impl SubscriberIndex {
         subscriber: Subscriber,
         wait: &Arc<RouteWait>,
     ) -> (bool, RouteChange) {
-        let conn_id = subscriber.conn.id();
+        let (conn_id, user) = (subscriber.conn.id(), user_of(&subscriber));
         let (first, new, counted) = if is_shared(filter) {
             let group = self.groups.get_or_insert_with(filter, || {
                 // 0 means no group.
                 self.group_ids = self.group_ids.checked_add(1).unwrap_or(1);
                 self.group_filters.insert(self.group_ids, filter.into());
+                self.entry_bytes += group_bytes(filter);
                 (filter.into(), Group::new(self.group_ids))
             });
             (group.members.is_empty(), group.put(subscriber), group.change())
@@ -196,6 +246,11 @@ impl SubscriberIndex {
                     self.by_conn.insert(conn_id, Filters::One(text));
                 }
             }
+            self.entry_bytes += subscription_bytes(filter);
+            if let Some(user) = user {
+                self.by_user.replace(&user, 0, clean_subscription_cost(filter));
+            }
+            self.account();
         }
         (new, change)
     }
@@ -225,13 +280,16 @@ impl SubscriberIndex {
 
     /// A connection's subscription to exactly this filter.
     pub fn subscription(&self, conn_id: u64, filter: &str) -> Option<Subscription> {
-        let subscriber = if is_shared(filter) {
-            let members = &self.groups.get(filter)?.members;
-            &members[find(members, conn_id).ok()?]
-        } else {
-            self.by_filter.get(filter)?.get(conn_id)?
-        };
+        let subscriber = self.subscriber(conn_id, filter)?;
         Some(Subscription { filter: filter.into(), options: subscriber.options, id: subscriber.id })
+    }
+
+    fn subscriber(&self, conn_id: u64, filter: &str) -> Option<&Subscriber> {
+        if is_shared(filter) {
+            let members = &self.groups.get(filter)?.members;
+            return members.get(find(members, conn_id).ok()?);
+        }
+        self.by_filter.get(filter)?.get(conn_id)
     }
 
     /// The number of subscribers of exactly this filter.
@@ -251,6 +309,17 @@ impl SubscriberIndex {
 
     /// Removes one of the filters that [`SubscriberIndex::take_filters`] returned.
     pub fn remove(&mut self, filter: &str, conn_id: u64) -> RouteChange {
+        let Some(user) = self.subscriber(conn_id, filter).map(user_of) else { return RouteChange::None };
+        self.entry_bytes -= subscription_bytes(filter);
+        if let Some(user) = user {
+            self.by_user.replace(&user, clean_subscription_cost(filter), 0);
+        }
+        let change = self.remove_subscriber(filter, conn_id);
+        self.account();
+        change
+    }
+
+    fn remove_subscriber(&mut self, filter: &str, conn_id: u64) -> RouteChange {
         if is_shared(filter) {
             let Some(group) = self.groups.get_mut(filter) else { return RouteChange::None };
             group.take(conn_id);
@@ -259,6 +328,7 @@ impl SubscriberIndex {
             }
             self.group_filters.remove(&group.id);
             self.groups.remove(filter);
+            self.entry_bytes -= group_bytes(filter);
         } else {
             let Some(subscribers) = self.by_filter.get_mut(filter) else { return RouteChange::None };
             subscribers.take(conn_id);
@@ -347,7 +417,9 @@ impl SubscriberIndex {
         self.group_filters = HashMap::new();
         self.by_conn = LinearMap::default();
         self.announcements = LinearMap::default();
-        self.subscriptions = 0;
+        self.by_user = UserTotals::default();
+        (self.subscriptions, self.entry_bytes) = (0, 0);
+        self.account();
     }
 }
 

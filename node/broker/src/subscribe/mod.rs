@@ -7,7 +7,7 @@
 
 mod authorize;
 mod clean;
-mod filters;
+pub mod filters;
 pub mod index;
 mod initial_presence;
 pub mod overlap;
@@ -30,6 +30,7 @@ use self::index::IndexLock;
 use self::sources::{Sources, shared_form};
 use self::sys::SysSubscribers;
 use crate::access::Acl;
+use crate::admission::{Reserved, StateAdmission};
 use crate::deliver::queue::SessionQueues;
 use crate::lease::{LeaseCheck, LeaseGate};
 use crate::node::LocalNode;
@@ -40,6 +41,7 @@ pub struct Subscriptions {
     node: Arc<LocalNode>,
     gate: Arc<LeaseGate>,
     acl: Arc<Acl>,
+    admission: Arc<StateAdmission>,
     observers: Arc<Observers>,
     index: Arc<IndexLock>,
     queues: Arc<SessionQueues>,
@@ -53,6 +55,8 @@ struct SubAck {
     packet_id: u16,
     codes: Vec<ReasonCode>,
     reason: Option<String>,
+    /// Memory for the subscriptions, until they are applied.
+    reserved: Reserved,
 }
 
 impl SubAck {
@@ -65,10 +69,12 @@ impl SubAck {
 }
 
 impl Subscriptions {
+    #[expect(clippy::too_many_arguments, reason = "a component names each of its dependencies")]
     pub(crate) fn new(
         node: &Arc<LocalNode>,
         gate: &Arc<LeaseGate>,
         acl: &Arc<Acl>,
+        admission: &Arc<StateAdmission>,
         observers: &Arc<Observers>,
         index: &Arc<IndexLock>,
         queues: &Arc<SessionQueues>,
@@ -78,6 +84,7 @@ impl Subscriptions {
             node: node.clone(),
             gate: gate.clone(),
             acl: acl.clone(),
+            admission: admission.clone(),
             observers: observers.clone(),
             index: index.clone(),
             queues: queues.clone(),
@@ -159,11 +166,12 @@ impl Subscriptions {
         subscription_id: u32,
         items: &[SubscribeItem<'_>],
     ) {
-        let (codes, reason) = self.authorize(conn, items);
+        let (mut codes, mut reason) = self.authorize(conn, items);
+        let reserved = self.reserve(conn, items, &mut codes, &mut reason);
         // Refused filters take no further part.
         let items: Vec<SubscribeItem<'_>> =
             items.iter().zip(&codes).filter(|(_, code)| !code.is_error()).map(|(item, _)| *item).collect();
-        let answer = SubAck { packet_id, codes, reason };
+        let mut answer = SubAck { packet_id, codes, reason, reserved };
         let of_stream = items.iter().find(|item| item.filter.starts_with(STREAM_PREFIX));
         let start = of_stream.and_then(|item| item.stream_offset?.parse().ok());
         if !conn.is_persistent() {
@@ -186,7 +194,8 @@ impl Subscriptions {
         }
         if !self.node.may_acknowledge() && self.gate.serves_local_sessions() {
             // The other nodes learn of it when they can.
-            self.subscribe_clean(conn, subscription_id, &items, Box::new(|| {}));
+            let reserved = answer.reserved.take();
+            self.subscribe_clean(conn, subscription_id, &items, Box::new(move || drop(reserved)));
             return answer.send(conn);
         }
         let waiting = conn.clone();
@@ -214,6 +223,7 @@ impl Subscriptions {
                 if !rest.is_empty() {
                     return this.subscribe_in_batches(&owned_conn, rest, start, answer, added);
                 }
+                answer.reserved = None;
                 let asked = answer.codes.iter_mut().filter(|code| !code.is_error());
                 for (code, _) in asked.zip(added).filter(|(_, added)| *added == Added::Refused) {
                     *code = ReasonCode::QuotaExceeded;

@@ -12,12 +12,13 @@ use auth::{SubscriptionTemplate, TemplateValues};
 use mqtt::{ReasonCode, SubOptions};
 use parking_lot::Mutex;
 use session::{Conn, SubscribeItem};
-use state::{Command, Maker, Outcome, PRESUBSCRIPTION_LEVEL, Start, Subscription};
+use state::{Command, Maker, Outcome, PRESUBSCRIPTION_LEVEL, Start, Subscription, Unchanged};
 
 use super::{Subscriptions, take_batch};
 use crate::access::Acl;
 use crate::access::log_in::LogInPolicy;
 use crate::access::subscription_acl::SubscriptionAcl;
+use crate::admission::{NO_MEMORY, Reserved};
 use crate::node::LocalNode;
 use crate::node::log::ChangeFailed;
 use crate::observe::Observers;
@@ -308,8 +309,12 @@ impl Presubscriptions {
             options: Maker::Operator.sign(*options),
             id: 0,
         });
-        let command =
-            Command::SubscribeClient { client: client.into(), subscriptions: signed.collect(), expiry_s };
+        let (client, subscriptions): (Arc<str>, Vec<_>) = (client.into(), signed.collect());
+        let creates_session = expiry_s.is_some_and(|expiry_s| expiry_s > 0);
+        let reserved =
+            self.subscriptions.admission.operator_subscriptions(&client, &subscriptions, creates_session);
+        let _reserved = reserved.map_err(|_| Unchanged::NoMemory)?;
+        let command = Command::SubscribeClient { client, subscriptions, expiry_s };
         Ok(match self.node.log.outcome_of(command).await? {
             Outcome::Subscribed { added } => Some(added),
             _ => None,
@@ -352,7 +357,7 @@ impl Subscriptions {
             if !batch.is_empty() {
                 self.unsubscribe_clean(conn, batch);
             }
-            let batch = take_batch(&mut add);
+            let (batch, reserved) = self.take_admitted(conn, &mut add);
             let rest: Done = match add.is_empty() && remove.is_empty() {
                 true => done,
                 false => Box::new(move || {
@@ -361,7 +366,11 @@ impl Subscriptions {
                 }),
             };
             batch.iter().for_each(|s| self.sources.attach(conn, &s.filter, s.options, 0, Start::default()));
-            return self.subscribe_clean(conn, 0, &items(&batch), rest);
+            let next = move || {
+                drop(reserved);
+                rest();
+            };
+            return self.subscribe_clean(conn, 0, &items(&batch), Box::new(next));
         }
         if !remove.is_empty() {
             let batch = take_batch(&mut remove);
@@ -369,8 +378,9 @@ impl Subscriptions {
             let next = move |_| this.change(&owned_conn, add, remove, done);
             return self.unsubscribe_persistent(conn, batch, Box::new(next));
         }
-        let batch = take_batch(&mut add);
+        let (batch, reserved) = self.take_admitted(conn, &mut add);
         let next = move |index, _| {
+            drop(reserved);
             if !add.is_empty() {
                 return this.change(&owned_conn, add, Vec::new(), done);
             }
@@ -381,6 +391,18 @@ impl Subscriptions {
             });
         };
         self.subscribe_persistent(conn, batch, None, Box::new(next));
+    }
+
+    /// Takes the first batch out of `all`, without the subscriptions for which there is no memory.
+    fn take_admitted(&self, conn: &Conn, all: &mut Vec<Subscription>) -> (Vec<Subscription>, Reserved) {
+        let mut batch = take_batch(all);
+        let filters: Vec<&str> = batch.iter().map(|subscription| &*subscription.filter).collect();
+        let (reserved, admitted) = self.admission.subscriptions(conn, &filters);
+        let mut admitted = admitted.into_iter();
+        for skipped in batch.extract_if(.., |_| admitted.next() == Some(false)) {
+            self.observers.audit_refusal(conn, "presubscribe", &skipped.filter, &NO_MEMORY);
+        }
+        (batch, reserved)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Difficult interleavings. Each file tests one rule step by step, with brokers that share a simulated log
 //! (`bench`).
 
+mod admission;
 mod bench;
 mod broadcasts;
 mod busy_members;

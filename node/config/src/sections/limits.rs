@@ -33,8 +33,8 @@ section! {
         /// Publish rate limit per client, in bytes per second. Works like max_publish_rate.
         #[applies(Reload)]
         max_publish_bytes_rate: u64 = 0;
-        /// Resident memory limit, in bytes. At 80%, publishers' windows shrink; at 85%, new retained and
-        /// delayed messages are rejected; at 90%, new connections wait; at 100%, they are rejected unless
+        /// Memory limit, in bytes. Sessions, subscriptions, and retained and delayed messages get up to 55%;
+        /// more are rejected. At 80%, publishers' windows shrink; at 100%, new connections are rejected unless
         /// they resume a session. Existing connections stay open. 0: 80% of cgroup or system memory. Message
         /// limits derived from this value change on the next restart.
         #[applies(Reload)]

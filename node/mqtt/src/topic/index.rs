@@ -6,6 +6,7 @@
 use std::borrow::Borrow;
 use std::hash::Hash;
 
+use util::heap;
 use util::linear::LinearMap;
 
 use super::has_wildcard;
@@ -16,12 +17,13 @@ use super::trie::Trie;
 #[derive(Debug)]
 pub struct Index<V, F = Box<str>> {
     exact: LinearMap<F, V>,
+    text_bytes: usize,
     wild: Trie<V>,
 }
 
 impl<V, F> Default for Index<V, F> {
     fn default() -> Self {
-        Self { exact: LinearMap::default(), wild: Trie::new() }
+        Self { exact: LinearMap::default(), text_bytes: 0, wild: Trie::new() }
     }
 }
 
@@ -39,6 +41,16 @@ impl<V, F: Borrow<str> + Hash + Eq + for<'a> From<&'a str>> Index<V, F> {
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Estimated memory, without [`Self::text_bytes`] and without what the values allocate.
+    pub fn heap_bytes(&self) -> usize {
+        heap::table::<(F, V)>(self.exact.len()) + self.wild.heap_bytes()
+    }
+
+    /// What the text of the filters without wildcards allocates, unless it is shared.
+    pub fn text_bytes(&self) -> usize {
+        self.text_bytes
     }
 
     pub fn get(&self, filter: &str) -> Option<&V> {
@@ -59,7 +71,10 @@ impl<V, F: Borrow<str> + Hash + Eq + for<'a> From<&'a str>> Index<V, F> {
         if has_wildcard(filter) {
             self.wild.get_mut_or_insert(filter, value)
         } else {
-            self.exact.get_or_insert_with(filter, || (filter.into(), value()))
+            self.exact.get_or_insert_with(filter, || {
+                self.text_bytes += heap::block(filter.len());
+                (filter.into(), value())
+            })
         }
     }
 
@@ -67,7 +82,7 @@ impl<V, F: Borrow<str> + Hash + Eq + for<'a> From<&'a str>> Index<V, F> {
         if has_wildcard(filter) {
             return self.wild.remove(filter);
         }
-        self.exact.remove(filter)
+        self.exact.remove(filter).inspect(|_| self.text_bytes -= heap::block(filter.len()))
     }
 
     /// Calls `f` once with the value of every filter that matches the topic name. The order depends on the

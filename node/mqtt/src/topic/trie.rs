@@ -3,6 +3,7 @@
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
+use util::heap;
 use util::linear::LinearMap;
 
 const ROOT: u32 = 0;
@@ -48,6 +49,8 @@ pub(super) struct Trie<V> {
     words: LinearMap<Box<str>, Word>,
     free_words: Vec<u32>,
     next_word: u32,
+    /// What the text of `words` allocates.
+    word_bytes: usize,
     len: usize,
 }
 
@@ -60,12 +63,20 @@ impl<V> Trie<V> {
             words: LinearMap::default(),
             free_words: Vec::new(),
             next_word: 0,
+            word_bytes: 0,
             len: 0,
         }
     }
 
     pub(super) fn len(&self) -> usize {
         self.len
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.nodes.len() * size_of::<Node<V>>()
+            + heap::table::<((u32, u32), u32)>(self.edges.len())
+            + heap::table::<(Box<str>, Word)>(self.words.len())
+            + self.word_bytes
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &V> {
@@ -162,6 +173,7 @@ impl<V> Trie<V> {
                 self.next_word - 1
             });
             self.words.insert(word.into(), Word { id, edges: 1 });
+            self.word_bytes += heap::block(word.len());
             id
         } else {
             if let Some(w) = self.words.get_mut(word) {
@@ -213,6 +225,7 @@ impl<V> Trie<V> {
         word.edges -= 1;
         if word.edges == 0 {
             self.words.remove(level);
+            self.word_bytes -= heap::block(level.len());
             self.free_words.push(id);
         }
         self.edges.remove(&(parent, id));

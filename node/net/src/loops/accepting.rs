@@ -169,7 +169,7 @@ impl Loop {
                 Some(WebSocket::new(conn.limits(), options.origins.clone()).behind(forwarding))
             }
         };
-        self.slots.insert(Slot {
+        let slot = Slot {
             conn,
             transport,
             inbound: Inbound::new(self.now_ms),
@@ -180,7 +180,9 @@ impl Loop {
             reading: Reading::On,
             is_drained: false,
             setup: Setup::AwaitsClient,
-        });
+        };
+        counters.add(Metric::SocketBytes, slot.memory_bytes());
+        self.slots.insert(slot);
         self.check(token);
     }
 }

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use accounting::Class;
 use mqtt::{Connect, DecodeError, ReasonCode, Version, topic};
 
 use super::{Inbound, Phase};
 use crate::overload::Level;
 use crate::{AuthenticationWait, Conn, ConnectRequest, Event, LogIn, Metric, Reason, WillRequest};
-
-const OVERLOADED: &str = "this node is overloaded";
 
 impl Inbound {
     pub(super) fn connect(
@@ -82,14 +81,6 @@ impl Inbound {
         waited: Option<AuthenticationWait>,
         now_ms: u64,
     ) {
-        // The permit is taken after authentication, so that failed attempts cannot use up the permits.
-        let pressure = &conn.context().pressure;
-        if pressure.level() >= Level::Refuse
-            && resumes_session(conn, connect)
-            && !pressure.take_resume_permit()
-        {
-            return self.refuse_or_redirect(conn, connect, OVERLOADED, now_ms);
-        }
         let limits = conn.limits();
         let expiry_s = match (connect.version == Version::V5, connect.clean_start) {
             (true, _) => connect.session_expiry_s.min(limits.session_expiry_max_s),
@@ -131,10 +122,8 @@ fn refusal_text(conn: &Conn, connect: &Connect<'_>) -> Option<&'static str> {
     let context = conn.context();
     if context.service.is_draining() {
         Some("this node is draining")
-    } else if context.pressure.level() >= Level::Refuse
-        && !(context.pressure.has_resume_permit() && resumes_session(conn, connect))
-    {
-        Some(OVERLOADED)
+    } else if context.pressure.level() >= Level::Refuse || !has_memory_for(conn, connect) {
+        Some("this node is overloaded")
     } else if context.counters.get(Metric::Connections) < u64::from(context.limits().connections_max)
         && !conn.transport.is_full()
     {
@@ -144,9 +133,12 @@ fn refusal_text(conn: &Conn, connect: &Connect<'_>) -> Option<&'static str> {
     }
 }
 
-/// Whether the client resumes a persistent session, and so may have a backlog to drain.
-fn resumes_session(conn: &Conn, connect: &Connect<'_>) -> bool {
-    !connect.clean_start && conn.context().service.has_session(connect.client_id)
+/// A client that resumes a persistent session may have a backlog to drain, so it is admitted beyond the limit.
+fn has_memory_for(conn: &Conn, connect: &Connect<'_>) -> bool {
+    let context = conn.context();
+    let usage = context.memory.usage();
+    let resumes = || !connect.clean_start && context.service.has_session(connect.client_id);
+    usage.free(Class::Connection) > 0 || (usage.free_with_overdraft() > 0 && resumes())
 }
 
 /// The trace event of a CONNECT, without its password and authentication data.

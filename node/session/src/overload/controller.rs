@@ -71,8 +71,8 @@ mod tests {
         samples.iter().map(|inputs| controller.sample(inputs)).collect()
     }
 
-    fn memory(part: f64) -> Inputs {
-        Inputs { memory: part, ..Inputs::default() }
+    fn proposals(part: f64) -> Inputs {
+        Inputs { proposals: part, ..Inputs::default() }
     }
 
     fn changes(levels: &[Level]) -> usize {
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn a_level_is_reached_after_some_samples_and_left_after_more() {
         use Level::*;
-        let levels = run(&[[memory(0.95); 4].as_slice(), &[memory(0.5); 12]].concat());
+        let levels = run(&[[proposals(0.7); 4].as_slice(), &[proposals(0.1); 12]].concat());
         assert_eq!(levels[..4], [Normal, Normal, Pause, Pause]);
         assert_eq!(levels[4..13], [Pause; 9]);
         assert_eq!(levels[13..], [Normal; 3]);
@@ -90,7 +90,7 @@ mod tests {
         for (inputs, level) in [
             (Inputs { loop_lag_ms: 600.0, ..Inputs::default() }, Pause),
             (Inputs { consensus_lag_ms: 1_200.0, ..Inputs::default() }, Refuse),
-            (Inputs { proposals: 0.3, ..Inputs::default() }, Shrink),
+            (Inputs { memory: 1.0, ..Inputs::default() }, Shrink),
             (Inputs { forwards: 5.0, ..Inputs::default() }, Shrink),
         ] {
             assert_eq!(run(&[inputs; 3])[2], level, "{inputs:?}");
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_pause_that_lasts_becomes_a_refusal_until_it_is_over() {
-        let samples = [vec![memory(0.95); 60], vec![memory(0.5); 10]].concat();
+        let samples = [vec![proposals(0.7); 60], vec![proposals(0.1); 10]].concat();
         let levels = run(&samples);
         let refused = levels.iter().filter(|level| **level == Level::Refuse).count();
         assert_eq!(levels[2 + PAUSE_SAMPLES as usize], Level::Refuse);
@@ -147,10 +147,10 @@ mod tests {
         /// lasts.
         #[test]
         fn it_does_not_flap(
-            bound in prop_oneof![Just(0.8), Just(0.9), Just(1.0)],
+            bound in prop_oneof![Just(0.25), Just(0.5), Just(0.9)],
             noise in prop::collection::vec(-0.05..0.05, 1..300),
         ) {
-            let samples: Vec<_> = noise.iter().map(|by| memory(bound * (1.0 + by))).collect();
+            let samples: Vec<_> = noise.iter().map(|by| proposals(bound * (1.0 + by))).collect();
             let levels = run(&samples);
             let to_level = changes(&levels);
             prop_assert!(to_level <= 3, "{levels:?}");

@@ -5,7 +5,7 @@ use super::Level;
 /// One sample.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Inputs {
-    /// Resident memory, as a part of what the node may use.
+    /// Memory in use, as a fraction of the limit.
     pub memory: f64,
     /// The longest turn of an event loop since the last sample. A client's packet waits that long.
     pub loop_lag_ms: f64,
@@ -31,9 +31,10 @@ struct Bounds {
 }
 
 /// Leases expire 1.4 s after they were asked for, so the bounds for Raft are far below that. What waits for
-/// other nodes comes from publishers; refusing new clients would not help.
+/// other nodes comes from publishers; refusing new clients would not help. Memory may be full of backlogs that only
+/// new clients can drain, so the memory account decides about each of them.
 const BOUNDS: [Bounds; 5] = [
-    Bounds { name: "memory", of: |inputs| inputs.memory, levels: [0.8, 0.9, 1.0] },
+    Bounds { name: "memory", of: |inputs| inputs.memory, levels: [0.8, NEVER, NEVER] },
     Bounds { name: "event loops", of: |inputs| inputs.loop_lag_ms, levels: [300.0, 600.0, 2_000.0] },
     Bounds { name: "consensus", of: |inputs| inputs.consensus_lag_ms, levels: [250.0, 500.0, 1_000.0] },
     Bounds { name: "commands for the log", of: |inputs| inputs.proposals, levels: [0.25, 0.5, 0.9] },

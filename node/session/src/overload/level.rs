@@ -1,7 +1,7 @@
 //! How overloaded a node is, as its connections see it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use parking_lot::RwLock;
 
@@ -20,7 +20,7 @@ pub enum Level {
     Shrink,
     /// No connections are accepted; new ones wait in the system's backlog.
     Pause,
-    /// New clients are told to come later, or to go elsewhere. Resuming a session takes a permit.
+    /// New clients are told to come later, or to go elsewhere.
     Refuse,
 }
 
@@ -42,8 +42,6 @@ impl Level {
 #[derive(Debug, Default)]
 pub struct Pressure {
     level: AtomicU8,
-    /// How many more clients may resume their session at [`Level::Refuse`].
-    resume_permits: AtomicU32,
     elsewhere: RwLock<Option<Arc<str>>>,
 }
 
@@ -54,24 +52,6 @@ impl Pressure {
 
     pub fn set_level(&self, level: Level) {
         self.level.store(level as u8, Ordering::Relaxed);
-    }
-
-    pub(crate) fn set_resume_permits(&self, permits: u32) {
-        self.resume_permits.store(permits, Ordering::Relaxed);
-    }
-
-    pub(super) fn cap_resume_permits(&self, max: u32) {
-        self.resume_permits.fetch_min(max, Ordering::Relaxed);
-    }
-
-    pub(crate) fn has_resume_permit(&self) -> bool {
-        self.resume_permits.load(Ordering::Relaxed) > 0
-    }
-
-    pub(crate) fn take_resume_permit(&self) -> bool {
-        self.resume_permits
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
-            .is_ok()
     }
 
     /// The Server Reference of a node with more room, if there is one [MQTT 5.0, 4.11].

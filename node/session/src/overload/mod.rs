@@ -5,10 +5,8 @@ mod bucket;
 mod controller;
 mod inputs;
 mod level;
-mod memory;
 
 pub use bucket::{Bucket, LiveRate, Rate, SharedBucket};
 pub use controller::Controller;
 pub use inputs::Inputs;
 pub use level::{Level, Pressure};
-pub use memory::MemoryPolicy;

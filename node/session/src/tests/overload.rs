@@ -45,21 +45,21 @@ fn an_overloaded_node_refuses_or_redirects_new_clients() {
 }
 
 #[test]
-fn an_overloaded_node_resumes_sessions_while_it_has_permits() {
+fn a_node_at_its_memory_limit_admits_only_clients_that_resume() {
     for version in VERSIONS {
-        for (client_id, clean_start, permits, is_admitted) in [
-            ("returning", false, 1, true),
-            ("returning", false, 0, false),
-            ("returning", true, 1, false),
-            ("new", false, 1, false),
+        for (client_id, clean_start, percent, is_admitted) in [
+            ("new", true, 99, true),
+            ("new", false, 100, false),
+            ("returning", true, 100, false),
+            ("returning", false, 109, true),
+            ("returning", false, 110, false),
         ] {
             let mut h = Harness::new(Limits::default());
-            h.context.pressure.set_level(Level::Refuse);
-            h.context.pressure.set_resume_permits(permits);
+            h.context.memory.set_limit(100 << 20);
+            h.context.memory.set(accounting::Category::Sessions, percent << 20);
             h.connect(&Connect { client_id, clean_start, ..Connect::new(version) });
-            let case = format!("{version:?}, {client_id}, clean start {clean_start}, {permits} permits");
+            let case = format!("{version:?}, {client_id}, clean start {clean_start}, at {percent} %");
             assert_eq!(connack(&h).0 == ReasonCode::Success, is_admitted, "{case}");
-            assert_eq!(h.context.pressure.has_resume_permit(), permits > 0 && !is_admitted, "{case}");
         }
     }
 }

@@ -39,6 +39,8 @@ pub(crate) struct Feeds {
     pub date: Date,
     pub id_seed: IdSeed,
     by_filter: CowMap<Feed>,
+    /// Of all feeds. Derived.
+    cursor_count: usize,
     /// Stored messages that wait for shared subscriptions. Derived.
     shared_waiting: u64,
     /// The feeds that the message being published was appended to.
@@ -59,6 +61,10 @@ impl Feeds {
         let feed = self.by_filter.get(filter);
         debug_assert!(feed.is_some(), "a cursor keeps its feed");
         feed.copied().unwrap_or_default()
+    }
+
+    pub(crate) fn cursor_count(&self) -> usize {
+        self.cursor_count
     }
 
     pub(crate) fn shared_waiting(&self) -> u64 {
@@ -92,6 +98,7 @@ impl Feeds {
             None => (filter.into(), Feed { id: self.next_id(), ..Feed::default() }),
         };
         feed.cursors += 1;
+        self.cursor_count += 1;
         feed.open += u32::from(is_open);
         if is_open && feed.open == 1 {
             self.toggle(&filter, true);
@@ -115,6 +122,7 @@ impl Feeds {
     pub(super) fn remove_cursor(&mut self, filter: &str) {
         let Some(feed) = self.by_filter.get_mut(filter) else { return };
         feed.cursors -= 1;
+        self.cursor_count -= 1;
         if feed.cursors == 0 {
             self.by_filter.remove(filter);
         }

@@ -113,6 +113,8 @@ impl Cluster {
     /// members understand that command.
     pub fn removed_clock_reporters(&self, members: &[NodeId]) -> Vec<NodeId> {
         let is_supported = self.feature_level >= REMOVED_LEVEL;
-        self.clock.wall_clocks.reporters().filter(|node| is_supported && !members.contains(node)).collect()
+        let reporters = self.clock.wall_clocks.reporters().chain(self.state_budgets.keys().copied());
+        let removed = reporters.filter(|node| is_supported && !members.contains(node));
+        removed.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod drain;
 pub(crate) mod features;
 pub(crate) mod nodes;
 pub(crate) mod settings;
+pub(crate) mod state_budget;
 pub(crate) mod wall_clocks;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use self::drain::Drain;
 use self::features::CLOCK_LEVEL;
 use self::nodes::{Accepted, EpochId, NodeStatus, Nodes};
 use self::settings::Settings;
+use self::state_budget::StateBudget;
 use crate::limits::{QueueLimits, WhenFull};
 use crate::{Command, Effect, Epoch, NodeId, NodeInfo, Pack, PackError, Pressure};
 
@@ -30,6 +32,8 @@ pub struct Cluster {
     /// Chunks of commands whose last chunk is still missing, by the epoch that sent them. Only of epochs that
     /// are up.
     pub(crate) chunks: BTreeMap<EpochId, Vec<Bytes>>,
+    /// By member, up or not.
+    pub(crate) state_budgets: BTreeMap<NodeId, StateBudget>,
     /// The epochs that are up and draining.
     pub(crate) drains: BTreeMap<EpochId, Drain>,
     /// The epochs that are up and short of something.

@@ -9,9 +9,11 @@ use std::sync::Arc;
 
 use mqtt::Message;
 use serde::{Deserialize, Serialize};
+use util::heap;
 
 use self::usage::{DelayedLimit, DelayedLimits, DelayedQuota, DelayedUsage};
 use crate::cow::CowMap;
+use crate::memory::message_bytes;
 use crate::routing::publish::PublishHandler;
 use crate::{Incarnation, Outcome, Seen, Unchanged};
 
@@ -57,6 +59,13 @@ impl Delayed {
         self.message.size_bytes() + names.flatten().map(|name| name.len()).sum::<usize>()
     }
 
+    fn heap_bytes(&self) -> usize {
+        let names = self.sender.iter().flat_map(|sender| [&sender.user, &sender.common_name]);
+        heap::arc(size_of::<Self>())
+            + message_bytes(&self.message.borrow())
+            + names.flatten().map(|name| heap::arc(name.len())).sum::<usize>()
+    }
+
     /// How long it may live once it is published, milliseconds; `None`: for ever.
     pub fn lifetime_ms(&self) -> Option<u64> {
         let expires_at_ms = self.message.expires_at_ms;
@@ -98,12 +107,15 @@ pub struct DelayedMessages {
     messages: CowMap<Arc<Delayed>>,
     order: BTreeSet<(u64, DelayedId)>,
     usage: DelayedUsage,
+    /// What the messages allocate.
+    message_bytes: usize,
 }
 
 impl DelayedMessages {
     pub(crate) fn insert(&mut self, id: DelayedId, delayed: &Arc<Delayed>) {
         self.remove(id);
         self.usage.add(delayed);
+        self.message_bytes += delayed.heap_bytes();
         self.order.insert((delayed.due_ms, id));
         self.messages.insert(id.to_string().into(), Arc::clone(delayed));
     }
@@ -111,6 +123,7 @@ impl DelayedMessages {
     fn remove(&mut self, id: DelayedId) -> Option<Arc<Delayed>> {
         let delayed = self.messages.remove(&id.to_string())?;
         self.usage.remove(&delayed);
+        self.message_bytes -= delayed.heap_bytes();
         self.order.remove(&(delayed.due_ms, id));
         Some(delayed)
     }
@@ -146,6 +159,10 @@ impl DelayedMessages {
 
     pub(crate) fn all(&self) -> &CowMap<Arc<Delayed>> {
         &self.messages
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.messages.heap_bytes() + heap::btree::<(u64, DelayedId)>(self.order.len()) + self.message_bytes
     }
 
     pub(crate) fn bytes(&self) -> usize {

@@ -126,6 +126,11 @@ impl TopicIndex {
         }
     }
 
+    /// Estimated memory, without what the entries allocate.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes() + self.0.text_bytes()
+    }
+
     /// Adds or replaces a persistent session's subscription; the filter is not shared.
     pub(crate) fn subscribe(&mut self, filter: &str, client: &Arc<str>, sub: Sub) {
         self.change(filter, |parts| parts.sessions.insert(client, sub));

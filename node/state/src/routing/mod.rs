@@ -14,13 +14,16 @@ pub(crate) mod view;
 use std::sync::Arc;
 
 use mqtt::topic::{has_wildcard, parse_share};
+use util::heap;
 
 use self::index::{Matches, TopicIndex};
 use self::retained::Retained;
 use self::routes::Routes;
 use self::shared::Shared;
+use self::shared::group::{Group, Member};
 use self::subscribers::Sub;
 use crate::cluster::nodes::{EpochId, Nodes};
+use crate::queues::Queue;
 use crate::sessions::session::Session;
 use crate::{NodeId, Streams, WorkQueues};
 
@@ -33,6 +36,8 @@ pub(crate) struct Routing {
     pub shared: Shared,
     pub streams: Streams,
     pub work_queues: WorkQueues,
+    /// The sum of [`Self::subscriber_bytes_of`] over all filters.
+    pub subscriber_bytes: usize,
 }
 
 impl Routing {
@@ -41,7 +46,9 @@ impl Routing {
             nodes.route_added(epoch_id);
             if parse_share(filter).is_some() {
                 let node = nodes.record(epoch_id).map_or(0, |l| l.node);
-                self.index.change_group(filter, |group| group.add_node(epoch_id, node));
+                self.counting(filter, |this| {
+                    this.index.change_group(filter, |group| group.add_node(epoch_id, node))
+                });
             } else if has_wildcard(filter) {
                 self.index.add_node(filter, epoch_id);
             }
@@ -51,7 +58,7 @@ impl Routing {
     pub(crate) fn remove_route(&mut self, nodes: &mut Nodes, epoch_id: EpochId, filter: &str) {
         if self.routes.remove(filter, epoch_id) {
             if parse_share(filter).is_some() {
-                self.shared.remove_node(&mut self.index, filter, epoch_id);
+                self.counting(filter, |this| this.shared.remove_node(&mut this.index, filter, epoch_id));
             } else if has_wildcard(filter) {
                 self.index.remove_node(filter, epoch_id);
             }
@@ -70,22 +77,57 @@ impl Routing {
 
     /// Adds a subscription of `session` to the index it belongs to.
     pub(crate) fn link(&mut self, filter: &str, client: &Arc<str>, sub: Sub, session: &Session) {
-        match parse_share(filter) {
-            Some(_) => self.shared.join(&mut self.index, filter, client, sub, session.owner),
+        self.counting(filter, |this| match parse_share(filter) {
+            Some(_) => this.shared.join(&mut this.index, filter, client, sub, session.owner),
             None => {
-                self.index.subscribe(filter, client, sub);
+                this.index.subscribe(filter, client, sub);
                 if session.is_parked {
-                    self.index.park(filter, client, true);
+                    this.index.park(filter, client, true);
                 }
             }
-        }
+        });
     }
 
     pub(crate) fn unlink(&mut self, filter: &str, client: &str) {
-        match parse_share(filter) {
-            Some(_) => self.shared.leave(&mut self.index, filter, client),
-            None => self.index.unsubscribe(filter, client),
+        self.counting(filter, |this| match parse_share(filter) {
+            Some(_) => this.shared.leave(&mut this.index, filter, client),
+            None => this.index.unsubscribe(filter, client),
+        });
+    }
+
+    /// Changes the subscribers of a filter, and counts their memory.
+    fn counting(&mut self, filter: &str, change: impl FnOnce(&mut Self)) {
+        let before = self.subscriber_bytes_of(filter);
+        change(self);
+        self.subscriber_bytes = self.subscriber_bytes + self.subscriber_bytes_of(filter) - before;
+    }
+
+    /// What the index allocates for the subscribers of a filter. A single session needs no allocation.
+    fn subscriber_bytes_of(&self, filter: &str) -> usize {
+        const LIST_BYTES: usize = 64;
+        if parse_share(filter).is_none() {
+            let count = self.index.sessions(filter).map_or(0, |sessions| sessions.len());
+            return if count > 1 { LIST_BYTES + heap::btree::<(Arc<str>, Sub)>(count) } else { 0 };
         }
+        self.index.group(filter).map_or(0, |group| {
+            // A `Vec` starts with room for four, and doubles.
+            let members = group.members().len();
+            let capacity = if members > 0 { members.next_power_of_two().max(4) } else { 0 };
+            heap::block(size_of::<Group>())
+                + heap::arc(filter.len())
+                + capacity * size_of::<Member>()
+                + size_of_val(group.slots())
+        })
+    }
+
+    /// Estimated memory of the topic index, the routes and the shared subscriptions.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let Self { index, routes, shared, subscriber_bytes, .. } = self;
+        let of_groups = shared.turns().heap_bytes()
+            + shared.counts().heap_bytes()
+            + shared.backlogs().heap_bytes()
+            + shared.backlogs().len() * heap::arc(size_of::<Queue>());
+        index.heap_bytes() + routes.table().heap_bytes() + subscriber_bytes + of_groups
     }
 
     /// The nodes that are up and have clean subscribers of the topic; one may come more than once.

@@ -6,6 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use util::heap;
 
 use crate::cow::CowMap;
 use crate::limits::DEVICES_MAX;
@@ -48,6 +49,8 @@ pub(crate) struct Logins {
     all: CowMap<Box<[u8]>>,
     /// The [`key`]s of all. One search finds what a user has, also if a million clients share it.
     by_user: BTreeSet<Box<str>>,
+    /// What the encoded logins and their keys allocate.
+    bytes: usize,
 }
 
 fn key(user: &str, connected: bool, device: &str, client: &str) -> String {
@@ -70,6 +73,15 @@ impl Logins {
         decode(self.all.get(client)?)
     }
 
+    /// The user of [`Self::get`], without decoding the other fields.
+    pub(crate) fn user(&self, client: &str) -> Option<&str> {
+        postcard::take_from_bytes(self.all.get(client)?).ok().map(|(user, _)| user)
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.all.table_bytes() + heap::btree::<Box<str>>(self.by_user.len()) + self.bytes
+    }
+
     /// Replaces what is known of the client.
     pub(crate) fn set(&mut self, client: &Arc<str>, login: &Login, connected: bool) {
         self.remove(client);
@@ -78,7 +90,9 @@ impl Logins {
             return;
         }
         if let Ok(encoded) = postcard::to_stdvec(login) {
-            self.by_user.insert(key(user, connected, device, client).into());
+            let key = key(user, connected, device, client);
+            self.bytes += heap::block(key.len()) + heap::block(encoded.len());
+            self.by_user.insert(key.into());
             self.all.insert(Arc::clone(client), encoded.into());
         }
         debug_assert_eq!(self.by_user.len(), self.all.len(), "each client has one key");
@@ -92,9 +106,13 @@ impl Logins {
     }
 
     pub(crate) fn remove(&mut self, client: &str) {
-        let Some(login) = self.all.remove(client).and_then(|login| decode(&login)) else { return };
+        let Some(encoded) = self.all.remove(client) else { return };
+        let Some(login) = decode(&encoded) else { return };
         for connected in [true, false] {
-            self.by_user.remove(&*key(&login.user, connected, &login.device, client));
+            let key = key(&login.user, connected, &login.device, client);
+            if self.by_user.remove(&*key) {
+                self.bytes -= heap::block(key.len()) + heap::block(encoded.len());
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! The owners of client ids, and the persistent sessions.
 
+pub(crate) mod footprint;
 pub(crate) mod logins;
 pub(crate) mod ownership;
 pub(crate) mod presence;
@@ -12,6 +13,7 @@ pub(crate) mod will;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use self::footprint::{Footprint, Footprints};
 use self::logins::{Login, Logins};
 use self::session::Session;
 use self::will::Will;
@@ -108,6 +110,7 @@ pub(crate) struct Sessions {
     /// When something is due for sessions without an owner.
     deadlines: BTreeSet<(u64, Arc<str>)>,
     logins: Logins,
+    footprints: Footprints,
     pub places: Places,
     /// No claim so far has a higher incarnation. Ids of delayed messages and presence events use this sequence too.
     pub last_incarnation: Incarnation,
@@ -173,8 +176,11 @@ impl Sessions {
     pub(crate) fn update<R>(&mut self, client: &str, change: impl FnOnce(&mut Session) -> R) -> Option<R> {
         let session = self.session_mut(client)?;
         let (before, was_connected) = (session.deadline_ms(), session.owner.is_some());
+        let old = session.footprint();
         let result = change(session);
+        let new = session.footprint();
         let (after, is_connected) = (session.deadline_ms(), session.owner.is_some());
+        self.note_footprint(client, old, new);
         if was_connected != is_connected {
             self.logins.set_connected(client, is_connected);
         }
@@ -200,12 +206,14 @@ impl Sessions {
                 self.deadlines.insert((at, Arc::clone(&client)));
             }
         }
+        self.note_footprint(&client, Footprint::default(), claimed.footprint());
         self.claims.insert(client, claimed);
     }
 
     pub(crate) fn remove(&mut self, client: &str) -> Option<(Arc<str>, Claimed)> {
         let key = Arc::clone(self.key(client)?);
         let claimed = self.claims.remove(client)?;
+        self.note_footprint(client, claimed.footprint(), Footprint::default());
         self.logins.remove(client);
         if let Claimed::Persistent(session) = &claimed {
             self.places.remove_all(client);
@@ -323,13 +331,15 @@ impl Sessions {
 
     /// Notes who is behind a claimed client id.
     pub(crate) fn set_login(&mut self, client: &str, login: &Login) {
-        if let Some((client, claimed)) = self.claims.get_key_value(client) {
-            self.logins.set(client, login, claimed.owner().is_some());
-        }
+        self.change_login(client, |this| {
+            if let Some((client, claimed)) = this.claims.get_key_value(client) {
+                this.logins.set(client, login, claimed.owner().is_some());
+            }
+        });
     }
 
     pub(crate) fn forget_login(&mut self, client: &str) {
-        self.logins.remove(client);
+        self.change_login(client, |this| this.logins.remove(client));
     }
 
     /// Clients with a deadline at or before the clock, the oldest first.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use mqtt::Message;
 use serde::{Deserialize, Serialize};
 
+use super::footprint::FilterSizes;
 use super::will::Will;
 use crate::cluster::nodes::EpochId;
 use crate::limits::{ASSIGNED_IN_MEMORY, QueueLimits, RESERVE_AHEAD, RESERVED_MAX, SHARED_AHEAD};
@@ -34,6 +35,8 @@ pub(crate) struct Session {
     /// Without an owner: when the will fires, by the session clock.
     pub will_at_ms: u64,
     pub subs: BTreeMap<Box<str>, Sub>,
+    /// Of `subs`. Derived.
+    pub filter_sizes: FilterSizes,
     pub queue: Queue,
     /// Retained messages that are still to be queued.
     pub replaying: Option<Box<Replaying>>,
@@ -78,6 +81,7 @@ impl Session {
             will: None,
             will_at_ms: NEVER,
             subs: BTreeMap::new(),
+            filter_sizes: FilterSizes::default(),
             queue: Queue::default(),
             replaying: None,
             received: BTreeSet::new(),

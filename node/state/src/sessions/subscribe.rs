@@ -65,7 +65,7 @@ impl SubscriptionHandler<'_> {
         let Some(session) = self.sessions.session_mut(client) else { return Vec::new() };
         let most = self.cx.limits.subscriptions_per_client as usize;
         // A subscription to the same filter replaces the earlier one [MQTT-3.8.4-3], even at the limit.
-        let before = session.subs.len();
+        let (before, footprint) = (session.subs.len(), session.footprint());
         let added: Vec<Added> = subscriptions
             .iter()
             .map(|s| {
@@ -82,6 +82,7 @@ impl SubscriptionHandler<'_> {
                     return Added::Refused;
                 } else {
                     session.subs.insert(s.filter.clone(), sub_of(s));
+                    session.filter_sizes.add(&s.filter);
                     Added::New
                 };
                 if parse_share(&s.filter).is_none() {
@@ -91,8 +92,9 @@ impl SubscriptionHandler<'_> {
                 added
             })
             .collect();
-        let after = session.subs.len();
+        let (after, grown) = (session.subs.len(), session.footprint());
         self.sessions.note_subscriptions(before, after);
+        self.sessions.note_footprint(client, footprint, grown);
         let mut visits = REPLAY_VISITS_MAX;
         for (subscription, added) in subscriptions.iter().zip(&added).filter(|(_, a)| **a != Added::Refused) {
             if let Some(session) = self.sessions.session(client) {
@@ -259,14 +261,18 @@ impl SubscriptionHandler<'_> {
     /// Removes subscriptions of a persistent session, regardless of its owner. Returns which existed.
     pub(crate) fn remove_subscriptions(&mut self, client: &str, filters: &[Box<str>]) -> Vec<bool> {
         let Some(session) = self.sessions.session_mut(client) else { return vec![false; filters.len()] };
-        let before = session.subs.len();
-        let existed: Vec<bool> = filters.iter().map(|f| session.subs.remove(f).is_some()).collect();
+        let (before, footprint) = (session.subs.len(), session.footprint());
+        let existed: Vec<bool> = filters
+            .iter()
+            .map(|f| session.subs.remove(f).inspect(|_| session.filter_sizes.remove(f)).is_some())
+            .collect();
         for filter in filters {
             session.set_replay(filter, None);
             session.queue.resubscribe(filter, None, &mut self.queues.feeds);
         }
-        let after = session.subs.len();
+        let (after, shrunk) = (session.subs.len(), session.footprint());
         self.sessions.note_subscriptions(before, after);
+        self.sessions.note_footprint(client, footprint, shrunk);
         for (filter, _) in filters.iter().zip(&existed).filter(|(_, existed)| **existed) {
             self.routing.unlink(filter, client);
             if is_source(filter) {

@@ -110,6 +110,7 @@ impl Contents {
                 | kind::FLOW_STATE
                 | kind::SCOPED_API_KEY
                 | kind::ID_SEED
+                | kind::STATE_BUDGET
                 | kind::ID_RANGES => {}
                 other => return Err(unknown(other)),
             }

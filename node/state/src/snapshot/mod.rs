@@ -79,6 +79,8 @@ mod kind {
     // Since `DISCARD_LEVEL`. Each follows its `STREAM` or `WORK_QUEUE`.
     pub const STREAM_HOLES: u8 = 70;
     pub const QUEUE_HOLES: u8 = 71;
+    // Since `STATE_BUDGET_LEVEL`.
+    pub const STATE_BUDGET: u8 = 95;
     pub const END: u8 = 255;
 }
 

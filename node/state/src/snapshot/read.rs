@@ -14,6 +14,7 @@ use crate::cluster::nodes::EpochId;
 use crate::queues::{BacklogItem, MessageItem, OverflowItem, QueueDecoder};
 use crate::routing::shared::{GroupCursor, MemberCounts};
 use crate::routing::sinks::Sink;
+use crate::sessions::footprint::FilterSizes;
 use crate::sessions::session::Session;
 use crate::sessions::{Claimed, CleanClaim};
 use crate::{
@@ -260,6 +261,10 @@ impl Loader {
                 let queue = routing.work_queues.get_mut(&name);
                 queue.ok_or_else(|| damaged("the snapshot has holes without a queue"))?.holes = holes;
             }
+            kind::STATE_BUDGET => {
+                let (node, budget) = take(bytes)?;
+                cluster.state_budgets.insert(node, budget);
+            }
             kind::END => {
                 let end: End = take(bytes)?;
                 if end.items != self.items {
@@ -312,6 +317,7 @@ impl Loader {
             expires_at_ms: item.expires_at_ms,
             will,
             will_at_ms: item.will_at_ms,
+            filter_sizes: FilterSizes::of(item.subs.iter().map(|(filter, _)| &**filter)),
             subs: item.subs.into_iter().collect(),
             queue: self.queues.queue(item.queue)?,
             replaying: item.replaying,

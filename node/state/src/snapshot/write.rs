@@ -51,7 +51,8 @@ pub struct Frozen {
 impl State {
     /// Clones some thousand `Arc`s, however large the state is.
     pub fn freeze(&self) -> Frozen {
-        let Routing { routes, retained, shared, streams, work_queues, index: _ } = &self.routing;
+        let Routing { routes, retained, shared, streams, work_queues, index: _, subscriber_bytes: _ } =
+            &self.routing;
         Frozen {
             cluster: self.cluster.clone(),
             routes: routes.table().clone(),
@@ -231,6 +232,7 @@ impl Frozen {
         for (name, queue) in self.work_queues.iter().filter(|(_, queue)| !queue.holes.is_empty()) {
             records.item(kind::QUEUE_HOLES, &(name, &queue.holes))?;
         }
+        self.cluster.state_budgets.iter().try_for_each(|budget| records.item(kind::STATE_BUDGET, &budget))?;
         let items = records.items;
         records.item(kind::END, &End { items })?;
         records.flush()

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use util::heap;
 
 use super::Stream;
 use super::syntax::Start;
@@ -59,36 +60,58 @@ pub struct StreamPage {
 
 /// The places of persistent sessions, by client id and whole filter. A clone is a frozen copy.
 #[derive(Clone, Debug, Default)]
-pub struct Places(CowMap<Arc<BTreeMap<Box<str>, Place>>>);
+pub struct Places {
+    by_client: CowMap<Arc<BTreeMap<Box<str>, Place>>>,
+    /// The sum of [`place_bytes`].
+    bytes: usize,
+}
+
+/// A place in a full B-tree node.
+fn place_bytes(filter: &str) -> usize {
+    size_of::<(Box<str>, Place)>() + heap::block(filter.len())
+}
 
 impl Places {
     pub fn get(&self, client: &str, filter: &str) -> Option<Place> {
-        self.0.get(client)?.get(filter).copied()
+        self.by_client.get(client)?.get(filter).copied()
     }
 
     /// Each with its client id and filter. The order is the same on every node.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &str, Place)> {
-        let clients = self.0.sorted();
+        let clients = self.by_client.sorted();
         clients.flat_map(|(client, all)| all.iter().map(move |(filter, place)| (client, &**filter, *place)))
     }
 
     pub(crate) fn set(&mut self, client: &Arc<str>, filter: &str, place: Place) {
-        match self.0.get_mut(client) {
+        if self.get(client, filter).is_none() {
+            self.bytes += place_bytes(filter);
+        }
+        match self.by_client.get_mut(client) {
             Some(all) => _ = Arc::make_mut(all).insert(filter.into(), place),
-            None => _ = self.0.insert(Arc::clone(client), Arc::new([(filter.into(), place)].into())),
+            None => _ = self.by_client.insert(Arc::clone(client), Arc::new([(filter.into(), place)].into())),
         }
     }
 
     pub(crate) fn remove(&mut self, client: &str, filter: &str) {
-        let Some(all) = self.0.get_mut(client).map(Arc::make_mut) else { return };
-        all.remove(filter);
+        let Some(all) = self.by_client.get_mut(client).map(Arc::make_mut) else { return };
+        if all.remove(filter).is_some() {
+            self.bytes -= place_bytes(filter);
+        }
         if all.is_empty() {
-            self.0.remove(client);
+            self.by_client.remove(client);
         }
     }
 
     pub(crate) fn remove_all(&mut self, client: &str) {
-        self.0.remove(client);
+        if let Some(all) = self.by_client.remove(client) {
+            self.bytes -= all.keys().map(|filter| place_bytes(filter)).sum::<usize>();
+        }
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        // Most clients have one place, in a node that is otherwise empty.
+        let nodes = self.by_client.len() * heap::btree::<(Box<str>, Place)>(1);
+        self.by_client.table_bytes() + nodes + self.bytes
     }
 }
 

@@ -16,6 +16,7 @@ mod features;
 mod fencing;
 mod fixtures;
 mod flow_queues;
+mod footprint;
 mod listing;
 mod logins;
 mod memory;

@@ -102,6 +102,11 @@ pub(super) const FAMILIES: &[Entry] = &[
     Entry::gauge("rookery_memory_limit_bytes", "Memory limit of this node; 0 if unknown", |node, to| {
         to.set(node.overload().memory_bytes().1);
     }),
+    Entry::counter(
+        "rookery_state_refused_total",
+        "Sessions, subscriptions, wills, and retained or delayed messages refused for lack of memory",
+        |node, to| node.member().into_iter().for_each(|member| to.set(member.broker.admission.refused())),
+    ),
     Entry::gauge(
         "rookery_event_loop_lag_seconds",
         "Longest event loop iteration in the last 100 ms",

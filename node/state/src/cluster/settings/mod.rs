@@ -144,6 +144,12 @@ pub enum Unchanged {
     Full,
     #[error("the name already exists")]
     Exists,
+    /// Decided before the change is proposed.
+    #[error(
+        "the memory for sessions and subscriptions is exhausted: remove unused sessions, or raise \
+         limits.max_memory_bytes"
+    )]
+    NoMemory,
 }
 
 /// Users, their groups, rules, bans, keys and flows.
@@ -215,6 +221,19 @@ impl Settings {
             Holding::new(flows.all().len(), "flow"),
         ]
         .into_iter()
+    }
+
+    /// A rough estimate of the memory, by the number of items.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        /// The hashes of a user or key, the reason of a ban, or the patterns of a rule.
+        const ITEM_BYTES: usize = 192;
+        let Self { users, bans, api_keys, rules, groups, .. } = self;
+        let items = users.len() + bans.len() + api_keys.len() + rules.0.len();
+        users.heap_bytes()
+            + bans.heap_bytes()
+            + api_keys.heap_bytes()
+            + items * ITEM_BYTES
+            + groups.heap_bytes()
     }
 
     /// Makes a change; returns whether anything is different now.

@@ -167,6 +167,13 @@ impl UserGroups {
         &self.all
     }
 
+    /// A rough estimate of the memory.
+    pub(super) fn heap_bytes(&self) -> usize {
+        const GROUP_BYTES: usize = 512;
+        const MEMBERSHIP_BYTES: usize = 96;
+        self.all.len() * GROUP_BYTES + self.of_users.heap_bytes() + self.memberships * MEMBERSHIP_BYTES
+    }
+
     pub(crate) fn behind(&self) -> &BTreeMap<Arc<str>, Box<str>> {
         &self.behind
     }

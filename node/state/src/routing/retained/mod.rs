@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use mqtt::topic::has_wildcard;
 use mqtt::{Message, Publication, QoS};
+use util::heap;
 
 use self::replay::Revision;
 use crate::cow::CowMap;
 use crate::limits::NodeLimits;
+use crate::memory::message_bytes;
 use crate::queues::is_expired;
 
 /// The message of a topic, and when it was set.
@@ -33,6 +35,8 @@ pub(crate) struct Retained {
     /// When messages expire, with their topics.
     expiries: BTreeSet<(u64, Arc<str>)>,
     bytes: usize,
+    /// What the messages allocate.
+    message_bytes: usize,
     /// Publishes that were not retained because of the limits. Not in snapshots.
     refused: u64,
 }
@@ -106,6 +110,7 @@ impl Retained {
             }
         };
         self.bytes += message.size_bytes();
+        self.message_bytes += message_bytes(&message.borrow());
         self.at_qos0 += usize::from(message.qos == QoS::AtMostOnce);
         if message.expires_at_ms != 0 {
             self.expiries.insert((message.expires_at_ms, Arc::clone(&topic)));
@@ -116,6 +121,7 @@ impl Retained {
     /// Removes a topic's message from the totals.
     fn forget(&mut self, topic: &Arc<str>, old: &Message) {
         self.bytes -= old.size_bytes();
+        self.message_bytes -= message_bytes(&old.borrow());
         self.at_qos0 -= usize::from(old.qos == QoS::AtMostOnce);
         if old.expires_at_ms != 0 {
             self.expiries.remove(&(old.expires_at_ms, Arc::clone(topic)));
@@ -145,6 +151,13 @@ impl Retained {
 
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.messages.heap_bytes()
+            + heap::btree::<Arc<str>>(self.topics.len())
+            + heap::btree::<(u64, Arc<str>)>(self.expiries.len())
+            + self.message_bytes
     }
 
     pub(crate) fn revision(&self) -> Revision {

@@ -1,0 +1,348 @@
+//! Admission of lasting state. A request that would grow the state reserves the memory before it is proposed, and holds the
+//! reservation until it is applied. Memory differs between nodes, so `apply` cannot decide this.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use accounting::{Category, Class, Exhausted, Owner, Reservation, share_of};
+use mqtt::{Publication, topic};
+use parking_lot::Mutex;
+use session::Conn;
+use state::{
+    Command, LogIn, STATE_BUDGET_LEVEL, State, StateBudget, Subscription, clean_subscription_cost,
+    persistent_subscription_cost, stored_message_cost,
+};
+use util::rate_limit::RateLimit;
+
+use crate::node::LocalNode;
+use crate::subscribe::filters::Filters;
+use crate::subscribe::index::IndexLock;
+
+/// The reason string of a refusal.
+pub(crate) const NO_MEMORY: &str = "the memory for sessions and subscriptions is exhausted";
+
+/// A claim and a will up to this size are part of the cost of a connection, and are admitted with it.
+const CONNECTION_BYTES: u64 = 1 << 10;
+/// How much of the headroom a connection may use for subscriptions, and again for its will.
+const HEADROOM_PER_CONNECTION_BYTES: u64 = 32 << 10;
+/// The headroom is this fraction of the maximum budget, on top of it.
+const HEADROOM_DIVISOR: u64 = 4;
+/// Snapshots and copy-on-write copy a session as a whole, so its filters get at most this fraction of the maximum budget.
+const SESSION_DIVISOR: u64 = 16;
+/// Shorter filters are exempt from that: `limits.max_subscriptions_per_client` bounds them.
+const LONG_FILTER_BYTES: usize = 256;
+/// The budget is reported again when it has changed by this fraction of its maximum.
+const REPORT_DIVISOR: u64 = 16;
+const REPORT_INTERVAL_MS: u64 = 1_000;
+const WARNING_INTERVAL_MS: u64 = 10_000;
+
+/// Memory for a request on its way through the log. `None`: the request adds none.
+pub(crate) type Reserved = Option<Reservation>;
+
+/// What an owner may add, in bytes.
+struct Room {
+    /// Its share of the budget.
+    share: u64,
+    /// For small state that ends with its connection. It lets clean clients work on a node that is full of sessions.
+    headroom: u64,
+    /// The most text that the filters of one session may have.
+    session_text: u64,
+    /// What the owner has reserved for earlier requests.
+    pending: u64,
+}
+
+/// Decides whether the cluster has the memory for more sessions, subscriptions, wills, and retained or delayed messages.
+pub struct StateAdmission {
+    node: Arc<LocalNode>,
+    index: Arc<IndexLock>,
+    /// Serializes grants, because one SUBSCRIBE may take all the room. It is taken after the state's lock.
+    granting: Mutex<()>,
+    refused: AtomicU64,
+    warnings: RateLimit,
+    reports: RateLimit,
+}
+
+impl StateAdmission {
+    pub(crate) fn new(node: &Arc<LocalNode>, index: &Arc<IndexLock>) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            index: index.clone(),
+            granting: Mutex::default(),
+            refused: AtomicU64::default(),
+            warnings: RateLimit::new(WARNING_INTERVAL_MS),
+            reports: RateLimit::new(REPORT_INTERVAL_MS),
+        })
+    }
+
+    /// The connects, subscriptions and publishes that were refused.
+    pub fn refused(&self) -> u64 {
+        self.refused.load(Relaxed)
+    }
+
+    /// Reports the size of the state to the memory account. This must precede the release of the reservations of the
+    /// applied commands.
+    pub(crate) fn account(&self, state: &State) {
+        let memory = state.memory();
+        self.node.memory.set(Category::Sessions, memory.sessions as u64);
+        self.node.memory.set(Category::Retained, memory.retained as u64);
+    }
+
+    /// Tells the other nodes how much replicated state this one has memory for, if that has changed.
+    pub(crate) fn report_budget(&self) {
+        let known = {
+            let state = self.node.state();
+            if state.cluster().feature_level() < STATE_BUDGET_LEVEL {
+                return;
+            }
+            state.cluster().state_budget_of(self.node.me)
+        };
+        let usage = self.node.memory.usage();
+        let current = usage.budget(Class::State).saturating_sub(self.index.read().heap_bytes() as u64);
+        let max = usage.max_budget(Class::State);
+        let has_changed = known.max != max || known.current.abs_diff(current) > max / REPORT_DIVISOR;
+        if has_changed && self.node.may_acknowledge() && self.reports.permit().is_some() {
+            self.node.log.propose_detached(Command::StateBudget(StateBudget { max, current }));
+        }
+    }
+
+    /// Reserves for a claim, its will, and its session if that is new.
+    pub(crate) fn log_in(&self, log_in: &LogIn) -> Result<Reserved, Exhausted> {
+        let LogIn { claim, login, .. } = log_in;
+        let user = Some(&login.user).filter(|user| !user.is_empty());
+        let state = self.node.state();
+        let sessions = state.sessions();
+        let cost = sessions.log_in_cost(log_in) as u64;
+        // Such a will outlives its connection as a new retained message.
+        let leaves_retained = claim.will.as_ref().is_some_and(|will| {
+            will.message.retain
+                && !will.message.payload.is_empty()
+                && state.retained().get(&will.message.topic).is_none()
+        });
+        let is_transient = sessions.has_session(&claim.client) || (claim.expiry_s == 0 && !leaves_retained);
+        if is_transient && !leaves_retained && cost <= CONNECTION_BYTES {
+            return Ok(None);
+        }
+        let owner = Owner::of_client(user, &claim.client);
+        let held = sessions.charged_bytes(user.map(|user| &**user), &claim.client);
+        let may_use_headroom = is_transient && cost <= HEADROOM_PER_CONNECTION_BYTES;
+        let reserved = self.reserve(&state, Category::Sessions, &owner, held, |room| {
+            if cost <= room.share || (may_use_headroom && cost <= room.headroom) { cost } else { 0 }
+        });
+        drop(state);
+        self.all_or_nothing(reserved, cost, &owner, "session or will")
+    }
+
+    /// Reserves for the subscriptions of a connected client, in order. Returns for each filter whether it is admitted.
+    /// One that the client has already always is.
+    pub(crate) fn subscriptions(&self, conn: &Conn, filters: &[&str]) -> (Reserved, Vec<bool>) {
+        let Some((client, _)) = conn.claim() else { return (None, vec![true; filters.len()]) };
+        let user = conn.principal().map(|principal| &principal.name);
+        if conn.is_persistent() {
+            return self.persistent_subscriptions(user, client, filters, 0);
+        }
+        let (state, owner) = (self.node.state(), Owner::of_client(user, client));
+        let index = self.index.read();
+        let existing = index.filters(conn.id());
+        let cost = |filter: &&str| match existing {
+            Some(existing) if existing.contains(filter) => 0,
+            _ => clean_subscription_cost(filter) as u64,
+        };
+        let costs: Vec<u64> = filters.iter().map(cost).collect();
+        let of_conn = existing.map_or(0, Filters::cost);
+        let held = state.sessions().charged_bytes(user.map(|user| &**user), client)
+            + user.map_or(of_conn, |user| index.charged_bytes(user));
+        drop(index);
+        let mut admitted = Vec::with_capacity(costs.len());
+        let reserved = self.reserve(&state, Category::Sessions, &owner, held, |room| {
+            let allowance = HEADROOM_PER_CONNECTION_BYTES.saturating_sub(of_conn as u64);
+            let most = room.share.max(room.headroom.min(allowance));
+            costs.iter().fold(0, |taken, cost| {
+                let fits = taken + cost <= most;
+                admitted.push(fits);
+                if fits { taken + cost } else { taken }
+            })
+        });
+        drop(state);
+        self.note_refused_filters(&admitted, &owner);
+        (reserved, admitted)
+    }
+
+    /// Reserves for the subscriptions that an operator gives a client: for all of them or for none. `creates_session`:
+    /// the client gets a session if it has none.
+    pub(crate) fn operator_subscriptions(
+        &self,
+        client: &Arc<str>,
+        subscriptions: &[Subscription],
+        creates_session: bool,
+    ) -> Result<Reserved, Exhausted> {
+        let (user, session_cost) = {
+            let state = self.node.state();
+            let sessions = state.sessions();
+            let is_created = creates_session && sessions.client_id(client).is_none();
+            if !is_created && !sessions.has_session(client) {
+                // The node of a clean session admits its subscriptions.
+                return Ok(None);
+            }
+            (sessions.user(client).map(Arc::<str>::from), sessions.session_cost(client) as u64)
+        };
+        let filters: Vec<&str> = subscriptions.iter().map(|subscription| &*subscription.filter).collect();
+        let (reserved, admitted) =
+            self.persistent_subscriptions(user.as_ref(), client, &filters, session_cost);
+        if admitted.contains(&false) { Err(Exhausted) } else { Ok(reserved) }
+    }
+
+    fn persistent_subscriptions(
+        &self,
+        user: Option<&Arc<str>>,
+        client: &Arc<str>,
+        filters: &[&str],
+        session_cost: u64,
+    ) -> (Reserved, Vec<bool>) {
+        let (state, owner) = (self.node.state(), Owner::of_client(user, client));
+        let sessions = state.sessions();
+        let cost = |filter: &&str| {
+            if sessions.is_subscribed(client, filter) {
+                0
+            } else {
+                persistent_subscription_cost(filter) as u64
+            }
+        };
+        let costs: Vec<u64> = filters.iter().map(cost).collect();
+        let held = sessions.charged_bytes(user.map(|user| &**user), client)
+            + user.map_or(0, |user| self.index.read().charged_bytes(user));
+        let mut admitted = Vec::with_capacity(costs.len());
+        let reserved = self.reserve(&state, Category::Sessions, &owner, held, |room| {
+            // A reservation covers at least three copies of a filter.
+            let mut text = sessions.filter_bytes(client) as u64 + room.pending / 3;
+            let mut taken = session_cost;
+            for (filter, cost) in filters.iter().zip(&costs) {
+                let length = filter.len() as u64;
+                let fits_session = filter.len() < LONG_FILTER_BYTES || text + length <= room.session_text;
+                let fits = *cost > 0 && fits_session && taken + cost <= room.share;
+                if fits {
+                    (taken, text) = (taken + cost, text + length);
+                }
+                admitted.push(fits || *cost == 0);
+            }
+            taken
+        });
+        drop(state);
+        self.note_refused_filters(&admitted, &owner);
+        (reserved, admitted)
+    }
+
+    /// Reserves for a delayed message, or for a retained one that is new or larger than the one it replaces. `conn`:
+    /// `None` for an operator or a flow.
+    #[inline]
+    pub(crate) fn publish(
+        &self,
+        publication: &Publication<'_>,
+        conn: Option<&Conn>,
+    ) -> Result<Reserved, Exhausted> {
+        if publication.retain || topic::is_delayed(publication.topic) {
+            return self.stored_message(publication, conn);
+        }
+        Ok(None)
+    }
+
+    fn stored_message(
+        &self,
+        publication: &Publication<'_>,
+        conn: Option<&Conn>,
+    ) -> Result<Reserved, Exhausted> {
+        let state = self.node.state();
+        let mut cost = stored_message_cost(publication) as u64;
+        if !topic::is_delayed(publication.topic) {
+            match state.retained().get(publication.topic) {
+                _ if publication.payload.is_empty() => return Ok(None),
+                Some(old) if publication.size_bytes() <= old.size_bytes() => return Ok(None),
+                Some(old) => cost = cost.saturating_sub(stored_message_cost(&old.borrow()) as u64).max(1),
+                None => {}
+            }
+        }
+        let user = conn.and_then(Conn::principal).map(|principal| &principal.name);
+        let client = conn.and_then(Conn::claim).map(|(client, _)| client);
+        let owner = client.map_or(Owner::Node, |client| Owner::of_client(user, client));
+        // A retained message does not record its user, so these messages are not charged once they are applied. They
+        // have limits of their own.
+        let held =
+            client.map_or(0, |client| state.sessions().charged_bytes(user.map(|user| &**user), client));
+        let take = |room: Room| if cost <= room.share { cost } else { 0 };
+        let reserved = self.reserve(&state, Category::Retained, &owner, held, take);
+        drop(state);
+        self.all_or_nothing(reserved, cost, &owner, "retained or delayed message")
+    }
+
+    /// Reserves what `take` returns, for an owner that is charged `held` bytes already.
+    fn reserve(
+        &self,
+        state: &State,
+        category: Category,
+        owner: &Owner,
+        held: usize,
+        take: impl FnOnce(Room) -> u64,
+    ) -> Reserved {
+        let local = self.index.read().heap_bytes() as u64;
+        let on_disconnect = state.memory().on_disconnect as u64;
+        let others = state.cluster().state_budget_besides(self.node.me);
+        let mut reservation = self.node.memory.reservation(category, owner);
+
+        let _granting = self.granting.lock();
+        let usage = self.node.memory.usage();
+        let used = usage.of_class(Class::State) + on_disconnect;
+        // The other nodes do not hold this node's subscriber index.
+        let free = |here: u64, there: u64| {
+            here.saturating_sub(used).min(there.saturating_sub(used.saturating_sub(local)))
+        };
+        let with_headroom = |max: u64| max.saturating_add(max / HEADROOM_DIVISOR);
+        let (max, pending) = (usage.max_budget(Class::State), reservation.held_by_owner());
+        // Charges ignore sharing, so they can add up to more than there is.
+        let held = (held as u64 + pending).min(used);
+        let bytes = take(Room {
+            share: share_of(free(usage.budget(Class::State), others.current), held),
+            headroom: free(with_headroom(max), with_headroom(others.max)).min(usage.free_with_overdraft()),
+            session_text: max.min(others.max) / SESSION_DIVISOR,
+            pending,
+        });
+        reservation.resize(bytes);
+        (bytes > 0).then_some(reservation)
+    }
+
+    fn all_or_nothing(
+        &self,
+        reserved: Reserved,
+        cost: u64,
+        owner: &Owner,
+        what: &str,
+    ) -> Result<Reserved, Exhausted> {
+        if reserved.is_some() || cost == 0 {
+            return Ok(reserved);
+        }
+        self.note_refused(1, owner, what);
+        Err(Exhausted)
+    }
+
+    fn note_refused_filters(&self, admitted: &[bool], owner: &Owner) {
+        let count = admitted.iter().filter(|is_admitted| !**is_admitted).count();
+        if count > 0 {
+            self.note_refused(count as u64, owner, "subscription");
+        }
+    }
+
+    fn note_refused(&self, count: u64, owner: &Owner, what: &str) {
+        self.refused.fetch_add(count, Relaxed);
+        if let Some(suppressed) = self.warnings.permit() {
+            let usage = self.node.memory.usage();
+            let least = self.node.state().cluster().state_budget_besides(self.node.me).current;
+            tracing::warn!(
+                %owner,
+                what,
+                state_bytes = usage.of_class(Class::State),
+                budget_bytes = usage.budget(Class::State).min(least),
+                suppressed,
+                "low on memory: refusing new state; remove unused sessions or retained messages, or raise \
+                 limits.max_memory_bytes on the smallest node"
+            );
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! What is admitted when the memory for lasting state runs out.
+
+use accounting::Class;
+use state::STATE_BUDGET_LEVEL;
+
+use super::*;
+
+const LIMIT_BYTES: u64 = 100_000;
+
+async fn small_node() -> Bench {
+    let bench = Bench::without_network(1).await;
+    bench.broker(A).node.memory.set_limit(LIMIT_BYTES);
+    bench
+}
+
+fn connect(client_id: &str, session_expiry_s: u32) -> Connect<'_> {
+    Connect { client_id, clean_start: false, session_expiry_s, ..Connect::new(Version::V5) }
+}
+
+async fn connack(bench: &mut Bench, connect: &Connect<'_>) -> String {
+    let mut client = bench.dial(A, connect);
+    bench.settle().await;
+    client.take().remove(0)
+}
+
+/// Pipelines more new sessions than there is memory for, until a whole round is refused.
+async fn fill(bench: &mut Bench) {
+    for round in 0..20 {
+        let names: Vec<String> = (0..200).map(|n| format!("filler-{round}-{n}")).collect();
+        let mut clients: Vec<Client> = names.iter().map(|name| bench.dial(A, &connect(name, KEPT))).collect();
+        bench.settle().await;
+        let answers: Vec<String> = clients.iter_mut().flat_map(Client::take).collect();
+        if answers.iter().all(|answer| answer == "CONNACK 97") {
+            return;
+        }
+    }
+    panic!("sessions are never refused");
+}
+
+fn state_bytes(bench: &Bench, node: NodeId) -> u64 {
+    bench.broker(node).node.memory.usage().of_class(Class::State)
+}
+
+fn assert_within_budget(bench: &Bench, node: NodeId) {
+    let budget = bench.broker(node).node.memory.usage().max_budget(Class::State);
+    let used = state_bytes(bench, node) + bench.broker(node).state().memory().on_disconnect as u64;
+    assert!((budget / 2..=budget).contains(&used), "{used} of {budget} bytes");
+}
+
+#[tokio::test]
+async fn a_full_node_refuses_growth_and_admits_what_adds_nothing() {
+    let mut bench = small_node().await;
+    let mut device = bench.subscriber(A, "device", KEPT, "old", Q1).await;
+    device.retain("kept", "12345", Q1);
+    bench.settle().await;
+    device.take();
+    fill(&mut bench).await;
+    assert_within_budget(&bench, A);
+
+    let (large, refused) = ("x".repeat(2_000), bench.broker(A).admission.refused());
+    for (topic, payload, code) in
+        [("new", &*large, "97"), ("kept", &*large, "97"), ("kept", "54321", "00"), ("kept", "", "00")]
+    {
+        let id = device.retain(topic, payload, Q1);
+        bench.settle().await;
+        assert_eq!(device.take(), [format!("PUBACK {id} {code}")], "{topic}");
+    }
+    device.subscribe("old", Q2);
+    device.subscribe("new/+/+/+/+/+/+/+/+/+/+", Q1);
+    bench.settle().await;
+    let subscriptions = bench.broker(A).state().sessions().subscriptions("device");
+    assert_eq!(subscriptions.iter().map(|s| (&*s.filter, s.options.qos)).collect::<Vec<_>>(), [("old", Q2)]);
+    assert_eq!(bench.broker(A).admission.refused(), refused + 3);
+    let filters = [(large.into(), SubOptions::default())];
+    let presubscriptions = bench.broker(A).presubscriptions.clone();
+    let by_operator = presubscriptions.subscribe_client("device", &filters, None).await;
+    assert_eq!(by_operator, Err(state::Unchanged::NoMemory.into()));
+
+    assert_eq!(connack(&mut bench, &connect("device", KEPT)).await, "CONNACK 00");
+    let mut clean = bench.subscriber(A, "clean", 0, "a/+/c", Q1).await;
+    clean.subscribe(&"y".repeat(40_000), Q1);
+    bench.settle().await;
+    assert_eq!(bench.broker(A).subscriptions.clean_subscription_count(&clean.conn), 1);
+}
+
+#[tokio::test]
+async fn a_greedy_client_leaves_room_and_its_memory_is_released() {
+    for expiry_s in [0, KEPT] {
+        let mut bench = Bench::without_network(1).await;
+        bench.broker(A).node.memory.set_limit(4 * LIMIT_BYTES);
+        let mut greedy = bench.client(A, "greedy", expiry_s).await;
+        for round in 0..20 {
+            for n in 0..50 {
+                greedy.subscribe(&format!("{round}-{n}/{}", "x".repeat(200)), Q1);
+            }
+            bench.settle().await;
+            greedy.take();
+        }
+        assert!(bench.broker(A).admission.refused() > 0);
+        assert_within_budget(&bench, A);
+        let mut other = bench.subscriber(A, "other", KEPT, "a/+/c", Q1).await;
+        assert!(bench.broker(A).state().sessions().is_subscribed("other", "a/+/c"));
+
+        greedy.lose();
+        other.lose();
+        bench.settle().await;
+        for name in ["greedy", "other"] {
+            bench.connected(A, &Connect { clean_start: true, ..connect(name, 0) }).await.lose();
+        }
+        bench.settle().await;
+        assert_eq!(state_bytes(&bench, A), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_large_will_is_refused_and_a_small_one_is_not() {
+    let mut bench = small_node().await;
+    fill(&mut bench).await;
+    for (bytes, retain, answer) in
+        [(2_000, false, "CONNACK 00"), (2_000, true, "CONNACK 97"), (40_000, false, "CONNACK 97")]
+    {
+        let (payload, name) = (vec![0; bytes], format!("{bytes}-{retain}"));
+        let will = mqtt::Will {
+            topic: "gone",
+            payload: &payload,
+            qos: Q1,
+            retain,
+            delay_s: 0,
+            expiry_s: None,
+            properties: Default::default(),
+        };
+        assert_eq!(connack(&mut bench, &Connect { will: Some(will), ..connect(&name, 0) }).await, answer);
+    }
+}
+
+#[tokio::test]
+async fn the_smallest_member_bounds_the_state_until_it_is_removed() {
+    let mut bench = Bench::without_network(2).await;
+    bench.propose(A, Command::Raise { level: STATE_BUDGET_LEVEL });
+    bench.settle().await;
+    bench.broker(B).node.memory.set_limit(LIMIT_BYTES);
+    bench.broker(B).admission.report_budget();
+    bench.settle().await;
+    fill(&mut bench).await;
+    assert_within_budget(&bench, B);
+    let restored = bench::state_of(&bench.snapshot(A));
+    assert_eq!(restored.cluster().state_budget_of(B), bench.broker(A).state().cluster().state_budget_of(B));
+
+    bench.node_mut(B).paused = true;
+    bench.declare_down(A, B, bench.status(A, B).epoch);
+    bench.settle().await;
+    assert_eq!(connack(&mut bench, &connect("a-client-that-comes-late", KEPT)).await, "CONNACK 97");
+    bench.propose(A, Command::Removed { node: B });
+    bench.settle().await;
+    assert_eq!(connack(&mut bench, &connect("a-client-that-comes-late", KEPT)).await, "CONNACK 00");
+}

@@ -1,0 +1,117 @@
+//! How much memory the state takes, and how much a request would add to it.
+//!
+//! The parts count their bytes as they change. The counts are derived: no snapshot has them, and `apply` never reads them.
+
+use mqtt::Publication;
+use mqtt::topic::{has_wildcard, parse_share};
+use util::heap;
+use util::linear::LinearMap;
+
+use crate::State;
+
+/// A cursor of a consumer that follows a feed.
+pub(crate) const CURSOR_BYTES: usize = 64;
+/// The entry in the topic index of a filter with a feed.
+pub(crate) const FEED_INDEX_BYTES: usize = 112;
+/// One level of a filter in a trie: its node, its edge, and its word without the text.
+const LEVEL_BYTES: usize = 144;
+/// What a subscription takes besides text and levels: its entries in tables, and its cursor and feed.
+const PERSISTENT_SUBSCRIPTION_BYTES: usize = 448;
+const CLEAN_SUBSCRIPTION_BYTES: usize = 224;
+/// A shared subscription with one member, and its empty queue.
+const GROUP_BYTES: usize = 640;
+
+/// The memory of the state, in bytes. Queued messages are counted by [`QueueMemory`](crate::QueueMemory).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StateMemory {
+    /// Claims, sessions, subscriptions, routes, wills and settings.
+    pub sessions: usize,
+    /// Retained and delayed messages.
+    pub retained: usize,
+    /// Not allocated yet: the most that connected sessions add when they go offline, which cannot be refused.
+    pub on_disconnect: usize,
+}
+
+impl State {
+    /// Takes constant time.
+    pub fn memory(&self) -> StateMemory {
+        // No `..`: a new part does not compile until it is counted here, or explained.
+        let Self { cluster, routing, sessions, queues, delayed, seen: _ } = self;
+        let feeds = queues.feeds.all();
+        let of_feeds =
+            feeds.heap_bytes() + feeds.len() * FEED_INDEX_BYTES + queues.feeds.cursor_count() * CURSOR_BYTES;
+        StateMemory {
+            sessions: sessions.heap_bytes() + routing.heap_bytes() + of_feeds + cluster.settings.heap_bytes(),
+            retained: routing.retained.heap_bytes() + delayed.heap_bytes(),
+            on_disconnect: sessions.on_disconnect_bytes(),
+        }
+    }
+}
+
+/// The most that a subscription of a persistent session takes. It takes less if it shares its filter, or a prefix.
+pub fn persistent_subscription_cost(filter: &str) -> usize {
+    // The session, the topic index and the feed each have the text.
+    PERSISTENT_SUBSCRIPTION_BYTES + 3 * heap::arc(filter.len()) + trie_cost(filter) + group_cost(filter)
+}
+
+/// As [`persistent_subscription_cost`], for a clean session: its route, and its entries in its node's subscriber index.
+pub fn clean_subscription_cost(filter: &str) -> usize {
+    // The route and the subscriber index share the text, unless both tries and the connection need their own.
+    let copies = if has_wildcard(filter) || parse_share(filter).is_some() { 4 } else { 1 };
+    CLEAN_SUBSCRIPTION_BYTES + copies * heap::arc(filter.len()) + 2 * trie_cost(filter) + group_cost(filter)
+}
+
+fn trie_cost(filter: &str) -> usize {
+    if has_wildcard(filter) { filter.split('/').count() * LEVEL_BYTES } else { 0 }
+}
+
+fn group_cost(filter: &str) -> usize {
+    parse_share(filter).map_or(0, |_| GROUP_BYTES + 3 * heap::arc(filter.len()))
+}
+
+/// What a retained or delayed message takes, with its entries in the indexes.
+pub fn stored_message_cost(message: &Publication<'_>) -> usize {
+    const INDEX_BYTES: usize = 160;
+    message_bytes(message) + heap::arc(message.topic.len()) + INDEX_BYTES
+}
+
+/// An `Arc<Message>`.
+pub(crate) fn message_bytes(message: &Publication<'_>) -> usize {
+    let parts =
+        [message.topic.len(), message.payload.len(), message.properties.len(), message.publisher.len()];
+    heap::arc(size_of::<mqtt::Message>()) + parts.map(heap::block).iter().sum::<usize>()
+}
+
+/// The bytes that are charged to each user. A user without any has no entry.
+#[derive(Debug, Default)]
+pub struct UserTotals {
+    totals: LinearMap<Box<str>, usize>,
+    name_bytes: usize,
+}
+
+impl UserTotals {
+    pub fn get(&self, user: &str) -> usize {
+        self.totals.get(user).copied().unwrap_or(0)
+    }
+
+    /// One of the user's charges is `after` instead of `before`.
+    pub fn replace(&mut self, user: &str, before: usize, after: usize) {
+        if before == after {
+            return;
+        }
+        let total = self.totals.get_or_insert_with(user, || {
+            self.name_bytes += heap::block(user.len());
+            (user.into(), 0)
+        });
+        debug_assert!(*total >= before, "{user:?} was never charged {before} bytes");
+        *total = total.saturating_sub(before) + after;
+        if *total == 0 {
+            self.totals.remove(user);
+            self.name_bytes -= heap::block(user.len());
+        }
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        heap::table::<(Box<str>, usize)>(self.totals.len()) + self.name_bytes
+    }
+}

@@ -1,0 +1,184 @@
+//! The memory of claims and sessions, and what their owners are charged for it.
+
+use std::sync::Arc;
+
+use util::heap;
+
+use super::session::Session;
+use super::view::SessionsView;
+use super::will::Will;
+use super::{Claimed, Sessions};
+use crate::LogIn;
+use crate::backlog::feeds::Feed;
+use crate::memory::{
+    CURSOR_BYTES, FEED_INDEX_BYTES, UserTotals, message_bytes, persistent_subscription_cost,
+};
+use crate::routing::subscribers::Sub;
+
+const SESSION_BYTES: usize = heap::arc(size_of::<Session>());
+/// The deadline and the overflow of an offline session.
+const OFFLINE_BYTES: usize = 160;
+/// What a subscription of an offline session adds besides the text of its filter, if no other has the same.
+const FOLLOWING_BYTES: usize =
+    heap::table::<(Arc<str>, Feed)>(1) + heap::arc(1) + FEED_INDEX_BYTES + CURSOR_BYTES;
+/// The table entries of a claim and its login.
+const CLAIM_BYTES: usize = 224;
+
+/// Totals over the filters of a session.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FilterSizes {
+    text: usize,
+    cost: usize,
+}
+
+impl FilterSizes {
+    pub(crate) fn add(&mut self, filter: &str) {
+        self.text += heap::block(filter.len());
+        self.cost += persistent_subscription_cost(filter);
+    }
+
+    pub(crate) fn remove(&mut self, filter: &str) {
+        self.text -= heap::block(filter.len());
+        self.cost -= persistent_subscription_cost(filter);
+    }
+
+    pub(crate) fn of<'a>(filters: impl Iterator<Item = &'a str>) -> Self {
+        let mut sizes = Self::default();
+        filters.for_each(|filter| sizes.add(filter));
+        sizes
+    }
+}
+
+/// The memory of one claim, besides its entry in the table of claims.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Footprint {
+    /// What the claim alone holds. The topic index and the feeds count themselves.
+    allocated: usize,
+    /// See [`StateMemory::on_disconnect`](crate::StateMemory::on_disconnect).
+    on_disconnect: usize,
+    /// What its owner is charged: all that it would take if it shared nothing.
+    charged: usize,
+}
+
+impl Session {
+    pub(crate) fn footprint(&self) -> Footprint {
+        let FilterSizes { text, cost } = self.filter_sizes;
+        let base = SESSION_BYTES + self.will.as_deref().map_or(0, will_bytes);
+        let allocated = base + heap::btree::<(Box<str>, Sub)>(self.subs.len()) + text;
+        let charged = base + OFFLINE_BYTES + cost;
+        match self.owner {
+            Some(_) => {
+                let on_disconnect = OFFLINE_BYTES + self.subs.len() * FOLLOWING_BYTES + text;
+                Footprint { allocated, on_disconnect, charged }
+            }
+            None => Footprint { allocated: allocated + OFFLINE_BYTES, on_disconnect: 0, charged },
+        }
+    }
+}
+
+impl Claimed {
+    pub(super) fn footprint(&self) -> Footprint {
+        match self {
+            Self::Persistent(session) => session.footprint(),
+            Self::Clean(claim) => {
+                let bytes = claim.will().map_or(0, |will| will_bytes(will));
+                Footprint { allocated: bytes, on_disconnect: 0, charged: bytes }
+            }
+        }
+    }
+
+    fn will(&self) -> Option<&Will> {
+        match self {
+            Self::Persistent(session) => session.will.as_deref(),
+            Self::Clean(claim) => claim.will().map(Arc::as_ref),
+        }
+    }
+}
+
+fn will_bytes(will: &Will) -> usize {
+    heap::arc(size_of::<Will>()) + message_bytes(&will.message.borrow())
+}
+
+/// The sums of the footprints of all claims.
+#[derive(Debug, Default)]
+pub(super) struct Footprints {
+    allocated: usize,
+    on_disconnect: usize,
+    by_user: UserTotals,
+}
+
+impl Sessions {
+    /// The footprint of the client's claim has changed.
+    pub(crate) fn note_footprint(&mut self, client: &str, before: Footprint, after: Footprint) {
+        let sums = &mut self.footprints;
+        sums.allocated = sums.allocated + after.allocated - before.allocated;
+        sums.on_disconnect = sums.on_disconnect + after.on_disconnect - before.on_disconnect;
+        self.charge_user(client, before.charged, after.charged);
+    }
+
+    /// Changes the client's login, and moves its charge to the new user.
+    pub(super) fn change_login(&mut self, client: &str, change: impl FnOnce(&mut Self)) {
+        let charged = self.charged(client);
+        self.charge_user(client, charged, 0);
+        change(self);
+        self.charge_user(client, 0, charged);
+    }
+
+    fn charged(&self, client: &str) -> usize {
+        self.get(client).map_or(0, |claimed| claimed.footprint().charged)
+    }
+
+    fn charge_user(&mut self, client: &str, before: usize, after: usize) {
+        if before != after
+            && let Some(user) = self.logins.user(client)
+        {
+            self.footprints.by_user.replace(user, before, after);
+        }
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.claims.heap_bytes()
+            + self.footprints.allocated
+            + self.footprints.by_user.heap_bytes()
+            + self.logins.heap_bytes()
+            + self.places.heap_bytes()
+    }
+
+    pub(crate) fn on_disconnect_bytes(&self) -> usize {
+        self.footprints.on_disconnect
+    }
+}
+
+impl<'a> SessionsView<'a> {
+    /// What a user is charged for its sessions, their subscriptions, and wills. Without a user, what the client is.
+    pub fn charged_bytes(self, user: Option<&str>, client: &str) -> usize {
+        user.map_or_else(|| self.sessions.charged(client), |user| self.sessions.footprints.by_user.get(user))
+    }
+
+    /// The user behind a client id.
+    pub fn user(self, client: &str) -> Option<&'a str> {
+        self.sessions.logins.user(client)
+    }
+
+    /// The text of the filters of a persistent session, in bytes.
+    pub fn filter_bytes(self, client: &str) -> usize {
+        self.sessions.session(client).map_or(0, |session| session.filter_sizes.text)
+    }
+
+    /// What it adds to give the client a persistent session: 0 if it has one.
+    pub fn session_cost(self, client: &str) -> usize {
+        if self.has_session(client) { 0 } else { SESSION_BYTES + OFFLINE_BYTES + heap::arc(client.len()) }
+    }
+
+    /// The most that a login adds.
+    pub fn log_in_cost(self, log_in: &LogIn) -> usize {
+        let LogIn { claim, login, .. } = log_in;
+        let old = self.sessions.get(&claim.client);
+        // The login has the names twice.
+        let names = 2 * (claim.client.len() + login.user.len() + login.device.len());
+        let of_claim = if old.is_some() { 0 } else { CLAIM_BYTES + names };
+        let of_session = if claim.expiry_s > 0 { self.session_cost(&claim.client) } else { 0 };
+        let replaced = old.and_then(Claimed::will).map_or(0, will_bytes);
+        of_claim + of_session + claim.will.as_ref().map_or(0, will_bytes).saturating_sub(replaced)
+    }
+}

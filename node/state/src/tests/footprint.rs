@@ -1,0 +1,158 @@
+//! [`State::memory`] against what the state really allocates.
+
+#![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+
+use util::heap;
+
+use super::*;
+
+thread_local! {
+    static ALLOCATED: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Counts the live blocks of each thread, in the size classes of a node's allocator.
+struct Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+// SAFETY: `System` does the work, and the counter neither allocates nor has a destructor.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        ALLOCATED.set(ALLOCATED.get().wrapping_add(heap::block(layout.size())));
+        // SAFETY: the caller's guarantees are passed on.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        ALLOCATED.set(ALLOCATED.get().wrapping_sub(heap::block(layout.size())));
+        // SAFETY: as in `alloc`.
+        unsafe { System.dealloc(block, layout) }
+    }
+}
+
+/// Just below a power of two: the unused capacity of a trie's nodes is allocated, but neither resident nor counted.
+const COUNT: usize = 8_000;
+
+fn rig() -> Rig {
+    let mut rig = Rig::default();
+    rig.up_as(1, NodeInfo { feature_level: FEATURE_LEVEL, ..NodeInfo::default() });
+    rig.run(1, Command::Raise { level: FEATURE_LEVEL });
+    rig
+}
+
+fn total(state: &State) -> usize {
+    state.memory().sessions + state.memory().retained
+}
+
+/// Returns a line about the case if its estimate is off by more than 20 %.
+fn measure(case: &str, grow: impl FnOnce(&mut Rig)) -> Option<String> {
+    let mut rig = rig();
+    let before = ALLOCATED.get();
+    grow(&mut rig);
+    rig.effects = Vec::new();
+    let (real, estimate) = (ALLOCATED.get().wrapping_sub(before), total(&rig.state));
+    let loaded = State::read(&mut bytes(&rig.state).as_slice(), Arc::default()).expect("a snapshot");
+    assert_eq!(loaded.memory(), rig.state.memory(), "{case}");
+    (estimate.abs_diff(real) > real / 5)
+        .then(|| format!("{case}: {estimate} bytes counted, {real} allocated"))
+}
+
+type Filter = fn(usize) -> String;
+
+/// Each with the number of filters.
+const FILTERS: [(&str, usize, Filter); 6] = [
+    ("short", COUNT, |n| format!("site/{n}")),
+    ("wildcard", COUNT, |n| format!("users/{}/rooms/{n}/#", n / 1_000)),
+    ("long", 200, |n| format!("{n}/{}", "x".repeat(9_000))),
+    ("long wildcard", 200, |n| format!("{n}{}/#", "x".repeat(9_000))),
+    ("many levels", COUNT / 16, |n| format!("{n}{}", "/a/+".repeat(15) + "/b")),
+    ("shared", COUNT, |n| format!("$share/g/site/{n}")),
+];
+
+/// Twenty subscriptions per session.
+fn subscribe(rig: &mut Rig, count: usize, filter: Filter, goes_offline: bool) {
+    for first in (0..count).step_by(20) {
+        let client = format!("client-{first}");
+        let (incarnation, _) = rig.claim(1, persistent(&client));
+        let subs: Vec<_> = (first..first + 20).map(|n| sub(&filter(n), 1)).collect();
+        rig.subscribe(1, &client, incarnation, &subs);
+        if goes_offline {
+            rig.release(1, &client, incarnation, WillFate::Discard);
+        }
+    }
+}
+
+fn run_all(rig: &mut Rig, count: usize, command: impl Fn(usize) -> Command) {
+    let pack = rig.pack(1, (0..count).map(command).collect());
+    rig.apply(&pack);
+}
+
+#[test]
+fn subscriptions_are_counted_within_a_fifth() {
+    let mut wrong = Vec::new();
+    for (kind, count, filter) in FILTERS {
+        wrong.extend(measure(&format!("{kind}, online"), |rig| subscribe(rig, count, filter, false)));
+        wrong.extend(measure(&format!("{kind}, offline"), |rig| subscribe(rig, count, filter, true)));
+        wrong.extend(measure(&format!("{kind}, clean"), |rig| {
+            run_all(rig, count, |n| Command::RouteAdd { filter: filter(n).into() });
+        }));
+    }
+    wrong.extend(measure("the same filters", |rig| {
+        subscribe(rig, COUNT, |n| format!("all/{}", n % 20), true)
+    }));
+    wrong.extend(measure("pairs", |rig| {
+        subscribe(rig, COUNT, |n| format!("pair/{}", n % (COUNT / 2)), false)
+    }));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn clients_and_messages_are_counted_within_a_fifth() {
+    let log_in = |claim: Claim, user: &str| {
+        Command::LogIn(LogIn { claim, login: login(user, "phone"), policy: ConflictPolicy::default() })
+    };
+    let cases: [(&str, &dyn Fn(usize) -> Command); 4] = [
+        ("users", &|n| log_in(clean(&format!("client-{n}")), &format!("user-{n}"))),
+        ("wills", &|n| log_in(Claim { will: will("gone", 0), ..clean(&format!("client-{n}")) }, "")),
+        ("sessions", &|n| log_in(persistent(&format!("client-{n}")), "fleet")),
+        ("retained", &|n| {
+            let message = Arc::new(retained(&format!("site/{n}/state"), "on", 1));
+            Command::Publish { message, exactly_once: None, or_refuse: false }
+        }),
+    ];
+    let measured = cases.map(|(case, command)| measure(case, |rig| run_all(rig, COUNT, command)));
+    assert!(measured.iter().all(Option::is_none), "{measured:#?}");
+}
+
+#[test]
+fn what_is_charged_covers_a_session_offline_and_is_released_with_it() {
+    for (kind, _, filter) in FILTERS {
+        let mut rig = rig();
+        let log_in =
+            |rig: &mut Rig, claim, user| match rig.log_in(1, claim, login(user, ""), Default::default()) {
+                Outcome::Claimed { incarnation, .. } => incarnation,
+                other => panic!("{other:?}"),
+            };
+        let charged =
+            |rig: &Rig| ["ann", "bob"].map(|user| rig.state.sessions().charged_bytes(Some(user), ""));
+        let incarnation = log_in(&mut rig, Claim { will: will("gone", 0), ..persistent("c") }, "ann");
+        let subs: Vec<_> = (0..100).map(|n| sub(&filter(n), 1)).collect();
+        rig.subscribe(1, "c", incarnation, &subs);
+        let (online, [of_ann, _]) = (rig.state.memory(), charged(&rig));
+        rig.release(1, "c", incarnation, WillFate::Discard);
+        assert!(total(&rig.state) <= of_ann.min(online.sessions + online.on_disconnect), "{kind}");
+
+        let [of_ann, _] = charged(&rig);
+        let incarnation = log_in(&mut rig, persistent("c"), "bob");
+        assert_eq!(charged(&rig), [0, of_ann], "{kind}");
+        let filters = subs[..50].iter().map(|sub| sub.filter.clone()).collect();
+        rig.run(1, Command::Unsubscribe { client: "c".into(), incarnation, filters });
+        let incarnation = log_in(&mut rig, clean("c"), "bob");
+        rig.release(1, "c", incarnation, WillFate::Discard);
+        assert_eq!((rig.state.memory(), charged(&rig)), (StateMemory::default(), [0, 0]), "{kind}");
+    }
+}
