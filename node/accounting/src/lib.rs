@@ -7,8 +7,10 @@ mod category;
 mod memory;
 mod owner;
 mod reservation;
+mod scheduler;
 
 pub use category::{Category, Class};
 pub use memory::{MemoryAccount, MemoryUsage, share_of};
 pub use owner::Owner;
 pub use reservation::{Exhausted, Reservation};
+pub use scheduler::{Lane, ReadScheduler, ReadSlot};

@@ -188,7 +188,10 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
     if let Question::Probe { ranges, next_offset } = question {
         return json(&unreadable::probe_here(&member, ranges, next_offset).await);
     }
-    // This may scan many clients, and read queued messages from disk.
+    if let Question::Queue { client, from, limit } = question {
+        return json(&clients::queue::queue_here(member, client, from, limit).await);
+    }
+    // This may scan many clients.
     env::blocking(move || match question {
         Question::Connections { span, filter, limit } => {
             json(&clients::connections(&member, &span, &filter, limit))
@@ -201,9 +204,6 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
         Question::CleanSubscribers { filters } => {
             let count = |filter: &String| member.broker.subscriptions.clean_subscribers(filter) as u64;
             json(&filters.iter().map(count).collect::<Vec<_>>())
-        }
-        Question::Queue { client, from, limit } => {
-            json(&clients::queue::queue_here(&member, &client, from, limit))
         }
         Question::Disconnect { client, incarnation } => {
             if let Some(conn) = member.broker.clients().owner(&client, incarnation) {
@@ -226,6 +226,7 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
         | Question::ScanClients { .. }
         | Question::Worst { .. }
         | Question::Probe { .. }
+        | Question::Queue { .. }
         | Question::Workers { .. } => json(&false),
     })
     .await

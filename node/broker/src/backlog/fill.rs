@@ -5,12 +5,16 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use accounting::{Category, Lane, Owner, Reservation};
 use state::limits::{LOAD_BYTES, WhenFull};
-use state::{Address, Advance, Command, ConsumerId, Evictor, Loaded, RecordSource as _, Size};
+use state::{
+    Address, Advance, CONSUMER_PREFIX, Command, ConsumerId, Evictor, Loaded, RecordSource as _, Size,
+};
 use util::env;
 
 use super::Backlogs;
 use super::properties::message_at;
+use super::reads::{RECORD_OVERHEAD_BYTES, footprint};
 
 /// Pause after a failed read, in which the record may be repaired.
 const READ_RETRY: Duration = Duration::from_millis(250);
@@ -36,17 +40,20 @@ impl Backlogs {
     async fn fill_while_room(self: &Arc<Self>, consumer: &ConsumerId) {
         let mut polls = 0;
         loop {
-            if self.page_for(consumer).is_none() {
+            let Some(page) = self.page_for(consumer) else {
                 polls += 1;
                 if matches!(consumer, ConsumerId::Session(_)) || polls > GROUP_POLLS {
                     return;
                 }
                 tokio::time::sleep(GROUP_POLL).await;
                 continue;
-            }
+            };
             polls = 0;
-            let reading = consumer.clone();
-            let is_done = match self.read(move |this| this.next_page(&reading)).await {
+            let (reading, owner) = (consumer.clone(), self.owner_of(consumer));
+            let read = move |this: &Self, memory: &mut Reservation| this.next_page(&reading, memory.bytes());
+            // The log accounts for the proposal.
+            let (advance, _) = self.read_page(&owner, Lane::Indexed, memory_for(page), read).await;
+            let is_done = match advance {
                 Ok(None) => true,
                 Ok(Some(advance)) => {
                     self.node.log.propose_and_wait(Command::Advance(vec![advance])).await.is_ok()
@@ -77,9 +84,30 @@ impl Backlogs {
         is_ours.then_some(page)
     }
 
+    fn owner_of(&self, consumer: &ConsumerId) -> Owner {
+        match consumer {
+            ConsumerId::Session(client) => match client.strip_prefix(CONSUMER_PREFIX) {
+                Some(flow) => Owner::Flow(flow.into()),
+                None => {
+                    let user = self.node.state().sessions().login(client).map(|login| login.user);
+                    Owner::of_client(user.as_ref().filter(|user| !user.is_empty()), client)
+                }
+            },
+            // A client with many shared subscriptions gets no more turns than with one.
+            ConsumerId::Group(filter) => {
+                let member = self.node.state().shared().any_member(filter);
+                self.owner_of(&ConsumerId::Session(member.unwrap_or_else(|| filter.clone())))
+            }
+            ConsumerId::Stream(name) => Owner::Stream(name.clone()),
+            ConsumerId::WorkQueue(name) => Owner::Queue(name.clone()),
+        }
+    }
+
     /// Blocks.
-    fn next_page(&self, consumer: &ConsumerId) -> io::Result<Option<Advance>> {
+    fn next_page(&self, consumer: &ConsumerId, memory_bytes: u64) -> io::Result<Option<Advance>> {
         let Some(page) = self.page_for(consumer) else { return Ok(None) };
+        let divisor = memory_for(page).div_ceil(memory_bytes.max(1)).max(1);
+        let page = Size { messages: page.messages.div_ceil(divisor), bytes: page.bytes.div_ceil(divisor) };
         let Some(mut backlog) = self.node.state().backlog(consumer) else { return Ok(None) };
         let limits = self.node.state().cluster().queue_limits(self.node.me);
         if limits.when_full == WhenFull::DropOldest {
@@ -94,32 +122,54 @@ impl Backlogs {
         Ok(Some(backlog.into_advance()))
     }
 
-    /// Reads messages for a client. If the first cannot be read, returns nothing after a pause.
-    pub(crate) async fn load(self: &Arc<Self>, addresses: Vec<Address>) -> Loaded {
-        let is_wanted = !addresses.is_empty();
-        let loaded = self.read(move |this| this.read_messages(&addresses)).await;
-        if is_wanted && loaded.is_empty() {
+    /// Reads the first of these messages for a client, and more while its owner has memory. Keep the reservation as long
+    /// as the messages. If the first cannot be read, returns nothing after a pause.
+    pub(crate) async fn load(
+        self: &Arc<Self>,
+        client: &Arc<str>,
+        addresses: Vec<Address>,
+    ) -> (Loaded, Reservation) {
+        let (owner, count) = (self.owner_of(&ConsumerId::Session(client.clone())), addresses.len() as u64);
+        let mut memory = self.node.memory.reservation(Category::Replays, &owner);
+        // Waiting for memory could deadlock: the connection has already reserved room for these messages.
+        let read = move |this: &Self| {
+            memory.resize(memory_for(Size { messages: count, bytes: u64::MAX }).min(memory.room()));
+            let loaded = this.read_messages(&addresses, memory.bytes());
+            memory.resize(loaded.values().map(|message| footprint(message)).sum());
+            (loaded, memory)
+        };
+        let (loaded, memory) = self.read_for(&owner, read).await;
+        if count > 0 && loaded.is_empty() {
             tokio::time::sleep(READ_RETRY).await;
         }
-        loaded
+        (loaded, memory)
     }
 
-    /// Stops at the first that cannot be read. Blocks.
-    fn read_messages(&self, addresses: &[Address]) -> Loaded {
+    /// Stops at the first that cannot be read, or that uses up `memory_bytes`. Blocks.
+    fn read_messages(&self, addresses: &[Address], mut memory_bytes: u64) -> Loaded {
         let mut loaded = Loaded::new();
         for run in addresses.chunk_by(|a, b| a.feed == b.feed && a.position + 1 == b.position) {
             let mut rest = run;
             while let Some(&Address { feed, position }) = rest.first() {
                 let positions = position..position + rest.len() as u64;
-                let Ok(records) = self.store.read(feed, positions, LOAD_BYTES) else { return loaded };
-                loaded.extend(
-                    rest.iter()
-                        .zip(&records)
-                        .map(|(address, record)| (*address, message_at(record, *address))),
-                );
+                let Ok(records) = self.store.read(feed, positions, memory_bytes as usize) else {
+                    return loaded;
+                };
+                for (address, record) in rest.iter().zip(&records) {
+                    loaded.insert(*address, message_at(record, *address));
+                    memory_bytes = memory_bytes.saturating_sub(footprint(&record.message));
+                    if memory_bytes == 0 {
+                        return loaded;
+                    }
+                }
                 rest = &rest[records.len()..];
             }
         }
         loaded
     }
+}
+
+/// The memory that reading a page takes. No more than [`LOAD_BYTES`] of its payloads are kept at a time.
+fn memory_for(page: Size) -> u64 {
+    page.messages.saturating_mul(RECORD_OVERHEAD_BYTES).saturating_add(page.bytes.min(LOAD_BYTES as u64))
 }

@@ -7,6 +7,7 @@
 //! flusher  writes buffered records, and holds up `apply` for a slow disk;  collector: compacts files and the index
 //! janitor  garbage collection, the disk budget, limits and expiry
 //! oldest   the ages of streams and work queues;  properties: what their messages are sent with
+//! reads    schedules the reads of the store, and reserves their memory
 //! repair   checks that the store is complete, and fetches missing records from peers
 //! ```
 
@@ -18,6 +19,7 @@ mod flusher;
 mod janitor;
 pub(crate) mod oldest;
 pub(crate) mod properties;
+pub(crate) mod reads;
 mod repair;
 
 use std::collections::BTreeSet;
@@ -26,13 +28,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use accounting::ReadScheduler;
 use backlog::{MessageStore, Pin};
 use cluster::peer::Dial;
 use cluster::raft::{Abandoned, SnapshotView};
 use parking_lot::Mutex;
 use state::limits::WhenFull;
 use state::{Command, ConsumerId, Effect, Frozen, Needed, Pressure, Size, State};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use util::env;
 
 use self::janitor::Janitor;
@@ -43,8 +46,6 @@ use crate::node::log::Log;
 
 /// How often pressure is checked, and the janitor looks for work.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Reads of the store at a time. Each takes a blocking thread and a page of memory.
-const READERS: usize = 8;
 
 /// What a node may use for backlogs.
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +93,7 @@ pub struct Backlogs {
     is_memory_short: AtomicBool,
     /// Consumers for which a task reads the store.
     filling: Mutex<BTreeSet<ConsumerId>>,
-    readers: Semaphore,
+    reads: ReadScheduler,
 }
 
 impl Backlogs {
@@ -117,7 +118,7 @@ impl Backlogs {
             budget_reached: Notify::new(),
             is_memory_short: AtomicBool::new(false),
             filling: Mutex::default(),
-            readers: Semaphore::new(READERS),
+            reads: ReadScheduler::default(),
         })
     }
 
@@ -235,21 +236,6 @@ impl Backlogs {
         let of_queues = state.work_queues().iter().map(|(_, queue)| queue.size() + queue.dead.size());
         let uncut_bytes: u64 = of_queues.map(Size::on_disk).sum();
         state.cluster().when_full() == WhenFull::DropOldest && uncut_bytes < self.disk_budget() / 2
-    }
-
-    /// Runs a read of the store on a blocking thread.
-    pub(crate) async fn read<T: Send + 'static>(
-        self: &Arc<Self>,
-        read: impl FnOnce(&Self) -> T + Send + 'static,
-    ) -> T {
-        // Unit tests have a store in memory, and order their tasks on one thread.
-        if cfg!(test) {
-            return read(self);
-        }
-        // The semaphore is never closed.
-        let _permit = self.readers.acquire().await;
-        let this = self.clone();
-        env::blocking(move || read(&this)).await
     }
 }
 

@@ -322,7 +322,8 @@ impl Consumer {
                     break;
                 }
                 let addresses = node.state().sessions().to_load(&self.client, incarnation, page.next, room);
-                loaded = backlogs.load(addresses).await;
+                // The flow accounts for the messages that it takes.
+                (loaded, _) = backlogs.load(&self.client, addresses).await;
             } else if page.next == from {
                 break;
             }

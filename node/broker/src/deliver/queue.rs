@@ -96,9 +96,9 @@ impl SessionQueues {
         // One more: a connection asks for more only after it has had to refuse a delivery.
         let room = conn.deliveries().room(QoS::AtLeastOnce) as usize + 1;
         let addresses = self.node.state().sessions().to_load(client, incarnation, from, room);
-        let (this, conn) = (self.clone(), conn.clone());
+        let (this, conn, client) = (self.clone(), conn.clone(), client.clone());
         env::spawn_on(&self.node.runtime, async move {
-            let loaded = this.backlogs.load(addresses).await;
+            let (loaded, _memory) = this.backlogs.load(&client, addresses).await;
             this.loading.lock().remove(&conn.id());
             session::batch_writes(|| this.deliver_with(&conn, &loaded));
         });

@@ -4,6 +4,7 @@
 //! readers    the subscriptions, and the fan-out of new records to them
 //! replay     the task of one subscription
 //! scan       searches the store
+//! summary    the topics of a range that was scanned;  summary_cache: keeps them for other readers
 //! retention  trims streams
 //! ```
 
@@ -11,34 +12,39 @@ mod readers;
 mod replay;
 mod retention;
 mod scan;
+#[cfg(test)]
+mod scan_tests;
+mod summary;
+mod summary_cache;
 
 use std::io;
 use std::sync::Arc;
 
+use accounting::{Category, Lane, Owner, Reservation};
 use mqtt::topic::{self, filters_overlap};
-use mqtt::{Message, SubOptions};
-use parking_lot::Mutex;
-use session::Conn;
+use mqtt::{Message, ReasonCode, SubOptions};
+use session::{Cause, Conn, Reason};
 use state::{
-    Command, FeedId, Record, Size, Start, Stream, StreamCommand, StreamConfig, StreamFilter, SyntaxError,
-    Unchanged, check_name,
+    Command, FeedId, Holes, Record, Size, Start, Stream, StreamCommand, StreamConfig, StreamFilter,
+    SyntaxError, Unchanged, check_name,
 };
-use tokio::sync::{Notify, Semaphore};
 use util::env;
 
 use self::readers::{Mailbox, Reader, Readers};
 use self::replay::Replay;
-use self::scan::{Scanner, Search};
+use self::scan::{READ_BYTES, Scanner, Search};
+use self::summary_cache::SummaryCache;
 use crate::SinkError;
 use crate::access::Acl;
 use crate::backlog::Backlogs;
 use crate::backlog::oldest::OldestRecords;
 use crate::node::LocalNode;
+use crate::node::clients::owner_of;
 
-/// Reads of streams at a time. The store's other readers are left to backlogs and work queues.
-const SCANS: usize = 4;
-/// Pages that are kept for clients without room.
-const HELD_PAGES: usize = 64;
+/// A reader's entries in the maps, and the header of its task.
+const READER_OVERHEAD_BYTES: usize = 512;
+/// Readers that a connection may start on a node that has no room for lasting state.
+const READERS_WHEN_FULL: usize = 16;
 /// What [`Streams::read`] returns at most, unless a single message is larger.
 const SLICE_BYTES: u64 = 4 << 20;
 /// Pages that it scans before it returns what it has.
@@ -81,8 +87,7 @@ pub struct Streams {
     backlogs: Arc<Backlogs>,
     readers: Readers,
     oldest: OldestRecords,
-    scans: Semaphore,
-    held_pages: Arc<Semaphore>,
+    summaries: Arc<SummaryCache>,
 }
 
 impl Streams {
@@ -93,14 +98,18 @@ impl Streams {
             backlogs: backlogs.clone(),
             readers: Readers::default(),
             oldest: OldestRecords::default(),
-            scans: Semaphore::new(SCANS),
-            held_pages: Arc::new(Semaphore::new(HELD_PAGES)),
+            summaries: SummaryCache::new(&node.memory),
         })
     }
 
     /// The background work. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(self.readers.fan_out(), self.enforce_retention());
+        tokio::join!(
+            self.readers.fan_out(),
+            self.readers.wake_overflowed(),
+            self.enforce_retention(),
+            self.summaries.expire()
+        );
     }
 
     /// Creates a stream. With `replace`, an existing one gets this configuration and keeps its messages. When it returns,
@@ -151,31 +160,33 @@ impl Streams {
         self.node.log.catch_up().await;
         let (stream, filter) = (self.get(name)?, filter.filter(|filter| *filter != "#"));
         check_reading(&stream, start, filter)?;
-        let scanner = Scanner {
-            store: self.backlogs.store().clone(),
-            feed: stream.feed,
-            filter: filter.map(Arc::from),
-            holes: stream.holes.clone(),
-        };
+        let mut scanner = self.scanner(stream.feed, filter.map(Arc::from));
+        scanner.follow(&stream);
         let head = || self.get(name).map(|stream| stream.head.messages);
         let place = stream.place(start, env::wall_ms());
         let mut next = place.offset;
         let mut searching = place.seek.map(|seek| Search { seek, end: next, found: next });
         while let Some(search) = searching {
-            let (scanner, head) = (scanner.clone(), head()?);
-            let search = self.scan(name, head, move || scanner.search(search, head, None)).await?;
+            let (scanner, head) =
+                (Scanner { lane: scanner.search_lane(search, false), ..scanner.clone() }, head()?);
+            let read = move |scanner: &Scanner, _: &mut Reservation| scanner.search(search, head);
+            let (search, _) = self.scan(name, &Owner::Node, head, scanner, READ_BYTES, read).await?;
             (next, searching) = (search.found, (search.end > head).then_some(search));
         }
         let (end, now_ms) = (stream.tail.messages, self.node.clock.now_ms());
         let (mut messages, mut room) = (Vec::new(), Size { messages: max, bytes: SLICE_BYTES });
+        scanner.accepts =
+            Some(Arc::new(move |record: &Record| !(1..=now_ms).contains(&record.message.expires_at_ms)));
+        let mut is_sparse = false;
         for _ in 0..SLICE_SCANS {
             next = next.max(head()?);
             if next >= end || room.messages == 0 || room.bytes == 0 {
                 break;
             }
-            let is_alive = move |record: &Record| !(1..=now_ms).contains(&record.message.expires_at_ms);
-            let scanner = scanner.clone();
-            let page = self.scan(name, next, move || scanner.page(next..end, room, Some(&is_alive))).await?;
+            let scanner = Scanner { lane: scanner.page_lane(is_sparse), ..scanner.clone() };
+            let read = move |scanner: &Scanner, _: &mut Reservation| scanner.page(next..end, room);
+            let (page, _) = self.scan(name, &Owner::Node, next, scanner, SLICE_BYTES, read).await?;
+            is_sparse = page.is_sparse(next);
             for (offset, record) in page.records {
                 room = room - Size::of(record.message.size_bytes());
                 messages.push(StreamMessage {
@@ -210,16 +221,36 @@ impl Streams {
         self.node.state().streams().get(name).cloned().ok_or(Unchanged::NotFound)
     }
 
-    /// Runs a read of the offsets from `from` on.
+    fn scanner(&self, feed: FeedId, filter: Option<Arc<str>>) -> Scanner {
+        Scanner {
+            store: self.backlogs.store().clone(),
+            summaries: self.summaries.clone(),
+            feed,
+            holes: Holes::default(),
+            mean_bytes: 0,
+            filter,
+            permits: None,
+            accepts: None,
+            lane: Lane::Indexed,
+            memory_bytes: 0,
+        }
+    }
+
+    /// Runs a read of the offsets from `from` on, in the scanner's lane. See [`Backlogs::read_page`].
     async fn scan<T: Send + 'static>(
         &self,
         name: &str,
+        owner: &Owner,
         from: u64,
-        read: impl FnOnce() -> io::Result<T> + Send + 'static,
-    ) -> io::Result<T> {
-        // The semaphore is never closed.
-        let _permit = self.scans.acquire().await;
-        self.backlogs.read(move |_| read()).await.inspect_err(|_| {
+        scanner: Scanner,
+        max_bytes: u64,
+        read: impl FnOnce(&Scanner, &mut Reservation) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<(T, Reservation)> {
+        let page = self.backlogs.read_page(owner, scanner.lane, max_bytes, move |_, memory| {
+            read(&Scanner { memory_bytes: memory.bytes(), ..scanner }, memory)
+        });
+        let (result, memory) = page.await;
+        result.map(|output| (output, memory)).inspect_err(|_| {
             // Otherwise retention has deleted the record meanwhile, which is no damage.
             if self.get(name).is_ok_and(|stream| stream.head.messages <= from) {
                 self.backlogs.store().suspect();
@@ -238,24 +269,38 @@ impl Streams {
         is_resumed: bool,
     ) {
         let Some(Ok(parsed)) = StreamFilter::parse(whole) else { return };
-        let reader = Arc::new(Reader {
-            conn: conn.clone(),
-            whole: whole.into(),
-            stream: parsed.name.into(),
-            filter: parsed.filter.map(Arc::from),
-            mailbox: Mutex::new(Mailbox { options, id, ..Mailbox::default() }),
-            wake: Notify::new(),
-        });
-        if !self.readers.insert(&reader) {
-            return;
-        }
+        let owner = owner_of(conn);
+        let mailbox = Mailbox::new(options, id, self.node.memory.reservation(Category::Replays, &owner));
+        let Some(reader) = self.readers.insert(conn, owner, (whole, &parsed), mailbox) else { return };
         if conn.is_closing() {
             // Its end may have been handled already.
             return self.detach(conn, None);
         }
         let stream = self.get(parsed.name).ok().filter(|_| !conn.is_persistent());
         let place = stream.map(|stream| stream.place(parsed.start.unwrap_or(start), env::wall_ms()));
-        env::spawn_on(&self.node.runtime, Replay::run(self.clone(), reader, place, is_resumed));
+        let task = Replay::run(self.clone(), reader.clone(), place, is_resumed);
+        // The filter is in the reader twice, in its key, and in the index of listeners.
+        let bytes = size_of_val(&task) + size_of::<Reader>() + 4 * whole.len() + READER_OVERHEAD_BYTES;
+        let Some(footprint) = self.reserve_reader(&reader, bytes as u64, is_resumed) else {
+            let why = "no memory for another stream subscription: use fewer, or connect to another node";
+            conn.close(Cause::Server, Reason::new(ReasonCode::QuotaExceeded, why));
+            return self.detach(conn, None);
+        };
+        reader.mailbox.lock().footprint = Some(footprint);
+        env::spawn_on(&self.node.runtime, task);
+    }
+
+    /// A reader lasts as long as its subscription, so it competes with subscriptions and not with buffers. On a full node,
+    /// sessions can still resume and ordinary clients can still read.
+    fn reserve_reader(&self, reader: &Reader, bytes: u64, is_resumed: bool) -> Option<Reservation> {
+        let reserve = |category| {
+            let mut memory = self.node.memory.reservation(category, &reader.owner);
+            memory.try_grow(bytes).is_ok().then_some(memory)
+        };
+        reserve(Category::Sessions).or_else(|| {
+            let is_admitted = is_resumed || !self.readers.has_more_than(&reader.conn, READERS_WHEN_FULL);
+            reserve(is_admitted.then_some(Category::Connections)?)
+        })
     }
 
     /// Ends one subscription of the connection, or all.

@@ -1,32 +1,39 @@
 //! The task of one reader: finds its start, replays the store, and then follows its inbox.
 //!
-//! A reader empties its inbox *before* it looks at the tail. So once it has read up to that tail, the inbox has every later
-//! record that matches, and replay runs into live delivery without a gap. Offsets rule out duplicates.
+//! A reader listens and empties its inbox *before* it looks at the tail. So once it has read up to that tail, the inbox has
+//! every later record that matches, and replay runs into live delivery without a gap. Offsets rule out duplicates.
 
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use accounting::{Category, Class, Lane, MemoryAccount, Reservation};
 use auth::Ask;
 use mqtt::{Publication, QoS, ReasonCode, SubOptions, Version};
 use session::{Cause, Delivery, Reason};
 use state::{
-    Address, Body, Command, DropReason, Filled, Holes, Outcome, Place, Record, Size, Start, StreamCommand,
+    Address, Body, Command, DropReason, Filled, Outcome, Place, Record, Size, Start, StreamCommand,
     StreamPage,
 };
+use tokio::sync::futures::Notified;
 
 use super::Streams;
 use super::readers::Reader;
-use super::scan::{Page, Scanner, Search};
+use super::scan::{Page, READ_BYTES, Scanner, Search};
 use crate::access::subscription_acl::SubscriptionAcl;
 use crate::backlog::properties::stream_properties;
+use crate::backlog::reads::RECORD_OVERHEAD_BYTES;
 use crate::deliver::fanout::ids;
 
 /// What is read at a time for a client that gets its messages from this task.
 const PAGE: Size = Size { messages: 2048, bytes: 256 << 10 };
 /// How long the rest of a page is kept for a client that has no room.
 const HOLD: Duration = Duration::from_secs(1);
+/// Pages are read ahead only while all replays together hold less than this fraction of the buffer budget, and less than
+/// the maximum. Otherwise slow clients would tie up the memory that deliveries need.
+const READ_AHEAD_DIVISOR: u64 = 8;
+const READ_AHEAD_MAX_BYTES: u64 = 32 << 20;
 /// A blocked reader tries again after a pause that doubles between these bounds. Nothing wakes it when a record is
 /// repaired, or when acknowledgements have passed through the log.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
@@ -50,6 +57,10 @@ pub(super) struct Replay {
     /// The place of a persistent session, as the state has it. `offset` is ahead if nothing has matched since.
     committed: Option<Place>,
     is_live: bool,
+    /// False once the fan-out is known to skip it.
+    may_be_listening: bool,
+    /// Whether the last read has passed over messages that are not for this reader.
+    is_sparse: bool,
     /// Until then, retention only moves the start.
     has_begun: bool,
 }
@@ -69,9 +80,8 @@ impl Replay {
                 None => return,
             },
         };
-        let (store, filter) = (streams.backlogs.store().clone(), reader.filter.clone());
-        let scanner = Scanner { store, feed: place.feed, filter, holes: Holes::default() };
-        streams.readers.listen(place.feed, &reader);
+        let scanner = streams.scanner(place.feed, reader.filter.clone());
+        streams.readers.join(place.feed, &reader);
         let (search, committed) = (None, None);
         let mut this = Self {
             streams,
@@ -81,23 +91,37 @@ impl Replay {
             search,
             committed,
             is_live: false,
+            may_be_listening: false,
+            is_sparse: false,
             has_begun: is_resumed,
         };
         this.move_to(place);
         this.serve().await;
-        this.streams.readers.stop_listening(place.feed, &this.reader);
+        this.streams.readers.leave(place.feed, &this.reader);
     }
 
     fn move_to(&mut self, Place { offset, seek, .. }: Place) {
         (self.offset, self.is_live) = (offset, false);
         self.search = seek.map(|seek| Search { seek, end: offset, found: offset });
+        self.reader.mailbox.lock().behind_at = Some(offset);
     }
 
     async fn serve(&mut self) {
-        let mut pause = PAUSE_MIN;
-        while !self.reader.mailbox.lock().is_stopped {
+        let (mut pause, throttle) = (PAUSE_MIN, self.reader.throttle.clone());
+        loop {
+            // The semaphore is never closed.
+            let _permit = if self.is_live { None } else { throttle.replays.acquire().await.ok() };
+            if self.reader.mailbox.lock().is_stopped {
+                return;
+            }
+            // Created before the step, so that it sees a notification during it.
+            let has_room = throttle.has_room.notified();
             let step = self.step().await;
-            self.reader.mailbox.lock().behind_at = (!self.is_live).then_some(self.offset);
+            {
+                let mut mailbox = self.reader.mailbox.lock();
+                mailbox.behind_at = (!self.is_live).then_some(self.offset);
+                mailbox.release_taken();
+            }
             match step {
                 Step::Progress => {
                     pause = PAUSE_MIN;
@@ -105,7 +129,7 @@ impl Replay {
                 }
                 Step::Idle => self.reader.wake.notified().await,
                 Step::Blocked => {
-                    let is_woken = tokio::time::timeout(pause, self.reader.wake.notified()).await.is_ok();
+                    let is_woken = wait(&self.reader, has_room, pause).await;
                     pause = if is_woken { PAUSE_MIN } else { (2 * pause).min(PAUSE_MAX) };
                 }
                 // Otherwise the client would wait for ever.
@@ -128,33 +152,51 @@ impl Replay {
             self.is_live = !inbox.has_overflowed;
             return self.follow(inbox.records, options).await;
         }
+        drop(inbox);
+        self.reader.mailbox.lock().release_taken();
         if let Some(search) = self.search {
-            return self.seek(search, offsets.start, options).await;
+            return Box::pin(self.seek(search, offsets.start, options)).await;
         }
         self.skip_to(offsets.start);
         if self.offset >= offsets.end {
-            (self.is_live, self.has_begun) = (true, true);
+            // If it starts listening only now, the next step looks at the tail again.
+            self.is_live = self.streams.readers.listen(self.scanner.feed, &self.reader);
+            (self.may_be_listening, self.has_begun) = (true, true);
             return Step::Progress;
         }
-        let Some(room) = self.room(options.qos) else { return Step::Blocked };
-        // Reading only what the window takes would cost a lookup for each acknowledgement.
-        let permit = self.streams.held_pages.clone().try_acquire_owned().ok();
-        let permit = permit.filter(|_| !self.is_queued(options.qos));
-        let (max, offsets) = (if permit.is_some() { PAGE } else { room }, self.offset..offsets.end);
-        match self
-            .read(offsets.start, options, move |scanner, accept| scanner.page(offsets, max, accept))
-            .await
-        {
-            Some(page) => self.deliver(page, options, permit.is_some()).await,
-            None => Step::Blocked,
+        if std::mem::take(&mut self.may_be_listening) {
+            self.streams.readers.stop_listening(self.scanner.feed, &self.reader);
         }
+        let Some(room) = self.room(options.qos) else { return Step::Blocked };
+        // Boxed, because an idle reader's task is as large as its largest state.
+        Box::pin(self.replay_page(offsets.end, room, options)).await
     }
 
-    /// The stream's current offsets. Also updates the scanner's holes.
+    async fn replay_page(&mut self, end: u64, room: Size, options: SubOptions) -> Step {
+        let (start, account) = (self.offset, self.streams.node.memory.clone());
+        let is_queued = self.is_queued(options.qos);
+        let most = if is_queued { room } else { PAGE };
+        let max_bytes = most.bytes + most.messages.min(end - start) * RECORD_OVERHEAD_BYTES;
+        let read = move |scanner: &Scanner, memory: &mut Reservation| {
+            // Reading only what the window takes would cost a lookup for each acknowledgement.
+            let may_hold = !is_queued && may_read_ahead(&account);
+            let page = scanner.page(start..end, if may_hold { PAGE } else { room })?;
+            memory.resize(page.footprint_bytes());
+            Ok((page, may_hold))
+        };
+        let lane = self.scanner.page_lane(self.is_sparse);
+        let Some(((page, may_hold), _memory)) = self.read(start, options, lane, max_bytes, read).await else {
+            return Step::Blocked;
+        };
+        self.is_sparse = page.is_sparse(start);
+        self.deliver(page, options, may_hold).await
+    }
+
+    /// The stream's current offsets. Also updates the scanner.
     fn offsets(&mut self) -> Option<Range<u64>> {
         let state = self.streams.node.state();
         let stream = state.streams().get(&self.reader.stream)?;
-        self.scanner.holes = stream.holes.clone();
+        self.scanner.follow(stream);
         (stream.feed == self.scanner.feed).then(|| stream.offsets())
     }
 
@@ -183,9 +225,12 @@ impl Replay {
     }
 
     async fn seek(&mut self, search: Search, head: u64, options: SubOptions) -> Step {
-        let searched = self.read(head, options, move |scanner, accept| scanner.search(search, head, accept));
-        let Some(search) = searched.await else { return Step::Blocked };
+        let lane = self.scanner.search_lane(search, self.is_sparse);
+        let searched =
+            self.read(head, options, lane, READ_BYTES, move |scanner, _| scanner.search(search, head));
+        let Some((search, _)) = searched.await else { return Step::Blocked };
         self.search = (search.end > head).then_some(search);
+        self.is_sparse |= self.search.is_some();
         self.offset = search.found;
         Step::Progress
     }
@@ -198,8 +243,9 @@ impl Replay {
         };
         // Nothing before it has matched.
         self.offset = first;
-        if let Some(accept) = self.acceptor(options) {
-            records.retain(|(_, record)| accept(record));
+        if options.no_local || !self.is_unrestricted() {
+            let scanner = self.scanner(options);
+            records.retain(|(_, record)| scanner.selects(record));
         }
         let has_room = self
             .room(options.qos)
@@ -216,25 +262,39 @@ impl Replay {
         SubscriptionAcl::new(&self.streams.acl, &self.reader.conn).is_unrestricted()
     }
 
-    /// Applies the ACL to each message's own topic, and No Local. `None`: every message passes.
-    fn acceptor(&self, options: SubOptions) -> Option<impl Fn(&Record) -> bool + Send + use<>> {
-        let (acl, conn) = (self.streams.acl.clone(), self.reader.conn.clone());
-        (options.no_local || !self.is_unrestricted()).then_some(move |record: &Record| {
-            !(options.no_local && *record.message.publisher == *conn.client())
-                && acl.permits(&conn, Ask::Subscribe { filter: &record.message.topic, qos: options.qos })
-        })
+    /// A scanner that applies the ACL to each message's own topic, and No Local.
+    fn scanner(&self, SubOptions { qos, no_local, .. }: SubOptions) -> Scanner {
+        let mut scanner = self.scanner.clone();
+        if !self.is_unrestricted() {
+            let (acl, conn) = (self.streams.acl.clone(), self.reader.conn.clone());
+            scanner.permits =
+                Some(Arc::new(move |filter: &str| acl.permits(&conn, Ask::Subscribe { filter, qos })));
+        }
+        if no_local {
+            let conn = self.reader.conn.clone();
+            scanner.accepts =
+                Some(Arc::new(move |record: &Record| *record.message.publisher != *conn.client()));
+        }
+        scanner
     }
 
-    /// Runs a read of the offsets from `from` on.
+    /// Runs a read of the offsets from `from` on. `None`: it has failed, or the reader was stopped while it waited.
     async fn read<T: Send + 'static>(
         &self,
         from: u64,
         options: SubOptions,
-        read: impl FnOnce(&Scanner, Option<super::scan::Accept<'_>>) -> io::Result<T> + Send + 'static,
-    ) -> Option<T> {
-        let (scanner, accept) = (self.scanner.clone(), self.acceptor(options));
-        let read = move || read(&scanner, accept.as_ref().map(|accept| accept as super::scan::Accept<'_>));
-        self.streams.scan(&self.reader.stream, from, read).await.ok()
+        lane: Lane,
+        max_bytes: u64,
+        read: impl FnOnce(&Scanner, &mut Reservation) -> io::Result<T> + Send + 'static,
+    ) -> Option<(T, Reservation)> {
+        let (scanner, reader) = (Scanner { lane, ..self.scanner(options) }, self.reader.clone());
+        let read = move |scanner: &Scanner, memory: &mut Reservation| {
+            let is_stopped = reader.mailbox.lock().is_stopped;
+            (!is_stopped).then(|| read(scanner, memory)).transpose()
+        };
+        let Reader { stream, owner, .. } = &*self.reader;
+        let (output, memory) = self.streams.scan(stream, owner, from, scanner, max_bytes, read).await.ok()?;
+        Some((output?, memory))
     }
 
     /// Whether messages reach the client through its replicated queue.
@@ -305,7 +365,7 @@ impl Replay {
 
     /// Returns how many of the page's messages the client has taken.
     async fn send(&self, page: &Page, options: SubOptions, id: u32, may_hold: bool) -> usize {
-        let Reader { conn, mailbox, wake, .. } = &*self.reader;
+        let Reader { conn, mailbox, throttle, .. } = &*self.reader;
         let of_v5 = page.records.iter().filter(|_| conn.version() == Version::V5);
         let properties: Vec<Vec<u8>> =
             of_v5.map(|(offset, record)| stream_properties(record, *offset)).collect();
@@ -329,13 +389,29 @@ impl Replay {
             if sent == publications.len() || !may_hold {
                 return sent;
             }
-            let has_room = conn.paced().room_or_wait(options.qos) > 0
-                || tokio::time::timeout(HOLD, wake.notified()).await.is_ok();
+            let notified = throttle.has_room.notified();
+            let has_room =
+                conn.paced().room_or_wait(options.qos) > 0 || wait(&self.reader, notified, HOLD).await;
             if !has_room || mailbox.lock().is_stopped {
                 return sent;
             }
         }
     }
+}
+
+/// Waits until the client has room or the reader is woken. Returns false after `timeout`.
+async fn wait(reader: &Reader, has_room: Notified<'_>, timeout: Duration) -> bool {
+    tokio::select! {
+        biased;
+        () = has_room => true,
+        () = reader.wake.notified() => true,
+        () = tokio::time::sleep(timeout) => false,
+    }
+}
+
+fn may_read_ahead(account: &MemoryAccount) -> bool {
+    let usage = account.usage();
+    usage.of(Category::Replays) < READ_AHEAD_MAX_BYTES.min(usage.budget(Class::Buffer) / READ_AHEAD_DIVISOR)
 }
 
 /// The beginning of the reader's stream, once that exists. The server may have made the subscription, or the stream was

@@ -72,9 +72,9 @@ impl Streams {
             let to = removed.map_or(head, |record| at(&record) + Size::of(record.message.size_bytes()));
             // Records between the two are unreadable, and the last of them has at least one byte.
             let kept = kept.map_or(tail, |record| at(&record));
-            Ok((if is_excess(kept - Size::of(1)) { kept } else { to }, kept))
+            (if is_excess(kept - Size::of(1)) { kept } else { to }, kept)
         };
-        let Ok((mut to, kept)) = self.scan(name, head.messages, search).await else { return };
+        let (mut to, kept) = self.backlogs.read(move |_| search()).await;
         if to.messages < kept.messages {
             let clock_ms = self.node.state().cluster().clock_ms();
             let bound = *bounds.entry(feed).or_insert(AgeBound { tail, clock_ms });

@@ -1,27 +1,41 @@
 //! Searches a stream in the store. Every call blocks, and does a bounded amount of work.
+//!
+//! A call either scans records or searches summaries, never both. Readers that take turns therefore stay together: one
+//! scans a range, and the others use its summary before it can be evicted.
 
+use std::cell::Cell;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use accounting::Lane;
 use backlog::{MessageStore, Order};
 use mqtt::topic::{has_wildcard, matches};
-use state::{FeedId, Holes, Record, Seek, Size};
+use state::{FeedId, Holes, Record, Seek, Size, Stream};
 
-/// Records that one call examines, by their bytes.
-const SCANNED_BYTES: u64 = 4 << 20;
-/// What a record counts for besides its message.
-const RECORD_OVERHEAD: u64 = 64;
+use super::summary::{Summary, SummaryBuilder};
+use super::summary_cache::{Coverage, SummaryCache};
+use crate::backlog::reads::footprint;
+
+/// The work of one call, in bytes of records. The next two constants convert other work to that unit.
+const WORK_MAX: u64 = 4 << 20;
+/// Decoding a record, or deciding about a topic.
+const RECORD_WORK: u64 = 64;
+/// A lookup by address.
+const LOOKUP_WORK: u64 = 4 << 10;
+/// A scan leaves a summary if that would have saved this much.
+const SUMMARY_MIN_WORK: u64 = 64 << 10;
 /// Read at a time.
-const READ_BYTES: u64 = 256 << 10;
+pub(super) const READ_BYTES: u64 = 256 << 10;
 /// Lookups in the topic index in one call, and the hits of one.
 const LOOKUPS: usize = 32;
 const HITS_MAX: u64 = 4096;
-/// A backward scan reads this many positions at a time.
-const BACKWARD_STEP: u64 = 128;
+/// The most offsets that a backward scan, or a batch of hits, reads at a time.
+const STEP_MAX: u64 = 128;
+/// Hits that are at most this far apart are read together.
+const HIT_DISTANCE_MAX: u64 = 16;
 
-/// Decides about a record whose topic matches the filter.
-pub(super) type Accept<'a> = &'a dyn Fn(&Record) -> bool;
+pub(super) type Predicate<T> = Option<Arc<dyn Fn(&T) -> bool + Send + Sync>>;
 
 /// Messages in the order of their offsets.
 #[derive(Debug, Default)]
@@ -29,6 +43,39 @@ pub(super) struct Page {
     pub records: Vec<(u64, Arc<Record>)>,
     /// Where to continue.
     pub next: u64,
+}
+
+impl Page {
+    pub(super) fn footprint_bytes(&self) -> u64 {
+        self.records.iter().map(|(_, record)| footprint(&record.message)).sum()
+    }
+
+    /// Whether a page that began at `start` has left out any offset.
+    pub(super) fn is_sparse(&self, start: u64) -> bool {
+        self.next - start > self.records.len() as u64
+    }
+}
+
+struct PageBuilder {
+    page: Page,
+    room: Size,
+    memory_bytes: u64,
+}
+
+impl PageBuilder {
+    fn advance(&mut self, offset: u64, selected: Option<Arc<Record>>) {
+        self.page.next = offset + 1;
+        if let Some(record) = selected {
+            self.room = self.room - Size::of(record.message.size_bytes());
+            self.memory_bytes = self.memory_bytes.saturating_sub(footprint(&record.message));
+            self.page.records.push((offset, record));
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        !self.page.records.is_empty()
+            && (self.room.messages == 0 || self.room.bytes == 0 || self.memory_bytes == 0)
+    }
 }
 
 /// A search for the start of a reader.
@@ -41,101 +88,278 @@ pub(super) struct Search {
     pub found: u64,
 }
 
-#[derive(Clone, Debug)]
+/// A [`Search`] for `last:N`.
+struct Countdown {
+    left: u64,
+    end: u64,
+    found: u64,
+}
+
+impl Countdown {
+    fn count(&mut self, offset: u64) {
+        if self.left > 0 {
+            (self.found, self.left) = (offset, self.left - 1);
+        }
+    }
+}
+
+/// A sequential read of offsets that have no summary.
+#[derive(Default)]
+struct Pass {
+    summary: Option<SummaryBuilder>,
+    work: u64,
+    /// The part of `work` that a summary would have saved.
+    avoidable: u64,
+    has_rejected: bool,
+}
+
+#[derive(Clone)]
 pub(super) struct Scanner {
     pub store: Arc<MessageStore>,
+    pub summaries: Arc<SummaryCache>,
     pub feed: FeedId,
+    pub holes: Holes,
+    /// The stream's mean message size.
+    pub mean_bytes: u64,
     /// `None`: all topics.
     pub filter: Option<Arc<str>>,
-    pub holes: Holes,
+    /// Decides about a topic that matches the filter.
+    pub permits: Predicate<str>,
+    /// Decides about a record whose topic has passed.
+    pub accepts: Predicate<Record>,
+    /// In [`Lane::Indexed`], a call ends where it would have to scan, possibly without progress.
+    pub lane: Lane,
+    /// What has been reserved for the call.
+    pub memory_bytes: u64,
 }
 
 impl Scanner {
+    /// Adopts the current state of the stream.
+    pub(super) fn follow(&mut self, stream: &Stream) {
+        let size = stream.size();
+        (self.holes, self.mean_bytes) = (stream.holes.clone(), size.bytes / size.messages.max(1));
+    }
+
+    /// The lane of a page. Without a filter, a reader scans only while it `is_sparse`: most ACLs permit a whole stream.
+    pub(super) fn page_lane(&self, is_sparse: bool) -> Lane {
+        let is_indexed = match self.filter {
+            None => !is_sparse,
+            Some(_) => self.topic().is_some() && self.store.is_verified(),
+        };
+        if is_indexed { Lane::Indexed } else { Lane::Scan }
+    }
+
+    pub(super) fn search_lane(&self, search: Search, is_sparse: bool) -> Lane {
+        match search.seek {
+            Seek::Time(_) => Lane::Indexed,
+            Seek::Last(_) => self.page_lane(is_sparse),
+        }
+    }
+
     fn topic(&self) -> Option<&str> {
         self.filter.as_deref().filter(|filter| !has_wildcard(filter))
     }
 
-    fn selects(&self, record: &Record, accept: Option<Accept<'_>>) -> bool {
-        self.filter.as_ref().is_none_or(|filter| matches(filter, &record.message.topic))
-            && accept.is_none_or(|accept| accept(record))
+    fn selects_topic(&self, topic: &str) -> bool {
+        self.filter.as_ref().is_none_or(|filter| matches(filter, topic))
+            && self.permits.as_ref().is_none_or(|permits| permits(topic))
+    }
+
+    fn accepts(&self, record: &Record) -> bool {
+        self.accepts.as_ref().is_none_or(|accepts| accepts(record))
+    }
+
+    pub(super) fn selects(&self, record: &Record) -> bool {
+        self.selects_topic(&record.message.topic) && self.accepts(record)
+    }
+
+    fn may_read_sequentially(&self) -> bool {
+        self.lane == Lane::Scan || self.filter.is_none()
+    }
+
+    fn uses_summaries(&self) -> bool {
+        self.lane == Lane::Scan && (self.filter.is_some() || self.permits.is_some())
+    }
+
+    fn coverage(&self, offset: u64) -> Coverage {
+        if self.uses_summaries() {
+            self.summaries.lookup(self.feed, offset)
+        } else {
+            Coverage::Gap(0..u64::MAX)
+        }
+    }
+
+    /// The `offsets` of a summary whose topic is selected.
+    fn hits(
+        &self,
+        summary: &Summary,
+        offsets: Range<u64>,
+        work: &Cell<u64>,
+    ) -> impl DoubleEndedIterator<Item = u64> {
+        work.update(|work| work + LOOKUP_WORK + (offsets.end - offsets.start));
+        summary.select(offsets, self.filter.as_deref(), move |topic| {
+            work.update(|work| work + RECORD_WORK + topic.len() as u64);
+            self.selects_topic(topic)
+        })
+    }
+
+    fn read(&self, offsets: Range<u64>) -> io::Result<impl Iterator<Item = (u64, Arc<Record>)> + use<>> {
+        let records = self.store.try_read(self.feed, offsets.clone(), READ_BYTES.min(self.memory_bytes))?;
+        Ok(offsets.zip(records))
+    }
+
+    fn record(&self, offset: u64) -> io::Result<Arc<Record>> {
+        let (_, record) = self.read(offset..offset + 1)?.next().ok_or(io::ErrorKind::NotFound)?;
+        Ok(record)
+    }
+
+    /// Runs `scan` within `gap`, and caches a summary of the offsets that it returns if that is worthwhile.
+    fn pass(
+        &self,
+        gap: Range<u64>,
+        scan: impl FnOnce(&mut Pass) -> (Range<u64>, io::Result<()>),
+    ) -> io::Result<()> {
+        let mut pass =
+            Pass { summary: self.uses_summaries().then(SummaryBuilder::default), ..Pass::default() };
+        let (scanned, result) = scan(&mut pass);
+        // A small gap between two summaries would otherwise cost every reader a turn.
+        let is_worthwhile = !scanned.is_empty() && (pass.avoidable >= SUMMARY_MIN_WORK || scanned == gap);
+        if let Some(summary) = pass.summary.filter(|_| is_worthwhile) {
+            self.summaries.insert(self.feed, summary.finish(scanned));
+        }
+        result
+    }
+
+    /// Returns whether the record is selected.
+    fn examine(&self, pass: &mut Pass, offset: u64, record: &Record) -> bool {
+        let (topic, work) = (&*record.message.topic, work_of(record));
+        if let Some(summary) = &mut pass.summary {
+            summary.add(offset, topic);
+        }
+        let has_topic = self.selects_topic(topic);
+        let is_selected = has_topic && self.accepts(record);
+        pass.work += work;
+        pass.avoidable += if has_topic { 0 } else { work };
+        pass.has_rejected |= !is_selected;
+        is_selected
+    }
+
+    fn may_continue(&self, pass: &Pass) -> bool {
+        pass.work < WORK_MAX && (self.lane == Lane::Scan || !pass.has_rejected)
     }
 
     /// The first messages among `offsets`: about `max`, or fewer although more follow.
     ///
     /// # Errors
     /// The first record cannot be read. An error further on only ends the page.
-    pub(super) fn page(
-        &self,
-        offsets: Range<u64>,
-        max: Size,
-        accept: Option<Accept<'_>>,
-    ) -> io::Result<Page> {
-        let offsets = self.holes.first_run(offsets);
-        let mut page = Page { records: Vec::new(), next: offsets.start };
-        let filled = self.fill_from_index(&mut page, offsets.end, max, accept).and_then(|is_indexed| {
-            if is_indexed || page.next > offsets.start {
+    pub(super) fn page(&self, offsets: Range<u64>, max: Size) -> io::Result<Page> {
+        let Range { start, end } = self.holes.first_run(offsets);
+        let page = Page { records: Vec::new(), next: start };
+        let mut to = PageBuilder { page, room: max, memory_bytes: self.memory_bytes };
+        let filled = self.fill_from_index(&mut to, end).and_then(|is_indexed| {
+            if is_indexed || to.page.next > start || !self.may_read_sequentially() {
                 Ok(())
             } else {
-                self.fill(&mut page, offsets.end, max, accept)
+                self.fill(&mut to, end)
             }
         });
         match filled {
-            Err(error) if page.next == offsets.start => Err(error),
-            _ => Ok(page),
+            Err(error) if to.page.next == start => Err(error),
+            _ => Ok(to.page),
         }
     }
 
     /// Returns false if the topic index cannot be used.
-    fn fill_from_index(
-        &self,
-        page: &mut Page,
-        end: u64,
-        max: Size,
-        accept: Option<Accept<'_>>,
-    ) -> io::Result<bool> {
+    fn fill_from_index(&self, to: &mut PageBuilder, end: u64) -> io::Result<bool> {
         let Some(topic) = self.topic() else { return Ok(false) };
-        let mut read = Size::default();
+        // Rejected records count too, which bounds the work.
+        let mut unread = to.room;
         for _ in 0..LOOKUPS {
-            let wanted = (max - read).messages.min(HITS_MAX) as usize;
-            if page.next >= end || wanted == 0 {
+            let wanted = unread.messages.min(HITS_MAX) as usize;
+            if to.page.next >= end || wanted == 0 {
                 break;
             }
             let Some(found) =
-                self.store.find_topic(self.feed, topic, page.next..end, Order::Ascending, wanted)?
+                self.store.find_topic(self.feed, topic, to.page.next..end, Order::Ascending, wanted)?
             else {
                 return Ok(false);
             };
             for hit in found.hits {
-                let (offset, record) = (hit.address.position, self.store.read_hit(hit)?);
-                read += Size::of(record.message.size_bytes());
-                page.records.extend(self.selects(&record, accept).then_some((offset, record)));
-                page.next = offset + 1;
-                if read.bytes >= max.bytes {
+                let record = self.store.read_hit(hit)?;
+                unread = unread - Size::of(record.message.size_bytes());
+                to.advance(hit.address.position, Some(record).filter(|record| self.selects(record)));
+                if unread.bytes == 0 || to.is_full() {
                     return Ok(true);
                 }
             }
-            page.next = found.rest.start;
+            to.page.next = found.rest.start;
         }
         Ok(true)
     }
 
-    fn fill(&self, page: &mut Page, end: u64, max: Size, accept: Option<Accept<'_>>) -> io::Result<()> {
-        let (mut taken, mut scanned) = (Size::default(), 0);
-        while page.next < end && scanned < SCANNED_BYTES {
-            let upto = if self.filter.is_some() {
-                end
-            } else {
-                end.min(page.next.saturating_add((max - taken).messages))
-            };
-            for record in self.store.try_read(self.feed, page.next..upto, READ_BYTES)? {
-                let size = Size::of(record.message.size_bytes());
-                scanned += size.bytes + RECORD_OVERHEAD;
-                if self.selects(&record, accept) {
-                    page.records.push((page.next, record));
-                    taken += size;
+    fn fill(&self, to: &mut PageBuilder, end: u64) -> io::Result<()> {
+        let (start, work) = (to.page.next, Cell::new(0));
+        while to.page.next < end && work.get() < WORK_MAX && !to.is_full() {
+            match self.coverage(to.page.next) {
+                Coverage::Summary(summary) => self.fill_from_summary(to, &summary, end, &work)?,
+                Coverage::Gap(_) if to.page.next > start => break,
+                Coverage::Gap(gap) => {
+                    let end = end.min(gap.end);
+                    return self.pass(gap, |pass| {
+                        let result = self.scan_forward(to, end, pass);
+                        (start..to.page.next, result)
+                    });
                 }
-                page.next += 1;
-                if taken.messages >= max.messages || taken.bytes >= max.bytes {
+            }
+        }
+        Ok(())
+    }
+
+    fn fill_from_summary(
+        &self,
+        to: &mut PageBuilder,
+        summary: &Summary,
+        end: u64,
+        work: &Cell<u64>,
+    ) -> io::Result<()> {
+        let end = end.min(summary.offsets().end);
+        let mut hits = self.hits(summary, to.page.next..end, work).peekable();
+        while let Some(first) = hits.next() {
+            let (mut batch, mut last) = (vec![first], first);
+            while let Some(hit) = hits.next_if(|hit| hit - last <= HIT_DISTANCE_MAX && hit - first < STEP_MAX)
+            {
+                batch.push(hit);
+                last = hit;
+            }
+            // Each read begins at a hit, so an unreadable record between two hits blocks nothing.
+            let mut unread = batch.into_iter().peekable();
+            while let Some(&from) = unread.peek() {
+                to.page.next = from;
+                work.update(|work| work + LOOKUP_WORK);
+                for (offset, record) in self.read(from..last + 1)? {
+                    work.update(|work| work + work_of(&record));
+                    let is_selected = unread.next_if_eq(&offset).is_some() && self.accepts(&record);
+                    to.advance(offset, is_selected.then_some(record));
+                    if to.is_full() || work.get() >= WORK_MAX {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+        to.page.next = end;
+        Ok(())
+    }
+
+    fn scan_forward(&self, to: &mut PageBuilder, end: u64, pass: &mut Pass) -> io::Result<()> {
+        while to.page.next < end && self.may_continue(pass) {
+            let upto = match self.lane {
+                Lane::Scan => end,
+                Lane::Indexed => end.min(to.page.next.saturating_add(to.room.messages.max(1))),
+            };
+            for (offset, record) in self.read(to.page.next..upto)? {
+                let is_selected = self.examine(pass, offset, &record);
+                to.advance(offset, is_selected.then_some(record));
+                if to.is_full() {
                     return Ok(());
                 }
             }
@@ -146,75 +370,104 @@ impl Scanner {
     /// Continues a search among the offsets from `head` on. It is complete when its `end` is at most `head`.
     ///
     /// # Errors
-    /// A record cannot be read.
-    pub(super) fn search(
-        &self,
-        mut search: Search,
-        head: u64,
-        accept: Option<Accept<'_>>,
-    ) -> io::Result<Search> {
-        let offsets = head.min(search.end)..search.end;
+    /// A record cannot be read, and the search has made no progress.
+    pub(super) fn search(&self, search: Search, head: u64) -> io::Result<Search> {
         let left = match search.seek {
             Seek::Time(ms) => {
+                let offsets = head.min(search.end)..search.end;
                 let found = self.partition_point(offsets, |record| record.timestamp_ms() < ms)?;
                 return Ok(Search { end: 0, found, ..search });
             }
-            Seek::Last(count) if self.filter.is_none() && accept.is_none() && self.holes.is_empty() => {
-                return Ok(Search {
-                    end: 0,
-                    found: offsets.end.saturating_sub(count).max(offsets.start),
-                    ..search
-                });
-            }
             Seek::Last(count) => count,
         };
-        let (mut left, mut work) = (left, 0);
-        while left > 0 && search.end > head && work < SCANNED_BYTES {
-            let (newest_first, end, cost) = self.newest(head..search.end, left, accept)?;
-            for offset in newest_first.into_iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
-                (search.found, left) = (offset, left - 1);
+        let mut last = Countdown { left, end: search.end, found: search.found };
+        match self.count_down(&mut last, head) {
+            Err(error) if last.end == search.end => Err(error),
+            _ => {
+                let end = if last.left == 0 { 0 } else { last.end };
+                Ok(Search { seek: Seek::Last(last.left), end, found: last.found })
             }
-            (search.end, work) = (end, work + cost);
         }
-        Ok(Search { seek: Seek::Last(left), end: if left == 0 { 0 } else { search.end }, ..search })
     }
 
-    /// One step backwards: the offsets that match, the lowest one examined, and the cost in bytes.
-    fn newest(
+    fn count_down(&self, last: &mut Countdown, head: u64) -> io::Result<()> {
+        let work = Cell::new(0);
+        while last.left > 0 && last.end > head && work.get() < WORK_MAX {
+            let Some(run) = self.holes.runs(head..last.end).last() else {
+                last.end = head;
+                break;
+            };
+            if self.filter.is_none() && self.permits.is_none() && self.accepts.is_none() {
+                let count = last.left.min(run.end - run.start);
+                *last = Countdown { left: last.left - count, end: run.start, found: run.end - count };
+                work.update(|work| work + LOOKUP_WORK);
+                continue;
+            }
+            let wanted = last.left.min(HITS_MAX) as usize;
+            if let Some(topic) = self.topic()
+                && let Some(found) =
+                    self.store.find_topic(self.feed, topic, run.clone(), Order::Descending, wanted)?
+            {
+                found.hits.iter().for_each(|hit| last.count(hit.address.position));
+                last.end = found.rest.end;
+                work.update(|work| work + WORK_MAX / LOOKUPS as u64);
+                continue;
+            }
+            match self.coverage(run.end - 1) {
+                Coverage::Summary(summary) => self.count_in_summary(last, &summary, run, &work)?,
+                Coverage::Gap(_) if work.get() > 0 || !self.may_read_sequentially() => break,
+                Coverage::Gap(gap) => {
+                    let start = run.start.max(gap.start);
+                    last.end = run.end;
+                    return self.pass(gap, |pass| {
+                        let result = self.scan_backward(last, start, pass);
+                        (last.end..run.end, result)
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn count_in_summary(
         &self,
-        offsets: Range<u64>,
-        max: u64,
-        accept: Option<Accept<'_>>,
-    ) -> io::Result<(Vec<u64>, u64, u64)> {
-        let start = offsets.start;
-        let Some(offsets) = self.holes.runs(offsets).last() else { return Ok((Vec::new(), start, 0)) };
-        if let Some(topic) = self.topic()
-            && let Some(found) = self.store.find_topic(
-                self.feed,
-                topic,
-                offsets.clone(),
-                Order::Descending,
-                max.min(HITS_MAX) as usize,
-            )?
-        {
-            let hits = found.hits.iter().map(|hit| hit.address.position).collect();
-            return Ok((hits, found.rest.end, SCANNED_BYTES / LOOKUPS as u64));
-        }
-        let from = ((offsets.end - 1) / BACKWARD_STEP * BACKWARD_STEP).max(offsets.start);
-        let (mut next, mut hits, mut cost) = (from, Vec::new(), 0);
-        while next < offsets.end {
-            for record in self.store.try_read(self.feed, next..offsets.end, READ_BYTES)? {
-                hits.extend(self.selects(&record, accept).then_some(next));
-                (next, cost) = (next + 1, cost + record.message.size_bytes() as u64 + RECORD_OVERHEAD);
+        last: &mut Countdown,
+        summary: &Summary,
+        run: Range<u64>,
+        work: &Cell<u64>,
+    ) -> io::Result<()> {
+        let start = run.start.max(summary.offsets().start);
+        for offset in self.hits(summary, start..run.end, work).rev() {
+            let record = self.accepts.is_some().then(|| self.record(offset)).transpose()?;
+            work.update(|work| work + record.as_ref().map_or(0, |record| LOOKUP_WORK + work_of(record)));
+            if record.is_none_or(|record| self.accepts(&record)) {
+                last.count(offset);
+            }
+            last.end = offset;
+            if last.left == 0 || work.get() >= WORK_MAX {
+                return Ok(());
             }
         }
-        hits.reverse();
-        Ok((hits, from, cost))
+        last.end = start;
+        Ok(())
     }
 
-    fn record(&self, offset: u64) -> io::Result<Arc<Record>> {
-        let records = self.store.try_read(self.feed, offset..offset + 1, 0)?;
-        records.into_iter().next().ok_or_else(|| io::ErrorKind::NotFound.into())
+    fn scan_backward(&self, last: &mut Countdown, start: u64, pass: &mut Pass) -> io::Result<()> {
+        // The store reads only forwards, so a step cannot stop at a number of bytes.
+        let step = (READ_BYTES / self.mean_bytes.max(1)).clamp(1, STEP_MAX).next_power_of_two();
+        while last.left > 0 && last.end > start && self.may_continue(pass) {
+            let from = ((last.end - 1) / step * step).max(start);
+            let (mut next, mut hits) = (from, Vec::new());
+            while next < last.end {
+                for (offset, record) in self.read(next..last.end)? {
+                    hits.extend(self.examine(pass, offset, &record).then_some(offset));
+                    next = offset + 1;
+                }
+            }
+            hits.into_iter().rev().for_each(|offset| last.count(offset));
+            last.end = from;
+        }
+        Ok(())
     }
 
     /// The first of `offsets` whose record is not `is_before`, or their end.
@@ -229,4 +482,8 @@ impl Scanner {
         }
         Ok(start)
     }
+}
+
+fn work_of(record: &Record) -> u64 {
+    record.message.size_bytes() as u64 + RECORD_WORK
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use accounting::{Lane, Owner};
 use mqtt::Message;
 use state::{
     Address, Command, Failure, FeedId, Record, RecordSource as _, Unchanged, WorkCommand, WorkQueue,
@@ -37,7 +38,10 @@ impl WorkQueues {
             let is_readable =
                 |position: &u64| !missing.contains(Address { feed: queue.feed, position: *position });
             let ids: Vec<u64> = queue.exhausted().filter(is_readable).take(BATCH).collect();
-            let records = self.read(queue.feed, ids, BATCH_BYTES).await.unwrap_or_default();
+            let records = self
+                .read(&Owner::Queue(name.clone()), queue.feed, ids, BATCH_BYTES)
+                .await
+                .unwrap_or_default();
             let Some((_, first)) = records.first() else { return };
             let jobs = records.iter().map(|(id, r)| (*id, r.message.clone(), r.timestamp_ms())).collect();
             let bury = WorkCommand::Bury { name: name.clone(), feed: queue.feed, jobs };
@@ -57,9 +61,10 @@ impl WorkQueues {
         }
     }
 
-    /// Reads these records up to the first that cannot be read, or that reaches `max_bytes`.
+    /// Reads these records up to the first that cannot be read, or that reaches `max_bytes` or the memory of `owner`.
     async fn read(
         &self,
+        owner: &Owner,
         feed: FeedId,
         ids: Vec<u64>,
         max_bytes: usize,
@@ -67,22 +72,23 @@ impl WorkQueues {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        let read = self.backlogs.read(move |backlogs| {
-            let (mut records, mut bytes) = (Vec::new(), 0);
-            for id in ids {
-                match backlogs.store().read(feed, id..id + 1, 0) {
-                    Ok(found) => records.extend(found.into_iter().map(|record| (id, record))),
-                    Err(error) if records.is_empty() => return Err(error),
-                    Err(_) => break,
+        let read =
+            self.backlogs.read_page(owner, Lane::Indexed, max_bytes as u64, move |backlogs, memory| {
+                let (mut records, mut bytes) = (Vec::new(), 0);
+                for id in ids {
+                    match backlogs.store().read(feed, id..id + 1, 0) {
+                        Ok(found) => records.extend(found.into_iter().map(|record| (id, record))),
+                        Err(error) if records.is_empty() => return Err(error),
+                        Err(_) => break,
+                    }
+                    bytes += records.last().map_or(0, |(_, record)| record.message.size_bytes());
+                    if bytes as u64 >= memory.bytes() {
+                        break;
+                    }
                 }
-                bytes += records.last().map_or(0, |(_, record)| record.message.size_bytes());
-                if bytes >= max_bytes {
-                    break;
-                }
-            }
-            Ok(records)
-        });
-        read.await
+                Ok(records)
+            });
+        read.await.0
     }
 
     async fn letters(
@@ -94,7 +100,7 @@ impl WorkQueues {
     ) -> io::Result<Vec<DeadLetter>> {
         let present =
             queue.dead.ranges().flat_map(|range| range.start.max(ids.start)..range.end.min(ids.end));
-        let records = self.read(queue.dead.feed, present.take(max).collect(), bytes).await?;
+        let records = self.read(&Owner::Node, queue.dead.feed, present.take(max).collect(), bytes).await?;
         let letter = |(id, record): (u64, Arc<Record>)| {
             let failure = record.annotation.as_ref().and_then(|annotation| annotation.failure);
             let failure = failure.ok_or_else(|| io::Error::other("a dead letter has no reason"))?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use accounting::{Category, Owner};
 use auth::Ask;
 use mqtt::{QoS, ReasonCode};
 use session::{Cause, Conn, JobNotSent, JobTicket, Reason};
@@ -176,8 +177,12 @@ impl Dispatch {
         for mut run in leases.chunk_by(|a, b| a.job + 1 == b.job) {
             while let Some(first) = run.first() {
                 let jobs = first.job..first.job + run.len() as u64;
-                let read =
-                    self.backlogs.read(move |backlogs| backlogs.store().read(feed, jobs, LOAD_BYTES)).await;
+                // This task serves all queues and must not wait for memory, so it falls back to one job at a time.
+                let owner = Owner::Queue(name.clone());
+                let mut memory = self.node.memory.reservation(Category::Replays, &owner);
+                let max_bytes = if memory.try_grow(LOAD_BYTES as u64).is_ok() { LOAD_BYTES } else { 0 };
+                let read = move |backlogs: &Backlogs| backlogs.store().read(feed, jobs, max_bytes);
+                let read = self.backlogs.read_for(&owner, read).await;
                 let Some(pool) = self.pools.get_mut(&feed) else { return };
                 let Ok(records) = read else {
                     pool.settle(*first, UNREADABLE);
@@ -185,6 +190,7 @@ impl Dispatch {
                     run = &run[1..];
                     continue;
                 };
+                memory.resize(records.iter().map(|record| record.message.size_bytes() as u64).sum());
                 let (_batch, now_ms) = (session::WriteBatch::begin(), self.node.clock.now_ms());
                 for (lease, record) in run.iter().zip(&records) {
                     if let Err(result) =

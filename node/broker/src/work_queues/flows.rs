@@ -5,9 +5,11 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
+use accounting::Owner;
 use parking_lot::Mutex;
-use state::{Command, FeedId, FlowCommand, Outcome, Record, RecordSource as _};
+use state::{Command, FeedId, FlowCommand, Outcome, Record};
 use tokio::sync::Notify;
+use util::env;
 
 use crate::ChangeFailed;
 use crate::backlog::Backlogs;
@@ -45,11 +47,15 @@ impl FlowQueues {
     /// The first one is missing or damaged. The store then repairs itself from other nodes.
     pub async fn read(
         &self,
+        flow: &str,
         feed: FeedId,
         positions: Range<u64>,
         max_bytes: usize,
     ) -> io::Result<Vec<Arc<Record>>> {
-        self.backlogs.read(move |backlogs| backlogs.store().read(feed, positions, max_bytes)).await
+        let (backlogs, owner) = (self.backlogs.clone(), Owner::Flow(flow.into()));
+        // In a task, because a busy flow keeps this future without polling it, which would tie up a slot of the scheduler.
+        let read = async move { backlogs.read_run(&owner, feed, positions, max_bytes).await.0 };
+        env::spawn_on(&self.node.runtime, read).await.map_err(io::Error::other)?
     }
 
     /// Notifies of each record that is appended to the feed, until it is dropped.

@@ -161,7 +161,10 @@ impl QueueReader {
         }
         let positions = positions.start..positions.end.min(positions.start + max as u64);
         let read = || -> Reading {
-            Box::pin(async move { Ok((broker.flow_queues.read(feed, positions, max_bytes).await?, ids)) })
+            let flow = self.session.flow.clone();
+            Box::pin(
+                async move { Ok((broker.flow_queues.read(&flow, feed, positions, max_bytes).await?, ids)) },
+            )
         };
         let records = cursor.reading.get_or_insert_with(read).await;
         cursor.reading = None;

@@ -9,7 +9,6 @@ use serde::Deserialize;
 use server::{Member, Node};
 use session::{Unsettled, packet_id_of};
 use state::{Body, Pending, RecordSource};
-use util::env;
 
 use super::no_such_client;
 use crate::ErrorKind;
@@ -53,13 +52,18 @@ async fn queue_page(
         return Err(ApiError::new(ErrorKind::Unavailable, what));
     }
     // The replicated state has the queue too, but not which messages were sent.
-    let page = env::blocking(move || queue_here(&member, &client, from, limit)).await;
+    let page = queue_here(member, client, from, limit).await;
     Ok(page.unwrap_or_default())
 }
 
-/// The queue of a client as this node knows it; `None`: there is no such client. Blocks for long: call it outside the
-/// runtime's threads.
-pub fn queue_here(member: &Member, client: &str, from: u64, limit: usize) -> Option<QueuePage> {
+/// The queue of a client as this node knows it; `None`: there is no such client.
+pub async fn queue_here(member: Arc<Member>, client: String, from: u64, limit: usize) -> Option<QueuePage> {
+    let backlogs = member.broker.backlogs.clone();
+    backlogs.read(move |_| read_queue(&member, &client, from, limit)).await
+}
+
+/// Blocks.
+fn read_queue(member: &Member, client: &str, from: u64, limit: usize) -> Option<QueuePage> {
     let (broker, now_ms) = (&member.broker, member.broker.clock().now_ms());
     let (info, listing) = {
         let state = broker.state();

@@ -328,6 +328,11 @@ impl SharedView<'_> {
         nodes
     }
 
+    /// One of the persistent members.
+    pub fn any_member(self, filter: &str) -> Option<Arc<str>> {
+        self.routing.index.group(filter)?.members().first().map(|member| member.client.clone())
+    }
+
     /// Whether a persistent member of the shared subscription wants QoS 1 or 2.
     pub fn is_durable(self, filter: &str) -> bool {
         self.routing.index.group(filter).is_some_and(Group::is_durable)

@@ -1,0 +1,88 @@
+//! Runs reads of the message store on blocking threads, in the order that the node's scheduler decides.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use accounting::{Category, Lane, Owner, ReadSlot, Reservation};
+use mqtt::Message;
+use state::{FeedId, Record, RecordSource as _};
+use util::env;
+
+use super::Backlogs;
+
+/// The allocations of a decoded record, besides the bytes of its message.
+pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 320;
+
+/// The memory of a message that was read from the store.
+pub(crate) fn footprint(message: &Message) -> u64 {
+    message.size_bytes() as u64 + RECORD_OVERHEAD_BYTES
+}
+
+impl Backlogs {
+    /// Runs an indexed read for the node itself. It never waits for memory, because housekeeping is what frees some.
+    pub async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
+        self.read_for(&Owner::Node, read).await
+    }
+
+    /// Runs an indexed read without waiting for memory. The caller accounts for what it reads.
+    pub(crate) async fn read_for<T: Send + 'static>(
+        self: &Arc<Self>,
+        owner: &Owner,
+        read: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
+        self.run_read(self.reads.acquire(owner, Lane::Indexed).await, read).await
+    }
+
+    /// Runs a read for `owner`, with a reservation of at most `max_bytes`. `read` sizes its page by that, and then resizes
+    /// it to what it keeps. A page has at least one record, which may be larger.
+    pub(crate) async fn read_page<T: Send + 'static>(
+        self: &Arc<Self>,
+        owner: &Owner,
+        lane: Lane,
+        max_bytes: u64,
+        read: impl FnOnce(&Self, &mut Reservation) -> T + Send + 'static,
+    ) -> (T, Reservation) {
+        let mut memory = self.node.memory.reservation(Category::Replays, owner);
+        let slot = self.reads.acquire_with_memory(owner, lane, &mut memory, max_bytes).await;
+        self.run_read(slot, move |this| (read(this, &mut memory), memory)).await
+    }
+
+    /// Reads consecutive records: at least one, and more while they fit in `max_bytes` and in the owner's memory.
+    pub(crate) async fn read_run(
+        self: &Arc<Self>,
+        owner: &Owner,
+        feed: FeedId,
+        positions: Range<u64>,
+        max_bytes: usize,
+    ) -> (io::Result<Vec<Arc<Record>>>, Reservation) {
+        let overhead = (positions.end - positions.start).saturating_mul(RECORD_OVERHEAD_BYTES);
+        let read = move |this: &Self, memory: &mut Reservation| {
+            let records = this.store.read(feed, positions, max_bytes.min(memory.bytes() as usize));
+            memory.resize(records.iter().flatten().map(|record| footprint(&record.message)).sum());
+            records
+        };
+        self.read_page(owner, Lane::Indexed, overhead.saturating_add(max_bytes as u64), read).await
+    }
+
+    async fn run_read<T: Send + 'static>(
+        self: &Arc<Self>,
+        slot: ReadSlot,
+        read: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
+        // Unit tests have a store in memory, and order their tasks on one thread.
+        if cfg!(test) {
+            return read(self);
+        }
+        let this = self.clone();
+        env::blocking(move || {
+            // The thread keeps the slot, since it goes on if the caller is cancelled.
+            let _slot = slot;
+            read(&this)
+        })
+        .await
+    }
+}
