@@ -48,6 +48,7 @@ mod growth;
 mod harness;
 mod identities;
 mod import;
+mod isolation_buffers;
 mod isolation_flows;
 mod isolation_reads;
 mod join_capacity;

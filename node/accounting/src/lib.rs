@@ -12,5 +12,8 @@ mod scheduler;
 pub use category::{Category, Class};
 pub use memory::{MemoryAccount, MemoryUsage, share_of};
 pub use owner::Owner;
-pub use reservation::{Exhausted, Reservation};
+pub use reservation::{Exhausted, Priority, Reservation};
 pub use scheduler::{Lane, ReadScheduler, ReadSlot};
+
+#[cfg(test)]
+mod tests;

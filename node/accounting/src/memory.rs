@@ -1,7 +1,7 @@
 //! The memory account of a node.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use crossbeam_utils::CachePadded;
@@ -51,6 +51,8 @@ struct Counters {
     reserved: AtomicU64,
     /// See [`MemoryAccount::set`].
     reported: AtomicU64,
+    /// See [`Reservation::overdraw`].
+    is_overdrawn: AtomicBool,
 }
 
 /// Counts a node's memory by [`Category`], and grants it to [`Owner`]s.
@@ -61,6 +63,10 @@ pub struct MemoryAccount {
     limit: AtomicU64,
     unaccounted: AtomicU64,
     categories: [CachePadded<Counters>; Category::ALL.len()],
+    /// Requests for buffers that the budget had no room for.
+    pub(crate) refusals: CachePadded<AtomicU64>,
+    /// The same at low priority, of owners that held next to nothing.
+    pub(crate) low_refusals: CachePadded<AtomicU64>,
     /// The owners that have a reservation.
     pub(crate) holders: Mutex<HashMap<Owner, Weak<Holder>>>,
 }
@@ -112,6 +118,10 @@ impl MemoryAccount {
 
     pub(crate) fn reserved(&self, category: Category) -> &AtomicU64 {
         &self.categories[category as usize].reserved
+    }
+
+    pub(crate) fn is_overdrawn(&self, category: Category) -> &AtomicBool {
+        &self.categories[category as usize].is_overdrawn
     }
 }
 

@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use accounting::Class;
 use mio::event::Event;
 use mio::{Events, Interest, Poll, Token};
 use mqtt::ReasonCode;
@@ -32,6 +33,8 @@ use super::wheel::Wheel;
 const READ_BYTES: usize = 64 << 10;
 /// Connections read between two flushes.
 const READS_PER_FLUSH: usize = 64;
+/// Connections read between two samples of the memory account.
+const READS_PER_SAMPLE: usize = 32;
 const EVENTS_PER_TURN: usize = 1024;
 /// How long a turn continues with connections that have more to read than their share. Connections not served
 /// this turn go first in the next, after those that have sent something meanwhile.
@@ -70,6 +73,7 @@ pub(super) struct Loop {
     shakers: Arc<Workers<Step>>,
     buffers: Buffers,
     reads: usize,
+    unsampled_reads: usize,
     began: Instant,
     now_ms: u64,
     accepting: bool,
@@ -115,8 +119,13 @@ impl Loop {
             pending: 0,
             loops,
             shakers,
-            buffers: Buffers { raw: vec![0; READ_BYTES].into_boxed_slice(), plain: Vec::new() },
+            buffers: Buffers {
+                raw: vec![0; READ_BYTES].into_boxed_slice(),
+                plain: Vec::new(),
+                is_memory_short: false,
+            },
             reads: 0,
+            unsampled_reads: 0,
             began: env::now(),
             now_ms: 0,
             accepting: true,
@@ -280,10 +289,21 @@ impl Loop {
         }
         let progress = slot.read(&mut self.buffers, now_ms);
         self.reads += 1;
+        self.unsampled_reads += 1;
+        if self.unsampled_reads >= READS_PER_SAMPLE {
+            self.sample_memory();
+        }
         self.handle_progress(token, progress);
         if self.reads >= READS_PER_FLUSH {
             self.flush();
         }
+    }
+
+    /// Samples the memory account, which costs too much to do for every read.
+    fn sample_memory(&mut self) {
+        let usage = self.mailbox.context.memory.usage();
+        self.buffers.is_memory_short = usage.free(Class::Buffer) < usage.budget(Class::Buffer) / 4;
+        self.unsampled_reads = 0;
     }
 
     /// Handles the result of a TLS handshake step.

@@ -15,6 +15,8 @@ use super::websocket::WebSocket;
 const READS_PER_TURN: usize = 4;
 /// Bytes of a TLS handshake that one step takes.
 const STEP_BYTES: usize = 8 << 10;
+/// Bytes of one read while memory is short. What was read has to be kept, whether or not there is room for it.
+const SHORT_READ_BYTES: usize = 4 << 10;
 
 /// Read buffers, shared by all connections of a loop.
 pub(super) struct Buffers {
@@ -22,6 +24,8 @@ pub(super) struct Buffers {
     pub raw: Box<[u8]>,
     /// For the decrypted bytes.
     pub plain: Vec<u8>,
+    /// The node's buffers are nearly exhausted.
+    pub is_memory_short: bool,
 }
 
 /// The layers between the socket and MQTT, the lowest first.
@@ -135,6 +139,9 @@ impl Slot {
     /// Reads what has arrived, within the limits of one turn.
     pub fn read(&mut self, buffers: &mut Buffers, now_ms: u64) -> Progress {
         let most = match self.handshake() {
+            Handshake::Over if buffers.is_memory_short => {
+                self.inbound.reserved_bytes().clamp(SHORT_READ_BYTES, buffers.raw.len())
+            }
             Handshake::Over => buffers.raw.len(),
             Handshake::Next => STEP_BYTES,
             Handshake::Away => return Progress::Drained,
@@ -148,7 +155,7 @@ impl Slot {
                 return Progress::Flow(flow);
             }
         }
-        let Buffers { raw, plain } = buffers;
+        let Buffers { raw, plain, .. } = buffers;
         let raw = &mut raw[..most];
         for _ in 0..READS_PER_TURN {
             let read = match self.transport.read(raw) {

@@ -51,7 +51,8 @@ impl Backpressure<'_> {
 
     /// Called with `order` locked, when the client's publishes under way have changed. Stops or resumes
     /// reading from the client.
-    pub fn update(self, order: &PublishOrder) {
+    pub fn update(self, order: &mut PublishOrder) {
+        order.charge_held(self.conn);
         let blocks = order.blocks_reading();
         if (blocks || order.has_room()) && blocks != self.has_too_many_publishes() {
             self.conn.too_many_publishes.store(blocks, Ordering::Release);
@@ -94,7 +95,7 @@ impl Backpressure<'_> {
 
     fn is_overloaded(self, out: &Outbound) -> bool {
         let limits = self.conn.limits();
-        if self.has_too_many_publishes() {
+        if self.has_too_many_publishes() || out.has_excess_answers() {
             return true;
         }
         // A single message may exceed the outbox limit by itself.

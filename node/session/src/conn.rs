@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use auth::{Certificate, Principal};
 use mqtt::{QoS, Version};
 use once_cell::race::OnceBox;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use state::Incarnation;
 use util::batch::flush_later;
 
@@ -330,11 +330,29 @@ impl Conn {
         if schedules {
             out.status.set_write_state(WriteState::Scheduled);
         }
-        drop(out);
+        self.unlock(out);
         if schedules {
             flush_later(self);
         }
         result
+    }
+
+    /// Runs `f`, which may use the memory account but appends nothing, on the outbox.
+    pub(super) fn with_memory<R>(&self, f: impl FnOnce(&mut Outbound) -> R) -> R {
+        let mut out = self.out.lock();
+        let result = f(&mut out);
+        self.unlock(out);
+        result
+    }
+
+    /// Unlocks an outbox whose use of memory may have changed.
+    #[inline]
+    pub(super) fn unlock(&self, mut out: MutexGuard<'_, Outbound>) {
+        let wakes = out.settle(self);
+        drop(out);
+        if wakes {
+            self.wake();
+        }
     }
 
     pub(super) fn count_packets(&self, out: &mut Outbound) {

@@ -2,6 +2,7 @@
 
 mod authentication;
 mod connecting;
+mod partial;
 mod publishing;
 
 use std::sync::Arc;
@@ -14,9 +15,10 @@ use smallvec::SmallVec;
 use state::{DeliveryStep, QueueSeq};
 
 use self::authentication::{Authentication, TOO_EARLY};
+use self::partial::Partial;
 use self::publishing::Pace;
 use super::deliver::ClientAck;
-use super::{Cause, Conn, Ended, Event, Metric, PacketKind, Reason, SubscribeItem, admission, pool};
+use super::{Cause, Conn, Ended, Event, Metric, PacketKind, Reason, SubscribeItem, admission};
 
 /// A connection is checked at least this often, to free what it does not need.
 const IDLE_CHECK_MS: u64 = 60_000;
@@ -88,10 +90,6 @@ pub struct Inbound {
     /// A time-out began after the last [`Inbound::check`].
     unchecked: bool,
 }
-
-/// Packets that are incomplete or may not be processed yet; never empty.
-#[derive(Debug)]
-struct Partial(Vec<u8>);
 
 /// State that few connections have, or only at their end.
 #[derive(Debug, Default)]
@@ -183,11 +181,9 @@ impl Inbound {
                 return self.finish_batch(conn, batch);
             }
             let Some(mut partial) = self.partial.take() else { break };
-            let used = self.run(conn, &partial.0, &mut batch);
-            if used == partial.0.len() {
-                pool::give(partial.0);
-            } else {
-                partial.0.drain(..used);
+            let used = self.run(conn, &partial.bytes, &mut batch);
+            if used < partial.bytes.len() {
+                partial.consume(used);
                 self.partial = Some(partial);
             }
         }
@@ -225,6 +221,7 @@ impl Inbound {
             }
         }
         if self.phase == Phase::Open {
+            self.unchecked |= conn.deliveries().retry_waiting();
             let service = &conn.context().service;
             let skipped = conn.queued().take_skipped();
             if !skipped.is_empty() {
@@ -285,7 +282,12 @@ impl Inbound {
         if deadline_ms.is_none_or(|deadline_ms| now_ms < deadline_ms) {
             conn.shrink();
             let slowed_ms = self.slowed_until_ms(conn, now_ms);
-            let next_ms = [deadline_ms, renewal_ms, slowed_ms, expires_ms].into_iter().flatten().min();
+            let memory_ms = self.check_memory(conn, now_ms);
+            if self.is_over() {
+                return None;
+            }
+            let next_ms =
+                [deadline_ms, renewal_ms, slowed_ms, expires_ms, memory_ms].into_iter().flatten().min();
             return Some(next_ms.map_or(idle_ms, |next_ms| next_ms.min(idle_ms)));
         }
         let (metric, code) = match self.phase {
@@ -312,9 +314,7 @@ impl Inbound {
     /// Called when the connection is over: tells the broker, once.
     pub fn end(&mut self, conn: &Arc<Conn>) {
         self.phase = Phase::Over;
-        if let Some(partial) = self.partial.take() {
-            pool::give(partial.0);
-        }
+        self.partial = None;
         let disconnect = self.rare.take().and_then(|rare| rare.disconnect);
         let closed = conn.out.lock().stage.stop();
         // From here on it cannot be accepted.
@@ -369,34 +369,6 @@ impl Inbound {
             self.unchecked = true;
         } else {
             self.follow_authentication(conn, now_ms);
-        }
-    }
-
-    fn keep(&mut self, bytes: &[u8]) {
-        let partial = self.partial.get_or_insert_with(|| Box::new(Partial(pool::take())));
-        partial.0.extend_from_slice(bytes);
-    }
-
-    /// Completes the first packet of the kept bytes. Returns false if more bytes are needed.
-    fn complete_first(&mut self, conn: &Arc<Conn>, rest: &mut &[u8], batch: &mut Batch) -> bool {
-        loop {
-            let Some(Partial(partial)) = self.partial.as_deref_mut() else { return false };
-            let missing = match mqtt::frame_len(partial, conn.limits().packet_max_bytes) {
-                Ok(Some(len)) if partial.len() >= len => return true,
-                Ok(Some(len)) => len - partial.len(),
-                // The length is incomplete: add one byte at a time, at most four times.
-                Ok(None) => 1,
-                Err(fault) => {
-                    self.fail(conn, fault, batch);
-                    return false;
-                }
-            };
-            if rest.is_empty() {
-                return false;
-            }
-            let (more, after) = rest.split_at(missing.min(rest.len()));
-            partial.extend_from_slice(more);
-            *rest = after;
         }
     }
 
@@ -465,6 +437,7 @@ impl Inbound {
                 if !self.stalled && batch.packets > 0 {
                     self.stall_if_overloaded(conn);
                 }
+                self.reserve_partial(conn, batch.now_ms);
                 if self.stalled {
                     Flow::Held
                 } else if self.is_behind() || (was_held && self.keeps_bytes()) {

@@ -8,6 +8,7 @@
 mod acks;
 mod admission;
 mod backpressure;
+mod charge;
 mod closing;
 mod conn;
 mod counters;
@@ -33,6 +34,7 @@ mod writer;
 
 pub use acks::{Acks, FILTERS_AT_ONCE};
 pub use backpressure::Backpressure;
+pub use charge::held_bytes;
 pub use closing::Reason;
 pub use conn::{Conn, listener_name};
 pub use counters::{Counters, Metric, PacketKind, PublishRefusal};

@@ -4,11 +4,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use accounting::{Category, Priority, Reservation};
 use mqtt::Message;
 use smallvec::SmallVec;
 use state::{Epoch, LogIndex, NodeId};
 
-use super::AckTicket;
+use super::charge::{ALLOWANCE_BYTES, held_bytes};
+use super::{AckTicket, Conn};
 
 /// A client with this many publishes under way is not read until half of them are done. It is a small part of
 /// what may wait for the node's log, which all publishers share.
@@ -49,6 +51,11 @@ pub struct PublishOrder {
     held: VecDeque<Held>,
     /// Bytes of the messages that are held or on their way through the log.
     bytes: usize,
+    /// The memory of the held messages. The log accounts for the others.
+    held_bytes: usize,
+    reservation: Option<Box<Reservation>>,
+    /// The held messages exceed the client's share of memory.
+    is_memory_short: bool,
     /// Too much is waiting for the log.
     congested: bool,
     /// It is a bulk publisher, and the log is saturated.
@@ -103,13 +110,25 @@ impl PublishOrder {
 
     /// Whether the client must not be read because of these limits.
     pub fn blocks_reading(&self) -> bool {
-        (self.is_full() || self.throttled) && !self.given_up
+        (self.is_full() || self.throttled || self.is_memory_short) && !self.given_up
     }
 
     /// Whether a client that was not read may be read again.
     pub fn has_room(&self) -> bool {
         let has_room = self.under_way() <= UNDER_WAY_MAX / 2 && self.bytes <= UNDER_WAY_MAX_BYTES / 2;
-        self.given_up || (has_room && !self.congested && !self.throttled)
+        self.given_up || (has_room && !self.congested && !self.throttled && !self.is_memory_short)
+    }
+
+    /// Records the held messages in the node's account. They were read already, so only further reading can be paused.
+    pub(crate) fn charge_held(&mut self, conn: &Conn) {
+        if self.held_bytes <= ALLOWANCE_BYTES {
+            (self.reservation, self.is_memory_short) = (None, false);
+            return;
+        }
+        let reservation =
+            self.reservation.get_or_insert_with(|| Box::new(conn.buffer_reservation(Category::Inbound)));
+        reservation.resize(self.held_bytes as u64);
+        self.is_memory_short = reservation.room_at(Priority::Low) == 0;
     }
 
     fn under_way(&self) -> usize {
@@ -119,6 +138,7 @@ impl PublishOrder {
     /// Queues a publish behind the others.
     pub fn hold(&mut self, held: Held) {
         self.bytes += held.message.size_bytes();
+        self.held_bytes += held_bytes(&held.message.borrow());
         self.held.push_back(held);
     }
 
@@ -170,11 +190,13 @@ impl PublishOrder {
     pub fn next_held(&mut self) -> Option<Held> {
         let held = self.held.pop_front()?;
         self.bytes -= held.message.size_bytes();
+        self.held_bytes -= held_bytes(&held.message.borrow());
         Some(held)
     }
 
     pub fn put_back(&mut self, held: Held) {
         self.bytes += held.message.size_bytes();
+        self.held_bytes += held_bytes(&held.message.borrow());
         self.held.push_front(held);
     }
 

@@ -1,11 +1,15 @@
 //! The bytes and queues for one client, which its lock protects.
 
+mod memory;
+
 use std::num::NonZeroU64;
 
 use auth::Outcome;
 use mqtt::{ReasonCode, frame_len};
 use state::Replays;
 
+use self::memory::OutboundMemory;
+pub(crate) use self::memory::{HEADER_BYTES, packet_bytes};
 use super::acks::Receiving;
 use super::closing::Stage;
 use super::deliver::Sending;
@@ -28,6 +32,7 @@ pub(super) struct Cold {
     pub connack: Option<Box<PendingConnack>>,
     pub sending: Option<Box<Sending>>,
     pub receiving: Option<Box<Receiving>>,
+    pub memory: Option<Box<OutboundMemory>>,
     /// Subscriptions whose retained messages have not all been sent.
     pub replays: Option<Box<Replays>>,
     /// The answer to an authentication step, which the owner has not seen yet.
@@ -360,6 +365,7 @@ impl Outbound {
     /// Frees what an idle connection does not need.
     pub fn shrink(&mut self) {
         let is_written = self.is_empty();
+        self.close_idle_memory();
         if let Some(cold) = &mut self.cold {
             if cold.sending.as_ref().is_some_and(|sending| sending.is_idle()) {
                 cold.sending = None;
@@ -368,6 +374,7 @@ impl Outbound {
                 cold.receiving = None;
             }
             let in_use = cold.head > 0
+                || cold.memory.is_some()
                 || cold.frame.is_some()
                 || cold.maximum_packet.is_some()
                 || cold.connack.is_some()

@@ -42,8 +42,9 @@ pub struct Writer<'a> {
 impl Writer<'_> {
     /// Called by the owner when the socket accepts bytes again.
     pub fn writable(self) {
-        let out = self.conn.out.lock();
-        if out.status.write_state() == WriteState::Blocked {
+        let mut out = self.conn.out.lock();
+        if out.is_blocked() {
+            out.note_progress();
             self.write_out(out);
         }
     }
@@ -75,7 +76,10 @@ impl Writer<'_> {
             self.conn.count_packets(&mut out);
             out.cold.take()
         };
-        drop(cold);
+        let memory = cold.and_then(|cold| cold.memory);
+        for unsent in memory.iter().flat_map(|memory| memory.overflow()) {
+            self.conn.report_dropped(&unsent.message.borrow(), unsent.qos, Metric::DroppedClosed);
+        }
     }
 
     /// Ends the stream of a closing connection if nothing waits to be written. Otherwise the front end
@@ -131,13 +135,14 @@ impl Writer<'_> {
                     conn.count_packets(&mut out);
                     // Resume what the backlog held up.
                     let resumes = conn.backpressure().end_stall(&mut out) || out.may_resume();
-                    drop(out);
+                    conn.unlock(out);
                     if resumes {
                         conn.wake();
                     }
                     return;
                 }
             }
+            out.clear_refusal();
             let (bytes, mut head) = out.take();
             out.status.set_write_state(WriteState::Writing);
             let tracker = out.try_sending_mut().and_then(|sending| sending.tracker.as_mut());
@@ -145,7 +150,7 @@ impl Writer<'_> {
             let result = MutexGuard::unlocked(&mut out, || {
                 if let Some(tracked) = tracked {
                     // Before the write, so that no acknowledgement is reported ahead of its delivery.
-                    tracked.into_iter().for_each(|sent| conn.context().service.delivered(conn, sent));
+                    tracked.into_iter().for_each(|(sent, _)| conn.context().service.delivered(conn, sent));
                 }
                 self.write_all(&bytes, &mut head)
             });
@@ -173,8 +178,9 @@ impl Writer<'_> {
     fn block(self, mut out: MutexGuard<'_, Outbound>) {
         out.status.set_write_state(WriteState::Blocked);
         out.falls_behind(self.conn.context().service.monotonic_ms());
+        out.keep_unwritten(self.conn);
         let closing = out.is_closing();
-        drop(out);
+        self.conn.unlock(out);
         if closing {
             self.conn.wake();
         }

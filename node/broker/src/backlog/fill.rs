@@ -70,7 +70,7 @@ impl Backlogs {
     /// How much to read for the consumer. `None`: nothing, or it is up to another node.
     fn page_for(&self, consumer: &ConsumerId) -> Option<Size> {
         let node = &self.node;
-        let is_memory_short = node.queue_memory.footprint_bytes() >= self.memory_budget;
+        let is_memory_short = self.queue_budget.is_exhausted();
         let page = node.state().fill_size(consumer, is_memory_short).filter(|_| node.is_alive())?;
         let is_ours = match consumer {
             ConsumerId::Session(client) => node
@@ -108,17 +108,18 @@ impl Backlogs {
         let Some(page) = self.page_for(consumer) else { return Ok(None) };
         let divisor = memory_for(page).div_ceil(memory_bytes.max(1)).max(1);
         let page = Size { messages: page.messages.div_ceil(divisor), bytes: page.bytes.div_ceil(divisor) };
+        let page = self.queue_budget.fit(page, self.filling.lock().len());
         let Some(mut backlog) = self.node.state().backlog(consumer) else { return Ok(None) };
         let limits = self.node.state().cluster().queue_limits(self.node.me);
         if limits.when_full == WhenFull::DropOldest {
             let mut evictor = Evictor::new(&*self.store);
-            if limits.size() != Size::MAX {
+            if backlog.exceeds(limits.size()) {
                 // Expired messages take no room from others.
                 evictor.skip_expired(&mut backlog)?;
             }
             evictor.enforce(&mut backlog, &limits);
         }
-        backlog.fill(page, &*self.store)?;
+        self.heads.with(consumer, |heads| backlog.fill_with(page, &*self.store, heads))?;
         Ok(Some(backlog.into_advance()))
     }
 

@@ -19,6 +19,7 @@ mod flusher;
 mod janitor;
 pub(crate) mod oldest;
 pub(crate) mod properties;
+mod queue_budget;
 pub(crate) mod reads;
 mod repair;
 
@@ -39,6 +40,7 @@ use tokio::sync::{Notify, watch};
 use util::env;
 
 use self::janitor::Janitor;
+use self::queue_budget::QueueBudget;
 use self::repair::Repair;
 use crate::lifecycle::spawn_until;
 use crate::node::LocalNode;
@@ -83,7 +85,7 @@ pub struct Backlogs {
     store: Arc<MessageStore>,
     pub repair: Repair,
     disk_budget: AtomicU64,
-    memory_budget: u64,
+    queue_budget: QueueBudget,
     stats: Mutex<BacklogStats>,
     affected: Mutex<Option<Arc<str>>>,
     flusher: flusher::Flusher,
@@ -110,7 +112,11 @@ impl Backlogs {
             repair: Repair::new(node.clone(), store.clone(), peers),
             store,
             disk_budget: AtomicU64::new(budget.disk_bytes),
-            memory_budget: budget.memory_bytes,
+            queue_budget: QueueBudget::new(
+                node.queue_memory.clone(),
+                node.memory.clone(),
+                budget.memory_bytes,
+            ),
             stats: Mutex::default(),
             affected: Mutex::default(),
             flusher: flusher::Flusher::default(),
@@ -176,7 +182,8 @@ impl Backlogs {
         if self.store.is_flush_due() {
             self.flusher.due.notify_one();
         }
-        let is_memory_short = self.node.queue_memory.footprint_bytes() >= self.memory_budget;
+        self.budget_signals.note_size(self.store.disk_bytes());
+        let is_memory_short = self.queue_budget.is_exhausted();
         let was_memory_short = self.is_memory_short.swap(is_memory_short, Ordering::Relaxed);
         if (before < self.disk_budget() && self.store.disk_bytes() >= self.disk_budget())
             || (is_memory_short && !was_memory_short)
@@ -207,7 +214,8 @@ impl Backlogs {
                 () = self.budget_reached.notified() => {}
                 _ = ticks.tick() => {}
             }
-            let (reported, can_cut) = {
+            self.queue_budget.update();
+            let (reported, disk_limit) = {
                 let state = self.node.state();
                 if !self.node.is_alive() || !state.cluster().has_store() {
                     continue;
@@ -220,8 +228,8 @@ impl Backlogs {
             };
             let memory_bytes = self.node.queue_memory.footprint_bytes();
             let pressure = Pressure {
-                disk: !can_cut && is_short(self.store.bytes(), self.disk_budget(), reported.disk),
-                memory: is_short(memory_bytes, self.memory_budget, reported.memory),
+                disk: is_short(self.store.disk_bytes(), disk_limit, reported.disk),
+                memory: is_short(memory_bytes, self.queue_budget.bytes(), reported.memory),
                 missing: self.stats().missing > 0,
             };
             if pressure != reported {

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use accounting::{Category, Owner, Reservation};
 use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, SubOptions};
 use parking_lot::Mutex;
+use session::held_bytes;
 use state::{
     Added, Claim, Claimant, Command, ConsumerId, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq,
     Subscription, WillFate,
@@ -21,7 +23,7 @@ use crate::backlog::Backlogs;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 
-/// Messages at QoS 0 that wait for a consumer. Further ones are dropped.
+/// Messages at QoS 0 that wait for a consumer. Further ones are dropped, as are those beyond its share of memory.
 const QOS_0_MAX: usize = 4_096;
 /// How often a consumer checks the lease after it was lost.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -61,13 +63,38 @@ pub struct Consumed {
     pub age_ms: u64,
 }
 
+/// The messages at QoS 0 that wait for a consumer.
+#[derive(Debug)]
+struct Unqueued {
+    messages: VecDeque<Arc<Message>>,
+    reservation: Reservation,
+}
+
+impl Unqueued {
+    /// Returns false if there is no room.
+    fn push(&mut self, message: impl FnOnce() -> Arc<Message>) -> bool {
+        let message = (self.messages.len() < QOS_0_MAX).then(message);
+        let fits =
+            |message: &Arc<Message>| self.reservation.try_grow(held_bytes(&message.borrow()) as u64).is_ok();
+        let Some(message) = message.filter(fits) else { return false };
+        self.messages.push_back(message);
+        true
+    }
+
+    fn pop(&mut self) -> Option<Arc<Message>> {
+        let message = self.messages.pop_front()?;
+        self.reservation.resize(self.reservation.bytes() - held_bytes(&message.borrow()) as u64);
+        Some(message)
+    }
+}
+
 /// What the log tells a consumer.
 #[derive(Debug)]
 struct Link {
     incarnation: Incarnation,
     changed: Notify,
     is_over: AtomicBool,
-    qos_0: Mutex<VecDeque<Arc<Message>>>,
+    qos_0: Mutex<Unqueued>,
     dropped: AtomicU64,
 }
 
@@ -117,11 +144,12 @@ impl Consumers {
         };
         let claimed = self.node.log.propose_and_wait(Command::Claim(claim)).await?;
         let Outcome::Claimed { incarnation, .. } = claimed.outcome else { return Err(Ended.into()) };
+        let reservation = self.node.memory.reservation(Category::Outbound, &Owner::Client(client.clone()));
         let link = Arc::new(Link {
             incarnation,
             changed: Notify::new(),
             is_over: AtomicBool::new(false),
-            qos_0: Mutex::default(),
+            qos_0: Mutex::new(Unqueued { messages: VecDeque::new(), reservation }),
             dropped: AtomicU64::new(0),
         });
         // Register first, then check ownership again: an earlier takeover, or an earlier end of this epoch, could not
@@ -235,10 +263,8 @@ impl Consumers {
     /// A message at QoS 0. Returns false if no consumer has this client id.
     pub(crate) fn pass(&self, client: &str, message: impl FnOnce() -> Arc<Message>) -> bool {
         let Some(link) = self.links.lock().get(client).cloned() else { return false };
-        let mut qos_0 = link.qos_0.lock();
-        if qos_0.len() < QOS_0_MAX {
-            qos_0.push_back(message());
-            drop(qos_0);
+        let is_taken = link.qos_0.lock().push(message);
+        if is_taken {
             link.changed.notify_one();
         } else {
             link.dropped.fetch_add(1, Ordering::Relaxed);
@@ -329,8 +355,7 @@ impl Consumer {
             }
         }
         let mut qos_0 = self.link.qos_0.lock();
-        let count = qos_0.len().min(max - taken.len());
-        let unqueued = qos_0.drain(..count);
+        let unqueued = std::iter::from_fn(|| qos_0.pop()).take(max - taken.len());
         taken.extend(unqueued.map(|message| Consumed {
             seq: None,
             origin,

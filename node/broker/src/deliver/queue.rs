@@ -1,10 +1,8 @@
 //! Queued deliveries: from the replicated queue of a persistent session to its connection here.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use mqtt::{QoS, ReasonCode};
-use parking_lot::Mutex;
 use session::{Cause, Conn};
 use state::{
     Command, ConsumerId, DeliveryPage, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq, QueuedDelivery,
@@ -30,8 +28,6 @@ pub(crate) struct SessionQueues {
     /// Whether a refused message of a shared subscription goes to another member.
     redeliver_refused: bool,
     progress: Progress,
-    /// Connections whose messages are being read from the store.
-    loading: Mutex<HashSet<u64>>,
 }
 
 impl SessionQueues {
@@ -49,22 +45,24 @@ impl SessionQueues {
             backlogs: backlogs.clone(),
             redeliver_refused,
             progress: Progress::default(),
-            loading: Mutex::default(),
         })
     }
 
     /// Hands the connection its session's queue, as far as the client's window has room. Called whenever
     /// something was queued or there is room again; concurrent calls do no harm.
     pub(crate) fn deliver_queued(self: &Arc<Self>, conn: &Arc<Conn>) {
-        self.deliver_with(conn, &Loaded::new());
+        if let Some(from) = self.deliver_with(conn, &Loaded::new()) {
+            self.load(conn, from);
+        }
     }
 
-    fn deliver_with(self: &Arc<Self>, conn: &Arc<Conn>, loaded: &Loaded) {
-        let Some((client, incarnation)) = conn.claim() else { return };
+    /// Returns the position at which it has stopped, if that message has to be read from the store.
+    fn deliver_with(self: &Arc<Self>, conn: &Arc<Conn>, loaded: &Loaded) -> Option<QueueSeq> {
+        let (client, incarnation) = conn.claim()?;
         if !self.node.may_acknowledge() {
             // Another node may own the session by now. `deliver_all_queued` continues when the lease is back.
             self.gate.note_lease_loss();
-            return;
+            return None;
         }
         let first = conn.queued().next_seq();
         let mut from = first;
@@ -74,33 +72,38 @@ impl SessionQueues {
                 self.backlogs.fill(ConsumerId::Session(client.clone()));
             }
             if !self.deliver_page(conn, &page) {
-                return;
+                return None;
             }
             if page.needs_load {
-                return self.load(conn, page.next);
+                return Some(page.next);
             }
             if page.next == from {
-                return;
+                return None;
             }
             from = page.next;
         }
     }
 
-    /// Reads the messages from position `from` on that the client has room for, and delivers them. Nothing is cached, so
-    /// a slow client holds no payloads. Does nothing while a read is under way for the connection.
+    /// Reserves room for messages from position `from` on, then reads and delivers them. Nothing is cached, so a slow
+    /// client holds no payloads. Does nothing while a read is under way for the connection.
     fn load(self: &Arc<Self>, conn: &Arc<Conn>, from: QueueSeq) {
-        let Some((client, incarnation)) = conn.claim().filter(|_| !conn.is_closing()) else { return };
-        if !self.loading.lock().insert(conn.id()) {
-            return;
-        }
+        let Some((client, incarnation)) = conn.claim() else { return };
+        let Some(max_bytes) = conn.queued().load_limit() else { return };
         // One more: a connection asks for more only after it has had to refuse a delivery.
         let room = conn.deliveries().room(QoS::AtLeastOnce) as usize + 1;
-        let addresses = self.node.state().sessions().to_load(client, incarnation, from, room);
+        let (addresses, bytes) =
+            self.node.state().sessions().to_load_within(client, incarnation, from, room, max_bytes);
+        if !conn.queued().begin_load(addresses.len(), bytes) {
+            return;
+        }
         let (this, conn, client) = (self.clone(), conn.clone(), client.clone());
         env::spawn_on(&self.node.runtime, async move {
             let (loaded, _memory) = this.backlogs.load(&client, addresses).await;
-            this.loading.lock().remove(&conn.id());
-            session::batch_writes(|| this.deliver_with(&conn, &loaded));
+            let deliver = || session::batch_writes(|| this.deliver_with(&conn, &loaded));
+            // After the write, which shows whether the socket takes more.
+            if let Some(from) = conn.queued().finish_load(deliver) {
+                this.load(&conn, from);
+            }
         });
     }
 

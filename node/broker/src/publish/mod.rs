@@ -220,7 +220,7 @@ impl Publisher {
             order.get_or_insert_default().hold(Held { message, ticket, packet_id, epoch: self.node.epoch() });
             0
         };
-        if let Some(order) = order.as_deref() {
+        if let Some(order) = order.as_deref_mut() {
             conn.backpressure().update(order);
         }
         made + plan.steps / STEPS_PER_DELIVERY
@@ -303,7 +303,7 @@ impl Publisher {
     fn drain_held(self: &Arc<Self>, conn: &Arc<Conn>) {
         let mut order = conn.publish_order().lock();
         self.send_held(conn, &mut order);
-        let Some(order) = order.as_deref() else { return };
+        let Some(order) = order.as_deref_mut() else { return };
         conn.backpressure().update(order);
         if order.is_settled() {
             conn.backpressure().publishes_settled();

@@ -74,16 +74,16 @@ impl SharedSubscriptions {
             (members.first()?.conn.clone(), members.len())
         };
         let (queue, message) = (self.balance.pending.open(filter)?, publication.to_message());
-        let is_first = {
+        let must_pull = {
             let mut queue = queue.lock();
             let is_first = queue.is_empty();
-            if !queue.push(Pending { message, moves, hops }, member.limits(), members) {
+            if !queue.push(Pending { message, moves, hops }, &member, members) {
                 return Some(Offer::Declined(Some((member, Metric::DroppedQueueFull))));
             }
-            is_first
+            // Otherwise the members are parked already.
+            is_first || queue.is_over_budget()
         };
-        // Otherwise the members are parked already.
-        if is_first || self.balance.pending.is_over_budget() {
+        if must_pull {
             self.pull(&filter.into(), None);
         }
         Some(Offer::Accepted)
@@ -130,8 +130,7 @@ impl SharedSubscriptions {
             && let Some(Pending { message, moves, hops }) = queue.front()
         {
             let share = ToGroup { filter, moves: *moves, hops: *hops };
-            let when_busy =
-                if self.balance.pending.is_over_budget() { WhenBusy::Queue } else { WhenBusy::Defer };
+            let when_busy = if queue.is_over_budget() { WhenBusy::Queue } else { WhenBusy::Defer };
             match self.deliver_to_member(share, &message.borrow(), None, when_busy) {
                 None => break,
                 Some(Offer::Accepted) => _ = queue.pop(),

@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use accounting::{Category, Priority, Reservation};
 use mqtt::Message;
 use parking_lot::{Mutex, RwLock};
-use session::Limits;
+use session::{Conn, held_bytes};
 
 /// Most groups with a queue. Messages of further groups are queued for a member.
 const GROUPS_MAX: usize = 1024;
-/// The budget of all queues. Beyond it, messages move to the members' own queues, which overload control accounts for.
-const BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Pending {
     pub message: Arc<Message>,
@@ -23,7 +22,7 @@ pub(super) struct Pending {
 
 impl Pending {
     fn size_bytes(&self) -> usize {
-        size_of::<Self>() + size_of::<Message>() + self.message.size_bytes()
+        size_of::<Self>() + held_bytes(&self.message.borrow())
     }
 }
 
@@ -31,6 +30,8 @@ impl Pending {
 pub(super) struct PendingQueue {
     entries: VecDeque<Pending>,
     bytes: usize,
+    /// Charged to the owner of the member that was busy first.
+    reservation: Option<Reservation>,
     total_bytes: Arc<AtomicUsize>,
 }
 
@@ -43,8 +44,15 @@ impl PendingQueue {
         self.entries.is_empty()
     }
 
+    /// Whether the queue exceeds its share of memory. Its messages then move to the members' own queues, which drop only
+    /// for members that lag.
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.reservation.as_ref().is_some_and(|reservation| reservation.room_at(Priority::Low) == 0)
+    }
+
     /// Appends the message, unless the queue holds as much as the queues of this many members would.
-    pub(super) fn push(&mut self, pending: Pending, limits: &Limits, members: usize) -> bool {
+    pub(super) fn push(&mut self, pending: Pending, member: &Conn, members: usize) -> bool {
+        let limits = member.limits();
         let (size_bytes, of_all) =
             (pending.size_bytes(), |limit: u32| members.saturating_mul(limit as usize));
         let is_full = self.entries.len() >= of_all(limits.queue_max)
@@ -53,6 +61,9 @@ impl PendingQueue {
             return false;
         }
         self.bytes += size_bytes;
+        self.reservation
+            .get_or_insert_with(|| member.buffer_reservation(Category::Outbound))
+            .resize(self.bytes as u64);
         self.total_bytes.fetch_add(size_bytes, Ordering::AcqRel);
         self.entries.push_back(pending);
         true
@@ -62,6 +73,9 @@ impl PendingQueue {
     pub(super) fn pop(&mut self) -> Option<Pending> {
         let pending = self.entries.pop_front()?;
         self.bytes -= pending.size_bytes();
+        if let Some(reservation) = &mut self.reservation {
+            reservation.resize(self.bytes as u64);
+        }
         self.total_bytes.fetch_sub(pending.size_bytes(), Ordering::AcqRel);
         Some(pending)
     }
@@ -96,13 +110,13 @@ impl PendingQueues {
         if queues.len() >= GROUPS_MAX {
             return queues.get(filter).cloned();
         }
-        let new =
-            || PendingQueue { entries: VecDeque::new(), bytes: 0, total_bytes: self.total_bytes.clone() };
+        let new = || PendingQueue {
+            entries: VecDeque::new(),
+            bytes: 0,
+            reservation: None,
+            total_bytes: self.total_bytes.clone(),
+        };
         Some(queues.entry(filter.into()).or_insert_with(|| Arc::new(Mutex::new(new()))).clone())
-    }
-
-    pub(super) fn is_over_budget(&self) -> bool {
-        self.total_bytes.load(Ordering::Acquire) > BYTES_MAX
     }
 
     /// Removes the empty queues that no other thread holds. Returns the filters of the rest.

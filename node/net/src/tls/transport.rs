@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use accounting::{Category, Owner, Reservation};
 use auth::Certificate;
 use mio::Token;
 use parking_lot::{Mutex, MutexGuard};
@@ -33,6 +34,8 @@ pub(crate) struct TlsTransport {
 
 struct State {
     session: Session,
+    /// For the records that the socket has not taken. This layer does not know the client, so the node owns them.
+    unsent: Option<Box<Reservation>>,
     /// A thread is in the system call. It looks again afterwards.
     writing: bool,
     /// The socket has become writable meanwhile.
@@ -45,7 +48,7 @@ impl TlsTransport {
     pub fn new(tcp: Arc<TcpTransport>, session: Session) -> Arc<Self> {
         Arc::new(Self {
             tcp,
-            state: Mutex::new(State { session, writing: false, again: false, finished: false }),
+            state: Mutex::new(State { session, unsent: None, writing: false, again: false, finished: false }),
             certificate: OnceLock::new(),
             finishing: AtomicBool::new(false),
             blocked: AtomicBool::new(false),
@@ -132,6 +135,9 @@ impl TlsTransport {
             if !is_all {
                 // In front of what was encrypted meanwhile, in a buffer of just this size.
                 state.session.outgoing = [&records[sent..], &state.session.outgoing].concat();
+                let bytes = state.session.outgoing.capacity() as u64;
+                let open = || Box::new(self.context().memory.reservation(Category::Outbound, &Owner::Node));
+                state.unsent.get_or_insert_with(open).resize(bytes);
             }
             pool::give(records);
             // The socket may have become writable since, and no other event says so. Before `blocked` was set, the
@@ -141,6 +147,7 @@ impl TlsTransport {
             }
         }
         self.blocked.store(false, Ordering::Release);
+        state.unsent = None;
         // Only once: shutting down makes the socket writable, and that leads here again.
         if state.session.is_closed && !std::mem::replace(&mut state.finished, true) {
             self.tcp.finish();

@@ -3,6 +3,7 @@
 use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
 
+use accounting::Reservation;
 use mqtt::{Message, Oversize, Publication, PublishOut, QoS, Version, encode};
 
 /// A larger packet is encoded for each client: that takes no longer than to copy it.
@@ -13,6 +14,8 @@ const COPIED_BYTES_MAX: usize = 4 << 10;
 pub struct Copies {
     /// The owned form of the message, which all queues share.
     owned: OnceCell<Arc<Message>>,
+    /// The memory of `owned`, once a connection holds it.
+    pub(crate) charge: OnceCell<Arc<Reservation>>,
     packet: RefCell<Packet>,
 }
 

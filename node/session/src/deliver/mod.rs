@@ -22,7 +22,7 @@ pub use self::queued::QueuedDeliveries;
 pub use self::retained::{RetainedDeliveries, Take};
 pub(super) use self::sender::Sender;
 use self::sending::Acked;
-pub(super) use self::sending::{ClientAck, Sending};
+pub(super) use self::sending::{ClientAck, Queued, Sending};
 pub use self::sending::{Outstanding, Unsettled};
 pub use self::tracker::{DeliveryInterest, DeliveryStage, SentMessage};
 pub use self::window::{Unacknowledged, packet_id_of};
@@ -61,7 +61,7 @@ pub struct GroupDelivery {
 pub enum Delivered {
     /// In the outbox.
     Sent,
-    /// Waits for room in the client's window.
+    /// Waits for room in the client's window, or for memory.
     Queued,
     /// Not delivered, and counted with its reason.
     Dropped,
@@ -98,7 +98,8 @@ impl Deliveries<'_> {
     ///
     /// A message is dropped if it has expired, if it exceeds the client's Maximum Packet Size, and if the
     /// connection is not accepted yet or is closing; at QoS 0 also while the outbox is above its limit, at
-    /// QoS 1 and 2 while the queue is full. QoS 1 and 2 to a persistent session are dropped too, because
+    /// QoS 1 and 2 while the queue is full. Both limits shrink to the connection's share when memory is short.
+    /// QoS 1 and 2 to a persistent session are dropped too, because
     /// [`QueuedDeliveries::deliver`] delivers them.
     pub fn deliver(self, delivery: &Delivery<'_>, copies: &Copies, now_ms: u64) -> Delivered {
         let delivered = self.attempt(delivery, copies, now_ms);
@@ -141,17 +142,24 @@ impl Deliveries<'_> {
         if !self.conn.is_accepted() {
             return 0;
         }
-        let outbox_max = self.conn.limits().outbox_max_bytes as usize;
-        let out = self.conn.out.lock();
-        if out.is_closing() || out.backlog_bytes() >= outbox_max {
-            return 0;
+        self.conn.with_memory(|out| {
+            let room = match out.try_sending() {
+                _ if qos == QoS::AtMostOnce => 1,
+                None => u32::from(out.receive_maximum),
+                Some(sending) if sending.has_queued() => 0,
+                Some(sending) => u32::from(out.receive_maximum).saturating_sub(sending.window.open()),
+            };
+            if room > 0 && !out.is_closing() && out.has_room(self.conn) { room } else { 0 }
+        })
+    }
+
+    /// Sends what waits for memory in this connection. Returns whether it may have memory timers to run.
+    pub(super) fn retry_waiting(self) -> bool {
+        let is_charged = self.conn.out.lock().is_charged();
+        if is_charged {
+            self.conn.with_out(|out| Sender::new(self.conn, out).send_queued());
         }
-        match out.try_sending() {
-            _ if qos == QoS::AtMostOnce => 1,
-            None => u32::from(out.receive_maximum),
-            Some(sending) if sending.has_queued() => 0,
-            Some(sending) => u32::from(out.receive_maximum).saturating_sub(sending.window.open()),
-        }
+        is_charged
     }
 
     /// Counts and traces a message that is not sent because the client's ACL denies it.
@@ -178,9 +186,13 @@ impl Deliveries<'_> {
             if let Some(tracker) = &mut sending.tracker {
                 tracked = tracker.take_unacked(packet_id);
             }
+            if !matches!(acked, Acked::UnknownPacketId) {
+                out.note_progress();
+            }
             match acked {
                 Acked::Received => Sender::new(conn, out).append_pubrel(packet_id, ReasonCode::Success),
                 Acked::Finished { .. } | Acked::Job(_) => {
+                    out.clear_refusal();
                     Sender::new(conn, out).send_queued();
                     return Ok((acked, out.wants_more()));
                 }

@@ -8,7 +8,7 @@ use state::{FeedId, Lease};
 
 use super::sender::{Outgoing, Sender};
 use super::{Copies, Delivery, record};
-use crate::outbound::Outbound;
+use crate::outbound::{Outbound, packet_bytes};
 use crate::{Conn, Metric};
 
 /// Identifies a job until its worker acknowledges it.
@@ -34,26 +34,31 @@ pub struct PacedDeliveries<'a> {
 }
 
 impl PacedDeliveries<'_> {
-    /// How many messages the client can be sent at once, as far as its window tells. 0 until it has its SUBACKs: some
-    /// clients ignore earlier messages.
+    /// How many messages the client can be sent at once, as far as its window tells. 0 while its socket is congested or
+    /// its share of memory is used up, and until it has its SUBACKs: some clients ignore earlier messages.
     pub fn room(self, qos: QoS) -> u32 {
-        self.room_in(&self.conn.out.lock(), qos)
+        self.conn.with_memory(|out| self.room_in(out, qos))
     }
 
     /// As [`Self::room`]. If there is none, [`Service::wants_more`](crate::Service::wants_more) follows.
     pub fn room_or_wait(self, qos: QoS) -> u32 {
-        let mut out = self.conn.out.lock();
-        let room = self.room_in(&out, qos);
-        if room == 0 {
-            out.cold().wants_more = true;
-        }
-        room
+        self.conn.with_memory(|out| {
+            let room = self.room_in(out, qos);
+            if room == 0 {
+                out.cold().wants_more = true;
+            }
+            room
+        })
     }
 
-    fn room_in(self, out: &Outbound, qos: QoS) -> u32 {
+    fn room_in(self, out: &mut Outbound, qos: QoS) -> u32 {
+        let room = self.window_room(out, qos);
+        if room > 0 && !out.is_congested() && out.has_room(self.conn) { room } else { 0 }
+    }
+
+    fn window_room(self, out: &Outbound, qos: QoS) -> u32 {
         if !self.conn.is_accepted()
             || out.is_closing()
-            || out.backlog_bytes() >= self.conn.limits().outbox_max_bytes as usize
             || out.try_receiving().is_some_and(|receiving| receiving.subscriptions > 0)
         {
             return 0;
@@ -74,7 +79,10 @@ impl PacedDeliveries<'_> {
             let mut taken = 0;
             for delivery in deliveries {
                 debug_assert!(!conn.is_persistent() || delivery.qos == QoS::AtMostOnce);
-                if self.room_in(out, delivery.qos) == 0 {
+                if self.window_room(out, delivery.qos) == 0
+                    || out.is_congested()
+                    || !out.reserve(conn, packet_bytes(delivery.publication))
+                {
                     break;
                 }
                 let sent = match super::is_expired(delivery.publication.expires_at_ms, now_ms) {
@@ -102,7 +110,8 @@ impl PacedDeliveries<'_> {
     ) -> Result<(), JobNotSent> {
         let (conn, qos) = (self.conn, QoS::AtLeastOnce);
         conn.with_out(|out| {
-            if self.room_in(out, qos) == 0 {
+            // The job is leased already, so it does not yield to a congested socket.
+            if self.window_room(out, qos) == 0 || !out.reserve(conn, packet_bytes(&message.borrow())) {
                 return Err(JobNotSent::NoRoom);
             }
             let packet_id = out.sending().window.free_job_id(ticket);

@@ -8,6 +8,7 @@ use state::{QueueSeq, QueuedDelivery};
 use super::sender::{Outgoing, Sender};
 use super::window::{Awaits, packet_id_of};
 use super::{Copies, is_expired};
+use crate::outbound::{HEADER_BYTES, Outbound, packet_bytes};
 use crate::{Conn, Metric};
 
 /// Sends a persistent session's queue to its client.
@@ -27,7 +28,6 @@ impl QueuedDeliveries<'_> {
         if !conn.is_accepted() {
             return 0;
         }
-        let limits = conn.limits();
         let (mut sent, mut skipped) = ([0; 3], false);
         let taken = conn.with_out(|out| {
             for (index, item) in items.iter().enumerate() {
@@ -35,22 +35,21 @@ impl QueuedDeliveries<'_> {
                     return index;
                 }
                 let maximum = out.receive_maximum;
-                let room = out.backlog_bytes() < limits.outbox_max_bytes as usize;
                 let window = &mut out.sending().window;
                 if item.seq < window.next() {
                     continue;
                 }
                 // PUBREL takes no part in flow control [MQTT-4.9.0-3].
-                if !room
-                    || !(item.received || window.has_room(maximum))
+                if !(item.received || window.has_room(maximum))
                     || window.has_job(packet_id_of(item.seq))
+                    || !reserve(conn, out, item)
                 {
                     out.cold().wants_more = true;
                     out.falls_behind(conn.context().service.monotonic_ms());
                     return index;
                 }
                 if item.received {
-                    window.push(item.seq, Awaits::Comp, None);
+                    out.sending().window.push(item.seq, Awaits::Comp, None);
                     Sender::new(conn, out).append_pubrel(packet_id_of(item.seq), ReasonCode::Success);
                 } else if let Err(why) = append(Sender::new(conn, out), item, now_ms) {
                     Sender::new(conn, out).report_dropped(&item.message, why);
@@ -75,6 +74,37 @@ impl QueuedDeliveries<'_> {
             conn.wake();
         }
         taken
+    }
+
+    /// How many bytes of stored messages to read for the client; the first message may be larger. `None`: a read is under
+    /// way, or the socket is full and [`Service::wants_more`](crate::Service::wants_more) follows.
+    pub fn load_limit(self) -> Option<usize> {
+        self.conn.with_memory(|out| {
+            if out.is_closing() {
+                return None;
+            }
+            if out.is_blocked() && out.has_in_flight() {
+                out.cold().wants_more = true;
+                return None;
+            }
+            out.load_limit(self.conn)
+        })
+    }
+
+    /// Reserves the outbox space for stored messages before they are read, until [`Self::finish_load`]. False: a read is
+    /// under way, or there is no room and [`Service::wants_more`](crate::Service::wants_more) follows.
+    pub fn begin_load(self, messages: usize, bytes: usize) -> bool {
+        self.conn.with_memory(|out| {
+            !out.is_closing() && out.begin_load(self.conn, bytes + messages * HEADER_BYTES)
+        })
+    }
+
+    /// Hands the reserved space to `deliver`, and releases what that leaves.
+    pub fn finish_load<R>(self, deliver: impl FnOnce() -> R) -> R {
+        self.conn.out.lock().end_load();
+        let result = deliver();
+        self.conn.unlock(self.conn.out.lock());
+        result
     }
 
     /// Takes a position without sending anything. All earlier ones must have been taken. Returns false if it was taken
@@ -121,6 +151,15 @@ impl QueuedDeliveries<'_> {
         let mut out = self.conn.out.lock();
         out.try_sending_mut().map(|sending| std::mem::take(&mut sending.skipped)).unwrap_or_default()
     }
+}
+
+/// Makes room for a queued delivery. PUBREL needs no memory.
+fn reserve(conn: &Conn, out: &mut Outbound, item: &QueuedDelivery) -> bool {
+    if item.received {
+        return !out.is_full(conn);
+    }
+    // With nothing in flight it does not yield, or QoS 0 traffic that keeps the socket full would starve the queue.
+    !(out.is_congested() && out.has_in_flight()) && out.reserve(conn, packet_bytes(&item.message.borrow()))
 }
 
 /// Appends the PUBLISH of a queued delivery, or returns why it is dropped.

@@ -8,7 +8,7 @@ use mqtt::QoS;
 use state::{Replay, Replayed, Replays, Resumed};
 
 use super::{Copies, Delivered, Delivery, Sender, record};
-use crate::outbound::Outbound;
+use crate::outbound::{Outbound, packet_bytes};
 use crate::{Conn, Limits};
 
 /// Unsent bytes above which no retained messages are appended for now.
@@ -53,7 +53,8 @@ impl RetainedDeliveries<'_> {
         let resumed = self.conn.with_out(|out| {
             let mut replays = out.take_replays()?;
             let resumed = resume(&mut replays, &mut |replayed| {
-                let has_room = has_room(out, replayed.qos, self.conn.limits());
+                let has_room = has_room(out, replayed.qos, self.conn.limits())
+                    && out.reserve(self.conn, packet_bytes(&replayed.message.borrow()));
                 if has_room {
                     append(Sender::new(self.conn, out), replayed, now_ms);
                 }

@@ -2,13 +2,19 @@
 
 use std::sync::Arc;
 
+use accounting::{Priority, Reservation};
 use mqtt::{Message, Publication, PublishOut, QoS, ReasonCode, Version, encode};
 
-use super::sending::Queued;
+use super::sending::{Queued, Sending};
 use super::window::{Awaits, Unacknowledged, packet_id_of};
 use super::{Copies, Delivered, Delivery, DeliveryStage, GroupDelivery, SentMessage, is_expired};
-use crate::outbound::Outbound;
+use crate::charge::ALLOWANCE_BYTES;
+use crate::outbound::{Outbound, packet_bytes};
 use crate::{Conn, Event, Metric};
+
+/// A client counts as keeping up while its deliveries have waited for less than this, and are smaller.
+const BURST_MS: u64 = 1_000;
+const BURST_BYTES: usize = 1 << 20;
 
 /// A PUBLISH as it will be encoded.
 pub(super) struct Outgoing<'a> {
@@ -69,11 +75,22 @@ impl<'a> Sender<'a> {
         if delivery.qos != QoS::AtMostOnce {
             return self.send_or_queue(delivery, copies, now_ms);
         }
-        if self.out.backlog_bytes() >= self.conn.limits().outbox_max_bytes as usize {
-            return Err(Metric::DroppedOutboxFull);
+        if !self.out.reserve(self.conn, packet_bytes(delivery.publication)) {
+            return self.overflow(delivery, copies);
         }
         let fits = self.append_publish(&Outgoing::of(delivery, 0), copies, now_ms);
         fits.then_some(Delivered::Sent).ok_or(Metric::DroppedTooLarge)
+    }
+
+    /// Lets a QoS 0 delivery wait for memory, within the limit of the outbox.
+    #[cold]
+    fn overflow(&mut self, delivery: &Delivery<'_>, copies: &Copies) -> Result<Delivered, Metric> {
+        if self.out.is_full(self.conn) {
+            return Err(Metric::DroppedOutboxFull);
+        }
+        let charge = self.hold(delivery.publication, copies).ok_or(Metric::DroppedOutboxFull)?;
+        self.out.push_overflow(self.conn, Queued::new(delivery, copies, charge));
+        Ok(Delivered::Queued)
     }
 
     fn send_or_queue(
@@ -82,17 +99,20 @@ impl<'a> Sender<'a> {
         copies: &Copies,
         now_ms: u64,
     ) -> Result<Delivered, Metric> {
-        let limits = self.conn.limits();
-        let maximum = self.out.receive_maximum;
-        let backlogged = self.out.backlog_bytes() >= limits.outbox_max_bytes as usize;
-        let sending = self.out.sending();
-        if backlogged || !sending.has_room_at_once(maximum) {
-            if sending.enqueue(delivery, copies, limits)? {
+        let (publication, maximum) = (delivery.publication, self.out.receive_maximum);
+        if !self.out.sending().has_room_at_once(maximum)
+            || !self.out.reserve(self.conn, packet_bytes(publication))
+        {
+            if !self.out.sending().can_enqueue(publication.size_bytes(), self.conn.limits()) {
+                return Err(Metric::DroppedQueueFull);
+            }
+            let charge = self.hold(publication, copies).ok_or(Metric::DroppedQueueFull)?;
+            if self.out.sending().enqueue(Queued::new(delivery, copies, charge)) {
                 self.out.falls_behind(self.conn.context().service.monotonic_ms());
             }
             return Ok(Delivered::Queued);
         }
-        let seq = sending.window.next_free();
+        let seq = self.out.sending().window.next_free();
         if !self.append_publish(&Outgoing::of(delivery, packet_id_of(seq)), copies, now_ms) {
             return Err(Metric::DroppedTooLarge);
         }
@@ -101,32 +121,67 @@ impl<'a> Sender<'a> {
         Ok(Delivered::Sent)
     }
 
-    /// Sends queued deliveries as far as the window and the outbox have room.
+    /// Charges a message that has to wait in this connection. `None`: the connection is above its share.
+    fn hold(&mut self, publication: &Publication<'_>, copies: &Copies) -> Option<Arc<Reservation>> {
+        let held_bytes = self.out.try_sending().map_or(0, Sending::held_bytes) + self.out.overflow_bytes();
+        // A client that only waits for memory is not to blame for it.
+        let is_lagging = self.out.is_blocked() || (self.out.has_in_flight() && self.is_behind(held_bytes));
+        let priority = match is_lagging {
+            false => Priority::High,
+            true if held_bytes + publication.size_bytes() <= ALLOWANCE_BYTES => Priority::Normal,
+            true => Priority::Low,
+        };
+        self.out.hold(self.conn, publication, copies, priority)
+    }
+
+    /// Whether the client has more to acknowledge than a burst explains.
+    fn is_behind(&self, held_bytes: usize) -> bool {
+        let since_ms = self.out.cold.as_ref().and_then(|cold| cold.behind_since_ms);
+        held_bytes > BURST_BYTES
+            || since_ms.is_some_and(|since_ms| {
+                self.conn.context().service.monotonic_ms() >= since_ms.get() + BURST_MS
+            })
+    }
+
+    /// Sends waiting deliveries as far as the window, the outbox and memory have room.
     pub fn send_queued(&mut self) {
-        if !self.out.try_sending().is_some_and(|sending| sending.has_queued()) || self.out.is_closing() {
+        let waits = self.out.overflow_bytes() > 0 || self.out.try_sending().is_some_and(Sending::has_queued);
+        if !waits || self.out.is_closing() {
             return;
         }
-        let context = self.conn.context();
-        let now_ms = context.service.clock_ms();
-        while self.out.backlog_bytes() < self.conn.limits().outbox_max_bytes as usize {
-            let maximum = self.out.receive_maximum;
-            let Some((seq, queued)) = self.out.sending().dequeue(maximum) else { return };
-            let Queued { message, subscription_ids, share, qos, retain } = &queued;
-            if is_expired(message.expires_at_ms, now_ms) {
-                self.report_dropped(message, Metric::DroppedExpired);
-                continue;
+        let (maximum, now_ms) = (self.out.receive_maximum, self.conn.context().service.clock_ms());
+        while let Some(queued) = self.out.pop_overflow(self.conn) {
+            self.append_queued(&queued, 0, now_ms);
+        }
+        while let Some(next) = self.out.try_sending().and_then(|sending| sending.next_queued(maximum)) {
+            let bytes = packet_bytes(&next.message.borrow());
+            if !self.out.reserve(self.conn, bytes) {
+                return;
             }
-            let (publication, packet_id) = (&message.borrow(), packet_id_of(seq));
-            let outgoing =
-                Outgoing { publication, subscription_ids, qos: *qos, retain: *retain, dup: false, packet_id };
-            if self.append_publish(&outgoing, &Copies::default(), now_ms) {
-                let kept = keep(*share, *qos, || message.clone());
-                self.out.sending().window.push(seq, Awaits::first(*qos), kept);
-                context.counters.add_publishes_sent(*qos, 1);
-            } else {
-                self.report_dropped(message, Metric::DroppedTooLarge);
+            let Some((seq, queued)) = self.out.sending().dequeue(maximum) else { return };
+            if self.append_queued(&queued, packet_id_of(seq), now_ms) {
+                let kept = keep(queued.share, queued.qos, || queued.message.clone());
+                self.out.sending().window.push(seq, Awaits::first(queued.qos), kept);
             }
         }
+    }
+
+    /// Returns false if the delivery is dropped instead.
+    fn append_queued(&mut self, queued: &Queued, packet_id: u16, now_ms: u64) -> bool {
+        let &Queued { ref message, ref subscription_ids, qos, retain, .. } = queued;
+        if is_expired(message.expires_at_ms, now_ms) {
+            self.report_dropped(message, Metric::DroppedExpired);
+            return false;
+        }
+        let publication = &message.borrow();
+        let outgoing = Outgoing { publication, subscription_ids, qos, retain, dup: false, packet_id };
+        let fits = self.append_publish(&outgoing, &Copies::default(), now_ms);
+        if fits {
+            self.conn.context().counters.add_publishes_sent(qos, 1);
+        } else {
+            self.report_dropped(message, Metric::DroppedTooLarge);
+        }
+        fits
     }
 
     /// Calls the function `append_publish`, and reports the packet to traces and delivery events.
@@ -152,8 +207,16 @@ impl<'a> Sender<'a> {
         let acked = (qos != QoS::AtMostOnce).then_some(DeliveryStage::Acked);
         let stages = std::iter::once(DeliveryStage::Delivered).chain(acked);
         for stage in stages.filter(|stage| context.delivery_interest.contains(*stage)) {
-            let sent = SentMessage { message: copies.owned(publication), qos, retain, dup };
-            if !self.out.sending().tracker.get_or_insert_default().track(stage, packet_id, sent, max_bytes) {
+            let is_tracked = self.hold(publication, copies).is_some_and(|charge| {
+                let sent = SentMessage { message: copies.owned(publication), qos, retain, dup };
+                self.out.sending().tracker.get_or_insert_default().track(
+                    stage,
+                    packet_id,
+                    (sent, charge),
+                    max_bytes,
+                )
+            });
+            if !is_tracked {
                 context.service.delivery_untracked(stage);
             }
         }

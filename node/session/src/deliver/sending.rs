@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use accounting::Reservation;
 use mqtt::{Message, QoS, ReasonCode};
 use state::{DeliveryStep, QueueSeq};
 
@@ -11,7 +12,7 @@ use super::tracker::DeliveryTracker;
 use super::window::{Awaits, Unacknowledged, Window};
 use super::{Copies, Delivery, GroupDelivery, JobTicket};
 use crate::outbound::Outbound;
-use crate::{Limits, Metric, Service};
+use crate::{Limits, Service};
 
 /// How much a client has not yet received or acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,7 +30,7 @@ impl Outstanding {
     pub(crate) fn of(out: &Outbound, service: &dyn Service) -> Self {
         let since_ms = out.cold.as_ref().and_then(|cold| cold.behind_since_ms);
         Self {
-            outbox_bytes: out.backlog_bytes(),
+            outbox_bytes: out.backlog_bytes() + out.overflow_bytes(),
             in_flight: out.try_sending().map_or(0, |sending| sending.window.open()),
             window: out.receive_maximum,
             queued: out.try_sending().map_or(0, |sending| sending.queue.len()),
@@ -50,18 +51,25 @@ pub struct Unsettled {
     pub message: Option<Arc<Message>>,
 }
 
-/// A delivery of a clean session that waits for room.
+/// A live delivery that waits for room.
 #[derive(Debug)]
-pub(super) struct Queued {
+pub(crate) struct Queued {
     pub message: Arc<Message>,
     pub subscription_ids: Box<[u32]>,
     pub share: Option<GroupDelivery>,
     pub qos: QoS,
     pub retain: bool,
+    _charge: Arc<Reservation>,
 }
 
 impl Queued {
-    fn size_bytes(&self) -> usize {
+    pub(super) fn new(delivery: &Delivery<'_>, copies: &Copies, charge: Arc<Reservation>) -> Self {
+        let &Delivery { publication, qos, retain, subscription_ids, share } = delivery;
+        let (message, subscription_ids) = (copies.owned(publication), subscription_ids.into());
+        Self { message, subscription_ids, share, qos, retain, _charge: charge }
+    }
+
+    pub fn size_bytes(&self) -> usize {
         size_of::<Self>() + self.message.size_bytes()
     }
 }
@@ -124,26 +132,32 @@ impl Sending {
             && self.tracker.as_ref().is_none_or(|tracker| tracker.is_empty())
     }
 
-    /// Queues a delivery, unless the queue is full. Returns whether it is the only one.
-    pub(super) fn enqueue(
-        &mut self,
-        delivery: &Delivery<'_>,
-        copies: &Copies,
-        limits: &Limits,
-    ) -> Result<bool, Metric> {
-        if self.queue.len() >= limits.queue_max as usize {
-            return Err(Metric::DroppedQueueFull);
-        }
-        let &Delivery { publication, qos, retain, subscription_ids, share } = delivery;
-        let message = copies.owned(publication);
-        let queued = Queued { message, subscription_ids: subscription_ids.into(), share, qos, retain };
-        let bytes = self.queue_bytes + queued.size_bytes();
-        if bytes > limits.queue_max_bytes as usize && self.has_queued() {
-            return Err(Metric::DroppedQueueFull);
-        }
-        self.queue_bytes = bytes;
+    /// The messages in the queue, and those that are kept for delivery events.
+    pub fn held_bytes(&self) -> usize {
+        self.queue_bytes + self.tracker.as_ref().map_or(0, |tracker| tracker.bytes())
+    }
+
+    pub fn queue_capacity(&self) -> usize {
+        self.queue.capacity()
+    }
+
+    /// Whether the limits of the queue allow one more message of this size.
+    pub(super) fn can_enqueue(&self, message_bytes: usize, limits: &Limits) -> bool {
+        let bytes = self.queue_bytes + size_of::<Queued>() + message_bytes;
+        self.queue.len() < limits.queue_max as usize
+            && (bytes <= limits.queue_max_bytes as usize || !self.has_queued())
+    }
+
+    /// Returns whether it is the only one.
+    pub(super) fn enqueue(&mut self, queued: Queued) -> bool {
+        self.queue_bytes += queued.size_bytes();
         self.queue.push_back(queued);
-        Ok(self.queue.len() == 1)
+        self.queue.len() == 1
+    }
+
+    /// The delivery that [`Self::dequeue`] would take.
+    pub(super) fn next_queued(&self, maximum: u16) -> Option<&Queued> {
+        self.queue.front().filter(|_| self.window.has_room(maximum))
     }
 
     /// Takes the oldest queued delivery, and chooses its position, if the window has room.

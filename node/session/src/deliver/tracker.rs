@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use accounting::Reservation;
 use mqtt::{Message, QoS};
 
 /// Bookkeeping per tracked message, bytes.
@@ -52,19 +53,26 @@ impl SentMessage {
     }
 }
 
+/// A message with the charge for its memory.
+pub(crate) type Tracked = (SentMessage, Arc<Reservation>);
+
 #[derive(Debug, Default)]
 pub(crate) struct DeliveryTracker {
     /// In the outbox. The writer reports them, because it holds no lock.
-    unwritten: Vec<SentMessage>,
+    unwritten: Vec<Tracked>,
     unwritten_bytes: usize,
     /// By packet id.
-    unacked: BTreeMap<u16, SentMessage>,
+    unacked: BTreeMap<u16, Tracked>,
     unacked_bytes: usize,
 }
 
 impl DeliveryTracker {
     pub fn is_empty(&self) -> bool {
         self.unwritten.is_empty() && self.unacked.is_empty()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.unwritten_bytes + self.unacked_bytes
     }
 
     pub fn has_unwritten(&self) -> bool {
@@ -77,7 +85,7 @@ impl DeliveryTracker {
         &mut self,
         stage: DeliveryStage,
         packet_id: u16,
-        sent: SentMessage,
+        (sent, charge): Tracked,
         max_bytes: usize,
     ) -> bool {
         let bytes = match stage {
@@ -89,21 +97,23 @@ impl DeliveryTracker {
         }
         *bytes += sent.size_bytes();
         match stage {
-            DeliveryStage::Delivered => self.unwritten.push(sent),
+            DeliveryStage::Delivered => self.unwritten.push((sent, charge)),
             DeliveryStage::Acked => {
-                let replaced = self.unacked.insert(packet_id, sent);
+                let replaced = self.unacked.insert(packet_id, (sent, charge));
                 debug_assert!(replaced.is_none(), "packet id {packet_id} is in use");
             }
         }
         true
     }
 
-    pub fn take_unwritten(&mut self) -> Vec<SentMessage> {
+    pub fn take_unwritten(&mut self) -> Vec<Tracked> {
         self.unwritten_bytes = 0;
         std::mem::take(&mut self.unwritten)
     }
 
     pub fn take_unacked(&mut self, packet_id: u16) -> Option<SentMessage> {
-        self.unacked.remove(&packet_id).inspect(|sent| self.unacked_bytes -= sent.size_bytes())
+        let (sent, _) = self.unacked.remove(&packet_id)?;
+        self.unacked_bytes -= sent.size_bytes();
+        Some(sent)
     }
 }

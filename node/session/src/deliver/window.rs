@@ -8,9 +8,11 @@ use state::QueueSeq;
 use state::limits::PACKET_IDS;
 
 use super::{GroupDelivery, JobTicket};
+use crate::held_bytes;
 
 /// With fewer entries than this, finished ones are not worth removing.
 const COMPACT_FROM: usize = 64;
+const KEPT_UNIT_BYTES: usize = 256;
 
 /// The packet id of a queue position. It is the same on every connection of the session, so a new owner
 /// derives the same ids [MQTT-4.4.0-1].
@@ -52,6 +54,10 @@ pub struct Unacknowledged {
     pub sent: bool,
 }
 
+fn units_of(kept: Option<&Unacknowledged>) -> u32 {
+    kept.map_or(0, |kept| held_bytes(&kept.message.borrow()).div_ceil(KEPT_UNIT_BYTES) as u32)
+}
+
 #[derive(Debug)]
 struct Flight {
     seq: QueueSeq,
@@ -68,6 +74,8 @@ pub(crate) struct Window {
     jobs: BTreeMap<u16, JobTicket>,
     /// Entries that are not finished, and jobs.
     open: u32,
+    /// The memory of the kept messages, in units of [`KEPT_UNIT_BYTES`]; a `usize` would enlarge every persistent connection.
+    kept_units: u32,
     /// The first position that has not been handed over.
     next: QueueSeq,
 }
@@ -88,6 +96,11 @@ impl Window {
     /// Deliveries that are not finished.
     pub fn open(&self) -> u32 {
         self.open
+    }
+
+    /// The memory of the messages that are kept for other members of shared subscriptions.
+    pub fn kept_bytes(&self) -> usize {
+        self.kept_units as usize * KEPT_UNIT_BYTES
     }
 
     /// Whether one more may be sent to a client that accepts `maximum` at once [MQTT-4.9.0-2].
@@ -142,6 +155,7 @@ impl Window {
     /// Puts `seq` in flight. It must not be below [`Window::next`].
     pub fn push(&mut self, seq: QueueSeq, awaits: Awaits, kept: Option<Box<Unacknowledged>>) {
         debug_assert!(seq >= self.next);
+        self.kept_units += units_of(kept.as_deref());
         self.flights.push_back(Flight { seq, awaits, kept });
         self.open += 1;
         self.next = seq + 1;
@@ -176,7 +190,7 @@ impl Window {
         }
         flight.awaits = awaits;
         // The client has the message now, so no other member may get it [MQTT-4.8.2-6].
-        flight.kept = None;
+        self.kept_units -= units_of(flight.kept.take().as_deref());
         if awaits == Awaits::Nothing {
             self.open -= 1;
             while self.flights.front().is_some_and(|f| f.awaits == Awaits::Nothing) {
@@ -201,12 +215,17 @@ impl Window {
     /// Takes the kept message of one position.
     pub fn take_kept_of(&mut self, seq: QueueSeq) -> Option<Box<Unacknowledged>> {
         let index = self.index(seq)?;
-        self.flights[index].kept.take()
+        let kept = self.flights[index].kept.take();
+        self.kept_units -= units_of(kept.as_deref());
+        kept
     }
 
     /// Takes the kept messages that the client has not acknowledged, oldest first.
     pub fn take_kept(&mut self) -> impl Iterator<Item = Unacknowledged> + '_ {
-        self.flights.iter_mut().filter_map(|flight| flight.kept.take().map(|kept| *kept))
+        self.flights.iter_mut().filter_map(|flight| flight.kept.take()).map(|kept| {
+            self.kept_units -= units_of(Some(&kept));
+            *kept
+        })
     }
 
     fn index(&self, seq: QueueSeq) -> Option<usize> {

@@ -110,7 +110,7 @@ impl Inbound {
     pub(super) fn has_early_packet(&self) -> bool {
         matches!(self.phase, Phase::Verifying | Phase::Waiting)
             && self.authentication().is_some_and(|authentication| authentication.method.is_some())
-            && self.partial.as_ref().is_some_and(|partial| !mqtt::may_precede_connack(partial.0[0]))
+            && self.partial.as_ref().is_some_and(|partial| !mqtt::may_precede_connack(partial.bytes[0]))
     }
 
     /// Handles AUTH.

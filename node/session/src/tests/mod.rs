@@ -5,6 +5,7 @@ mod closing;
 mod connecting;
 mod delivering;
 mod limits;
+mod memory;
 mod overload;
 mod publishing;
 mod reading;

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::memory::QueuedMessage;
 
 /// One delivery.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Entry {
     pub(super) queued_message: Arc<QueuedMessage>,
     /// Rarely used fields, kept apart to make entries small.
@@ -28,6 +28,19 @@ pub(super) struct Extra {
     pub group: Option<Arc<str>>,
     /// How many members of it refused the message.
     pub moves: u8,
+}
+
+impl Clone for Entry {
+    fn clone(&self) -> Self {
+        self.queued_message.add_entry(self.extra.is_some());
+        Self { queued_message: Arc::clone(&self.queued_message), extra: self.extra.clone(), ..*self }
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        self.queued_message.remove_entry(self.extra.is_some());
+    }
 }
 
 impl Entry {
@@ -62,6 +75,7 @@ impl Entry {
 
     pub(super) fn with(queued_message: Arc<QueuedMessage>, qos: QoS, retain: bool, extra: Extra) -> Self {
         let extra = (extra != Extra::default()).then(|| Arc::new(extra));
+        queued_message.add_entry(extra.is_some());
         Self { queued_message, extra, qos, retain, received: false }
     }
 

@@ -11,7 +11,11 @@ use crate::Body;
 /// What the allocations of a queued message take besides its bytes.
 const MESSAGE_OVERHEAD: u64 = 256;
 /// What a reference to a stored message takes.
-const REFERENCE_BYTES: u64 = 128;
+const REFERENCE_BYTES: u64 = 96;
+/// What one queue takes for a delivery: the mean of a slot among the waiting ones and one in a half-full node of the window.
+const ENTRY_BYTES: u64 = 48;
+/// What an entry with subscription identifiers or a shared subscription takes in addition.
+const EXTRA_BYTES: u64 = 64;
 
 /// Counts the queued messages in this node's memory. Not replicated.
 #[derive(Debug, Default)]
@@ -19,9 +23,14 @@ pub struct QueueMemory {
     messages: AtomicU64,
     held_bytes: AtomicU64,
     references: AtomicU64,
+    /// A broadcast is held once, but has an entry in every queue.
+    entry_bytes: AtomicU64,
 }
 
 impl QueueMemory {
+    /// What a queue takes for a message that is in the store.
+    pub const STORED_ENTRY_BYTES: u64 = REFERENCE_BYTES + ENTRY_BYTES;
+
     /// A message in several queues counts once.
     pub fn messages(&self) -> u64 {
         self.messages.load(Ordering::Relaxed)
@@ -37,9 +46,12 @@ impl QueueMemory {
         self.references.load(Ordering::Relaxed)
     }
 
-    /// An estimate of all memory that they and the references to stored messages take.
+    /// An estimate of all memory that the queues take.
     pub fn footprint_bytes(&self) -> u64 {
-        self.held_bytes() + self.messages() * MESSAGE_OVERHEAD + self.references() * REFERENCE_BYTES
+        self.held_bytes()
+            + self.messages() * MESSAGE_OVERHEAD
+            + self.references() * REFERENCE_BYTES
+            + self.entry_bytes.load(Ordering::Relaxed)
     }
 }
 
@@ -85,6 +97,17 @@ impl QueuedMessage {
         Arc::new(Self { memory: Arc::clone(memory), size_bytes, received, is_shared, body })
     }
 
+    /// Counts an entry that refers to this message.
+    #[inline]
+    pub(super) fn add_entry(&self, has_extra: bool) {
+        self.memory.entry_bytes.fetch_add(entry_bytes(has_extra), Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn remove_entry(&self, has_extra: bool) {
+        self.memory.entry_bytes.fetch_sub(entry_bytes(has_extra), Ordering::Relaxed);
+    }
+
     /// Bytes of the message, for limits.
     pub(crate) fn size_bytes(&self) -> usize {
         self.size_bytes
@@ -108,6 +131,10 @@ impl QueuedMessage {
     }
 }
 
+fn entry_bytes(has_extra: bool) -> u64 {
+    ENTRY_BYTES + if has_extra { EXTRA_BYTES } else { 0 }
+}
+
 impl Drop for QueuedMessage {
     fn drop(&mut self) {
         if let Body::Inline(_) = self.body {
@@ -116,5 +143,27 @@ impl Drop for QueuedMessage {
         } else {
             self.memory.references.fetch_sub(1, Ordering::Relaxed);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mqtt::QoS;
+    use smallvec::SmallVec;
+
+    use super::*;
+    use crate::Address;
+    use crate::queues::Entry;
+
+    #[test]
+    fn every_entry_counts_although_its_message_is_shared() {
+        let memory = Arc::<QueueMemory>::default();
+        let body =
+            Body::Stored { address: Address { feed: 1, position: 0 }, size_bytes: 10, expires_at_ms: 0 };
+        let message = QueuedMessage::new(body, Received::default(), false, &memory);
+        let entries = vec![Entry::new(message, QoS::AtLeastOnce, false, SmallVec::new()); 1_000];
+        assert!(memory.footprint_bytes() > size_of_val(&entries[..]) as u64);
+        drop(entries);
+        assert_eq!(memory.footprint_bytes(), 0);
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use mqtt::{Message, QoS};
 
 use super::{Entry, Queue};
-use crate::limits::LOAD_BYTES;
 use crate::{Address, Body, QueueSeq, QueuedDelivery};
 
 /// Messages that the owner has read from the store.
@@ -80,18 +79,19 @@ impl Queue {
         page
     }
 
-    /// The stored messages among up to `max` deliveries from position `from` on, as far as they fit in one read.
-    pub(crate) fn to_load(&self, from: QueueSeq, max: usize) -> Vec<Address> {
+    /// The stored messages among up to `max` deliveries from position `from` on, and their bytes. Only a single message
+    /// exceeds `max_bytes`.
+    pub(crate) fn to_load(&self, from: QueueSeq, max: usize, max_bytes: usize) -> (Vec<Address>, usize) {
         let (mut addresses, mut bytes) = (Vec::new(), 0);
         for (_, entry) in self.window.range(from..).take(max) {
             let Body::Stored { address, size_bytes, .. } = entry.queued_message.body else { continue };
-            bytes += size_bytes as usize;
-            if bytes > LOAD_BYTES && !addresses.is_empty() {
+            if bytes + size_bytes as usize > max_bytes && !addresses.is_empty() {
                 break;
             }
+            bytes += size_bytes as usize;
             addresses.push(address);
         }
-        addresses
+        (addresses, bytes)
     }
 
     /// The window and the waiting messages from a position on.

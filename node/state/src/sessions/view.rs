@@ -10,6 +10,7 @@ use super::logins::{ClientOfUser, Login};
 use super::presubscribe::Maker;
 use super::{Claimed, Sessions};
 use crate::backlog::feeds::Feeds;
+use crate::limits::LOAD_BYTES;
 use crate::routing::subscribers::Sub;
 use crate::{
     Address, Cluster, DeliveryPage, Epoch, Incarnation, Listed, Loaded, LogIn, NodeId, QUEUE_PREFIX,
@@ -110,8 +111,20 @@ impl<'a> SessionsView<'a> {
 
     /// The messages to read from the store for up to `max` deliveries from position `from` on.
     pub fn to_load(self, client: &str, incarnation: Incarnation, from: QueueSeq, max: usize) -> Vec<Address> {
+        self.to_load_within(client, incarnation, from, max, LOAD_BYTES).0
+    }
+
+    /// As [`Self::to_load`], with the bytes of the messages. Only a single message exceeds `max_bytes`.
+    pub fn to_load_within(
+        self,
+        client: &str,
+        incarnation: Incarnation,
+        from: QueueSeq,
+        max: usize,
+        max_bytes: usize,
+    ) -> (Vec<Address>, usize) {
         let session = self.sessions.current(client, incarnation);
-        session.map(|session| session.queue.to_load(from, max)).unwrap_or_default()
+        session.map(|session| session.queue.to_load(from, max, max_bytes)).unwrap_or_default()
     }
 
     /// As [`Self::deliveries`], with the messages that [`Self::to_load`] has named.

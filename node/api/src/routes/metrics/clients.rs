@@ -93,7 +93,7 @@ pub(super) const FAMILIES: &[Entry] = &[
     Entry::counter(
         "rookery_timeouts_total",
         "Sockets closed by a timeout. connect: no CONNECT received; keep_alive: keep-alive expired; stall: \
-         the client stopped reading",
+         the client stopped reading, or held memory that others needed",
         |c, to| {
             let kinds = [
                 ("connect", Metric::ConnectTimeouts),
