@@ -25,6 +25,11 @@ impl Network {
         self.0.prefix_len()
     }
 
+    /// From the first address to the last.
+    pub fn addresses(&self) -> std::ops::RangeInclusive<IpAddr> {
+        self.0.network()..=self.0.broadcast()
+    }
+
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
     }

@@ -55,7 +55,7 @@ impl Replica for Applier {
                 && node.update_clock_known(&state)
                 && state.cluster().feature_level() >= CLOCK_LEVEL;
             if effects.iter().any(|effect| matches!(effect, Effect::Settings(_))) {
-                acl.follow(&state);
+                acl.follow_change(&state);
             }
             if node.is_alive() {
                 // Who gets a logged message is decided under the lock that sets its retained value: a

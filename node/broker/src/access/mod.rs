@@ -56,6 +56,14 @@ impl Acl {
         self.policy.rcu(|now| Policy::new(state, now.permissions));
     }
 
+    /// As [`Self::follow`], after a change of the settings. Most leave the policy as it is, and must not copy the rules.
+    pub(crate) fn follow_change(&self, state: &State) {
+        let (policy, settings) = (self.policy(), state.settings());
+        if policy.rules_revision != settings.rules().1 || policy.has_users != (settings.user_count() > 0) {
+            self.follow(state);
+        }
+    }
+
     /// Whether the client of this connection may do this.
     pub fn permits(&self, conn: &Conn, ask: Ask<'_>) -> bool {
         self.permits_as(conn, conn.client(), ask)

@@ -20,6 +20,7 @@ pub struct Permissions {
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     pub rules: Rules,
+    pub rules_revision: u64,
     /// The cluster has users, so that clients can authenticate.
     pub has_users: bool,
     pub looks_at_addresses: bool,
@@ -31,12 +32,13 @@ pub struct Policy {
 
 impl Policy {
     pub(crate) fn new(state: &State, permissions: Permissions) -> Self {
-        let (rules, _) = state.settings().rules();
+        let (rules, rules_revision) = state.settings().rules();
         Self {
             has_users: state.settings().user_count() > 0,
             looks_at_addresses: rules.0.iter().any(Rule::looks_at_address),
             names_groups: rules.names_groups(),
             rules: rules.clone(),
+            rules_revision,
             permissions,
         }
     }

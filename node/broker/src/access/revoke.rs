@@ -1,5 +1,7 @@
 //! Disconnects the clients that a ban or a changed user excludes, before the change counts as applied here.
 
+use std::sync::Arc;
+
 use auth::{Banned, Network, Passwords, Principal, is_same_name, scram};
 use mqtt::ReasonCode;
 use session::{Cause, Conn, Reason};
@@ -12,29 +14,23 @@ const BANNED: &str = "banned";
 impl Acl {
     /// Closes the connections that a change excludes.
     pub(crate) fn enforce(&self, change: &Change) {
+        let clients = &self.node.clients;
+        let banned = Reason::new(ReasonCode::AdministrativeAction, BANNED);
         match change {
             Change::SetUser { name, .. } | Change::RemoveUser { name } => {
-                let what = "the user was changed or removed";
-                self.close_matching(ReasonCode::NotAuthorized, what, |conn| is_user(conn, name));
+                let reason = Reason::new(ReasonCode::NotAuthorized, "the user was changed or removed");
+                close_matching(clients.named(name), reason, |conn| is_user(conn, name));
             }
             Change::Ban { banned: Banned::Client(client), .. } => {
-                if let Some(conn) = self.node.clients.get(client) {
-                    conn.close(Cause::Server, Reason::new(ReasonCode::AdministrativeAction, BANNED));
-                }
-                // Other client ids may be the same name in another Unicode form.
-                if !client.is_ascii() {
-                    self.close_matching(ReasonCode::AdministrativeAction, BANNED, |conn| {
-                        is_same_name(conn.client(), client)
-                    });
-                }
+                close_matching(clients.named(client), banned, |conn| is_same_name(conn.client(), client));
             }
             Change::Ban { banned: Banned::User(name), .. } => {
-                self.close_matching(ReasonCode::AdministrativeAction, BANNED, |conn| {
+                close_matching(clients.named(name), banned, |conn| {
                     conn.principal().is_some_and(|principal| is_same_name(&principal.name, name))
                 });
             }
             Change::Ban { banned: Banned::Network(network), .. } => {
-                self.close_matching(ReasonCode::AdministrativeAction, BANNED, |conn| is_from(conn, network));
+                close_matching(clients.within(network), banned, |conn| is_from(conn, network));
             }
             Change::SetRules { .. }
             | Change::LiftBan { .. }
@@ -70,14 +66,10 @@ impl Acl {
         let address = conn.address().map(|address| address.ip());
         self.node.state().cluster().is_banned(client_id, user, address)
     }
+}
 
-    fn close_matching(&self, reason: ReasonCode, what: &str, concerns: impl Fn(&Conn) -> bool) {
-        for conn in self.node.clients.all() {
-            if concerns(&conn) {
-                conn.close(Cause::Server, Reason::new(reason, what));
-            }
-        }
-    }
+fn close_matching(candidates: Vec<Arc<Conn>>, reason: Reason<'_>, concerns: impl Fn(&Conn) -> bool) {
+    candidates.iter().filter(|conn| concerns(conn)).for_each(|conn| conn.close(Cause::Server, reason));
 }
 
 /// Whether the client has authenticated as this user, with what the cluster stores about users.

@@ -4,22 +4,52 @@ use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
+use accounting::Owner;
+use auth::{Network, canonical};
 use hashbrown::HashTable;
 use parking_lot::Mutex;
 use session::Conn;
+use smallvec::SmallVec;
 use state::Incarnation;
 use util::linear::Tables;
+
+use super::client_index::{Attributes, ClientIndex, ClientKey};
 
 /// Connections of a table on average, at most. All log-ins wait while a table grows.
 const TABLE_TARGET: usize = 1024;
 
-/// The node's accepted connections by client id. The id is stored in the connection, so an entry costs only a
-/// pointer.
+/// Whom the work of an accepted connection is charged to.
+pub(crate) fn owner_of(conn: &Conn) -> Owner {
+    let user = conn.principal().map(|principal| &principal.name);
+    conn.claim().map_or(Owner::Node, |(client, _)| Owner::of_client(user, client))
+}
+
+/// The node's accepted connections.
 #[derive(Default)]
 pub struct Clients {
-    connections: Mutex<Tables<HashTable<Arc<Conn>>, TABLE_TARGET>>,
+    registry: Mutex<Registry>,
     /// Clients choose their ids, so the hash must not be predictable.
     hasher: RandomState,
+}
+
+#[derive(Default)]
+struct Registry {
+    /// By client id. The id is stored in the connection, so an entry costs only a pointer.
+    connections: Tables<HashTable<Arc<Conn>>, TABLE_TARGET>,
+    /// Client ids may share a key. Its entries stay until the last of them leaves.
+    index: ClientIndex,
+}
+
+/// The hash in the table. It derives from the key, so that the index can find a connection.
+fn spread(key: ClientKey) -> u64 {
+    u64::from(key).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+fn oldest_first(connections: impl IntoIterator<Item = Arc<Conn>>) -> Vec<Arc<Conn>> {
+    let mut all: Vec<_> = connections.into_iter().collect();
+    all.sort_unstable_by_key(|conn| conn.id());
+    all.dedup_by_key(|conn| conn.id());
+    all
 }
 
 impl Clients {
@@ -27,25 +57,72 @@ impl Clients {
     /// closed here: its own takeover effect does that.
     pub fn insert(&self, conn: Arc<Conn>) {
         debug_assert!(conn.claim().is_some(), "only accepted connections own a client id");
-        let hash = self.hash(conn.client());
-        let mut connections = self.connections.lock();
-        let replaced = match connections.find_mut(hash, |c| c.client() == conn.client()) {
-            Some(newer) if newer.incarnation() > conn.incarnation() => None,
+        let (key, attributes) = (self.key(conn.client()), self.attributes(&conn));
+        let mut registry = self.registry.lock();
+        let replaced = match registry.connections.find_mut(spread(key), |c| c.client() == conn.client()) {
+            Some(newer) if newer.incarnation() > conn.incarnation() => return,
             Some(older) => Some(std::mem::replace(older, conn)),
             None => {
-                connections.insert(hash, conn, |c| self.hash(c.client()));
+                registry.connections.insert(spread(key), conn, |c| self.hash(c.client()));
                 None
             }
         };
-        drop(connections);
+        if replaced.is_some() && self.with_key(&registry, key).len() == 1 {
+            registry.index.remove(key);
+        }
+        registry.index.insert(key, &attributes);
+        drop(registry);
         // Outside of the lock, because the last holder of a connection closes its descriptor.
         drop(replaced);
     }
 
     /// Removes a connection that has ended.
     pub fn leave(&self, conn: &Arc<Conn>) {
-        let is_it = |known: &Arc<Conn>| Arc::ptr_eq(known, conn);
-        self.connections.lock().remove(self.hash(conn.client()), is_it, |c| self.hash(c.client()));
+        let (key, is_it) = (self.key(conn.client()), |known: &Arc<Conn>| Arc::ptr_eq(known, conn));
+        let mut registry = self.registry.lock();
+        let removed = registry.connections.remove(spread(key), is_it, |c| self.hash(c.client()));
+        if removed.is_some() && self.with_key(&registry, key).is_empty() {
+            registry.index.remove(key);
+        }
+    }
+
+    /// May make a system call.
+    fn attributes(&self, conn: &Conn) -> Attributes {
+        let user = conn.principal().map(|principal| canonical(&principal.name));
+        let client = Some(canonical(conn.client())).filter(|client| client != conn.client());
+        let names = [user, client].map(|name| name.map(|name| self.key(&name)));
+        Attributes { address: conn.address().map(|address| address.ip()), names }
+    }
+
+    /// The connections whose user name or client id is `name` in any Unicode form, and rarely others. The oldest first.
+    pub(crate) fn named(&self, name: &str) -> Vec<Arc<Conn>> {
+        let name = self.key(&canonical(name));
+        self.candidates(|index| [index.named(name), vec![name]].concat())
+    }
+
+    /// The connections from a network, and rarely others. The oldest first.
+    pub(crate) fn within(&self, network: &Network) -> Vec<Arc<Conn>> {
+        self.candidates(|index| index.within(network.addresses()))
+    }
+
+    fn candidates(&self, keys: impl FnOnce(&ClientIndex) -> Vec<ClientKey>) -> Vec<Arc<Conn>> {
+        let registry = self.registry.lock();
+        let keys = keys(&registry.index);
+        let found: Vec<_> = keys.into_iter().flat_map(|key| self.with_key(&registry, key)).collect();
+        drop(registry);
+        oldest_first(found)
+    }
+
+    fn with_key(&self, registry: &Registry, key: ClientKey) -> SmallVec<[Arc<Conn>; 1]> {
+        let mut found = SmallVec::new();
+        // A search that accepts nothing sees every entry with this hash.
+        registry.connections.find(spread(key), |conn| {
+            if self.key(conn.client()) == key {
+                found.push(conn.clone());
+            }
+            false
+        });
+        found
     }
 
     /// The connection that owns the client id in exactly this incarnation.
@@ -54,38 +131,38 @@ impl Clients {
     }
 
     pub fn get(&self, client: &str) -> Option<Arc<Conn>> {
-        self.connections.lock().find(self.hash(client), |conn| conn.client() == client).cloned()
+        self.registry.lock().connections.find(self.hash(client), |conn| conn.client() == client).cloned()
+    }
+
+    fn key(&self, name: &str) -> ClientKey {
+        self.hasher.hash_one(name) as ClientKey
     }
 
     fn hash(&self, client: &str) -> u64 {
-        self.hasher.hash_one(client)
+        spread(self.key(client))
     }
 
-    /// The connections of persistent sessions, the oldest first.
+    /// The connections of persistent sessions, the oldest first. Not for `apply`.
     pub fn persistent(&self) -> Vec<Arc<Conn>> {
-        let mut all: Vec<_> =
-            self.connections.lock().iter().filter(|conn| conn.is_persistent()).cloned().collect();
-        all.sort_unstable_by_key(|conn| conn.id());
+        let mut all = self.all();
+        all.retain(|conn| conn.is_persistent());
         all
     }
 
-    /// Every connection, the oldest first.
+    /// Every connection, the oldest first. Not for `apply`.
     pub fn all(&self) -> Vec<Arc<Conn>> {
-        let mut all: Vec<_> = self.connections.lock().iter().cloned().collect();
-        all.sort_unstable_by_key(|conn| conn.id());
-        all
+        let all: Vec<_> = self.registry.lock().connections.iter().cloned().collect();
+        oldest_first(all)
     }
 
     /// Every connection, the oldest first; the registry is empty afterwards.
     pub fn drain(&self) -> Vec<Arc<Conn>> {
-        let drained = std::mem::take(&mut *self.connections.lock());
-        let mut all: Vec<_> = drained.iter().cloned().collect();
-        all.sort_unstable_by_key(|conn| conn.id());
-        all
+        let drained = std::mem::take(&mut *self.registry.lock());
+        oldest_first(drained.connections.iter().cloned())
     }
 
     pub fn len(&self) -> usize {
-        self.connections.lock().len()
+        self.registry.lock().connections.len()
     }
 
     pub fn is_empty(&self) -> bool {

@@ -1,6 +1,7 @@
 //! This node as a member of the cluster: its replica of the state, its epoch, its clock and its links to the others.
 //! Every other component builds on it.
 
+mod client_index;
 pub mod clients;
 pub mod clock;
 mod epoch;
