@@ -44,8 +44,8 @@ mod work_queues;
 
 pub use backlog::{
     Address, Advance, Annotation, BY_TOPIC, Backlog, Body, DateReport, Discard, Evictor, FeedId, FeedRange,
-    Filled, FrozenBacklogs, Gap, Holes, Needed, Offset, Pressure, QueueListing, Record, RecordSource, Size,
-    Survey, Target, bisect_readable,
+    Filled, FrozenBacklogs, Gap, HeadOffsets, Holes, Needed, Offset, Pressure, QueueListing, Record,
+    RecordSource, Size, Survey, Target, bisect_readable,
 };
 pub use cluster::Cluster;
 pub use cluster::clock::ClockReport;

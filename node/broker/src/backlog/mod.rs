@@ -16,6 +16,7 @@ pub(crate) mod damage;
 pub(crate) mod discard;
 mod fill;
 mod flusher;
+mod heads;
 mod janitor;
 pub(crate) mod oldest;
 pub(crate) mod properties;
@@ -84,6 +85,7 @@ pub struct Backlogs {
     node: Arc<LocalNode>,
     store: Arc<MessageStore>,
     pub repair: Repair,
+    heads: heads::HeadCache,
     disk_budget: AtomicU64,
     queue_budget: QueueBudget,
     stats: Mutex<BacklogStats>,
@@ -123,6 +125,7 @@ impl Backlogs {
             collector: collector::Collector::default(),
             budget_reached: Notify::new(),
             is_memory_short: AtomicBool::new(false),
+            heads: heads::HeadCache::default(),
             filling: Mutex::default(),
             reads: ReadScheduler::default(),
         })

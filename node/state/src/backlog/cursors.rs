@@ -74,6 +74,15 @@ impl Cursors {
         self.spans(feeds).fold(Size::default(), |sum, span| sum + span.pending())
     }
 
+    /// Whether at least `messages` are ahead of the cursors. Stops counting there.
+    pub(crate) fn has_pending(&self, messages: u64, feeds: &Feeds) -> bool {
+        let mut sum = 0;
+        self.spans(feeds).any(|span| {
+            sum += span.pending().messages;
+            sum >= messages
+        })
+    }
+
     /// Opens a cursor for each of these subscriptions.
     pub(crate) fn follow<'a>(&mut self, subs: impl Iterator<Item = (&'a str, Sub)>, feeds: &mut Feeds) {
         debug_assert!(!self.is_following);

@@ -37,7 +37,7 @@ pub use date::DateReport;
 pub use discard::{Discard, Gap};
 pub use evict::{Evictor, bisect_readable};
 pub use holes::Holes;
-pub use plan::{Backlog, QueueListing};
+pub use plan::{Backlog, HeadOffsets, QueueListing};
 pub use survey::{FeedRange, FrozenBacklogs, Needed, Survey};
 
 /// About what a record takes on disk besides its message.

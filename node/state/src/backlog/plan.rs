@@ -5,17 +5,22 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use mqtt::topic::{matches, parse_share};
+use mqtt::topic::{Index, parse_share};
 use mqtt::{Message, QoS, SubOptions};
 use smallvec::SmallVec;
 
-use super::cursors::Span;
+use super::cursors::{Cursors, Span};
 use super::feeds::Feeds;
-use super::{Advance, Body, Evictor, FeedId, Filled, Offset, Record, RecordSource, Size, Target};
+use super::{Address, Advance, Body, Evictor, FeedId, Filled, Offset, Record, RecordSource, Size, Target};
 use crate::limits::{GROUP_PAGE, LOAD_BYTES, SESSION_PAGE, UNDER_PRESSURE};
 use crate::queues::{Pending, Queue, is_expired};
 use crate::routing::subscribers::Sub;
 use crate::{ConsumerId, QueueSeq, State, Stream};
+
+/// A page walks all subscriptions and cursors of its session. It has a message for every so many, to amortize that.
+const WALKED_PER_MESSAGE: usize = 16;
+/// With fewer unread cursors, each page reads their heads again.
+const HEADS_KEPT_FROM: usize = 16;
 
 /// A consumer's cursors at one moment, and the [`Advance`] that is being computed for them.
 #[derive(Clone, Debug)]
@@ -36,6 +41,34 @@ pub struct Backlog {
 /// The next records of one span.
 #[derive(Default)]
 struct ReadAhead(VecDeque<(Filled, Size, bool)>);
+
+/// The offsets of the records that a consumer's cursors point to, sorted by address. Merging the feeds needs them all, but
+/// a page delivers few of these records. The offset of an address never changes, so stale entries are harmless.
+#[derive(Debug, Default)]
+pub struct HeadOffsets(Vec<(Address, Offset)>);
+
+impl HeadOffsets {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn get(&self, address: Address) -> Option<Offset> {
+        self.0.binary_search_by_key(&address, |(address, _)| *address).ok().map(|at| self.0[at].1)
+    }
+}
+
+/// How the records of one page are read.
+struct PageSource<'a> {
+    records: &'a dyn RecordSource,
+    /// What is read ahead for one span: its share of the page.
+    chunk: Size,
+    /// See [`Backlog::unqueued`].
+    unqueued: Index<Sub>,
+}
 
 impl State {
     /// `None`: the consumer has nothing in the store.
@@ -71,7 +104,9 @@ impl State {
             ConsumerId::Group(full) => (self.routing.shared.backlog(full)?, GROUP_PAGE, 0),
             ConsumerId::Session(client) => {
                 let session = self.sessions.session(client)?;
-                (&session.queue, SESSION_PAGE, session.receive_maximum.into())
+                let walked = session.subs.len() + session.queue.cursors().map_or(0, Cursors::len);
+                let messages = SESSION_PAGE.messages.max((walked / WALKED_PER_MESSAGE) as u64);
+                (&session.queue, Size { messages, ..SESSION_PAGE }, session.receive_maximum.into())
             }
             ConsumerId::Stream(_) | ConsumerId::WorkQueue(_) => return None,
         };
@@ -119,18 +154,40 @@ impl Backlog {
         self.spans.iter().fold(Size::default(), |sum, span| sum + span.pending())
     }
 
+    /// Whether the whole queue, in memory and in the store, is larger than `limit`.
+    pub fn exceeds(&self, limit: Size) -> bool {
+        (self.in_memory + self.pending()).exceeds(limit)
+    }
+
     /// Reads the oldest messages: at least one, and no more than about `max`. Blocks.
     ///
     /// # Errors
     /// The oldest one cannot be read. An error further on only ends the page.
     pub fn fill(&mut self, max: Size, source: &dyn RecordSource) -> io::Result<()> {
+        self.fill_with(max, source, &mut HeadOffsets::default())
+    }
+
+    /// As [`Self::fill`], but skips reading the heads that are `known` from the previous page, and updates these.
+    ///
+    /// # Errors
+    /// As [`Self::fill`].
+    pub fn fill_with(
+        &mut self,
+        max: Size,
+        records: &dyn RecordSource,
+        known: &mut HeadOffsets,
+    ) -> io::Result<()> {
         let unread: Vec<usize> =
             (0..self.spans.len()).filter(|i| self.spans[*i].pending().messages > 0).collect();
-        let chunk = (max.messages / unread.len().max(1) as u64).max(1);
+        let source = self.page_source(records, max, unread.len().max(1) as u64);
         let mut ahead: Vec<ReadAhead> = self.spans.iter().map(|_| ReadAhead::default()).collect();
         let mut heads = BinaryHeap::new();
         for index in unread {
-            heads.push(Reverse((self.head(index, &mut ahead[index], chunk, source)?, index)));
+            let offset = match known.get(self.head_address(index)) {
+                Some(offset) => offset,
+                None => self.head(index, &mut ahead[index], &source)?,
+            };
+            heads.push(Reverse((offset, index)));
         }
         let (mut read, mut is_blocked) = (Size::default(), false);
         while let Some(&Reverse((offset, _))) = heads.peek()
@@ -138,12 +195,22 @@ impl Backlog {
             && read.messages < max.messages
             && read.bytes < max.bytes
         {
-            // Sorted by `Sub::copy_key`.
-            let (mut copies, mut size) = (SmallVec::<[(u32, Filled); 1]>::new(), Size::default());
+            let mut matching = SmallVec::<[usize; 4]>::new();
             while let Some(&Reverse((next, index))) = heads.peek()
                 && next == offset
             {
                 heads.pop();
+                matching.push(index);
+            }
+            // All cursors pass a record together, or it would be delivered twice.
+            match matching.iter().try_for_each(|i| self.head(*i, &mut ahead[*i], &source).map(drop)) {
+                Ok(()) => {}
+                Err(error) if read.messages == 0 => return Err(error),
+                Err(_) => break,
+            }
+            // Sorted by `Sub::copy_key`.
+            let (mut copies, mut size) = (SmallVec::<[(u32, Filled); 1]>::new(), Size::default());
+            for index in matching {
                 let Some((filled, its_size, is_wanted)) = ahead[index].0.pop_front() else { continue };
                 size = its_size;
                 self.spans[index].next += size;
@@ -154,7 +221,7 @@ impl Backlog {
                     Err(at) => copies.insert(at, (key, filled)),
                 }
                 if self.spans[index].pending().messages > 0 {
-                    match self.head(index, &mut ahead[index], chunk, source) {
+                    match self.head(index, &mut ahead[index], &source) {
                         Ok(next) => heads.push(Reverse((next, index))),
                         // Nothing may overtake the record that cannot be read.
                         Err(_) => is_blocked = true,
@@ -169,23 +236,36 @@ impl Backlog {
                 self.advance.entries.extend(copies.into_iter().map(|(_, copy)| copy));
             }
         }
+        if heads.len() < HEADS_KEPT_FROM {
+            heads.clear();
+        }
+        known.0 = heads.iter().map(|Reverse((offset, index))| (self.head_address(*index), *offset)).collect();
+        known.0.sort_unstable();
         Ok(())
     }
 
+    fn page_source<'a>(&self, records: &'a dyn RecordSource, page: Size, spans: u64) -> PageSource<'a> {
+        let mut unqueued = Index::new();
+        for (filter, sub) in &self.unqueued {
+            unqueued.get_mut_or_insert(filter, || *sub);
+        }
+        let bytes = (page.bytes / spans).min(LOAD_BYTES as u64);
+        PageSource { records, chunk: Size { messages: (page.messages / spans).max(1), bytes }, unqueued }
+    }
+
+    fn head_address(&self, index: usize) -> Address {
+        Address { feed: self.spans[index].feed, position: self.spans[index].next.messages }
+    }
+
     /// The offset of a span's next record.
-    fn head(
-        &self,
-        index: usize,
-        ahead: &mut ReadAhead,
-        chunk: u64,
-        source: &dyn RecordSource,
-    ) -> io::Result<Offset> {
+    fn head(&self, index: usize, ahead: &mut ReadAhead, source: &PageSource<'_>) -> io::Result<Offset> {
         let Span { feed, sub, next, end } = self.spans[index];
         if ahead.0.is_empty() {
-            let positions = next.messages..end.messages.min(next.messages.saturating_add(chunk));
-            for record in source.read(feed, positions, LOAD_BYTES)? {
+            let positions =
+                next.messages..end.messages.min(next.messages.saturating_add(source.chunk.messages));
+            for record in source.records.read(feed, positions, source.chunk.bytes as usize)? {
                 let size = Size::of(record.message.size_bytes());
-                let filled = self.delivery(&record, target_in(&record, feed)?, sub);
+                let filled = self.delivery(&record, target_in(&record, feed)?, sub, &source.unqueued);
                 ahead.0.push_back((filled, size, !self.excludes(sub, &record)));
             }
         }
@@ -198,7 +278,7 @@ impl Backlog {
             ConsumerId::Session(client) if sub.excludes(client, &record.message.publisher))
     }
 
-    fn delivery(&self, record: &Record, target: Target, sub: Sub) -> Filled {
+    fn delivery(&self, record: &Record, target: Target, sub: Sub, unqueued: &Index<Sub>) -> Filled {
         let Record { offset, received_ms, ref message, .. } = *record;
         let by = |sub: Sub, body| Filled {
             offset,
@@ -215,13 +295,11 @@ impl Backlog {
         let (size_bytes, expires_at_ms) = (message.size_bytes() as u32, message.expires_at_ms);
         let body = Body::Stored { address: target.address(), size_bytes, expires_at_ms };
         let mut filled = by(sub, body.clone());
-        for (filter, sub) in self.unqueued.iter().filter(|(_, other)| other.copy_key() == sub.copy_key()) {
-            if matches(filter, &message.topic) && !sub.excludes(client, &message.publisher) {
-                let mut other = by(*sub, body.clone());
-                other.ids.retain(|id| !filled.ids.contains(id));
-                merge(&mut filled, &other);
+        unqueued.matches(&message.topic, |other| {
+            if other.copy_key() == sub.copy_key() && !other.excludes(client, &message.publisher) {
+                merge(&mut filled, &by(*other, body.clone()));
             }
-        }
+        });
         filled
     }
 

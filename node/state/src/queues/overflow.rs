@@ -78,7 +78,7 @@ impl Queue {
     /// would not do: under a steady load, the tail has moved by the time an `Advance` is applied.
     pub(crate) fn rejoin(&mut self, feeds: &mut Feeds) {
         let Some(Overflow { cursors, .. }) = self.overflow.as_deref_mut() else { return };
-        if cursors.is_following() && cursors.pending(feeds).messages < REJOIN_BELOW {
+        if cursors.is_following() && !cursors.has_pending(REJOIN_BELOW, feeds) {
             cursors.stop_following(feeds);
         }
         if cursors.is_done() {
@@ -130,7 +130,8 @@ impl Queue {
 
     /// Drops waiting messages while the whole queue exceeds the limits. The newest message always stays.
     pub(crate) fn enforce_limits(&mut self, feeds: &Feeds, qcx: &mut QueueContext) {
-        if qcx.limits.when_full == WhenFull::DropOldest {
+        // The total walks all cursors.
+        if qcx.limits.when_full == WhenFull::DropOldest && qcx.limits.size() != Size::MAX {
             self.evict(self.total(feeds) - self.in_memory(), qcx);
         }
     }
