@@ -66,9 +66,17 @@ impl State {
     pub fn holdings(&self) -> Vec<Holding> {
         // No `..`: a new field does not compile until it is counted here, or explained.
         let Self { cluster, routing, sessions, delayed, queues, seen: _ } = self;
-        // Routes, chunks and drains end with a node's epoch, and the index is derived.
-        let Routing { retained, shared, streams, work_queues, routes: _, index: _, subscriber_bytes: _ } =
-            routing;
+        // Routes, chunks and drains end with a node's epoch, and the index and the quota are derived.
+        let Routing {
+            retained,
+            shared,
+            streams,
+            work_queues,
+            routes: _,
+            index: _,
+            quota: _,
+            subscriber_bytes: _,
+        } = routing;
         let Cluster {
             settings,
             nodes: _,

@@ -76,6 +76,7 @@ pub use memory::{
 };
 pub use queues::{DeliveryPage, Loaded, Pending, QueueMemory};
 pub use routing::overlap::Overlap;
+pub use routing::quota::FilterQuota;
 pub use routing::retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};
 pub use routing::shared;
 pub use routing::view::{

@@ -223,6 +223,12 @@ pub const FOLLOWED_SUBSCRIPTIONS_PER_STEP: usize = FOLLOWED_PER_STEP * GROUP_SUB
 /// Most expired bans that one `Tick` removes.
 pub const BANS_LIFTED_PER_TICK: usize = 1024;
 
+/// The [fan-out](crate::PublishMatch::fan_out) of the publishes that a node has in flight to the log, and of the delayed
+/// messages of one command. The last publish may exceed it.
+pub const FAN_OUT_MAX: usize = 32_768;
+/// A search of so many steps in the topic index takes about as long as a delivery.
+pub const STEPS_PER_DELIVERY: usize = 16;
+
 /// With more persistent sessions that may get a message at QoS 0, a search does not list them.
 pub const ONLINE_MAX: usize = 8_192;
 /// Persistent sessions that one step of a delivery to more of them visits.

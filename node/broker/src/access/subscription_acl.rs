@@ -39,7 +39,7 @@ impl<'a> SubscriptionAcl<'a> {
     pub fn permits_message(self, topic: &str) -> bool {
         let Self { acl, conn } = self;
         let is_subscribed = |by: fn(Maker) -> bool| {
-            acl.node.state().sessions().has_matching_subscription(conn.client(), topic, by)
+            acl.node.state().routing().has_matching_subscription(conn.client(), topic, by)
         };
         // The client's own subscriptions were checked at SUBSCRIBE, and outlive a change of the rules.
         if self.is_unrestricted()

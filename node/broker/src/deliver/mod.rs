@@ -88,6 +88,11 @@ impl Dispatcher {
         delivering
     }
 
+    /// What a logged message on `topic` costs for the clean subscribers of this node.
+    pub(crate) fn fan_out(&self, topic: &str) -> usize {
+        self.index.read().fan_out(topic)
+    }
+
     /// Delivers a message that went through the log to the subscribers found while it was applied.
     pub(crate) fn deliver_logged(&self, message: &Arc<Message>, matches: &Matches, online: &[AtQos0]) {
         let publication = message.borrow();

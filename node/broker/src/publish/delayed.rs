@@ -169,8 +169,13 @@ impl DelayedMessages {
         if all.is_empty() {
             return None;
         }
-        let (mut due, mut forbidden) = (Vec::new(), Vec::new());
+        let (mut due, mut forbidden, mut fan_out) = (Vec::new(), Vec::new(), 0);
         for (id, delayed) in all {
+            // The rest goes into the next command, so that others get their turn.
+            if fan_out >= state::limits::FAN_OUT_MAX {
+                break;
+            }
+            fan_out += self.node.state().routing().fan_out(&delayed.message.topic);
             match self.revocation_reason(&delayed, &policy) {
                 None => due.push(id),
                 Some(reason) => {

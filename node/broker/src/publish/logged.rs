@@ -8,6 +8,7 @@ use session::{AckTicket, Cause, Conn, Durability, PublishOrder, PublishRefusal, 
 use state::limits::WhenFull;
 use state::{Command, Incarnation, Outcome, RETAIN_LEVEL};
 
+use super::fan_out::Permit;
 use super::{Order, Publisher, Request, refuse};
 use crate::lease::NO_QUORUM;
 
@@ -17,6 +18,7 @@ impl Publisher {
         request: &Request<'_>,
         order: &mut Order,
         skipped: &[Arc<str>],
+        permit: Permit,
     ) {
         let Request { conn, publication, ticket, packet_id } = *request;
         let congested = self.node.is_congested();
@@ -78,6 +80,7 @@ impl Publisher {
         let (this, publisher) = (self.clone(), conn.clone());
         let done = Box::new(move |result: Result<Applied, Abandoned>| {
             drop(reserved);
+            drop(permit);
             // If it was abandoned, this epoch has ended, and the connection with it. Return before locking: the
             // caller of `propose` may hold that lock.
             let Ok(applied) = result else { return };

@@ -8,6 +8,7 @@ mod acknowledge;
 pub mod delayed;
 mod direct;
 mod explain;
+mod fan_out;
 mod logged;
 pub mod operator;
 pub mod stamps;
@@ -20,9 +21,11 @@ use mqtt::{Publication, QoS, ReasonCode, Version, topic};
 use parking_lot::Mutex;
 use session::{AckTicket, Cause, Conn, Held, Metric, Path, PublishOrder, PublishRefusal, Reason};
 use smallvec::SmallVec;
+use state::limits::STEPS_PER_DELIVERY;
 use state::{DropReason, NodeId, NodeIds, Online, SharedMatch};
 
 use self::delayed::{DelayedMessages, NotDelayed};
+use self::fan_out::{FanOutWindow, Permit};
 use crate::access::Acl;
 use crate::admission::StateAdmission;
 use crate::deliver::Dispatcher;
@@ -30,9 +33,6 @@ use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 use crate::observe::Observers;
 use crate::shared::SharedSubscriptions;
-
-/// A search of so many steps in the topic index takes about as long as a delivery.
-const STEPS_PER_DELIVERY: usize = 16;
 
 /// A publisher's unfinished publishes; `None`: there are none.
 type Order = Option<Box<PublishOrder>>;
@@ -58,6 +58,8 @@ struct Plan {
     online: Online,
     /// The length of the search in the topic index.
     steps: usize,
+    /// What it costs `apply`, in deliveries.
+    fan_out: usize,
     /// The queues of flows that reject it.
     skipped: Vec<Arc<str>>,
 }
@@ -66,7 +68,15 @@ impl Plan {
     /// Of a publish that goes through the log, regardless of its subscribers.
     fn logged() -> Self {
         let (nodes, shared) = (SmallVec::new(), SmallVec::new());
-        Self { path: Path::Log, nodes, shared, online: Online::default(), steps: 0, skipped: Vec::new() }
+        Self {
+            path: Path::Log,
+            nodes,
+            shared,
+            online: Online::default(),
+            steps: 0,
+            fan_out: 0,
+            skipped: Vec::new(),
+        }
     }
 }
 
@@ -90,6 +100,7 @@ pub struct Publisher {
     shared: Arc<SharedSubscriptions>,
     delayed: Arc<DelayedMessages>,
     admission: Arc<StateAdmission>,
+    fan_out: FanOutWindow,
     /// The last applied entry that may have published a will.
     last_will_index: AtomicU64,
     /// Publishes that other nodes have confirmed. They are acknowledged once there is a lease.
@@ -117,6 +128,7 @@ impl Publisher {
             shared: shared.clone(),
             delayed: delayed.clone(),
             admission: admission.clone(),
+            fan_out: FanOutWindow::default(),
             last_will_index: AtomicU64::default(),
             deferred_acks: Mutex::default(),
         })
@@ -213,8 +225,11 @@ impl Publisher {
         }
         self.fence(conn, &mut order, plan.path);
         let is_free = order.as_deref().is_none_or(|order| order.admits(plan.path));
-        let made = if is_free && admission == Admission::Admitted {
-            self.send(&request, &mut order, &plan)
+        let made = if is_free
+            && admission == Admission::Admitted
+            && let Some(permit) = self.permit(conn, &order, plan.fan_out, false)
+        {
+            self.send(&request, &mut order, &plan, permit)
         } else {
             let message = publication.to_message();
             order.get_or_insert_default().hold(Held { message, ticket, packet_id, epoch: self.node.epoch() });
@@ -248,7 +263,8 @@ impl Publisher {
         let unreachable = at_least_once && targets.any(|node| !self.node.forwarder.has_room(*node));
         let logged = publication.retain || found.must_log || exactly_once || unreachable;
         let path = if logged { Path::Log } else { Path::Direct };
-        Plan { path, nodes: found.nodes, shared, online: found.online, steps: found.steps, skipped }
+        let fan_out = if logged { found.fan_out + self.dispatcher.fan_out(topic) } else { 0 };
+        Plan { path, nodes: found.nodes, shared, online: found.online, steps: found.steps, fan_out, skipped }
     }
 
     /// The queues of flows that need not store a message. If nobody else does, it does not go through the log.
@@ -289,10 +305,16 @@ impl Publisher {
     }
 
     /// Returns the deliveries made.
-    fn send(self: &Arc<Self>, request: &Request<'_>, order: &mut Order, plan: &Plan) -> usize {
+    fn send(
+        self: &Arc<Self>,
+        request: &Request<'_>,
+        order: &mut Order,
+        plan: &Plan,
+        permit: Permit,
+    ) -> usize {
         match plan.path {
             Path::Log => {
-                self.send_logged(request, order, &plan.skipped);
+                self.send_logged(request, order, &plan.skipped, permit);
                 0
             }
             Path::Direct => self.send_direct(request, order, plan),
@@ -301,8 +323,13 @@ impl Publisher {
 
     /// Sends held publishes until one has to wait.
     fn drain_held(self: &Arc<Self>, conn: &Arc<Conn>) {
+        self.resume_held(conn, false);
+    }
+
+    /// With `has_turn`, the first publish gets its [`Permit`] ahead of other connections.
+    fn resume_held(self: &Arc<Self>, conn: &Arc<Conn>, has_turn: bool) {
         let mut order = conn.publish_order().lock();
-        self.send_held(conn, &mut order);
+        self.send_held(conn, &mut order, has_turn);
         let Some(order) = order.as_deref_mut() else { return };
         conn.backpressure().update(order);
         if order.is_settled() {
@@ -311,7 +338,7 @@ impl Publisher {
     }
 
     /// Stops at the first publish that has to go on waiting.
-    fn send_held(self: &Arc<Self>, conn: &Arc<Conn>, order: &mut Order) {
+    fn send_held(self: &Arc<Self>, conn: &Arc<Conn>, order: &mut Order, mut has_turn: bool) {
         self.wait_again_if_leased(order);
         while let Some(held) = order.as_mut().and_then(|order| order.next_held()) {
             // It arrived in an epoch that has ended. Its client was disconnected, and sends the message again.
@@ -328,8 +355,11 @@ impl Publisher {
             }
             if admission == Admission::Admitted {
                 self.fence(conn, order, plan.path);
-                if order.as_deref().is_none_or(|order| order.admits_held(plan.path)) {
-                    self.send(&request, order, &plan);
+                if order.as_deref().is_none_or(|order| order.admits_held(plan.path))
+                    && let Some(permit) =
+                        self.permit(conn, order, plan.fan_out, std::mem::take(&mut has_turn))
+                {
+                    self.send(&request, order, &plan, permit);
                     continue;
                 }
             }

@@ -9,6 +9,7 @@ use session::{Conn, Event, SubscribeItem};
 use super::Subscriptions;
 use super::filters::Filters;
 use super::index::is_shared;
+use super::quota::QUOTA_EXCEEDED;
 use super::sources::Refusal;
 use crate::admission::{NO_MEMORY, Reserved};
 
@@ -53,6 +54,22 @@ impl Subscriptions {
             reason.get_or_insert_with(|| NO_MEMORY.to_owned());
         }
         reserved
+    }
+
+    /// Refuses the subscriptions of a clean session that exceed its owner's quota, and charges the other granted ones.
+    pub(super) fn charge_quota(
+        &self,
+        conn: &Conn,
+        items: &[SubscribeItem<'_>],
+        codes: &mut [ReasonCode],
+        reason: &mut Option<String>,
+    ) {
+        for (item, code) in items.iter().zip(codes) {
+            if !code.is_error() && !self.quota.try_charge(conn, item.filter) {
+                *code = ReasonCode::QuotaExceeded;
+                reason.get_or_insert_with(|| QUOTA_EXCEEDED.to_owned());
+            }
+        }
     }
 
     fn authorize_one(&self, conn: &Conn, item: &SubscribeItem<'_>) -> Result<ReasonCode, Refusal> {

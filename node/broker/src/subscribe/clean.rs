@@ -149,5 +149,6 @@ impl Subscriptions {
     /// Removes all subscriptions, because this epoch of the node is over.
     pub(crate) fn clear(&self) {
         self.index.write().clear();
+        self.quota.clear();
     }
 }

@@ -389,6 +389,13 @@ impl SubscriberIndex {
         found
     }
 
+    /// What [`Self::matches`] and the deliveries would cost, in deliveries. It writes no reference counts.
+    pub fn fan_out(&self, topic: &str) -> usize {
+        let mut count = 0;
+        let steps = self.by_filter.matches(topic, |subscribers| count += subscribers.len());
+        count + steps / state::limits::STEPS_PER_DELIVERY
+    }
+
     /// The members of a shared subscription, if it has any here.
     pub fn members(&self, filter: &str) -> Option<Members<'_>> {
         let group = self.groups.get(filter)?;

@@ -12,6 +12,7 @@ pub mod index;
 mod initial_presence;
 pub mod overlap;
 pub mod presubscribe;
+mod quota;
 pub mod sources;
 pub mod subscribers;
 pub mod sys;
@@ -27,6 +28,7 @@ use state::{
 };
 
 use self::index::IndexLock;
+use self::quota::CleanQuota;
 use self::sources::{Sources, shared_form};
 use self::sys::SysSubscribers;
 use crate::access::Acl;
@@ -45,6 +47,7 @@ pub struct Subscriptions {
     observers: Arc<Observers>,
     index: Arc<IndexLock>,
     queues: Arc<SessionQueues>,
+    quota: CleanQuota,
     /// The subscribers of `$SYS` on this node.
     pub sys: SysSubscribers,
     pub(crate) sources: Sources,
@@ -88,6 +91,7 @@ impl Subscriptions {
             observers: observers.clone(),
             index: index.clone(),
             queues: queues.clone(),
+            quota: CleanQuota::default(),
             sys: SysSubscribers::default(),
             sources,
         })
@@ -168,6 +172,7 @@ impl Subscriptions {
     ) {
         let (mut codes, mut reason) = self.authorize(conn, items);
         let reserved = self.reserve(conn, items, &mut codes, &mut reason);
+        self.charge_quota(conn, items, &mut codes, &mut reason);
         // Refused filters take no further part.
         let items: Vec<SubscribeItem<'_>> =
             items.iter().zip(&codes).filter(|(_, code)| !code.is_error()).map(|(item, _)| *item).collect();

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use session::{Conn, SubscribeItem};
 use state::{Command, Maker, Outcome, PRESUBSCRIPTION_LEVEL, Start, Subscription, Unchanged};
 
+use super::quota::QUOTA_EXCEEDED;
 use super::{Subscriptions, take_batch};
 use crate::access::Acl;
 use crate::access::log_in::LogInPolicy;
@@ -401,6 +402,9 @@ impl Subscriptions {
         let mut admitted = admitted.into_iter();
         for skipped in batch.extract_if(.., |_| admitted.next() == Some(false)) {
             self.observers.audit_refusal(conn, "presubscribe", &skipped.filter, &NO_MEMORY);
+        }
+        for skipped in batch.extract_if(.., |wanted| !self.quota.try_charge(conn, &wanted.filter)) {
+            self.observers.audit_refusal(conn, "presubscribe", &skipped.filter, &QUOTA_EXCEEDED);
         }
         (batch, reserved)
     }

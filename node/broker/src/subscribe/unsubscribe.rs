@@ -89,6 +89,7 @@ impl Subscriptions {
         let (mut all, mut gone) = (Vec::with_capacity(filters.len()), Vec::new());
         for filter in filters {
             let (existed, change) = index.unsubscribe(&filter, conn.id());
+            self.quota.release(conn.id(), &filter);
             conn.retained().set_replay(&filter, None);
             self.sources.detach(conn, &filter);
             if existed {
@@ -111,9 +112,10 @@ impl Subscriptions {
     /// Drops a clean connection's subscriptions.
     pub(crate) fn remove_all(self: &Arc<Self>, conn: &Conn) {
         let filters = self.index.write().take_filters(conn.id());
-        if !filters.is_empty() {
-            self.remove_in_batches(conn.id(), filters);
+        if filters.is_empty() {
+            return self.quota.release_all(conn.id());
         }
+        self.remove_in_batches(conn.id(), filters);
     }
 
     fn remove_in_batches(self: &Arc<Self>, conn_id: u64, mut rest: Vec<Arc<str>>) {
@@ -122,9 +124,11 @@ impl Subscriptions {
         let mut gone = Vec::new();
         for filter in batch {
             let change = index.remove(&filter, conn_id);
+            self.quota.release(conn_id, &filter);
             gone.extend(withdrawal(&filter, change));
         }
         if rest.is_empty() {
+            self.quota.release_all(conn_id);
             return self.withdraw(index, gone);
         }
         let this = self.clone();

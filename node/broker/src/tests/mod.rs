@@ -3,6 +3,7 @@
 
 mod admission;
 mod bench;
+mod bounded_work;
 mod broadcasts;
 mod busy_members;
 mod consuming;

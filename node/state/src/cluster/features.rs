@@ -92,6 +92,8 @@ pub const DISCARD_LEVEL: u32 = 16;
 pub const STATE_BUDGET_LEVEL: u32 = 16;
 /// Since this level a Redis target may wait for replicas.
 pub const REDIS_WAIT_LEVEL: u32 = 16;
+/// Since this level a subscription beyond the [`FilterQuota`](crate::FilterQuota) is refused.
+pub(crate) const FILTER_QUOTA_LEVEL: u32 = 16;
 
 impl Cluster {
     #[inline]

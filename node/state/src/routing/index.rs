@@ -15,6 +15,7 @@ use super::sinks::Sink;
 use super::subscribers::{Hit, Sub, Subscribers, hits};
 use crate::backlog::feeds::Feeds;
 use crate::cluster::nodes::EpochId;
+use crate::limits::STEPS_PER_DELIVERY;
 
 /// All that subscribes to one filter, by kind. Most filters have subscribers of one kind, which needs no
 /// allocation here.
@@ -234,6 +235,20 @@ pub(crate) struct Matches<'a> {
 impl<'a> Matches<'a> {
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    /// See [`PublishMatch::fan_out`](crate::PublishMatch::fan_out).
+    #[inline]
+    pub(crate) fn fan_out(&self) -> usize {
+        let of_entry = |entry: &&Entry| {
+            let has_feed = matches!(entry, Entry::Mixed(parts) if parts.feed.is_some());
+            let (sessions, groups) = (entry.sessions(), entry.groups());
+            sessions.map_or(0, Subscribers::active_len)
+                + groups.map_or(0, Groups::len)
+                + entry.sinks().len()
+                + usize::from(has_feed)
+        };
+        self.entries.iter().map(of_entry).sum::<usize>() + self.steps / STEPS_PER_DELIVERY
     }
 
     /// Whether `publisher`'s message must be queued for a session, if it is published at QoS 1 or 2.

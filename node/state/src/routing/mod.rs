@@ -4,6 +4,7 @@ mod admission;
 pub(crate) mod index;
 pub(crate) mod overlap;
 pub(crate) mod publish;
+pub(crate) mod quota;
 pub(crate) mod retained;
 pub(crate) mod routes;
 pub mod shared;
@@ -13,10 +14,12 @@ pub(crate) mod view;
 
 use std::sync::Arc;
 
+use accounting::Owner;
 use mqtt::topic::{has_wildcard, parse_share};
 use util::heap;
 
 use self::index::{Matches, TopicIndex};
+use self::quota::FilterQuota;
 use self::retained::Retained;
 use self::routes::Routes;
 use self::shared::Shared;
@@ -24,6 +27,7 @@ use self::shared::group::{Group, Member};
 use self::subscribers::Sub;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::queues::Queue;
+use crate::sessions::Sessions;
 use crate::sessions::session::Session;
 use crate::{NodeId, Streams, WorkQueues};
 
@@ -31,6 +35,8 @@ use crate::{NodeId, Streams, WorkQueues};
 pub(crate) struct Routing {
     /// Derived from `routes`, the subscriptions of persistent sessions, `streams` and `work_queues`.
     pub index: TopicIndex,
+    /// Derived from the subscriptions and log-ins of persistent sessions.
+    pub quota: FilterQuota,
     pub routes: Routes,
     pub retained: Retained,
     pub shared: Shared,
@@ -38,6 +44,10 @@ pub(crate) struct Routing {
     pub work_queues: WorkQueues,
     /// The sum of [`Self::subscriber_bytes_of`] over all filters.
     pub subscriber_bytes: usize,
+}
+
+pub(crate) fn quota_owner(client: &Arc<str>, sessions: &Sessions) -> Owner {
+    Owner::of_client(sessions.logins().user(client).map(Arc::from).as_ref(), client)
 }
 
 impl Routing {
@@ -89,6 +99,7 @@ impl Routing {
     }
 
     pub(crate) fn unlink(&mut self, filter: &str, client: &str) {
+        self.quota.release(client, filter);
         self.counting(filter, |this| match parse_share(filter) {
             Some(_) => this.shared.leave(&mut this.index, filter, client),
             None => this.index.unsubscribe(filter, client),
@@ -122,12 +133,17 @@ impl Routing {
 
     /// Estimated memory of the topic index, the routes and the shared subscriptions.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let Self { index, routes, shared, subscriber_bytes, .. } = self;
+        let Self { index, quota, routes, shared, subscriber_bytes, .. } = self;
         let of_groups = shared.turns().heap_bytes()
             + shared.counts().heap_bytes()
             + shared.backlogs().heap_bytes()
             + shared.backlogs().len() * heap::arc(size_of::<Queue>());
-        index.heap_bytes() + routes.table().heap_bytes() + subscriber_bytes + of_groups
+        index.heap_bytes() + quota.heap_bytes() + routes.table().heap_bytes() + subscriber_bytes + of_groups
+    }
+
+    /// Charges a session's subscriptions to its owner, after a log-in may have changed that.
+    pub(crate) fn follow_login(&mut self, client: &Arc<str>, sessions: &Sessions) {
+        self.quota.transfer(client, || quota_owner(client, sessions));
     }
 
     /// The nodes that are up and have clean subscribers of the topic; one may come more than once.

@@ -129,6 +129,14 @@ impl Subscribers {
         self.active_len() + if let Self::Many(many) = self { many.parked.len() } else { 0 }
     }
 
+    pub(crate) fn get(&self, client: &str) -> Option<&Sub> {
+        match self {
+            Self::One(only, sub) if **only == *client => Some(sub),
+            Self::Many(many) => many.subs.get(client).or_else(|| many.parked.get(client)),
+            _ => None,
+        }
+    }
+
     pub(crate) fn set_parked(&mut self, client: &str, is_parked: bool) {
         let Self::Many(many) = self else { return };
         let Many { subs, parked, .. } = &mut **many;
@@ -180,8 +188,7 @@ impl Subscribers {
             Self::None => false,
             Self::One(client, sub) => sub.is_durable() && !sub.excludes(client, publisher),
             Self::Many(many) => {
-                let own = many.subs.get(publisher).or_else(|| many.parked.get(publisher));
-                let excluded = own.is_some_and(|s| s.is_durable() && s.options.no_local);
+                let excluded = self.get(publisher).is_some_and(|s| s.is_durable() && s.options.no_local);
                 many.durable > usize::from(excluded)
             }
         }

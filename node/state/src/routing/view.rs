@@ -11,7 +11,7 @@ use super::subscribers::{Hit, Sub, Subscribers, hits, per_session};
 use crate::backlog::feeds::Feeds;
 use crate::limits::{ONLINE_MAX, ONLINE_PAGE};
 use crate::sessions::Sessions;
-use crate::{AtQos0, CONSUMER_PREFIX, Cluster, ConsumerId, NodeId};
+use crate::{AtQos0, CONSUMER_PREFIX, Cluster, ConsumerId, Maker, NodeId};
 
 /// Few enough that a publish moves them cheaply.
 pub type NodeIds = SmallVec<[NodeId; 4]>;
@@ -31,6 +31,9 @@ pub struct PublishMatch {
     pub online: Online,
     /// The cost of the search, as [`mqtt::topic::Index::matches`] returns it.
     pub steps: usize,
+    /// What the publish would cost the state in `apply`, in deliveries: the sessions that it visits, its shared
+    /// subscriptions, its feeds, and the search.
+    pub fan_out: usize,
 }
 
 /// Persistent sessions that are connected to a node and get a message at QoS 0.
@@ -128,7 +131,8 @@ impl<'a> RoutingView<'a> {
         routes: bool,
     ) -> PublishMatch {
         let found = self.routing.index.search(topic);
-        let mut out = PublishMatch { steps: found.steps, ..PublishMatch::default() };
+        let mut out =
+            PublishMatch { steps: found.steps, fan_out: found.fan_out(), ..PublishMatch::default() };
         if (qos > QoS::AtMostOnce && found.is_durable_for(publisher)) || found.has_sinks(publisher, skipped) {
             out.must_log = true;
             return out;
@@ -252,6 +256,27 @@ impl<'a> RoutingView<'a> {
             retain: message.retain && hit.retain_as_published,
         });
         (recipients.collect(), omitted)
+    }
+
+    /// See [`PublishMatch::fan_out`].
+    pub fn fan_out(self, topic: &str) -> usize {
+        self.routing.index.search(topic).fan_out()
+    }
+
+    /// Whether `topic` matches a subscription of a persistent session that one of `makers` has made.
+    pub fn has_matching_subscription(
+        self,
+        client: &str,
+        topic: &str,
+        makers: impl Fn(Maker) -> bool,
+    ) -> bool {
+        let Some(session) = self.sessions.session(client) else { return false };
+        let counts = |sub: &Sub| makers(Maker::of(sub.options));
+        // By the index, because this is asked for each delivery, and a session may have very many subscriptions.
+        let found = self.routing.index.search(topic);
+        found.sessions().filter_map(|sessions| sessions.get(client)).any(counts)
+            || (session.shared_filters().next().is_some()
+                && found.groups().filter_map(|group| session.subs.get(&*group.full)).any(counts))
     }
 
     /// Live nodes with a clean subscriber of exactly this filter, shared ones included.

@@ -37,6 +37,7 @@ impl ClaimHandler<'_> {
         let user = self.presence().user_of(&claim.client);
         let outcome = self.take_over(claim, None);
         self.sessions.forget_login(&claim.client);
+        self.routing.follow_login(&claim.client, self.sessions);
         self.tell_users(user);
         outcome
     }
@@ -76,6 +77,7 @@ impl ClaimHandler<'_> {
         }
         let outcome = self.take_over(claim, Some(Conflict::ClientId));
         self.sessions.set_login(&claim.client, login);
+        self.routing.follow_login(&claim.client, self.sessions);
         if let Some(message) = self.presence().connected(&claim.client, login, self.cx.epoch_id) {
             self.publisher().publish(&message);
         }

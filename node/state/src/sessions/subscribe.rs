@@ -10,6 +10,7 @@ use super::presence::Presence;
 use super::session::Session;
 use crate::backlog::cursors::Cursors;
 use crate::backlog::handler::BacklogHandler;
+use crate::cluster::features::FILTER_QUOTA_LEVEL;
 use crate::context::Context;
 use crate::limits::REPLAY_VISITS_MAX;
 use crate::queues::{QueueContext, Queues};
@@ -62,6 +63,8 @@ impl SubscriptionHandler<'_> {
     ) -> Vec<Added> {
         let client = &**key;
         self.backlog().follow_if_offline(client);
+        let charged_to = crate::routing::quota_owner(key, self.sessions);
+        let has_quota = self.cluster.feature_level >= FILTER_QUOTA_LEVEL;
         let Some(session) = self.sessions.session_mut(client) else { return Vec::new() };
         let most = self.cx.limits.subscriptions_per_client as usize;
         // A subscription to the same filter replaces the earlier one [MQTT-3.8.4-3], even at the limit.
@@ -78,11 +81,14 @@ impl SubscriptionHandler<'_> {
                 let added = if let Some(old) = session.subs.get_mut(&s.filter) {
                     *old = sub_of(s);
                     Added::Replaced
-                } else if session.subs.len() >= most {
+                } else if session.subs.len() >= most
+                    || (has_quota && !self.routing.quota.admits(&charged_to, &s.filter))
+                {
                     return Added::Refused;
                 } else {
                     session.subs.insert(s.filter.clone(), sub_of(s));
                     session.filter_sizes.add(&s.filter);
+                    self.routing.quota.charge(client, &charged_to, &s.filter);
                     Added::New
                 };
                 if parse_share(&s.filter).is_none() {

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use mqtt::topic::{is_servers, matches, parse_share};
+use mqtt::topic::is_servers;
 
 use super::logins::{ClientOfUser, Login};
 use super::presubscribe::Maker;
 use super::{Claimed, Sessions};
 use crate::backlog::feeds::Feeds;
 use crate::limits::LOAD_BYTES;
-use crate::routing::subscribers::Sub;
 use crate::{
     Address, Cluster, DeliveryPage, Epoch, Incarnation, Listed, Loaded, LogIn, NodeId, QUEUE_PREFIX,
     QueueSeq, Subscription, is_source,
@@ -221,21 +220,6 @@ impl<'a> SessionsView<'a> {
     /// Who made the subscription of a persistent session to exactly this filter.
     pub fn subscription_maker(self, client: &str, filter: &str) -> Option<Maker> {
         Some(Maker::of(self.sessions.session(client)?.subs.get(filter)?.options))
-    }
-
-    /// Whether `topic` matches a subscription of a persistent session that one of `makers` has made.
-    pub fn has_matching_subscription(
-        self,
-        client: &str,
-        topic: &str,
-        makers: impl Fn(Maker) -> bool,
-    ) -> bool {
-        let Some(session) = self.sessions.session(client) else { return false };
-        let counts = |sub: &Sub| makers(Maker::of(sub.options));
-        let is_match =
-            |filter: &str| matches(parse_share(filter).map_or(filter, |(_, filter)| filter), topic);
-        session.subs.get(topic).is_some_and(counts)
-            || session.subs.iter().any(|(filter, sub)| counts(sub) && is_match(filter))
     }
 
     /// What a persistent session lacks of the subscriptions that the server wants it to have, and the filters of those

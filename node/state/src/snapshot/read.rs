@@ -159,6 +159,7 @@ impl Loader {
                     return Err(damaged("the snapshot has a login for an unknown client ID"));
                 }
                 sessions.set_login(&client, &login);
+                routing.follow_login(&client, sessions);
             }
             kind::DATE => cluster.clock.date_ahead_ms = take(bytes)?,
             kind::OUTAGE => cluster.clock.outage_ms = take(bytes)?,
@@ -290,7 +291,10 @@ impl Loader {
                 let mut session = self.session(incarnation, owner, will, item)?;
                 self.queues.overflow(&mut session.queue, overflow, &mut self.state.queues)?;
                 session.is_parked = session.can_park();
+                // Until its log-in follows.
+                let anonymous = accounting::Owner::Client(Arc::clone(&client));
                 for (filter, sub) in &session.subs {
+                    self.state.routing.quota.charge(&*client, &anonymous, filter);
                     self.state.routing.link(filter, &client, *sub, &session);
                 }
                 Claimed::Persistent(Arc::new(session))

@@ -51,8 +51,16 @@ pub struct Frozen {
 impl State {
     /// Clones some thousand `Arc`s, however large the state is.
     pub fn freeze(&self) -> Frozen {
-        let Routing { routes, retained, shared, streams, work_queues, index: _, subscriber_bytes: _ } =
-            &self.routing;
+        let Routing {
+            routes,
+            retained,
+            shared,
+            streams,
+            work_queues,
+            index: _,
+            quota: _,
+            subscriber_bytes: _,
+        } = &self.routing;
         Frozen {
             cluster: self.cluster.clone(),
             routes: routes.table().clone(),

@@ -172,6 +172,14 @@ pub(crate) enum Groups {
 }
 
 impl Groups {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::None => 0,
+            Self::One(_) => 1,
+            Self::Many(many) => many.len(),
+        }
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Group> {
         let (one, many) = match self {
             Self::None => (None, None),

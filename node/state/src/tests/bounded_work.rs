@@ -1,0 +1,77 @@
+//! The cost of a publish and of a page of a backlog is bounded, whatever clients subscribe to.
+
+use std::sync::atomic::Ordering;
+
+use super::store::{messages, restored, session};
+use super::*;
+use crate::cluster::features::FILTER_QUOTA_LEVEL;
+
+const TOPIC: &str = "a/a/a/a/a/a/a/a/a/a/a/a/a/a/a/a";
+/// Shapes of 16 levels that one owner may have.
+const SHAPES: usize = 256;
+
+fn rig(level: u32) -> Rig {
+    let mut rig = Rig::default();
+    rig.up_as(1, NodeInfo { feature_level: FEATURE_LEVEL, ..NodeInfo::default() });
+    rig.run(1, Command::Raise { level });
+    rig
+}
+
+/// Logs in, and subscribes to a filter that matches [`TOPIC`] for each number. Returns how many are granted.
+fn overlap(rig: &mut Rig, client: &str, user: &str, numbers: std::ops::Range<usize>) -> usize {
+    let outcome = rig.log_in(1, persistent(client), login(user, ""), ConflictPolicy::default());
+    let Outcome::Claimed { incarnation, .. } = outcome else { panic!("{outcome:?}") };
+    let filter = |bits: usize| {
+        let levels: Vec<_> = (0..15).map(|at| if bits >> at & 1 == 1 { "+" } else { "a" }).collect();
+        sub(&format!("+/{}", levels.join("/")), 1)
+    };
+    let subscriptions = numbers.map(filter).collect();
+    match rig.run(1, Command::Subscribe { client: client.into(), incarnation, subscriptions }) {
+        Outcome::Subscribed { added } => added.iter().filter(|added| **added != Added::Refused).count(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_sessions_of_a_user_share_one_quota_of_shapes() {
+    let mut rig = rig(FILTER_QUOTA_LEVEL);
+    assert_eq!(overlap(&mut rig, "one", "ann", 0..200), 200);
+    rig.twin = Some(restored(&rig.state));
+    assert_eq!(overlap(&mut rig, "two", "ann", 200..1_000), SHAPES - 200);
+    assert_eq!(rig.state.routing.index.search(TOPIC).hits("publisher").len(), 2);
+    assert_eq!(overlap(&mut rig, "three", "ann", 0..1_000), SHAPES, "only the shapes that she has");
+    assert_eq!(overlap(&mut rig, "other", "bob", 1_000..1_010), 10);
+
+    rig.claim(1, clean("three"));
+    assert_eq!(overlap(&mut rig, "one", "bob", 0..0), 0);
+    rig.twin = Some(restored(&rig.state));
+    assert_eq!(overlap(&mut rig, "two", "ann", 2_000..3_000), 200, "the session took its shapes along");
+    assert_eq!(overlap(&mut rig, "other", "bob", 3_000..4_000), SHAPES - 210);
+}
+
+#[test]
+fn subscriptions_beyond_the_quota_survive_an_upgrade() {
+    let mut rig = rig(FILTER_QUOTA_LEVEL - 1);
+    assert_eq!(overlap(&mut rig, "c", "", 0..400), 400);
+    rig.run(1, Command::Raise { level: FILTER_QUOTA_LEVEL });
+    rig.state = restored(&rig.state);
+    assert_eq!(overlap(&mut rig, "c", "", 0..500), 400);
+}
+
+#[test]
+fn a_page_does_not_read_the_cursors_that_it_does_not_deliver() {
+    const FILTERS: u64 = 400;
+    let mut rig = Rig::with_store(QueueLimits::UNLIMITED);
+    rig.offline("c", &(0..FILTERS).map(|n| sub(&n.to_string(), 1)).collect::<Vec<_>>());
+    (0..2 * FILTERS).for_each(|n| rig.publish_all(&(n * 7 % FILTERS).to_string(), n..n + 1));
+    rig.claim(1, persistent("c"));
+    let mut heads = HeadOffsets::default();
+    while let Some(mut backlog) = rig.state.backlog(&session("c")) {
+        backlog.fill_with(messages(20), &rig.records, &mut heads).expect("needed records");
+        rig.advance(backlog.into_advance());
+    }
+    let reads = rig.records.reads.load(Ordering::Relaxed) as u64;
+    assert!(reads <= 3 * 2 * FILTERS, "{reads}");
+    assert!(heads.is_empty());
+    assert_eq!(rig.drain("c"), (0..2 * FILTERS).map(|n| n.to_string()).collect::<Vec<_>>());
+}
