@@ -99,7 +99,7 @@ fn a_cluster_above_its_budget_admits_a_node_with_the_same_budget() {
     let config = format!("[mqtt]\nsession_queue_full = \"refuse\"\n[limits]\nmax_backlog_bytes = {MIB}\n");
     let mut cluster = Cluster::spawned(2, &short_log(&config));
     cli::init(cluster.api(1));
-    let (at, mut backlog) = (cluster.mqtt(1), Series::with_size(1, 200 << 10));
+    let (at, mut backlog) = (cluster.mqtt(1), Series::with_size(1, 600 << 10));
     backlog.session(at);
     let mut publisher = backlog.publisher(at);
     eventually("the budget is exhausted", TIMEOUT, || {

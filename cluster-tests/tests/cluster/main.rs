@@ -49,6 +49,7 @@ mod harness;
 mod identities;
 mod import;
 mod isolation_buffers;
+mod isolation_disk;
 mod isolation_flows;
 mod isolation_reads;
 mod join_capacity;

@@ -8,12 +8,14 @@ mod memory;
 mod owner;
 mod reservation;
 mod scheduler;
+mod share;
 
 pub use category::{Category, Class};
 pub use memory::{MemoryAccount, MemoryUsage, share_of};
 pub use owner::Owner;
 pub use reservation::{Exhausted, Priority, Reservation};
 pub use scheduler::{Lane, ReadScheduler, ReadSlot};
+pub use share::{equal_share, water_level};
 
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,8 @@ pub enum Owner {
     Stream(Arc<str>),
     Queue(Arc<str>),
     Flow(Arc<str>),
+    /// Several owners together, sorted: the members of a shared subscription. It is distinct from each of them.
+    Joint(Arc<[Owner]>),
     /// The node itself, and requests of its operators.
     Node,
 }
@@ -30,6 +32,10 @@ impl fmt::Display for Owner {
             Self::Stream(name) => write!(f, "stream {name:?}"),
             Self::Queue(name) => write!(f, "queue {name:?}"),
             Self::Flow(name) => write!(f, "flow {name:?}"),
+            Self::Joint(owners) => match owners.split_first() {
+                Some((first, rest)) => write!(f, "{first} jointly with {} more", rest.len()),
+                None => f.write_str("nobody"),
+            },
             Self::Node => f.write_str("this node"),
         }
     }

@@ -285,6 +285,9 @@ pub enum Command {
     Discard(crate::Discard),
     /// How much state the origin has memory for. Since [`STATE_BUDGET_LEVEL`](crate::STATE_BUDGET_LEVEL).
     StateBudget(crate::StateBudget),
+    /// The owners that exceed their share of the origin's disk budget, until it says otherwise or its epoch ends. Since
+    /// [`DISK_SHARES_LEVEL`](crate::DISK_SHARES_LEVEL).
+    OverShare(Arc<crate::OverShare>),
 }
 
 /// A [`Command::Publish`] or [`Command::Retain`] that some flows reject. The origin evaluates their conditions, because

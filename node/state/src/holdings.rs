@@ -84,6 +84,7 @@ impl State {
             drains: _,
             state_budgets: _,
             pressures: _,
+            over_share: _,
             clock: _,
             feature_level: _,
         } = cluster;

@@ -43,21 +43,22 @@ mod tests;
 mod work_queues;
 
 pub use backlog::{
-    Address, Advance, Annotation, BY_TOPIC, Backlog, Body, DateReport, Discard, Evictor, FeedId, FeedRange,
-    Filled, FrozenBacklogs, Gap, HeadOffsets, Holes, Needed, Offset, Pressure, QueueListing, Record,
-    RecordSource, Size, Survey, Target, bisect_readable,
+    Address, Advance, Annotation, BY_TOPIC, Backlog, Body, Cut, DateReport, Discard, DiskBudget, Enforcement,
+    Evictor, FeedId, FeedRange, Filled, FrozenBacklogs, Gap, HeadOffsets, Holes, Needed, Offset, Pressure,
+    QueueListing, Record, RecordSource, Size, Survey, Target, bisect_readable,
 };
 pub use cluster::Cluster;
 pub use cluster::clock::ClockReport;
 pub use cluster::drain::Drain;
 pub use cluster::features::{
     API_KEYS_LEVEL, CLOCK_LEVEL, COMPLETENESS_LEVEL, COPY_PER_IDENTIFIER_LEVEL, DELAYED_LEVEL,
-    DELAYED_QUOTA_LEVEL, DELIVERY_EVENTS_LEVEL, DISCARD_LEVEL, FEATURE_LEVEL, FENCED_CLAIMS_LEVEL,
-    FLOW_QUEUES_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL, PASSWORD_HASHES_LEVEL, PRESUBSCRIPTION_LEVEL,
-    REDIS_WAIT_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, RULE_EXTENSIONS_LEVEL, SEALS_LEVEL, SERVICE_KEYS_LEVEL,
-    STATE_BUDGET_LEVEL, STORE_LEVEL, STREAMS_LEVEL, UNIQUE_IDS_LEVEL, VERIFIERS_LEVEL,
+    DELAYED_QUOTA_LEVEL, DELIVERY_EVENTS_LEVEL, DISCARD_LEVEL, DISK_SHARES_LEVEL, FEATURE_LEVEL,
+    FENCED_CLAIMS_LEVEL, FLOW_QUEUES_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL, PASSWORD_HASHES_LEVEL,
+    PRESUBSCRIPTION_LEVEL, REDIS_WAIT_LEVEL, RETAIN_LEVEL, ROOM_LEVEL, RULE_EXTENSIONS_LEVEL, SEALS_LEVEL,
+    SERVICE_KEYS_LEVEL, STATE_BUDGET_LEVEL, STORE_LEVEL, STREAMS_LEVEL, UNIQUE_IDS_LEVEL, VERIFIERS_LEVEL,
 };
 pub use cluster::nodes::NodeStatus;
+pub use cluster::over_share::OverShare;
 pub use cluster::settings::flows::Flow;
 pub use cluster::settings::scoped::GroupChange;
 pub use cluster::settings::user_groups::UserGroup;

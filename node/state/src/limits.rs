@@ -130,6 +130,14 @@ pub const REJOIN_BELOW: u64 = 1024;
 /// may be exceeded; the disk budget still holds.
 pub const OFFLINE_CHECKED_MAX: usize = 1024;
 
+/// Feeds, and bytes of user names and client IDs, in one [`OverShare`](crate::OverShare).
+pub const OVER_SHARE_FEEDS_MAX: usize = 32_768;
+pub const OVER_SHARE_NAME_BYTES_MAX: usize = 128 << 10;
+
+/// Most subscribers of one filter whose owner a publish looks up in an [`OverShare`](crate::OverShare). Further ones are
+/// refused by their feed.
+pub const OWNERS_CHECKED_MAX: usize = 16;
+
 /// Bytes of stored messages that are read at a time for one session; a single message may be larger.
 pub const LOAD_BYTES: usize = 1 << 20;
 

@@ -254,6 +254,7 @@ impl State {
                     cluster.set_pressure(cx.epoch_id, *pressure);
                 }
             }
+            Command::OverShare(over_share) => cluster.set_over_share(cx.epoch_id, over_share),
             Command::Drain { node, drain } => return cluster.drain(*node, *drain, &mut cx.effects),
             Command::Room { connections_max } => cluster.nodes.set_room(cx.epoch_id, *connections_max),
             Command::StateBudget(budget) => _ = cluster.state_budgets.insert(cx.origin, *budget),

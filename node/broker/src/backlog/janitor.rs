@@ -1,4 +1,4 @@
-//! Background work on the message store: statistics, repair, garbage collection, the disk budget, limits and expiry.
+//! Background work on the message store: statistics, repair, garbage collection, limits and expiry.
 //!
 //! A round walks all sessions, so it runs only after a change, and takes a bounded share of the time.
 
@@ -9,12 +9,13 @@ use std::time::Duration;
 use backlog::FileId;
 use cluster::raft::Completeness;
 use state::limits::{QueueLimits, WhenFull};
-use state::{Advance, Backlog, Command, ConsumerId, Evictor, FrozenBacklogs, Needed, Size};
+use state::{Advance, Backlog, Command, ConsumerId, Evictor, FrozenBacklogs, Needed, Size, State};
 use tracing::{error, warn};
 use util::env::{self, Instant};
 
 use super::repair::Generation;
 use super::{Backlogs, INTERVAL};
+use crate::node::LocalNode;
 
 /// The pause after a round is this many times the duration of its local work, within these bounds.
 const PAUSE_FACTOR: u32 = 20;
@@ -38,10 +39,19 @@ const DUTY: &str = "backlogs";
 
 /// Differs between two moments if a round may have new work.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Fingerprint {
+pub(super) struct Fingerprint {
     appended: u64,
     /// Changes when messages may have become garbage.
     released: (u64, u64),
+}
+
+impl Fingerprint {
+    pub(super) fn of(state: &State, node: &LocalNode) -> Self {
+        let (appended, cursors) = state.backlog_changes();
+        // Without the store, messages for offline sessions are in memory.
+        let appended = if state.cluster().has_store() { appended } else { node.queue_memory.messages() };
+        Self { appended, released: (cursors, node.queue_memory.references()) }
+    }
 }
 
 pub(super) struct Janitor {
@@ -81,7 +91,11 @@ impl Janitor {
     pub(super) async fn run(mut self) {
         let mut ticks = env::ticks(INTERVAL);
         loop {
-            ticks.tick().await;
+            let has_evicted = tokio::select! {
+                biased;
+                () = self.backlogs.budget_signals.evicted.notified() => true,
+                _ = ticks.tick() => false,
+            };
             // Before its epoch begins, the node's state may lag behind its files.
             self.backlogs.node.epoch_begun().await;
             self.scrub().await;
@@ -90,8 +104,8 @@ impl Janitor {
             // Readiness waits for this.
             let is_unverified = self.backlogs.repair.completeness() == Completeness::Unverified;
             self.needs_repair |= is_unverified;
-            let is_urgent =
-                is_new_damage || is_unverified || self.backlogs.store.bytes() > self.backlogs.disk_budget();
+            let is_over_budget = self.backlogs.store.disk_bytes() > self.backlogs.disk_budget();
+            let is_urgent = is_new_damage || is_unverified || has_evicted || is_over_budget;
             if (env::now() < self.next_round && !is_urgent) || !self.has_work() {
                 continue;
             }
@@ -118,21 +132,12 @@ impl Janitor {
         self.next_scrub = env::now() + if self.scrubbed.is_some() { SCRUB_STEP } else { SCRUB_CYCLE };
     }
 
-    fn fingerprint(&self) -> Fingerprint {
-        let node = &self.backlogs.node;
-        let state = node.state();
-        let (appended, cursors) = state.backlog_changes();
-        // Without the store, messages for offline sessions are in memory.
-        let appended = if state.cluster().has_store() { appended } else { node.queue_memory.messages() };
-        Fingerprint { appended, released: (cursors, node.queue_memory.references()) }
-    }
-
     fn limits(&self) -> QueueLimits {
         self.backlogs.node.state().cluster().queue_limits(self.backlogs.node.me)
     }
 
     fn is_nearly_full(&self) -> bool {
-        self.backlogs.store.bytes() >= self.backlogs.disk_budget() / 5 * 4
+        self.backlogs.store.disk_bytes() >= self.backlogs.disk_budget() / 5 * 4
     }
 
     fn is_expiry_due(&self) -> bool {
@@ -152,7 +157,7 @@ impl Janitor {
             (stats.stored_messages, stats.offline_messages) = (0, 0);
             return false;
         }
-        let now = self.fingerprint();
+        let now = self.backlogs.fingerprint();
         // New messages alone leave nothing to collect, and nothing to drop while there is room.
         let is_only_statistics = self.surveyed.is_some_and(|last| last.released == now.released)
             && !self.is_nearly_full()
@@ -187,7 +192,7 @@ impl Janitor {
 
     async fn round(&mut self) -> io::Result<()> {
         let backlogs = self.backlogs.clone();
-        let (fingerprint, generation) = (self.fingerprint(), backlogs.repair.generation());
+        let (fingerprint, generation) = (backlogs.fingerprint(), backlogs.repair.generation());
         let frozen = Arc::new(backlogs.node.state().freeze_backlogs());
         let survey = self.timed(with_frozen(&frozen, FrozenBacklogs::survey)).await;
         {
@@ -202,77 +207,73 @@ impl Janitor {
         }
         let budget = backlogs.disk_budget();
         let may_have_garbage = self.collected.is_none_or(|last| last.released != fingerprint.released);
-        let mut excess = 0;
-        if backlogs.store.bytes() > 0 && (may_have_garbage || backlogs.store.bytes() > budget) {
+        if backlogs.store.bytes() > 0 && (may_have_garbage || backlogs.store.disk_bytes() > budget) {
             let keep_damaged = self.needs_repair || !backlogs.store.is_verified();
             let collected = self.timed(backlogs.collect(needed, keep_damaged)).await?;
             self.collected = (!collected.has_more).then_some(fingerprint);
             self.surveyed = self.collected;
-            // Thorough compaction leaves up to 5 % of garbage, which is no reason to drop messages.
-            if backlogs.store.bytes() > budget && collected.live_bytes > budget - budget / 20 {
-                excess = collected.live_bytes - (budget - budget / 10);
-            }
+            *backlogs.budget_signals.measured.lock() = self.collected.map(|of| (of, collected.live_bytes));
         }
-        self.trim(&frozen, excess).await;
+        self.trim(&frozen).await;
         Ok(())
     }
 
-    /// Drops what has expired, what exceeds a consumer's limits, and `excess` bytes of the largest backlogs.
-    async fn trim(&mut self, frozen: &Arc<FrozenBacklogs>, excess: u64) {
+    /// Drops what has expired, and then what exceeds a consumer's limits.
+    async fn trim(&mut self, frozen: &Arc<FrozenBacklogs>) {
         let limits = self.limits();
+        let larger_than = |size| {
+            with_frozen(frozen, move |frozen| {
+                frozen.larger_than(size).into_iter().map(|of| (of, ())).collect()
+            })
+        };
         if self.is_expiry_due() {
-            let all = with_frozen(frozen, |frozen| frozen.larger_than(Size::default())).await;
-            let expire = |evictor: &mut Evictor<'_>, backlog: &mut Backlog, _| evictor.skip_expired(backlog);
+            let all = larger_than(Size::default()).await;
             let has_expired =
-                self.advance_each(all.into_iter().map(|consumer| (consumer, Size::MAX)), expire).await;
+                self.backlogs.advance_each(all, |evictor, backlog, ()| evictor.skip_expired(backlog)).await;
             self.next_expiry = env::now() + if has_expired { Duration::ZERO } else { EXPIRY_INTERVAL };
-            if has_expired {
-                // That may have made enough room.
-                return;
-            }
         }
-        if limits.when_full == WhenFull::Refuse {
-            return;
+        if limits.when_full == WhenFull::DropOldest
+            && limits.size() != Size::MAX
+            && self.backlogs.node.is_chosen_for(DUTY)
+        {
+            let over = larger_than(limits.size()).await;
+            self.backlogs
+                .advance_each(over, move |evictor, backlog, ()| Ok(evictor.enforce(backlog, &limits)))
+                .await;
         }
-        if limits.size() != Size::MAX && self.backlogs.node.is_chosen_for(DUTY) {
-            let over = with_frozen(frozen, move |frozen| frozen.larger_than(limits.size())).await;
-            let enforce = move |evictor: &mut Evictor<'_>, backlog: &mut Backlog, _| {
-                Ok(evictor.enforce(backlog, &limits))
-            };
-            self.advance_each(over.into_iter().map(|consumer| (consumer, Size::MAX)), enforce).await;
-        }
-        if excess > 0 {
-            // What each may keep is absolute, so nodes that do this at the same time drop no more than one does.
-            let cuts = with_frozen(frozen, move |frozen| frozen.cuts_to_free(excess)).await;
-            let cut = |evictor: &mut Evictor<'_>, backlog: &mut Backlog, keep| Ok(evictor.cut(backlog, keep));
-            self.advance_each(cuts.into_iter(), cut).await;
-        }
+    }
+}
+
+impl Backlogs {
+    pub(super) fn fingerprint(&self) -> Fingerprint {
+        Fingerprint::of(&self.node.state(), &self.node)
     }
 
     /// Runs `plan` on the current backlog of each consumer, and proposes the result where it returns true. Returns
-    /// whether it proposed anything.
-    async fn advance_each(
-        &self,
-        consumers: impl Iterator<Item = (ConsumerId, Size)>,
-        plan: impl Fn(&mut Evictor<'_>, &mut Backlog, Size) -> io::Result<bool> + Copy + Send + 'static,
+    /// whether it proposed anything. It does not queue behind the reads of clients.
+    pub(super) async fn advance_each<T: Send + 'static>(
+        self: &Arc<Self>,
+        consumers: Vec<(ConsumerId, T)>,
+        plan: impl Fn(&mut Evictor<'_>, &mut Backlog, T) -> io::Result<bool> + Copy + Send + 'static,
     ) -> bool {
-        let (consumers, mut has_proposed) = (consumers.collect::<Vec<_>>(), false);
-        for batch in consumers.chunks(TRIMMED_MAX).map(<[_]>::to_vec) {
-            let read = move |backlogs: &Backlogs| -> Vec<Advance> {
-                let mut evictor = Evictor::new(&*backlogs.store);
-                let advance = |(consumer, size): (ConsumerId, Size)| {
-                    let mut backlog = backlogs.node.state().backlog(&consumer)?;
+        let (mut consumers, mut has_proposed) = (consumers.into_iter(), false);
+        while consumers.len() > 0 {
+            let (this, batch): (_, Vec<_>) = (self.clone(), consumers.by_ref().take(TRIMMED_MAX).collect());
+            let read = move || -> Vec<Advance> {
+                let mut evictor = Evictor::new(&*this.store);
+                let advance = |(consumer, input): (ConsumerId, T)| {
+                    let mut backlog = this.node.state().backlog(&consumer)?;
                     // Only expiry stops at an unreadable record.
-                    plan(&mut evictor, &mut backlog, size).ok()?.then(|| backlog.into_advance())
+                    plan(&mut evictor, &mut backlog, input).ok()?.then(|| backlog.into_advance())
                 };
                 batch.into_iter().filter_map(advance).collect()
             };
-            let advances = self.backlogs.read(read).await;
+            let advances = env::blocking(read).await;
             if advances.is_empty() {
                 continue;
             }
             has_proposed = true;
-            if self.backlogs.node.log.propose_and_wait(Command::Advance(advances)).await.is_err() {
+            if self.node.log.propose_and_wait(Command::Advance(advances)).await.is_err() {
                 break;
             }
         }

@@ -3,9 +3,10 @@
 //!
 //! ```text
 //! damage   recovers from I/O errors, and names the consumers of missing records;  discard: drops those
+//! enforcer the disk budget: evicts, and reports the owners that exceed their share
 //! fill     moves stored messages into the queues of consumers that have room
 //! flusher  writes buffered records, and holds up `apply` for a slow disk;  collector: compacts files and the index
-//! janitor  garbage collection, the disk budget, limits and expiry
+//! janitor  garbage collection, limits and expiry
 //! oldest   the ages of streams and work queues;  properties: what their messages are sent with
 //! reads    schedules the reads of the store, and reserves their memory
 //! repair   checks that the store is complete, and fetches missing records from peers
@@ -14,6 +15,7 @@
 mod collector;
 pub(crate) mod damage;
 pub(crate) mod discard;
+mod enforcer;
 mod fill;
 mod flusher;
 mod heads;
@@ -35,11 +37,11 @@ use backlog::{MessageStore, Pin};
 use cluster::peer::Dial;
 use cluster::raft::{Abandoned, SnapshotView};
 use parking_lot::Mutex;
-use state::limits::WhenFull;
-use state::{Command, ConsumerId, Effect, Frozen, Needed, Pressure, Size, State};
+use state::{Command, ConsumerId, Effect, Frozen, Needed, Pressure};
 use tokio::sync::{Notify, watch};
 use util::env;
 
+use self::enforcer::{BudgetSignals, Enforcer};
 use self::janitor::Janitor;
 use self::queue_budget::QueueBudget;
 use self::repair::Repair;
@@ -93,6 +95,7 @@ pub struct Backlogs {
     flusher: flusher::Flusher,
     collector: collector::Collector,
     budget_reached: Notify,
+    budget_signals: BudgetSignals,
     /// Whether queues exceeded their memory after the last entry.
     is_memory_short: AtomicBool,
     /// Consumers for which a task reads the store.
@@ -124,6 +127,7 @@ impl Backlogs {
             flusher: flusher::Flusher::default(),
             collector: collector::Collector::default(),
             budget_reached: Notify::new(),
+            budget_signals: BudgetSignals::default(),
             is_memory_short: AtomicBool::new(false),
             heads: heads::HeadCache::default(),
             filling: Mutex::default(),
@@ -205,6 +209,7 @@ impl Backlogs {
         spawn_until(stop, self.clone().run_collector());
         spawn_until(stop, self.clone().watch_damage());
         spawn_until(stop, self.clone().report_pressure());
+        spawn_until(stop, Enforcer::new(self.clone()).run());
         spawn_until(stop, Janitor::new(self.clone()).run());
     }
 
@@ -223,7 +228,7 @@ impl Backlogs {
                 if !self.node.is_alive() || !state.cluster().has_store() {
                     continue;
                 }
-                (state.cluster().pressure_of(self.node.me), self.can_cut(&state))
+                (state.cluster().pressure_of(self.node.me), self.disk_pressure_bytes(&state))
             };
             // With hysteresis, so that a node at its bound does not report all the time.
             let is_short = |used: u64, budget: u64, was_short: bool| {
@@ -240,13 +245,6 @@ impl Backlogs {
                 let _ = self.node.log.propose_and_wait(Command::Pressure(pressure)).await;
             }
         }
-    }
-
-    /// Whether an exhausted budget is resolved by cutting backlogs and streams, so that no publisher has to be refused.
-    fn can_cut(&self, state: &State) -> bool {
-        let of_queues = state.work_queues().iter().map(|(_, queue)| queue.size() + queue.dead.size());
-        let uncut_bytes: u64 = of_queues.map(Size::on_disk).sum();
-        state.cluster().when_full() == WhenFull::DropOldest && uncut_bytes < self.disk_budget() / 2
     }
 }
 

@@ -108,7 +108,8 @@ impl Publisher {
 
     fn refuses_when_full(&self) -> bool {
         let state = self.node.state();
-        state.cluster().has_store() && state.cluster().when_full() == WhenFull::Refuse
+        let cluster = state.cluster();
+        cluster.has_store() && (cluster.when_full() == WhenFull::Refuse || cluster.restricts_storage())
     }
 
     /// A logged publish has been applied here.

@@ -74,9 +74,9 @@ section! {
         #[applies(NewConnections)]
         check_payload_format: bool = false;
         /// Overflow policy when the disk budget is exhausted or a persistent session's queue is full.
-        /// drop_oldest: drop the oldest messages of the largest backlog, or of that queue. refuse: reject the
-        /// publish with 0x97 Quota exceeded (MQTT 3: close the connection), so that no acknowledged message
-        /// is dropped.
+        /// drop_oldest: drop the oldest messages of the owner that holds the most, or of that queue. refuse:
+        /// reject publishes for that owner or queue with 0x97 Quota exceeded (MQTT 3: close the connection), so
+        /// that no acknowledged message is dropped.
         session_queue_full: WhenFull = WhenFull::DropOldest;
         /// How many copies of a message a client gets if several of its subscriptions match. per_identifier: one for each
         /// Subscription Identifier, which Node-RED needs. merged: one with all identifiers, for clients that set identifiers

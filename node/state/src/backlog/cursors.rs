@@ -69,6 +69,11 @@ impl Cursors {
         })
     }
 
+    /// For each of [`Self::spans`], whether it follows the tail of its feed.
+    pub(super) fn are_open(&self) -> impl Iterator<Item = bool> {
+        self.cursors.iter().map(|cursor| cursor.end.is_none())
+    }
+
     /// What is ahead of the cursors. A message counts once for each subscription that it matches.
     pub(crate) fn pending(&self, feeds: &Feeds) -> Size {
         self.spans(feeds).fold(Size::default(), |sum, span| sum + span.pending())

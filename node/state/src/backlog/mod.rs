@@ -12,8 +12,10 @@
 //! plan     computes an `Advance` from the store;  evict: the same for limits and the disk budget
 //! discard  removes records that no node can read;  holes: what that leaves in streams and work queues
 //! survey   all backlogs at one moment: what the store has to keep
+//! ledger   how much of it each owner holds;  budget: who is evicted or refused
 //! ```
 
+mod budget;
 pub(crate) mod cursors;
 pub(crate) mod date;
 mod discard;
@@ -21,6 +23,7 @@ mod evict;
 pub(crate) mod feeds;
 pub(crate) mod handler;
 mod holes;
+mod ledger;
 mod plan;
 mod survey;
 
@@ -33,6 +36,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ConsumerId, Failure};
 
+pub use budget::{Cut, DiskBudget, Enforcement};
 pub use date::DateReport;
 pub use discard::{Discard, Gap};
 pub use evict::{Evictor, bisect_readable};
@@ -205,7 +209,8 @@ pub enum Body {
 /// may be removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pressure {
-    /// Its disk budget is exhausted, and it cannot rely on cutting backlogs to make room.
+    /// Its store has reached the [hard limit](DiskBudget::hard_limit). Below
+    /// [`DISK_SHARES_LEVEL`](crate::DISK_SHARES_LEVEL): its budget is exhausted, and eviction cannot make room.
     pub disk: bool,
     /// It holds more queued messages in memory than it should.
     pub memory: bool,

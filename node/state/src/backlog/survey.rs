@@ -96,6 +96,7 @@ pub struct Survey {
 #[derive(Clone, Debug)]
 pub struct FrozenBacklogs {
     pub(crate) claims: CowMap<Claimed>,
+    pub(crate) logins: CowMap<Box<[u8]>>,
     pub(crate) groups: CowMap<Arc<Queue>>,
     pub(crate) feeds: Feeds,
     pub(crate) streams: Streams,
@@ -107,6 +108,7 @@ impl State {
     pub fn freeze_backlogs(&self) -> FrozenBacklogs {
         FrozenBacklogs {
             claims: self.sessions.claims().clone(),
+            logins: self.sessions.logins().all().clone(),
             groups: self.routing.shared.backlogs().clone(),
             feeds: self.queues.feeds.clone(),
             streams: self.routing.streams.clone(),
@@ -205,60 +207,6 @@ impl FrozenBacklogs {
         };
         let larger = self.queues().filter(|(.., queue)| is_larger(queue));
         larger.map(|(name, is_group, _)| consumer(name, is_group)).collect()
-    }
-
-    /// Cuts the largest backlogs down to a common size, so that about `excess_bytes` of the store become free. Returns
-    /// what each of them may keep. Streams count as backlogs; work queues are never cut.
-    ///
-    /// Records that a queue already references are subtracted from the excess. Otherwise a few stalled clients could get
-    /// every other backlog evicted.
-    pub fn cuts_to_free(&self, excess_bytes: u64) -> Vec<(ConsumerId, Size)> {
-        let weight = Size::on_disk;
-        // The feed and weight of each cursor, and the weight of its whole backlog.
-        let (mut cursors, mut backlogs) = (Vec::new(), Vec::new());
-        let mut entered = BTreeMap::new();
-        for (name, is_group, queue) in self.queues() {
-            for body in queue.bodies() {
-                if let Body::Stored { address, .. } = body {
-                    entered.insert(*address, weight(Size::of(body.size_bytes())));
-                }
-            }
-            let Some(all) = queue.cursors() else { continue };
-            let pending = all.pending(&self.feeds);
-            // A discard or a changed subscription splits a cursor into consecutive spans of one feed.
-            let mut by_feed = BTreeMap::<FeedId, u64>::new();
-            for span in all.spans(&self.feeds).filter(|span| span.pending().messages > 0) {
-                *by_feed.entry(span.feed).or_default() += weight(span.pending());
-            }
-            cursors.extend(by_feed.into_iter().map(|(feed, bytes)| (feed, bytes, weight(pending))));
-            backlogs.extend((pending.messages > 1).then(|| (consumer(name, is_group), pending)));
-        }
-        for (name, stream) in self.streams.iter().filter(|(_, stream)| stream.size().messages > 1) {
-            cursors.push((stream.feed, weight(stream.size()), weight(stream.size())));
-            backlogs.push((ConsumerId::Stream(Arc::clone(name)), stream.size()));
-        }
-        let excess_bytes = excess_bytes.saturating_sub(entered.values().sum());
-        if excess_bytes == 0 {
-            return Vec::new();
-        }
-        cursors.sort_unstable();
-        // A feed is as long as the cursor that is furthest behind.
-        let stored_at = |level: u64| -> u64 {
-            let longest = |feed: &[(FeedId, u64, u64)]| feed.iter().map(|c| scaled(c.1, level, c.2)).max();
-            cursors.chunk_by(|a, b| a.0 == b.0).filter_map(longest).sum()
-        };
-        let target = stored_at(u64::MAX).saturating_sub(excess_bytes);
-        let (mut level, mut too_high) = (0, cursors.iter().map(|cursor| cursor.2).max().unwrap_or(0));
-        while level + 1 < too_high {
-            let middle = level.midpoint(too_high);
-            if stored_at(middle) <= target { level = middle } else { too_high = middle }
-        }
-        let over = backlogs.into_iter().filter(|(.., pending)| weight(*pending) > level);
-        over.map(|(consumer, pending)| {
-            let bytes = scaled(pending.bytes, level, weight(pending));
-            (consumer, Size { bytes, ..Size::MAX })
-        })
-        .collect()
     }
 }
 

@@ -88,6 +88,9 @@ pub const SEALS_LEVEL: u32 = 16;
 pub const COMPLETENESS_LEVEL: u32 = 16;
 /// Since this level an operator can [discard](crate::Command::Discard) stored messages that no node can read.
 pub const DISCARD_LEVEL: u32 = 16;
+/// Since this level nodes propose [`Command::OverShare`](crate::Command::OverShare), and
+/// [`Pressure::disk`](crate::Pressure::disk) refuses under either overflow policy.
+pub const DISK_SHARES_LEVEL: u32 = 16;
 /// Since this level nodes report their [`StateBudget`](crate::StateBudget).
 pub const STATE_BUDGET_LEVEL: u32 = 16;
 /// Since this level a Redis target may wait for replicas.

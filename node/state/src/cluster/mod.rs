@@ -4,12 +4,14 @@ pub(crate) mod clock;
 pub(crate) mod drain;
 pub(crate) mod features;
 pub(crate) mod nodes;
+pub(crate) mod over_share;
 pub(crate) mod settings;
 pub(crate) mod state_budget;
 pub(crate) mod wall_clocks;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -17,6 +19,7 @@ use self::clock::Clock;
 use self::drain::Drain;
 use self::features::CLOCK_LEVEL;
 use self::nodes::{Accepted, EpochId, NodeStatus, Nodes};
+use self::over_share::OverShare;
 use self::settings::Settings;
 use self::state_budget::StateBudget;
 use crate::limits::{QueueLimits, WhenFull};
@@ -38,6 +41,8 @@ pub struct Cluster {
     pub(crate) drains: BTreeMap<EpochId, Drain>,
     /// The epochs that are up and short of something.
     pub(crate) pressures: BTreeMap<EpochId, Pressure>,
+    /// The epochs that are up and have owners over their share of the disk budget.
+    pub(crate) over_share: BTreeMap<EpochId, Arc<OverShare>>,
 }
 
 impl Cluster {
@@ -149,6 +154,7 @@ impl Cluster {
             self.chunks.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
             self.drains.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
             self.pressures.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
+            self.over_share.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
             effects.push(Effect::NodeDown { node, epoch });
         }
     }

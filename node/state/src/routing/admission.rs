@@ -6,8 +6,11 @@ use mqtt::{Publication, QoS};
 
 use super::subscribers::Sub;
 use crate::context::Context;
-use crate::limits::{GROUP_IN_MEMORY, NodeLimits, OFFLINE_CHECKED_MAX, SESSION_IN_MEMORY, WhenFull};
+use crate::limits::{
+    GROUP_IN_MEMORY, NodeLimits, OFFLINE_CHECKED_MAX, OWNERS_CHECKED_MAX, SESSION_IN_MEMORY, WhenFull,
+};
 use crate::queues::{Queue, QueueContext};
+use crate::sessions::logins::user_of;
 use crate::sessions::session::Session;
 use crate::{NodeId, RoutingView, Size, State};
 
@@ -22,8 +25,8 @@ impl State {
 }
 
 impl RoutingView<'_> {
-    /// Whether a work queue or any consumer's queue is at its limits, or the message would have to be stored while a node's disk budget
-    /// is exhausted.
+    /// Whether a work queue or any consumer's queue is at its limits, or the message would be stored for an owner that
+    /// the disk budget has no room for.
     pub(super) fn refuses(self, message: &Publication<'_>, skipped: &[Arc<str>], qcx: &QueueContext) -> bool {
         if self.routing.has_sinks() && message.qos > QoS::AtMostOnce {
             let sinks = self.routing.index.search(message.topic).sinks_taking(message.publisher, skipped);
@@ -31,38 +34,65 @@ impl RoutingView<'_> {
                 return true;
             }
         }
-        if !qcx.has_store || qcx.limits.when_full != WhenFull::Refuse || message.qos == QoS::AtMostOnce {
+        if !qcx.has_store || message.qos == QoS::AtMostOnce {
             return false;
         }
-        let (is_disk_full, has_limits) = (self.cluster.pressure().disk, qcx.limits.size() != Size::MAX);
-        if !is_disk_full && !has_limits {
+        let is_disk_full = self.cluster.is_store_full();
+        let has_limits = qcx.limits.when_full == WhenFull::Refuse && qcx.limits.size() != Size::MAX;
+        if !is_disk_full && !has_limits && !self.cluster.restricts_storage() {
             return false;
         }
         let (found, bytes) = (self.routing.index.search(message.topic), message.size_bytes());
-        let is_full = |queue: &Queue, is_connected: bool, in_memory: Size| {
-            let is_stored =
-                queue.is_following() || !is_connected || !queue.fits_in_memory(bytes, in_memory, qcx);
-            (is_disk_full && is_stored) || (has_limits && queue.is_full(bytes, self.feeds, qcx))
+        let is_feed_full = |filter: &str| {
+            let feed = self.feeds.all().get(filter);
+            is_disk_full || feed.is_some_and(|feed| self.cluster.is_feed_over_share(feed.id))
         };
+        if found.feeds(message.publisher).any(|filter| is_feed_full(filter)) {
+            return true;
+        }
+        let is_stored = |queue: &Queue, is_connected: bool, in_memory: Size| {
+            queue.is_following() || !is_connected || !queue.fits_in_memory(bytes, in_memory, qcx)
+        };
+        let is_at_limit = |queue: &Queue| has_limits && queue.is_full(bytes, self.feeds, qcx);
         let session_of = |(client, sub): (&Arc<str>, &Sub)| {
             let gets_it = sub.is_durable() && !sub.excludes(client, message.publisher);
             gets_it.then(|| self.sessions.session(client)).flatten()
         };
-        let is_session_full = |session: &Session| {
+        let stores = |session: &Session| {
             let is_connected = session.owner.is_some_and(|owner| self.cluster.nodes.is_up(owner));
-            is_full(&session.queue, is_connected, SESSION_IN_MEMORY)
+            is_stored(&session.queue, is_connected, SESSION_IN_MEMORY)
         };
-        if is_disk_full && found.feeds(message.publisher).next().is_some() {
-            return true;
-        }
         let any_session = found.sessions().any(|all| {
+            let mut over_share =
+                all.iter().take(OWNERS_CHECKED_MAX).filter(|(client, _)| self.is_over_share(client));
+            if over_share.any(|subscriber| session_of(subscriber).is_some_and(stores)) {
+                return true;
+            }
+            if !is_disk_full && !has_limits {
+                return false;
+            }
             // Nodes agree on which sessions can be parked, but not on which of these are.
             let active = all.active().filter_map(session_of).filter(|session| !session.can_park());
             let first = all.iter().take(OFFLINE_CHECKED_MAX).filter_map(session_of);
-            active.chain(first.filter(|session| session.can_park())).any(is_session_full)
+            let mut checked = active.chain(first.filter(|session| session.can_park()));
+            checked.any(|session| (is_disk_full && stores(session)) || is_at_limit(&session.queue))
         });
-        let durable = found.groups().filter(|group| group.is_durable());
-        let mut backlogs = durable.filter_map(|group| self.routing.shared.backlog(&group.full));
-        any_session || backlogs.any(|queue| is_full(queue, true, GROUP_IN_MEMORY))
+        any_session
+            || found.groups().filter(|group| group.is_durable()).any(|group| {
+                let Some(queue) = self.routing.shared.backlog(&group.full) else { return false };
+                let members = group.members();
+                let is_over_share = || {
+                    members.len() <= OWNERS_CHECKED_MAX
+                        && members.iter().all(|member| self.is_over_share(&member.client))
+                };
+                is_at_limit(queue)
+                    || (is_stored(queue, true, GROUP_IN_MEMORY)
+                        && (is_feed_full(&group.full) || is_over_share()))
+            })
+    }
+
+    fn is_over_share(self, client: &str) -> bool {
+        self.cluster.restricts_storage()
+            && self.cluster.is_client_over_share(user_of(self.sessions.logins().all(), client), client)
     }
 }

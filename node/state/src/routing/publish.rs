@@ -64,7 +64,11 @@ impl PublishHandler<'_> {
         if or_refuse && message.retain && !self.routing.retained.has_room(message, &self.cx.limits) {
             return Outcome::Refused;
         }
-        if or_refuse && (self.cx.when_full == WhenFull::Refuse || self.routing.has_sinks()) {
+        if or_refuse
+            && (self.cx.when_full == WhenFull::Refuse
+                || self.routing.has_sinks()
+                || self.cluster.restricts_storage())
+        {
             let Self { cluster, routing, sessions, queues, cx, skipped } = self;
             let view = RoutingView { cluster, routing, sessions, feeds: &queues.feeds };
             if view.refuses(&message.borrow(), skipped, &QueueContext::new(cluster, queues, cx)) {

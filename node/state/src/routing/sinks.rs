@@ -6,7 +6,6 @@ use mqtt::{Message, QoS};
 
 use super::Routing;
 use super::publish::PublishHandler;
-use crate::limits::WhenFull;
 use crate::{CONSUMER_PREFIX, Cluster, ConsumerId, DropReason, Dropped, Effect, flow_of_queue};
 
 /// Takes every message that matches one of its filters, at any QoS and without a subscriber.
@@ -41,12 +40,19 @@ impl Routing {
 
     /// Whether a sink has no room for a message.
     pub(super) fn is_full(&self, sink: &Sink, size_bytes: usize, cluster: &Cluster) -> bool {
-        let is_disk_full = cluster.pressure().disk;
         match sink {
-            Sink::Stream(_) => is_disk_full && cluster.when_full() == WhenFull::Refuse,
-            Sink::Queue(name) => {
-                is_disk_full || self.work_queues.get(name).is_some_and(|queue| queue.is_full(size_bytes))
+            Sink::Stream(name) => {
+                cluster.is_store_full()
+                    || (cluster.restricts_storage()
+                        && self
+                            .streams
+                            .get(name)
+                            .is_some_and(|stream| cluster.is_feed_over_share(stream.feed)))
             }
+            Sink::Queue(name) => self
+                .work_queues
+                .get(name)
+                .is_some_and(|queue| cluster.is_out_of_disk(queue.feed) || queue.is_full(size_bytes)),
         }
     }
 }

@@ -172,6 +172,11 @@ impl Logins {
     }
 }
 
+/// A client's user in [`Logins::all`]. It decodes only the first field, and does not allocate.
+pub(crate) fn user_of<'a>(all: &'a CowMap<Box<[u8]>>, client: &str) -> Option<&'a str> {
+    postcard::take_from_bytes(all.get(client)?).ok().map(|(user, _)| user)
+}
+
 fn decode(login: &[u8]) -> Option<Login> {
     postcard::from_bytes(login).ok()
 }

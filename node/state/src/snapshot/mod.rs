@@ -81,6 +81,8 @@ mod kind {
     pub const QUEUE_HOLES: u8 = 71;
     // Since `STATE_BUDGET_LEVEL`.
     pub const STATE_BUDGET: u8 = 95;
+    // Since `DISK_SHARES_LEVEL`.
+    pub const OVER_SHARE: u8 = 93;
     pub const END: u8 = 255;
 }
 

@@ -142,6 +142,11 @@ impl Loader {
                 check_epoch_id(cluster, epoch_id)?;
                 cluster.set_pressure(epoch_id, pressure);
             }
+            kind::OVER_SHARE => {
+                let (epoch_id, over_share) = take(bytes)?;
+                check_epoch_id(cluster, epoch_id)?;
+                cluster.set_over_share(epoch_id, &over_share);
+            }
             kind::MESSAGE => {
                 self.queues.message(take::<MessageItem>(bytes)?.into(), queues, cluster.clock_ms())
             }

@@ -133,7 +133,7 @@ impl Frozen {
     pub fn backlogs(&self) -> FrozenBacklogs {
         let (claims, groups, feeds) = (self.claims.clone(), self.backlogs.clone(), self.feeds.clone());
         let (streams, work_queues) = (self.streams.clone(), self.work_queues.clone());
-        FrozenBacklogs { claims, groups, feeds, streams, work_queues }
+        FrozenBacklogs { claims, logins: self.logins.clone(), groups, feeds, streams, work_queues }
     }
 
     /// # Errors
@@ -164,6 +164,7 @@ impl Frozen {
             records.item(kind::FEEDS, &self.feeds.counters)?;
             self.feeds.all().sorted().try_for_each(|feed| records.item(kind::FEED, &feed))?;
             self.cluster.pressures.iter().try_for_each(|pressure| records.item(kind::PRESSURE, &pressure))?;
+            self.cluster.over_share.iter().try_for_each(|over| records.item(kind::OVER_SHARE, &over))?;
         }
         let mut queues = QueueEncoder::default();
         let of_sessions = self.claims.sorted().filter_map(|(_, claimed)| Some(&claimed.session()?.queue));

@@ -136,10 +136,14 @@ fn the_budget_cuts_a_backlog_with_gaps_only_by_the_excess() {
     rig.publish_all("a", 100..200);
     let command = lose(&mut rig, &(0..100).step_by(10).collect());
     discard(&mut rig, command, 10);
-    let size_bytes = message("a", "100", 1).size_bytes();
-    let cuts = rig.state.freeze_backlogs().cuts_to_free(10 * Size::of(size_bytes).on_disk());
-    let kept: Vec<u64> = cuts.iter().map(|(_, keep)| keep.bytes / size_bytes as u64).collect();
-    assert!(matches!(kept[..], [79 | 80]), "{kept:?}");
+    let frozen = rig.state.freeze_backlogs();
+    let used_bytes = frozen.held_bytes().values().sum();
+    let when_full = WhenFull::DropOldest;
+    let budget =
+        DiskBudget { bytes: used_bytes - 1, used_bytes, live_bytes: None, when_full, is_refusing: false };
+    rig.carry_out(budget.enforce(&frozen, &rig.records));
+    let kept = rig.state.backlog(&session("c")).expect("a backlog").pending().messages;
+    assert!(matches!(kept, 80 | 81), "{kept}");
 }
 
 #[test]

@@ -91,25 +91,6 @@ fn an_expired_message_is_counted_once_however_many_cursors_pass_it() {
 }
 
 #[test]
-fn the_disk_budget_cuts_the_largest_backlogs_and_spares_small_ones() {
-    let mut rig = Rig::with_store(QueueLimits::UNLIMITED);
-    for (client, topic) in [("large", "a"), ("its twin", "a"), ("small", "b")] {
-        rig.offline(client, &[sub(topic, 1)]);
-    }
-    rig.publish_all("b", 1_000..1_020);
-    rig.publish_all("a", 1_000..2_000);
-    let record_bytes = message("a", "1000", 1).size_bytes() as u64 + 32;
-    for (consumer, keep) in rig.state.freeze_backlogs().cuts_to_free(500 * record_bytes) {
-        assert_ne!(consumer, session("small"));
-        let mut backlog = rig.state.backlog(&consumer).expect("a backlog");
-        Evictor::new(&rig.records).evict_to(&mut backlog, keep).expect("records");
-        rig.advance(backlog.into_advance());
-    }
-    rig.collect();
-    assert_eq!(rig.records.by_address.len(), 520);
-}
-
-#[test]
 fn a_full_disk_refuses_only_what_would_be_stored() {
     let mut rig = Rig::with_store(QueueLimits { when_full: WhenFull::Refuse, ..QueueLimits::UNLIMITED });
     rig.offline("away", &[sub("a", 1)]);

@@ -4,6 +4,7 @@ mod backlog_model;
 mod backlogs;
 mod bounded_work;
 mod bounds;
+mod budget;
 mod clock;
 mod delayed;
 mod delivery;

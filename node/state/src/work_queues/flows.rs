@@ -97,7 +97,7 @@ impl State {
             return Outcome::Unchanged(Unchanged::NotFound);
         }
         let name = self.ensure_flow_queue(flow, *max_bytes, cx);
-        let (clock_ms, is_disk_full) = (self.cluster.clock_ms(), self.cluster.pressure().disk);
+        let clock_ms = self.cluster.clock_ms();
         let (routing, feeds) = (&mut self.routing, &mut self.queues.feeds);
         let Some(queue) = routing.work_queues.get_mut(&name) else { return Outcome::Stale };
         match action {
@@ -112,7 +112,9 @@ impl State {
             }
             FlowAction::Enqueue { messages } | FlowAction::EnqueueRetained { messages } => {
                 let bytes = messages.iter().map(|message| message.size_bytes()).sum();
-                if is_disk_full || (queue.size().messages > 0 && queue.is_full(bytes)) {
+                if self.cluster.is_out_of_disk(queue.feed)
+                    || (queue.size().messages > 0 && queue.is_full(bytes))
+                {
                     return Outcome::Unchanged(Unchanged::Full);
                 }
                 let is_current = |message: &&Arc<Message>| {

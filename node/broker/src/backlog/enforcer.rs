@@ -1,0 +1,212 @@
+//! Enforces the disk budget. It has a task of its own, so it never waits for repair, collection or expiry.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use backlog::MessageStore;
+use parking_lot::Mutex;
+use state::limits::WhenFull;
+use state::{
+    Command, DISK_SHARES_LEVEL, DiskBudget, Enforcement, FeedId, OverShare, Record, RecordSource, Size, State,
+};
+use tokio::sync::Notify;
+use tracing::{info, warn};
+use util::env::{self, Instant};
+
+use super::janitor::Fingerprint;
+use super::{Backlogs, INTERVAL};
+
+/// The pause after a round is this many times the duration of its planning, up to `PAUSE_MAX`.
+const PAUSE_FACTOR: u32 = 20;
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Growth of the store by this fraction of the budget ends the pause, so the overshoot does not depend on the write rate.
+const GROWTH_STEPS: u64 = 64;
+/// How often each of eviction and refusal is logged.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Connects the enforcer with `apply` and the janitor.
+#[derive(Default)]
+pub(super) struct BudgetSignals {
+    /// The size of the store at which `grown` is notified.
+    wake_at_bytes: AtomicU64,
+    grown: Notify,
+    /// Eviction has left garbage to collect.
+    pub evicted: Notify,
+    /// The live bytes that the last complete collection found, and the state that it was for.
+    pub measured: Mutex<Option<(Fingerprint, u64)>>,
+}
+
+impl BudgetSignals {
+    #[inline]
+    pub(super) fn note_size(&self, used_bytes: u64) {
+        if used_bytes >= self.wake_at_bytes.load(Ordering::Relaxed) {
+            self.wake_at_bytes.store(u64::MAX, Ordering::Relaxed);
+            self.grown.notify_one();
+        }
+    }
+}
+
+impl Backlogs {
+    /// The size of the store from which this node reports [`Pressure::disk`](state::Pressure::disk).
+    pub(super) fn disk_pressure_bytes(&self, state: &State) -> u64 {
+        let (cluster, budget) = (state.cluster(), self.disk_budget());
+        if cluster.feature_level() >= DISK_SHARES_LEVEL {
+            return DiskBudget::hard_limit(budget);
+        }
+        // Older releases can only refuse everybody, which is avoided while eviction can make room.
+        let of_queues = state.work_queues().iter().map(|(_, queue)| queue.size() + queue.dead.size());
+        let pinned_bytes: u64 = of_queues.map(Size::on_disk).sum();
+        if cluster.when_full() == WhenFull::DropOldest && pinned_bytes < budget / 2 {
+            u64::MAX
+        } else {
+            budget
+        }
+    }
+}
+
+pub(super) struct Enforcer {
+    backlogs: Arc<Backlogs>,
+    /// The inputs of the last round that left nothing to do.
+    settled: Option<(Fingerprint, DiskBudget)>,
+    next_round: Instant,
+    next_eviction_report: Instant,
+    next_refusal_report: Instant,
+    has_reported_refusal: bool,
+}
+
+impl Enforcer {
+    pub(super) fn new(backlogs: Arc<Backlogs>) -> Self {
+        let now = env::now();
+        Self {
+            backlogs,
+            settled: None,
+            next_round: now,
+            next_eviction_report: now,
+            next_refusal_report: now,
+            has_reported_refusal: false,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let (backlogs, mut ticks) = (self.backlogs.clone(), env::ticks(INTERVAL));
+        let signals = &backlogs.budget_signals;
+        loop {
+            let has_grown = tokio::select! {
+                biased;
+                () = signals.grown.notified() => true,
+                _ = ticks.tick() => false,
+            };
+            backlogs.node.epoch_begun().await;
+            let fingerprint = backlogs.fingerprint();
+            let budget = self.budget(&backlogs.node.state(), fingerprint);
+            let watched_from = DiskBudget::watched_from(budget.bytes);
+            let wake_at_bytes =
+                watched_from.max(budget.used_bytes.saturating_add(budget.bytes / GROWTH_STEPS));
+            let has_work = (budget.used_bytes >= watched_from || budget.is_refusing)
+                && self.settled != Some((fingerprint, budget));
+            if has_work && (has_grown || env::now() >= self.next_round) {
+                signals.wake_at_bytes.store(wake_at_bytes, Ordering::Relaxed);
+                self.settled = self.round().await.then_some((fingerprint, budget));
+            } else {
+                signals.wake_at_bytes.fetch_min(wake_at_bytes, Ordering::Relaxed);
+            }
+        }
+    }
+
+    fn budget(&self, state: &State, fingerprint: Fingerprint) -> DiskBudget {
+        let Backlogs { node, store, budget_signals, .. } = &*self.backlogs;
+        let measured = *budget_signals.measured.lock();
+        DiskBudget {
+            bytes: self.backlogs.disk_budget(),
+            used_bytes: store.disk_bytes(),
+            live_bytes: measured.filter(|(of, _)| *of == fingerprint).map(|(_, bytes)| bytes),
+            when_full: state.cluster().when_full(),
+            is_refusing: state.cluster().over_share_of(node.me).is_some(),
+        }
+    }
+
+    /// Returns false if the same inputs may need another round.
+    async fn round(&mut self) -> bool {
+        let (backlogs, began) = (self.backlogs.clone(), env::now());
+        let (frozen, budget) = {
+            // Records are appended under the write lock, so the size of the store matches this state.
+            let state = backlogs.node.state();
+            (state.freeze_backlogs(), self.budget(&state, Fingerprint::of(&state, &backlogs.node)))
+        };
+        let sampler = Sampler(backlogs.store.clone());
+        let enforcement = env::blocking(move || budget.enforce(&frozen, &sampler)).await;
+        let busy = env::now().saturating_duration_since(began);
+        self.next_round = env::now() + (busy * PAUSE_FACTOR).min(PAUSE_MAX);
+        self.report(&enforcement, budget.bytes);
+        let Enforcement { cuts, over_share, .. } = enforcement;
+        let is_announced = self.announce(over_share).await;
+        let cuts = cuts.into_iter().map(|cut| (cut.consumer.clone(), cut)).collect();
+        let has_cut =
+            backlogs.advance_each(cuts, |evictor, backlog, cut| Ok(cut.apply(evictor, backlog))).await;
+        if has_cut {
+            backlogs.budget_signals.evicted.notify_one();
+        }
+        is_announced && !has_cut
+    }
+
+    /// Returns whether the cluster knows of `over_share`.
+    async fn announce(&self, over_share: OverShare) -> bool {
+        let node = &self.backlogs.node;
+        {
+            let state = node.state();
+            if state.cluster().over_share_of(node.me) == Some(&over_share).filter(|over| !over.is_empty()) {
+                return true;
+            }
+            if state.cluster().feature_level() < DISK_SHARES_LEVEL {
+                return false;
+            }
+        }
+        node.log.propose_and_wait(Command::OverShare(Arc::new(over_share))).await.is_ok()
+    }
+
+    fn report(&mut self, enforcement: &Enforcement, budget_bytes: u64) {
+        let now = env::now();
+        if let Some((owner, held_bytes)) = &enforcement.evicted
+            && now >= self.next_eviction_report
+        {
+            warn!(
+                %owner,
+                held_bytes,
+                budget_bytes,
+                "an owner exceeds its share of the disk budget: dropping its oldest messages. Drain or delete its \
+                 backlogs, or raise limits.max_backlog_bytes"
+            );
+            self.next_eviction_report = now + REPORT_INTERVAL;
+        }
+        let can_refuse = self.backlogs.node.state().cluster().feature_level() >= DISK_SHARES_LEVEL;
+        match &enforcement.refused {
+            Some((owner, held_bytes)) if can_refuse && now >= self.next_refusal_report => {
+                warn!(
+                    %owner,
+                    held_bytes,
+                    budget_bytes,
+                    "an owner exceeds its share of the disk budget: refusing publishes that would be stored for it. \
+                     Drain or delete its backlogs, or raise limits.max_backlog_bytes"
+                );
+                (self.next_refusal_report, self.has_reported_refusal) = (now + REPORT_INTERVAL, true);
+            }
+            None if self.has_reported_refusal => {
+                info!("no owner is refused for its share of the disk budget any more");
+                self.has_reported_refusal = false;
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Reads the records of a frozen state. They may have been collected since, which is no sign of damage.
+struct Sampler(Arc<MessageStore>);
+
+impl RecordSource for Sampler {
+    fn read(&self, feed: FeedId, positions: Range<u64>, max_bytes: usize) -> io::Result<Vec<Arc<Record>>> {
+        self.0.try_read(feed, positions, max_bytes as u64)
+    }
+}
