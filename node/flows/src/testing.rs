@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use connectors::{Action, Batching, Connector, Context, Item, Outcome, Report};
@@ -193,8 +193,6 @@ pub struct ScriptedCluster {
     pub enqueued: Mutex<Vec<Arc<Message>>>,
     pub buried: Mutex<Vec<FlowLetter>>,
     pub buried_max: Mutex<Option<usize>>,
-    /// Further letters that fit into the reserve.
-    pub reserve_max: AtomicUsize,
 }
 
 struct Never;
@@ -260,20 +258,9 @@ impl Cluster for ScriptedCluster {
         Box::pin(ready(Ok(())))
     }
 
-    fn dead_letter_reserve_bytes(&self) -> u64 {
-        64 << 10
-    }
-
-    fn bury(
-        &self,
-        _: &str,
-        letters: Vec<FlowLetter>,
-        use_reserve: bool,
-    ) -> BoxFuture<'static, Result<u64, String>> {
-        let reserve = if use_reserve { self.reserve_max.load(Ordering::Relaxed) } else { 0 };
+    fn bury(&self, _: &str, letters: Vec<FlowLetter>) -> BoxFuture<'static, Result<u64, String>> {
         let mut buried = self.buried.lock();
-        let room =
-            self.buried_max.lock().map_or(usize::MAX, |max| (max + reserve).saturating_sub(buried.len()));
+        let room = self.buried_max.lock().map_or(usize::MAX, |max| max.saturating_sub(buried.len()));
         let without_room = letters.len().saturating_sub(room);
         buried.extend(letters.into_iter().take(room));
         Box::pin(ready(Ok(without_room as u64)))

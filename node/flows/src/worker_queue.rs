@@ -73,13 +73,5 @@ pub trait Cluster: Send + Sync {
     fn enqueue(&self, flow: &str, messages: Vec<Arc<Message>>) -> BoxFuture<'static, Result<(), String>>;
 
     /// Stores dead letters, in order, and returns for how many of the last there was no room.
-    fn bury(
-        &self,
-        flow: &str,
-        letters: Vec<FlowLetter>,
-        use_reserve: bool,
-    ) -> BoxFuture<'static, Result<u64, String>>;
-
-    /// How far [`Self::bury`] may exceed the limit of a flow's dead letters with `use_reserve`.
-    fn dead_letter_reserve_bytes(&self) -> u64;
+    fn bury(&self, flow: &str, letters: Vec<FlowLetter>) -> BoxFuture<'static, Result<u64, String>>;
 }

@@ -128,27 +128,6 @@ async fn dead_letters_wait_for_room_in_the_store() {
     finish(process, &target, 20, &[0, 5, 10], 40).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn dead_letters_of_one_publisher_do_not_stop_the_flow() {
-    let target = Target::new(1, 10, std::iter::repeat_n(Answer::Refuse("0"), 10_000));
-    let (process, _dir) = start(&target, |_, _| {});
-    *process.cluster.buried_max.lock() = Some(10);
-    process.cluster.reserve_max.store(100, std::sync::atomic::Ordering::Relaxed);
-    let push = |index, publisher: &str, payload| {
-        let message = Message { publisher: publisher.into(), ..message("t", payload) };
-        process.flow.queue.push(Waiting::matched(Id { index, ..Id::default() }, Arc::new(arrival(message))));
-    };
-    (0..1_000).for_each(|index| push(index, "bad", "0"));
-    push(1_000, "bystander", "0");
-    push(1_001, "bystander", "1");
-    timeout(Duration::from_secs(600), process.wait_until_all_is_done()).await.expect("no stall");
-    let (status, buried) = (process.flow.status(), process.cluster.buried.lock().clone());
-    assert_eq!((status.sent, status.dropped + buried.len() as u64), (1, 1_001));
-    let last = envelope::open("$flow/f", Id::default(), 0, buried[buried.len() - 1].message.clone());
-    assert_eq!(&*last.arrival.message.publisher, "bystander");
-    process.die();
-}
-
 /// The outage begins in the middle of the traffic, and its error could be that of a bad row.
 #[tokio::test(start_paused = true)]
 async fn no_row_is_blamed_for_an_outage() {

@@ -7,8 +7,8 @@ use mqtt::Message;
 use state::FlowLetter;
 use tokio::time::sleep;
 
+use super::Services;
 use super::window::Failed;
-use super::{DeadLetterReserve, Services};
 use crate::backoff::Backoff;
 use crate::envelope;
 use crate::flow::Flow;
@@ -21,11 +21,10 @@ pub(super) const BATCH_BYTES: usize = 512 << 10;
 /// multiply into gigabytes.
 const LETTERS_WITH_PAYLOAD: usize = 16;
 const STORE_FULL: &str = "the flow's dead letters have reached their limit: redrive or purge them";
-const SHARE_EXCEEDED: &str = "the flow's dead letters have reached their limit: discarding those of publishers that exceed their share";
 
-/// Returns when the cluster has stored or discarded one letter for each message, and published one for each row.
+/// Returns when the cluster has stored one letter for each message, and published one for each row.
 pub(super) async fn record(flow: &Flow, services: &Services, plan: &Plan, topic: &str, failed: &[Failed]) {
-    store(flow, services, plan, failed).await;
+    store(flow, services, failed).await;
     let (mut letters, mut bytes) = (Vec::new(), 0);
     for Failed { waiting, failures, .. } in failed {
         let provenance = plan.provenance(&waiting.arrival, waiting.arrival.fields().as_ref());
@@ -47,50 +46,24 @@ pub(super) async fn record(flow: &Flow, services: &Services, plan: &Plan, topic:
     join_all(letters.into_iter().map(|letter| publish(flow, services, letter))).await;
 }
 
-async fn store(flow: &Flow, services: &Services, plan: &Plan, failed: &[Failed]) {
+async fn store(flow: &Flow, services: &Services, failed: &[Failed]) {
     let letters = failed.iter().filter_map(|Failed { waiting, failures, .. }| {
-        let (first, arrival) = (failures.first()?, &waiting.arrival);
+        let first = failures.first()?;
         let message = envelope::seal(&flow.client_id, waiting, Some(&first.why));
-        let letter = FlowLetter { message, timestamp_ms: arrival.at_ms, attempts: first.attempts };
-        Some((&*arrival.message.publisher, letter))
+        Some(FlowLetter { message, timestamp_ms: waiting.arrival.at_ms, attempts: first.attempts })
     });
     let (mut letters, mut backoff): (Vec<_>, _) = (letters.collect(), Backoff::default());
-    let mut use_reserve = false;
-    while !letters.is_empty() {
-        let batch = letters.iter().map(|(_, letter)| letter.clone()).collect();
-        match services.cluster.bury(&flow.name, batch, use_reserve).await {
-            Ok(0) => {
-                if !use_reserve {
-                    *flow.dead_letter_reserve.lock() = DeadLetterReserve::default();
-                }
-                return;
-            }
+    loop {
+        match services.cluster.bury(&flow.name, letters.clone()).await {
+            Ok(0) => return,
+            // They wait, and in the end the flow with them: some may be good rows that an outage has condemned.
             Ok(without_room) => {
                 letters.drain(..letters.len().saturating_sub(without_room as usize));
                 flow.counters.trouble(STORE_FULL);
-                // The publishers behind a source are unknown, and its messages are safe where they are.
-                if !use_reserve && plan.inlet.is_none() {
-                    use_reserve = true;
-                    discard_excess(flow, services.cluster.dead_letter_reserve_bytes(), &mut letters);
-                    continue;
-                }
-                // They wait, and in the end the flow with them: some may be good rows that an outage has condemned.
             }
             Err(why) => flow.counters.trouble(&format!("cannot store a dead letter yet: {why}")),
         }
         sleep(backoff.next(None)).await;
-    }
-}
-
-/// Discards the letters that exceed their publisher's share of the reserve, so that it cannot stop the flow for others.
-fn discard_excess(flow: &Flow, reserve_bytes: u64, letters: &mut Vec<(&str, FlowLetter)>) {
-    let (count, mut reserve) = (letters.len(), flow.dead_letter_reserve.lock());
-    letters.retain(|(publisher, letter)| {
-        reserve.admit(publisher, letter.message.size_bytes() as u64, reserve_bytes)
-    });
-    drop(reserve);
-    if letters.len() < count {
-        flow.counters.dropped((count - letters.len()) as u64, SHARE_EXCEEDED);
     }
 }
 

@@ -5,14 +5,13 @@
 //! evaluate      makes rows
 //! scheduler     the error policy: batches, retries and dead letters;  parked: who is to blame for a failure
 //! pipeline      runs all of that, and calls the target
-//! dead_letters  stores and publishes them;  reserve: whose are kept beyond the limit
+//! dead_letters  stores and publishes them
 //! ```
 
 mod dead_letters;
 mod evaluate;
 mod parked;
 mod pipeline;
-mod reserve;
 mod scheduler;
 mod window;
 
@@ -27,7 +26,6 @@ use util::rate_limit::RateLimit;
 
 use self::evaluate::Evaluator;
 use self::pipeline::Pipeline;
-pub(crate) use self::reserve::DeadLetterReserve;
 pub(crate) use self::scheduler::Failure;
 use self::window::{Budget, Window};
 use super::backoff::Backoff;

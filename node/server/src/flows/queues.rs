@@ -10,7 +10,6 @@ use flows::{Amount, Claim, Cluster, Routing, WorkerQueue};
 use futures::future::{BoxFuture, join_all, ready};
 use mqtt::Message;
 use parking_lot::Mutex;
-use state::limits::FLOW_DEAD_SHARE;
 use state::{FLOW_QUEUES_LEVEL, FlowAction, FlowCommand, FlowLetter, State, Unchanged, flow_queue};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -175,17 +174,8 @@ impl Queues {
         flow: &str,
         action: FlowAction,
     ) -> BoxFuture<'static, Result<u64, ChangeFailed>> {
-        self.apply_with_limit(flow, action, self.0.max_bytes)
-    }
-
-    fn apply_with_limit(
-        &self,
-        flow: &str,
-        action: FlowAction,
-        max_bytes: u64,
-    ) -> BoxFuture<'static, Result<u64, ChangeFailed>> {
         let queues = self.0.broker.flow_queues.clone();
-        let command = FlowCommand { flow: flow.into(), max_bytes, action };
+        let command = FlowCommand { flow: flow.into(), max_bytes: self.0.max_bytes, action };
         Box::pin(async move { queues.apply(command).await })
     }
 
@@ -273,23 +263,12 @@ impl Cluster for Queues {
         self.append(flow, FlowAction::Enqueue { messages })
     }
 
-    fn dead_letter_reserve_bytes(&self) -> u64 {
-        self.0.max_bytes / FLOW_DEAD_SHARE
-    }
-
-    fn bury(
-        &self,
-        flow: &str,
-        letters: Vec<FlowLetter>,
-        use_reserve: bool,
-    ) -> BoxFuture<'static, Result<u64, String>> {
+    fn bury(&self, flow: &str, letters: Vec<FlowLetter>) -> BoxFuture<'static, Result<u64, String>> {
         if !has_level(&self.0.broker.state()) {
             return Box::pin(ready(Ok(0)));
         }
         let count = letters.len() as u64;
-        // The limit of dead letters follows from the command alone, in every release.
-        let max_bytes = self.0.max_bytes * if use_reserve { 2 } else { 1 };
-        let buried = self.apply_with_limit(flow, FlowAction::Bury { letters }, max_bytes);
+        let buried = self.apply(flow, FlowAction::Bury { letters });
         Box::pin(async move { buried.await.map(|kept| count - kept).map_err(|error| error.to_string()) })
     }
 }
