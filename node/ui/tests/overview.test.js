@@ -87,6 +87,19 @@ describe('the overview', () => {
     await close();
   });
 
+  test('shows every memory category of every node', async () => {
+    const { page, faults, close } = await open(nodes[0].url);
+    const rows = page.getByRole('table', { name: 'Memory by category' }).locator('tbody tr');
+    await rows.last().locator('td').nth(nodes.length).waitFor();
+    const metrics = await (await fetch(`${nodes[0].url}metrics`)).text();
+    const categories = metrics.match(/^rookery_memory_accounted_bytes\{/gm);
+    // Two more rows: the unaccounted part and the limit.
+    assert.equal(await rows.count(), categories.length + 2);
+    for (const value of await rows.locator('td.number').allTextContents()) assert.match(value, /\d/);
+    assert.deepEqual(faults, []);
+    await close();
+  });
+
   test('records history unwatched, marks missing nodes, and keeps it across a restart', async () => {
     const clients = await Promise.all(nodes.map((node) => silent(node, node.name, 'jobs')));
     for (const client of clients) client.on('error', () => {});

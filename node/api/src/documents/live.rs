@@ -1,5 +1,7 @@
 //! What the cluster does right now.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -59,9 +61,21 @@ pub struct LiveNode {
     /// CPU usage; 100 is one core.
     pub cpu_percent: Option<f64>,
     pub memory_bytes: Option<u64>,
+    pub memory: Option<LiveMemory>,
     pub disk_free_bytes: Option<u64>,
     /// Raft log entries that the node has not applied yet.
     pub log_lag: Option<u64>,
+}
+
+/// What a node uses its memory for.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LiveMemory {
+    /// Bytes by category, as in `rookery_memory_accounted_bytes`.
+    pub accounted_bytes: BTreeMap<String, u64>,
+    /// Memory in no category.
+    pub unaccounted_bytes: u64,
+    /// `null` if the limit is unknown.
+    pub limit_bytes: Option<u64>,
 }
 
 /// A problem that needs an operator's attention.

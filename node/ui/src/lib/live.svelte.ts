@@ -22,6 +22,12 @@ export interface LiveNode {
   publish_p99_us: number | null;
   cpu_percent: number | null;
   memory_bytes: number | null;
+  /** Absent if the serving node is of an older release. */
+  memory?: {
+    accounted_bytes: Record<string, number>;
+    unaccounted_bytes: number;
+    limit_bytes: number | null;
+  } | null;
   disk_free_bytes: number | null;
   log_lag: number | null;
 }

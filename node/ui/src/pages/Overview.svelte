@@ -5,6 +5,7 @@
   import Alarms from './overview/Alarms.svelte';
   import Charts from './overview/Charts.svelte';
   import Connect from './overview/Connect.svelte';
+  import Memory from './overview/Memory.svelte';
   import Nodes from './overview/Nodes.svelte';
   import { sum } from './overview/values';
 
@@ -34,6 +35,7 @@
     {/if}
     <Charts {nodes} />
     <Nodes {nodes} kept={live.now.cluster} />
+    <Memory {nodes} />
   {/if}
 </Page>
 

@@ -45,6 +45,9 @@ function live() {
       publish_p99_us: value(5200),
       cpu_percent: value(38),
       memory_bytes: up ? 3.1e8 : null,
+      memory: up
+        ? { accounted_bytes: { sessions: 1.9e8, outbound: 4e7 }, unaccounted_bytes: 3e7, limit_bytes: 8.6e8 }
+        : null,
       disk_free_bytes: up ? 4.4e10 : null,
     };
   });

@@ -244,6 +244,7 @@ fn report(node: LiveNode, track: &Track, vitals: &Vitals, end: u64) -> LiveNode 
         // 10,000 µs in a second are a percent.
         cpu_percent: rate(|totals| totals.cpu_us).map(|us_per_s| (us_per_s / 1_000.0).round() / 10.0),
         memory_bytes: Some(vitals.memory_bytes),
+        memory: vitals.memory.clone(),
         disk_free_bytes: Some(vitals.disk_free_bytes),
         log_lag: Some(end.saturating_sub(vitals.applied)),
         ..node

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use accounting::{Category, MemoryUsage};
 use auth::Count;
 use mqtt::QoS;
 use prometheus::core::Metric as _;
@@ -14,7 +15,7 @@ use util::durations::Durations;
 use util::env;
 
 use super::alarms;
-use crate::live::Alarm;
+use crate::live::{Alarm, LiveMemory};
 use crate::origin::api_url;
 
 const LEVELS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
@@ -37,6 +38,7 @@ pub struct Vitals {
     /// `None`: nobody has counted yet.
     pub waiting: Option<u64>,
     pub memory_bytes: u64,
+    pub memory: Option<LiveMemory>,
     pub disk_free_bytes: u64,
     /// The last log entry that the node has applied.
     pub applied: u64,
@@ -82,6 +84,7 @@ impl Vitals {
             sessions,
             waiting: waiting(node, member),
             memory_bytes: node.overload().memory_bytes().0,
+            memory: Some(memory(&member.broker.node.memory.usage())),
             disk_free_bytes: node.disk().free_bytes(),
             applied: member.raft.applied_index(),
             totals: Totals::of(node, member),
@@ -89,6 +92,16 @@ impl Vitals {
             log_writes: buckets(&member.log_writes),
             alarms: alarms::of_node(node, member),
         }
+    }
+}
+
+fn memory(usage: &MemoryUsage) -> LiveMemory {
+    LiveMemory {
+        accounted_bytes: Category::ALL
+            .map(|category| (category.name().to_owned(), usage.of(category)))
+            .into(),
+        unaccounted_bytes: usage.unaccounted,
+        limit_bytes: Some(usage.limit).filter(|limit| *limit > 0),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use accounting::{Category, Class, MemoryUsage};
 use auth::Count;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
@@ -26,6 +27,10 @@ fn open_descriptors() -> Option<u64> {
         0 => Some(fs::read_dir(folder).ok()?.count() as u64),
         open => Some(open),
     }
+}
+
+fn memory(node: &Node) -> Option<MemoryUsage> {
+    node.member().map(|member| member.broker.node.memory.usage())
 }
 
 type Entry = Family<Node>;
@@ -102,6 +107,29 @@ pub(super) const FAMILIES: &[Entry] = &[
     Entry::gauge("rookery_memory_limit_bytes", "Memory limit of this node; 0 if unknown", |node, to| {
         to.set(node.overload().memory_bytes().1);
     }),
+    Entry::gauge("rookery_memory_accounted_bytes", "Memory in use, by category", |node, to| {
+        let Some(usage) = memory(node) else { return };
+        for category in Category::ALL {
+            to.set_of([category.name()], usage.of(category));
+        }
+    })
+    .by(&["category"]),
+    Entry::gauge(
+        "rookery_memory_unaccounted_bytes",
+        "Memory in no category, such as thread stacks and what the allocator has not yet returned to the OS",
+        |node, to| memory(node).into_iter().for_each(|usage| to.set(usage.unaccounted)),
+    ),
+    Entry::gauge(
+        "rookery_memory_available_bytes",
+        "Memory left for buffers before they wait, and for state before it is refused; absent without a limit",
+        |node, to| {
+            if let Some(usage) = memory(node).filter(|usage| usage.limit > 0) {
+                to.set_of(["buffer"], usage.free(Class::Buffer));
+                to.set_of(["state"], usage.free(Class::State));
+            }
+        },
+    )
+    .by(&["class"]),
     Entry::counter(
         "rookery_state_refused_total",
         "Sessions, subscriptions, wills, and retained or delayed messages refused for lack of memory",

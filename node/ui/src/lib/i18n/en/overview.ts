@@ -71,4 +71,22 @@ export default {
   cpu: 'CPU',
   memory: 'Memory',
   disk: 'Free disk',
+
+  memoryByCategory: 'Memory by category',
+  category: 'Category',
+  memoryCategories: {
+    sessions: 'Sessions and subscriptions',
+    retained: 'Retained and delayed messages',
+    connections: 'Connections',
+    queues: 'Session queues',
+    outbound: 'Outbound buffers',
+    inbound: 'Inbound buffers',
+    replays: 'Replays',
+    flows: 'Flow buffers',
+    unwritten: 'Unwritten records',
+    log: 'Raft log and peer queues',
+    store: 'Message store',
+  },
+  unaccounted: 'Unaccounted',
+  memoryLimit: 'Limit',
 };

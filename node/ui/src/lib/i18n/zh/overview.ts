@@ -208,5 +208,23 @@ const texts: typeof en = {
   cpu: 'CPU',
   memory: '内存',
   disk: '可用磁盘',
+
+  memoryByCategory: '内存分类',
+  category: '类别',
+  memoryCategories: {
+    sessions: '会话和订阅',
+    retained: '保留消息和延迟消息',
+    connections: '连接',
+    queues: '会话队列',
+    outbound: '发送缓冲区',
+    inbound: '接收缓冲区',
+    replays: '回放',
+    flows: '数据流缓冲区',
+    unwritten: '待写入的记录',
+    log: 'Raft 日志和节点间队列',
+    store: '消息存储',
+  },
+  unaccounted: '未统计',
+  memoryLimit: '上限',
 };
 export default texts;
