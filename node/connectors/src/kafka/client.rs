@@ -104,6 +104,8 @@ impl<R: Role> Client<R> {
         let refresh = credentials.as_ref().map(|(_, refresh)| *refresh);
         let (tls, servers, node) = (endpoint.tls.clone(), endpoint.bootstrap_servers(), Arc::clone(context));
         let create = env::blocking(move || {
+            // Disables OpenSSL's atexit handler, which would free its locks while librdkafka's threads still run.
+            openssl_sys::init();
             let certificates =
                 tls.map(|tls| certificates::configure(&mut config, &tls, &node.secrets)).transpose()?;
             if let Some((Credentials::Password((user, password)), _)) = &credentials {

@@ -82,6 +82,24 @@ async fn bootstrap_servers_and_token_endpoints_are_guarded() {
     assert_no_connection(&listener);
 }
 
+/// librdkafka's threads outlive `main`, and call OpenSSL even without TLS.
+#[tokio::test]
+#[expect(unsafe_code, reason = "only an atexit handler can observe the process after `main`")]
+async fn openssl_stays_usable_during_exit() {
+    extern "C" fn check() {
+        // SAFETY: it accepts null settings, and fails cleanly after `OPENSSL_cleanup`.
+        if unsafe { openssl_sys::OPENSSL_init_ssl(0, std::ptr::null()) } != 1 {
+            std::process::abort();
+        }
+    }
+    // SAFETY: `check` does not unwind. Handlers run in reverse order, so it runs after one that OpenSSL registers.
+    assert_eq!(unsafe { libc::atexit(check) }, 0);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let node = Node { allowed: "127.0.0.2/32", ..Node::new() };
+    let url = format!("kafka://{}", listener.local_addr().expect("an address"));
+    unavailable(&mut *node.action(&url, &[]), &items(0..1), GUARD).await;
+}
+
 #[track_caller]
 fn assert_no_connection(listener: &TcpListener) {
     listener.set_nonblocking(true).expect("a socket");
