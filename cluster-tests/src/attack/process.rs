@@ -12,6 +12,11 @@ impl Process {
         self.status_kb("RssAnon:")
     }
 
+    /// Like [`memory_kb`](Self::memory_kb); `None` if the process has exited.
+    pub fn try_memory_kb(self) -> Option<u64> {
+        self.try_status_kb("RssAnon:")
+    }
+
     /// The most resident anonymous memory since the last call, kB.
     pub fn take_peak_kb(self) -> u64 {
         let peak_kb = self.status_kb("VmHWM:").saturating_sub(self.status_kb("RssFile:"));
@@ -21,11 +26,14 @@ impl Process {
     }
 
     fn status_kb(self, name: &str) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.0));
-        let status = status.unwrap_or_else(|e| panic!("process {} is gone: {e}", self.0));
+        self.try_status_kb(name).unwrap_or_else(|| panic!("process {} is gone", self.0))
+    }
+
+    fn try_status_kb(self, name: &str) -> Option<u64> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.0)).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix(name));
         let number = line.and_then(|rest| rest.trim().strip_suffix("kB"));
-        number.and_then(|n| n.trim().parse().ok()).expect("memory in /proc/PID/status")
+        number.and_then(|n| n.trim().parse().ok())
     }
 
     /// CPU seconds used so far.

@@ -8,6 +8,7 @@ mod connected;
 mod curves;
 mod flows;
 mod growth;
+mod isolation;
 mod links;
 mod presubscription;
 mod results;
@@ -63,6 +64,8 @@ enum Scenario {
     Backlog(backlog::Args),
     /// Read performance of a stream of five million messages: one topic's history, and a full replay.
     Streams(streams::Args),
+    /// Greedy workloads on three nodes with 1 GiB of memory and 2 GiB of disk each, and a bystander (7 minutes).
+    Isolation(isolation::Args),
     /// A million connected clients over an in-memory transport.
     #[cfg(feature = "in-memory")]
     Connected(connected::Args),
@@ -177,6 +180,7 @@ fn run(scenario: Scenario) -> Failures {
         }
         Scenario::Backlog(args) => return backlog::run(&args),
         Scenario::Streams(args) => return streams::run(&args),
+        Scenario::Isolation(args) => return isolation::run(&args),
         Scenario::Flows(args) => return flows::run(&args),
         Scenario::Presubscription(args) => return presubscription::run(&args),
         Scenario::Growth(args) => growth::run(&args)?,

@@ -15,7 +15,7 @@ pub use cli::{CommandOutput, Status, binary, rookery};
 pub use node::Node;
 pub use test_servers::{PortBlock, Ports, pause, signal};
 
-use crate::faults::{Links, Namespaces, SmallDisk};
+use crate::faults::{Container, ContainerLimits, Links, Namespaces, SmallDisk};
 use crate::mqtt::Transport;
 use crate::wait::eventually;
 use crate::{http, tls};
@@ -35,6 +35,7 @@ pub struct Cluster {
     ports: PortBlock,
     links: Option<Links>,
     disks: Vec<SmallDisk>,
+    containers: Vec<Container>,
     namespaces: Option<Namespaces>,
     frozen: BTreeSet<usize>,
     dir: Option<TempDir>,
@@ -51,6 +52,8 @@ pub struct Setup {
     pub linked: bool,
     /// Gives each node its own disk of this size.
     pub disk_bytes: Option<u64>,
+    /// Gives each node its own memory cgroup and volume.
+    pub container: Option<ContainerLimits>,
     /// Puts each node into its own network namespace.
     pub namespaces: Option<Namespaces>,
     /// Sets each node's server reference, so that clients can be redirected to it.
@@ -174,6 +177,14 @@ impl Cluster {
             }
             None => Vec::new(),
         };
+        let mut containers = Vec::new();
+        if let Some(limits) = setup.container {
+            for node in &mut nodes {
+                let container = Container::create(&node.data_dir(), limits)?;
+                node.cgroups = container.cgroups();
+                containers.push(container);
+            }
+        }
         let links = setup.linked.then(|| {
             let fronts: Vec<_> = nodes.iter().map(|node| (ports.address(), node.ports.peer)).collect();
             Links::start(dir.path(), &fronts)
@@ -187,7 +198,16 @@ impl Cluster {
             }
         }
         let namespaces = setup.namespaces;
-        Ok(Cluster { nodes, ports, links, disks, namespaces, frozen: BTreeSet::new(), dir: Some(dir) })
+        Ok(Cluster {
+            nodes,
+            ports,
+            links,
+            disks,
+            containers,
+            namespaces,
+            frozen: BTreeSet::new(),
+            dir: Some(dir),
+        })
     }
 
     /// Runs `work` in the network namespace of node `i`, if the cluster has namespaces. Only from there can the node be
@@ -223,6 +243,12 @@ impl Cluster {
     /// When the nodes have no disks of their own.
     pub fn disk(&self, i: usize) -> &SmallDisk {
         &self.disks[i - 1]
+    }
+
+    /// # Panics
+    /// When the nodes have no containers.
+    pub fn container(&self, i: usize) -> &Container {
+        &self.containers[i - 1]
     }
 
     /// Starts another process that is not in a cluster, and returns its number.

@@ -38,6 +38,8 @@ pub struct Node {
     variables: Vec<(String, String)>,
     /// `KEY=VALUE` for `--set`.
     pub(super) settings: Vec<String>,
+    /// The cgroups that the process joins before it starts.
+    pub(super) cgroups: Vec<PathBuf>,
     child: Option<Child>,
 }
 
@@ -59,6 +61,7 @@ impl Node {
             descriptors: None,
             variables: Vec::new(),
             settings: Vec::new(),
+            cgroups: Vec::new(),
             child: None,
         }
     }
@@ -146,13 +149,15 @@ impl Node {
 
     /// The command that runs this node, for tests that expect it to fail.
     pub fn command(&self) -> Command {
-        let mut command = match self.descriptors {
-            None => Command::new(self.binary()),
-            Some(most) => {
-                let mut shell = Command::new("sh");
-                shell.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &most.to_string()]).arg(self.binary());
-                shell
-            }
+        let ulimit = self.descriptors.map(|most| format!("ulimit -n {most} && "));
+        let join = |cgroup: &PathBuf| format!("echo $$ >'{}/cgroup.procs' && ", cgroup.display());
+        let prelude: String = ulimit.into_iter().chain(self.cgroups.iter().map(join)).collect();
+        let mut command = if prelude.is_empty() {
+            Command::new(self.binary())
+        } else {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", &format!("{prelude}exec \"$@\""), "sh"]).arg(self.binary());
+            shell
         };
         command.arg("serve").arg("--config").arg(self.write_config());
         command.args(self.settings.iter().flat_map(|setting| ["--set", setting]));

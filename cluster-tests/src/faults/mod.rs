@@ -1,12 +1,14 @@
 //! Faults of machines and networks for clusters of real processes: links between peer ports that can be cut and slowed
-//! down, network namespaces with real packet loss, and full disks.
+//! down, network namespaces with real packet loss, full disks, and the memory and disk limits of a container.
 
 mod caller;
+mod container;
 mod disk;
 mod links;
 mod netns;
 
 pub use caller::Callers;
+pub use container::{Container, ContainerLimits};
 pub use disk::SmallDisk;
 pub use links::{LinkState, Links};
 pub use netns::Namespaces;

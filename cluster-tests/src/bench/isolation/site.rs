@@ -1,0 +1,67 @@
+//! The cluster as the workloads and the bystander see it.
+
+use std::io;
+use std::net::SocketAddr;
+
+use aws_lc_rs::digest::{SHA512, digest};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
+
+use crate::cluster::cli;
+use crate::faults::Container;
+use crate::http;
+use crate::mqtt::Options;
+
+const PASSWORD: &str = "isolation";
+const SALT: &str = "twelve bytes";
+
+#[derive(Clone, Copy)]
+pub struct Site<'a> {
+    /// The follower that serves the greedy clients and most of the bystander's, so that they compete for its resources.
+    pub mqtt: SocketAddr,
+    pub api: SocketAddr,
+    pub leader_mqtt: SocketAddr,
+    /// The other follower, which has no clients.
+    pub spare: &'a Container,
+    pub scale: f64,
+}
+
+/// The options of a user's client, with a clean session.
+pub fn login(user: &str, client: impl std::fmt::Display) -> Options {
+    Options::v5(&format!("{user}-{client}")).user(user, PASSWORD).keep_alive_s(0)
+}
+
+impl Site<'_> {
+    pub fn scaled(&self, count: usize) -> usize {
+        (count as f64 * self.scale).ceil() as usize
+    }
+
+    /// Runs a `rookery` command.
+    pub fn command(&self, args: &[&str]) -> io::Result<()> {
+        let output = cli::run_json(self.api, args, "");
+        if output.code == Some(0) {
+            return Ok(());
+        }
+        Err(io::Error::other(format!("rookery {}: {}", args.join(" "), output.stderr.trim())))
+    }
+
+    pub fn metric(&self, name: &str) -> Option<u64> {
+        let (_, metrics) = http::get(self.api, "/metrics").ok()?;
+        http::metric(&metrics, name).map(|value| value as u64)
+    }
+
+    pub fn put(&self, path: &str, body: &str) -> io::Result<()> {
+        match http::put(self.api, &format!("/api/v1/{path}"), body)? {
+            (200..300, _) => Ok(()),
+            (status, body) => Err(io::Error::other(format!("HTTP {status} {}", body.trim()))),
+        }
+    }
+
+    /// The hash is a salted SHA in mosquitto's format: Argon2 would turn the run into a benchmark of logins.
+    pub fn add_user(&self, name: &str) -> io::Result<()> {
+        let hash = digest(&SHA512, format!("{PASSWORD}{SALT}").as_bytes());
+        let hash = format!("$6${}${}", STANDARD.encode(SALT), STANDARD.encode(hash));
+        self.put(&format!("users/{name}"), &json!({ "password_hash": hash }).to_string())
+    }
+}
