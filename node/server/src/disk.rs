@@ -136,7 +136,7 @@ fn affordable_budget(volume_bytes: u64, free_bytes: u64, stored_bytes: u64) -> u
     share_of(volume_bytes).min((stored_bytes + free_bytes) / 5 * 4)
 }
 
-/// Watches the disk of `dir` until `stop`, and hands over leadership while it is full.
+/// Watches the disk of `dir` until `stop`, and hands over leadership while it is full or the message store is failing.
 pub(super) async fn watch(
     node: Arc<Node>,
     dir: DataDir,
@@ -179,15 +179,19 @@ pub(super) async fn watch(
         }
         member.raft.set_trouble(node.trouble());
         let lately = handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_PAUSE);
-        if node.disk().is_short()
+        // A failing store is about to stall `apply`, and leases are granted from the leader's applied state.
+        let is_store_failing = backlogs.store().is_overrun() && backlogs.store().fault().is_some();
+        if (node.disk().is_short() || is_store_failing)
             && !lately
             && member.raft.is_leader()
             && member.raft.status().voters.len() > 1
         {
             handed_over = Some(env::now());
+            let why =
+                if node.disk().is_short() { "the disk is full" } else { "the message store is failing" };
             match member.raft.leadership().transfer(None).await {
-                Ok(to) => info!("transferred leadership to node {to:016x} because the disk is full"),
-                Err(error) => warn!(%error, "the disk is full, but leadership cannot be transferred"),
+                Ok(to) => info!("transferred leadership to node {to:016x} because {why}"),
+                Err(error) => warn!(%error, "{why}, but leadership cannot be transferred"),
             }
         }
     }
