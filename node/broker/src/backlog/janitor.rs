@@ -21,6 +21,10 @@ use crate::node::LocalNode;
 const PAUSE_FACTOR: u32 = 20;
 /// The same if the next round would only update the statistics.
 const STATISTICS_PAUSE_FACTOR: u32 = 200;
+/// The same if the store has grown by a quarter since, and by `GROWTH_MIN_BYTES`. On a slow disk, the usual pause would
+/// let garbage and the excess of limited sessions pile up for half a minute.
+const GROWTH_PAUSE_FACTOR: u32 = 2;
+const GROWTH_MIN_BYTES: u64 = 2 << 20;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How often backlogs are searched for expired messages while these take room that is short.
@@ -63,6 +67,8 @@ pub(super) struct Janitor {
     /// fault, they would postpone repair and trimming by the longest pause.
     busy: Duration,
     next_round: Instant,
+    /// The earliest round once the store has reached this size.
+    early_round: (Instant, u64),
     next_statistics: Instant,
     next_expiry: Instant,
     next_scrub: Instant,
@@ -80,6 +86,7 @@ impl Janitor {
             needs_repair: false,
             busy: Duration::ZERO,
             next_round: now,
+            early_round: (now, u64::MAX),
             next_statistics: now,
             next_expiry: now,
             next_scrub: now,
@@ -104,8 +111,10 @@ impl Janitor {
             // Readiness waits for this.
             let is_unverified = self.backlogs.repair.completeness() == Completeness::Unverified;
             self.needs_repair |= is_unverified;
-            let is_over_budget = self.backlogs.store.disk_bytes() > self.backlogs.disk_budget();
-            let is_urgent = is_new_damage || is_unverified || has_evicted || is_over_budget;
+            let (used_bytes, (early_at, early_bytes)) = (self.backlogs.store.disk_bytes(), self.early_round);
+            let is_over_budget = used_bytes > self.backlogs.disk_budget();
+            let has_grown = used_bytes >= early_bytes && env::now() >= early_at;
+            let is_urgent = is_new_damage || is_unverified || has_evicted || is_over_budget || has_grown;
             if (env::now() < self.next_round && !is_urgent) || !self.has_work() {
                 continue;
             }
@@ -117,6 +126,9 @@ impl Janitor {
             let busy = std::mem::take(&mut self.busy);
             let after = |factor: u32| env::now() + (busy * factor).clamp(PAUSE_MIN, PAUSE_MAX);
             (self.next_round, self.next_statistics) = (after(PAUSE_FACTOR), after(STATISTICS_PAUSE_FACTOR));
+            let used_bytes = self.backlogs.store.disk_bytes();
+            self.early_round =
+                (after(GROWTH_PAUSE_FACTOR), used_bytes + (used_bytes / 4).max(GROWTH_MIN_BYTES));
             if matches!(self.backlogs.repair.completeness(), Completeness::Lost(_)) {
                 self.next_round = self.next_round.max(env::now() + LOST_RETRY);
             }
