@@ -1,7 +1,7 @@
 //! Searches a stream in the store. Every call blocks, and does a bounded amount of work.
 //!
-//! A call either scans records or searches summaries, never both. Readers that take turns therefore stay together: one
-//! scans a range, and the others use its summary before it can be evicted.
+//! A call searches summaries up to the first gap, and then scans a part of the gap. Once the cache is half full, it does
+//! only one of the two. Readers that take turns then stay together, and use a summary before it can be evicted.
 
 use std::cell::Cell;
 use std::io;
@@ -181,6 +181,11 @@ impl Scanner {
         self.lane == Lane::Scan && (self.filter.is_some() || self.permits.is_some())
     }
 
+    /// Whether a call that has searched summaries may also scan. If not, each reader of a crowd needs a turn per summary.
+    fn may_scan_ahead(&self) -> bool {
+        self.uses_summaries() && !self.summaries.is_half_full()
+    }
+
     fn coverage(&self, offset: u64) -> Coverage {
         if self.uses_summaries() {
             self.summaries.lookup(self.feed, offset)
@@ -302,9 +307,9 @@ impl Scanner {
         while to.page.next < end && work.get() < WORK_MAX && !to.is_full() {
             match self.coverage(to.page.next) {
                 Coverage::Summary(summary) => self.fill_from_summary(to, &summary, end, &work)?,
-                Coverage::Gap(_) if to.page.next > start => break,
+                Coverage::Gap(_) if to.page.next > start && !self.may_scan_ahead() => break,
                 Coverage::Gap(gap) => {
-                    let end = end.min(gap.end);
+                    let (start, end) = (to.page.next, end.min(gap.end));
                     return self.pass(gap, |pass| {
                         let result = self.scan_forward(to, end, pass);
                         (start..to.page.next, result)
@@ -415,7 +420,8 @@ impl Scanner {
             }
             match self.coverage(run.end - 1) {
                 Coverage::Summary(summary) => self.count_in_summary(last, &summary, run, &work)?,
-                Coverage::Gap(_) if work.get() > 0 || !self.may_read_sequentially() => break,
+                Coverage::Gap(_) if !self.may_read_sequentially() => break,
+                Coverage::Gap(_) if work.get() > 0 && !self.may_scan_ahead() => break,
                 Coverage::Gap(gap) => {
                     let start = run.start.max(gap.start);
                     last.end = run.end;

@@ -1,5 +1,6 @@
 //! Searches with summaries find exactly what a plain scan would, for much less work.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -138,6 +139,21 @@ fn after_one_scan_other_filters_and_acls_read_only_their_own_records() {
         assert_eq!(read_from(&scanner, 0).0, quiet);
     }
     assert!(checks.load(Relaxed) < COUNT / 10, "the ACL is checked per topic, not per record");
+}
+
+#[test]
+fn a_crowd_needs_a_turn_per_summary_only_if_the_cache_is_small() {
+    const READERS: usize = 10;
+    for (limit, expected_turns) in [(0, READERS + 2), (16 * 8_000, 3 * READERS)] {
+        let scanner = filtered(&scanner(&MemoryAccount::new(limit)), "chat/none/#");
+        let mut queue = VecDeque::from([Search { seek: Seek::Last(50), end: COUNT, found: COUNT }; READERS]);
+        let mut turns = 0;
+        while let Some(search) = queue.pop_front() {
+            queue.extend(Some(scanner.search(search, 0).unwrap()).filter(|search| search.end > 0));
+            turns += 1;
+        }
+        assert_eq!(turns, expected_turns, "limit {limit}");
+    }
 }
 
 #[test]

@@ -57,12 +57,20 @@ impl SummaryCache {
         coverage
     }
 
-    /// Does nothing if a concurrent scan has summarized a part of the same offsets.
-    pub(super) fn insert(&self, feed: FeedId, summary: Summary) {
-        let capacity = match self.account.usage().limit {
+    fn capacity(&self) -> u64 {
+        match self.account.usage().limit {
             0 => CAPACITY_MAX_BYTES,
             limit => CAPACITY_MAX_BYTES.min(limit / LIMIT_DIVISOR),
-        };
+        }
+    }
+
+    pub(super) fn is_half_full(&self) -> bool {
+        self.entries.lock().memory.bytes() >= self.capacity() / 2
+    }
+
+    /// Does nothing if a concurrent scan has summarized a part of the same offsets.
+    pub(super) fn insert(&self, feed: FeedId, summary: Summary) {
+        let capacity = self.capacity();
         let (offsets, bytes) = (summary.offsets(), summary.footprint_bytes() + ENTRY_BYTES);
         let mut entries = self.entries.lock();
         let is_new =
