@@ -158,18 +158,23 @@ impl Replay {
             return Box::pin(self.seek(search, offsets.start, options)).await;
         }
         self.skip_to(offsets.start);
+        let step = if self.offset >= offsets.end {
+            Step::Progress
+        } else if let Some(room) = self.room(options.qos) {
+            // Boxed, because an idle reader's task is as large as its largest state.
+            Box::pin(self.replay_page(offsets.end, room, options)).await
+        } else {
+            Step::Blocked
+        };
+        // Compared with the tail from before the read: a busy stream grows during every read.
         if self.offset >= offsets.end {
             // If it starts listening only now, the next step looks at the tail again.
             self.is_live = self.streams.readers.listen(self.scanner.feed, &self.reader);
             (self.may_be_listening, self.has_begun) = (true, true);
-            return Step::Progress;
-        }
-        if std::mem::take(&mut self.may_be_listening) {
+        } else if std::mem::take(&mut self.may_be_listening) {
             self.streams.readers.stop_listening(self.scanner.feed, &self.reader);
         }
-        let Some(room) = self.room(options.qos) else { return Step::Blocked };
-        // Boxed, because an idle reader's task is as large as its largest state.
-        Box::pin(self.replay_page(offsets.end, room, options)).await
+        step
     }
 
     async fn replay_page(&mut self, end: u64, room: Size, options: SubOptions) -> Step {
