@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use accounting::{Category, Class, Exhausted, Owner, Reservation, share_of};
+use accounting::{Category, Class, Exhausted, MemoryUsage, Owner, Reservation, share_of};
 use mqtt::{Publication, topic};
 use parking_lot::Mutex;
 use session::Conn;
@@ -27,6 +27,9 @@ const CONNECTION_BYTES: u64 = 1 << 10;
 const HEADROOM_PER_CONNECTION_BYTES: u64 = 32 << 10;
 /// The headroom is this fraction of the maximum budget, on top of it.
 const HEADROOM_DIVISOR: u64 = 4;
+/// A node's clean subscriptions may always take this fraction of the maximum budget. The state can exceed even the
+/// headroom: after an upgrade, or when the limit is lowered.
+const CLEAN_MIN_DIVISOR: u64 = 32;
 /// Snapshots and copy-on-write copy a session as a whole, so its filters get at most this fraction of the maximum budget.
 const SESSION_DIVISOR: u64 = 16;
 /// Shorter filters are exempt from that: `limits.max_subscriptions_per_client` bounds them.
@@ -43,12 +46,33 @@ pub(crate) type Reserved = Option<Reservation>;
 struct Room {
     /// Its share of the budget.
     share: u64,
-    /// For small state that ends with its connection. It lets clean clients work on a node that is full of sessions.
+    /// Its share of the budget and the headroom, for small state that ends with its connection. It lets clean clients
+    /// work on a node that is full of sessions.
     headroom: u64,
+    /// What is left of the minimum for clean subscriptions.
+    clean_min: u64,
     /// The most text that the filters of one session may have.
     session_text: u64,
     /// What the owner has reserved for earlier requests.
     pending: u64,
+}
+
+/// The state that counts against the budgets, in bytes.
+struct Used {
+    total: u64,
+    /// The part that the other nodes do not hold: this node's subscriber index.
+    local: u64,
+}
+
+impl Used {
+    fn new(usage: &MemoryUsage, state: &State, local: u64) -> Self {
+        Self { total: usage.of_class(Class::State) + state.memory().on_disconnect as u64, local }
+    }
+
+    /// What is left of this node's budget `here`, and of the smallest other one, `there`.
+    fn free(&self, here: u64, there: u64) -> u64 {
+        here.saturating_sub(self.total).min(there.saturating_sub(self.total.saturating_sub(self.local)))
+    }
 }
 
 /// Decides whether the cluster has the memory for more sessions, subscriptions, wills, and retained or delayed messages.
@@ -77,6 +101,14 @@ impl StateAdmission {
     /// The connects, subscriptions and publishes that were refused.
     pub fn refused(&self) -> u64 {
         self.refused.load(Relaxed)
+    }
+
+    /// What is left of the smallest member's budget, for all owners together.
+    pub fn available_bytes(&self) -> u64 {
+        let state = self.node.state();
+        let local = self.index.read().heap_bytes() as u64;
+        let (usage, others) = (self.node.memory.usage(), state.cluster().state_budget_besides(self.node.me));
+        Used::new(&usage, &state, local).free(usage.budget(Class::State), others.current)
     }
 
     /// Reports the size of the state to the memory account. This must precede the release of the reservations of the
@@ -155,7 +187,7 @@ impl StateAdmission {
         let mut admitted = Vec::with_capacity(costs.len());
         let reserved = self.reserve(&state, Category::Sessions, &owner, held, |room| {
             let allowance = HEADROOM_PER_CONNECTION_BYTES.saturating_sub(of_conn as u64);
-            let most = room.share.max(room.headroom.min(allowance));
+            let most = room.share.max(room.headroom.max(room.clean_min).min(allowance));
             costs.iter().fold(0, |taken, cost| {
                 let fits = taken + cost <= most;
                 admitted.push(fits);
@@ -283,25 +315,22 @@ impl StateAdmission {
         take: impl FnOnce(Room) -> u64,
     ) -> Reserved {
         let local = self.index.read().heap_bytes() as u64;
-        let on_disconnect = state.memory().on_disconnect as u64;
         let others = state.cluster().state_budget_besides(self.node.me);
         let mut reservation = self.node.memory.reservation(category, owner);
 
         let _granting = self.granting.lock();
         let usage = self.node.memory.usage();
-        let used = usage.of_class(Class::State) + on_disconnect;
-        // The other nodes do not hold this node's subscriber index.
-        let free = |here: u64, there: u64| {
-            here.saturating_sub(used).min(there.saturating_sub(used.saturating_sub(local)))
-        };
+        let used = Used::new(&usage, state, local);
         let with_headroom = |max: u64| max.saturating_add(max / HEADROOM_DIVISOR);
         let (max, pending) = (usage.max_budget(Class::State), reservation.held_by_owner());
         // Charges ignore sharing, so they can add up to more than there is.
-        let held = (held as u64 + pending).min(used);
+        let held = (held as u64 + pending).min(used.total);
+        let (least_max, overdraft) = (max.min(others.max), usage.free_with_overdraft());
         let bytes = take(Room {
-            share: share_of(free(usage.budget(Class::State), others.current), held),
-            headroom: free(with_headroom(max), with_headroom(others.max)).min(usage.free_with_overdraft()),
-            session_text: max.min(others.max) / SESSION_DIVISOR,
+            share: share_of(used.free(usage.budget(Class::State), others.current), held),
+            headroom: share_of(used.free(with_headroom(max), with_headroom(others.max)), held).min(overdraft),
+            clean_min: (least_max / CLEAN_MIN_DIVISOR).saturating_sub(local + pending).min(overdraft),
+            session_text: least_max / SESSION_DIVISOR,
             pending,
         });
         reservation.resize(bytes);

@@ -1,8 +1,10 @@
 //! What is admitted when the memory for lasting state runs out.
 
 use accounting::Class;
+use auth::{Access, Chain};
 use state::STATE_BUDGET_LEVEL;
 
+use super::group_rules::Believing;
 use super::*;
 
 const LIMIT_BYTES: u64 = 100_000;
@@ -113,6 +115,38 @@ async fn a_greedy_client_leaves_room_and_its_memory_is_released() {
 }
 
 #[tokio::test]
+async fn the_clean_clients_of_one_user_leave_headroom_for_others() {
+    let mut bench = Bench::without_network(1).await;
+    bench.set_access(A, Access::new(true).with_authenticators(Chain::new(vec![Box::new(Believing)])));
+    bench.broker(A).node.memory.set_limit(4 * LIMIT_BYTES);
+    let mut greedy = Vec::new();
+    for n in 0..20 {
+        let name = format!("greedy-{n}");
+        greedy.push(bench.connected(A, &Connect { username: Some("greedy"), ..connect(&name, 0) }).await);
+    }
+    for (id, client) in greedy.iter_mut().enumerate() {
+        for n in 0..60 {
+            client.subscribe(&format!("{id}-{n}/{}", "x".repeat(200)), Q1);
+        }
+        bench.settle().await;
+    }
+    assert!(bench.broker(A).admission.refused() > 0);
+    let mut other = bench.connected(A, &Connect { username: Some("other"), ..connect("other", 0) }).await;
+    other.subscribe("a/+/c", Q1);
+    bench.settle().await;
+    assert_eq!(bench.broker(A).subscriptions.clean_subscription_count(&other.conn), 1);
+}
+
+#[tokio::test]
+async fn clean_clients_subscribe_when_the_state_exceeds_the_headroom() {
+    let mut bench = small_node().await;
+    fill(&mut bench).await;
+    bench.broker(A).node.memory.set_limit(LIMIT_BYTES * 7 / 10);
+    let clean = bench.subscriber(A, "clean", 0, "a", Q1).await;
+    assert_eq!(bench.broker(A).subscriptions.clean_subscription_count(&clean.conn), 1);
+}
+
+#[tokio::test]
 async fn a_large_will_is_refused_and_a_small_one_is_not() {
     let mut bench = small_node().await;
     fill(&mut bench).await;
@@ -143,6 +177,7 @@ async fn the_smallest_member_bounds_the_state_until_it_is_removed() {
     bench.settle().await;
     fill(&mut bench).await;
     assert_within_budget(&bench, B);
+    assert!(bench.broker(A).admission.available_bytes() < LIMIT_BYTES / 20);
     let restored = bench::state_of(&bench.snapshot(A));
     assert_eq!(restored.cluster().state_budget_of(B), bench.broker(A).state().cluster().state_budget_of(B));
 

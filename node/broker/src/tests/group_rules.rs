@@ -9,7 +9,7 @@ use state::{Change, FEATURE_LEVEL, Maker, Outcome, Subscription};
 use super::*;
 
 /// Believes every user name. Users whose name begins with "own" or "limited" have a rule of their own.
-struct Believing;
+pub(super) struct Believing;
 
 impl Authenticator for Believing {
     fn name(&self) -> &'static str {

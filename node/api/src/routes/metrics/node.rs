@@ -123,9 +123,11 @@ pub(super) const FAMILIES: &[Entry] = &[
         "rookery_memory_available_bytes",
         "Memory left for buffers before they wait, and for state before it is refused; absent without a limit",
         |node, to| {
-            if let Some(usage) = memory(node).filter(|usage| usage.limit > 0) {
+            if let Some(usage) = memory(node).filter(|usage| usage.limit > 0)
+                && let Some(member) = node.member()
+            {
                 to.set_of(["buffer"], usage.free(Class::Buffer));
-                to.set_of(["state"], usage.free(Class::State));
+                to.set_of(["state"], member.broker.admission.available_bytes());
             }
         },
     )
