@@ -7,7 +7,7 @@
 //! Each quota applies to an owner and to all owners together, because anonymous client IDs are free.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 
 use accounting::Owner;
 use mqtt::topic::{has_wildcard, levels, parse_share};
@@ -24,15 +24,10 @@ const GROUPS_PER_FILTER: u32 = 16;
 const OWNER_EXCESS_GROUPS_MAX: u32 = 4_096;
 const TOTAL_EXCESS_GROUPS_MAX: u32 = 16_384;
 
-/// Stands in for a string, so that long filters are not stored again. SipHash with fixed keys: all nodes agree, and a
-/// client cannot craft the many collisions that would evade a quota.
+/// Stands in for a string, so that long filters are not stored again. Digests are only compared for equality, so each
+/// node may use a key of its own. It must be secret: a crafted collision would make the counts depend on the order of
+/// subscriptions, and so differ after a snapshot is loaded.
 type Digest = u64;
-
-fn digest(value: &(impl Hash + ?Sized)) -> Digest {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
-}
 
 #[derive(Clone, Copy, Debug)]
 struct Shape {
@@ -43,18 +38,20 @@ struct Shape {
 }
 
 impl Shape {
-    /// `None`: the shape is exempt from all quotas. That covers nearly all real filters, which then cost no memory here.
-    /// At most 166 of them can match one topic.
-    fn of(filter: &str) -> Option<Self> {
+    /// The depth of the shape, and its number of `+`. `None`: it is exempt from all quotas. That covers nearly all real
+    /// filters, which then cost no memory here. At most 166 of them can match one topic.
+    fn size(filter: &str) -> Option<(usize, usize)> {
         if !has_wildcard(filter) {
             return None;
         }
         let depth = levels(filter).filter(|level| *level != "#").count();
         let pluses = levels(filter).filter(|level| *level == "+").count();
-        if depth <= 8 && pluses <= 2 {
-            return None;
-        }
-        let mut hasher = DefaultHasher::new();
+        (depth > 8 || pluses > 2).then_some((depth, pluses))
+    }
+
+    fn of(filter: &str, key: &RandomState) -> Option<Self> {
+        let (depth, pluses) = Self::size(filter)?;
+        let mut hasher = key.build_hasher();
         levels(filter).for_each(|level| (level == "+", level == "#").hash(&mut hasher));
         let is_common = depth <= 8 || (depth <= 16 && pluses <= 2);
         Some(Self { digest: hasher.finish(), levels: depth.min(SHAPE_LEVELS_MAX) as u16, is_common })
@@ -71,10 +68,11 @@ struct Charge {
 }
 
 impl Charge {
-    fn new(filter: &str, owner: &Owner) -> Option<Self> {
+    fn new(filter: &str, owner: &Owner, key: &RandomState) -> Option<Self> {
         let inner = parse_share(filter).map(|(_, inner)| inner);
-        let (shape, shared) = (Shape::of(inner.unwrap_or(filter)), inner.map(digest));
-        (shape.is_some() || shared.is_some()).then(|| Self { owner: digest(owner), shape, shared })
+        let (shape, shared) =
+            (Shape::of(inner.unwrap_or(filter), key), inner.map(|inner| key.hash_one(inner)));
+        (shape.is_some() || shared.is_some()).then(|| Self { owner: key.hash_one(owner), shape, shared })
     }
 
     fn shape_in(&self, scope: Scope) -> Option<Shape> {
@@ -108,17 +106,18 @@ pub struct FilterQuota {
     charges: BTreeMap<(Digest, Digest), Charge>,
     /// No count is 0.
     counts: BTreeMap<(Scope, Counter), u32>,
+    key: RandomState,
 }
 
 impl FilterQuota {
     /// Whether a subscription to `filter` counts against any quota.
     pub fn applies_to(filter: &str) -> bool {
-        parse_share(filter).is_some() || Shape::of(filter).is_some()
+        parse_share(filter).is_some() || Shape::size(filter).is_some()
     }
 
     /// Whether the quotas have room for a subscription. One that adds no shape and no share name always fits.
     pub fn admits(&self, owner: &Owner, filter: &str) -> bool {
-        let Some(charge) = Charge::new(filter, owner) else { return true };
+        let Some(charge) = Charge::new(filter, owner, &self.key) else { return true };
         let has_room = |scope, levels_max, excess_groups_max| {
             let count = |counter| self.counts.get(&(scope, counter)).copied().unwrap_or(0);
             let shape_fits = |shape: Shape| {
@@ -126,7 +125,7 @@ impl FilterQuota {
                     || count(Counter::Levels) + u32::from(shape.levels) <= levels_max
             };
             let group_fits = |inner| {
-                count(Counter::Members(digest(filter))) > 0
+                count(Counter::Members(self.digest(filter))) > 0
                     || count(Counter::Groups(inner)) < GROUPS_PER_FILTER
                     || count(Counter::ExcessGroups) < excess_groups_max
             };
@@ -138,8 +137,8 @@ impl FilterQuota {
 
     /// Counts a subscription, also beyond the quotas. Does nothing if it is counted already.
     pub fn charge(&mut self, session: &(impl Hash + ?Sized), owner: &Owner, filter: &str) {
-        let Some(charge) = Charge::new(filter, owner) else { return };
-        let key = (digest(session), digest(filter));
+        let Some(charge) = Charge::new(filter, owner, &self.key) else { return };
+        let key = (self.digest(session), self.digest(filter));
         if !self.charges.contains_key(&key) {
             self.insert(key, charge);
         }
@@ -147,20 +146,20 @@ impl FilterQuota {
 
     pub fn release(&mut self, session: &(impl Hash + ?Sized), filter: &str) {
         if !self.charges.is_empty() && Self::applies_to(filter) {
-            self.remove((digest(session), digest(filter)));
+            self.remove((self.digest(session), self.digest(filter)));
         }
     }
 
     pub fn release_all(&mut self, session: &(impl Hash + ?Sized)) {
-        let keys: Vec<_> = self.of_session(digest(session)).map(|(key, _)| key).collect();
+        let keys: Vec<_> = self.of_session(self.digest(session)).map(|(key, _)| key).collect();
         keys.into_iter().for_each(|key| self.remove(key));
     }
 
     /// Moves a session's subscriptions to its current owner, also beyond that owner's quotas.
     pub(crate) fn transfer(&mut self, session: &str, owner: impl FnOnce() -> Owner) {
-        let session = digest(session);
+        let session = self.digest(session);
         let Some((_, first)) = self.of_session(session).next() else { return };
-        let owner = digest(&owner());
+        let owner = self.digest(&owner());
         if first.owner == owner {
             return;
         }
@@ -173,6 +172,10 @@ impl FilterQuota {
     pub(crate) fn heap_bytes(&self) -> usize {
         heap::btree::<((Digest, Digest), Charge)>(self.charges.len())
             + heap::btree::<((Scope, Counter), u32)>(self.counts.len())
+    }
+
+    fn digest(&self, value: &(impl Hash + ?Sized)) -> Digest {
+        self.key.hash_one(value)
     }
 
     fn of_session(&self, session: Digest) -> impl Iterator<Item = ((Digest, Digest), Charge)> {
