@@ -164,16 +164,17 @@ impl PublishOrder {
 
     /// The connection was lost, and its client may have published newer messages elsewhere by now. Drops held
     /// publishes that await an acknowledgement, because the client sends them again, and retained ones,
-    /// because they must not replace newer ones.
-    pub fn connection_lost(&mut self) {
+    /// because they must not replace newer ones. Returns how many it dropped at QoS 0, which are lost.
+    pub fn connection_lost(&mut self) -> usize {
+        let mut lost = 0;
         for _ in 0..self.held.len() {
-            if let Some(held) = self.next_held()
-                && held.ticket.is_none()
-                && !held.message.retain
-            {
-                self.hold(held);
+            match self.next_held().filter(|held| held.ticket.is_none()) {
+                Some(held) if held.message.retain => lost += 1,
+                Some(held) => self.hold(held),
+                None => {}
             }
         }
+        lost
     }
 
     /// Records that a publish was refused with [`Acks::refuse_publish`](super::Acks::refuse_publish).
@@ -357,6 +358,17 @@ mod tests {
         assert!(!order.admits(Path::Direct) && !order.admits(Path::Log) && !order.is_settled());
         order.broadcast_ended();
         assert!(order.admits(Path::Direct) && order.admits(Path::Log) && order.is_settled());
+    }
+
+    #[test]
+    fn a_lost_connection_reports_the_publishes_that_nobody_sends_again() {
+        let mut order = PublishOrder::default();
+        for (ticket, retain) in [(None, false), (None, true), (Some(1), false), (Some(2), true)] {
+            let held = held(ticket);
+            let message = Publication { retain, ..held.message.borrow() }.to_message();
+            order.hold(Held { message, ..held });
+        }
+        assert_eq!((order.connection_lost(), order.under_way()), (1, 1));
     }
 
     #[test]

@@ -51,11 +51,13 @@ impl DisconnectHandler {
     pub(crate) fn ended(&self, conn: &Arc<Conn>, why: Ended) {
         let Some((client, incarnation)) = conn.claim() else { return };
         let has_disconnected = matches!(why, Ended::Disconnect { .. });
+        let mut lost = 0;
         match conn.publish_order().lock().as_mut() {
             Some(order) if has_disconnected => order.disconnect(),
-            Some(order) => order.connection_lost(),
+            Some(order) => lost = order.connection_lost(),
             None => {}
         }
+        (0..lost).for_each(|_| conn.context().service.publish_dropped(conn));
         self.node.clients.leave(conn);
         self.events.disconnected(conn, why);
         if let Some((count, newest)) = conn.deliveries().unsent() {
