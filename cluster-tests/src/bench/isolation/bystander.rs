@@ -69,6 +69,11 @@ fn subscribed(at: SocketAddr, options: &Options, filter: &str) -> mqtt::Result<C
     subscribe(&mut client, filter).map(|()| client)
 }
 
+/// For the final check: messages are not lost because a node is still recovering from the phase.
+fn retrying(connect: impl Fn() -> mqtt::Result<Client>) -> mqtt::Result<Client> {
+    wait::within(ANSWER_TIMEOUT, || connect().ok()).map_or_else(&connect, Ok)
+}
+
 fn payload(number: u64) -> String {
     format!("{number:0100}")
 }
@@ -133,9 +138,10 @@ impl Bystander {
             }
             missing.len()
         };
-        let offline = Client::connect(at, &options(&name, "offline").persistent());
+        let offline = retrying(|| Client::connect(at, &options(&name, "offline").persistent()));
         let offline = missing("offline session", offline, Numbers::new());
-        let stream = subscribed(at, &options(&name, "replay"), &format!("$stream/{name}@earliest"));
+        let stream =
+            retrying(|| subscribed(at, &options(&name, "replay"), &format!("$stream/{name}@earliest")));
         let stream = missing("stream", stream, Numbers::new());
         let (client, received) = live.stop();
         let lost = [offline, stream, missing("live subscriber", client, received)];
