@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use accounting::MemoryAccount;
 use backlog::{MemoryVolume, MessageStore};
 use broker::{BacklogBudget, Broker, Front, LeaseLossRules, Permissions};
 use cluster::peer::{self, Authority, ClusterId, Keyring, Secret};
@@ -56,6 +57,7 @@ pub struct Machine {
     damaged: AtomicBool,
     pub file_bytes: u64,
     backlog_budget: BacklogBudget,
+    memory_limit_bytes: u64,
     sync: MemorySync,
     consensus: NodeConfig,
     runs_flow: bool,
@@ -88,8 +90,9 @@ impl Machine {
             file_bytes: scenario.file_bytes,
             backlog_budget: BacklogBudget {
                 memory_bytes: scenario.queue_memory_bytes,
-                ..BacklogBudget::default()
+                disk_bytes: scenario.greedy.map_or(u64::MAX, |budgets| budgets.disk_bytes),
             },
+            memory_limit_bytes: scenario.greedy.map_or(0, |budgets| budgets.memory_bytes),
             sync: MemorySync::After(Duration::from_millis(sync_ms)),
             consensus: NodeConfig { snapshot_every, keep_log, ..NodeConfig::default() },
             runs_flow: scenario.flow,
@@ -244,7 +247,7 @@ impl Machine {
             log: LogStore::in_memory(&self.disk, self.sync),
             snapshots: Snapshots::in_memory(&self.disk),
             messages: Arc::new(MessageStore::in_memory(&self.volume(), self.file_bytes)?),
-            memory: accounting::MemoryAccount::new(0),
+            memory: MemoryAccount::new(self.memory_limit_bytes),
             backlog_budget: self.backlog_budget,
             connector: kernel.connector(),
             known: others.map(|m| (m.id, m.info().peer_addr)).collect(),

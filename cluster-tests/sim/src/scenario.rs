@@ -10,6 +10,21 @@ const STREAM: u64 = 1000;
 const SINKS_STREAM: u64 = 2000;
 const MEMBERS_STREAM: u64 = 2001;
 const COPIES_STREAM: u64 = 2002;
+const BUDGETS_STREAM: u64 = 2003;
+
+/// The limits of every node in a seed with greedy clients. They reach both within seconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Budgets {
+    pub memory_bytes: u64,
+    pub disk_bytes: u64,
+}
+
+impl Budgets {
+    fn draw(seed: u64) -> Option<Self> {
+        let mut rng = Rng::new(seed, BUDGETS_STREAM);
+        rng.chance(15).then_some(Self { memory_bytes: 6 << 20, disk_bytes: 2 << 20 })
+    }
+}
 
 /// The settings of the streams and the work queue that vary between seeds.
 #[derive(Clone, Copy, Debug)]
@@ -100,6 +115,8 @@ pub struct Scenario {
     pub file_bytes: u64,
     /// A node's budget for queued messages in memory. With a tiny one, connected consumers overflow to the store too.
     pub queue_memory_bytes: u64,
+    /// Greedy clients take part, and nodes have these limits. Otherwise they have none.
+    pub greedy: Option<Budgets>,
 }
 
 impl Scenario {
@@ -150,6 +167,7 @@ impl Scenario {
             interrupts_catch_up: copies.chance(50),
             file_bytes: rng.pick(&[1 << 10, 4 << 10]),
             queue_memory_bytes: rng.pick(&[u64::MAX, u64::MAX, 16 << 10, 1 << 10]),
+            greedy: Budgets::draw(seed),
         };
         if copies.chance(20) {
             return drawn.with_refounding(copies.pick(&[Refounding::Restore, Refounding::Recover]));

@@ -5,6 +5,7 @@ pub mod cast;
 mod device;
 mod edge;
 pub mod flow;
+mod greedy;
 mod group_operator;
 mod hoarder;
 mod lapsing;
@@ -239,7 +240,12 @@ impl Cast {
         }
         cast.enter_features(sim, scenario, &mut stage);
         if let Some(sinks) = scenario.sinks {
-            cast.enter_sinks(sim, sinks, stage);
+            cast.enter_sinks(sim, sinks, &mut stage);
+        }
+        if scenario.greedy.is_some() {
+            let actors = greedy::clients(stage);
+            cast.mortal += actors.len();
+            cast.share_host(sim, "greedy", actors);
         }
         cast
     }

@@ -2,6 +2,7 @@
 //! violation.
 
 mod bounds;
+mod budgets;
 mod copies;
 mod delivered;
 mod expired;
@@ -93,6 +94,9 @@ impl Invariants {
         if scenario.sinks.is_some() {
             all.push(Box::new(streamed::Streamed::default()));
             all.push(Box::new(jobs::Jobs::default()));
+        }
+        if let Some(budgets) = scenario.greedy {
+            all.push(Box::new(budgets::WithinBudgets::new(budgets)));
         }
         Self { all, seen: 0 }
     }
