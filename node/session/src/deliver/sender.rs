@@ -15,6 +15,8 @@ use crate::{Conn, Event, Metric};
 /// A client counts as keeping up while its deliveries have waited for less than this, and are smaller.
 const BURST_MS: u64 = 1_000;
 const BURST_BYTES: usize = 1 << 20;
+/// One large message fills the socket of a healthy client too, so this many may wait behind it at normal priority.
+const BURST_MESSAGES: usize = 3;
 
 /// A PUBLISH as it will be encoded.
 pub(super) struct Outgoing<'a> {
@@ -126,9 +128,12 @@ impl<'a> Sender<'a> {
         let held_bytes = self.out.try_sending().map_or(0, Sending::held_bytes) + self.out.overflow_bytes();
         // A client that only waits for memory is not to blame for it.
         let is_lagging = self.out.is_blocked() || (self.out.has_in_flight() && self.is_behind(held_bytes));
+        let size_bytes = publication.size_bytes();
         let priority = match is_lagging {
             false => Priority::High,
-            true if held_bytes + publication.size_bytes() <= ALLOWANCE_BYTES => Priority::Normal,
+            true if held_bytes + size_bytes <= ALLOWANCE_BYTES.max(BURST_MESSAGES * size_bytes) => {
+                Priority::Normal
+            }
             true => Priority::Low,
         };
         self.out.hold(self.conn, publication, copies, priority)

@@ -9,6 +9,9 @@ use super::{Batch, Inbound, Phase};
 use crate::charge::{ALLOWANCE_BYTES, Charge, Checked, EVICTABLE_BYTES};
 use crate::{Conn, Metric, PublishOrder, Reason};
 
+/// An incomplete packet is evicted sooner than a consumer: it reserves far more than its client has sent, and nothing
+/// acknowledged is lost with it.
+const STALL_TIMEOUT_DIVISOR: u32 = 6;
 const EVICTED: &str = "the connection is stalled and holds memory that other clients need";
 
 /// Packets that are incomplete or may not be processed yet; never empty.
@@ -91,7 +94,8 @@ impl Partial {
         if has_progressed {
             charge.note_progress();
         }
-        charge.check(if is_read { capacity } else { 0 }, now_ms, conn.limits().stall_timeout_ms)
+        let timeout_ms = conn.limits().stall_timeout_ms / STALL_TIMEOUT_DIVISOR;
+        charge.check(if is_read { capacity } else { 0 }, now_ms, timeout_ms)
     }
 }
 

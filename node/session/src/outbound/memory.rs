@@ -139,7 +139,9 @@ impl Outbound {
         let is_lagging = if self.is_blocked() {
             self.pending_bytes() + more_bytes > ALLOWANCE_BYTES
         } else {
-            self.kept_bytes() > conn.limits().outbox_max_bytes as usize
+            // Until a burst is written, nothing says that the socket will take it.
+            self.backlog_bytes() > ALLOWANCE_BYTES
+                || self.kept_bytes() > conn.limits().outbox_max_bytes as usize
         };
         if is_lagging { Priority::Low } else { Priority::Normal }
     }
@@ -218,7 +220,7 @@ impl Outbound {
     ) -> Option<Arc<Reservation>> {
         let own = &self.open_memory(conn).charge.reservation;
         if let Some(charge) = copies.charge.get() {
-            return (priority == Priority::High || own.room_at(priority) > 0).then(|| charge.clone());
+            return (priority != Priority::Low || own.room_at(priority) > 0).then(|| charge.clone());
         }
         let mut charge = own.sibling();
         charge.try_grow_at(priority, held_bytes(publication) as u64).ok()?;
@@ -303,7 +305,11 @@ impl Outbound {
     /// The socket is full, so the rest stays for an unknown time. No WebSocket frame may be open.
     pub fn keep_unwritten(&mut self, conn: &Conn) {
         // A buffer from the pool may be far larger than its contents.
-        if self.buf.capacity() > 2 * self.len() {
+        let is_oversized = self.buf.capacity() > 2 * self.len();
+        // Grants are for the contents but the charge is for the capacity, which must not eat into what others are left.
+        let has_costly_slack = self.buf.capacity() > self.len() + self.len() / 4
+            && self.open_memory(conn).charge.reservation.room_at(Priority::Low) < self.buf.capacity() as u64;
+        if is_oversized || has_costly_slack {
             let rest = self.front().to_vec();
             pool::give(std::mem::replace(&mut self.buf, rest));
             self.set_head(0);

@@ -112,6 +112,26 @@ fn a_fan_out_beyond_the_budget_reaches_everyone_in_order() {
 }
 
 #[test]
+fn large_messages_wait_for_subscribers_whose_sockets_are_full() {
+    for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
+        let all = clients(30, false);
+        all.iter().for_each(stall);
+        for _ in 0..3 {
+            assert!(!fan_out(&all, &vec![b'x'; LARGE], qos).contains(&Delivered::Dropped));
+        }
+    }
+}
+
+#[test]
+fn a_burst_for_stalled_subscribers_leaves_room_for_their_owner() {
+    let all = clients(50, false);
+    all.iter().for_each(stall);
+    batch_writes(|| (0..17).for_each(|_| _ = fan_out(&all, &[0; 8_000], QoS::AtMostOnce)));
+    // A single owner may hold 8/9 of the budget.
+    assert!(buffered(&all[0]) < BUDGET * 7 / 9, "{}", buffered(&all[0]));
+}
+
+#[test]
 fn small_deliveries_and_answers_need_no_room() {
     let mut h = clients(1, false).remove(0);
     let _all = exhaust(&h, Category::Outbound);
@@ -195,7 +215,7 @@ fn a_stalled_client_with_a_full_outbox_yields_to_a_lagging_one_that_holds_nothin
     let mut lagging = all[0].context.memory.reservation(Category::Outbound, &Owner::Node);
     lagging.resize(BUDGET / 2);
     all[2].deliver("t", b"fills the socket", QoS::AtMostOnce, 0);
-    assert_eq!(all[2].deliver("t", &vec![b'x'; LARGE], QoS::AtMostOnce, 0), Delivered::Dropped);
+    assert_eq!(all[2].deliver("t", &vec![b'x'; LARGE], QoS::AtMostOnce, 0), Delivered::Queued);
     let flows: Vec<_> = all.iter_mut().map(|h| run(h, 2 * STALL_TIMEOUT_MS)).collect();
     assert_eq!(flows, [Flow::Over, Flow::Open, Flow::Open]);
 }
