@@ -33,7 +33,7 @@ fn cluster_id(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn forged_and_copied_marks_do_not_skip_a_bridge() {
+fn a_client_can_neither_skip_nor_block_a_bridge() {
     let config = format!("{PATIENT}\n[flows]\nallowed_networks = [\"127.0.0.0/8\"]\n");
     let [a, b] = [(); 2].map(|()| Cluster::start_with(1, &config));
     let (id_a, id_b) = (cluster_id(&a), cluster_id(&b));
@@ -68,6 +68,11 @@ fn forged_and_copied_marks_do_not_skip_a_bridge() {
             assert_eq!(reader.recv(ARRIVES).expect("not skipped").text(), text);
         }
     }
+
+    // The bridge's own marks take this message over the remote broker's limit.
+    publish(&mut client, "t", "too many properties", props(&[("k", "v"); 1_024]));
+    publish(&mut connect(a.mqtt(1), &Options::v5("bystander")), "t", "next", Props::default());
+    assert_eq!(at_b.recv(ARRIVES).expect("the bridge is not blocked").text(), "next");
 }
 
 #[test]

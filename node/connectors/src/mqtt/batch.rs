@@ -94,6 +94,10 @@ impl Batch {
         self.next - 1
     }
 
+    pub fn has_many_properties(&self, index: usize) -> bool {
+        self.rows[index].draft.has_many_properties()
+    }
+
     pub fn is_finished(&mut self) -> bool {
         self.unanswered == 0 && self.peek().is_none()
     }

@@ -217,6 +217,12 @@ fn forwarded(properties: &ForwardProperties<'_>, is_unchanged: bool, cluster: &s
 }
 
 impl Draft {
+    /// Whether a broker may refuse it for the number of its properties.
+    pub fn has_many_properties(&self) -> bool {
+        const USUAL_MAX: usize = 100;
+        Properties::new(&self.properties).count() > USUAL_MAX
+    }
+
     /// The message as a broker with these limits takes it.
     pub fn publication(&self, limits: &client::Limits) -> Publication<'_> {
         Publication {

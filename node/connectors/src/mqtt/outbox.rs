@@ -166,11 +166,18 @@ impl Outbox {
 
     /// Ends all batches because the connection was lost.
     pub fn lost(&mut self, error: &Error, why: &str) {
-        let cause = error.reason.map_or(Cause::Unknown, Cause::of);
         let unanswered =
             self.in_flight().filter(|flight| flight.row.is_some()).count() + self.unflushed.len();
         let mut suspects: Vec<Slot> = self.in_flight().filter_map(|flight| flight.slot).collect();
         suspects.append(&mut self.unflushed);
+        let has_many_properties = |(ticket, index): &Slot| {
+            self.batches.get(ticket).is_some_and(|batch| batch.has_many_properties(*index))
+        };
+        let cause = match error.reason {
+            // Brokers limit user properties with this code. Taken for an outage, one message would block the flow forever.
+            Some(ReasonCode::QuotaExceeded) if suspects.iter().any(has_many_properties) => Cause::Unknown,
+            reason => reason.map_or(Cause::Unknown, Cause::of),
+        };
         for (ticket, batch) in &mut self.batches {
             let own: Vec<usize> =
                 suspects.iter().filter(|slot| slot.0 == *ticket).map(|slot| slot.1).collect();
