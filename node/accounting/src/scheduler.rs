@@ -53,6 +53,9 @@ impl Default for ReadScheduler {
 }
 
 impl ReadScheduler {
+    /// Concurrent reads in all lanes.
+    pub const SLOTS: usize = INDEXED_SLOTS + SCAN_SLOTS;
+
     /// Waits for the owner's turn. Cancel safe, but a future that is kept without being polled may occupy a slot.
     pub async fn acquire(&self, owner: &Owner, lane: Lane) -> ReadSlot {
         let shared = match lane {

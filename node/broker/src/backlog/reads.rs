@@ -1,18 +1,29 @@
 //! Runs reads of the message store on blocking threads, in the order that the node's scheduler decides.
 
+use std::future::poll_fn;
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, LazyLock};
 
-use accounting::{Category, Lane, Owner, ReadSlot, Reservation};
+use accounting::{Category, Lane, Owner, ReadScheduler, ReadSlot, Reservation};
 use mqtt::Message;
 use state::{FeedId, Record, RecordSource as _};
+use tokio::runtime::{Builder, Runtime};
 use util::env;
 
 use super::Backlogs;
 
 /// The allocations of a decoded record, besides the bytes of its message.
 pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 320;
+
+/// Only its blocking pool is used. The node's own pool starts a thread whenever the last one is not yet idle, so a stream
+/// of short reads would grow it to about a hundred, and the allocator keeps megabytes for each.
+static READ_POOL: LazyLock<Runtime> = LazyLock::new(|| {
+    let mut builder = Builder::new_current_thread();
+    builder.max_blocking_threads(ReadScheduler::SLOTS).thread_name("store-read");
+    builder.build().expect("a runtime without drivers")
+});
 
 /// The memory of a message that was read from the store.
 pub(crate) fn footprint(message: &Message) -> u64 {
@@ -78,10 +89,14 @@ impl Backlogs {
             return read(self);
         }
         let this = self.clone();
-        env::blocking(move || {
+        let mut reading = pin!(env::blocking(move || {
             // The thread keeps the slot, since it goes on if the caller is cancelled.
-            let _slot = slot;
+            let (_slot, _runtime) = (slot, this.node.runtime.enter());
             read(&this)
+        }));
+        poll_fn(|cx| {
+            let _pool = READ_POOL.enter();
+            reading.as_mut().poll(cx)
         })
         .await
     }
