@@ -30,6 +30,8 @@ const HEADROOM_DIVISOR: u64 = 4;
 /// A node's clean subscriptions may always take this fraction of the maximum budget. The state can exceed even the
 /// headroom: after an upgrade, or when the limit is lowered.
 const CLEAN_MIN_DIVISOR: u64 = 32;
+/// A user that holds less than this fraction of the maximum budget is not affected when the budget shrinks.
+const SMALL_USER_DIVISOR: u64 = 256;
 /// Snapshots and copy-on-write copy a session as a whole, so its filters get at most this fraction of the maximum budget.
 const SESSION_DIVISOR: u64 = 16;
 /// Shorter filters are exempt from that: `limits.max_subscriptions_per_client` bounds them.
@@ -326,8 +328,15 @@ impl StateAdmission {
         // Charges ignore sharing, so they can add up to more than there is.
         let held = (held as u64 + pending).min(used.total);
         let (least_max, overdraft) = (max.min(others.max), usage.free_with_overdraft());
+        let mut share = share_of(used.free(usage.budget(Class::State), others.current), held);
+        // Other workloads can shrink the budget below what is held. Client IDs are free, and retained messages are not
+        // charged, so neither could be told from a flood.
+        if matches!(owner, Owner::User(_)) && category == Category::Sessions {
+            let unshrunk = share_of(used.free(max, others.max), held).min(usage.free(Class::Connection));
+            share = share.max(unshrunk.min((least_max / SMALL_USER_DIVISOR).saturating_sub(held)));
+        }
         let bytes = take(Room {
-            share: share_of(used.free(usage.budget(Class::State), others.current), held),
+            share,
             headroom: share_of(used.free(with_headroom(max), with_headroom(others.max)), held).min(overdraft),
             clean_min: (least_max / CLEAN_MIN_DIVISOR).saturating_sub(local + pending).min(overdraft),
             session_text: least_max / SESSION_DIVISOR,
