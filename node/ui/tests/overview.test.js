@@ -89,7 +89,7 @@ describe('the overview', () => {
 
   test('shows every memory category of every node', async () => {
     const { page, faults, close } = await open(nodes[0].url);
-    const rows = page.getByRole('table', { name: 'Memory by category' }).locator('tbody tr');
+    const rows = page.getByRole('group', { name: 'Memory by category' }).locator('tbody tr');
     await rows.last().locator('td').nth(nodes.length).waitFor();
     const metrics = await (await fetch(`${nodes[0].url}metrics`)).text();
     const categories = metrics.match(/^rookery_memory_accounted_bytes\{/gm);
