@@ -36,7 +36,7 @@ use turmoil::Sim;
 use actors::{Cast, Phase, Phases};
 use faults::Faults;
 use history::{Event, History};
-use invariants::{Invariants, stored};
+use invariants::{Invariants, budgets, stored};
 use node::{FOUNDERS, MACHINES, Machine};
 use rng::Rng;
 use scenario::Scenario;
@@ -187,7 +187,11 @@ impl Run {
         }
         self.phases.begin(Phase::Calm, &self.history);
         // The stores are compared while the absentee's backlog is still in them.
-        match self.until(CALM_MAX_MS, |this| stored::owed(&this.world).is_empty())? {
+        let has_settled = |this: &Self| {
+            stored::owed(&this.world).is_empty()
+                && this.scenario.greedy.is_none_or(|limits| budgets::stores_fit(&this.world, limits))
+        };
+        match self.until(CALM_MAX_MS, has_settled)? {
             Over::Done => self.phases.recall_absentee(),
             Over::Time => return Ok(stored::owed(&self.world)),
             Over::Wrong(wrong) => return Ok(wrong),

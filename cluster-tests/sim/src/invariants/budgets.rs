@@ -4,6 +4,8 @@
 //! fault, since a cut needs a quorum, and for a few seconds after it. Once the greedy clients have discarded their
 //! sessions, little is left in the account: a reservation that is never released would stay. That the bystanders lose
 //! nothing meanwhile is `delivered`, `streamed` and `jobs`.
+//! Seen to fail when `StateAdmission` grants everything (broker/admission.rs): seed 2; when nodes ignore the disk budget:
+//! seed 1.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +37,11 @@ pub struct WithinBudgets {
 
 fn exceeds(bytes: u64, bound: u64) -> bool {
     bytes > bound + bound / OVERSHOOT_DIVISOR
+}
+
+/// The greedy backlog must stay until this holds. Otherwise discarding it would do the work of the budget.
+pub fn stores_fit(world: &World, budgets: Budgets) -> bool {
+    world.members().all(|machine| !exceeds(machine.volume().bytes(), budgets.disk_bytes))
 }
 
 impl WithinBudgets {

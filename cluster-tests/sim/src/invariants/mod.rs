@@ -2,7 +2,7 @@
 //! violation.
 
 mod bounds;
-mod budgets;
+pub mod budgets;
 mod copies;
 mod delivered;
 mod expired;
