@@ -1,7 +1,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// Whom a resource is charged to.
+/// The entity that resource usage is charged to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Owner {
     /// All clients of an authenticated user.

@@ -17,7 +17,7 @@ const SMALL_OWNERS: u64 = 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exhausted;
 
-/// How far a request may fill the budget of its class. Shares alone do not protect a newcomer: thousands of stalled owners
+/// How far a request may fill the budget of its class. Shares alone do not prevent starvation: thousands of stalled owners
 /// leave nothing free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {

@@ -18,7 +18,7 @@ use super::client_index::{Attributes, ClientIndex, ClientKey};
 /// Connections of a table on average, at most. All log-ins wait while a table grows.
 const TABLE_TARGET: usize = 1024;
 
-/// Whom the work of an accepted connection is charged to.
+/// The owner that an accepted connection is charged to.
 pub(crate) fn owner_of(conn: &Conn) -> Owner {
     let user = conn.principal().map(|principal| &principal.name);
     conn.claim().map_or(Owner::Node, |(client, _)| Owner::of_client(user, client))

@@ -78,7 +78,7 @@ impl DiskBudget {
         percent(budget_bytes, WATCH_PERCENT)
     }
 
-    /// The size of the store at which a node refuses every publish that would be stored, whoever it is for.
+    /// The hard limit: above it, a node refuses every publish that would be stored, regardless of its owner.
     pub fn hard_limit(budget_bytes: u64) -> u64 {
         budget_bytes.saturating_add((budget_bytes / 3).max(2 * GARBAGE_SLACK_BYTES))
     }
