@@ -24,7 +24,7 @@ const OVERHEAD_BYTES: u64 = 64 * MIB;
 /// The capacity for stored messages of a node that has none yet, in bytes. A budget may exceed the free space. Blocks.
 pub(crate) fn measure(dir: &Path, configured_bytes: u64) -> io::Result<u64> {
     let usable_bytes = Volume::of(dir)?.free_bytes.saturating_sub(OVERHEAD_BYTES);
-    Ok(backlog_budget(dir, configured_bytes, 0)?.min(usable_bytes))
+    Ok(backlog_budget(dir, configured_bytes, 0, None)?.min(usable_bytes))
 }
 
 /// [`check`], for the join service.

@@ -2,7 +2,9 @@
 //! the space that is left serves the cluster's log. Log writes that do not fit wait. All this ends by itself when there
 //! is space again.
 
-use std::io;
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -81,10 +83,40 @@ impl Disk {
     }
 }
 
+/// The disk budget of a starting node. It is recorded, so that the next start can tell a store that has overshot its
+/// budget from one whose budget has shrunk. Blocks.
+pub(crate) fn starting_budget(dir: &DataDir, configured_bytes: u64, stored_bytes: u64) -> io::Result<u64> {
+    let path = dir.messages_budget();
+    // The newline shows that the write was complete.
+    let previous_bytes = std::fs::read_to_string(&path).ok().and_then(|s| s.strip_suffix('\n')?.parse().ok());
+    let budget_bytes = backlog_budget(dir.root(), configured_bytes, stored_bytes, previous_bytes)?;
+    let max_bytes = match configured_bytes {
+        // A running node raises the default.
+        0 => budget_bytes.max(share_of(Volume::of(dir.root())?.bytes)),
+        _ => budget_bytes,
+    };
+    if previous_bytes != Some(max_bytes) {
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
+        // A node must start on a full disk.
+        if let Err(error) =
+            file.and_then(|mut file| writeln!(file, "{max_bytes}").and_then(|()| file.sync_all()))
+        {
+            warn!(%error, path = %path.display(), "cannot record the disk budget");
+        }
+    }
+    Ok(budget_bytes)
+}
+
 /// The disk budget for backlogs: `configured_bytes`, or else half of the volume. It is less on a small volume and on one
 /// that others have filled, so that the budget is exhausted before the disk is. It is more if the store has been moved
-/// to a volume that is too small for it: only a configured budget makes a node drop what it has. Blocks.
-pub(crate) fn backlog_budget(dir: &Path, configured_bytes: u64, stored_bytes: u64) -> io::Result<u64> {
+/// to a volume that is too small for it, up to `previous_bytes`, its budget before: only a configured budget makes a
+/// node drop what it has. Blocks.
+pub(crate) fn backlog_budget(
+    dir: &Path,
+    configured_bytes: u64,
+    stored_bytes: u64,
+    previous_bytes: Option<u64>,
+) -> io::Result<u64> {
     if configured_bytes > 0 {
         if is_well_above(stored_bytes, configured_bytes) {
             warn!(
@@ -98,7 +130,8 @@ pub(crate) fn backlog_budget(dir: &Path, configured_bytes: u64, stored_bytes: u6
     }
     let volume = Volume::of(dir)?;
     let budget_bytes = default_budget(volume.bytes, volume.free_bytes, stored_bytes);
-    let kept_bytes = covering(budget_bytes, stored_bytes);
+    let kept_bytes =
+        covering(budget_bytes, stored_bytes).min(previous_bytes.unwrap_or(u64::MAX)).max(budget_bytes);
     if kept_bytes > budget_bytes {
         warn!(
             stored_bytes,
@@ -220,9 +253,24 @@ mod tests {
     fn the_default_budget_covers_a_store_that_was_moved_to_a_smaller_volume() {
         let dir = std::env::temp_dir();
         let stored_bytes = Volume::of(&dir).expect("a volume").bytes / 4 * 3;
-        assert!(backlog_budget(&dir, 0, stored_bytes).expect("a volume") / 20 * 19 > stored_bytes);
-        assert_eq!(backlog_budget(&dir, 1 << 20, stored_bytes).expect("a volume"), 1 << 20);
+        assert!(backlog_budget(&dir, 0, stored_bytes, None).expect("a volume") / 20 * 19 > stored_bytes);
+        assert_eq!(backlog_budget(&dir, 1 << 20, stored_bytes, None).expect("a volume"), 1 << 20);
         assert_eq!(covering(1_000, 1_050), 1_000, "an overshoot must not raise the budget with each restart");
+    }
+
+    #[test]
+    fn an_overdrawn_store_does_not_raise_the_default_budget_at_a_restart() {
+        let root = tempfile::tempdir().expect("a directory");
+        let dir = DataDir::new(root.path());
+        let start = |configured, stored| starting_budget(&dir, configured, stored).expect("a volume");
+        let share = share_of(Volume::of(dir.root()).expect("a volume").bytes);
+        start(0, 0);
+        assert_eq!(start(0, share / 3 * 4), share);
+        // The budget shrinks, as after a move to a smaller volume.
+        start(4 * share, 0);
+        let raised = start(0, 2 * share);
+        assert!((2 * share..3 * share).contains(&raised));
+        assert_eq!(start(0, raised / 3 * 4), raised);
     }
 
     #[test]

@@ -46,6 +46,10 @@ pub async fn begin_with(
         if dir.messages().exists() {
             std::fs::remove_dir_all(dir.messages())?;
         }
+        // The budget of the old store must not cut the restored one.
+        if dir.messages_budget().exists() {
+            std::fs::remove_file(dir.messages_budget())?;
+        }
         let Some(file) = received else { return Ok(None) };
         let messages = MessageStore::open(&dir.messages())?;
         let backup = Backup::open(BufReader::with_capacity(BUFFER_BYTES, file))?;

@@ -11,6 +11,7 @@
 //! <data>/log.incomplete      exists while the node must not vote because its log is incomplete; says why
 //! <data>/snapshot/           snapshots of the replicated state
 //! <data>/messages/           the message store: backlogs of offline and slow consumers
+//! <data>/messages.budget     the disk budget of the last start
 //! <data>/flows/              messages that wait for the targets of flows on this node
 //! <data>/traces/             the output of operators' traces; not needed to recover the node
 //! <data>/history             24 hours of samples for the dashboard; not needed to recover the node
@@ -79,6 +80,11 @@ impl DataDir {
 
     pub fn messages(&self) -> PathBuf {
         self.0.join("messages")
+    }
+
+    /// The largest disk budget that the node may have had since its last start.
+    pub fn messages_budget(&self) -> PathBuf {
+        self.0.join("messages.budget")
     }
 
     /// The spill files of earlier releases. Snapshots and the log have all that was in them.

@@ -17,8 +17,8 @@ use super::identity::lock;
 
 /// What belongs to a node's membership. The successor has all of these.
 const PARTS: [&str; 5] = ["raft", "snapshot", "messages", "cluster.keys", "meta"];
-/// Notes on the old log, which do not apply to the new one.
-const NOTES: [&str; 2] = ["raft.mark", "log.incomplete"];
+/// Notes on the old log and message store, which do not apply to the new ones.
+const NOTES: [&str; 3] = ["raft.mark", "log.incomplete", "messages.budget"];
 /// The note of a replacement that keeps nothing of the old content. The note of a recovery is JSON.
 const KEEPS_NOTHING: &[u8] = b"keeps nothing";
 

@@ -190,7 +190,7 @@ impl Node {
             let messages = MessageStore::open(&dir.messages()).map_err(io)?;
             let messages = messages.with_headroom(move || crate::reserve::has_headroom(&volume));
             let disk_bytes =
-                disk::backlog_budget(dir.root(), configured_bytes, messages.disk_bytes()).map_err(io)?;
+                disk::starting_budget(&dir, configured_bytes, messages.disk_bytes()).map_err(io)?;
             Ok((log, snapshots, messages, BacklogBudget { disk_bytes, memory_bytes }))
         })
         .await
