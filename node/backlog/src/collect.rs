@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
 use state::{Address, FeedId, Needed, Record};
 
@@ -34,25 +34,34 @@ pub enum Compaction {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Collected {
-    /// About what [`MessageStore::disk_bytes`] would be without garbage: the needed records and their part of the index.
+    /// About what [`MessageStore::disk_bytes`] would be without garbage: the needed and pinned records, and their part of the index.
     pub live_bytes: u64,
     /// Not all garbage is freed yet: steps are left, or the store is pinned.
     pub has_more: bool,
 }
 
-/// While it exists, nothing is collected.
+/// Keeps records from being collected while it exists: all of them, until it is [narrowed](Self::narrow).
 #[derive(Debug)]
-pub struct Pin(Arc<MessageStore>);
+pub struct Pin {
+    store: Arc<MessageStore>,
+    records: Arc<OnceLock<Needed>>,
+}
 
 impl Pin {
     pub fn store(&self) -> &Arc<MessageStore> {
-        &self.0
+        &self.store
+    }
+
+    /// Lets the collection of all other records continue. `records` must come from a state that was frozen after the
+    /// pin was taken. Only the first call has an effect.
+    pub fn narrow(&self, records: &Needed) {
+        self.records.get_or_init(|| records.clone());
     }
 }
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        self.0.pins.fetch_sub(1, Ordering::SeqCst);
+        self.store.pins.lock().retain(|records| !Arc::ptr_eq(records, &self.records));
     }
 }
 
@@ -104,12 +113,9 @@ fn digest(Address { feed, position }: Address, at: u32) -> u64 {
 impl MessageStore {
     /// Keeps all that any state frozen after this call refers to. Does not block.
     pub fn pin(self: &Arc<Self>) -> Pin {
-        self.pins.fetch_add(1, Ordering::SeqCst);
-        Pin(Arc::clone(self))
-    }
-
-    fn is_pinned(&self) -> bool {
-        self.pins.load(Ordering::SeqCst) > 0
+        let records = Arc::<OnceLock<Needed>>::default();
+        self.pins.lock().push(Arc::clone(&records));
+        Pin { store: Arc::clone(self), records }
     }
 
     /// Begins a pass, which replaces the previous one: deletes the files without a `needed` record, and leaves the rest
@@ -126,10 +132,17 @@ impl MessageStore {
     ) -> io::Result<Collected> {
         let mut progress = self.maintenance.lock();
         progress.pass = None;
-        let (is_pinned, suspicions) = (self.is_pinned(), self.suspicions.load(Ordering::SeqCst));
+        // A later pin needs nothing that this pass deletes: its state is newer than that of `needed`.
+        let (pins, suspicions) = (self.pins.lock().clone(), self.suspicions.load(Ordering::SeqCst));
+        let is_paused = pins.iter().any(|pin| pin.get().is_none());
+        let with_pinned = (!pins.is_empty()).then(|| {
+            let all = pins.iter().filter_map(|pin| pin.get()).chain([needed]);
+            Needed::new(all.flat_map(Needed::ranges).cloned().collect(), needed.next_offset)
+        });
+        let needed = with_pinned.as_ref().unwrap_or(needed);
         let (files, ids, mut live_bytes, index) = {
             let mut next_file = self.writer.lock();
-            if !is_pinned {
+            if !is_paused {
                 let is_needed = |record: &Record| record.targets.iter().any(|t| needed.contains(t.address()));
                 self.change_buffer(|buffer| {
                     buffer.retain(|r| r.offset >= needed.next_offset || is_needed(r))
@@ -159,7 +172,7 @@ impl MessageStore {
             let is_sparse =
                 usage.garbage_bytes() * if compaction == Compaction::Cheap { 2 } else { 20 } >= info.bytes;
             match () {
-                () if is_pinned || (info.is_damaged && keep_damaged) => {}
+                () if is_paused || (info.is_damaged && keep_damaged) => {}
                 () if usage.live_slots == 0 => dead.push(usage),
                 () if is_sparse || info.is_damaged => sparse.push(usage),
                 () if info.bytes < self.file_bytes / 8 => small.push(usage),
@@ -176,7 +189,7 @@ impl MessageStore {
         }
         // First: deleting needs no free space.
         self.delete_all(&dead, &mut progress.sweep)?;
-        let has_steps = !is_pinned && (!sparse.is_empty() || self.is_sweep_due(&progress.sweep, compaction));
+        let has_steps = !is_paused && (!sparse.is_empty() || self.is_sweep_due(&progress.sweep, compaction));
         progress.pass = has_steps.then(|| Pass {
             needed: needed.clone(),
             compaction,
@@ -185,7 +198,7 @@ impl MessageStore {
             suspicions,
             is_sweep_next: false,
         });
-        Ok(Collected { live_bytes, has_more: is_pinned || has_steps })
+        Ok(Collected { live_bytes, has_more: !pins.is_empty() || has_steps })
     }
 
     /// Compacts a few files, or a part of the index. Returns whether the pass has more steps.
@@ -194,7 +207,7 @@ impl MessageStore {
     /// I/O errors, which end the pass. Nothing that is needed is lost.
     pub fn collect_step(&self) -> io::Result<bool> {
         let mut progress = self.maintenance.lock();
-        let Some(mut pass) = progress.pass.take().filter(|_| !self.is_pinned()) else { return Ok(false) };
+        let Some(mut pass) = progress.pass.take() else { return Ok(false) };
         let (_pacing, sweep) = (self.pace_writers(), &mut progress.sweep);
         if self.is_sweep_due(sweep, pass.compaction) && (pass.is_sweep_next || pass.victims.is_empty()) {
             let swept = self.sweep_step(sweep, &pass.needed, pass.ids.start);

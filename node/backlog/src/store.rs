@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use state::{Address, FeedId, Record, RecordSource};
+use state::{Address, FeedId, Needed, Record, RecordSource};
 use tracing::warn;
 
 use crate::buffer::{Buffer, weight};
@@ -42,7 +42,8 @@ pub struct MessageStore {
     pub(crate) faults: Mutex<Faults>,
     /// Whether the volume has space for new records.
     pub(crate) has_headroom: Box<dyn Fn() -> bool + Send + Sync>,
-    pub(crate) pins: AtomicUsize,
+    /// What each [`Pin`](crate::Pin) keeps. Unset: everything.
+    pub(crate) pins: Mutex<Vec<Arc<OnceLock<Needed>>>>,
     pub(crate) is_suspect: AtomicBool,
     /// Counts the hints of damage, and what that count was before the last check that found nothing missing.
     pub(crate) suspicions: AtomicU64,
@@ -104,7 +105,7 @@ impl MessageStore {
             maintenance: Mutex::default(),
             faults: Mutex::default(),
             has_headroom: Box::new(|| true),
-            pins: AtomicUsize::new(0),
+            pins: Mutex::default(),
             // Anything may have happened to the files while the node was down.
             is_suspect: AtomicBool::new(true),
             suspicions: AtomicU64::new(1),

@@ -112,6 +112,19 @@ fn nothing_is_collected_while_the_store_is_pinned() {
 }
 
 #[test]
+fn a_narrowed_pin_keeps_its_records_and_later_garbage_is_collected() {
+    let store = in_memory(&MemoryVolume::default());
+    write(&store, 0..100);
+    let (pin, pinned_bytes) = (store.pin(), store.bytes());
+    pin.narrow(&needed(50..100));
+    write(&store, 100..1_000);
+    store.collect_all(&needed(990..1_000), Compaction::Thorough, false).expect("a collection");
+    assert!(store.bytes() < pinned_bytes, "{} of {pinned_bytes}", store.bytes());
+    assert_complete(&store, &needed(50..100));
+    assert_complete(&store, &needed(990..1_000));
+}
+
+#[test]
 fn a_full_disk_is_freed_by_deleting_files() {
     let volume = MemoryVolume::default();
     let store = in_memory(&volume);

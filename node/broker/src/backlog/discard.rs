@@ -23,13 +23,14 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    /// `pin` was taken before `state` was frozen. Blocks.
+    /// `pin` was taken before `state` was frozen, and keeps only the records of that state from now on. Blocks.
     ///
     /// # Errors
     /// The store cannot be checked.
     pub fn of(state: &Frozen, pin: &Pin) -> io::Result<Self> {
         let state = state.backlogs();
         let needed = state.survey().needed;
+        pin.narrow(&needed);
         let missing = pin.store().missing(&needed)?;
         if missing.records() > 0 {
             pin.store().suspect();
