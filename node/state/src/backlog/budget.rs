@@ -8,24 +8,24 @@ use accounting::{Owner, equal_share, water_level};
 
 use super::ledger::{Account, Extent, Ledger};
 use super::survey::scaled;
-use super::{Backlog, Evictor, FrozenBacklogs, RecordSource, Size};
+use super::{Backlog, Evictor, FeedId, FrozenBacklogs, RecordSource, Size};
 use crate::limits::{OVER_SHARE_FEEDS_MAX, OVER_SHARE_NAME_BYTES_MAX, WhenFull};
 use crate::{ConsumerId, OverShare};
 
 /// From this percentage of the budget on, a node measures the shares.
 const WATCH_PERCENT: u64 = 80;
-/// What cannot be evicted is refused at its fair share of this. The rest is left for owners that come later.
-const REFUSE_PERCENT: u64 = 85;
-/// The same while a node refuses, so that it does not flap.
-const RESUME_PERCENT: u64 = 82;
+/// What cannot be evicted is shared by dynamic threshold: an owner may hold this many times the space that is left.
+const REFUSE_FACTOR: u64 = 5;
+/// The same while a node refuses, so that it does not flap. No owner is refused below [`WATCH_PERCENT`] then.
+const RESUME_FACTOR: u64 = 4;
+/// Beyond this, a stream or a queue no longer takes wills either.
+const CLOSE_FACTOR: u64 = 8;
+/// This fraction of an equal share is always admitted, because in-flight publishes can use up the space that is left.
+const MINIMUM_SHARE_DIVISOR: u64 = 8;
 /// Eviction aims at this.
 const EVICT_PERCENT: u64 = 90;
 /// Eviction starts this far above its target: compaction leaves as much garbage, which is no reason to drop messages.
 const MARGIN_PERCENT: u64 = 5;
-/// Owners within their share may fill the store up to this, if the excess of others cannot be evicted.
-const OVERDRAFT_PERCENT: u64 = 120;
-/// An owner may hold this many times what is left of the overdraft, so the smallest are the last to be refused.
-const OVERDRAFT_FACTOR: u64 = 8;
 /// The least garbage beyond the budget that counts as collection falling behind. A burst must not reach it.
 const GARBAGE_SLACK_BYTES: u64 = 32 << 20;
 /// Bounds how far a measurement raises the estimate. It includes index entries that wait for a compaction.
@@ -101,7 +101,7 @@ impl DiskBudget {
             }
         }
         let refused = planner.refused(level);
-        let over_share = planner.over_share(&refused);
+        let over_share = OverShare { closed: planner.closed(&refused), ..planner.over_share(&refused) };
         Enforcement { cuts, over_share, evicted, refused: refused.first().map(|account| holding(account)) }
     }
 }
@@ -133,11 +133,7 @@ impl<'a> Planner<'a> {
 
     /// The fraction of its evictable messages that an owner keeps at a level.
     fn kept(&self, account: &Account, level: u64) -> f64 {
-        let (held, pinned) = (account.held_bytes(), account.pinned_bytes());
-        if held <= self.protected_bytes {
-            return 1.0;
-        }
-        fraction(level.saturating_sub(pinned), held.saturating_sub(pinned))
+        if account.held_bytes() <= self.protected_bytes { 1.0 } else { fraction_below(account, level) }
     }
 
     fn live_bytes_at(&self, level: u64) -> u64 {
@@ -150,10 +146,10 @@ impl<'a> Planner<'a> {
         if self.budget.when_full == WhenFull::Refuse || self.budget.used_bytes <= self.budget.bytes {
             return u64::MAX;
         }
-        // Backlogs keep some room however much is pinned, or a full work queue would get them all evicted.
+        // Backlogs keep some room while the budget has any, or a full work queue would get them all evicted.
         let pinned = self.ledger.store_bytes_if(|_, extent| f64::from(extent.backlog.is_none()));
         let margin = self.percent(MARGIN_PERCENT);
-        let target = self.percent(EVICT_PERCENT).max(pinned + margin);
+        let target = (pinned + margin).clamp(self.percent(EVICT_PERCENT), self.budget.bytes - margin);
         if self.live_bytes <= target + margin {
             return u64::MAX;
         }
@@ -166,11 +162,11 @@ impl<'a> Planner<'a> {
         let ledger = self.ledger;
         let own: BTreeSet<u32> = ledger.extents_of(account).iter().filter_map(|e| e.backlog).collect();
         let backlogs = || own.iter().map(|index| &ledger.backlogs[*index as usize]);
-        let held_at = |size: u64| {
+        let usage = |size: u64| {
             let kept = |index: u32| fraction(size, ledger.backlogs[index as usize].bytes);
             ledger.held_bytes_if(account, |extent| extent.backlog.map_or(1.0, kept))
         };
-        let size = water_level(level, backlogs().map(|backlog| backlog.bytes).max().unwrap_or(0), held_at);
+        let size = water_level(level, backlogs().map(|backlog| backlog.bytes).max().unwrap_or(0), usage);
         let cuts = backlogs().filter(|backlog| backlog.bytes > size).map(|backlog| Cut {
             consumer: backlog.consumer.clone(),
             keep_bytes: scaled(backlog.message_bytes, size, backlog.bytes),
@@ -179,34 +175,73 @@ impl<'a> Planner<'a> {
         cuts.collect()
     }
 
+    fn is_evictable(&self, account: &Account) -> bool {
+        self.budget.when_full == WhenFull::DropOldest
+            && !matches!(account.owner, Owner::Queue(_) | Owner::Flow(_))
+    }
+
+    /// The part of the budget that is free, or that eviction down to `level` would free.
+    fn headroom(&self, level: u64) -> u64 {
+        let level = if self.budget.when_full == WhenFull::Refuse { u64::MAX } else { level };
+        let kept = |account: &Account, extent: &Extent| {
+            extent.backlog.map_or(1.0, |_| fraction_below(account, level))
+        };
+        self.budget.bytes.saturating_sub(self.ledger.store_bytes_if(kept))
+    }
+
+    /// The headroom for what cannot be evicted. It excludes what backlogs may regain after a cut, since eviction spares
+    /// them up to an equal share.
+    fn unreserved_bytes(&self) -> u64 {
+        let headroom = self.headroom(percent(self.protected_bytes, EVICT_PERCENT));
+        let backlog_bytes = self.headroom(0).saturating_sub(headroom);
+        headroom.saturating_sub(scaled(backlog_bytes, 100 - EVICT_PERCENT, EVICT_PERCENT))
+    }
+
+    /// What an owner may hold while garbage takes the store towards the hard limit. It falls from the whole budget to
+    /// zero before that, so the largest owners are refused first.
+    fn garbage_threshold(&self) -> u64 {
+        let DiskBudget { bytes, used_bytes, .. } = *self.budget;
+        let from = bytes.saturating_add((bytes / 8).max(GARBAGE_SLACK_BYTES));
+        if used_bytes <= from {
+            return u64::MAX;
+        }
+        let range = (DiskBudget::hard_limit(bytes) - from) / 4 * 3;
+        scaled(bytes, range.saturating_sub(used_bytes - from), range)
+    }
+
     /// The owners that must not grow once eviction has reached `level`, largest first.
     fn refused(&self, level: u64) -> Vec<&'a Account> {
-        let DiskBudget { bytes, used_bytes, when_full, is_refusing, .. } = *self.budget;
-        let (accounts, settled_bytes) = (&self.ledger.accounts, self.live_bytes_at(level));
-        let is_collection_behind =
-            used_bytes.saturating_sub(bytes.max(settled_bytes)) > (bytes / 8).max(GARBAGE_SLACK_BYTES);
-        let is_refusable = |account: &Account| {
-            when_full == WhenFull::Refuse
-                || is_collection_behind
-                || matches!(account.owner, Owner::Queue(_) | Owner::Flow(_))
-        };
-        let capacity = self.percent(if is_refusing { RESUME_PERCENT } else { REFUSE_PERCENT });
-        let share = if self.live_bytes > capacity && accounts.iter().any(is_refusable) {
-            let usage =
-                |level| self.ledger.store_bytes_if(|account, _| fraction(level, account.held_bytes()));
-            water_level(capacity, self.held_max_bytes, usage)
-        } else {
-            u64::MAX
-        };
-        // The lower bound is for publishes under way, which can exhaust the overdraft of a small budget.
-        let overdraft_left = self.percent(OVERDRAFT_PERCENT).saturating_sub(settled_bytes);
-        let threshold = overdraft_left.saturating_mul(OVERDRAFT_FACTOR).max(self.protected_bytes / 4);
-        largest_first(accounts.iter().filter(|account| {
-            let held = account.held_bytes();
-            let is_cut = self.kept(account, level) < 1.0;
-            let settled = if is_cut { level.max(account.pinned_bytes()) } else { held };
-            (held > share && is_refusable(account)) || settled > threshold
+        let accounts = &self.ledger.accounts;
+        let factor = if self.budget.is_refusing { RESUME_FACTOR } else { REFUSE_FACTOR };
+        let threshold = self.unreserved_bytes().saturating_mul(factor);
+        // Eviction spares an equal share. If others hold more than theirs and cannot be evicted, it may not free enough.
+        let lowest_level = percent(self.protected_bytes, EVICT_PERCENT);
+        let evictable_threshold = accounts
+            .iter()
+            .any(|account| account.pinned_bytes() > self.protected_bytes)
+            .then(|| self.headroom(lowest_level))
+            .filter(|headroom| *headroom < self.percent(MARGIN_PERCENT))
+            .map_or(u64::MAX, |headroom| headroom * factor);
+        let minimum = equal_share(self.budget.bytes, accounts.len()) / MINIMUM_SHARE_DIVISOR;
+        let garbage_threshold = self.garbage_threshold();
+        largest_first(accounts.iter().filter(|account| account.held_bytes() > minimum).filter(|account| {
+            let is_over = match self.is_evictable(account) {
+                true => held_at(account, lowest_level) > evictable_threshold,
+                false => account.held_bytes() > threshold,
+            };
+            is_over || held_at(account, level) > garbage_threshold
         }))
+    }
+
+    /// The feeds of the streams and queues that are far beyond their threshold, and above an equal share.
+    fn closed(&self, refused: &[&Account]) -> BTreeSet<FeedId> {
+        if refused.is_empty() {
+            return BTreeSet::new();
+        }
+        let threshold = self.unreserved_bytes().saturating_mul(CLOSE_FACTOR).max(self.protected_bytes);
+        let closed =
+            refused.iter().filter(|account| !self.is_evictable(account) && account.held_bytes() > threshold);
+        closed.filter_map(|account| account.sink).collect()
     }
 
     /// What does not fit in the command is listed in a later round, once it has become the largest.
@@ -245,6 +280,17 @@ fn largest_first<'a>(accounts: impl Iterator<Item = &'a Account>) -> Vec<&'a Acc
 
 fn holding(account: &Account) -> (Owner, u64) {
     (account.owner.clone(), account.held_bytes())
+}
+
+/// What an owner holds if its evictable messages are cut down to `level`.
+fn held_at(account: &Account, level: u64) -> u64 {
+    account.held_bytes().min(level).max(account.pinned_bytes())
+}
+
+/// The fraction of its evictable messages that is left then.
+fn fraction_below(account: &Account, level: u64) -> f64 {
+    let pinned = account.pinned_bytes();
+    fraction(level.saturating_sub(pinned), account.held_bytes().saturating_sub(pinned))
 }
 
 /// At most 1.

@@ -23,6 +23,8 @@ pub struct OverShare {
     pub users: BTreeSet<Arc<str>>,
     /// Anonymous clients.
     pub clients: BTreeSet<Arc<str>>,
+    /// The streams and work queues among `feeds` that also drop wills and presence events, which cannot be refused.
+    pub closed: BTreeSet<FeedId>,
 }
 
 impl OverShare {
@@ -65,6 +67,10 @@ impl Cluster {
 
     pub(crate) fn is_feed_over_share(&self, feed: FeedId) -> bool {
         self.over_share.values().any(|over| over.feeds.contains(&feed))
+    }
+
+    pub(crate) fn is_feed_closed(&self, feed: FeedId) -> bool {
+        self.over_share.values().any(|over| over.closed.contains(&feed))
     }
 
     pub(crate) fn is_client_over_share(&self, user: Option<&str>, client: &str) -> bool {

@@ -14,7 +14,7 @@ use util::heap;
 use self::usage::{DelayedLimit, DelayedLimits, DelayedQuota, DelayedUsage};
 use crate::cow::CowMap;
 use crate::memory::message_bytes;
-use crate::routing::publish::PublishHandler;
+use crate::routing::publish::{PublishHandler, Source};
 use crate::{Incarnation, Outcome, Seen, Unchanged};
 
 /// Names a delayed message. One that came later has a higher id.
@@ -200,7 +200,11 @@ impl DelayedHandler<'_> {
                 for id in due {
                     if let Some(delayed) = self.delayed.take(*id, cluster.clock_ms()) {
                         self.seen.delayed_published += 1;
-                        self.publisher.publish_deferred(&delayed.message, delayed.lifetime_ms());
+                        self.publisher.publish_deferred(
+                            &delayed.message,
+                            delayed.lifetime_ms(),
+                            Source::Publisher,
+                        );
                     }
                 }
                 Outcome::Ok
@@ -222,6 +226,11 @@ impl DelayedHandler<'_> {
         let publisher = &delayed.message.publisher;
         if let Some(void) = self.publisher.sessions.void_publish(publisher, exactly_once) {
             return void;
+        }
+        // Once it is acknowledged, it is stored regardless of the disk budget.
+        if or_refuse && self.publisher.cluster.restricts_storage() && self.publisher.refuses(&delayed.message)
+        {
+            return Outcome::Refused;
         }
         if let Err(limit) = room {
             match limit {

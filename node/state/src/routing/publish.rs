@@ -39,6 +39,15 @@ impl Reach {
     }
 }
 
+/// Where a message comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// It has passed admission, and may have been acknowledged.
+    Publisher,
+    /// A will or a presence event: there is no publisher to refuse.
+    Broker,
+}
+
 /// Applies publishes.
 pub(crate) struct PublishHandler<'a> {
     pub cluster: &'a Cluster,
@@ -68,20 +77,24 @@ impl PublishHandler<'_> {
             && (self.cx.when_full == WhenFull::Refuse
                 || self.routing.has_sinks()
                 || self.cluster.restricts_storage())
+            && self.refuses(message)
         {
-            let Self { cluster, routing, sessions, queues, cx, skipped } = self;
-            let view = RoutingView { cluster, routing, sessions, feeds: &queues.feeds };
-            if view.refuses(&message.borrow(), skipped, &QueueContext::new(cluster, queues, cx)) {
-                return Outcome::Refused;
-            }
+            return Outcome::Refused;
         }
-        let reach = self.publish(message);
+        let reach = self.publish_from(message, Source::Publisher);
         // Only below `STORE_LEVEL`. A retained message is accepted in any case, for later subscribers.
         if or_refuse && !message.retain && reach.is_refused() {
             return Outcome::Refused;
         }
         self.sessions.note_received(&message.publisher, exactly_once);
         Outcome::Published { matched: reach.queued, duplicate: false }
+    }
+
+    /// Whether a message must be refused, because a consumer or its owner has no room.
+    pub(crate) fn refuses(&self, message: &Message) -> bool {
+        let Self { cluster, routing, sessions, queues, cx, skipped } = self;
+        let view = RoutingView { cluster, routing, sessions, feeds: &queues.feeds };
+        view.refuses(&message.borrow(), skipped, &QueueContext::new(cluster, queues, cx))
     }
 
     /// `Command::Retain`.
@@ -97,9 +110,14 @@ impl PublishHandler<'_> {
         self.logged_publish(message, None, or_refuse)
     }
 
+    /// Publishes a message of the broker's own.
+    pub(crate) fn publish(&mut self, message: &Arc<Message>) {
+        self.publish_from(message, Source::Broker);
+    }
+
     /// Stores the message if retained and within the limits, queues it for every persistent session it
     /// reaches, and has the nodes deliver it to all others.
-    pub(crate) fn publish(&mut self, message: &Arc<Message>) -> Reach {
+    fn publish_from(&mut self, message: &Arc<Message>, source: Source) -> Reach {
         if message.retain {
             self.routing.retained.publish(message, &self.cx.limits);
         }
@@ -116,7 +134,7 @@ impl PublishHandler<'_> {
             }
         }
         if self.routing.has_sinks() {
-            reach.queued += self.append_to_sinks(message);
+            reach.queued += self.append_to_sinks(message, source);
         }
         self.queues.feeds.commit(message, self.cluster.clock_ms(), &mut self.cx.effects);
         if reach.is_refused() {
@@ -128,7 +146,12 @@ impl PublishHandler<'_> {
     }
 
     /// Publishes a message that the state has held back. Its `lifetime_ms`, if it has one, counts from now.
-    pub(crate) fn publish_deferred(&mut self, message: &Arc<Message>, lifetime_ms: Option<u64>) {
+    pub(crate) fn publish_deferred(
+        &mut self,
+        message: &Arc<Message>,
+        lifetime_ms: Option<u64>,
+        source: Source,
+    ) {
         let message = match lifetime_ms {
             None => Arc::clone(message),
             Some(lifetime_ms) => Arc::new(Message {
@@ -136,7 +159,7 @@ impl PublishHandler<'_> {
                 ..Message::clone(message)
             }),
         };
-        self.publish(&message);
+        self.publish_from(&message, source);
     }
 
     /// Queues the message for persistent sessions that get it at QoS 1 or 2, and lists those online that get

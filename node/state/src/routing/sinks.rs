@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mqtt::{Message, QoS};
 
 use super::Routing;
-use super::publish::PublishHandler;
+use super::publish::{PublishHandler, Source};
 use crate::{CONSUMER_PREFIX, Cluster, ConsumerId, DropReason, Dropped, Effect, flow_of_queue};
 
 /// Takes every message that matches one of its filters, at any QoS and without a subscriber.
@@ -55,6 +55,14 @@ impl Routing {
                 .is_some_and(|queue| cluster.is_out_of_disk(queue.feed) || queue.is_full(size_bytes)),
         }
     }
+
+    fn is_closed(&self, sink: &Sink, cluster: &Cluster) -> bool {
+        let feed = match sink {
+            Sink::Stream(name) => self.streams.get(name).map(|stream| stream.feed),
+            Sink::Queue(name) => self.work_queues.get(name).map(|queue| queue.feed),
+        };
+        feed.is_some_and(|feed| cluster.is_feed_closed(feed))
+    }
 }
 
 impl PublishHandler<'_> {
@@ -69,13 +77,15 @@ impl PublishHandler<'_> {
 
     /// Appends the message to its sinks, and returns how many have taken it.
     ///
-    /// What could be refused has been. Of the rest, a full sink takes wills and other messages that have been
-    /// acknowledged, and drops those at QoS 0.
-    pub(super) fn append_to_sinks(&mut self, message: &Message) -> u32 {
+    /// What could be refused has been. Of the rest, a full sink takes messages that have been acknowledged, and drops
+    /// those at QoS 0. It takes the broker's own until the disk budget closes it.
+    pub(super) fn append_to_sinks(&mut self, message: &Message, source: Source) -> u32 {
         let Self { cluster, routing, queues, cx, skipped, .. } = self;
         let (size_bytes, mut taken) = (message.size_bytes(), 0);
         for sink in routing.index.search(&message.topic).sinks_taking(&message.publisher, skipped) {
-            if message.qos == QoS::AtMostOnce && routing.is_full(&sink, size_bytes, cluster) {
+            if (message.qos == QoS::AtMostOnce && routing.is_full(&sink, size_bytes, cluster))
+                || (source == Source::Broker && routing.is_closed(&sink, cluster))
+            {
                 if let Some(queue) = sink.flow_queue().and_then(|name| routing.work_queues.get_mut(name)) {
                     queue.flow.dropped += 1;
                 }

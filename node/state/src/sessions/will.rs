@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ownership::ClaimHandler;
 use super::session::NEVER;
+use crate::routing::publish::Source;
 
 /// A will as the client gave it, kept by the cluster so that any node can fire it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +48,6 @@ impl ClaimHandler<'_> {
     pub(super) fn publish_will(&mut self, will: &Will) {
         self.seen.wills_published += 1;
         let lifetime_ms = will.expiry_s.map(|expiry_s| u64::from(expiry_s) * 1000);
-        self.publisher().publish_deferred(&will.message, lifetime_ms);
+        self.publisher().publish_deferred(&will.message, lifetime_ms, Source::Broker);
     }
 }

@@ -181,6 +181,73 @@ fn garbage_evicts_nothing_and_throttles_only_the_largest_owner() {
 }
 
 #[test]
+fn garbage_refuses_the_largest_owner_before_the_hard_limit_although_the_live_data_fits() {
+    let mut rig = rig(WhenFull::DropOldest);
+    rig.offline("large", &[sub("l", 1)]);
+    rig.offline("small", &[sub("s", 1)]);
+    rig.store("l", 60);
+    rig.store("s", 10);
+    let enforcement = rig.plan(DiskBudget::hard_limit(BUDGET_BYTES) / 4 * 3);
+    rig.run(2, Command::OverShare(Arc::new(enforcement.over_share)));
+    assert_eq!((rig.store("l", 1), rig.store("s", 1)), (0, 1));
+}
+
+#[test]
+fn backlogs_that_grow_alongside_a_work_queue_are_evicted_and_not_refused() {
+    for sessions in [1, 2, 4] {
+        let mut rig = rig(WhenFull::DropOldest);
+        rig.run(1, work_queues::declare(work_queues::config()));
+        let topics: Vec<_> = (0..sessions).map(|n| format!("t{n}")).collect();
+        topics.iter().for_each(|topic| rig.offline(topic, &[sub(topic, 1)]));
+        for _ in 0..160 / sessions {
+            rig.flood("jobs/a", 1);
+            assert!(topics.iter().all(|topic| rig.flood(topic, 1) == 1), "{sessions} sessions");
+            assert!(rig.stored_bytes() <= BUDGET_BYTES + RECORD_BYTES, "{sessions} sessions");
+        }
+        assert!(rig.has_lost(&session("t0")));
+    }
+}
+
+#[test]
+fn a_delayed_message_is_refused_when_it_is_published_and_never_when_it_is_due() {
+    let mut rig = rig(WhenFull::DropOldest);
+    rig.run(1, work_queues::declare(work_queues::config()));
+    let delay = |rig: &mut Rig, topic: &str| {
+        let delayed =
+            Arc::new(Delayed { message: Arc::new(message(topic, "x", 1)), due_ms: 0, sender: None });
+        let limits = limits::DelayedLimits::default();
+        rig.run(
+            1,
+            Command::Delayed(DelayedChange::Add { delayed, exactly_once: None, or_refuse: true, limits }),
+        )
+    };
+    let Outcome::Delayed { id: Some(id) } = delay(&mut rig, "jobs/a") else { panic!("refused") };
+    rig.store("jobs/a", 95);
+    rig.enforce();
+    assert_eq!(delay(&mut rig, "jobs/a"), Outcome::Refused);
+    assert!(matches!(delay(&mut rig, "other"), Outcome::Delayed { id: Some(_) }));
+    let rules = rig.state.settings().rules().1;
+    rig.run(1, Command::Delayed(DelayedChange::Deliver { rules, due: vec![id], forbidden: Vec::new() }));
+    assert_eq!(rig.state.work_queues().get("jobs").expect("the queue").size().messages, 96);
+}
+
+#[test]
+fn wills_cannot_take_a_refused_work_queue_beyond_the_budget() {
+    let mut rig = rig(WhenFull::DropOldest);
+    rig.run(1, work_queues::declare(work_queues::config()));
+    let jobs = rig.flood("jobs/a", 100) as u64;
+    let message = Arc::new(message("jobs/a", &"x".repeat(1_000), 1));
+    for _ in 0..30 {
+        let will = Some(Will { message: message.clone(), expiry_s: None, delay_s: 0 });
+        let (incarnation, _) = rig.claim(1, Claim { will, ..clean("device") });
+        rig.release(1, "device", incarnation, WillFate::Fire);
+        rig.enforce();
+    }
+    let kept = rig.state.work_queues().get("jobs").expect("the queue").size().messages - jobs;
+    assert_eq!((kept, rig.dropped_for(DropReason::QueueFull)), (5, 25));
+}
+
+#[test]
 fn a_cut_that_another_node_has_made_drops_nothing_more() {
     let mut rig = rig(WhenFull::DropOldest);
     rig.offline("c", &[sub("a", 1)]);
@@ -197,10 +264,11 @@ fn a_cut_that_another_node_has_made_drops_nothing_more() {
 fn a_work_queue_is_refused_early_and_evicts_nobody() {
     let mut rig = rig(WhenFull::DropOldest);
     rig.run(1, work_queues::declare(work_queues::config()));
-    assert_eq!(rig.flood("jobs/a", 100), 86);
+    assert_eq!(rig.flood("jobs/a", 100), 84);
     rig.offline("late", &[sub("l", 1)]);
-    assert_eq!(rig.flood("l", 25), 25);
-    assert!(rig.dropped.is_empty());
+    rig.offline("later", &[sub("m", 1)]);
+    assert_eq!((rig.flood("l", 50), rig.flood("m", 3)), (13, 3));
+    assert!(rig.dropped.is_empty() && rig.stored_bytes() <= BUDGET_BYTES);
     rig.run(1, Command::WorkQueue(WorkCommand::Purge { name: "jobs".into() }));
     rig.enforce();
     assert!(rig.state.cluster().over_share_of(2).is_none());
@@ -212,8 +280,8 @@ fn refuse_blocks_only_owners_over_their_share_and_the_smallest_last() {
     for client in ["first", "second", "modest"] {
         rig.offline(client, &[sub(client, 1)]);
     }
-    assert_eq!([rig.flood("first", 100), rig.flood("second", 100), rig.flood("modest", 3)], [86, 31, 3]);
-    assert!(rig.dropped.is_empty());
+    assert_eq!([rig.flood("first", 100), rig.flood("second", 100), rig.flood("modest", 3)], [84, 13, 3]);
+    assert!(rig.dropped.is_empty() && rig.stored_bytes() <= BUDGET_BYTES);
 
     let over_share = rig.state.cluster().over_share_of(2).cloned();
     rig.state = restored(&rig.state);
