@@ -22,6 +22,15 @@ impl Owner {
     pub fn of_client(user: Option<&Arc<str>>, client_id: &Arc<str>) -> Self {
         user.map_or_else(|| Self::Client(client_id.clone()), |user| Self::User(user.clone()))
     }
+
+    /// The owner of a message. An operator's has neither a user nor a client ID.
+    pub fn of_publisher(user: Option<&Arc<str>>, client_id: &str) -> Self {
+        match user {
+            Some(user) => Self::User(user.clone()),
+            None if client_id.is_empty() => Self::Node,
+            None => Self::Client(client_id.into()),
+        }
+    }
 }
 
 impl fmt::Display for Owner {

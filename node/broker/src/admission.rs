@@ -9,8 +9,8 @@ use mqtt::{Publication, topic};
 use parking_lot::Mutex;
 use session::Conn;
 use state::{
-    Command, LogIn, STATE_BUDGET_LEVEL, State, StateBudget, Subscription, clean_subscription_cost,
-    persistent_subscription_cost, stored_message_cost,
+    Command, LogIn, RETAINED_OWNER_LEVEL, STATE_BUDGET_LEVEL, State, StateBudget, Subscription,
+    clean_subscription_cost, persistent_subscription_cost, stored_message_cost,
 };
 use util::rate_limit::RateLimit;
 
@@ -157,9 +157,8 @@ impl StateAdmission {
             return Ok(None);
         }
         let owner = Owner::of_client(user, &claim.client);
-        let held = sessions.charged_bytes(user.map(|user| &**user), &claim.client);
         let may_use_headroom = is_transient && cost <= HEADROOM_PER_CONNECTION_BYTES;
-        let reserved = self.reserve(&state, Category::Sessions, &owner, held, |room| {
+        let reserved = self.reserve(&state, Category::Sessions, &owner, 0, |room| {
             if cost <= room.share || (may_use_headroom && cost <= room.headroom) { cost } else { 0 }
         });
         drop(state);
@@ -183,8 +182,7 @@ impl StateAdmission {
         };
         let costs: Vec<u64> = filters.iter().map(cost).collect();
         let of_conn = existing.map_or(0, Filters::cost);
-        let held = state.sessions().charged_bytes(user.map(|user| &**user), client)
-            + user.map_or(of_conn, |user| index.charged_bytes(user));
+        let held = if user.is_none() { of_conn } else { 0 };
         drop(index);
         let mut admitted = Vec::with_capacity(costs.len());
         let reserved = self.reserve(&state, Category::Sessions, &owner, held, |room| {
@@ -242,10 +240,8 @@ impl StateAdmission {
             }
         };
         let costs: Vec<u64> = filters.iter().map(cost).collect();
-        let held = sessions.charged_bytes(user.map(|user| &**user), client)
-            + user.map_or(0, |user| self.index.read().charged_bytes(user));
         let mut admitted = Vec::with_capacity(costs.len());
-        let reserved = self.reserve(&state, Category::Sessions, &owner, held, |room| {
+        let reserved = self.reserve(&state, Category::Sessions, &owner, 0, |room| {
             // A reservation covers at least three copies of a filter.
             let mut text = sessions.filter_bytes(client) as u64 + room.pending / 3;
             let mut taken = session_cost;
@@ -295,28 +291,26 @@ impl StateAdmission {
             }
         }
         let user = conn.and_then(Conn::principal).map(|principal| &principal.name);
-        let client = conn.and_then(Conn::claim).map(|(client, _)| client);
-        let owner = client.map_or(Owner::Node, |client| Owner::of_client(user, client));
-        // A retained message does not record its user, so these messages are not charged once they are applied. They
-        // have limits of their own.
-        let held =
-            client.map_or(0, |client| state.sessions().charged_bytes(user.map(|user| &**user), client));
+        let owner = Owner::of_publisher(user, publication.publisher);
         let take = |room: Room| if cost <= room.share { cost } else { 0 };
-        let reserved = self.reserve(&state, Category::Retained, &owner, held, take);
+        let reserved = self.reserve(&state, Category::Retained, &owner, 0, take);
         drop(state);
         self.all_or_nothing(reserved, cost, &owner, "retained or delayed message")
     }
 
-    /// Reserves what `take` returns, for an owner that is charged `held` bytes already.
+    /// Reserves what `take` returns. `anonymous_held`: the clean subscriptions of an anonymous client, which have no total.
     fn reserve(
         &self,
         state: &State,
         category: Category,
         owner: &Owner,
-        held: usize,
+        anonymous_held: usize,
         take: impl FnOnce(Room) -> u64,
     ) -> Reserved {
-        let local = self.index.read().heap_bytes() as u64;
+        let index = self.index.read();
+        let of_clean = if let Owner::User(user) = owner { index.charged_bytes(user) } else { anonymous_held };
+        let (local, held) = (index.heap_bytes() as u64, state.charged_bytes(owner) + of_clean);
+        drop(index);
         let others = state.cluster().state_budget_besides(self.node.me);
         let mut reservation = self.node.memory.reservation(category, owner);
 
@@ -329,9 +323,11 @@ impl StateAdmission {
         let held = (held as u64 + pending).min(used.total);
         let (least_max, overdraft) = (max.min(others.max), usage.free_with_overdraft());
         let mut share = share_of(used.free(usage.budget(Class::State), others.current), held);
-        // Other workloads can shrink the budget below what is held. Client IDs are free, and retained messages are not
-        // charged, so neither could be told from a flood.
-        if matches!(owner, Owner::User(_)) && category == Category::Sessions {
+        // Other workloads can shrink the budget below what is held. Client IDs are free, so anonymous clients
+        // could not be told from a flood.
+        let is_charged =
+            category == Category::Sessions || state.cluster().feature_level() >= RETAINED_OWNER_LEVEL;
+        if matches!(owner, Owner::User(_)) && is_charged {
             let unshrunk = share_of(used.free(max, others.max), held).min(usage.free(Class::Connection));
             share = share.max(unshrunk.min((least_max / SMALL_USER_DIVISOR).saturating_sub(held)));
         }

@@ -288,6 +288,12 @@ pub enum Command {
     /// The owners that exceed their share of the origin's disk budget, until it says otherwise or its epoch ends. Since
     /// [`DISK_SHARES_LEVEL`](crate::DISK_SHARES_LEVEL).
     OverShare(Arc<crate::OverShare>),
+    /// A retained publish of an authenticated user. It names the user because the publisher's login may be gone or replaced
+    /// by the time it is applied. Since [`RETAINED_OWNER_LEVEL`](crate::RETAINED_OWNER_LEVEL).
+    UserPublish {
+        user: Arc<str>,
+        publish: Box<FilteredPublish>,
+    },
 }
 
 /// A [`Command::Publish`] or [`Command::Retain`] that some flows reject. The origin evaluates their conditions, because
@@ -308,20 +314,25 @@ impl Command {
     #[inline]
     #[must_use]
     pub fn skipping(self, queues: &[Arc<str>]) -> Self {
+        self.on_behalf_of(None, queues)
+    }
+
+    /// As [`Self::skipping`], and charges a retained message to `user`.
+    #[inline]
+    #[must_use]
+    pub fn on_behalf_of(self, user: Option<&Arc<str>>, skipped: &[Arc<str>]) -> Self {
         let (message, exactly_once, incarnation, or_refuse) = match self {
-            _ if queues.is_empty() => return self,
+            _ if user.is_none() && skipped.is_empty() => return self,
             Self::Publish { message, exactly_once, or_refuse } => (message, exactly_once, None, or_refuse),
             Self::Retain { message, incarnation, or_refuse } => (message, None, Some(incarnation), or_refuse),
             other => return other,
         };
-        let skipped = queues.to_vec();
-        Self::FilteredPublish(Box::new(FilteredPublish {
-            message,
-            exactly_once,
-            incarnation,
-            or_refuse,
-            skipped,
-        }))
+        let skipped = skipped.to_vec();
+        let publish = Box::new(FilteredPublish { message, exactly_once, incarnation, or_refuse, skipped });
+        match user {
+            Some(user) => Self::UserPublish { user: Arc::clone(user), publish },
+            None => Self::FilteredPublish(publish),
+        }
     }
 
     /// The message of a publish.
@@ -329,7 +340,7 @@ impl Command {
     pub fn published(&self) -> Option<&Arc<Message>> {
         match self {
             Self::Publish { message, .. } | Self::Retain { message, .. } => Some(message),
-            Self::FilteredPublish(publish) => Some(&publish.message),
+            Self::FilteredPublish(publish) | Self::UserPublish { publish, .. } => Some(&publish.message),
             _ => None,
         }
     }

@@ -20,9 +20,9 @@ use crate::streams::handler::StreamHandler;
 use crate::work_queues::handler::WorkHandler;
 use crate::work_queues::ids::IdSeed;
 use crate::{
-    Change, Cluster, Command, DelayedMessages, Effect, FLOW_QUEUES_LEVEL, FilteredPublish, LogIndex, Outcome,
-    Pack, PackError, QueueMemory, RetainedView, RoutingView, SessionsView, Settings, Start, Streams,
-    UNIQUE_IDS_LEVEL, WorkQueues,
+    Change, Cluster, Command, DelayedMessages, Effect, FLOW_QUEUES_LEVEL, LogIndex, Outcome, Pack, PackError,
+    QueueMemory, RetainedView, RoutingView, SessionsView, Settings, Start, Streams, UNIQUE_IDS_LEVEL,
+    WorkQueues,
 };
 
 /// Everything the cluster agrees on.
@@ -351,18 +351,16 @@ impl State {
             Command::RouteAdd { filter } => routing.add_route(&mut cluster.nodes, cx.epoch_id, filter),
             Command::RouteRemove { filter } => routing.remove_route(&mut cluster.nodes, cx.epoch_id, filter),
             Command::Publish { message, exactly_once, or_refuse } => {
-                return self.publish_handler(cx).logged_publish(message, *exactly_once, *or_refuse);
+                return self.publish_handler(cx).logged_publish(message, None, *exactly_once, *or_refuse);
             }
             Command::Retain { message, incarnation, or_refuse } => {
-                return self.publish_handler(cx).retain(message, *incarnation, *or_refuse);
+                return self.publish_handler(cx).retain(message, None, *incarnation, *or_refuse);
             }
             Command::FilteredPublish(publish) => {
-                let FilteredPublish { message, exactly_once, incarnation, or_refuse, skipped } = &**publish;
-                let mut handler = PublishHandler { skipped, ..self.publish_handler(cx) };
-                return match incarnation {
-                    Some(incarnation) => handler.retain(message, *incarnation, *or_refuse),
-                    None => handler.logged_publish(message, *exactly_once, *or_refuse),
-                };
+                return self.publish_handler(cx).filtered_publish(publish, None);
+            }
+            Command::UserPublish { user, publish } => {
+                return self.publish_handler(cx).filtered_publish(publish, Some(user));
             }
             Command::Forget { client, incarnation, packet_id } => {
                 return self.sessions.forget_received(client, *incarnation, *packet_id);

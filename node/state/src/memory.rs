@@ -2,6 +2,7 @@
 //!
 //! The parts count their bytes as they change. The counts are derived: no snapshot has them, and `apply` never reads them.
 
+use accounting::Owner;
 use mqtt::Publication;
 use mqtt::topic::{has_wildcard, parse_share};
 use util::heap;
@@ -45,6 +46,16 @@ impl State {
             retained: routing.retained.heap_bytes() + delayed.heap_bytes(),
             on_disconnect: sessions.on_disconnect_bytes(),
         }
+    }
+
+    /// What `owner` is charged for its sessions, subscriptions and wills, and its retained and delayed messages.
+    pub fn charged_bytes(&self, owner: &Owner) -> usize {
+        let of_sessions = match owner {
+            Owner::User(user) => self.sessions().charged_bytes(Some(&**user), ""),
+            Owner::Client(client) => self.sessions().charged_bytes(None, client),
+            _ => 0,
+        };
+        of_sessions + self.routing.retained.charged_bytes(owner) + self.delayed.charged_bytes(owner)
     }
 }
 

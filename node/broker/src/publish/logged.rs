@@ -6,7 +6,7 @@ use cluster::raft::{Abandoned, Applied};
 use mqtt::{Message, Publication, QoS, ReasonCode, Version, topic};
 use session::{AckTicket, Cause, Conn, Durability, PublishOrder, PublishRefusal, Reason};
 use state::limits::WhenFull;
-use state::{Command, Incarnation, Outcome, RETAIN_LEVEL};
+use state::{Command, Incarnation, Outcome, RETAIN_LEVEL, RETAINED_OWNER_LEVEL};
 
 use super::fan_out::Permit;
 use super::{Order, Publisher, Request, refuse};
@@ -41,6 +41,7 @@ impl Publisher {
             return refuse(conn, ticket, PublishRefusal::Limit);
         }
         let bytes = publication.size_bytes();
+        let user = self.retaining_user(conn, publication);
         let incarnation = self.required_incarnation(request, order);
         let order = order.get_or_insert_default();
         order.log_started(bytes);
@@ -58,7 +59,7 @@ impl Publisher {
             || topic::is_delayed(publication.topic)
             || (publication.retain
                 && conn.durability() != Durability::Quorum
-                && !self.node.state().retained().has_room(publication, self.node.me));
+                && !self.node.state().retained().has_room(publication, user, self.node.me));
         let durability = if needs_quorum { Durability::Quorum } else { conn.durability() };
         let has_sinks = self.node.date_publish();
         // Only a publish that is not acknowledged yet can be refused. A 3.x client is disconnected for it, which is better
@@ -76,7 +77,7 @@ impl Publisher {
                 (Arc::clone(&message), Command::Publish { message, exactly_once, or_refuse })
             }),
         };
-        let command = command.skipping(skipped);
+        let command = command.on_behalf_of(user, skipped);
         let (this, publisher) = (self.clone(), conn.clone());
         let done = Box::new(move |result: Result<Applied, Abandoned>| {
             drop(reserved);
@@ -104,6 +105,15 @@ impl Publisher {
                 self.acknowledge(conn, ticket, ReasonCode::Success);
             }
         }
+    }
+
+    /// The user to charge for a retained message.
+    #[inline]
+    fn retaining_user<'a>(&self, conn: &'a Conn, publication: &Publication<'_>) -> Option<&'a Arc<str>> {
+        if !publication.retain || self.node.state().cluster().feature_level() < RETAINED_OWNER_LEVEL {
+            return None;
+        }
+        conn.principal().map(|principal| &principal.name)
     }
 
     fn refuses_when_full(&self) -> bool {

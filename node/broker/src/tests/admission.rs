@@ -156,6 +156,25 @@ async fn the_clean_clients_of_one_user_leave_headroom_for_others() {
 }
 
 #[tokio::test]
+async fn the_retained_messages_of_one_user_leave_memory_for_others() {
+    let mut bench = small_node().await;
+    bench.propose(A, Command::Raise { level: state::RETAINED_OWNER_LEVEL });
+    bench.set_access(A, Access::new(true).with_authenticators(Chain::new(vec![Box::new(Believing)])));
+    bench.settle().await;
+    let payload = "x".repeat(1_000);
+    let mut accepted = Vec::new();
+    for (name, user) in [("first", "greedy"), ("second", "greedy"), ("third", "other")] {
+        let mut client = bench.connected(A, &Connect { username: Some(user), ..connect(name, 0) }).await;
+        for n in 0..60 {
+            client.retain(&format!("{name}/{n}"), &payload, Q1);
+            bench.settle().await;
+        }
+        accepted.push(client.take().iter().filter(|ack| ack.ends_with(" 00")).count());
+    }
+    assert!(accepted[0] >= 25 && accepted[1] == 0 && accepted[2] >= 2, "{accepted:?}");
+}
+
+#[tokio::test]
 async fn clean_clients_subscribe_when_the_state_exceeds_the_headroom() {
     let mut bench = small_node().await;
     fill(&mut bench).await;

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use accounting::Owner;
 use mqtt::Message;
 use serde::{Deserialize, Serialize};
 use util::heap;
@@ -165,6 +166,11 @@ impl DelayedMessages {
         self.messages.heap_bytes() + heap::btree::<(u64, DelayedId)>(self.order.len()) + self.message_bytes
     }
 
+    /// The memory that `owner` is charged.
+    pub(crate) fn charged_bytes(&self, owner: &Owner) -> usize {
+        self.usage.charged_bytes(owner)
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.usage.bytes() as usize
     }
@@ -202,6 +208,7 @@ impl DelayedHandler<'_> {
                         self.seen.delayed_published += 1;
                         self.publisher.publish_deferred(
                             &delayed.message,
+                            delayed.sender.as_ref().and_then(|sender| sender.user.as_ref()),
                             delayed.lifetime_ms(),
                             Source::Publisher,
                         );

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::Arc;
 
+use accounting::Owner;
 use serde::{Deserialize, Serialize};
 
 use super::Delayed;
+
+/// The memory of a delayed message besides what the byte limits count.
+const OVERHEAD_BYTES: usize = 400;
 
 /// Bounds of the delayed messages of the whole cluster. Each command that adds one has those of its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,22 +64,10 @@ pub enum DelayedLimit {
     Anonymous,
 }
 
-/// Whose quota a message counts against.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Account {
-    User(Arc<str>),
-    /// By client id.
-    Anonymous(Box<str>),
-}
-
-impl Account {
-    /// `None`: an operator or a flow.
-    fn of(delayed: &Delayed) -> Option<Self> {
-        Some(match &delayed.sender.as_ref()?.user {
-            Some(user) => Self::User(Arc::clone(user)),
-            None => Self::Anonymous(delayed.message.publisher.clone()),
-        })
-    }
+/// Whose quota a message counts against. `None`: an operator or a flow.
+fn owner_of(delayed: &Delayed) -> Option<Owner> {
+    let client = || Owner::Client((*delayed.message.publisher).into());
+    Some(delayed.sender.as_ref()?.user.clone().map_or_else(client, Owner::User))
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -106,7 +97,7 @@ impl Amount {
 pub(super) struct DelayedUsage {
     total: Amount,
     anonymous: Amount,
-    accounts: BTreeMap<Account, Amount>,
+    accounts: BTreeMap<Owner, Amount>,
 }
 
 impl DelayedUsage {
@@ -122,11 +113,11 @@ impl DelayedUsage {
         if !self.total.has_room(bytes, limits) {
             return Err(DelayedLimit::Store);
         }
-        let Some((quota, account)) = quota.zip(Account::of(delayed)) else { return Ok(()) };
+        let Some((quota, account)) = quota.zip(owner_of(delayed)) else { return Ok(()) };
         if !self.accounts.get(&account).copied().unwrap_or_default().has_room(bytes, &quota.per_user) {
             return Err(DelayedLimit::User);
         }
-        if matches!(account, Account::Anonymous(_)) && !self.anonymous.has_room(bytes, &quota.anonymous) {
+        if matches!(account, Owner::Client(_)) && !self.anonymous.has_room(bytes, &quota.anonymous) {
             return Err(DelayedLimit::Anonymous);
         }
         Ok(())
@@ -135,8 +126,8 @@ impl DelayedUsage {
     pub(super) fn add(&mut self, delayed: &Delayed) {
         let bytes = delayed.size_bytes() as u64;
         self.total.add(bytes);
-        let Some(account) = Account::of(delayed) else { return };
-        if matches!(account, Account::Anonymous(_)) {
+        let Some(account) = owner_of(delayed) else { return };
+        if matches!(account, Owner::Client(_)) {
             self.anonymous.add(bytes);
         }
         self.accounts.entry(account).or_default().add(bytes);
@@ -145,8 +136,8 @@ impl DelayedUsage {
     pub(super) fn remove(&mut self, delayed: &Delayed) {
         let bytes = delayed.size_bytes() as u64;
         self.total.remove(bytes);
-        let Some(account) = Account::of(delayed) else { return };
-        if matches!(account, Account::Anonymous(_)) {
+        let Some(account) = owner_of(delayed) else { return };
+        if matches!(account, Owner::Client(_)) {
             self.anonymous.remove(bytes);
         }
         if let Entry::Occupied(mut used) = self.accounts.entry(account) {
@@ -155,6 +146,12 @@ impl DelayedUsage {
                 used.remove();
             }
         }
+    }
+
+    pub(super) fn charged_bytes(&self, owner: &Owner) -> usize {
+        self.accounts
+            .get(owner)
+            .map_or(0, |used| used.bytes as usize + used.messages as usize * OVERHEAD_BYTES)
     }
 
     pub(super) fn bytes(&self) -> u64 {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mqtt::{Message, QoS};
 
 use super::Routing;
+use super::retained::retained_owner;
 use super::shared::dispatch::Dispatcher;
 use super::subscribers::Hit;
 use crate::backlog::handler::BacklogHandler;
@@ -13,7 +14,7 @@ use crate::context::Context;
 use crate::limits::{SESSION_IN_MEMORY, WhenFull};
 use crate::queues::{Entry, QueueContext, Queues};
 use crate::sessions::Sessions;
-use crate::{Cluster, ConsumerId, Effect, Incarnation, Outcome, RoutingView};
+use crate::{Cluster, ConsumerId, Effect, FilteredPublish, Incarnation, Outcome, RoutingView};
 
 /// What happened to a message.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,18 +61,32 @@ pub(crate) struct PublishHandler<'a> {
 }
 
 impl PublishHandler<'_> {
+    /// `Command::FilteredPublish` and `Command::UserPublish`.
+    pub(crate) fn filtered_publish(self, publish: &FilteredPublish, user: Option<&Arc<str>>) -> Outcome {
+        let FilteredPublish { message, exactly_once, incarnation, or_refuse, skipped } = publish;
+        let mut handler = PublishHandler { skipped, ..self };
+        match incarnation {
+            Some(incarnation) => handler.retain(message, user, *incarnation, *or_refuse),
+            None => handler.logged_publish(message, user, *exactly_once, *or_refuse),
+        }
+    }
+
     /// `Command::Publish`.
     pub(crate) fn logged_publish(
         &mut self,
         message: &Arc<Message>,
+        user: Option<&Arc<str>>,
         exactly_once: Option<(Incarnation, u16)>,
         or_refuse: bool,
     ) -> Outcome {
         if let Some(void) = self.sessions.void_publish(&message.publisher, exactly_once) {
             return void;
         }
-        if or_refuse && message.retain && !self.routing.retained.has_room(message, &self.cx.limits) {
-            return Outcome::Refused;
+        if or_refuse && message.retain {
+            let owner = retained_owner(self.cluster, user, &message.publisher);
+            if !self.routing.retained.has_room(&message.borrow(), owner.as_ref(), &self.cx.limits) {
+                return Outcome::Refused;
+            }
         }
         if or_refuse
             && (self.cx.when_full == WhenFull::Refuse
@@ -81,7 +96,7 @@ impl PublishHandler<'_> {
         {
             return Outcome::Refused;
         }
-        let reach = self.publish_from(message, Source::Publisher);
+        let reach = self.publish_from(message, user, Source::Publisher);
         // Only below `STORE_LEVEL`. A retained message is accepted in any case, for later subscribers.
         if or_refuse && !message.retain && reach.is_refused() {
             return Outcome::Refused;
@@ -101,25 +116,27 @@ impl PublishHandler<'_> {
     pub(crate) fn retain(
         &mut self,
         message: &Arc<Message>,
+        user: Option<&Arc<str>>,
         incarnation: Incarnation,
         or_refuse: bool,
     ) -> Outcome {
         if self.sessions.get(&message.publisher).is_none_or(|claimed| claimed.incarnation() != incarnation) {
             return Outcome::Stale;
         }
-        self.logged_publish(message, None, or_refuse)
+        self.logged_publish(message, user, None, or_refuse)
     }
 
     /// Publishes a message of the broker's own.
     pub(crate) fn publish(&mut self, message: &Arc<Message>) {
-        self.publish_from(message, Source::Broker);
+        self.publish_from(message, None, Source::Broker);
     }
 
     /// Stores the message if retained and within the limits, queues it for every persistent session it
     /// reaches, and has the nodes deliver it to all others.
-    fn publish_from(&mut self, message: &Arc<Message>, source: Source) -> Reach {
+    fn publish_from(&mut self, message: &Arc<Message>, user: Option<&Arc<str>>, source: Source) -> Reach {
         if message.retain {
-            self.routing.retained.publish(message, &self.cx.limits);
+            let owner = retained_owner(self.cluster, user, &message.publisher);
+            self.routing.retained.publish(message, owner, &self.cx.limits);
         }
         if self.routing.has_sinks() {
             self.name_flow_queues(message);
@@ -149,6 +166,7 @@ impl PublishHandler<'_> {
     pub(crate) fn publish_deferred(
         &mut self,
         message: &Arc<Message>,
+        user: Option<&Arc<str>>,
         lifetime_ms: Option<u64>,
         source: Source,
     ) {
@@ -159,7 +177,7 @@ impl PublishHandler<'_> {
                 ..Message::clone(message)
             }),
         };
-        self.publish_from(&message, source);
+        self.publish_from(&message, user, source);
     }
 
     /// Queues the message for persistent sessions that get it at QoS 1 or 2, and lists those online that get

@@ -87,7 +87,7 @@ impl Claimed {
         }
     }
 
-    fn will(&self) -> Option<&Will> {
+    pub(super) fn will(&self) -> Option<&Will> {
         match self {
             Self::Persistent(session) => session.will.as_deref(),
             Self::Clean(claim) => claim.will().map(Arc::as_ref),

@@ -180,6 +180,7 @@ impl ClaimHandler<'_> {
             self.end(client, if clean_start { DropReason::CleanStart } else { DropReason::SessionExpired });
             return;
         }
+        let user = self.will_user(client);
         // The session is resumed: a will with a delay is cancelled [MQTT-3.1.3-9]; one without is due, since
         // the old connection is closed.
         let will = self.update_owner(client, |session| {
@@ -194,7 +195,7 @@ impl ClaimHandler<'_> {
             && owner.is_some()
             && will.delay_s == 0
         {
-            self.publish_will(&will);
+            self.publish_will(&will, user.as_ref());
         }
     }
 
@@ -209,10 +210,11 @@ impl ClaimHandler<'_> {
         let claimed = self.sessions.get(client).filter(|c| c.incarnation() == incarnation);
         let Some(owner) = claimed.and_then(Claimed::owner) else { return Outcome::Stale };
         if let Some(Claimed::Clean(_)) = claimed {
+            let user = self.will_user(client);
             if let Some((_, Claimed::Clean(claim))) = self.sessions.remove(client) {
                 self.cluster.nodes.claim_removed(owner);
                 if let (WillFate::Fire, Some(will)) = (fate, claim.will()) {
-                    self.publish_will(will);
+                    self.publish_will(will, user.as_ref());
                 }
             }
             return Outcome::Ok;
@@ -301,6 +303,7 @@ impl ClaimHandler<'_> {
     /// Ends the claim, and the session with all that belongs to it; its will, if it still has
     /// one, fires now [MQTT-3.1.2-8].
     fn end(&mut self, client: &str, reason: DropReason) {
+        let user = self.will_user(client);
         let Some((client, claimed)) = self.sessions.remove(client) else { return };
         if let Some(owner) = claimed.owner() {
             self.cluster.nodes.claim_removed(owner);
@@ -329,7 +332,7 @@ impl ClaimHandler<'_> {
             }
         };
         if let Some(will) = will {
-            self.publish_will(&will);
+            self.publish_will(&will, user.as_ref());
         }
     }
 

@@ -91,6 +91,7 @@ impl Contents {
                 | kind::TIMED_MESSAGE
                 | kind::CLAIM_WITH_OVERFLOW
                 | kind::RETAINED
+                | kind::OWNED_RETAINED
                 | kind::CLAIM
                 | kind::USER
                 | kind::RULES
@@ -111,6 +112,7 @@ impl Contents {
                 | kind::SCOPED_API_KEY
                 | kind::ID_SEED
                 | kind::STATE_BUDGET
+                | kind::OVER_SHARE
                 | kind::ID_RANGES => {}
                 other => return Err(unknown(other)),
             }
@@ -135,8 +137,11 @@ impl Contents {
                 let (item, _): (ClaimItem, Option<OverflowItem>) = take(bytes)?;
                 self.sessions += u64::from(item.session.is_some());
             }
-            kind::RETAINED => {
+            kind::RETAINED | kind::OWNED_RETAINED => {
                 let item: RetainedItem = take(bytes)?;
+                if kind == kind::OWNED_RETAINED {
+                    take::<Option<Arc<str>>>(bytes)?;
+                }
                 self.retained_messages += 1;
                 self.retained_bytes += item.message.size_bytes() as u64;
             }

@@ -83,6 +83,8 @@ mod kind {
     pub const STATE_BUDGET: u8 = 95;
     // Since `DISK_SHARES_LEVEL`.
     pub const OVER_SHARE: u8 = 93;
+    // Since `RETAINED_OWNER_LEVEL`. Replaces `RETAINED` for a message with an owner, and adds its user, if any.
+    pub const OWNED_RETAINED: u8 = 110;
     pub const END: u8 = 255;
 }
 

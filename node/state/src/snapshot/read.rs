@@ -153,7 +153,12 @@ impl Loader {
             kind::TIMED_MESSAGE => self.queues.message(take(bytes)?, queues, cluster.clock_ms()),
             kind::RETAINED => {
                 let item: RetainedItem = take(bytes)?;
-                routing.retained.insert(&item.message, item.revision);
+                routing.retained.insert(&item.message, item.revision, None);
+            }
+            kind::OWNED_RETAINED => {
+                let (item, user): (RetainedItem, Option<Arc<str>>) = take(bytes)?;
+                let owner = accounting::Owner::of_publisher(user.as_ref(), &item.message.publisher);
+                routing.retained.insert(&item.message, item.revision, Some(owner));
             }
             kind::CLAIM => self.claim(take(bytes)?, None)?,
             kind::CLAIM_WITH_OVERFLOW => self.claim(take(bytes)?, take(bytes)?)?,

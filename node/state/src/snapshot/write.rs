@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
+use accounting::Owner;
 use serde::Serialize;
 
 use super::{
@@ -174,9 +175,13 @@ impl Frozen {
                 false => records.item(kind::MESSAGE, &MessageItem::try_from(item)?),
             })?;
         }
-        for (_, Kept { message, revision }) in self.retained.sorted() {
+        for (_, Kept { message, revision, owner }) in self.retained.sorted() {
             let item = RetainedItem { message: Arc::clone(message), revision: *revision };
-            records.item(kind::RETAINED, &item)?;
+            match owner.as_deref() {
+                None => records.item(kind::RETAINED, &item)?,
+                Some(Owner::User(user)) => records.item(kind::OWNED_RETAINED, &(item, Some(user)))?,
+                Some(_) => records.item(kind::OWNED_RETAINED, &(item, None::<&str>))?,
+            }
         }
         for (client, claimed) in self.claims.sorted() {
             let item = claim_item(client, claimed, &queues);

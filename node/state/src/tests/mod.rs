@@ -32,6 +32,7 @@ mod publishing;
 mod replay;
 mod replaying;
 mod restoring;
+mod retained_owners;
 mod shares;
 mod stall;
 mod store;

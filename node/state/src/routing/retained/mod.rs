@@ -1,26 +1,37 @@
 //! The retained messages.
 
+mod owners;
 pub(crate) mod replay;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use accounting::{Owner, share_of};
 use mqtt::topic::has_wildcard;
 use mqtt::{Message, Publication, QoS};
 use util::heap;
 
+use self::owners::RetainedOwners;
 use self::replay::Revision;
 use crate::cow::CowMap;
 use crate::limits::NodeLimits;
 use crate::memory::message_bytes;
 use crate::queues::is_expired;
+use crate::{Cluster, RETAINED_OWNER_LEVEL};
+
+/// The owner of a message that is retained now.
+pub(crate) fn retained_owner(cluster: &Cluster, user: Option<&Arc<str>>, publisher: &str) -> Option<Owner> {
+    (cluster.feature_level >= RETAINED_OWNER_LEVEL).then(|| Owner::of_publisher(user, publisher))
+}
 
 /// The message of a topic, and when it was set.
 #[derive(Clone, Debug)]
 pub(crate) struct Kept {
     pub message: Arc<Message>,
     pub revision: Revision,
+    /// `None`: it was retained below [`RETAINED_OWNER_LEVEL`].
+    pub owner: Option<Arc<Owner>>,
 }
 
 /// One message per topic. A wildcard look-up walks the sorted topics, and skips ranges that cannot match.
@@ -37,37 +48,51 @@ pub(crate) struct Retained {
     bytes: usize,
     /// What the messages allocate.
     message_bytes: usize,
+    owners: RetainedOwners,
     /// Publishes that were not retained because of the limits. Not in snapshots.
     refused: u64,
 }
 
 impl Retained {
-    /// Whether the message can be retained within the limits. One that clears its topic always can, and so
-    /// can one that replaces another without being larger.
-    pub(crate) fn has_room(&self, message: &Message, limits: &NodeLimits) -> bool {
-        self.has_room_for(&message.borrow(), limits)
-    }
-
-    fn has_room_for(&self, message: &Publication<'_>, limits: &NodeLimits) -> bool {
-        let size = message.size_bytes();
-        let (messages, freed) = match self.messages.get(message.topic) {
-            Some(old) => (self.messages.len(), old.message.size_bytes()),
-            None => (self.messages.len() + 1, 0),
+    /// Whether the message can be retained within the limits, and within its owner's share of them. One that clears its
+    /// topic always can, and so can one that replaces another without being larger.
+    pub(crate) fn has_room(
+        &self,
+        message: &Publication<'_>,
+        owner: Option<&Owner>,
+        limits: &NodeLimits,
+    ) -> bool {
+        if message.payload.is_empty() {
+            return true;
+        }
+        let (more_messages, more_bytes) = match self.messages.get(message.topic) {
+            Some(old) => (0, message.size_bytes().saturating_sub(old.message.size_bytes())),
+            None => (1, message.size_bytes()),
         };
-        message.payload.is_empty()
-            || ((freed > 0 || messages <= limits.retained_messages as usize)
-                && (size <= freed || (self.bytes - freed + size) as u64 <= limits.retained_bytes))
+        let held = owner.map(|owner| self.owners.usage(owner)).unwrap_or_default();
+        let room = |limit: u64, used: usize, held: usize| {
+            let free = limit.saturating_sub(used as u64);
+            // The headroom exists for an owner's first message, which may therefore take all of it.
+            if held == 0 { free } else { share_of(free, held as u64) }
+        };
+        more_messages <= room(limits.retained_messages.into(), self.len(), held.messages)
+            && more_bytes as u64 <= room(limits.retained_bytes, self.bytes, held.bytes)
     }
 
     /// Handles a publish with RETAIN. If it exceeds the limits, the topic is left without a retained message:
     /// the earlier one is outdated.
-    pub(crate) fn publish(&mut self, message: &Arc<Message>, limits: &NodeLimits) {
-        if self.has_room(message, limits) {
-            self.set(message);
+    pub(crate) fn publish(&mut self, message: &Arc<Message>, owner: Option<Owner>, limits: &NodeLimits) {
+        if self.has_room(&message.borrow(), owner.as_ref(), limits) {
+            self.set(message, owner);
         } else {
             self.refused += 1;
             self.remove(&message.topic);
         }
+    }
+
+    /// The memory that `owner` is charged.
+    pub(crate) fn charged_bytes(&self, owner: &Owner) -> usize {
+        self.owners.usage(owner).charged
     }
 
     pub(crate) fn check_invariants(&self) {
@@ -81,13 +106,13 @@ impl Retained {
     }
 
     /// Keeps the message; an empty payload clears the topic [MQTT-3.3.1-6].
-    pub(crate) fn set(&mut self, message: &Arc<Message>) {
+    pub(crate) fn set(&mut self, message: &Arc<Message>, owner: Option<Owner>) {
         if message.payload.is_empty() {
             self.remove(&message.topic);
             return;
         }
         self.revision += 1;
-        self.insert(message, self.revision);
+        self.insert(message, self.revision, owner);
     }
 
     /// Sets the revision counter, before the messages of a snapshot are inserted.
@@ -96,10 +121,12 @@ impl Retained {
     }
 
     /// Inserts a message that was set at `revision`.
-    pub(crate) fn insert(&mut self, message: &Arc<Message>, revision: Revision) {
+    pub(crate) fn insert(&mut self, message: &Arc<Message>, revision: Revision, owner: Option<Owner>) {
+        // Before the old message is released, so that an owner that replaces its only message stays interned.
+        let owner = owner.map(|owner| self.owners.charge(owner, message));
         let topic = match self.messages.get_key_value(&message.topic) {
             Some((topic, old)) => {
-                let (topic, old) = (Arc::clone(topic), Arc::clone(&old.message));
+                let (topic, old) = (Arc::clone(topic), old.clone());
                 self.forget(&topic, &old);
                 topic
             }
@@ -115,11 +142,15 @@ impl Retained {
         if message.expires_at_ms != 0 {
             self.expiries.insert((message.expires_at_ms, Arc::clone(&topic)));
         }
-        self.messages.insert(topic, Kept { message: Arc::clone(message), revision });
+        self.messages.insert(topic, Kept { message: Arc::clone(message), revision, owner });
     }
 
     /// Removes a topic's message from the totals.
-    fn forget(&mut self, topic: &Arc<str>, old: &Message) {
+    fn forget(&mut self, topic: &Arc<str>, kept: &Kept) {
+        let old = &*kept.message;
+        if let Some(owner) = &kept.owner {
+            self.owners.release(owner, old);
+        }
         self.bytes -= old.size_bytes();
         self.message_bytes -= message_bytes(&old.borrow());
         self.at_qos0 -= usize::from(old.qos == QoS::AtMostOnce);
@@ -133,7 +164,7 @@ impl Retained {
         let topic = Arc::clone(topic);
         self.topics.remove(&topic);
         if let Some(old) = self.messages.remove(&topic) {
-            self.forget(&topic, &old.message);
+            self.forget(&topic, &old);
         }
     }
 
@@ -158,6 +189,7 @@ impl Retained {
             + heap::btree::<Arc<str>>(self.topics.len())
             + heap::btree::<(u64, Arc<str>)>(self.expiries.len())
             + self.message_bytes
+            + self.owners.heap_bytes()
     }
 
     pub(crate) fn revision(&self) -> Revision {
@@ -338,11 +370,11 @@ mod tests {
     #[test]
     fn an_empty_payload_clears_the_topic() {
         let mut retained = Retained::default();
-        retained.set(&message("a/b", "1", 0));
-        retained.set(&message("a/b", "22", 0));
+        retained.set(&message("a/b", "1", 0), None);
+        retained.set(&message("a/b", "22", 0), None);
         assert_eq!(retained.get("a/b", 0).map(|m| m.payload.len()), Some(2));
         assert_eq!(retained.bytes(), message("a/b", "22", 0).size_bytes());
-        retained.set(&message("a/b", "", 0));
+        retained.set(&message("a/b", "", 0), None);
         assert_eq!((retained.len(), retained.bytes()), (0, 0));
         assert!(found(&retained, "#", 0).is_empty());
     }
@@ -350,8 +382,8 @@ mod tests {
     #[test]
     fn expired_messages_are_invisible_and_then_removed() {
         let mut retained = Retained::default();
-        retained.set(&message("a", "x", 100));
-        retained.set(&message("b", "x", 0));
+        retained.set(&message("a", "x", 100), None);
+        retained.set(&message("b", "x", 0), None);
         assert_eq!(found(&retained, "+", 99), ["a", "b"]);
         assert_eq!(found(&retained, "+", 100), ["b"]);
         assert!(retained.get("a", 100).is_none());
@@ -377,7 +409,7 @@ mod tests {
             let filter = levels.join("/");
             let mut retained = Retained::default();
             for t in &topics {
-                retained.set(&message(t, "x", 0));
+                retained.set(&message(t, "x", 0), None);
             }
             let expected: Vec<_> = topics.iter().filter(|t| matches(&filter, t)).cloned().collect();
             prop_assert_eq!(found(&retained, &filter, 0), expected);

@@ -9,7 +9,7 @@ use mqtt::topic::{has_wildcard, matches};
 use mqtt::{Message, Publication, QoS, SubOptions};
 use serde::{Deserialize, Serialize};
 
-use super::{Retained, WalkEnd};
+use super::{Retained, WalkEnd, retained_owner};
 use crate::limits::{REPLAY_EARLY_MAX, REPLAY_VISITS_MAX};
 use crate::routing::Routing;
 use crate::routing::subscribers::Sub;
@@ -293,9 +293,10 @@ impl<'a> RetainedView<'a> {
         self.routing.retained.catch_up(replays, topic, client, self.cluster.clock_ms(), take);
     }
 
-    /// Whether a publish through `node` could be retained now, within that node's limits.
-    pub fn has_room(self, publication: &Publication<'_>, node: NodeId) -> bool {
-        self.routing.retained.has_room_for(publication, &self.cluster.nodes.limits(node))
+    /// Whether a publish through `node` could be retained now, within that node's limits and its owner's share.
+    pub fn has_room(self, publication: &Publication<'_>, user: Option<&Arc<str>>, node: NodeId) -> bool {
+        let owner = retained_owner(self.cluster, user, publication.publisher);
+        self.routing.retained.has_room(publication, owner.as_ref(), &self.cluster.nodes.limits(node))
     }
 
     pub fn get(self, topic: &str) -> Option<&'a Arc<Message>> {
