@@ -145,8 +145,18 @@ impl Broker {
         let dispatcher = Dispatcher::new(&node, &acl, &index, &queues, &consumers);
         let shared = SharedSubscriptions::new(&node, &index, &dispatcher, config.sharing);
         let delayed = DelayedMessages::new(&node, &acl, &observers, config.delayed);
-        let publisher =
-            Publisher::new(&node, &gate, &acl, &admission, &observers, &dispatcher, &shared, &delayed);
+        let fan_out = publish::fan_out::FanOutWindow::new(&node, &index);
+        let publisher = Publisher::new(
+            &node,
+            &gate,
+            &acl,
+            &admission,
+            &observers,
+            &dispatcher,
+            &shared,
+            &delayed,
+            &fan_out,
+        );
         let streams = Streams::new(&node, &acl, &backlogs);
         let work_queues = WorkQueues::new(&node, &acl, &backlogs);
         let sources = Sources::new(&node, &streams, &work_queues);
@@ -165,8 +175,17 @@ impl Broker {
                 &presubscriptions,
                 &queues,
                 &events,
+                &fan_out,
             ),
-            disconnect: DisconnectHandler::new(&node, &log_ins, &subscriptions, &shared, &queues, &events),
+            disconnect: DisconnectHandler::new(
+                &node,
+                &log_ins,
+                &subscriptions,
+                &shared,
+                &queues,
+                &events,
+                &fan_out,
+            ),
             flow_queues: FlowQueues::new(&node, &backlogs),
             overlap: OverlapPolicy::new(&node),
             drain: Drainer::new(&node),

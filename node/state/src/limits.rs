@@ -231,8 +231,8 @@ pub const FOLLOWED_SUBSCRIPTIONS_PER_STEP: usize = FOLLOWED_PER_STEP * GROUP_SUB
 /// Most expired bans that one `Tick` removes.
 pub const BANS_LIFTED_PER_TICK: usize = 1024;
 
-/// The [fan-out](crate::PublishMatch::fan_out) of the publishes that a node has in flight to the log, and of the delayed
-/// messages of one command. The last publish may exceed it.
+/// The [fan-out](crate::PublishMatch::fan_out) of the commands that a node has in flight to the log, of one sweep, and of
+/// the delayed messages of one command. The last publish or session may exceed it.
 pub const FAN_OUT_MAX: usize = 32_768;
 /// A search of so many steps in the topic index takes about as long as a delivery.
 pub const STEPS_PER_DELIVERY: usize = 16;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::State;
 use crate::cow::CowMap;
-use crate::limits::DUE_VISITS_MAX;
+use crate::limits::{DUE_VISITS_MAX, FAN_OUT_MAX};
 
 /// What a [`crate::Command::Sweep`] should name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl State {
     /// What the leader should sweep now: up to `max` clients whose will or expiry was due when the clock
     /// showed `until_ms`, or whose owner's epoch has ended, and up to `max` filters with routes of ended
     /// epochs. One call looks at a bounded part, and the cursor remembers where to continue: calls until
-    /// nothing is due cover everything.
+    /// nothing is due cover everything. The list of clients ends with the one that reaches [`FAN_OUT_MAX`].
     pub fn due(&self, until_ms: u64, cursor: &mut SweepCursor, max: usize) -> Due {
         let mut due = Due::default();
         due.clients.extend(self.sessions.due(until_ms).take(max).cloned());
@@ -46,12 +46,22 @@ impl State {
             let found = |s| self.sessions.ended(s, &self.cluster.nodes).cloned();
             due.more |= !search(&mut cursor.claims, room, sizes, found, &mut due.clients);
         }
+        let mut fan_out = 0;
+        let last = due.clients.iter().position(|client| {
+            fan_out += self.release_fan_out(client, |_| 0);
+            fan_out >= FAN_OUT_MAX
+        });
+        if let Some(last) = last {
+            // The rest stays due, and the cursor comes around to it again.
+            due.clients.truncate(last + 1);
+            due.more = true;
+        }
         if routes {
             let sizes = |s| self.routing.routes.table().shard_len(s);
             let found = |s| self.routing.routes.ended(s, &self.cluster.nodes).map(|f| Box::from(f.as_ref()));
             due.more |= !search(&mut cursor.routes, max, sizes, found, &mut due.routes);
         }
-        if self.cluster.has_store() {
+        if self.cluster.has_store() && last.is_none() {
             self.due_for_migration(cursor, max, &mut due);
         }
         due

@@ -13,6 +13,7 @@ use crate::access::log_in::LogInPolicy;
 use crate::deliver::queue::SessionQueues;
 use crate::node::LocalNode;
 use crate::node::log::ChangeFailed;
+use crate::publish::fan_out::FanOutWindow;
 use crate::shared::SharedSubscriptions;
 use crate::subscribe::Subscriptions;
 
@@ -24,6 +25,7 @@ pub struct DisconnectHandler {
     shared: Arc<SharedSubscriptions>,
     queues: Arc<SessionQueues>,
     events: Arc<ConnectionEvents>,
+    fan_out: Arc<FanOutWindow>,
     pub conflicts: ClientIdConflicts,
 }
 
@@ -35,6 +37,7 @@ impl DisconnectHandler {
         shared: &Arc<SharedSubscriptions>,
         queues: &Arc<SessionQueues>,
         events: &Arc<ConnectionEvents>,
+        fan_out: &Arc<FanOutWindow>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -43,6 +46,7 @@ impl DisconnectHandler {
             shared: shared.clone(),
             queues: queues.clone(),
             events: events.clone(),
+            fan_out: fan_out.clone(),
             conflicts: ClientIdConflicts::default(),
         })
     }
@@ -81,18 +85,22 @@ impl DisconnectHandler {
         };
         let sent = conn.is_persistent().then(|| conn.queued().next_seq());
         let release = Release { client: client.clone(), incarnation, will, expiry_s, sent };
-        let log_off = release_command(&self.node, release, gone(why));
         // With the policy `refuse`, the client could not connect to another node before this is committed.
         if self.node.state().sessions().leaves_nothing(client, incarnation)
             && !self.log_ins.conflict_policy().refuse
         {
-            self.node.log.propose_deferred(log_off);
+            self.node.log.propose_deferred(release_command(&self.node, release, gone(why)));
             return conn.disconnect_recorded();
         }
-        let conn = conn.clone();
-        // Whether it was committed or abandoned, the client has nothing more to wait for.
-        let done = Box::new(move |_| conn.disconnect_recorded());
-        self.node.log.propose_while(log_off, Box::new(|| true), done);
+        let (node, conn, why) = (self.node.clone(), conn.clone(), gone(why));
+        self.fan_out.pace_release(release, move |release, permit| {
+            // Whether it was committed or abandoned, the client has nothing more to wait for.
+            let done = Box::new(move |_| {
+                drop(permit);
+                conn.disconnect_recorded();
+            });
+            node.log.propose_while(release_command(&node, release, why), Box::new(|| true), done);
+        });
     }
 
     /// Ends a client's connection, on whatever node, and its session: claims the client id for nobody, with a

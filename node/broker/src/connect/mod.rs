@@ -33,6 +33,7 @@ use crate::admission::{NO_MEMORY, Reserved, StateAdmission};
 use crate::deliver::queue::SessionQueues;
 use crate::lease::{LeaseCheck, LeaseGate, refuse_without_lease};
 use crate::node::LocalNode;
+use crate::publish::fan_out::{FanOutWindow, Permit};
 use crate::publish::stamps::SenderStamps;
 use crate::subscribe::presubscribe::Presubscriptions;
 
@@ -81,6 +82,7 @@ pub(crate) struct ConnectHandler {
     presubscriptions: Arc<Presubscriptions>,
     queues: Arc<SessionQueues>,
     events: Arc<ConnectionEvents>,
+    fan_out: Arc<FanOutWindow>,
     pub flushes: Arc<Flushes>,
     /// Connections whose claim is on its way through the log, by connection id.
     claiming: Mutex<BTreeMap<u64, Arc<Conn>>>,
@@ -98,6 +100,7 @@ impl ConnectHandler {
         presubscriptions: &Arc<Presubscriptions>,
         queues: &Arc<SessionQueues>,
         events: &Arc<ConnectionEvents>,
+        fan_out: &Arc<FanOutWindow>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -109,6 +112,7 @@ impl ConnectHandler {
             presubscriptions: presubscriptions.clone(),
             queues: queues.clone(),
             events: events.clone(),
+            fan_out: fan_out.clone(),
             flushes: Flushes::new(node),
             claiming: Mutex::default(),
         })
@@ -185,7 +189,8 @@ impl ConnectHandler {
         }
     }
 
-    /// Step 2: proposes the claim, after a flush of the previous owner's node if a will is at stake.
+    /// Step 2: proposes the claim, after a flush of the previous owner's node if a will is at stake. An expensive claim
+    /// waits for its turn.
     fn claim(self: &Arc<Self>, mut pending: PendingConnect) {
         // If this takes too long, the client is refused meanwhile and may connect elsewhere. Then this claim must not
         // follow that one. If it is in a log already, `accept` releases the client id.
@@ -195,6 +200,18 @@ impl ConnectHandler {
             pending.has_flushed = true;
             return self.flushes.request(node, Box::new(move || this.claim_again(pending)));
         }
+        let Some((owner, fan_out)) = self.fan_out.cost_of_log_in(&pending.log_in) else {
+            return self.propose_claim(pending, Permit::EXEMPT);
+        };
+        self.fan_out.pace(owner, fan_out, move |permit| {
+            if !this.refuse_if_superseded(&pending) {
+                this.propose_claim(pending, permit);
+            }
+        });
+    }
+
+    fn propose_claim(self: &Arc<Self>, pending: PendingConnect, permit: Permit) {
+        let this = self.clone();
         let level = self.node.state().cluster().feature_level();
         let command = match level {
             FENCED_CLAIMS_LEVEL.. => {
@@ -208,7 +225,10 @@ impl ConnectHandler {
         self.node.log.propose_while(
             command,
             is_needed,
-            Box::new(move |result| this.claim_applied(pending, result)),
+            Box::new(move |result| {
+                drop(permit);
+                this.claim_applied(pending, result);
+            }),
         );
     }
 
@@ -224,14 +244,23 @@ impl ConnectHandler {
         (node == self.node.me || self.node.forwarder.is_connected(node)).then_some(node)
     }
 
-    /// Repeats step 2 after a flush or a stale claim. Later CONNECTs on this node may have overtaken this one.
+    /// Repeats step 2 after a flush or a stale claim.
     fn claim_again(self: &Arc<Self>, pending: PendingConnect) {
-        let current = self.node.clients.get(&pending.log_in.claim.client);
-        if pending.conn.is_closing() || current.is_some_and(|current| current.id() > pending.conn.id()) {
-            self.claiming.lock().remove(&pending.conn.id());
-            return pending.conn.handshake().refuse(Reason::new(ReasonCode::ServerUnavailable, SUPERSEDED));
+        if !self.refuse_if_superseded(&pending) {
+            self.claim(pending);
         }
-        self.claim(pending);
+    }
+
+    /// Later CONNECTs on this node may have overtaken one that has waited.
+    fn refuse_if_superseded(&self, pending: &PendingConnect) -> bool {
+        let current = self.node.clients.get(&pending.log_in.claim.client);
+        let is_superseded =
+            pending.conn.is_closing() || current.is_some_and(|current| current.id() > pending.conn.id());
+        if is_superseded {
+            self.claiming.lock().remove(&pending.conn.id());
+            pending.conn.handshake().refuse(Reason::new(ReasonCode::ServerUnavailable, SUPERSEDED));
+        }
+        is_superseded
     }
 
     /// Step 3: the log has decided about the claim.
@@ -333,7 +362,10 @@ impl ConnectHandler {
     fn release(&self, client: &Arc<str>, incarnation: Incarnation) {
         let (client, will) = (client.clone(), WillFate::Fire);
         let release = Release { client, incarnation, will, expiry_s: None, sent: None };
-        self.node.log.propose_detached(release_command(&self.node, release, Gone::Lost));
+        let node = self.node.clone();
+        self.fan_out.pace_release(release, move |release, permit| {
+            node.log.propose(release_command(&node, release, Gone::Lost), Box::new(move |_| drop(permit)));
+        });
     }
 
     /// Refuses the connections whose claims are in flight, because this node is cut off.

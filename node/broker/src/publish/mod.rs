@@ -8,7 +8,7 @@ mod acknowledge;
 pub mod delayed;
 mod direct;
 mod explain;
-mod fan_out;
+pub(crate) mod fan_out;
 mod logged;
 pub mod operator;
 pub mod stamps;
@@ -100,7 +100,7 @@ pub struct Publisher {
     shared: Arc<SharedSubscriptions>,
     delayed: Arc<DelayedMessages>,
     admission: Arc<StateAdmission>,
-    fan_out: FanOutWindow,
+    fan_out: Arc<FanOutWindow>,
     /// The last applied entry that may have published a will.
     last_will_index: AtomicU64,
     /// Publishes that other nodes have confirmed. They are acknowledged once there is a lease.
@@ -118,6 +118,7 @@ impl Publisher {
         dispatcher: &Arc<Dispatcher>,
         shared: &Arc<SharedSubscriptions>,
         delayed: &Arc<DelayedMessages>,
+        fan_out: &Arc<FanOutWindow>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -128,7 +129,7 @@ impl Publisher {
             shared: shared.clone(),
             delayed: delayed.clone(),
             admission: admission.clone(),
-            fan_out: FanOutWindow::default(),
+            fan_out: fan_out.clone(),
             last_will_index: AtomicU64::default(),
             deferred_acks: Mutex::default(),
         })

@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
+use accounting::Owner;
 use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, ReasonCode, topic};
 use state::{Command, DelayedId, Outcome};
 use tokio::sync::oneshot;
 
 use super::Publisher;
+use super::fan_out::Permit;
 use crate::node::log::ChangeFailed;
 
 /// The result of an operator's publish.
@@ -29,7 +31,7 @@ impl Published {
 }
 
 impl Publisher {
-    /// Publishes a message, after those of earlier calls, or lets it wait if its topic says so. Completes when a
+    /// Publishes a message, after earlier ones of the same publisher, or lets it wait if its topic says so. Completes when a
     /// client would get its acknowledgement: a retained message can then be seen on every live node.
     ///
     /// # Errors
@@ -47,43 +49,55 @@ impl Publisher {
             answer(Ok(Published::refused(ReasonCode::NotAuthorized)));
         } else if let Err(why) = self.delayed.check(&message.topic) {
             answer(Ok(Published::refused(why.code())));
-        } else if !self.node.refuses_writes()
-            && !self.node.is_overrun()
-            && let Ok(reserved) = self.admission.publish(&message.borrow(), None)
-        {
-            self.node.date_publish();
-            let this = self.clone();
-            let (message, command) =
-                self.delayed.command(&message.borrow(), None, None).unwrap_or_else(|| {
-                    // It is shared, not copied.
-                    let command = Command::Publish {
-                        message: Arc::clone(&message),
-                        exactly_once: None,
-                        or_refuse: true,
-                    };
-                    (message, command)
-                });
-            self.node.log.propose(
-                command.skipping(&self.rejecting_flows(&message.borrow())),
-                Box::new(move |result| {
-                    drop(reserved);
-                    let applied = match result {
-                        Ok(applied) => applied,
-                        Err(abandoned) => return answer(Err(abandoned)),
-                    };
-                    let published = this.published(&applied.outcome, &message);
-                    if published.reason == ReasonCode::QuotaExceeded || published.delayed.is_some() {
-                        return answer(Ok(published));
-                    }
-                    this.shared.when_published(applied.at.index, &message, move |epoch_is_current| {
-                        answer(if epoch_is_current { Ok(published) } else { Err(Abandoned) });
-                    });
-                }),
-            );
         } else {
-            answer(Ok(Published::refused(ReasonCode::QuotaExceeded)));
+            let of_state = self.node.state().routing().fan_out(&message.topic);
+            let fan_out = of_state + self.dispatcher.fan_out(&message.topic);
+            let (this, owner) = (self.clone(), Owner::of_publisher(None, &message.publisher));
+            self.fan_out
+                .pace(owner, fan_out, move |permit| this.propose_as_operator(message, permit, answer));
         }
         async { outcome.await.unwrap_or(Err(Abandoned)) }
+    }
+
+    fn propose_as_operator(
+        self: Arc<Self>,
+        message: Arc<Message>,
+        permit: Permit,
+        answer: impl FnOnce(Result<Published, Abandoned>) + Send + 'static,
+    ) {
+        let refused = Published::refused(ReasonCode::QuotaExceeded);
+        if self.node.refuses_writes() || self.node.is_overrun() {
+            return answer(Ok(refused));
+        }
+        let Ok(reserved) = self.admission.publish(&message.borrow(), None) else {
+            return answer(Ok(refused));
+        };
+        self.node.date_publish();
+        let (message, command) = self.delayed.command(&message.borrow(), None, None).unwrap_or_else(|| {
+            // It is shared, not copied.
+            let command =
+                Command::Publish { message: Arc::clone(&message), exactly_once: None, or_refuse: true };
+            (message, command)
+        });
+        let this = self.clone();
+        self.node.log.propose(
+            command.skipping(&self.rejecting_flows(&message.borrow())),
+            Box::new(move |result| {
+                drop(reserved);
+                drop(permit);
+                let applied = match result {
+                    Ok(applied) => applied,
+                    Err(abandoned) => return answer(Err(abandoned)),
+                };
+                let published = this.published(&applied.outcome, &message);
+                if published.reason == ReasonCode::QuotaExceeded || published.delayed.is_some() {
+                    return answer(Ok(published));
+                }
+                this.shared.when_published(applied.at.index, &message, move |epoch_is_current| {
+                    answer(if epoch_is_current { Ok(published) } else { Err(Abandoned) });
+                });
+            }),
+        );
     }
 
     fn published(&self, outcome: &Outcome, message: &Message) -> Published {

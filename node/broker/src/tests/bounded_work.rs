@@ -72,6 +72,92 @@ async fn publishes_with_a_large_fan_out_are_paced_and_take_turns() {
     assert_eq!(payloads.filter(|payload| *payload != "modest").collect::<Vec<_>>(), sent);
 }
 
+/// Subscribes clean clients to `all`, so that [`CROWD_WINDOW`] publishes fill the window.
+async fn crowd(bench: &mut Bench) -> Vec<Client> {
+    let mut crowd = Vec::new();
+    for n in 0..FAN_OUT_MAX / CROWD_WINDOW {
+        crowd.push(bench.subscriber(A, &n.to_string(), 0, "all", Q0).await);
+    }
+    crowd
+}
+
+const CROWD_WINDOW: usize = 128;
+
+fn publish_as_operator(bench: &Bench, topic: &str, payload: &str) {
+    let message = mqtt::Message {
+        topic: topic.into(),
+        payload: payload.as_bytes().into(),
+        properties: Box::default(),
+        qos: Q1,
+        retain: false,
+        expires_at_ms: 0,
+        publisher: Box::default(),
+    };
+    drop(bench.broker(A).publisher.publish_as_operator(Arc::new(message)));
+}
+
+#[tokio::test]
+async fn an_operators_publishes_are_paced_and_keep_their_order() {
+    let mut bench = Bench::without_network(1).await;
+    let _crowd = crowd(&mut bench).await;
+    let sent: Vec<String> = (0..=CROWD_WINDOW).map(|n| n.to_string()).collect();
+    sent.iter().for_each(|payload| publish_as_operator(&bench, "all", payload));
+    publish_as_operator(&bench, "nobody", "cheap");
+    assert_eq!(waiting_payloads(&bench), sent[..CROWD_WINDOW]);
+
+    let index = bench.commit(A);
+    bench.apply(A, index);
+    eventually(|| !bench.waiting(A).is_empty()).await;
+    assert_eq!(waiting_payloads(&bench), [sent[CROWD_WINDOW].as_str(), "cheap"]);
+}
+
+#[tokio::test]
+async fn expensive_connects_and_disconnects_wait_unless_they_discard_a_will() {
+    let mut bench = Bench::without_network(1).await;
+    bench.propose(A, Command::Raise { level: state::FEATURE_LEVEL });
+    bench.settle().await;
+    let _crowd = crowd(&mut bench).await;
+    let connect = |client_id| Connect { client_id, clean_start: false, ..Connect::new(Version::V5) };
+    let will = || mqtt::Will {
+        topic: "all",
+        payload: b"gone",
+        qos: Q0,
+        retain: false,
+        delay_s: 0,
+        expiry_s: None,
+        properties: Default::default(),
+    };
+    let mut lost = bench.connected(A, &Connect { will: Some(will()), ..connect("lost") }).await;
+    let mut polite = bench.connected(A, &Connect { will: Some(will()), ..connect("polite") }).await;
+    let mut large = bench.client(A, "large", KEPT).await;
+    for n in 0..64 {
+        large.subscribe(&format!("own/{n}"), Q1);
+        bench.settle().await;
+        large.take();
+    }
+
+    (0..CROWD_WINDOW).for_each(|_| publish_as_operator(&bench, "all", "filler"));
+    lost.lose();
+    large.lose();
+    let mut resumed = bench.dial(A, &Connect { session_expiry_s: KEPT, ..connect("large") });
+    polite.send(&[0xe0, 0]);
+    polite.lose();
+    let _bystander = bench.dial(A, &connect("bystander"));
+    let client = |command: &Command| match command {
+        Command::LogOff(log_off) => Some(format!("-{}", log_off.release.client)),
+        Command::FencedLogIn { log_in, .. } => Some(format!("+{}", log_in.claim.client)),
+        _ => None,
+    };
+    assert_eq!(bench.waiting(A).iter().filter_map(client).collect::<Vec<_>>(), ["-polite", "+bystander"]);
+
+    let before = bench.commands().count();
+    bench.settle().await;
+    let applied: Vec<_> = bench.commands().skip(before).filter_map(client).collect();
+    assert_eq!(applied, ["-polite", "+bystander", "-lost", "-large", "+large"]);
+    assert_eq!(resumed.take(), ["CONNACK 00"]);
+    assert_eq!(bench.broker(A).state().seen().wills_published, 1);
+}
+
 #[tokio::test]
 async fn a_ban_visits_only_the_connections_with_an_equivalent_name() {
     let mut bench = Bench::without_network(1).await;

@@ -9,6 +9,7 @@ pub(crate) mod session;
 pub(crate) mod subscribe;
 pub(crate) mod view;
 pub(crate) mod will;
+mod work;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

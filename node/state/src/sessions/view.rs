@@ -67,6 +67,10 @@ impl<'a> SessionsView<'a> {
         self.sessions.session(client).is_some()
     }
 
+    pub fn has_will(self, client: &str) -> bool {
+        self.sessions.get(client).is_some_and(Claimed::has_will)
+    }
+
     /// Whether a connection leaves neither a session nor a will when it ends.
     pub fn leaves_nothing(self, client: &str, incarnation: Incarnation) -> bool {
         match self.sessions.get(client) {

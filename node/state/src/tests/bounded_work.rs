@@ -75,3 +75,32 @@ fn a_page_does_not_read_the_cursors_that_it_does_not_deliver() {
     assert!(heads.is_empty());
     assert_eq!(rig.drain("c"), (0..2 * FILTERS).map(|n| n.to_string()).collect::<Vec<_>>());
 }
+
+#[test]
+fn a_sweep_ends_at_the_fan_out_limit_and_later_ones_finish_the_work() {
+    const CLIENTS: usize = 300;
+    const WATCHERS: usize = 64;
+    const SUBSCRIPTIONS: usize = 64;
+    let mut rig = Rig::new(2);
+    for n in 0..WATCHERS {
+        let client = format!("watcher-{n}");
+        let (incarnation, _) = rig.claim(1, persistent(&client));
+        rig.subscribe(1, &client, incarnation, &[sub("gone", 0)]);
+    }
+    let subs: Vec<_> = (0..SUBSCRIPTIONS).map(|n| sub(&n.to_string(), 0)).collect();
+    for client in (0..CLIENTS).map(|n| n.to_string()) {
+        let (incarnation, _) = rig.claim(2, Claim { will: will("gone", 0), ..persistent(&client) });
+        rig.subscribe(2, &client, incarnation, &subs);
+    }
+    rig.down(1, 2);
+
+    let (mut cursor, mut sizes) = (SweepCursor::default(), Vec::new());
+    for _ in 0..3 {
+        let Due { clients, routes, .. } = rig.state.due(0, &mut cursor, 512);
+        sizes.push(clients.len());
+        rig.run(1, Command::Sweep { clients, routes });
+    }
+    let first = crate::limits::FAN_OUT_MAX / (WATCHERS + SUBSCRIPTIONS);
+    assert_eq!(sizes, [first, CLIENTS - first, 0]);
+    assert_eq!(rig.state.seen().wills_published, CLIENTS as u64);
+}
