@@ -69,6 +69,23 @@ fn a_client_can_neither_skip_nor_block_a_bridge() {
         }
     }
 
+    // A client that sends its messages round and round obtains a seal at the hop limit.
+    let mut exhausted = Props::default();
+    for round in 0..8 {
+        publish(&mut client, "t", &format!("round {round}"), props(&exhausted.user()));
+        at_a.recv(ARRIVES).expect("published");
+        exhausted = at_b.recv(ARRIVES).expect("bridged").props;
+    }
+    flow(a.api(1), &["add", "copy", r#"SELECT payload FROM "chat""#, "--to", "topic:out"]);
+    let sql = r#"SELECT payload FROM "$events/message_delivered" WHERE topic = 'chat'"#;
+    flow(a.api(1), &["add", "receipts", sql, "--to", "topic:out"]);
+    let mut outputs = subscriber(a.mqtt(1), &Options::v5("outputs"), "out", 1);
+    let _recipient = subscriber(a.mqtt(1), &Options::v5("recipient"), "chat", 1);
+    publish(&mut client, "chat", "reused", props(&exhausted.user()));
+    assert_eq!(outputs.texts(2, ARRIVES).expect("a copy and a receipt"), ["reused"; 2]);
+    // The bridge cannot tell this from a loop, and ends it.
+    publish(&mut client, "t", "round 8", props(&exhausted.user()));
+
     // The bridge's own marks take this message over the remote broker's limit.
     publish(&mut client, "t", "too many properties", props(&[("k", "v"); 1_024]));
     publish(&mut connect(a.mqtt(1), &Options::v5("bystander")), "t", "next", Props::default());

@@ -118,6 +118,11 @@ pub trait Connector: Send + Sync {
         false
     }
 
+    /// Whether it seals the messages that it sends, and so counts how often they have passed.
+    fn seals_messages(&self) -> bool {
+        false
+    }
+
     /// Names a connection that the cluster may have only once. Flows with the same name, [sources](Source) included, run
     /// on one node.
     fn sole_connection(&self) -> Option<String> {

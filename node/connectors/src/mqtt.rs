@@ -112,6 +112,10 @@ impl Connector for Checked {
         true
     }
 
+    fn seals_messages(&self) -> bool {
+        self.bridge.broker.version == ::mqtt::Version::V5
+    }
+
     fn batching(&self) -> Batching {
         self.bridge.batching
     }

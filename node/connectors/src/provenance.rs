@@ -68,11 +68,16 @@ impl Provenance {
             }
             _ => !is_count(property),
         });
-        // An authentic seal on other content was either copied, or has come back through a loop that transforms
-        // messages. Counting it lets the copy pass, and ends the loop.
-        let hops = own.map_or(0, |seal| seal.count);
-        let claimed = count(properties, FLOW_HOPS).unwrap_or(0).min(HOPS_MAX);
-        Self { hops, unverified_hops: claimed.saturating_sub(hops), properties: kept }
+        let unverified_hops = count(properties, FLOW_HOPS).unwrap_or(0).min(HOPS_MAX);
+        Self { hops: 0, unverified_hops, properties: kept }
+    }
+
+    /// Whether this cluster's bridges have sealed the message, or those that it was made from, at least `limit` times.
+    ///
+    /// That ends a loop that transforms messages. But any recipient can copy a seal, so only a bridge may act on this.
+    pub fn has_passed_bridges(&self, sealer: &Sealer, limit: u32) -> bool {
+        Seal::last(&self.properties, &sealer.cluster)
+            .is_some_and(|seal| seal.count >= limit && seal.is_signed_by(&sealer.public_key))
     }
 
     /// For a new message about this one, such as its dead letter: only what ends loops is kept.
@@ -154,15 +159,19 @@ mod tests {
         let marks = wire(&[(HOPS, "a"), (HOPS, "a<00ff")]);
         let (sealed, forged) = (here.seal(CONTENT, &marks), sealer("a", "guess").seal(CONTENT, &marks));
         for (properties, content, expected) in [
-            (&sealed, CONTENT, (true, 1)),
-            (&sealed, Content { topic: "site/plant/valve", ..CONTENT }, (true, 1)),
-            (&sealed, Content { topic: "plant/door", ..CONTENT }, (false, 1)),
-            (&sealed, Content { payload: b"shut", ..CONTENT }, (false, 1)),
-            (&forged, CONTENT, (false, 0)),
-            (&marks, CONTENT, (false, 0)),
+            (&sealed, CONTENT, (true, true)),
+            (&sealed, Content { topic: "site/plant/valve", ..CONTENT }, (true, true)),
+            (&sealed, Content { topic: "plant/door", ..CONTENT }, (false, true)),
+            (&sealed, Content { payload: b"shut", ..CONTENT }, (false, true)),
+            (&forged, CONTENT, (false, false)),
+            (&marks, CONTENT, (false, false)),
         ] {
             let provenance = Provenance::of_client(Some(&here), content, properties);
-            assert_eq!((is_marked(&provenance), provenance.hops), expected, "{content:?}");
+            assert_eq!(
+                (is_marked(&provenance), provenance.has_passed_bridges(&here, 1)),
+                expected,
+                "{content:?}"
+            );
         }
     }
 
@@ -175,11 +184,14 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_that_transforms_messages_reaches_the_hop_limit() {
+    fn a_loop_that_transforms_messages_is_counted_for_bridges_only() {
         let (here, mut properties) = (sealer("a", "secret"), Vec::new());
         for round in 0..=HOPS_MAX {
             let provenance = Provenance::of_client(Some(&here), CONTENT, &properties);
-            assert_eq!(provenance.hops, round);
+            assert_eq!(
+                (provenance.hops, provenance.has_passed_bridges(&here, HOPS_MAX)),
+                (0, round == HOPS_MAX)
+            );
             let sent = Content { payload: b"other", ..CONTENT };
             properties = here.seal(sent, &provenance.for_notification().into_next_hop());
         }

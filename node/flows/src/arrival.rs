@@ -105,6 +105,13 @@ impl Arrival {
         Self { at_ms, message, username: None, address: None, event: None }
     }
 
+    /// The client that has published it. `None`: it is an event, or a message of a flow or of the API.
+    pub(crate) fn client(&self) -> Option<&str> {
+        let publisher = &*self.message.publisher;
+        (self.event.is_none() && !publisher.is_empty() && !publisher.starts_with(CLIENT_PREFIX))
+            .then_some(publisher)
+    }
+
     /// What it takes in memory, bytes.
     pub fn size_bytes(&self) -> usize {
         let len = |text: &Option<Box<str>>| text.as_ref().map_or(0, |text| text.len());

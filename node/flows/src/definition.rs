@@ -181,6 +181,10 @@ impl Checked {
         self.connector().is_none_or(Connector::carries_hop_count)
     }
 
+    pub(crate) fn seals_messages(&self) -> bool {
+        self.connector().is_some_and(Connector::seals_messages)
+    }
+
     pub(crate) fn batching(&self) -> Batching {
         /// Messages are published without waiting for each other, so one lane is enough.
         const TOPIC: Batching = Batching { rows: 256, lanes: 1 };

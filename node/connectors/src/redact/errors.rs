@@ -82,6 +82,10 @@ impl Connector for RedactingConnector {
         self.inner.carries_hop_count()
     }
 
+    fn seals_messages(&self) -> bool {
+        self.inner.seals_messages()
+    }
+
     fn sole_connection(&self) -> Option<String> {
         self.inner.sole_connection()
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use connectors::{HOPS_MAX, Item};
+use connectors::{HOPS_MAX, Item, Provenance};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use util::env;
 
@@ -25,6 +25,8 @@ pub(super) enum Evaluated {
     /// The condition cannot be evaluated, so nobody knows whether the message is for this flow.
     ConditionFailed(String),
     Failed(String),
+    /// Its seal is at the hop limit, and it has no publisher that a dead letter could be charged to.
+    Looping,
 }
 
 impl Evaluated {
@@ -92,6 +94,15 @@ pub(super) fn inline(plan: &Plan, checked: &Checked, waiting: &Waiting) -> Optio
     evaluate(plan, checked, waiting, true)
 }
 
+/// Whether this flow is a bridge that the message has passed too often.
+fn has_exhausted_seal(plan: &Plan, checked: &Checked, provenance: &Provenance) -> bool {
+    let is_source = plan.inlet.is_some();
+    // A source has sealed it once more on arrival.
+    let limit = HOPS_MAX + u32::from(is_source);
+    let sealer = plan.context.sealer.as_deref().filter(|_| is_source || checked.seals_messages());
+    sealer.is_some_and(|sealer| provenance.has_passed_bridges(sealer, limit))
+}
+
 fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) -> Option<Evaluated> {
     let (statement, arrival) = (&checked.statement, &waiting.arrival);
     let (id, fields) = (waiting.id.to_string(), arrival.fields());
@@ -118,6 +129,14 @@ fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) 
         let provenance = plan.provenance(arrival, fields.as_ref());
         if provenance.hops >= HOPS_MAX {
             return Some(Evaluated::Failed(TOO_MANY_HOPS.to_owned()));
+        }
+        if has_exhausted_seal(plan, checked, &provenance) {
+            let is_of_client = plan.inlet.is_none() && arrival.client().is_some();
+            return Some(if is_of_client {
+                Evaluated::Failed(TOO_MANY_HOPS.to_owned())
+            } else {
+                Evaluated::Looping
+            });
         }
         let properties = provenance.into_next_hop();
         if *properties != *arrival.message.properties {

@@ -18,6 +18,7 @@ use super::window::Window;
 use super::{GRACE, Services, dead_letters, read};
 use crate::flow::Flow;
 use crate::plan::Plan;
+use crate::publish::TOO_MANY_HOPS;
 use crate::{Checked, Destination, Waiting, WorkerQueue};
 
 /// Connections are closed when there was nothing to send for so long.
@@ -152,7 +153,9 @@ impl<'a> Pipeline<'a> {
                             scheduler.push(item, Ticket::new(number, index, bytes));
                         }
                     }
-                    Evaluated::Unmatched | Evaluated::ConditionFailed(_) => window.evaluated(0, 0, None),
+                    Evaluated::Unmatched | Evaluated::ConditionFailed(_) | Evaluated::Looping => {
+                        window.evaluated(0, 0, None)
+                    }
                     Evaluated::Failed(why) => window.evaluation_failed(why),
                 }
             }
@@ -177,6 +180,8 @@ impl<'a> Pipeline<'a> {
             Evaluated::Rows(_) | Evaluated::Failed(_) if !waiting.is_matched => self.flow.counters.matched(1),
             // No dead letter: a topic that also has other payloads would fill the store.
             Evaluated::ConditionFailed(why) => self.flow.counters.failed(why),
+            // Nor here: anybody who has copied a seal could fill it.
+            Evaluated::Looping => self.flow.counters.failed(TOO_MANY_HOPS),
             _ => {}
         }
     }
