@@ -1,12 +1,14 @@
-//! A client's properties do not steer flows, bridges, streams or work queues.
+//! A client's properties do not steer flows, bridges, streams or work queues, and its dead letters do not stall a flow.
 
 use cluster_tests::backlog::{TIMEOUT, connect};
+use cluster_tests::cluster::cli::run_json;
 use cluster_tests::cluster::{Cluster, PATIENT};
 use cluster_tests::http;
 use cluster_tests::mqtt::{Client, Options, Prop, Props, Will, prop};
+use cluster_tests::wait::eventually;
 use serde_json::json;
 
-use crate::flows::{ARRIVES, flow};
+use crate::flows::{ARRIVES, flow, status};
 use crate::streams::{put, subscriber};
 
 fn props(pairs: &[(&str, &str)]) -> Props {
@@ -115,6 +117,51 @@ fn a_forged_hop_count_stops_no_flow_and_no_delivery_event() {
     let mut texts = reader.texts(5, ARRIVES).expect("all five");
     texts.sort();
     assert_eq!(texts, ["$delayed/1/in", "api", "chat", "in", "will"]);
+}
+
+#[test]
+fn the_dead_letters_of_one_client_do_not_stall_a_flow_for_others() {
+    let cluster = Cluster::start_with(2, &format!("{PATIENT}\n[flows]\nbuffer_bytes = 1048576\n"));
+    // The same feature level lets dead letters overflow.
+    cluster_id(&cluster);
+    let (api, bad) = (cluster.api(1), "x".repeat(20_000));
+    // The replicated queue is shared across nodes, and a node's buffer only by that node's clients.
+    for (name, bystander_node) in [("cluster", 1), ("node", 2)] {
+        let sql = format!(r#"SELECT payload.n AS payload FROM "{name}""#);
+        flow(api, &["add", name, &sql, "--to", &format!("topic:{name}/out"), "--guarantee", name]);
+        let mut reader = subscriber(cluster.mqtt(1), &Options::v5("reader"), &format!("{name}/out"), 1);
+        let mut offender = connect(cluster.mqtt(2), &Options::v5("offender"));
+        let mut bystander = connect(cluster.mqtt(bystander_node), &Options::v5("bystander"));
+        let dead_letters = || status(api, name)["dead_letters"].as_u64().expect("a count");
+
+        // Alone, it is buffered and the limit holds: a quarter of the buffer is 13 of these.
+        (0..20).for_each(|_| publish(&mut offender, name, &bad, Props::default()));
+        eventually("the flow stalls", ARRIVES, || {
+            let status = status(api, name);
+            (status["dead_letters"] == 13 && status["last_error"].to_string().contains("their limit"))
+                .then_some(())
+        });
+        publish(&mut bystander, name, r#"{"n":1}"#, Props::default());
+        assert_eq!(reader.recv(ARRIVES).expect("the flow resumes").text(), "1");
+
+        let mut accepted = 20;
+        eventually("the offender is refused", ARRIVES, || {
+            let is_refused = offender.publish(name, &bad, 1).expect("PUBACK") == 0x97;
+            accepted += u64::from(!is_refused);
+            is_refused.then_some(())
+        });
+        assert_eq!(offender.publish(&format!("$delayed/1/{name}"), &bad, 1).expect("PUBACK"), 0x97);
+        publish(&mut offender, "elsewhere", &bad, Props::default());
+        publish(&mut bystander, name, "also bad", Props::default());
+        eventually("nothing is lost", ARRIVES, || (dead_letters() == accepted + 1).then_some(()));
+
+        let purge = run_json(api, &["queue", "dead", "purge", &format!("flow:{name}"), "--all", "--yes"], "");
+        assert_eq!(purge.code, Some(0), "{purge:?}");
+        eventually("the offender is accepted", ARRIVES, || {
+            (offender.publish(name, r#"{"n":2}"#, 1).expect("PUBACK") < 0x80).then_some(())
+        });
+        assert_eq!(reader.recv(ARRIVES).expect("delivered").text(), "2");
+    }
 }
 
 #[test]

@@ -21,6 +21,7 @@ mod plan;
 mod publish;
 mod queue;
 mod republish;
+mod shares;
 mod status;
 mod tap;
 #[cfg(test)]
@@ -38,5 +39,6 @@ pub use memory::MemoryBounds;
 pub use publish::{NotPublished, Publish};
 pub use queue::Limits;
 pub use republish::Republish;
+pub use shares::{Contention, DeadLetterShares};
 pub use status::FlowStatus;
 pub use worker_queue::{Amount, Cluster, Routing, WorkerQueue};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use accounting::Owner;
-use mqtt::{Message, Publication, QoS};
+use mqtt::{Message, Publication, QoS, topic};
 use serde_json::Value as Json;
 use session::tap::{DeliveryEvents, Tap};
 use session::{Conn, DeliveryInterest};
@@ -12,7 +12,7 @@ use sql::Input;
 use util::env;
 
 use super::deliveries::{Deliveries, RECIPIENT_BYTES};
-use super::flow::Taker;
+use super::flow::{Flow, Taker};
 use super::intake::{Intake, Offer};
 use super::interests::Interests;
 use super::queue::Origin;
@@ -71,10 +71,8 @@ impl FlowTap {
 
     fn take(&self, message: Arc<Message>, from: Option<&Conn>, fields: Option<Json>, handled: Vec<Arc<str>>) {
         let address = self.address_of(from);
-        let username = from
-            .filter(|_| self.interests.ask_origin())
-            .and_then(Conn::principal)
-            .map(|who| Box::from(&*who.name));
+        // Whether or not a statement uses it: a dead letter is charged to the user.
+        let username = from.and_then(Conn::principal).map(|who| Box::from(&*who.name));
         let event = fields.map(|fields| fields.to_string().into());
         let is_event = event.is_some();
         let arrival = Arrival { at_ms: env::wall_ms(), message: message.clone(), username, address, event };
@@ -129,6 +127,22 @@ impl Tap for FlowTap {
             }
         });
         rejecting
+    }
+
+    fn refuses(&self, topic: &str, from: &Conn) -> bool {
+        if !self.cluster.has_full_dead_letters() {
+            return false;
+        }
+        let topic = topic::delayed(topic).and_then(Result::ok).map_or(topic, |delay| delay.topic);
+        let (user, mut refuses) = (from.principal().map(|who| &*who.name), false);
+        self.interests.each(topic, false, |taker| {
+            let Flow { name, queue, counters, .. } = &*taker.flow;
+            if let Some(owner) = self.cluster.suspended(name, from.client(), user, &|| queue.amount().bytes) {
+                counters.trouble(&format!("the flow's dead letters have reached their limit: redrive or purge them. Most are from {owner}, whose publishes are refused"));
+                refuses = true;
+            }
+        });
+        refuses
     }
 
     fn published(&self, message: &Publication<'_>, from: Option<&Conn>, routed: &[Arc<str>]) {
@@ -242,6 +256,7 @@ impl Sorter {
                     }
                 }
             };
+            flow.publishers.observe(&arrival);
             flow.queue.push(Waiting::local(name(index), arrival.clone()));
             *next += 1;
             id = name(*next).to_string();

@@ -258,7 +258,24 @@ impl Cluster for ScriptedCluster {
         Box::pin(ready(Ok(())))
     }
 
-    fn bury(&self, _: &str, letters: Vec<FlowLetter>) -> BoxFuture<'static, Result<u64, String>> {
+    fn user_of(&self, _: &str) -> Option<Arc<str>> {
+        None
+    }
+
+    fn has_full_dead_letters(&self) -> bool {
+        false
+    }
+
+    fn suspended(&self, _: &str, _: &str, _: Option<&str>, _: &dyn Fn() -> u64) -> Option<accounting::Owner> {
+        None
+    }
+
+    fn bury(
+        &self,
+        _: &str,
+        letters: Vec<FlowLetter>,
+        _: Option<crate::Contention>,
+    ) -> BoxFuture<'static, Result<u64, String>> {
         let mut buried = self.buried.lock();
         let room = self.buried_max.lock().map_or(usize::MAX, |max| max.saturating_sub(buried.len()));
         let without_room = letters.len().saturating_sub(room);

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use accounting::Owner;
 use futures::future::{BoxFuture, pending, ready};
 use mqtt::Message;
 use state::FlowLetter;
 
-use super::{Claim, Waiting};
+use super::{Claim, Contention, Waiting};
 
 /// A queue that one worker reads. The worker may drop any of these futures.
 pub trait WorkerQueue: Send {
@@ -72,6 +73,28 @@ pub trait Cluster: Send + Sync {
     /// Appends all of these messages to the queue, or none.
     fn enqueue(&self, flow: &str, messages: Vec<Arc<Message>>) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Stores dead letters, in order, and returns for how many of the last there was no room.
-    fn bury(&self, flow: &str, letters: Vec<FlowLetter>) -> BoxFuture<'static, Result<u64, String>>;
+    /// Stores dead letters, in order, and returns for how many of the last there was no room. `contention`: as far
+    /// as this node knows; `None`: the flow's publishers cannot be refused, so none of them may exceed the limit.
+    fn bury(
+        &self,
+        flow: &str,
+        letters: Vec<FlowLetter>,
+        contention: Option<Contention>,
+    ) -> BoxFuture<'static, Result<u64, String>>;
+
+    /// The user behind a client ID that has a connection or a session.
+    fn user_of(&self, client: &str) -> Option<Arc<str>>;
+
+    /// Whether the dead letters of any flow are at their limit. Cheap enough for every publish.
+    fn has_full_dead_letters(&self) -> bool;
+
+    /// The [offender](crate::DeadLetterShares) as which a client may not publish to a flow. `local_bytes` returns the
+    /// size of the flow's backlog on this node.
+    fn suspended(
+        &self,
+        flow: &str,
+        client: &str,
+        user: Option<&str>,
+        local_bytes: &dyn Fn() -> u64,
+    ) -> Option<Owner>;
 }

@@ -38,6 +38,12 @@ pub trait Tap: Send + Sync {
         Vec::new()
     }
 
+    /// Whether a client may not publish on this topic, because its dead letters would stall a flow. Called for every
+    /// publish, wanted or not.
+    fn refuses(&self, _topic: &str, _from: &Conn) -> bool {
+        false
+    }
+
     /// A message that was accepted. `from`: the connection that sent it, if it is still there. `routed`: the queues of
     /// flows for which the cluster has taken care of it.
     fn published(&self, message: &Publication<'_>, from: Option<&Conn>, routed: &[Arc<str>]);

@@ -21,7 +21,7 @@ use self::client_log::ClientLog;
 use self::deliveries::DeliveryReporter;
 use self::publish_timer::PublishTimer;
 
-/// Everything that records what clients do. None of it affects a client.
+/// Everything that records what clients do. Only the tap can affect a client.
 #[derive(Default)]
 pub struct Observers {
     /// What has happened to this node's clients lately.
@@ -69,6 +69,12 @@ impl Observers {
     /// `None`: delivery events of this name are not wanted.
     pub(crate) fn delivery_reporter(&self, name: &'static str) -> Option<DeliveryReporter<'_>> {
         self.tap_for(name).map(|tap| DeliveryReporter { tap, name })
+    }
+
+    /// See [`Tap::refuses`].
+    #[inline]
+    pub(crate) fn tap_refuses(&self, topic: &str, from: &Conn) -> bool {
+        self.tap.get().is_some_and(|tap| tap.refuses(topic, from))
     }
 
     pub(crate) fn taps_presence(&self) -> bool {

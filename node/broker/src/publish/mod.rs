@@ -171,6 +171,11 @@ impl Publisher {
             deny(conn, ticket, why, denied());
             return 0;
         }
+        if self.observers.tap_refuses(topic, conn) {
+            self.observers.audit_refusal(conn, "publish", topic, &"too many dead letters in a flow");
+            refuse(conn, ticket, PublishRefusal::Limit);
+            return 0;
+        }
         let expires_at_ms = self.node.clock.expires_at_ms(expiry_s);
         let publication = Publication { expires_at_ms, publisher: conn.client(), ..*publication };
         self.route(conn, &publication, ticket, packet_id)

@@ -1,6 +1,7 @@
 //! Stores and publishes the dead letters of a flow.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use mqtt::Message;
@@ -10,21 +11,23 @@ use tokio::time::sleep;
 use super::Services;
 use super::window::Failed;
 use crate::backoff::Backoff;
-use crate::envelope;
 use crate::flow::Flow;
 use crate::plan::Plan;
 use crate::publish::{NotPublished, dead_letter};
+use crate::{Arrival, Waiting, envelope};
 
 /// Dead letters in one command, and those that are published at the same time.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
 /// Each failed row has a published letter. Only the first of a message repeat its payload, or one message could
 /// multiply into gigabytes.
 const LETTERS_WITH_PAYLOAD: usize = 16;
+/// No backoff: a refused attempt proposes nothing, and a new publisher must not wait long for the flow to resume.
+const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const STORE_FULL: &str = "the flow's dead letters have reached their limit: redrive or purge them";
 
 /// Returns when the cluster has stored one letter for each message, and published one for each row.
 pub(super) async fn record(flow: &Flow, services: &Services, plan: &Plan, topic: &str, failed: &[Failed]) {
-    store(flow, services, failed).await;
+    store(flow, services, plan, failed).await;
     let (mut letters, mut bytes) = (Vec::new(), 0);
     for Failed { waiting, failures, .. } in failed {
         let provenance = plan.provenance(&waiting.arrival, waiting.arrival.fields().as_ref());
@@ -46,24 +49,38 @@ pub(super) async fn record(flow: &Flow, services: &Services, plan: &Plan, topic:
     join_all(letters.into_iter().map(|letter| publish(flow, services, letter))).await;
 }
 
-async fn store(flow: &Flow, services: &Services, failed: &[Failed]) {
+/// Adds the publisher's user, which the replicated queue does not record.
+fn with_user(services: &Services, waiting: &Waiting) -> Option<Waiting> {
+    let client = waiting.arrival.client().filter(|_| waiting.arrival.username.is_none())?;
+    let username = Some(Box::from(&*services.cluster.user_of(client)?));
+    let arrival = Arc::new(Arrival { username, ..Arrival::clone(&waiting.arrival) });
+    Some(Waiting { arrival, ..waiting.clone() })
+}
+
+async fn store(flow: &Flow, services: &Services, plan: &Plan, failed: &[Failed]) {
     let letters = failed.iter().filter_map(|Failed { waiting, failures, .. }| {
         let first = failures.first()?;
-        let message = envelope::seal(&flow.client_id, waiting, Some(&first.why));
+        let attributed = plan.inlet.is_none().then(|| with_user(services, waiting)).flatten();
+        let message =
+            envelope::seal(&flow.client_id, attributed.as_ref().unwrap_or(waiting), Some(&first.why));
         Some(FlowLetter { message, timestamp_ms: waiting.arrival.at_ms, attempts: first.attempts })
     });
     let (mut letters, mut backoff): (Vec<_>, _) = (letters.collect(), Backoff::default());
     loop {
-        match services.cluster.bury(&flow.name, letters.clone()).await {
+        let contention = plan.inlet.is_none().then(|| flow.publishers.contention());
+        match services.cluster.bury(&flow.name, letters.clone(), contention).await {
             Ok(0) => return,
             // They wait, and in the end the flow with them: some may be good rows that an outage has condemned.
             Ok(without_room) => {
                 letters.drain(..letters.len().saturating_sub(without_room as usize));
                 flow.counters.trouble(STORE_FULL);
+                sleep(ROOM_POLL_INTERVAL).await;
             }
-            Err(why) => flow.counters.trouble(&format!("cannot store a dead letter yet: {why}")),
+            Err(why) => {
+                flow.counters.trouble(&format!("cannot store a dead letter yet: {why}"));
+                sleep(backoff.next(None)).await;
+            }
         }
-        sleep(backoff.next(None)).await;
     }
 }
 

@@ -1,5 +1,6 @@
 //! The flows of a node: starts them with its member, tells them of changes, and connects them with the broker.
 
+mod overflow;
 mod queues;
 mod reader;
 mod retained;
@@ -75,7 +76,7 @@ impl FlowRunner {
             tokio::select! {
                 biased;
                 () = following => {}
-                _ = futures::future::join(enforcing, queues.reconcile()) => {}
+                _ = futures::future::join3(enforcing, queues.clone().follow_dead_letters(), queues.reconcile()) => {}
             }
         });
         Ok(())

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use accounting::Owner;
 use broker::{Broker, CONSUMER_PREFIX, ChangeFailed};
-use flows::{Amount, Claim, Cluster, Routing, WorkerQueue};
+use flows::{Amount, Claim, Cluster, Contention, Routing, WorkerQueue};
 use futures::future::{BoxFuture, join_all, ready};
 use mqtt::Message;
 use parking_lot::Mutex;
@@ -16,11 +17,14 @@ use tokio::task::JoinHandle;
 use tracing::warn;
 use util::env;
 
+use super::overflow::DeadLetterOverflow;
 use super::reader::QueueReader;
 use super::session::{Session, SourceClaim};
 
 /// How often the routes are checked until all have moved from sessions to queues. A new feature level is no event.
 const MIGRATION_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a node looks for flows whose dead letters are at their limit.
+const DEAD_LETTER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) fn client_of(flow: &str) -> Arc<str> {
     format!("{CONSUMER_PREFIX}{flow}").into()
@@ -58,6 +62,7 @@ pub(super) struct Shared {
     closing: Mutex<BTreeMap<Arc<str>, JoinHandle<()>>>,
     /// How many messages each flow had dropped when they were counted last.
     counted: Mutex<BTreeMap<Arc<str>, u64>>,
+    overflow: DeadLetterOverflow,
 }
 
 impl Queues {
@@ -71,6 +76,7 @@ impl Queues {
             has_queues: AtomicBool::new(false),
             closing: Mutex::default(),
             counted: Mutex::default(),
+            overflow: DeadLetterOverflow::new(broker, max_bytes),
         }))
     }
 
@@ -98,6 +104,19 @@ impl Queues {
                 () = rerouted.notified() => {}
                 () = tokio::time::sleep(MIGRATION_INTERVAL), if !self.has_queues() => {}
             }
+        }
+    }
+
+    /// Keeps up to date which publishers this node refuses. Never returns.
+    pub async fn follow_dead_letters(self) {
+        loop {
+            let flows: Vec<_> = self.0.routings.lock().keys().cloned().collect();
+            self.0.overflow.retain(|flow| flows.binary_search(flow).is_ok());
+            for flow in flows {
+                self.0.overflow.update(&flow).await;
+                tokio::task::coop::consume_budget().await;
+            }
+            tokio::time::sleep(DEAD_LETTER_POLL_INTERVAL).await;
         }
     }
 
@@ -263,12 +282,41 @@ impl Cluster for Queues {
         self.append(flow, FlowAction::Enqueue { messages })
     }
 
-    fn bury(&self, flow: &str, letters: Vec<FlowLetter>) -> BoxFuture<'static, Result<u64, String>> {
+    fn bury(
+        &self,
+        flow: &str,
+        letters: Vec<FlowLetter>,
+        contention: Option<Contention>,
+    ) -> BoxFuture<'static, Result<u64, String>> {
         if !has_level(&self.0.broker.state()) {
             return Box::pin(ready(Ok(0)));
         }
-        let count = letters.len() as u64;
-        let buried = self.apply(flow, FlowAction::Bury { letters });
-        Box::pin(async move { buried.await.map(|kept| count - kept).map_err(|error| error.to_string()) })
+        let (shared, flow, count) = (self.0.clone(), Arc::<str>::from(flow), letters.len() as u64);
+        Box::pin(async move {
+            let Some(max_bytes) = shared.overflow.bury_limit(&flow, contention).await else {
+                return Ok(count);
+            };
+            let command = FlowCommand { flow, max_bytes, action: FlowAction::Bury { letters } };
+            let buried = shared.broker.flow_queues.apply(command).await;
+            buried.map(|kept| count - kept).map_err(|error| error.to_string())
+        })
+    }
+
+    fn user_of(&self, client: &str) -> Option<Arc<str>> {
+        self.0.overflow.user_of(client)
+    }
+
+    fn has_full_dead_letters(&self) -> bool {
+        self.0.overflow.is_active()
+    }
+
+    fn suspended(
+        &self,
+        flow: &str,
+        client: &str,
+        user: Option<&str>,
+        local_bytes: &dyn Fn() -> u64,
+    ) -> Option<Owner> {
+        self.0.overflow.suspended(flow, client, user, local_bytes)
     }
 }

@@ -84,6 +84,8 @@ pub const DELIVERY_EVENTS_LEVEL: u32 = 15;
 pub const UNIQUE_IDS_LEVEL: u32 = 16;
 /// Since this level all nodes seal the messages that they bridge, so loop-prevention marks without a seal are ignored.
 pub const SEALS_LEVEL: u32 = 16;
+/// Since this level a flow's dead letters may exceed their limit, and the excess takes no room from its backlog.
+pub const DEAD_LETTER_OVERFLOW_LEVEL: u32 = 16;
 /// Since this level every member reports whether it holds all stored messages, and the leader checks that for a removal.
 pub const COMPLETENESS_LEVEL: u32 = 16;
 /// Since this level an operator can [discard](crate::Command::Discard) stored messages that no node can read.

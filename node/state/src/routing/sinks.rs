@@ -49,10 +49,13 @@ impl Routing {
                             .get(name)
                             .is_some_and(|stream| cluster.is_feed_over_share(stream.feed)))
             }
-            Sink::Queue(name) => self
-                .work_queues
-                .get(name)
-                .is_some_and(|queue| cluster.is_out_of_disk(queue.feed) || queue.is_full(size_bytes)),
+            Sink::Queue(name) => self.work_queues.get(name).is_some_and(|queue| {
+                cluster.is_out_of_disk(queue.feed)
+                    || match sink.flow_queue() {
+                        Some(_) => queue.is_flow_queue_full(size_bytes, cluster),
+                        None => queue.is_full(size_bytes),
+                    }
+            }),
         }
     }
 

@@ -15,7 +15,8 @@ use crate::context::Context;
 use crate::limits::{FLOW_CHECKPOINT_BYTES_MAX, FLOW_DEAD_SHARE};
 use crate::routing::sinks::Sink;
 use crate::{
-    CONSUMER_PREFIX, ConsumerId, DropReason, Dropped, Effect, FeedId, Outcome, Size, State, Unchanged,
+    CONSUMER_PREFIX, Cluster, ConsumerId, DEAD_LETTER_OVERFLOW_LEVEL, DropReason, Dropped, Effect, FeedId,
+    Outcome, Size, State, Unchanged,
 };
 
 /// No name that an operator can declare has a colon.
@@ -55,7 +56,7 @@ pub struct FlowLetter {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowCommand {
     pub flow: Arc<str>,
-    /// The limit of the queue, as the origin has configured it.
+    /// The limit of the queue, as the origin has configured it. For `Bury`, it is raised by what is exempt.
     pub max_bytes: u64,
     pub action: FlowAction,
 }
@@ -90,7 +91,23 @@ pub enum FlowAction {
     },
 }
 
+impl WorkQueue {
+    /// Dead letters beyond their share do not count, or one publisher's would keep out the messages of all others.
+    pub(crate) fn is_flow_queue_full(&self, size_bytes: usize, cluster: &Cluster) -> bool {
+        let max_bytes =
+            self.config.max_bytes.filter(|_| cluster.feature_level() >= DEAD_LETTER_OVERFLOW_LEVEL);
+        let share = max_bytes.map_or(u64::MAX, |max| max / FLOW_DEAD_SHARE);
+        self.is_full_with(size_bytes, self.dead.size().bytes.min(share))
+    }
+}
+
 impl State {
+    /// Whether the disk budget has no more room for a flow.
+    pub fn is_flow_out_of_disk(&self, flow: &str) -> bool {
+        let queue = self.routing.work_queues.get(&flow_queue(flow));
+        queue.is_some_and(|queue| self.cluster.is_out_of_disk(queue.feed))
+    }
+
     pub(crate) fn flow_command(&mut self, command: &FlowCommand, cx: &mut Context) -> Outcome {
         let FlowCommand { flow, max_bytes, action } = command;
         if self.cluster.settings.flow(flow).is_none() {
@@ -113,7 +130,7 @@ impl State {
             FlowAction::Enqueue { messages } | FlowAction::EnqueueRetained { messages } => {
                 let bytes = messages.iter().map(|message| message.size_bytes()).sum();
                 if self.cluster.is_out_of_disk(queue.feed)
-                    || (queue.size().messages > 0 && queue.is_full(bytes))
+                    || (queue.size().messages > 0 && queue.is_flow_queue_full(bytes, &self.cluster))
                 {
                     return Outcome::Unchanged(Unchanged::Full);
                 }

@@ -144,9 +144,13 @@ impl WorkQueue {
     }
 
     pub(crate) fn is_full(&self, size_bytes: usize) -> bool {
+        self.is_full_with(size_bytes, self.dead.size().bytes)
+    }
+
+    pub(super) fn is_full_with(&self, size_bytes: usize, dead_bytes: u64) -> bool {
         let Size { messages, bytes } = self.size() + Size::of(size_bytes);
         self.config.max_messages.is_some_and(|max| messages > max)
-            || self.config.max_bytes.is_some_and(|max| bytes + self.dead.size().bytes > max)
+            || self.config.max_bytes.is_some_and(|max| bytes + dead_bytes > max)
     }
 
     /// The records that the store has to keep.

@@ -1,0 +1,224 @@
+//! Attributes a flow's dead letters to their publishers, so that one of them cannot stall the flow for the others.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use accounting::Owner;
+
+use super::Arrival;
+
+/// Bounds the error of a count to 3 % of all dead letters, however many publishers there are.
+const COUNTERS: usize = 32;
+
+/// Finds the *offenders*: client IDs and users that have filled two thirds of the limit. A failure that is spread more
+/// evenly is the target's or the statement's.
+///
+/// The result depends only on the sequence of letters, so nodes agree on it without replicating it.
+#[derive(Clone, Debug)]
+pub struct DeadLetterShares {
+    limit: u64,
+    total: u64,
+    has_overflowed: bool,
+    clients: HeavyHitters,
+    /// Without the letters of offending clients, so that one broken device does not incriminate its fleet.
+    users: HeavyHitters,
+}
+
+impl DeadLetterShares {
+    pub fn new(limit: u64) -> Self {
+        let counters = HeavyHitters { threshold: limit / 3 * 2, counts: Vec::new() };
+        Self { limit, total: 0, has_overflowed: false, clients: counters.clone(), users: counters }
+    }
+
+    /// Adds the next dead letter, which takes `bytes`.
+    pub fn add(&mut self, letter: &Arrival, bytes: u64) {
+        self.has_overflowed |= self.total >= self.limit;
+        self.total += bytes;
+        // The node can refuse only the publishes of clients.
+        let Some(client) = letter.client() else { return };
+        let held = self.clients.add(Owner::Client(client.into()), bytes);
+        let Some(user) = letter.username.as_deref().map(|user| Owner::User(user.into())) else { return };
+        if held <= self.clients.threshold {
+            self.users.add(user, bytes);
+        } else if held - bytes <= self.clients.threshold {
+            self.users.subtract(&user, held - bytes);
+        }
+    }
+
+    /// Whether a letter was stored beyond the limit.
+    pub fn has_overflowed(&self) -> bool {
+        self.has_overflowed
+    }
+
+    pub fn offenders(&self) -> impl Iterator<Item = &Owner> {
+        self.clients.above_threshold().chain(self.users.above_threshold()).map(|(owner, _)| owner)
+    }
+
+    /// The offender that a publisher is, or belongs to.
+    pub fn offender(&self, client: &str, user: Option<&str>) -> Option<&Owner> {
+        self.offenders().find(|owner| match owner {
+            Owner::User(name) => user == Some(&**name),
+            Owner::Client(id) => **id == *client,
+            _ => false,
+        })
+    }
+
+    /// The bytes that do not count against the limit. An offender that has the flow to itself stalls nobody else, so it
+    /// gets no exemption.
+    pub fn exempt_bytes(&self, contention: Contention) -> u64 {
+        [(&self.clients, contention.clients), (&self.users, contention.owners)]
+            .into_iter()
+            .filter(|(_, is_contended)| *is_contended || self.has_overflowed)
+            .flat_map(|(counters, _)| counters.above_threshold())
+            .map(|(_, bytes)| bytes)
+            .sum()
+    }
+}
+
+/// A weighted Misra-Gries summary. Its counts are lower bounds, and exact from the threshold on.
+#[derive(Clone, Debug)]
+struct HeavyHitters {
+    threshold: u64,
+    counts: Vec<(Owner, u64)>,
+}
+
+impl HeavyHitters {
+    /// Returns the owner's count.
+    fn add(&mut self, owner: Owner, mut bytes: u64) -> u64 {
+        if let Some((_, count)) = self.counts.iter_mut().find(|(other, _)| *other == owner) {
+            *count += bytes;
+            return *count;
+        }
+        if self.counts.len() >= COUNTERS {
+            let least = self.counts.iter().map(|(_, count)| *count).fold(bytes.min(self.threshold), u64::min);
+            for (_, count) in self.counts.iter_mut().filter(|(_, count)| *count <= self.threshold) {
+                *count -= least;
+            }
+            self.counts.retain(|(_, count)| *count > 0);
+            bytes -= least;
+        }
+        if bytes > 0 {
+            self.counts.push((owner, bytes));
+        }
+        bytes
+    }
+
+    fn subtract(&mut self, owner: &Owner, bytes: u64) {
+        if let Some((_, count)) = self.counts.iter_mut().find(|(other, _)| other == owner) {
+            *count = count.saturating_sub(bytes);
+        }
+    }
+
+    fn above_threshold(&self) -> impl Iterator<Item = &(Owner, u64)> {
+        self.counts.iter().filter(|(_, count)| *count > self.threshold)
+    }
+}
+
+/// Whether a flow is known to serve several client IDs, and several owners.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Contention {
+    pub clients: bool,
+    pub owners: bool,
+}
+
+/// Detects [`Contention`] among the messages that a flow has queued on this node.
+#[derive(Debug, Default)]
+pub(crate) struct ContentionDetector {
+    clients: Distinct,
+    owners: Distinct,
+}
+
+impl ContentionDetector {
+    pub fn observe(&self, arrival: &Arrival) {
+        let (client, user) = (&*arrival.message.publisher, arrival.username.as_deref());
+        self.clients.observe(Err(client));
+        self.owners.observe(user.ok_or(client));
+    }
+
+    pub fn contention(&self) -> Contention {
+        Contention { clients: self.clients.differs.load(Relaxed), owners: self.owners.differs.load(Relaxed) }
+    }
+}
+
+/// Has a single writer, the thread `flows`.
+#[derive(Debug, Default)]
+struct Distinct {
+    /// The hash of the first name; 0: none yet.
+    first: AtomicU64,
+    differs: AtomicBool,
+}
+
+impl Distinct {
+    /// `name`: a user, or else a client ID.
+    fn observe(&self, name: Result<&str, &str>) {
+        if self.differs.load(Relaxed) {
+            return;
+        }
+        let mut hasher = DefaultHasher::new();
+        name.hash(&mut hasher);
+        match (self.first.load(Relaxed), hasher.finish() | 1) {
+            (0, hash) => self.first.store(hash, Relaxed),
+            (first, hash) if first != hash => self.differs.store(true, Relaxed),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mqtt::Message;
+
+    use super::*;
+    use crate::testing::{arrival, message};
+
+    const CONTENDED: Contention = Contention { clients: true, owners: true };
+
+    fn from(client: &str, user: Option<&str>) -> Arrival {
+        let message = Message { publisher: client.into(), ..message("t", "p") };
+        Arrival { username: user.map(Into::into), ..arrival(message) }
+    }
+
+    /// Fills the limit with 1,000 letters.
+    fn filled(letter: impl Fn(usize) -> Arrival) -> DeadLetterShares {
+        let mut shares = DeadLetterShares::new(100_000);
+        (0..1_000).for_each(|number| shares.add(&letter(number), 100));
+        shares
+    }
+
+    #[test]
+    fn one_device_is_found_among_many_and_its_fleet_is_spared() {
+        let client = |number: usize| if number.is_multiple_of(4) { number.to_string() } else { "bad".into() };
+        let shares = filled(|number| from(&client(number), Some("fleet")));
+        assert_eq!(shares.offenders().collect::<Vec<_>>(), [&Owner::Client("bad".into())]);
+        assert_eq!(shares.offender("0", Some("fleet")), None);
+        assert!((72_000..=75_000).contains(&shares.exempt_bytes(CONTENDED)));
+    }
+
+    #[test]
+    fn a_user_with_many_client_ids_is_exempt_only_if_other_owners_use_the_flow() {
+        let detector = ContentionDetector::default();
+        let mut shares = filled(|number| {
+            let letter = from(&number.to_string(), Some("ann"));
+            detector.observe(&letter);
+            letter
+        });
+        assert_eq!(shares.offender("new", Some("ann")), Some(&Owner::User("ann".into())));
+        assert_eq!((shares.exempt_bytes(detector.contention()), shares.has_overflowed()), (0, false));
+        detector.observe(&from("ann", None));
+        assert_eq!(shares.exempt_bytes(detector.contention()), 100_000);
+        shares.add(&from("new", Some("ann")), 100);
+        assert!(shares.has_overflowed());
+    }
+
+    #[test]
+    fn a_general_failure_and_letters_that_cannot_be_refused_have_no_offender() {
+        for shares in [
+            filled(|number| from(&(number % 2).to_string(), None)),
+            filled(|_| from("$flow/other", None)),
+            filled(|_| from("", None)),
+            filled(|_| Arrival { event: Some("{}".into()), ..from("c", None) }),
+        ] {
+            assert_eq!((shares.offenders().count(), shares.exempt_bytes(CONTENDED)), (0, 0));
+        }
+    }
+}
