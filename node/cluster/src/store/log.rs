@@ -306,7 +306,11 @@ impl LogStore {
 
     /// The memory of cached and unsynced entries, and of the locations of all.
     pub fn memory_bytes(&self) -> usize {
-        self.inner.shared.state.lock().view.memory_bytes()
+        match self.inner.backing {
+            Backing::Files { .. } => self.inner.shared.state.lock().view.memory_bytes(),
+            // Its cache stands in for the files, and is never evicted.
+            Backing::Memory(_) => 0,
+        }
     }
 
     pub fn stats(&self) -> &LogStats {
