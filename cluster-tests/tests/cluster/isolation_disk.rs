@@ -15,7 +15,7 @@ fn start(policy: &str) -> Cluster {
     Cluster::start_with(1, &short_log(&format!("[mqtt]\nsession_queue_full = \"{policy}\"\n{limits}")))
 }
 
-/// Floods until it is refused. A session that arrives only then is not refused, and loses nothing.
+/// Floods until it is refused. A session that arrives only then gets a fifth of the budget, and loses nothing.
 fn expect_room_after(cluster: &Cluster, mut flood: Series) {
     let (at, mut late) = (cluster.mqtt(1), Series::with_size(1, 32 << 10));
     let mut publisher = flood.publisher(at);
@@ -26,7 +26,7 @@ fn expect_room_after(cluster: &Cluster, mut flood: Series) {
         (flood.try_publish(&mut publisher).expect("an answer") == QUOTA_EXCEEDED).then_some(())
     });
     let session = late.session(at);
-    late.publish(at, BUDGET_BYTES / 20);
+    late.publish(at, BUDGET_BYTES / 5);
     assert_eq!(flood.try_publish(&mut publisher).expect("an answer"), QUOTA_EXCEEDED);
     late.expect(&mut resume(at, &session), 0..late.published);
 }

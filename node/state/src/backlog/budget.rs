@@ -20,6 +20,8 @@ const REFUSE_FACTOR: u64 = 5;
 const RESUME_FACTOR: u64 = 4;
 /// Beyond this, a stream or a queue no longer takes wills either.
 const CLOSE_FACTOR: u64 = 8;
+/// Owners within an equal share may fill the budget this far, in percent, if others hold space that cannot be taken back.
+const OVERDRAFT_PERCENT: u64 = 120;
 /// This fraction of an equal share is always admitted, because in-flight publishes can use up the space that is left.
 const MINIMUM_SHARE_DIVISOR: u64 = 8;
 /// Eviction aims at this.
@@ -223,11 +225,13 @@ impl<'a> Planner<'a> {
             .filter(|headroom| *headroom < self.percent(MARGIN_PERCENT))
             .map_or(u64::MAX, |headroom| headroom * factor);
         let minimum = equal_share(self.budget.bytes, accounts.len()) / MINIMUM_SHARE_DIVISOR;
+        let overdraft = self.percent(OVERDRAFT_PERCENT).saturating_sub(self.live_bytes_at(level));
+        let guaranteed = overdraft.saturating_mul(REFUSE_FACTOR).min(self.protected_bytes);
         let garbage_threshold = self.garbage_threshold();
         largest_first(accounts.iter().filter(|account| account.held_bytes() > minimum).filter(|account| {
             let is_over = match self.is_evictable(account) {
-                true => held_at(account, lowest_level) > evictable_threshold,
-                false => account.held_bytes() > threshold,
+                true => held_at(account, lowest_level) > evictable_threshold.max(guaranteed),
+                false => account.held_bytes() > threshold.max(guaranteed),
             };
             is_over || held_at(account, level) > garbage_threshold
         }))
