@@ -146,8 +146,7 @@ impl Member {
         let log_writes = parts.log.stats().writes.clone();
         let log = RaftLog::new(parts.log).with_proposer(proposer.clone());
         let system_memory = SystemMemory {
-            account: broker.node.memory.clone(),
-            messages: broker.backlogs.store().clone(),
+            broker: broker.clone(),
             log: log.clone(),
             proposer: proposer.clone(),
             forwarder: forwarder.clone(),

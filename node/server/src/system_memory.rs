@@ -1,10 +1,10 @@
-//! Reports the memory of the Raft log, the forward queues and the message store, and scales their bounds.
+//! Reports the memory of the Raft log, snapshots, the forward queues and the message store, and scales their bounds.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use accounting::{Category, MemoryAccount};
-use backlog::MessageStore;
+use broker::Broker;
 use cluster::peer::forward::Forwarder;
 use cluster::raft::{Proposer, RaftLog};
 use tokio::sync::watch;
@@ -24,8 +24,7 @@ pub(crate) fn queue_bytes(memory: &MemoryAccount, default_bytes: usize) -> usize
 
 /// These structures count their own bytes. Sampling them keeps the account off their hot paths.
 pub(crate) struct SystemMemory {
-    pub account: Arc<MemoryAccount>,
-    pub messages: Arc<MessageStore>,
+    pub broker: Arc<Broker>,
     pub log: RaftLog,
     pub proposer: Proposer,
     pub forwarder: Arc<Forwarder>,
@@ -33,7 +32,8 @@ pub(crate) struct SystemMemory {
 
 impl SystemMemory {
     pub(crate) async fn report(self, mut stop: watch::Receiver<bool>) {
-        let Self { account, messages, log, proposer, forwarder } = self;
+        let Self { broker, log, proposer, forwarder } = self;
+        let (account, messages) = (&broker.node.memory, broker.backlogs.store());
         let mut ticks = env::ticks(REPORT_INTERVAL);
         loop {
             tokio::select! {
@@ -45,7 +45,8 @@ impl SystemMemory {
             account.set(Category::Unwritten, messages.unwritten_memory());
             account.set(Category::Store, messages.working_memory());
             let queued_bytes = proposer.memory_bytes() + forwarder.stats().queued_bytes;
-            account.set(Category::Log, log.memory_bytes() + queued_bytes);
+            let snapshot_bytes = broker.state().memory().superseded as u64;
+            account.set(Category::Log, log.memory_bytes() + queued_bytes + snapshot_bytes);
         }
     }
 }

@@ -407,6 +407,7 @@ impl State {
         routing.retained.expire(clock_ms, RETAINED_EXPIRED_PER_TICK);
         routing.work_queues.tick(cluster, JOBS_PER_TICK, &mut cx.effects);
         cluster.settings.expire(clock_ms);
+        sessions.superseded.prune();
         follow_groups(cluster, routing, sessions, queues, cx);
     }
 

@@ -31,6 +31,8 @@ pub struct StateMemory {
     pub retained: usize,
     /// Not allocated yet: the most that connected sessions add when they go offline, which cannot be refused.
     pub on_disconnect: usize,
+    /// Old versions of large sessions, which a snapshot in progress still holds.
+    pub superseded: usize,
 }
 
 impl State {
@@ -45,6 +47,7 @@ impl State {
             sessions: sessions.heap_bytes() + routing.heap_bytes() + of_feeds + cluster.settings.heap_bytes(),
             retained: routing.retained.heap_bytes() + delayed.heap_bytes(),
             on_disconnect: sessions.on_disconnect_bytes(),
+            superseded: sessions.superseded.bytes(),
         }
     }
 

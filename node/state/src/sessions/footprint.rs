@@ -53,7 +53,7 @@ impl FilterSizes {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
     /// What the claim alone holds. The topic index and the feeds count themselves.
-    allocated: usize,
+    pub(super) allocated: usize,
     /// See [`StateMemory::on_disconnect`](crate::StateMemory::on_disconnect).
     on_disconnect: usize,
     /// What its owner is charged: all that it would take if it shared nothing.

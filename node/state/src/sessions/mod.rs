@@ -7,6 +7,7 @@ pub(crate) mod presence;
 pub(crate) mod presubscribe;
 pub(crate) mod session;
 pub(crate) mod subscribe;
+mod superseded;
 pub(crate) mod view;
 pub(crate) mod will;
 mod work;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use self::footprint::{Footprint, Footprints};
 use self::logins::{Login, Logins};
 use self::session::Session;
+use self::superseded::Superseded;
 use self::will::Will;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::context::Context;
@@ -112,6 +114,7 @@ pub(crate) struct Sessions {
     deadlines: BTreeSet<(u64, Arc<str>)>,
     logins: Logins,
     footprints: Footprints,
+    pub superseded: Superseded,
     pub places: Places,
     /// No claim so far has a higher incarnation. Ids of delayed messages and presence events use this sequence too.
     pub last_incarnation: Incarnation,
@@ -158,7 +161,7 @@ impl Sessions {
     pub(crate) fn session_mut(&mut self, client: &str) -> Option<&mut Session> {
         match self.claims.get_mut(client)? {
             Claimed::Clean(_) => None,
-            Claimed::Persistent(session) => Some(Arc::make_mut(session)),
+            Claimed::Persistent(session) => Some(self.superseded.make_mut(session)),
         }
     }
 

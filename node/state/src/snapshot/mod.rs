@@ -6,6 +6,7 @@
 
 mod contents;
 mod read;
+mod records;
 mod write;
 
 use std::sync::Arc;
@@ -122,23 +123,24 @@ struct PartItem {
     bytes: Bytes,
 }
 
+/// `S`: the subscriptions. The writer borrows the session's map, which has the same encoding.
 #[derive(Serialize, Deserialize)]
-struct ClaimItem {
+struct ClaimItem<S = Vec<(Box<str>, Sub)>> {
     client: Arc<str>,
     incarnation: Incarnation,
     owner: Option<EpochId>,
     will: Option<Arc<Will>>,
     /// `None`: a clean session.
-    session: Option<SessionItem>,
+    session: Option<SessionItem<S>>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct SessionItem {
+struct SessionItem<S = Vec<(Box<str>, Sub)>> {
     expiry_s: u32,
     receive_maximum: u16,
     expires_at_ms: u64,
     will_at_ms: u64,
-    subs: Vec<(Box<str>, Sub)>,
+    subs: S,
     queue: QueueItem,
     replaying: Option<Box<Replaying>>,
     received: Vec<u16>,

@@ -1,15 +1,13 @@
 //! Freezes a state and writes it.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::Arc;
 
 use accounting::Owner;
-use serde::Serialize;
 
-use super::{
-    ClaimItem, DelayedItem, End, MAGIC, Meta, PartItem, RECORD_BYTES, RECORD_BYTES_MAX, RetainedItem,
-    SessionItem, VERSION, kind,
-};
+use super::records::Records;
+use super::{ClaimItem, DelayedItem, End, MAGIC, Meta, PartItem, RetainedItem, SessionItem, VERSION, kind};
 use crate::backlog::date::Date;
 use crate::backlog::feeds::Feeds;
 use crate::cow::CowMap;
@@ -19,6 +17,7 @@ use crate::routing::retained::Kept;
 use crate::routing::retained::replay::Revision;
 use crate::routing::routes::EpochIds;
 use crate::routing::shared::{GroupCursor, MemberCounts};
+use crate::routing::subscribers::Sub;
 use crate::sessions::Claimed;
 use crate::sessions::session::Session;
 use crate::work_queues::ids::IdSeed;
@@ -82,44 +81,6 @@ impl State {
     }
 }
 
-/// Packs items into records.
-struct Records<'a> {
-    to: &'a mut dyn Write,
-    kind: u8,
-    body: Vec<u8>,
-    items: u64,
-}
-
-impl Records<'_> {
-    fn item(&mut self, kind: u8, item: &impl Serialize) -> io::Result<()> {
-        if self.kind != kind || self.body.len() >= RECORD_BYTES {
-            self.flush()?;
-            self.kind = kind;
-        }
-        let body = std::mem::take(&mut self.body);
-        self.body = postcard::to_extend(item, body).map_err(io::Error::other)?;
-        self.items += 1;
-        Ok(())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        if self.body.is_empty() {
-            return Ok(());
-        }
-        let len = u32::try_from(self.body.len()).ok().filter(|l| *l <= RECORD_BYTES_MAX);
-        let len = len.ok_or_else(|| io::Error::other("an item is too large for a snapshot"))?;
-        let mut head = [0; 9];
-        head[0] = self.kind;
-        head[1..5].copy_from_slice(&len.to_le_bytes());
-        let crc = crc32c::crc32c_append(crc32c::crc32c(&head[..5]), &self.body);
-        head[5..].copy_from_slice(&crc.to_le_bytes());
-        self.to.write_all(&head)?;
-        self.to.write_all(&self.body)?;
-        self.body.clear();
-        Ok(())
-    }
-}
-
 impl Frozen {
     /// The feature level that a node needs to read it.
     pub fn feature_level(&self) -> u32 {
@@ -142,7 +103,7 @@ impl Frozen {
     pub fn write(&self, to: &mut dyn Write) -> io::Result<()> {
         to.write_all(&MAGIC)?;
         to.write_all(&VERSION.to_le_bytes())?;
-        let mut records = Records { to, kind: kind::META, body: Vec::new(), items: 0 };
+        let mut records = Records::new(to, kind::META);
         let clock = &self.cluster.clock;
         let meta = Meta {
             clock_ms: clock.now_ms,
@@ -291,7 +252,9 @@ impl Frozen {
     }
 }
 
-fn claim_item(client: &Arc<str>, claimed: &Claimed, queues: &QueueEncoder) -> ClaimItem {
+type Subs<'a> = &'a BTreeMap<Box<str>, Sub>;
+
+fn claim_item<'a>(client: &Arc<str>, claimed: &'a Claimed, queues: &QueueEncoder) -> ClaimItem<Subs<'a>> {
     let (will, session) = match claimed {
         Claimed::Clean(claim) => (claim.will().cloned(), None),
         Claimed::Persistent(session) => (session.will.clone(), Some(session_item(session, queues))),
@@ -305,13 +268,13 @@ fn claim_item(client: &Arc<str>, claimed: &Claimed, queues: &QueueEncoder) -> Cl
     }
 }
 
-fn session_item(session: &Session, queues: &QueueEncoder) -> SessionItem {
+fn session_item<'a>(session: &'a Session, queues: &QueueEncoder) -> SessionItem<Subs<'a>> {
     SessionItem {
         expiry_s: session.expiry_s,
         receive_maximum: session.receive_maximum,
         expires_at_ms: session.expires_at_ms,
         will_at_ms: session.will_at_ms,
-        subs: session.subs.iter().map(|(f, s)| (f.clone(), *s)).collect(),
+        subs: &session.subs,
         queue: queues.queue(&session.queue),
         replaying: session.replaying.clone(),
         received: session.received.iter().copied().collect(),

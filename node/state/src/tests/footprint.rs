@@ -156,3 +156,50 @@ fn what_is_charged_covers_a_session_offline_and_is_released_with_it() {
         assert_eq!((rig.state.memory(), charged(&rig)), (StateMemory::default(), [0, 0]), "{kind}");
     }
 }
+
+/// A session with 4 MB of filters.
+fn large_session(rig: &mut Rig) -> Incarnation {
+    let (incarnation, _) = rig.claim(1, persistent("c"));
+    let subs: Vec<_> = (0..100).map(|n| sub(&format!("{n}/{}", "x".repeat(40_000)), 1)).collect();
+    rig.subscribe(1, "c", incarnation, &subs);
+    incarnation
+}
+
+#[test]
+fn the_copy_of_a_session_is_counted_while_a_snapshot_holds_it() {
+    let mut rig = rig();
+    let incarnation = large_session(&mut rig);
+    let (frozen, before) = (rig.state.freeze(), ALLOCATED.get());
+    rig.subscribe(1, "c", incarnation, &[sub("one more", 1)]);
+    rig.run(1, Command::Tick { elapsed_ms: 1 });
+    let (real, counted) = (ALLOCATED.get().wrapping_sub(before), rig.state.memory().superseded);
+    assert!(counted.abs_diff(real) < real / 5, "{counted} bytes counted, {real} allocated");
+    drop(frozen);
+    rig.run(1, Command::Tick { elapsed_ms: 1 });
+    assert_eq!(rig.state.memory().superseded, 0);
+}
+
+#[test]
+fn a_large_session_is_written_without_a_buffer_of_its_size() {
+    struct Peak(usize);
+    impl std::io::Write for Peak {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0 = self.0.max(ALLOCATED.get());
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    let mut rig = rig();
+    large_session(&mut rig);
+    let frozen = rig.state.freeze();
+    let before = ALLOCATED.get();
+    let mut peak = Peak(before);
+    frozen.write(&mut peak).expect("written");
+    assert!(peak.0 - before < 3 << 20, "{} bytes", peak.0 - before);
+    let written = bytes(&rig.state);
+    assert!(bytes(&State::read(&mut written.as_slice(), Arc::default()).expect("a snapshot")) == written);
+}
