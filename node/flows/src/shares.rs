@@ -9,6 +9,9 @@ use super::Arrival;
 
 /// Bounds the error of a count to 3 % of all dead letters, however many publishers there are.
 const COUNTERS: usize = 32;
+/// Beyond this many offending client IDs, letters count for the user alone. Otherwise a user could use up the exemption
+/// with one client ID after another.
+const OFFENDING_CLIENTS_MAX: usize = 3;
 
 /// Finds the *offenders*: client IDs and users that have filled two thirds of the limit. A failure that is spread more
 /// evenly is the target's or the statement's.
@@ -36,8 +39,16 @@ impl DeadLetterShares {
         self.total += bytes;
         // The node can refuse only the publishes of clients.
         let Some(client) = letter.client() else { return };
+        let user = letter.username.as_deref().map(|user| Owner::User(user.into()));
+        if let Some(user) = &user
+            && self.clients.above_threshold().count() >= OFFENDING_CLIENTS_MAX
+            && self.offender(client, None).is_none()
+        {
+            self.users.add(user.clone(), bytes);
+            return;
+        }
         let held = self.clients.add(Owner::Client(client.into()), bytes);
-        let Some(user) = letter.username.as_deref().map(|user| Owner::User(user.into())) else { return };
+        let Some(user) = user else { return };
         if held <= self.clients.threshold {
             self.users.add(user, bytes);
         } else if held - bytes <= self.clients.threshold {
@@ -208,6 +219,17 @@ mod tests {
         assert_eq!(shares.exempt_bytes(detector.contention()), 100_000);
         shares.add(&from("new", Some("ann")), 100);
         assert!(shares.has_overflowed());
+    }
+
+    #[test]
+    fn a_user_that_offends_with_one_client_id_after_another_becomes_the_offender() {
+        let mut shares = DeadLetterShares::new(100_000);
+        for number in 0..=OFFENDING_CLIENTS_MAX {
+            assert_eq!(shares.offender("new", Some("ann")), None);
+            (0..700).for_each(|_| shares.add(&from(&number.to_string(), Some("ann")), 100));
+        }
+        assert_eq!(shares.offender("new", Some("ann")), Some(&Owner::User("ann".into())));
+        assert_eq!(shares.exempt_bytes(CONTENDED), 280_000);
     }
 
     #[test]
