@@ -141,10 +141,15 @@ fn the_dead_letters_of_one_client_do_not_stall_a_flow_for_others() {
             (status["dead_letters"] == 13 && status["last_error"].to_string().contains("their limit"))
                 .then_some(())
         });
+        let mut accepted = 20;
+        if name == "node" {
+            // Beyond half of the buffer, too: refusing would only cut off its subscribers.
+            (0..24).for_each(|_| publish(&mut offender, name, &bad, Props::default()));
+            accepted += 24;
+        }
         publish(&mut bystander, name, r#"{"n":1}"#, Props::default());
         assert_eq!(reader.recv(ARRIVES).expect("the flow resumes").text(), "1");
 
-        let mut accepted = 20;
         eventually("the offender is refused", ARRIVES, || {
             let is_refused = offender.publish(name, &bad, 1).expect("PUBACK") == 0x97;
             accepted += u64::from(!is_refused);

@@ -136,8 +136,8 @@ impl Tap for FlowTap {
         let topic = topic::delayed(topic).and_then(Result::ok).map_or(topic, |delay| delay.topic);
         let (user, mut refuses) = (from.principal().map(|who| &*who.name), false);
         self.interests.each(topic, false, |taker| {
-            let Flow { name, queue, counters, .. } = &*taker.flow;
-            if let Some(owner) = self.cluster.suspended(name, from.client(), user, &|| queue.amount().bytes) {
+            let Flow { name, counters, .. } = &*taker.flow;
+            if let Some(owner) = self.cluster.suspended(name, from.client(), user) {
                 counters.trouble(&format!("the flow's dead letters have reached their limit: redrive or purge them. Most are from {owner}, whose publishes are refused"));
                 refuses = true;
             }

@@ -266,7 +266,7 @@ impl Cluster for ScriptedCluster {
         false
     }
 
-    fn suspended(&self, _: &str, _: &str, _: Option<&str>, _: &dyn Fn() -> u64) -> Option<accounting::Owner> {
+    fn suspended(&self, _: &str, _: &str, _: Option<&str>) -> Option<accounting::Owner> {
         None
     }
 

@@ -88,13 +88,6 @@ pub trait Cluster: Send + Sync {
     /// Whether the dead letters of any flow are at their limit. Cheap enough for every publish.
     fn has_full_dead_letters(&self) -> bool;
 
-    /// The [offender](crate::DeadLetterShares) as which a client may not publish to a flow. `local_bytes` returns the
-    /// size of the flow's backlog on this node.
-    fn suspended(
-        &self,
-        flow: &str,
-        client: &str,
-        user: Option<&str>,
-        local_bytes: &dyn Fn() -> u64,
-    ) -> Option<Owner>;
+    /// The [offender](crate::DeadLetterShares) as which a client may not publish to a flow.
+    fn suspended(&self, flow: &str, client: &str, user: Option<&str>) -> Option<Owner>;
 }

@@ -63,22 +63,17 @@ impl DeadLetterOverflow {
         login.map(|login| login.user).filter(|user| !user.is_empty())
     }
 
-    /// The offender as which a publisher is refused. `local_bytes`: the flow's backlog on this node.
-    pub fn suspended(
-        &self,
-        flow: &str,
-        client: &str,
-        user: Option<&str>,
-        local_bytes: &dyn Fn() -> u64,
-    ) -> Option<Owner> {
+    /// The offender as which a publisher is refused.
+    pub fn suspended(&self, flow: &str, client: &str, user: Option<&str>) -> Option<Owner> {
         let (offender, has_overflowed) =
             self.tallies.lock().get(flow).and_then(|Tally { shares, .. }| {
                 Some((shares.offender(client, user)?.clone(), shares.has_overflowed()))
             })?;
         // An offender that has the flow to itself is buffered, but must leave room for the next publisher.
+        // Only the replicated queue needs that: a node's buffer makes room by dropping its oldest.
         let queued =
             self.broker.state().work_queues().get(&flow_queue(flow)).map_or(0, |queue| queue.size().bytes);
-        (has_overflowed || queued.max(local_bytes()) >= self.max_bytes / 2).then_some(offender)
+        (has_overflowed || queued >= self.max_bytes / 2).then_some(offender)
     }
 
     /// The `max_bytes` of a command that stores dead letters; `None`: there is no room.

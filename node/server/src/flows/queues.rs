@@ -310,13 +310,7 @@ impl Cluster for Queues {
         self.0.overflow.is_active()
     }
 
-    fn suspended(
-        &self,
-        flow: &str,
-        client: &str,
-        user: Option<&str>,
-        local_bytes: &dyn Fn() -> u64,
-    ) -> Option<Owner> {
-        self.0.overflow.suspended(flow, client, user, local_bytes)
+    fn suspended(&self, flow: &str, client: &str, user: Option<&str>) -> Option<Owner> {
+        self.0.overflow.suspended(flow, client, user)
     }
 }
