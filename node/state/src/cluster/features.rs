@@ -95,7 +95,7 @@ pub const DISCARD_LEVEL: u32 = 16;
 pub const DISK_SHARES_LEVEL: u32 = 16;
 /// Since this level nodes report their [`StateBudget`](crate::StateBudget).
 pub const STATE_BUDGET_LEVEL: u32 = 16;
-/// Since this level a retained message is charged to its publisher's owner, and limited to that owner's share.
+/// Since this level a retained message is charged to its publisher's owner, and small owners may overdraw the limits.
 pub const RETAINED_OWNER_LEVEL: u32 = 16;
 /// Since this level a Redis target may wait for replicas.
 pub const REDIS_WAIT_LEVEL: u32 = 16;

@@ -25,9 +25,9 @@ fn charged(rig: &Rig, user: &str) -> usize {
 }
 
 #[test]
-fn an_owner_at_its_share_of_either_limit_leaves_room_for_others() {
-    let by_count = NodeLimits { retained_messages: 90, ..NodeLimits::default() };
-    let by_bytes = NodeLimits { retained_bytes: 90 * 15, ..NodeLimits::default() };
+fn an_owner_may_fill_either_limit_and_others_still_find_room() {
+    let by_count = NodeLimits { retained_messages: 80, ..NodeLimits::default() };
+    let by_bytes = NodeLimits { retained_bytes: 80 * 15, ..NodeLimits::default() };
     for (limits, greedy) in [(by_count, "ann"), (by_bytes, "ann"), (by_count, "")] {
         let mut rig = rig(RETAINED_OWNER_LEVEL, limits);
         let accepted = (100..200).filter(|n| retain(&mut rig, greedy, &n.to_string(), "abc")).count();
@@ -38,7 +38,7 @@ fn an_owner_at_its_share_of_either_limit_leaves_room_for_others() {
         rig.twin = Some(restored(&rig.state));
         assert!(!retain(&mut rig, greedy, "new", "abc"));
         assert!(retain(&mut rig, greedy, "100", "xyz"), "a replacement adds nothing");
-        assert!((200..205).all(|n| retain(&mut rig, "bob", &n.to_string(), "abc")));
+        assert_eq!((200..220).filter(|n| retain(&mut rig, "bob", &n.to_string(), "abc")).count(), 8);
     }
 }
 

@@ -20,6 +20,10 @@ use crate::memory::message_bytes;
 use crate::queues::is_expired;
 use crate::{Cluster, RETAINED_OWNER_LEVEL};
 
+/// Small owners may exceed a limit by this fraction of it. Headroom within the limit would take capacity from a fleet that
+/// has it to itself.
+const OVERDRAFT_DIVISOR: u64 = 8;
+
 /// The owner of a message that is retained now.
 pub(crate) fn retained_owner(cluster: &Cluster, user: Option<&Arc<str>>, publisher: &str) -> Option<Owner> {
     (cluster.feature_level >= RETAINED_OWNER_LEVEL).then(|| Owner::of_publisher(user, publisher))
@@ -54,8 +58,8 @@ pub(crate) struct Retained {
 }
 
 impl Retained {
-    /// Whether the message can be retained within the limits, and within its owner's share of them. One that clears its
-    /// topic always can, and so can one that replaces another without being larger.
+    /// Whether the message can be retained within the limits, or within its owner's share of the overdraft. One that clears
+    /// its topic always can, and so can one that replaces another without being larger.
     pub(crate) fn has_room(
         &self,
         message: &Publication<'_>,
@@ -72,8 +76,8 @@ impl Retained {
         let held = owner.map(|owner| self.owners.usage(owner)).unwrap_or_default();
         let room = |limit: u64, used: usize, held: usize| {
             let free = limit.saturating_sub(used as u64);
-            // The headroom exists for an owner's first message, which may therefore take all of it.
-            if held == 0 { free } else { share_of(free, held as u64) }
+            let with_overdraft = limit.saturating_add(limit / OVERDRAFT_DIVISOR).saturating_sub(used as u64);
+            if owner.is_some() { free.max(share_of(with_overdraft, held as u64)) } else { free }
         };
         more_messages <= room(limits.retained_messages.into(), self.len(), held.messages)
             && more_bytes as u64 <= room(limits.retained_bytes, self.bytes, held.bytes)

@@ -293,7 +293,7 @@ impl<'a> RetainedView<'a> {
         self.routing.retained.catch_up(replays, topic, client, self.cluster.clock_ms(), take);
     }
 
-    /// Whether a publish through `node` could be retained now, within that node's limits and its owner's share.
+    /// Whether a publish through `node` could be retained now, within that node's limits or its owner's overdraft.
     pub fn has_room(self, publication: &Publication<'_>, user: Option<&Arc<str>>, node: NodeId) -> bool {
         let owner = retained_owner(self.cluster, user, publication.publisher);
         self.routing.retained.has_room(publication, owner.as_ref(), &self.cluster.nodes.limits(node))
