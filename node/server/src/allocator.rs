@@ -85,17 +85,27 @@ mod tests {
         }
     }
 
+    /// The smallest distance between blocks of this size.
+    fn stride(size: usize) -> Option<usize> {
+        let layout = Layout::from_size_align(size, NATURAL_ALIGN).unwrap();
+        // SAFETY: the size is not zero.
+        let blocks: Vec<_> = (0..1_000).map(|_| unsafe { Allocator.alloc(layout) }).collect();
+        let mut addresses: Vec<_> = blocks.iter().map(|block| block.addr()).collect();
+        addresses.sort_unstable();
+        // SAFETY: they were allocated above, with this layout.
+        blocks.into_iter().for_each(|block| unsafe { Allocator.dealloc(block, layout) });
+        addresses.windows(2).map(|pair| pair[1] - pair[0]).min()
+    }
+
     #[test]
     fn a_block_is_not_padded_into_the_next_size_class() {
         for size in [48, 80, 96, 112, 160, 384] {
-            let layout = Layout::from_size_align(size, NATURAL_ALIGN).unwrap();
-            // SAFETY: the size is not zero.
-            let blocks: Vec<_> = (0..1_000).map(|_| unsafe { Allocator.alloc(layout) }).collect();
-            let mut addresses: Vec<_> = blocks.iter().map(|block| block.addr()).collect();
-            addresses.sort_unstable();
-            assert_eq!(addresses.windows(2).map(|pair| pair[1] - pair[0]).min(), Some(size));
-            // SAFETY: they were allocated above, with this layout.
-            blocks.into_iter().for_each(|block| unsafe { Allocator.dealloc(block, layout) });
+            assert_eq!(stride(size), Some(size));
         }
+    }
+
+    #[test]
+    fn a_large_buffer_has_a_page_of_its_own() {
+        assert_eq!(stride(90_000), Some(128 << 10), "the C flags in .cargo/config.toml were overridden");
     }
 }
