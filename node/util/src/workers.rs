@@ -209,8 +209,12 @@ mod tests {
             gates.push(gate);
             taken
         };
-        let taken = (0..10).filter(|number| give(*number)).count();
-        assert!(taken == 2 || taken == 3, "{taken}: two wait, and one may be at work");
+        assert!(give(0));
+        while !workers.0.waiting.lock().jobs.is_empty() {
+            std::thread::yield_now();
+        }
+        let taken = 1 + (1..10).filter(|number| give(*number)).count();
+        assert_eq!(taken, 3, "one runs, and two wait");
         for gate in &gates {
             let _ = gate.send(());
         }
