@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::date::Date;
 use super::{Annotation, FeedId, Offset, Record, Size, Target};
+use crate::cluster::features::DISK_ERASURE_LEVEL;
 use crate::cow::CowMap;
 use crate::work_queues::ids::IdSeed;
-use crate::{Effect, Failure};
+use crate::{Cluster, Effect, Failure};
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Feed {
@@ -38,6 +39,8 @@ pub(crate) struct Feeds {
     pub counters: Counters,
     pub date: Date,
     pub id_seed: IdSeed,
+    /// See [`State::erasures`](crate::State::erasures).
+    pub erasures: u64,
     by_filter: CowMap<Feed>,
     /// Of all feeds. Derived.
     cursor_count: usize,
@@ -79,6 +82,12 @@ impl Feeds {
     /// Tells the janitor that records may have become garbage.
     pub(crate) fn note_release(&mut self) {
         self.next_version();
+    }
+
+    /// Has every node remove from its disk what the state no longer refers to. A request that finds nothing to remove
+    /// counts too: earlier removals may have left copies.
+    pub(crate) fn note_erasure(&mut self, cluster: &Cluster) {
+        self.erasures += u64::from(cluster.feature_level() >= DISK_ERASURE_LEVEL);
     }
 
     pub(crate) fn next_id(&mut self) -> FeedId {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::feeds::Feeds;
 use super::{Address, Body, FeedId, Offset, Size};
+use crate::cluster::features::DISK_ERASURE_LEVEL;
 use crate::cow::CowMap;
 use crate::queues::Queue;
 use crate::sessions::Claimed;
@@ -114,6 +115,11 @@ impl State {
             streams: self.routing.streams.clone(),
             work_queues: self.routing.work_queues.clone(),
         }
+    }
+
+    /// How many commands have erased messages at an operator's request. `None`: the feature level is too low.
+    pub fn erasures(&self) -> Option<u64> {
+        (self.cluster.feature_level() >= DISK_ERASURE_LEVEL).then_some(self.queues.feeds.erasures)
     }
 
     /// Two numbers that grow: when a message is stored, and when a cursor is opened, moved or closed.

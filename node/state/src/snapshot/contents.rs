@@ -110,6 +110,7 @@ impl Contents {
                 | kind::OUTAGE..=kind::PLACE
                 | kind::FLOW_STATE
                 | kind::SCOPED_API_KEY
+                | kind::ERASURES
                 | kind::ID_SEED
                 | kind::STATE_BUDGET
                 | kind::OVER_SHARE

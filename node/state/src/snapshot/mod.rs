@@ -82,6 +82,8 @@ mod kind {
     pub const QUEUE_HOLES: u8 = 71;
     // Since `STATE_BUDGET_LEVEL`.
     pub const STATE_BUDGET: u8 = 95;
+    // Since `DISK_ERASURE_LEVEL`.
+    pub const ERASURES: u8 = 140;
     // Since `DISK_SHARES_LEVEL`.
     pub const OVER_SHARE: u8 = 93;
     // Since `RETAINED_OWNER_LEVEL`. Replaces `RETAINED` for a message with an owner, and adds its user, if any.

@@ -256,6 +256,7 @@ impl Loader {
                 let queue = routing.work_queues.get_mut(&name);
                 queue.ok_or_else(|| damaged("the snapshot has flow state without a queue"))?.flow = flow;
             }
+            kind::ERASURES => queues.feeds.erasures = take(bytes)?,
             kind::ID_SEED => queues.feeds.id_seed = take(bytes)?,
             kind::ID_RANGES => {
                 let (name, ids): (Arc<str>, _) = take(bytes)?;

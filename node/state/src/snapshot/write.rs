@@ -195,6 +195,9 @@ impl Frozen {
         for (name, queue) in self.work_queues.iter().filter(|(_, queue)| queue.flow != FlowState::default()) {
             records.item(kind::FLOW_STATE, &(name, &queue.flow))?;
         }
+        if self.feeds.erasures > 0 {
+            records.item(kind::ERASURES, &self.feeds.erasures)?;
+        }
         if self.feeds.id_seed != IdSeed::default() {
             records.item(kind::ID_SEED, &self.feeds.id_seed)?;
         }

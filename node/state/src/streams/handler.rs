@@ -28,6 +28,10 @@ impl StreamHandler<'_> {
             StreamCommand::Declare { name, config, replace } => self.declare(name, config, *replace),
             StreamCommand::Remove { name } => self.remove(name),
             StreamCommand::Trim { name, feed, to } => {
+                // Only a purge trims beyond the tail.
+                if *to == Size::MAX {
+                    self.queues.feeds.note_erasure(self.cluster);
+                }
                 Outcome::Counted(self.routing.streams.trim(name, *feed, *to, &mut self.queues.feeds))
             }
             StreamCommand::Read(page) => self.read(page),
@@ -61,6 +65,7 @@ impl StreamHandler<'_> {
         };
         self.routing.index.remove_sink(&stream.config.filters, &Sink::Stream(Arc::clone(name)));
         self.queues.feeds.note_release();
+        self.queues.feeds.note_erasure(self.cluster);
         self.cx.effects.push(Effect::Undeclared { feed: stream.feed });
         Outcome::Counted(stream.size().messages)
     }

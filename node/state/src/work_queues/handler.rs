@@ -85,6 +85,7 @@ impl WorkHandler<'_> {
 
     /// Accounts for what an operator has discarded.
     fn purged(&mut self, name: &Arc<str>, count: u64) -> u64 {
+        self.feeds.note_erasure(self.cluster);
         if count > 0 {
             let (consumer, reason) = (ConsumerId::WorkQueue(Arc::clone(name)), DropReason::Purged);
             self.cx.effects.push(Effect::Dropped(Dropped { consumer, reason, count, topic: None }));
