@@ -14,6 +14,8 @@ pub enum SinkError {
     Invalid(#[from] SyntaxError),
     #[error("streams and work queues require feature level {STREAMS_LEVEL}: upgrade all nodes first")]
     Unsupported,
+    #[error("this request requires feature level {0}: upgrade all nodes first")]
+    NeedsUpgrade(u32),
     /// `NotFound`, `Exists`, `Full`, or `Conflict` for a work queue that is not empty.
     #[error(transparent)]
     Unchanged(#[from] Unchanged),
@@ -31,6 +33,14 @@ pub enum SinkError {
 }
 
 impl LocalNode {
+    pub(crate) fn require_level(&self, level: u32) -> Result<(), SinkError> {
+        if self.state().cluster().feature_level() < level {
+            Err(SinkError::NeedsUpgrade(level))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Proposes a command for a stream or a work queue, and waits until every live node has applied it. Returns how many
     /// messages it has removed or moved.
     pub(crate) async fn change_sink(&self, command: Command) -> Result<u64, SinkError> {

@@ -30,7 +30,10 @@ impl FromStr for StampFilter {
     fn from_str(filter: &str) -> Result<Self, String> {
         topic::valid_filter(filter, usize::MAX)
             .map_err(|error| format!("{filter:?} is not a valid topic filter: {error}"))?;
-        if ["$share/", "$stream/", "$queue/", "$delayed/"].iter().any(|prefix| filter.starts_with(prefix)) {
+        if ["$share/", "$stream/", "$queue/", "$worker/", "$delayed/"]
+            .iter()
+            .any(|prefix| filter.starts_with(prefix))
+        {
             return Err(format!("{filter:?} can never match: use the topics that messages are published to"));
         }
         Ok(Self(filter.into()))

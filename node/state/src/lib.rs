@@ -12,7 +12,7 @@
 //! └ delayed   delayed messages and their quotas
 //! sweep       what is due for the leader to sweep
 //! listing     listings for operators, almost without a lock;  holdings: totals;  memory: bytes
-//! snapshot    encoding of the state;  cow: how it is frozen;  restore: a backup as a new cluster's first state
+//! snapshot    encoding of the state;  cow, cow_set: how it is frozen;  restore: a backup as a new cluster's first state
 //! ```
 
 // Unit tests run in real time and order their own tasks.
@@ -24,6 +24,7 @@ mod codec;
 mod command;
 mod context;
 mod cow;
+mod cow_set;
 mod delayed;
 mod dropped;
 mod holdings;
@@ -55,8 +56,8 @@ pub use cluster::features::{
     DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, DELIVERY_EVENTS_LEVEL, DISCARD_LEVEL, DISK_SHARES_LEVEL,
     FEATURE_LEVEL, FENCED_CLAIMS_LEVEL, FLOW_QUEUES_LEVEL, FLOWS_LEVEL, LOGINS_LEVEL, PASSWORD_HASHES_LEVEL,
     PRESUBSCRIPTION_LEVEL, REDIS_WAIT_LEVEL, RETAIN_LEVEL, RETAINED_OWNER_LEVEL, ROOM_LEVEL,
-    RULE_EXTENSIONS_LEVEL, SEALS_LEVEL, SERVICE_KEYS_LEVEL, STATE_BUDGET_LEVEL, STORE_LEVEL, STREAMS_LEVEL,
-    UNIQUE_IDS_LEVEL, VERIFIERS_LEVEL,
+    RULE_EXTENSIONS_LEVEL, SEALS_LEVEL, SERVICE_KEYS_LEVEL, SINK_OPTIONS_LEVEL, STATE_BUDGET_LEVEL,
+    STORE_LEVEL, STREAMS_LEVEL, UNIQUE_IDS_LEVEL, VERIFIERS_LEVEL, WORKERS_LEVEL,
 };
 pub use cluster::nodes::NodeStatus;
 pub use cluster::over_share::OverShare;
@@ -92,15 +93,19 @@ pub use sessions::will::{Will, WillFate};
 pub use snapshot::{Contents, Frozen};
 pub use streams::places::{Place, Places, Seek, StreamPage};
 pub use streams::syntax::{
-    QUEUE_PREFIX, STREAM_PREFIX, Start, StreamFilter, SyntaxError, check_name, is_source,
+    QUEUE_PREFIX, STREAM_PREFIX, Start, StreamFilter, SyntaxError, WORKER_PREFIX, check_name, duration_ms,
+    is_source, worker_queue,
 };
-pub use streams::{Stream, StreamCommand, StreamConfig, Streams};
+pub use streams::{Stream, StreamCommand, StreamConfig, StreamOptions, Streams};
 pub use sweep::{Due, SweepCursor};
 pub use work_queues::dead::{DeadLetters, Failure, FailureReason};
 pub use work_queues::flows::{FlowAction, FlowCommand, FlowLetter, FlowState, flow_of_queue, flow_queue};
 pub use work_queues::ids::IdRanges;
-pub use work_queues::queue::{JobTotals, WorkQueue};
-pub use work_queues::{Assignment, JobId, JobResult, Lease, WorkCommand, WorkQueueConfig, WorkQueues};
+pub use work_queues::keys::OrderKey;
+pub use work_queues::queue::{JobState, JobStatus, JobTotals, WorkQueue};
+pub use work_queues::{
+    Assignment, JobId, JobResult, Lease, QueueOptions, Report, WorkCommand, WorkQueueConfig, WorkQueues,
+};
 
 /// A node's identity: 64 random bits written to its disk at its first start.
 pub type NodeId = u64;

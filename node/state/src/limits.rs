@@ -268,6 +268,18 @@ pub const JOB_BACKOFF_MAX_MS: u64 = 300_000;
 pub const JOB_DEADLINE_SLACK_MS: u64 = 250;
 /// Most leases that one tick ends or begins.
 pub const JOBS_PER_TICK: usize = 8_192;
+/// A node renews its leases well within this time, so one ends only if the node has lost track of the job.
+pub const JOB_LEASE_MS: u64 = 30_000;
+/// Orderly leaves of its workers that a job survives without using up an attempt. Without a limit, a job that makes its
+/// worker exit cleanly would be retried forever.
+pub const JOB_INTERRUPTIONS_MAX: u8 = 20;
+/// Of the reason that a worker gives for a failure.
+pub const JOB_REASON_BYTES_MAX: usize = 512;
+/// Unfinished jobs of one ordered queue.
+pub const ORDERED_JOBS_MAX: u64 = 4_000_000;
+/// What each of them counts against the state budget. `apply` depends on it.
+pub const ORDERED_JOB_BYTES: u64 = 64;
+pub const DEDUP_WINDOW_MAX_MS: u64 = 7 * 86_400_000;
 /// Dead letters of one queue that were removed one by one, while an older one is left.
 pub const DEAD_HOLES_MAX: usize = 4_096;
 

@@ -50,8 +50,8 @@ impl Jobs {
             let records = broker.backlogs.store().read(queue.dead.feed, id..id + 1, 0);
             let record = records.map_err(|error| format!("cannot read dead letter {id}: {error}"))?.remove(0);
             let message = MessageId::parse(&record.message.payload)?;
-            let failure = record.annotation.as_ref().and_then(|annotation| annotation.failure);
-            let is_valid = failure.is_some_and(|Failure { job, attempts, .. }| {
+            let failure = record.annotation.as_ref().and_then(|annotation| annotation.failure.as_ref());
+            let is_valid = failure.is_some_and(|&Failure { job, attempts, .. }| {
                 attempts == JOB_ATTEMPTS
                     && self.messages.get(&job).is_none_or(|delivered| *delivered == message)
                     && dead.insert(job, message).is_none()

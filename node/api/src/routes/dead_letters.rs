@@ -63,7 +63,7 @@ pub async fn show(State(node): State<Arc<Node>>, Path((name, id)): Path<(String,
 }
 
 fn info(letter: &broker::DeadLetter) -> DeadLetterInfo {
-    let failure = letter.failure;
+    let failure = &letter.failure;
     DeadLetterInfo {
         id: letter.id,
         job_id: failure.job,

@@ -5,7 +5,7 @@ use auth::{Ask, Effect, Rule, Subject};
 use mqtt::QoS;
 use mqtt::topic::{filters_overlap, is_reserved};
 use session::Conn;
-use state::{QUEUE_PREFIX, STREAM_PREFIX, StreamFilter, is_source};
+use state::{QUEUE_PREFIX, STREAM_PREFIX, StreamFilter, WORKER_PREFIX, is_source};
 
 use super::Acl;
 
@@ -66,7 +66,9 @@ impl Acl {
         let Some((name, config)) = queue else { return (true, None) };
         // Any job may go to any worker.
         let of_filters = config.filters.iter().map(|filter| decide(Ask::Subscribe { filter, qos }));
-        barred(QUEUE_PREFIX, &name).unwrap_or_else(|| first_with(false, of_filters))
+        // A rule against one form bars both, or the other would be a way around it.
+        let by_prefix = barred(QUEUE_PREFIX, &name).or_else(|| barred(WORKER_PREFIX, &format!("{name}/#")));
+        by_prefix.unwrap_or_else(|| first_with(false, of_filters))
     }
 }
 

@@ -69,7 +69,7 @@ impl DisconnectHandler {
         }
         let unacknowledged = self.shared.take_unacknowledged(conn);
         self.subscriptions.remove_all(conn);
-        self.subscriptions.sources.detach_all(conn);
+        self.subscriptions.sources.detach_all(conn, why);
         for (filter, message) in unacknowledged {
             self.shared.reassign(&filter, &message);
         }

@@ -25,8 +25,8 @@ use mqtt::topic::{self, filters_overlap};
 use mqtt::{Message, ReasonCode, SubOptions};
 use session::{Cause, Conn, Reason};
 use state::{
-    Command, FeedId, Holes, Record, Size, Start, Stream, StreamCommand, StreamConfig, StreamFilter,
-    SyntaxError, Unchanged, check_name,
+    Command, FeedId, Holes, Record, SINK_OPTIONS_LEVEL, Size, Start, Stream, StreamCommand, StreamConfig,
+    StreamFilter, StreamOptions, SyntaxError, Unchanged, check_name,
 };
 use util::env;
 
@@ -118,9 +118,30 @@ impl Streams {
     /// # Errors
     /// See [`SinkError`].
     pub async fn declare(&self, name: &str, config: StreamConfig, replace: bool) -> Result<(), SinkError> {
+        self.declare_with(name, config, StreamOptions::default(), replace).await
+    }
+
+    /// As [`Self::declare`], with options.
+    ///
+    /// # Errors
+    /// See [`SinkError`].
+    pub async fn declare_with(
+        &self,
+        name: &str,
+        config: StreamConfig,
+        options: StreamOptions,
+        replace: bool,
+    ) -> Result<(), SinkError> {
         check_name(name)?;
         config.check()?;
-        let declare = StreamCommand::Declare { name: name.into(), config: Arc::new(config), replace };
+        options.check()?;
+        let (name, config) = (name.into(), Arc::new(config));
+        let declare = if options == StreamOptions::default() {
+            StreamCommand::Declare { name, config, replace }
+        } else {
+            self.node.require_level(SINK_OPTIONS_LEVEL)?;
+            StreamCommand::DeclareWith { name, config, options, replace }
+        };
         self.node.change_sink(Command::Stream(declare)).await.map(drop)
     }
 

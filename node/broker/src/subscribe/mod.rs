@@ -23,9 +23,7 @@ use std::sync::Arc;
 use mqtt::{QoS, ReasonCode, SubOptions, Version, topic};
 use session::tap::event;
 use session::{Cause, Conn, FILTERS_AT_ONCE, SubscribeItem};
-use state::{
-    Added, Command, LogIndex, Outcome, QUEUE_PREFIX, STREAM_PREFIX, Start, Subscription, retain_handling,
-};
+use state::{Added, Command, LogIndex, Outcome, STREAM_PREFIX, Start, Subscription, retain_handling};
 
 use self::index::IndexLock;
 use self::quota::CleanQuota;
@@ -151,7 +149,7 @@ impl Subscriptions {
         subscription_id: u32,
         items: &[SubscribeItem<'_>],
     ) {
-        if items.iter().any(|item| item.filter.starts_with(QUEUE_PREFIX)) {
+        if items.iter().any(|item| sources::is_of_queue(item.filter)) {
             let shared = |item: &SubscribeItem<'_>| {
                 self.sources.is_shared(item.filter).then(|| shared_form(item.filter))
             };
@@ -308,7 +306,7 @@ impl Subscriptions {
 
 /// Gives a `$queue/…` subscription its `shared` filter, or a worker's options. Other subscriptions stay as they are.
 fn of_queue<'a>(item: SubscribeItem<'a>, shared: Option<&'a str>) -> SubscribeItem<'a> {
-    if !item.filter.starts_with(QUEUE_PREFIX) {
+    if !sources::is_of_queue(item.filter) {
         return item;
     }
     // Retries make a job at-least-once.

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use mqtt::topic::parse_share;
-use mqtt::{QoS, ReasonCode, SubOptions};
-use session::{Conn, SubscribeItem};
-use state::{QUEUE_PREFIX, STREAM_PREFIX, Start, StreamFilter, Subscription, is_source};
+use mqtt::{ReasonCode, SubOptions};
+use session::{Conn, Ended, SubscribeItem};
+use state::{QUEUE_PREFIX, STREAM_PREFIX, Start, StreamFilter, Subscription, WORKER_PREFIX, is_source};
 
 use super::of_queue;
 use super::sys::shares_only_values;
@@ -80,8 +80,11 @@ impl Sources {
             let text = "only the client events of $SYS can be shared, and the filter matches none".to_owned();
             return Err(Refusal { code: ReasonCode::SharedSubscriptionsNotSupported, text });
         }
-        if filter.starts_with(QUEUE_PREFIX) && options.qos == QoS::AtMostOnce {
-            return Err(Refusal::unsupported("a worker must acknowledge its jobs: subscribe with QoS 1"));
+        if is_of_queue(filter) {
+            return self
+                .work_queues
+                .check_worker(filter, options.qos)
+                .map_err(|(code, text)| Refusal { code, text });
         }
         let Some(parsed) = StreamFilter::parse(filter) else { return Ok(()) };
         let StreamFilter { name, start, filter } = parsed.map_err(Refusal::invalid)?;
@@ -107,23 +110,23 @@ impl Sources {
     fn serve(&self, conn: &Arc<Conn>, filter: &str, sub: (SubOptions, u32), start: Start, is_resumed: bool) {
         if filter.starts_with(STREAM_PREFIX) {
             self.streams.attach(conn, filter, sub, start, is_resumed);
-        } else if filter.starts_with(QUEUE_PREFIX) {
-            self.work_queues.attach(conn, filter, sub.1);
+        } else if is_of_queue(filter) {
+            self.work_queues.attach(conn, filter, sub.0.qos, sub.1);
         }
     }
 
     pub(crate) fn detach(&self, conn: &Conn, filter: &str) {
         if filter.starts_with(STREAM_PREFIX) {
             self.streams.detach(conn, Some(filter));
-        } else if filter.starts_with(QUEUE_PREFIX) {
-            self.work_queues.detach(conn, Some(filter));
+        } else if is_of_queue(filter) {
+            self.work_queues.detach(conn, filter);
         }
     }
 
     /// The connection has ended.
-    pub(crate) fn detach_all(&self, conn: &Conn) {
+    pub(crate) fn detach_all(&self, conn: &Conn, why: Ended) {
         self.streams.detach(conn, None);
-        self.work_queues.detach(conn, None);
+        self.work_queues.ended(conn, why);
     }
 
     /// Serves the subscriptions of a persistent session on its new connection.
@@ -147,6 +150,10 @@ impl Sources {
             None => self.detach(conn, filter),
         }
     }
+}
+
+pub(super) fn is_of_queue(filter: &str) -> bool {
+    filter.starts_with(QUEUE_PREFIX) || filter.starts_with(WORKER_PREFIX)
 }
 
 /// The shared subscription that `$queue/FILTER` stands for, as in EMQX 5.

@@ -102,7 +102,7 @@ impl WorkQueues {
             queue.dead.ranges().flat_map(|range| range.start.max(ids.start)..range.end.min(ids.end));
         let records = self.read(&Owner::Node, queue.dead.feed, present.take(max).collect(), bytes).await?;
         let letter = |(id, record): (u64, Arc<Record>)| {
-            let failure = record.annotation.as_ref().and_then(|annotation| annotation.failure);
+            let failure = record.annotation.as_ref().and_then(|annotation| annotation.failure.clone());
             let failure = failure.ok_or_else(|| io::Error::other("a dead letter has no reason"))?;
             Ok(DeadLetter { id, failed_ms: record.timestamp_ms(), failure, message: record.message.clone() })
         };

@@ -96,7 +96,7 @@ impl Dispatch {
         let state = self.node.state();
         for pool in self.pools.values_mut() {
             let queue = state.work_queues().get(&pool.name);
-            pool.has_unclaimed = queue.is_some_and(|queue| queue.has_ready(state.cluster().clock_ms()));
+            pool.has_unclaimed = queue.is_some_and(|queue| queue.size().messages > queue.in_flight() as u64);
             pool.review();
         }
     }

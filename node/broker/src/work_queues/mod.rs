@@ -16,10 +16,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mqtt::ReasonCode;
+use mqtt::{QoS, ReasonCode};
 use parking_lot::Mutex;
-use session::{Conn, JobTicket};
-use state::{Address, Assignment, Command, Unchanged, WorkCommand, WorkQueue, WorkQueueConfig, check_name};
+use session::{Conn, Ended, JobTicket};
+use state::{
+    Address, Assignment, Command, QueueOptions, SINK_OPTIONS_LEVEL, Unchanged, WORKER_PREFIX, WORKERS_LEVEL,
+    WorkCommand, WorkQueue, WorkQueueConfig, check_name, worker_queue,
+};
 use tokio::sync::{mpsc, oneshot};
 use util::env;
 use util::rate_limit::RateLimit;
@@ -45,6 +48,8 @@ pub struct WorkerInfo {
     pub in_flight: usize,
     /// The part of them that has exceeded the ack timeout.
     pub overdue: usize,
+    /// It is stuck or keeps failing, so it gets only one job at a time, and few of them while a healthy worker exists.
+    pub is_suspect: bool,
 }
 
 pub struct WorkQueues {
@@ -104,9 +109,30 @@ impl WorkQueues {
     /// # Errors
     /// See [`SinkError`].
     pub async fn declare(&self, name: &str, config: WorkQueueConfig, replace: bool) -> Result<(), SinkError> {
+        self.declare_with(name, config, QueueOptions::default(), replace).await
+    }
+
+    /// As [`Self::declare`], with options.
+    ///
+    /// # Errors
+    /// See [`SinkError`].
+    pub async fn declare_with(
+        &self,
+        name: &str,
+        config: WorkQueueConfig,
+        options: QueueOptions,
+        replace: bool,
+    ) -> Result<(), SinkError> {
         check_name(name)?;
         config.check()?;
-        let declare = WorkCommand::Declare { name: name.into(), config: Arc::new(config), replace };
+        options.check()?;
+        let (name, config) = (name.into(), Arc::new(config));
+        let declare = if options == QueueOptions::default() {
+            WorkCommand::Declare { name, config, replace }
+        } else {
+            self.node.require_level(SINK_OPTIONS_LEVEL)?;
+            WorkCommand::DeclareWith { name, config, options, replace }
+        };
         self.node.change_sink(Command::WorkQueue(declare)).await.map(drop)
     }
 
@@ -148,21 +174,44 @@ impl WorkQueues {
         let _ = self.events.send(event);
     }
 
-    pub(crate) fn attach(&self, conn: &Arc<Conn>, filter: &str, id: u32) {
+    /// Refuses a subscription below `$queue/` or `$worker/` that could lose jobs, or would never get one.
+    pub(crate) fn check_worker(&self, filter: &str, qos: QoS) -> Result<(), (ReasonCode, String)> {
+        let (state, unsupported) = (self.node.state(), ReasonCode::ImplementationSpecificError);
+        if filter.starts_with(WORKER_PREFIX) {
+            if worker_queue(filter).is_none() {
+                let why = "expected $worker/NAME/#, where NAME is a work queue";
+                return Err((ReasonCode::TopicFilterInvalid, why.to_owned()));
+            }
+            let is_supported = state.cluster().feature_level() >= WORKERS_LEVEL;
+            let why = || SinkError::NeedsUpgrade(WORKERS_LEVEL).to_string();
+            return if is_supported { Ok(()) } else { Err((unsupported, why())) };
+        }
+        match state.work_queues().named_by(filter) {
+            Some((name, queue)) if queue.options.explicit_ack => {
+                let why = format!(
+                    "the work queue requires explicit acknowledgement: subscribe to $worker/{name}/#"
+                );
+                Err((unsupported, why))
+            }
+            _ if qos == QoS::AtMostOnce => {
+                Err((unsupported, "a worker must acknowledge its jobs: subscribe with QoS 1".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn attach(&self, conn: &Arc<Conn>, filter: &str, _qos: QoS, id: u32) {
         self.has_had_workers.store(true, Ordering::SeqCst);
         self.send(Event::Subscribed { conn: conn.clone(), filter: filter.into(), id });
     }
 
-    /// Ends one subscription of the connection, or the connection.
-    pub(crate) fn detach(&self, conn: &Conn, filter: Option<&str>) {
+    pub(crate) fn detach(&self, conn: &Conn, filter: &str) {
+        self.send(Event::Unsubscribed { conn: conn.id(), filter: filter.into() });
+    }
+
+    pub(crate) fn ended(&self, conn: &Conn, _why: Ended) {
         if self.has_had_workers.load(Ordering::SeqCst) {
-            let conn = conn.id();
-            self.send(
-                filter.map_or(Event::Ended { conn }, |filter| Event::Unsubscribed {
-                    conn,
-                    filter: filter.into(),
-                }),
-            );
+            self.send(Event::Ended { conn: conn.id() });
         }
     }
 

@@ -99,7 +99,7 @@ impl Pool {
         let Some(worker) = self.workers.remove(&conn) else { return };
         self.free -= worker.free;
         let failed = JobResult::Failed(FailureReason::Disconnected);
-        self.results.extend(worker.jobs.into_keys().map(|lease| (lease, failed)));
+        self.results.extend(worker.jobs.into_keys().map(|lease| (lease, failed.clone())));
     }
 
     pub(super) fn acknowledged(&mut self, conn: u64, ticket: JobTicket, code: ReasonCode) {
@@ -183,6 +183,7 @@ impl Pool {
             client: worker.conn.client().into(),
             in_flight: worker.jobs.len(),
             overdue: worker.overdue(now),
+            is_suspect: false,
         };
         self.workers.values().map(info).collect()
     }

@@ -189,11 +189,11 @@ pub fn is_servers(topic: &str) -> bool {
 }
 
 /// Whether only the server may publish to the topic: what it reports about itself (`$SYS`) and about its clients
-/// (`$presence`). A message below `$stream` or `$queue` would reach readers and workers without having been stored.
+/// (`$presence`). A message below the other prefixes would reach readers and workers without having been stored.
 #[inline]
 pub fn is_reserved(topic: &str) -> bool {
     topic.starts_with('$')
-        && ["$SYS", "$presence", "$stream", "$queue"].iter().any(|top| is_within(topic, top))
+        && ["$SYS", "$presence", "$stream", "$queue", "$worker"].iter().any(|top| is_within(topic, top))
 }
 
 /// Whether the topic is `top` or below it.

@@ -136,7 +136,7 @@ pub struct Record {
     pub annotation: Option<Box<Annotation>>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotation {
     /// Milliseconds since the Unix epoch.
     pub timestamp_ms: u64,

@@ -103,6 +103,11 @@ pub const RETAINED_OWNER_LEVEL: u32 = 16;
 pub const REDIS_WAIT_LEVEL: u32 = 16;
 /// Since this level a subscription beyond the [`FilterQuota`](crate::FilterQuota) is refused.
 pub(crate) const FILTER_QUOTA_LEVEL: u32 = 16;
+/// Since this level streams and work queues have [`StreamOptions`](crate::StreamOptions) and
+/// [`QueueOptions`](crate::QueueOptions).
+pub const SINK_OPTIONS_LEVEL: u32 = 16;
+/// Since this level workers can answer explicitly, and nodes decide whether a job's attempt counts.
+pub const WORKERS_LEVEL: u32 = 16;
 
 impl Cluster {
     #[inline]

@@ -24,6 +24,11 @@ impl Cluster {
         self.state_budgets.get(&node).copied().unwrap_or(StateBudget::UNLIMITED)
     }
 
+    /// The smallest maximum of all members.
+    pub(crate) fn smallest_state_budget(&self) -> u64 {
+        self.state_budgets.values().map(|budget| budget.max).min().unwrap_or(u64::MAX)
+    }
+
     /// The smallest budget of the other members. One that is down counts with its maximum: it must be able to catch up,
     /// but the load that it last reported is gone.
     pub fn state_budget_besides(&self, me: NodeId) -> StateBudget {

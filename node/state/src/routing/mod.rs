@@ -133,12 +133,17 @@ impl Routing {
 
     /// Estimated memory of the topic index, the routes and the shared subscriptions.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let Self { index, quota, routes, shared, subscriber_bytes, .. } = self;
+        let Self { index, quota, routes, shared, subscriber_bytes, work_queues, .. } = self;
         let of_groups = shared.turns().heap_bytes()
             + shared.counts().heap_bytes()
             + shared.backlogs().heap_bytes()
             + shared.backlogs().len() * heap::arc(size_of::<Queue>());
-        index.heap_bytes() + quota.heap_bytes() + routes.table().heap_bytes() + subscriber_bytes + of_groups
+        index.heap_bytes()
+            + quota.heap_bytes()
+            + routes.table().heap_bytes()
+            + subscriber_bytes
+            + of_groups
+            + work_queues.heap_bytes()
     }
 
     /// Charges a session's subscriptions to its owner, after a log-in may have changed that.

@@ -53,7 +53,7 @@ impl Routing {
                 cluster.is_out_of_disk(queue.feed)
                     || match sink.flow_queue() {
                         Some(_) => queue.is_flow_queue_full(size_bytes, cluster),
-                        None => queue.is_full(size_bytes),
+                        None => queue.is_full(size_bytes) || self.work_queues.is_out_of_keys(queue, cluster),
                     }
             }),
         }
@@ -101,7 +101,7 @@ impl PublishHandler<'_> {
                 Sink::Stream(name) => routing.streams.append(name, size_bytes, &mut queues.feeds),
                 Sink::Queue(name) => {
                     let Some(queue) = routing.work_queues.get_mut(name) else { continue };
-                    queue.append(size_bytes, &mut queues.feeds);
+                    queue.append(message, &mut queues.feeds);
                     queue.assign(name, cluster, &mut cx.effects);
                 }
             }

@@ -211,7 +211,7 @@ impl<'a> SessionsView<'a> {
 
     /// The subscriptions of a persistent session to streams and work queues.
     pub fn source_subscriptions(self, client: &str) -> Vec<Subscription> {
-        let bounds = (Bound::Included(QUEUE_PREFIX), Bound::Excluded("$stream0"));
+        let bounds = (Bound::Included(QUEUE_PREFIX), Bound::Excluded("$worker0"));
         let subs = self.sessions.session(client).into_iter().flat_map(|s| s.subs.range::<str, _>(bounds));
         subs.filter(|(filter, _)| is_source(filter)).map(|(filter, sub)| sub.with_filter(filter)).collect()
     }

@@ -1,6 +1,6 @@
 //! Counts what a snapshot holds, without building the state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::read::{check_head, record, take, unknown};
 use super::{ClaimItem, DelayedItem, RetainedItem, kind};
 use crate::queues::{MessageItem, OverflowItem, TimedMessageItem};
-use crate::{Ban, Body, FeedId, Flow, Holes, Record, Stream, WorkQueue};
+use crate::work_queues::schedule::ScheduleItem;
+use crate::{Ban, Body, FeedId, Flow, Holes, QueueOptions, Record, Stream, WorkQueue};
 
 /// Numbers of what a new cluster gets from a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -50,13 +51,21 @@ pub struct Contents {
     pub dead_letters: u64,
 }
 
+/// The streams and work queues that have been read.
+#[derive(Default)]
+struct Sinks {
+    feeds: BTreeSet<FeedId>,
+    /// What each queue has added to [`Contents::jobs`].
+    jobs: BTreeMap<Arc<str>, u64>,
+}
+
 impl Contents {
     /// Reads what [`Frozen::write`](crate::Frozen::write) wrote, a record at a time.
     ///
     /// # Errors
     /// As [`State::read`](crate::State::read).
     pub fn read(from: &mut dyn Read) -> io::Result<Self> {
-        Self::read_state(from, &mut BTreeSet::new())
+        Self::read_state(from, &mut Sinks::default())
     }
 
     /// As [`Self::read`], and then counts the stored messages that `next_record` reads after the state.
@@ -67,10 +76,10 @@ impl Contents {
         from: &mut dyn Read,
         next_record: fn(&mut dyn Read) -> io::Result<Option<Record>>,
     ) -> io::Result<Self> {
-        let mut sinks = BTreeSet::new();
+        let mut sinks = Sinks::default();
         let mut contents = Self::read_state(from, &mut sinks)?;
         while let Some(record) = next_record(from)? {
-            if record.targets.iter().any(|target| !sinks.contains(&target.feed)) {
+            if record.targets.iter().any(|target| !sinks.feeds.contains(&target.feed)) {
                 contents.queued_messages += 1;
                 contents.queued_bytes += record.message.size_bytes() as u64;
             }
@@ -78,8 +87,7 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Adds the feeds of streams and work queues to `sinks`.
-    fn read_state(from: &mut dyn Read, sinks: &mut BTreeSet<FeedId>) -> io::Result<Self> {
+    fn read_state(from: &mut dyn Read, sinks: &mut Sinks) -> io::Result<Self> {
         check_head(from)?;
         let mut contents = Self::default();
         loop {
@@ -101,6 +109,8 @@ impl Contents {
                 | kind::WORK_QUEUE
                 | kind::STREAM_HOLES
                 | kind::QUEUE_HOLES
+                | kind::QUEUE_EXTENSION
+                | kind::QUEUE_KEYS
                 | kind::DELAYED => {
                     while !rest.is_empty() {
                         contents.count(kind, &mut rest, sinks)?;
@@ -114,13 +124,14 @@ impl Contents {
                 | kind::ID_SEED
                 | kind::STATE_BUDGET
                 | kind::OVER_SHARE
+                | kind::STREAM_OPTIONS
                 | kind::ID_RANGES => {}
                 other => return Err(unknown(other)),
             }
         }
     }
 
-    fn count(&mut self, kind: u8, bytes: &mut &[u8], sinks: &mut BTreeSet<FeedId>) -> io::Result<()> {
+    fn count(&mut self, kind: u8, bytes: &mut &[u8], sinks: &mut Sinks) -> io::Result<()> {
         match kind {
             kind::MESSAGE => {
                 let item: MessageItem = take(bytes)?;
@@ -168,14 +179,15 @@ impl Contents {
                 self.streams += 1;
                 self.stream_messages += stream.size().messages;
                 self.stream_bytes += stream.size().bytes;
-                sinks.insert(stream.feed);
+                sinks.feeds.insert(stream.feed);
             }
             kind::WORK_QUEUE => {
                 let (name, queue): (Arc<str>, WorkQueue) = take(bytes)?;
                 self.work_queues += u64::from(crate::flow_of_queue(&name).is_none());
                 self.jobs += queue.size().messages;
                 self.dead_letters += queue.dead.size().messages;
-                sinks.extend([queue.feed, queue.dead.feed]);
+                sinks.feeds.extend([queue.feed, queue.dead.feed]);
+                sinks.jobs.insert(name, queue.size().messages);
             }
             kind::STREAM_HOLES | kind::QUEUE_HOLES => {
                 let (_, holes): (Arc<str>, Holes) = take(bytes)?;
@@ -183,6 +195,14 @@ impl Contents {
                     if kind == kind::STREAM_HOLES { &mut self.stream_messages } else { &mut self.jobs };
                 *total = total.saturating_sub(holes.count());
             }
+            kind::QUEUE_EXTENSION => {
+                let (name, (options, _)): (Arc<str>, (QueueOptions, ScheduleItem)) = take(bytes)?;
+                // Its keys follow, and include the jobs under way.
+                if options.order_by.is_some() {
+                    self.jobs = self.jobs.saturating_sub(sinks.jobs.remove(&name).unwrap_or(0));
+                }
+            }
+            kind::QUEUE_KEYS => self.jobs += take::<(Arc<str>, Vec<(u64, u64)>)>(bytes)?.1.len() as u64,
             kind::FLOW => {
                 take::<(Arc<str>, Flow)>(bytes)?;
                 self.flows += 1;

@@ -88,6 +88,10 @@ mod kind {
     pub const OVER_SHARE: u8 = 93;
     // Since `RETAINED_OWNER_LEVEL`. Replaces `RETAINED` for a message with an owner, and adds its user, if any.
     pub const OWNED_RETAINED: u8 = 110;
+    /// From [`SINK_OPTIONS_LEVEL`](crate::SINK_OPTIONS_LEVEL) on.
+    pub const STREAM_OPTIONS: u8 = 120;
+    pub const QUEUE_EXTENSION: u8 = 121;
+    pub const QUEUE_KEYS: u8 = 122;
     pub const END: u8 = 255;
 }
 

@@ -273,6 +273,24 @@ impl Loader {
                 let queue = routing.work_queues.get_mut(&name);
                 queue.ok_or_else(|| damaged("the snapshot has holes without a queue"))?.holes = holes;
             }
+            kind::STREAM_OPTIONS => {
+                let (name, options): (Arc<str>, _) = take(bytes)?;
+                let stream = routing.streams.all_mut().get_mut(&name);
+                stream.ok_or_else(|| damaged("the snapshot has options without a stream"))?.options = options;
+            }
+            kind::QUEUE_EXTENSION => {
+                let (name, extension): (Arc<str>, _) = take(bytes)?;
+                let queue = routing.work_queues.get_mut(&name);
+                queue
+                    .ok_or_else(|| damaged("the snapshot has options without a queue"))?
+                    .restore_extension(extension);
+            }
+            kind::QUEUE_KEYS => {
+                let (name, keys): (Arc<str>, Vec<_>) = take(bytes)?;
+                let queue = routing.work_queues.get_mut(&name);
+                let queue = queue.ok_or_else(|| damaged("the snapshot has keys without a queue"))?;
+                keys.into_iter().for_each(|(job, key)| queue.restore_key(job, key));
+            }
             kind::STATE_BUDGET => {
                 let (node, budget) = take(bytes)?;
                 cluster.state_budgets.insert(node, budget);

@@ -27,6 +27,7 @@ use crate::{
 
 /// Bans that are read at a time.
 const BANS_PER_PAGE: usize = 1024;
+const KEYS_PER_ITEM: usize = 4096;
 
 /// The state as of one moment, unaffected by what is applied afterwards.
 #[derive(Clone, Debug)]
@@ -210,10 +211,27 @@ impl Frozen {
         for (name, queue) in self.work_queues.iter().filter(|(_, queue)| !queue.holes.is_empty()) {
             records.item(kind::QUEUE_HOLES, &(name, &queue.holes))?;
         }
+        self.write_sink_options(&mut records)?;
         self.cluster.state_budgets.iter().try_for_each(|budget| records.item(kind::STATE_BUDGET, &budget))?;
         let items = records.items;
         records.item(kind::END, &End { items })?;
         records.flush()
+    }
+
+    fn write_sink_options(&self, records: &mut Records<'_>) -> io::Result<()> {
+        for (name, stream) in self.streams.iter().filter(|(_, stream)| stream.options != Default::default()) {
+            records.item(kind::STREAM_OPTIONS, &(name, stream.options))?;
+        }
+        for (name, queue) in self.work_queues.iter() {
+            let Some(extension) = queue.extension() else { continue };
+            records.item(kind::QUEUE_EXTENSION, &(name, extension))?;
+            let mut keys = queue.keys.iter_from(0).peekable();
+            while keys.peek().is_some() {
+                records
+                    .item(kind::QUEUE_KEYS, &(name, keys.by_ref().take(KEYS_PER_ITEM).collect::<Vec<_>>()))?;
+            }
+        }
+        Ok(())
     }
 
     fn write_settings(&self, records: &mut Records<'_>) -> io::Result<()> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::places::StreamPage;
 use super::syntax::StreamFilter;
-use super::{Stream, StreamCommand, StreamConfig};
+use super::{Stream, StreamCommand, StreamConfig, StreamOptions};
 use crate::backlog::BY_TOPIC;
 use crate::context::Context;
 use crate::limits::STREAMS_MAX;
@@ -25,7 +25,12 @@ pub(crate) struct StreamHandler<'a> {
 impl StreamHandler<'_> {
     pub(crate) fn apply(&mut self, command: &StreamCommand) -> Outcome {
         match command {
-            StreamCommand::Declare { name, config, replace } => self.declare(name, config, *replace),
+            StreamCommand::Declare { name, config, replace } => {
+                self.declare(name, config, StreamOptions::default(), *replace)
+            }
+            StreamCommand::DeclareWith { name, config, options, replace } => {
+                self.declare(name, config, *options, *replace)
+            }
             StreamCommand::Remove { name } => self.remove(name),
             StreamCommand::Trim { name, feed, to } => {
                 // Only a purge trims beyond the tail.
@@ -38,19 +43,32 @@ impl StreamHandler<'_> {
         }
     }
 
-    fn declare(&mut self, name: &Arc<str>, config: &Arc<StreamConfig>, replace: bool) -> Outcome {
+    fn declare(
+        &mut self,
+        name: &Arc<str>,
+        config: &Arc<StreamConfig>,
+        options: StreamOptions,
+        replace: bool,
+    ) -> Outcome {
         let Routing { streams, index, .. } = self.routing;
         let (sink, config) = (Sink::Stream(Arc::clone(name)), Arc::clone(config));
         let stream = match streams.get(name) {
             Some(_) if !replace => return Outcome::Unchanged(Unchanged::Exists),
             Some(old) => {
                 index.remove_sink(&old.config.filters, &sink);
-                Stream { config, ..old.clone() }
+                Stream { config, options, ..old.clone() }
             }
             None if streams.len() >= STREAMS_MAX => return Outcome::Unchanged(Unchanged::Full),
             None => {
                 let feed = self.queues.feeds.next_id() | BY_TOPIC;
-                Stream { config, feed, head: Size::default(), tail: Size::default(), holes: Holes::default() }
+                Stream {
+                    config,
+                    feed,
+                    head: Size::default(),
+                    tail: Size::default(),
+                    holes: Holes::default(),
+                    options,
+                }
             }
         };
         index.add_sink(&stream.config.filters, &sink);

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use self::places::StreamPage;
-use self::syntax::{SyntaxError, check_filters};
+use self::syntax::{SyntaxError, check_dedup_window, check_filters};
 use crate::backlog::feeds::Feeds;
 use crate::{FeedId, FeedRange, Gap, Holes, Size};
 
@@ -50,6 +50,26 @@ impl StreamConfig {
     }
 }
 
+/// The settings that need [`SINK_OPTIONS_LEVEL`](crate::SINK_OPTIONS_LEVEL).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamOptions {
+    /// How long a `msg-id` makes another message with it a duplicate.
+    pub dedup_window_ms: Option<u64>,
+    /// Only this many of each topic's newest messages are kept.
+    pub max_per_topic: Option<u64>,
+}
+
+impl StreamOptions {
+    /// # Errors
+    /// The first mistake.
+    pub fn check(&self) -> Result<(), SyntaxError> {
+        if self.max_per_topic == Some(0) {
+            return Err(SyntaxError::Zero("the maximum number of messages per topic"));
+        }
+        check_dedup_window(self.dedup_window_ms)
+    }
+}
+
 /// A message's offset is its position in the feed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stream {
@@ -63,6 +83,9 @@ pub struct Stream {
     /// All are after `head`. A snapshot has them as an item of their own.
     #[serde(skip)]
     pub holes: Holes,
+    /// Also an item of their own.
+    #[serde(skip)]
+    pub options: StreamOptions,
 }
 
 impl Stream {
@@ -104,6 +127,13 @@ pub enum StreamCommand {
         to: Size,
     },
     Read(Box<StreamPage>),
+    /// As `Declare`, which resets the options.
+    DeclareWith {
+        name: Arc<str>,
+        config: Arc<StreamConfig>,
+        options: StreamOptions,
+        replace: bool,
+    },
 }
 
 /// All streams, by name.

@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::limits::{SINK_FILTER_BYTES_MAX, SINK_FILTERS_MAX, SINK_NAME_BYTES_MAX};
+use crate::limits::{DEDUP_WINDOW_MAX_MS, SINK_FILTER_BYTES_MAX, SINK_FILTERS_MAX, SINK_NAME_BYTES_MAX};
 
 pub const STREAM_PREFIX: &str = "$stream/";
 pub const QUEUE_PREFIX: &str = "$queue/";
+pub const WORKER_PREFIX: &str = "$worker/";
 /// Input is cut to this many characters in an error, which may go into a SUBACK.
 const QUOTED_MAX: usize = 80;
 
@@ -36,13 +37,17 @@ pub enum SyntaxError {
     Start(String),
     #[error("the start position is in the future: use latest, or check the client's clock")]
     Future,
+    #[error(
+        "invalid ordering key {0:?}: use topic, publisher, or level:N for the Nth topic level, counted from 1"
+    )]
+    OrderKey(String),
     #[error("{0} must be greater than 0")]
     Zero(&'static str),
     #[error("{0} must be at most {1}")]
     TooLarge(&'static str, u64),
 }
 
-fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     text.chars().take(QUOTED_MAX).collect()
 }
 
@@ -75,9 +80,23 @@ pub(crate) fn check_filters(filters: &[Box<str>]) -> Result<(), SyntaxError> {
     Ok(())
 }
 
+pub(crate) fn check_dedup_window(window_ms: Option<u64>) -> Result<(), SyntaxError> {
+    const WHAT: &str = "the deduplication window in milliseconds";
+    match window_ms {
+        Some(0) => Err(SyntaxError::Zero(WHAT)),
+        Some(ms) if ms > DEDUP_WINDOW_MAX_MS => Err(SyntaxError::TooLarge(WHAT, DEDUP_WINDOW_MAX_MS)),
+        _ => Ok(()),
+    }
+}
+
+/// The NAME of `$worker/NAME/#`.
+pub fn worker_queue(filter: &str) -> Option<&str> {
+    filter.strip_prefix(WORKER_PREFIX)?.strip_suffix("/#").filter(|name| check_name(name).is_ok())
+}
+
 /// Whether a subscription gets its messages from a stream or a work queue, and not from the topic index.
 pub fn is_source(filter: &str) -> bool {
-    filter.starts_with(STREAM_PREFIX) || filter.starts_with(QUEUE_PREFIX)
+    [STREAM_PREFIX, QUEUE_PREFIX, WORKER_PREFIX].iter().any(|prefix| filter.starts_with(prefix))
 }
 
 /// Where a reader begins.
@@ -129,7 +148,8 @@ fn unix_ms(text: &str) -> Option<u64> {
     }
 }
 
-fn duration_ms(text: &str) -> Option<u64> {
+/// Parses a duration such as `90s`, with one of the units `ms`, `s`, `m`, `h` and `d`.
+pub fn duration_ms(text: &str) -> Option<u64> {
     let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
     let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
     number(digits)?.checked_mul(units.into_iter().find(|(name, _)| *name == unit)?.1)

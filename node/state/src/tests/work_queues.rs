@@ -115,7 +115,7 @@ fn a_dead_letter_keeps_its_cause_and_is_redriven_once() {
     let command = bury(&rig);
     assert_eq!([rig.run(1, command.clone()), rig.run(1, command)], [2, 0].map(Outcome::Counted));
     rig.collect();
-    let failure = stored(&rig, queue(&rig).dead.feed, 1).annotation.as_ref().and_then(|a| a.failure);
+    let failure = stored(&rig, queue(&rig).dead.feed, 1).annotation.as_ref().and_then(|a| a.failure.clone());
     assert_eq!(
         failure,
         Some(Failure { job: 1, enqueued_ms: 7, attempts: 1, reason: FailureReason::Disconnected })
@@ -146,7 +146,7 @@ fn jobs_keep_their_ids_in_snapshots_and_dead_letters_when_the_seed_changes() {
     rig.down(1, 2);
     rig.tick(250);
     rig.run(1, bury(&rig));
-    let failure = |id| stored(&rig, queue(&rig).dead.feed, id).annotation.as_ref()?.failure;
+    let failure = |id| stored(&rig, queue(&rig).dead.feed, id).annotation.as_ref()?.failure.clone();
     assert_eq!([0, 1, 2].map(|id| failure(id).expect("a dead letter").job), ids);
 }
 
@@ -188,8 +188,9 @@ fn every_job_ends_up_acknowledged_or_as_a_dead_letter() {
                     let address = Address { feed: queue(&rig).feed, position: lease.job };
                     // Only a finished job may have been deleted.
                     let Some(record) = rig.records.by_address.get(&address) else { continue };
-                    let result =
-                        [done(&rig, lease.job), REJECTED, JobResult::Returned { delay_ms: 0 }][below(3)];
+                    let result = [done(&rig, lease.job), REJECTED, JobResult::Returned { delay_ms: 0 }]
+                        [below(3)]
+                    .clone();
                     acknowledged
                         .extend(matches!(result, JobResult::Done { .. }).then(|| text(&record.message)));
                     rig.run(node, settle(&rig, vec![(lease, result)], u64::MAX));

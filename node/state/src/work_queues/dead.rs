@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,7 @@ use crate::limits::DEAD_HOLES_MAX;
 use crate::{FeedId, Gap, Size, Unchanged};
 
 /// Why an attempt at a job has failed. New ones go to the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailureReason {
     /// The worker answered with this reason code.
     Rejected(u8),
@@ -24,11 +25,13 @@ pub enum FailureReason {
     Expired,
     /// A flow could not evaluate it or deliver its rows. The message has the details.
     Flow,
+    /// The worker answered `retry`, or `fail`, after which there is no further attempt.
+    Worker { text: Arc<str>, is_final: bool },
 }
 
 impl FailureReason {
     /// The identifier in the API.
-    pub const fn name(self) -> &'static str {
+    pub const fn name(&self) -> &'static str {
         match self {
             Self::Rejected(_) => "rejected",
             Self::Timeout => "ack_timeout",
@@ -36,12 +39,25 @@ impl FailureReason {
             Self::TooLarge => "too_large",
             Self::Expired => "expired",
             Self::Flow => "flow_failed",
+            Self::Worker { .. } => "failed",
         }
+    }
+
+    /// The reason that the worker gave, if any.
+    pub fn detail(&self) -> Option<&str> {
+        match self {
+            Self::Worker { text, .. } if !text.is_empty() => Some(text),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_final(&self) -> bool {
+        matches!(self, Self::Expired | Self::Worker { is_final: true, .. })
     }
 }
 
 /// What a dead letter says besides its message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     /// The `job-id` that workers saw.
     pub job: u64,

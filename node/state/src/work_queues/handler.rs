@@ -7,7 +7,7 @@ use mqtt::Message;
 use super::dead::Failure;
 use super::flows::flow_of_queue;
 use super::queue::WorkQueue;
-use super::{JobId, JobResult, Lease, WorkCommand, WorkQueueConfig};
+use super::{JobId, JobResult, Lease, QueueOptions, Report, WorkCommand, WorkQueueConfig};
 use crate::backlog::feeds::Feeds;
 use crate::context::Context;
 use crate::limits::WORK_QUEUES_MAX;
@@ -28,13 +28,27 @@ type Moved = Result<u64, Unchanged>;
 impl WorkHandler<'_> {
     pub(crate) fn apply(&mut self, command: &WorkCommand) -> Outcome {
         let moved = match command {
-            WorkCommand::Declare { name, config, replace } => self.declare(name, config, *replace),
+            WorkCommand::Declare { name, config, replace } => {
+                self.declare(name, config, QueueOptions::default(), *replace)
+            }
+            WorkCommand::DeclareWith { name, config, options, replace } => {
+                self.declare(name, config, *options, *replace)
+            }
             WorkCommand::Remove { name, force } => self.remove(name, *force),
             WorkCommand::Purge { name } => {
                 let count = self.routing.work_queues.get_mut(name).map(WorkQueue::purge);
                 count.map(|count| self.purged(name, count)).ok_or(Unchanged::NotFound)
             }
-            WorkCommand::Settle { name, feed, results, credit } => self.settle(name, *feed, results, *credit),
+            WorkCommand::Settle { name, feed, results, credit } => {
+                self.settle(name, *feed, results, *credit, None)
+            }
+            WorkCommand::Report(report) => {
+                let Report { name, feed, results, credit, healthy_workers } = &**report;
+                self.settle(name, *feed, results, *credit, Some(*healthy_workers))
+            }
+            WorkCommand::Expire { name, feed, jobs } => {
+                queue_of(self.routing, name, *feed).map(|queue| queue.expire(jobs))
+            }
             WorkCommand::Bury { name, feed, jobs } => self.bury(name, *feed, jobs),
             WorkCommand::Redrive { name, feed, letters } => self.redrive(name, *feed, letters),
             WorkCommand::PurgeDead { name, feed, only } => {
@@ -51,18 +65,32 @@ impl WorkHandler<'_> {
         moved.map_or_else(Outcome::Unchanged, Outcome::Counted)
     }
 
-    fn declare(&mut self, name: &Arc<str>, config: &Arc<WorkQueueConfig>, replace: bool) -> Moved {
+    fn declare(
+        &mut self,
+        name: &Arc<str>,
+        config: &Arc<WorkQueueConfig>,
+        options: QueueOptions,
+        replace: bool,
+    ) -> Moved {
         let Routing { work_queues, index, .. } = self.routing;
         let declared = work_queues.iter().filter(|(name, _)| flow_of_queue(name).is_none()).count();
         let (sink, is_full) = (Sink::Queue(Arc::clone(name)), declared >= WORK_QUEUES_MAX);
         match work_queues.get_mut(name) {
             Some(_) if !replace => return Err(Unchanged::Exists),
+            // The keys of its jobs are unknown.
+            Some(queue) if queue.options.order_by != options.order_by && queue.size().messages > 0 => {
+                return Err(Unchanged::Conflict);
+            }
             Some(queue) => {
                 index.remove_sink(&queue.config.filters, &sink);
-                queue.config = Arc::clone(config);
+                (queue.config, queue.options) = (Arc::clone(config), options);
             }
             None if is_full => return Err(Unchanged::Full),
-            None => work_queues.insert(Arc::clone(name), WorkQueue::new(Arc::clone(config), self.feeds)),
+            None => {
+                let mut queue = WorkQueue::new(Arc::clone(config), self.feeds);
+                queue.options = options;
+                work_queues.insert(Arc::clone(name), queue);
+            }
         }
         index.add_sink(&config.filters, &sink);
         self.cx.effects.push(Effect::Declared);
@@ -99,14 +127,15 @@ impl WorkHandler<'_> {
         feed: FeedId,
         results: &[(Lease, JobResult)],
         credit: u64,
+        healthy_workers: Option<u32>,
     ) -> Moved {
         let queue = queue_of(self.routing, name, feed)?;
         let holder = self.cluster.nodes.up(self.cx.epoch_id).ok_or(Unchanged::NotFound)?;
         let mut finished = 0;
         for (lease, result) in results {
-            finished += u64::from(queue.settle(holder, *lease, *result, self.cluster.clock_ms()));
+            finished += u64::from(queue.settle(holder, *lease, result, self.cluster));
         }
-        queue.set_credit(holder, credit);
+        queue.set_credit(holder, credit, healthy_workers);
         queue.assign(name, self.cluster, &mut self.cx.effects);
         Ok(finished)
     }
@@ -134,7 +163,7 @@ impl WorkHandler<'_> {
                 Err(why) if letters.len() == 1 => return Err(why),
                 Err(_) => continue,
             }
-            queue.append(message.size_bytes(), self.feeds);
+            queue.append(message, self.feeds);
             self.feeds.commit(message, self.cluster.clock_ms(), &mut self.cx.effects);
         }
         queue.assign(name, self.cluster, &mut self.cx.effects);

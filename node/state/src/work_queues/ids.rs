@@ -61,6 +61,15 @@ impl IdRanges {
         range.first_job_id + (position - range.start)
     }
 
+    /// The positions that may have this `job-id`.
+    pub(super) fn positions_of(&self, job_id: u64) -> impl Iterator<Item = u64> {
+        let ranges = std::iter::once(Range::default()).chain(self.0.iter().copied());
+        let positions =
+            ranges.filter_map(move |range| job_id.checked_sub(range.first_job_id)?.checked_add(range.start));
+        // Above 2^53 there are no ids, and `job_id` could overflow.
+        positions.filter(move |position| *position < 1 << 53 && self.job_id(*position) == job_id)
+    }
+
     /// Distinguishes an unfinished message from any other that had its position.
     pub fn salt(&self, position: u64) -> u64 {
         self.range(position).salt

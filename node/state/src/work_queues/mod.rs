@@ -5,7 +5,9 @@
 //! does not know workers either: it leases jobs to nodes, up to the credit that each has given.
 //!
 //! ```text
-//! queue    one queue: its cursor, the jobs that are under way, and the nodes' credit
+//! queue    one queue: which jobs are unfinished
+//! schedule the jobs that are under way, and the nodes' credit
+//! keys     order per key
 //! dead     dead letters
 //! ids      the ids by which consumers deduplicate
 //! flows    the queues of flows
@@ -16,7 +18,9 @@ pub(crate) mod dead;
 pub(crate) mod flows;
 pub(crate) mod handler;
 pub(crate) mod ids;
+pub(crate) mod keys;
 pub(crate) mod queue;
+pub(crate) mod schedule;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,9 +30,13 @@ use serde::{Deserialize, Serialize};
 
 use self::dead::FailureReason;
 use self::ids::IdRanges;
+use self::keys::OrderKey;
 use self::queue::WorkQueue;
-use crate::limits::{JOB_ATTEMPTS_MAX, JOB_DELAY_MAX_MS, JOB_PREFETCH_MAX};
-use crate::streams::syntax::{QUEUE_PREFIX, SyntaxError, check_filters};
+use crate::limits::{
+    JOB_ATTEMPTS_MAX, JOB_BACKOFF_MAX_MS, JOB_DELAY_MAX_MS, JOB_PREFETCH_MAX, ORDERED_JOB_BYTES,
+    ORDERED_JOBS_MAX,
+};
+use crate::streams::syntax::{QUEUE_PREFIX, SyntaxError, check_dedup_window, check_filters, worker_queue};
 use crate::{Cluster, Effect, Epoch, FeedId, NodeId};
 
 /// The position of a job in the feed of its queue. Workers see [`IdRanges::job_id`] instead.
@@ -65,6 +73,12 @@ impl WorkQueueConfig {
         }
     }
 
+    /// The delay after this many failed attempts.
+    pub fn backoff_after(&self, attempts: u32) -> u64 {
+        let doubled = self.backoff_ms.saturating_mul(2u64.saturating_pow(attempts.saturating_sub(1)));
+        doubled.min(JOB_BACKOFF_MAX_MS.max(self.backoff_ms))
+    }
+
     /// # Errors
     /// The first mistake.
     pub fn check(&self) -> Result<(), SyntaxError> {
@@ -87,6 +101,25 @@ impl WorkQueueConfig {
     }
 }
 
+/// The settings that need [`SINK_OPTIONS_LEVEL`](crate::SINK_OPTIONS_LEVEL).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueOptions {
+    /// One job per key is in flight, in the order of their publication.
+    pub order_by: Option<OrderKey>,
+    /// Refuses workers whose PUBACK would complete a job.
+    pub explicit_ack: bool,
+    /// How long a `msg-id` makes another message with it a duplicate.
+    pub dedup_window_ms: Option<u64>,
+}
+
+impl QueueOptions {
+    /// # Errors
+    /// The first mistake.
+    pub fn check(&self) -> Result<(), SyntaxError> {
+        check_dedup_window(self.dedup_window_ms)
+    }
+}
+
 /// Commands that name a `feed` are void if the queue was removed and declared again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WorkCommand {
@@ -106,6 +139,23 @@ pub enum WorkCommand {
     Redrive { name: Arc<str>, feed: FeedId, letters: Vec<(u64, Arc<Message>)> },
     /// Discards one dead letter, given with its size, or else all.
     PurgeDead { name: Arc<str>, feed: FeedId, only: Option<(u64, u32)> },
+    /// As `Declare`, which resets the options. The ordering key of a queue with jobs cannot change.
+    DeclareWith { name: Arc<str>, config: Arc<WorkQueueConfig>, options: QueueOptions, replace: bool },
+    /// Replaces `Settle` from [`WORKERS_LEVEL`](crate::WORKERS_LEVEL) on.
+    Report(Box<Report>),
+    /// Exhausts waiting jobs whose Message Expiry Interval has passed, so that they become dead letters.
+    Expire { name: Arc<str>, feed: FeedId, jobs: Vec<JobId> },
+}
+
+/// As [`WorkCommand::Settle`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub name: Arc<str>,
+    pub feed: FeedId,
+    pub results: Vec<(Lease, JobResult)>,
+    pub credit: u64,
+    /// The origin's workers that are neither stuck nor failing, counted up to two.
+    pub healthy_workers: u32,
 }
 
 /// One attempt at a job.
@@ -116,16 +166,33 @@ pub struct Lease {
     pub attempt: u32,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// New variants go to the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobResult {
     /// A worker has acknowledged it. This counts even after the lease has ended.
     Done {
         size_bytes: u32,
     },
     Failed(FailureReason),
-    /// No worker has seen it, so the attempt does not count.
+    /// The attempt does not count.
     Returned {
         delay_ms: u32,
+    },
+    /// As `Returned`, and another worker should get it next.
+    Released {
+        delay_ms: u32,
+    },
+    /// Its worker left while it may have been running it. That counts only if it had no other job. An orderly leave
+    /// does not count at all, [up to a limit](crate::limits::JOB_INTERRUPTIONS_MAX).
+    Interrupted {
+        is_orderly: bool,
+        was_alone: bool,
+    },
+    /// The node still has it.
+    Renewed,
+    /// As `Done`, from a worker that no longer holds the lease.
+    DoneLate {
+        size_bytes: u32,
     },
 }
 
@@ -137,6 +204,8 @@ pub struct Assignment {
     pub name: Arc<str>,
     pub feed: FeedId,
     pub leases: Vec<Lease>,
+    /// Those of them that must be the only job of their worker.
+    pub isolated: Vec<JobId>,
     pub ids: IdRanges,
     /// Leases of this queue to this epoch so far, these included.
     pub total: u64,
@@ -156,9 +225,9 @@ impl WorkQueues {
         self.0.get(name).cloned()
     }
 
-    /// The queue that `$queue/NAME` names. EMQX's `$queue/NAME/FILTER` does too, if the queue has that filter.
+    /// The queue that `$worker/NAME/#` or `$queue/NAME` names. EMQX's `$queue/NAME/FILTER` does too, if the queue has that filter.
     pub fn named_by(&self, filter: &str) -> Option<(&Arc<str>, &WorkQueue)> {
-        let rest = filter.strip_prefix(QUEUE_PREFIX)?;
+        let rest = worker_queue(filter).or_else(|| filter.strip_prefix(QUEUE_PREFIX))?;
         let (name, own) = rest.split_once('/').map_or((rest, None), |(name, own)| (name, Some(own)));
         let (name, queue) = self.0.get_key_value(name).filter(|_| flows::flow_of_queue(name).is_none())?;
         own.is_none_or(|own| queue.config.filters.iter().any(|filter| **filter == *own))
@@ -177,6 +246,20 @@ impl WorkQueues {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether an ordered queue has its share of the memory for keys. All such queues get a quarter of the smallest state
+    /// budget, and each as much as it leaves free.
+    pub(crate) fn is_out_of_keys(&self, queue: &WorkQueue, cluster: &Cluster) -> bool {
+        let own = queue.keys.len() as u64;
+        let all = || self.iter().map(|(_, queue)| queue.keys.len() as u64).sum::<u64>();
+        own > 0
+            && (own >= ORDERED_JOBS_MAX
+                || own + all() >= cluster.smallest_state_budget() / 4 / ORDERED_JOB_BYTES)
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.iter().map(|(_, queue)| queue.keys.heap_bytes()).sum()
     }
 
     pub(crate) fn get_mut(&mut self, name: &str) -> Option<&mut WorkQueue> {

@@ -1,46 +1,43 @@
 //! One work queue.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use mqtt::Message;
 use serde::{Deserialize, Serialize};
 
 use super::dead::{DeadLetters, FailureReason};
 use super::flows::FlowState;
 use super::ids::IdRanges;
-use super::{Assignment, JobId, JobResult, Lease, WorkQueueConfig};
+use super::keys::{KeyHash, Keys};
+use super::schedule::{Holder, Schedule, ScheduleItem, Settled, Stage};
+use super::{Assignment, JobId, JobResult, Lease, QueueOptions, WorkQueueConfig};
 use crate::backlog::feeds::Feeds;
-use crate::limits::{HANDED_OUT_MAX, JOB_BACKOFF_MAX_MS, JOB_DEADLINE_SLACK_MS, JOBS_UNDER_WAY_MAX};
+use crate::limits::{HANDED_OUT_MAX, JOBS_UNDER_WAY_MAX};
 use crate::{Cluster, Effect, Epoch, FeedId, FeedRange, Gap, Holes, NodeId, Size};
 
-/// One epoch of a node.
-pub(super) type Holder = (NodeId, Epoch);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum Stage {
-    /// Waits for its next attempt.
-    Backoff,
-    /// Waits to become a dead letter.
+/// Where an unfinished job is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobState {
+    /// It was never leased, and waits for a worker with room.
+    Waiting,
+    /// It waits for an older job with the same key.
+    Blocked,
+    InFlight,
+    /// It was leased before, and waits for its backoff or for a worker.
+    Retrying,
+    /// It is about to become a dead letter.
     Exhausted,
-    Leased(Holder),
 }
 
-/// A job that has been leased at least once.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Job {
-    stage: Stage,
-    /// When its lease or its backoff ends, by the replicated clock.
-    until_ms: u64,
-    attempts: u32,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobStatus {
+    pub state: JobState,
+    /// Including the one in flight.
+    pub attempts: u32,
     /// Of the last attempt that failed.
-    reason: Option<FailureReason>,
-}
-
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct Credit {
-    assigned: u64,
-    limit: u64,
+    pub reason: Option<FailureReason>,
 }
 
 /// Since the queue was declared.
@@ -67,19 +64,18 @@ pub struct WorkQueue {
     /// All are after `next`. Also an item of its own.
     #[serde(skip)]
     pub holes: Holes,
+    /// Also an item of its own.
+    #[serde(skip)]
+    pub options: QueueOptions,
+    /// Empty unless the queue is ordered. Also items of their own.
+    #[serde(skip)]
+    pub(crate) keys: Keys,
     tail: Size,
-    /// The first job that was never leased.
+    /// The first job that was never leased. In an ordered queue it is the tail, and `keys` has the jobs.
     next: JobId,
     /// Of all unfinished jobs.
     bytes: u64,
-    jobs: BTreeMap<JobId, Job>,
-    /// The same by stage and time.
-    #[serde(skip)]
-    order: BTreeSet<(Stage, u64, JobId)>,
-    /// An entry stays while its holder is up or has leases.
-    credits: BTreeMap<Holder, Credit>,
-    /// Nodes take turns.
-    last_served: Holder,
+    schedule: Schedule,
 }
 
 impl WorkQueue {
@@ -95,22 +91,40 @@ impl WorkQueue {
             tail: Size::default(),
             next: 0,
             bytes: 0,
-            jobs: BTreeMap::new(),
-            order: BTreeSet::new(),
-            credits: BTreeMap::new(),
-            last_served: Holder::default(),
+            options: QueueOptions::default(),
+            keys: Keys::default(),
+            schedule: Schedule::default(),
         }
     }
 
     /// Rebuilds what a snapshot leaves out.
     pub(crate) fn restore(&mut self) {
-        self.order = self.jobs.iter().map(|(id, job)| (job.stage, job.until_ms, *id)).collect();
+        self.schedule.restore();
+    }
+
+    /// What the first snapshot format lacks, except the keys. `None`: all of it has its default.
+    pub(crate) fn extension(&self) -> Option<(QueueOptions, ScheduleItem)> {
+        Some((self.options, self.schedule.item())).filter(|item| *item != Default::default())
+    }
+
+    pub(crate) fn restore_extension(&mut self, (options, schedule): (QueueOptions, ScheduleItem)) {
+        self.options = options;
+        self.schedule.restore_item(schedule);
+    }
+
+    pub(crate) fn restore_key(&mut self, job: JobId, key: KeyHash) {
+        self.keys.push(job, key, self.schedule.get(job).is_some());
+    }
+
+    fn is_ordered(&self) -> bool {
+        self.options.order_by.is_some()
     }
 
     /// The unfinished jobs.
     pub fn size(&self) -> Size {
         let unleased = (self.tail.messages - self.next).saturating_sub(self.holes.count());
-        Size { messages: unleased + self.jobs.len() as u64, bytes: self.bytes }
+        let others = if self.is_ordered() { self.keys.len() } else { self.schedule.len() };
+        Size { messages: unleased + others as u64, bytes: self.bytes }
     }
 
     /// Jobs ever appended, redriven ones included.
@@ -120,27 +134,68 @@ impl WorkQueue {
 
     /// Jobs that a worker has.
     pub fn in_flight(&self) -> usize {
-        self.order.range((Stage::Leased(Holder::default()), 0, 0)..).count()
+        self.schedule.leased()
     }
 
     /// Jobs that have failed, and wait for their next attempt or to become dead letters.
     pub fn retrying(&self) -> usize {
-        self.jobs.len() - self.in_flight()
+        self.schedule.len() - self.in_flight()
     }
 
     /// The oldest unfinished job.
     pub fn oldest(&self) -> Option<JobId> {
-        self.jobs.keys().next().copied().or((self.next < self.tail.messages).then_some(self.next))
+        self.unfinished(0).next()
+    }
+
+    /// The unfinished jobs from `start` on, in ascending order.
+    pub fn unfinished(&self, start: JobId) -> impl Iterator<Item = JobId> {
+        let mut runs = self.runs(start).peekable();
+        // Only expired jobs are under way beyond `next`.
+        let mut expired = self.schedule.ids(start.max(self.next)..).peekable();
+        std::iter::from_fn(move || {
+            while runs.next_if(|run| run.is_empty()).is_some() {}
+            let before = runs.peek().map_or(JobId::MAX, |run| run.start);
+            expired.next_if(|job| *job < before).or_else(|| runs.peek_mut()?.next())
+        })
+    }
+
+    /// The unfinished jobs from `start` on, except those under way beyond `next`.
+    fn runs(&self, start: JobId) -> impl Iterator<Item = Range<JobId>> {
+        let end = if self.is_ordered() { start } else { self.next.max(start) };
+        let single = self.keys.iter_from(start).map(|(job, _)| job).chain(self.schedule.ids(start..end));
+        let unleased = self.next.max(start).min(self.tail.messages)..self.tail.messages;
+        single.map(|job| job..job + 1).chain(self.holes.runs(unleased))
+    }
+
+    /// `None`: the job is finished.
+    pub fn status(&self, job: JobId) -> Option<JobStatus> {
+        let Some(under_way) = self.schedule.get(job) else {
+            let is_unleased = (self.next..self.tail.messages).contains(&job) && !self.holes.contains(job);
+            let is_blocked = self.keys.is_blocked(job).or(is_unleased.then_some(false))?;
+            let state = if is_blocked { JobState::Blocked } else { JobState::Waiting };
+            return Some(JobStatus { state, attempts: 0, reason: None });
+        };
+        let state = match under_way.stage {
+            Stage::Backoff | Stage::Avoiding(_) => JobState::Retrying,
+            Stage::Exhausted => JobState::Exhausted,
+            Stage::Leased(_) => JobState::InFlight,
+        };
+        Some(JobStatus { state, attempts: under_way.attempts, reason: under_way.reason.clone() })
+    }
+
+    /// The unfinished job with this `job-id`.
+    pub fn position_of(&self, job_id: u64) -> Option<JobId> {
+        self.ids.positions_of(job_id).find(|job| self.status(*job).is_some())
     }
 
     /// Jobs without attempts left.
     pub fn exhausted(&self) -> impl Iterator<Item = JobId> {
-        self.at(Stage::Exhausted).map(|(_, id)| id)
+        self.schedule.at(Stage::Exhausted).map(|(_, id)| id)
     }
 
-    /// Whether a job waits only for a worker with room.
-    pub fn has_ready(&self, clock_ms: u64) -> bool {
-        self.ready(clock_ms).is_some()
+    /// Whether another node has a worker that is neither stuck nor failing.
+    pub fn has_healthy_workers_besides(&self, node: NodeId, epoch: Epoch, cluster: &Cluster) -> bool {
+        self.schedule.has_healthy_besides((node, epoch), cluster)
     }
 
     pub(crate) fn is_full(&self, size_bytes: usize) -> bool {
@@ -155,18 +210,30 @@ impl WorkQueue {
 
     /// The records that the store has to keep.
     pub(crate) fn needed(&self) -> impl Iterator<Item = FeedRange> {
-        let jobs =
-            self.jobs.keys().map(|id| *id..id + 1).chain(self.holes.runs(self.next..self.tail.messages));
+        let expired = self.schedule.ids(self.next..).map(|job| job..job + 1);
+        let mut runs = self.runs(0).chain(expired).peekable();
+        // An ordered queue has a run for each job.
+        let jobs = std::iter::from_fn(move || {
+            let mut run = runs.next()?;
+            while let Some(next) = runs.next_if(|next| next.start == run.end) {
+                run.end = next.end;
+            }
+            Some(run)
+        });
         let of = |feed| move |positions: Range<u64>| FeedRange { feed, positions };
         jobs.map(of(self.feed)).chain(self.dead.ranges().map(of(self.dead.feed)))
     }
 
     /// Appends the message being published.
-    pub(crate) fn append(&mut self, size_bytes: usize, feeds: &mut Feeds) {
-        let position = self.tail.messages;
+    pub(crate) fn append(&mut self, message: &Message, feeds: &mut Feeds) {
+        let (position, size_bytes) = (self.tail.messages, message.size_bytes());
         self.ids.append(position, self.oldest().unwrap_or(position), self.feed, feeds.id_seed);
         feeds.append_dated(self.feed, &mut self.tail, size_bytes);
         self.bytes += size_bytes as u64;
+        if let Some(order) = self.options.order_by {
+            self.keys.push(position, order.hash_of(message), false);
+            self.next = self.tail.messages;
+        }
     }
 
     /// Finishes the jobs before a place, for a reader that takes them in order and without leases. False if the place
@@ -200,8 +267,10 @@ impl WorkQueue {
                 total += self.dead.discard(gap);
             } else if gap.feed == self.feed {
                 let before = self.size();
-                for id in self.jobs.range(gap.positions.clone()).map(|(id, _)| *id).collect::<Vec<_>>() {
-                    self.take(id);
+                let keyed = self.keys.iter_from(gap.positions.start).map(|(job, _)| job);
+                let keyed = keyed.take_while(|job| *job < gap.positions.end);
+                for job in keyed.chain(self.schedule.ids(gap.positions.clone())).collect::<Vec<_>>() {
+                    self.remove(job);
                 }
                 self.holes.add(gap, self.next..self.tail.messages);
                 self.move_next(self.next);
@@ -213,145 +282,116 @@ impl WorkQueue {
         total
     }
 
-    /// The jobs in a stage with their times, the earliest first.
-    fn at(&self, stage: Stage) -> impl Iterator<Item = (u64, JobId)> {
-        self.order
-            .range((stage, 0, 0)..=(stage, u64::MAX, JobId::MAX))
-            .map(|(_, until_ms, id)| (*until_ms, *id))
-    }
-
-    fn put(&mut self, id: JobId, job: Job) {
-        self.take(id);
-        self.order.insert((job.stage, job.until_ms, id));
-        self.jobs.insert(id, job);
-    }
-
-    fn take(&mut self, id: JobId) -> Option<Job> {
-        let job = self.jobs.remove(&id)?;
-        self.order.remove(&(job.stage, job.until_ms, id));
-        Some(job)
-    }
-
-    /// Retries go first, so that a long queue does not stretch their backoff.
-    fn ready(&self, clock_ms: u64) -> Option<JobId> {
-        let retry = self.at(Stage::Backoff).next().filter(|(until_ms, _)| *until_ms <= clock_ms);
-        let has_new = self.next < self.tail.messages && self.jobs.len() < JOBS_UNDER_WAY_MAX;
-        retry.map(|(_, id)| id).or(has_new.then_some(self.next))
-    }
-
-    fn next_holder(&self, cluster: &Cluster) -> Option<Holder> {
-        let with_room = self.credits.iter().filter(|(_, credit)| credit.assigned < credit.limit);
-        let live =
-            with_room.map(|(holder, _)| *holder).filter(|(node, epoch)| cluster.is_live(*node, *epoch));
-        live.min_by_key(|holder| (*holder <= self.last_served, *holder))
+    fn next_lease(&self, cluster: &Cluster) -> Option<(Holder, JobId)> {
+        let fresh = self.keys.first_runnable().or((self.next < self.tail.messages).then_some(self.next));
+        self.schedule.next_lease(fresh.filter(|_| self.schedule.len() < JOBS_UNDER_WAY_MAX), cluster)
     }
 
     /// Leases ready jobs to nodes with credit, and returns how many. The next tick continues after [`HANDED_OUT_MAX`].
     pub(crate) fn assign(&mut self, name: &Arc<str>, cluster: &Cluster, effects: &mut Vec<Effect>) -> usize {
-        let (clock_ms, mut leases, mut count) =
-            (cluster.clock_ms(), BTreeMap::<Holder, Vec<Lease>>::new(), 0);
+        let (mut by_holder, mut count) = (BTreeMap::<Holder, (Vec<Lease>, Vec<JobId>)>::new(), 0);
         while count < HANDED_OUT_MAX
-            && let Some(id) = self.ready(clock_ms)
-            && let Some(holder) = self.next_holder(cluster)
+            && let Some((holder, job)) = self.next_lease(cluster)
         {
-            let (attempts, reason) =
-                self.jobs.get(&id).map_or((1, None), |job| (job.attempts + 1, job.reason));
-            let until_ms = clock_ms + self.config.ack_timeout_ms + JOB_DEADLINE_SLACK_MS;
-            self.put(id, Job { stage: Stage::Leased(holder), until_ms, attempts, reason });
-            self.move_next(self.next.max(id + 1));
-            self.credits.entry(holder).or_default().assigned += 1;
-            leases.entry(holder).or_default().push(Lease { job: id, attempt: attempts });
-            (self.last_served, count) = (holder, count + 1);
+            let (lease, is_isolated) = self.schedule.lease(job, holder, &self.config, cluster);
+            self.keys.note_under_way(job);
+            self.move_next(self.next.max(job + 1));
+            let (leases, isolated) = by_holder.entry(holder).or_default();
+            leases.push(lease);
+            isolated.extend(is_isolated.then_some(job));
+            count += 1;
         }
-        for ((node, epoch), leases) in leases {
-            let (name, total) = (Arc::clone(name), self.credits[&(node, epoch)].assigned);
+        for ((node, epoch), (leases, isolated)) in by_holder {
+            let (name, total) = (Arc::clone(name), self.schedule.assigned((node, epoch)));
             let (feed, ids) = (self.feed, self.ids.clone());
-            effects.push(Effect::Jobs(Assignment { node, epoch, name, feed, leases, ids, total }));
+            effects.push(Effect::Jobs(Assignment { node, epoch, name, feed, leases, isolated, ids, total }));
         }
         count
     }
 
-    pub(super) fn set_credit(&mut self, holder: Holder, limit: u64) {
-        self.credits.entry(holder).or_default().limit = limit;
+    pub(super) fn set_credit(&mut self, holder: Holder, limit: u64, healthy_workers: Option<u32>) {
+        self.schedule.set_credit(holder, limit, healthy_workers);
     }
 
     /// Returns whether the job is finished.
-    pub(super) fn settle(&mut self, holder: Holder, lease: Lease, result: JobResult, clock_ms: u64) -> bool {
-        let Some(job) = self.jobs.get(&lease.job).copied() else { return false };
-        match result {
-            JobResult::Done { size_bytes } => {
+    pub(super) fn settle(
+        &mut self,
+        holder: Holder,
+        lease: Lease,
+        result: &JobResult,
+        cluster: &Cluster,
+    ) -> bool {
+        // The next job of its key must not start beside the copy that is still running.
+        if let JobResult::DoneLate { size_bytes } = *result
+            && self.is_ordered()
+            && self.schedule.finish_after_lease(lease.job, size_bytes)
+        {
+            return false;
+        }
+        match self.schedule.settle(holder, lease, result, &self.config, cluster) {
+            Settled::Unfinished => {}
+            Settled::AttemptFailed => self.totals.failed_attempts += 1,
+            Settled::Done { size_bytes } => {
                 self.finish(lease.job, size_bytes as usize);
                 self.totals.acknowledged += 1;
                 return true;
-            }
-            _ if job.stage != Stage::Leased(holder) || job.attempts != lease.attempt => {}
-            JobResult::Failed(reason) => self.fail(lease.job, reason, clock_ms),
-            JobResult::Returned { delay_ms } => {
-                let until_ms = if delay_ms == 0 { 0 } else { clock_ms + u64::from(delay_ms) };
-                self.put(
-                    lease.job,
-                    Job { stage: Stage::Backoff, until_ms, attempts: job.attempts - 1, ..job },
-                );
             }
         }
         false
     }
 
-    fn finish(&mut self, id: JobId, size_bytes: usize) {
-        self.take(id);
-        self.release(size_bytes as u64);
+    /// Exhausts those of these jobs that wait, and returns how many.
+    pub(super) fn expire(&mut self, jobs: &[JobId]) -> u64 {
+        let waits = |job: &JobId| {
+            self.status(*job)
+                .is_some_and(|job| !matches!(job.state, JobState::InFlight | JobState::Exhausted))
+        };
+        // Jobs in backoff may fill the schedule, and must not keep expired ones from being buried.
+        let room = (2 * JOBS_UNDER_WAY_MAX).saturating_sub(self.schedule.len());
+        let jobs: Vec<JobId> = jobs.iter().copied().filter(waits).take(room).collect();
+        for run in jobs.chunk_by(|a, b| a + 1 == *b) {
+            let positions = run[0]..run[0] + run.len() as u64;
+            let gap = Gap { feed: self.feed, positions, start_bytes: None, end_bytes: None };
+            self.holes.add(&gap, self.next..self.tail.messages);
+            self.move_next(self.next);
+        }
+        for job in &jobs {
+            self.schedule.expire(*job);
+            self.keys.note_under_way(*job);
+        }
+        jobs.len() as u64
     }
 
-    fn fail(&mut self, id: JobId, reason: FailureReason, clock_ms: u64) {
-        let Some(job) = self.jobs.get(&id).copied() else { return };
-        let WorkQueueConfig { max_attempts, backoff_ms, .. } = *self.config;
-        let is_last = job.attempts >= max_attempts || reason == FailureReason::Expired;
-        let doubled = backoff_ms.saturating_mul(2u64.saturating_pow(job.attempts.saturating_sub(1)));
-        let (stage, until_ms) = match doubled.min(JOB_BACKOFF_MAX_MS.max(backoff_ms)) {
-            _ if is_last => (Stage::Exhausted, 0),
-            0 => (Stage::Backoff, clock_ms),
-            delay_ms => (Stage::Backoff, clock_ms + delay_ms + JOB_DEADLINE_SLACK_MS),
-        };
-        self.put(id, Job { stage, until_ms, reason: Some(reason), ..job });
-        self.totals.failed_attempts += 1;
+    fn remove(&mut self, job: JobId) {
+        self.schedule.take(job);
+        self.keys.remove(job, |next| self.schedule.get(next).is_some());
+    }
+
+    fn finish(&mut self, job: JobId, size_bytes: usize) {
+        self.remove(job);
+        self.release(size_bytes as u64);
     }
 
     /// Whether a tick has anything to do.
     pub(super) fn is_due(&self, cluster: &Cluster) -> bool {
-        let clock_ms = cluster.clock_ms();
-        let has_ended = |holder: &Holder| {
-            !cluster.is_live(holder.0, holder.1)
-                || self.at(Stage::Leased(*holder)).next().is_some_and(|(until_ms, _)| until_ms <= clock_ms)
-        };
-        self.credits.keys().any(has_ended)
-            || (self.has_ready(clock_ms) && self.next_holder(cluster).is_some())
+        self.schedule.has_dead_holders(cluster)
+            || self.schedule.ended(cluster).next().is_some()
+            || self.next_lease(cluster).is_some()
     }
 
-    /// Fails up to `max` leases that are overdue or whose node is down, and returns how many.
+    /// Ends up to `max` leases that are overdue or whose node is down, and returns how many.
     pub(super) fn end_leases(&mut self, cluster: &Cluster, max: usize) -> usize {
-        let (clock_ms, mut count) = (cluster.clock_ms(), 0);
-        for holder in self.credits.keys().copied().collect::<Vec<_>>() {
-            let is_up = cluster.is_live(holder.0, holder.1);
-            let ended =
-                self.at(Stage::Leased(holder)).take_while(|(until_ms, _)| !is_up || *until_ms <= clock_ms);
-            for (_, id) in ended.take(max - count).collect::<Vec<_>>() {
-                self.fail(
-                    id,
-                    if is_up { FailureReason::Timeout } else { FailureReason::Disconnected },
-                    clock_ms,
-                );
-                count += 1;
-            }
-            if !is_up && self.at(Stage::Leased(holder)).next().is_none() {
-                self.credits.remove(&holder);
-            }
+        let ended: Vec<_> = self.schedule.ended(cluster).take(max).collect();
+        for (holder, lease, result) in &ended {
+            self.settle(*holder, *lease, result, cluster);
         }
-        count
+        self.schedule.forget_dead_holders(cluster);
+        ended.len()
     }
 
     /// Removes a job without attempts left. Returns how many it had, and why the last one failed.
     pub(super) fn take_exhausted(&mut self, id: JobId, size_bytes: usize) -> Option<(u32, FailureReason)> {
-        let job = self.jobs.get(&id).copied().filter(|job| job.stage == Stage::Exhausted)?;
+        let job = self.schedule.get(id).filter(|job| job.stage == Stage::Exhausted)?.clone();
         self.finish(id, size_bytes);
         self.totals.dead_lettered += 1;
         Some((job.attempts, job.reason?))
@@ -361,9 +401,8 @@ impl WorkQueue {
     pub(super) fn purge(&mut self) -> u64 {
         let count = self.size().messages;
         (self.next, self.bytes) = (self.tail.messages, 0);
-        self.holes = Holes::default();
-        self.jobs.clear();
-        self.order.clear();
+        (self.holes, self.keys) = Default::default();
+        self.schedule.clear();
         count
     }
 }
