@@ -35,6 +35,7 @@ mod recover;
 mod retained;
 mod rules;
 mod serve;
+mod sinks;
 mod streams;
 mod subscriptions;
 mod trace;

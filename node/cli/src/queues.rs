@@ -12,6 +12,7 @@ use super::backup::shown_time;
 use super::client::{Api, escape};
 use super::exit::Failure;
 use super::listing::{PAGE, ensure_complete, list};
+use super::sinks::explain_unknown_option;
 use super::{out, retained, units};
 
 const QUEUES: &str = "/api/v1/queues";
@@ -28,11 +29,13 @@ pub async fn run(command: QueueCommand, format: Format) -> Result<(), Failure> {
     match command {
         QueueCommand::Add { api, name, options, replace } => {
             let (api, path, request) = (Api::new(api.api), path(&name), request(name, options));
-            let queue: QueueInfo =
-                if replace { api.put(&path, &request).await? } else { api.post(QUEUES, &request).await? };
+            let queue =
+                if replace { api.put(&path, &request).await } else { api.post(QUEUES, &request).await };
+            let queue: QueueInfo = queue.map_err(explain_unknown_option)?;
             let (name, filters) = (&queue.name, out::printable(&queue.filters.join(", ")));
             out::say(&format!(
-                "the work queue {name} enqueues {filters}; workers subscribe to $queue/{name} at QoS 1"
+                "the work queue {name} enqueues {filters}; workers subscribe to $worker/{name}/# and complete a \
+                 job by publishing to its topic followed by /done"
             ));
             out::done(format, &queue)
         }
@@ -131,6 +134,9 @@ fn request(name: String, options: QueueOptions) -> QueueRequest {
         prefetch: options.prefetch,
         max_messages: options.max_messages.0,
         max_bytes: options.max_bytes.0,
+        order_by: Some(options.order_by).filter(|key| key != "none"),
+        explicit_ack: options.explicit_ack,
+        dedup_window_ms: options.dedup_window.0,
     }
 }
 
@@ -166,6 +172,9 @@ fn describe(QueueDetails { queue, workers }: &QueueDetails) -> String {
         ("prefetch", queue.prefetch.to_string()),
         ("max messages", units::limit(queue.max_messages, |count| count.to_string())),
         ("max bytes", units::limit(queue.max_bytes, units::size)),
+        ("order by", queue.order_by.clone().unwrap_or_else(|| "none".to_owned())),
+        ("explicit ack", if queue.explicit_ack { "yes" } else { "no" }.to_owned()),
+        ("dedup window", units::limit(queue.dedup_window_ms, units::duration)),
         ("jobs", format!("{jobs}: {waiting} waiting, {in_flight} in flight, {retrying} retrying")),
         ("oldest", units::age(queue.oldest_age_ms)),
         ("dead letters", queue.dead_letters.to_string()),
@@ -182,14 +191,19 @@ fn describe(QueueDetails { queue, workers }: &QueueDetails) -> String {
             worker.node.clone(),
             worker.in_flight.to_string(),
             worker.overdue.to_string(),
+            if worker.suspect { "suspect" } else { "ok" }.to_owned(),
         ]
     });
-    format!("{fields}\n{}", out::table(["CLIENT", "NODE", "IN-FLIGHT", "OVERDUE"], rows))
+    format!("{fields}\n{}", out::table(["CLIENT", "NODE", "IN-FLIGHT", "OVERDUE", "HEALTH"], rows))
 }
 
 fn reason(letter: &DeadLetterInfo) -> String {
     if let Some(detail) = &letter.detail {
-        return detail.clone();
+        return if letter.reason == "flow_failed" {
+            detail.clone()
+        } else {
+            format!("{}: {detail}", letter.reason)
+        };
     }
     letter.reason_code.map_or_else(|| letter.reason.clone(), |code| format!("{}:{code:#04x}", letter.reason))
 }
@@ -245,7 +259,10 @@ mod tests {
         let cli = Cli::parse_from(["rookery", "queue", "add", "q", "a"]);
         let Command::Queue(QueueCommand::Add { name, options, .. }) = cli.command else { panic!() };
         let minimal = serde_json::from_str(r#"{"name": "q", "filters": ["a"]}"#).expect("valid");
-        assert_eq!(request(name, options), minimal);
+        let request = request(name, options);
+        assert_eq!(request, minimal);
+        let sent = serde_json::to_string(&request).expect("valid");
+        assert!(sent.ends_with(r#""max_bytes":1073741824}"#), "older nodes refuse other fields: {sent}");
     }
 
     #[test]
@@ -255,6 +272,12 @@ mod tests {
         letter.info.reason_code = Some(0x80);
         letter.properties.user_properties = vec![("k\n".to_owned(), "v\n".to_owned())];
         assert_eq!(describe_dead(&letter, b"x\ny").lines().count(), 11);
+        let failed = DeadLetterInfo {
+            reason: "failed".to_owned(),
+            detail: Some("\u{1b}[2J\n".to_owned()),
+            ..letter.info.clone()
+        };
+        assert!(dead_table(&[failed]).contains("  failed: \\u{1b}[2J\\n  0"));
         assert!(dead_table(&[letter.info]).ends_with("rejected:0x80  0         0      a\\nb\n"));
     }
 }

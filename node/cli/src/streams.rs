@@ -10,6 +10,7 @@ use super::backup::shown_time;
 use super::client::{Api, escape};
 use super::exit::{Exit, Failure};
 use super::listing::{PAGE, ensure_complete, query};
+use super::sinks::explain_unknown_option;
 use super::{out, retained, units};
 
 const STREAMS: &str = "/api/v1/streams";
@@ -24,10 +25,26 @@ pub(super) struct StreamDetails {
 
 pub async fn run(command: StreamCommand, format: Format) -> Result<(), Failure> {
     match command {
-        StreamCommand::Add { api, name, filters, max_age, max_bytes, replace, yes } => {
+        StreamCommand::Add {
+            api,
+            name,
+            filters,
+            max_age,
+            max_bytes,
+            max_per_topic,
+            dedup_window,
+            replace,
+            yes,
+        } => {
             let (api, path) = (Api::new(api.api), path(&name));
-            let request =
-                StreamRequest { name: Some(name), filters, max_age_ms: max_age.0, max_bytes: max_bytes.0 };
+            let request = StreamRequest {
+                name: Some(name),
+                filters,
+                max_age_ms: max_age.0,
+                max_bytes: max_bytes.0,
+                max_per_topic: max_per_topic.0,
+                dedup_window_ms: dedup_window.0,
+            };
             if replace && out::will_prompt(yes) {
                 match api.get(&path).await {
                     Err(failure) if failure.exit == Exit::NotFound => {}
@@ -35,11 +52,12 @@ pub async fn run(command: StreamCommand, format: Format) -> Result<(), Failure> 
                         .map_or(Ok(()), |question| out::confirm(&question, yes))?,
                 }
             }
-            let stream: StreamInfo =
-                if replace { api.put(&path, &request).await? } else { api.post(STREAMS, &request).await? };
+            let stream =
+                if replace { api.put(&path, &request).await } else { api.post(STREAMS, &request).await };
+            let stream: StreamInfo = stream.map_err(explain_unknown_option)?;
             let (name, filters) = (&stream.name, out::printable(&stream.filters.join(", ")));
             out::say(&format!(
-                "the stream {name} records {filters}; subscribe to $stream/{name}@earliest to replay it"
+                "the stream {name} records {filters}; subscribe to $reader/{name}@earliest/# to replay it"
             ));
             out::done(format, &stream)
         }
@@ -94,7 +112,9 @@ fn retention_question(old: &StreamInfo, new: &StreamRequest) -> Option<String> {
     let by_size = lowered(new.max_bytes, old.max_bytes).filter(|max| old.bytes > *max);
     let by_age = by_age.map(|max| format!("older than {}", units::duration(max)));
     let by_size = by_size.map(|max| format!("beyond the newest {} of {} bytes", max, old.bytes));
-    let losses: Vec<String> = by_age.into_iter().chain(by_size).collect();
+    let by_topic = lowered(new.max_per_topic, old.max_per_topic).filter(|max| old.messages > *max);
+    let by_topic = by_topic.map(|max| format!("beyond the newest {max} of their topic"));
+    let losses: Vec<String> = by_age.into_iter().chain(by_size).chain(by_topic).collect();
     (!losses.is_empty()).then(|| {
         format!(
             "Lower the retention of the stream {}, discarding those of its messages ({}) that are {}?",
@@ -162,6 +182,8 @@ fn describe(StreamDetails { stream, readers }: &StreamDetails) -> String {
         ("filters", stream.filters.join(", ")),
         ("max age", units::limit(stream.max_age_ms, units::duration)),
         ("max bytes", units::limit(stream.max_bytes, units::size)),
+        ("max per topic", units::limit(stream.max_per_topic, |count| count.to_string())),
+        ("dedup window", units::limit(stream.dedup_window_ms, units::duration)),
         ("messages", stream.messages.to_string()),
         ("bytes", stream.bytes.to_string()),
         ("first offset", stream.first_offset.to_string()),
@@ -205,10 +227,17 @@ mod tests {
     #[test]
     fn only_a_retention_that_cuts_stored_messages_needs_confirmation() {
         let old = StreamInfo { messages: 3, bytes: 90, oldest_age_ms: Some(5_000), ..StreamInfo::default() };
+        let unlimited: StreamRequest =
+            serde_json::from_str(r#"{"filters": [], "max_age_ms": null}"#).expect("valid");
         let asks = |old: &StreamInfo, max_age_ms, max_bytes| {
-            let new = StreamRequest { name: None, filters: Vec::new(), max_age_ms, max_bytes };
-            retention_question(old, &new).is_some()
+            retention_question(old, &StreamRequest { max_age_ms, max_bytes, ..unlimited.clone() }).is_some()
         };
+        let asks_per_topic = |old: &StreamInfo, max| {
+            retention_question(old, &StreamRequest { max_per_topic: Some(max), ..unlimited.clone() })
+                .is_some()
+        };
+        assert!(asks_per_topic(&old, 2) && !asks_per_topic(&old, 3));
+        assert!(!asks_per_topic(&StreamInfo { max_per_topic: Some(2), ..old.clone() }, 2), "unchanged");
         assert!(asks(&old, Some(4_000), None) && asks(&old, None, Some(89)));
         assert!(!asks(&old, None, None) && !asks(&old, Some(6_000), Some(90)));
         assert!(asks(&StreamInfo { oldest_age_ms: None, ..old.clone() }, Some(6_000), None));
@@ -231,6 +260,6 @@ mod tests {
             stream: StreamInfo { filters: vec!["a\n".to_owned()], ..StreamInfo::default() },
             readers: ReaderList { readers: vec![reader], total: 1, unanswered: Vec::new() },
         };
-        assert_eq!(describe(&details).lines().count(), 13);
+        assert_eq!(describe(&details).lines().count(), 15);
     }
 }

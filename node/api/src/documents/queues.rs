@@ -30,6 +30,15 @@ pub struct QueueInfo {
     pub max_messages: Option<u64>,
     /// Maximum for `bytes`; `null`: unlimited.
     pub max_bytes: Option<u64>,
+    /// The ordering key: `topic`, `publisher` or `level:N`; `null`: unordered.
+    #[serde(default)]
+    pub order_by: Option<String>,
+    /// Whether `$queue/NAME` workers, whose PUBACK completes a job, are refused.
+    #[serde(default)]
+    pub explicit_ack: bool,
+    /// How long the `msg-id` of a message is remembered; `null`: no deduplication.
+    #[serde(default)]
+    pub dedup_window_ms: Option<u64>,
     /// Unfinished jobs: the sum of `waiting`, `in_flight` and `retrying`.
     pub jobs: u64,
     /// Size of the unfinished jobs and the dead letters.
@@ -77,6 +86,16 @@ pub struct QueueRequest {
     /// Maximum total size of unfinished jobs and dead letters; `null`: unlimited.
     #[serde(default = "default_max_bytes")]
     pub max_bytes: Option<u64>,
+    /// Jobs with the same key run one at a time, in order. The key is `topic`, `publisher`, or `level:N` for the Nth
+    /// topic level, counted from 1; `null` (default): unordered. It cannot change while the queue has jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub order_by: Option<String>,
+    /// Refuses `$queue/NAME` workers, so that only an explicit `done` completes a job. Off by default.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub explicit_ack: bool,
+    /// Ignores a message whose `msg-id` user property was seen within this window; `null` (default): no deduplication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dedup_window_ms: Option<u64>,
 }
 
 fn defaults() -> WorkQueueConfig {
@@ -105,7 +124,7 @@ fn default_max_bytes() -> Option<u64> {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkerList {
-    /// Sorted by overdue jobs, then by jobs in flight, both descending.
+    /// Suspect workers first, then by overdue jobs and by jobs in flight, both descending.
     pub workers: Vec<WorkerInfo>,
     /// The number of workers, including any beyond the limit.
     pub total: u64,
@@ -122,6 +141,9 @@ pub struct WorkerInfo {
     pub in_flight: u64,
     /// Jobs in flight that have exceeded the ack timeout.
     pub overdue: u64,
+    /// Whether it is stuck or keeps failing, and so gets only an occasional job as a probe.
+    #[serde(default)]
+    pub suspect: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -142,12 +164,12 @@ pub struct DeadLetterInfo {
     /// Size of the payload.
     pub bytes: u64,
     pub attempts: u32,
-    /// Why the last attempt failed: `rejected`, `ack_timeout`, `disconnected`, `too_large` or `expired`; for a flow,
-    /// `flow_failed`.
+    /// Why the last attempt failed: `failed`, `rejected`, `ack_timeout`, `disconnected`, `too_large` or `expired`; for a
+    /// flow, `flow_failed`.
     pub reason: String,
     /// With `rejected`, the reason code of the worker's PUBACK.
     pub reason_code: Option<u8>,
-    /// With `flow_failed`, the error of the target or the statement.
+    /// With `failed`, the reason that the worker gave. With `flow_failed`, the error of the target or the statement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
     /// When the job was enqueued, as Unix time in milliseconds.

@@ -22,6 +22,12 @@ pub struct StreamInfo {
     pub max_age_ms: Option<u64>,
     /// Retention by size; `null`: only the disk budget limits it.
     pub max_bytes: Option<u64>,
+    /// Retention per topic, in messages; `null`: unlimited.
+    #[serde(default)]
+    pub max_per_topic: Option<u64>,
+    /// How long the `msg-id` of a message is remembered; `null`: no deduplication.
+    #[serde(default)]
+    pub dedup_window_ms: Option<u64>,
     pub messages: u64,
     /// Total size of the messages' topics, payloads, properties and publisher IDs.
     pub bytes: u64,
@@ -48,6 +54,12 @@ pub struct StreamRequest {
     /// Retention by size; `null`, the default: only the disk budget limits it.
     #[serde(default)]
     pub max_bytes: Option<u64>,
+    /// Keeps only this many of the newest messages of each topic; `null` (default): unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_per_topic: Option<u64>,
+    /// Ignores a message whose `msg-id` user property was seen within this window; `null` (default): no deduplication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dedup_window_ms: Option<u64>,
 }
 
 fn default_max_age_ms() -> Option<u64> {

@@ -74,6 +74,7 @@ fn info(letter: &broker::DeadLetter) -> DeadLetterInfo {
         reason_code: if let FailureReason::Rejected(code) = failure.reason { Some(code) } else { None },
         detail: flows::envelope::reason(&letter.message)
             .filter(|_| failure.reason == FailureReason::Flow)
+            .or(failure.reason.detail())
             .map(str::to_owned),
         enqueued_ms: failure.enqueued_ms,
         failed_ms: letter.failed_ms,

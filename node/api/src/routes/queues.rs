@@ -6,20 +6,20 @@ use std::sync::Arc;
 use auth::Role;
 use axum::extract::State;
 use axum::{Extension, Json};
-use broker::audit;
+use broker::{SinkError, audit};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::{Member, Node};
-use state::{WorkQueue, WorkQueueConfig, flow_of_queue};
+use state::{OrderKey, QueueOptions, Unchanged, WorkQueue, WorkQueueConfig, flow_of_queue};
 use util::env;
 
-use super::sinks::{Limit, Ranked, Sink, Top, declared_name, until_supported};
+use super::sinks::{Limit, Ranked, Sink, Top, declared_name, until_options_supported};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::guard::forbidden;
 use crate::inquiry::Question;
-use crate::members::member_of;
+use crate::members::{member_of, wait_committed};
 use crate::messages::Purged;
 use crate::queues::{QueueInfo, QueueList, QueueRequest, WorkerInfo, WorkerList};
 use crate::request::{Body, Path, Query, Reply, page_limit, run_to_completion};
@@ -64,6 +64,9 @@ fn info(member: &Member, name: &str, queue: &WorkQueue) -> QueueInfo {
         prefetch: config.prefetch,
         max_messages: config.max_messages,
         max_bytes: config.max_bytes,
+        order_by: queue.options.order_by.map(|key| key.to_string()),
+        explicit_ack: queue.options.explicit_ack,
+        dedup_window_ms: queue.options.dedup_window_ms,
         jobs: size.messages,
         bytes: size.bytes + dead.bytes,
         waiting: size.messages - in_flight - retrying,
@@ -123,16 +126,47 @@ async fn declare(
         max_bytes: request.max_bytes,
     };
     config.check().map_err(ApiError::invalid)?;
+    let order_by = request.order_by.map(|key| key.parse::<OrderKey>()).transpose();
+    let options = QueueOptions {
+        order_by: order_by.map_err(ApiError::invalid)?,
+        explicit_ack: request.explicit_ack,
+        dedup_window_ms: request.dedup_window_ms,
+    };
+    options.check().map_err(ApiError::invalid)?;
     run_to_completion(async move {
-        until_supported(&node).await?;
+        let used = [
+            ("--order-by (order_by)", options.order_by.is_some()),
+            ("--explicit-ack (explicit_ack)", options.explicit_ack),
+            ("--dedup-window (dedup_window_ms)", options.dedup_window_ms.is_some()),
+        ];
+        until_options_supported(&node, &used).await?;
         let member = member_of(&node)?;
-        let declared =
-            Sink::Queue(&name).commit(member.broker.work_queues.declare(&name, config.clone(), replace));
+        let declared = wait_committed(async {
+            let declared =
+                member.broker.work_queues.declare_with(&name, config.clone(), options, replace).await;
+            declared.map_err(|error| explain_declaration(&member, &name, error))
+        });
         let action = if replace { "queue_set" } else { "queue_added" };
-        audit::noted(&caller.name, action, &(&name, &config), declared.await)?;
+        audit::noted(&caller.name, action, &(&name, &config, options), declared.await)?;
         Ok(info(&member, &name, &*find(&member, &name)?))
     })
     .await
+}
+
+fn explain_declaration(member: &Member, name: &str, error: SinkError) -> ApiError {
+    if !matches!(error, SinkError::Unchanged(Unchanged::Conflict)) {
+        return Sink::Queue(name).error(error);
+    }
+    let key = member.broker.state().work_queues().get(name).and_then(|queue| queue.options.order_by);
+    let keep = key.map_or_else(
+        || "omit --order-by (order_by)".to_owned(),
+        |key| format!("keep it with --order-by {key} (order_by)"),
+    );
+    let what = format!(
+        "the ordering key of the work queue {name:?} cannot change while it has jobs: {keep}, or drain or purge the \
+         queue first"
+    );
+    ApiError::new(ErrorKind::Conflict, what)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -201,7 +235,8 @@ pub async fn workers(
 
 impl Ranked for WorkerInfo {
     fn order(&self, other: &Self) -> Ordering {
-        (other.overdue, other.in_flight, &self.client_id).cmp(&(
+        (other.suspect, other.overdue, other.in_flight, &self.client_id).cmp(&(
+            self.suspect,
             self.overdue,
             self.in_flight,
             &other.client_id,
@@ -222,6 +257,7 @@ pub async fn workers_here(node: &Node, member: &Member, name: &str, limit: usize
         node: node.clone(),
         in_flight: worker.in_flight as u64,
         overdue: worker.overdue as u64,
+        suspect: worker.is_suspect,
     });
     env::blocking(move || Top::of(workers, limit)).await
 }

@@ -11,11 +11,11 @@ use broker::audit;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::{Member, Node};
-use state::{Start, Stream, StreamConfig};
+use state::{Start, Stream, StreamConfig, StreamOptions};
 use util::env;
 
 use super::messages::properties_shown;
-use super::sinks::{Limit, Ranked, Sink, Top, declared_name, until_supported};
+use super::sinks::{Limit, Ranked, Sink, Top, declared_name, until_options_supported};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::inquiry::Question;
@@ -49,6 +49,8 @@ pub(super) fn info(member: &Member, name: &str, stream: &Stream) -> StreamInfo {
         filters: stream.config.filters.iter().map(ToString::to_string).collect(),
         max_age_ms: stream.config.max_age_ms,
         max_bytes: stream.config.max_bytes,
+        max_per_topic: stream.options.max_per_topic,
+        dedup_window_ms: stream.options.dedup_window_ms,
         messages: stream.size().messages,
         bytes: stream.size().bytes,
         first_offset: stream.offsets().start,
@@ -81,18 +83,28 @@ async fn declare(
     in_path: Option<String>,
     request: StreamRequest,
 ) -> Reply<StreamInfo> {
-    let StreamRequest { name, filters, max_age_ms, max_bytes } = request;
+    let StreamRequest { name, filters, max_age_ms, max_bytes, max_per_topic, dedup_window_ms } = request;
     let (replace, name) = (in_path.is_some(), declared_name(in_path, name)?);
     let config =
         StreamConfig { filters: filters.into_iter().map(Box::from).collect(), max_age_ms, max_bytes };
     config.check().map_err(ApiError::invalid)?;
+    let options = StreamOptions { dedup_window_ms, max_per_topic };
+    options.check().map_err(ApiError::invalid)?;
     run_to_completion(async move {
-        until_supported(&node).await?;
+        let used = [
+            ("--max-per-topic (max_per_topic)", max_per_topic.is_some()),
+            ("--dedup-window (dedup_window_ms)", dedup_window_ms.is_some()),
+        ];
+        until_options_supported(&node, &used).await?;
         let member = member_of(&node)?;
-        let declared =
-            Sink::Stream(&name).commit(member.broker.streams.declare(&name, config.clone(), replace));
+        let declared = Sink::Stream(&name).commit(member.broker.streams.declare_with(
+            &name,
+            config.clone(),
+            options,
+            replace,
+        ));
         let action = if replace { "stream_set" } else { "stream_added" };
-        audit::noted(&caller.name, action, &(&name, &config), declared.await)?;
+        audit::noted(&caller.name, action, &(&name, &config, options), declared.await)?;
         Ok(info(&member, &name, &find(&member, &name)?))
     })
     .await

@@ -5,13 +5,14 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::ApiArgs;
-use super::value::{Limit, count_limit, duration, size_limit};
+use super::value::{Limit, age_limit, count_limit, duration, size_limit};
 
 #[derive(Debug, Subcommand)]
 pub enum QueueCommand {
     /// Create a work queue that turns all messages matching the filters into jobs. Workers subscribe to
-    /// `$queue/NAME` at QoS 1.
+    /// `$worker/NAME/#`.
     #[command(after_long_help = "Examples:\n  rookery queue add resize 'jobs/resize/#'\n  \
+        rookery queue add billing 'orders/+/paid' --order-by level:2 --explicit-ack --dedup-window 2m\n  \
         rookery queue add mail 'jobs/mail' --max-attempts 10 --ack-timeout 2m --prefetch 20 --replace")]
     Add {
         #[command(flatten)]
@@ -86,6 +87,16 @@ pub struct QueueOptions {
     /// Maximum total size of unfinished jobs and dead letters, or `none`.
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = size_limit)]
     pub max_bytes: Limit,
+    /// Run jobs with the same key one at a time, in order: `topic`, `publisher`, `level:N` (the Nth topic level, from
+    /// 1), or `none`. It cannot change while the queue has jobs.
+    #[arg(long, value_name = "KEY", default_value = "none")]
+    pub order_by: String,
+    /// Refuse `$queue/NAME` workers, so that only an explicit `done` completes a job.
+    #[arg(long)]
+    pub explicit_ack: bool,
+    /// Ignore a message whose `msg-id` user property was seen within this window, such as 2m, or `none`.
+    #[arg(long, value_name = "DURATION", default_value = "none", value_parser = age_limit)]
+    pub dedup_window: Limit,
 }
 
 #[derive(Debug, Subcommand)]

@@ -3,12 +3,12 @@
 use clap::Subcommand;
 
 use super::ApiArgs;
-use super::value::{Limit, age_limit, size_limit};
+use super::value::{Limit, age_limit, count_limit, size_limit};
 
 #[derive(Debug, Subcommand)]
 pub enum StreamCommand {
     /// Create a stream that records all messages matching the filters. Clients replay it by subscribing to
-    /// `$stream/NAME@earliest`.
+    /// `$reader/NAME@earliest/#`.
     #[command(after_long_help = "Examples:\n  rookery stream add orders 'orders/#'\n  \
         rookery stream add sensors 'plant/+/temp' 'plant/+/power' --max-age 30d --max-bytes 10GiB\n  \
         rookery stream add orders 'orders/#' --max-age none --replace")]
@@ -26,6 +26,12 @@ pub enum StreamCommand {
         /// Retention by size, such as 10GiB, or `none`.
         #[arg(long, value_name = "SIZE", default_value = "none", value_parser = size_limit)]
         max_bytes: Limit,
+        /// Keep only the newest N messages of each topic, or `none`.
+        #[arg(long, value_name = "N", default_value = "none", value_parser = count_limit)]
+        max_per_topic: Limit,
+        /// Ignore a message whose `msg-id` user property was seen within this window, such as 2m, or `none`.
+        #[arg(long, value_name = "DURATION", default_value = "none", value_parser = age_limit)]
+        dedup_window: Limit,
         /// Replace the whole configuration of an existing stream; omitted options revert to their defaults. Messages
         /// within the new retention are kept.
         #[arg(long)]

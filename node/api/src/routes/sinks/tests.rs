@@ -42,6 +42,25 @@ async fn an_omitted_limit_is_the_default_and_null_is_unlimited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_option_is_stored_and_a_replacement_without_it_turns_it_off() {
+    let here = Here::serving().await;
+    for (request, option, on, off) in [
+        ("PUT queues/q", "order_by", json!("level:2"), Value::Null),
+        ("PUT queues/q", "explicit_ack", json!(true), json!(false)),
+        ("PUT queues/q", "dedup_window_ms", json!(120_000), Value::Null),
+        ("PUT streams/s", "dedup_window_ms", json!(120_000), Value::Null),
+        ("PUT streams/s", "max_per_topic", json!(3), Value::Null),
+    ] {
+        for (body, expected) in
+            [(json!({ "filters": ["a"], option: on }), &on), (json!({ "filters": ["a"] }), &off)]
+        {
+            let (status, answer) = send(&here, request, body).await;
+            assert_eq!((status, &answer[option]), (200, expected), "{request}: {answer}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn errors_name_the_mistake() {
     let here = Here::serving().await;
     let (none, valid) = (Value::Null, json!({ "name": "x", "filters": ["a/#"] }));
@@ -61,6 +80,15 @@ async fn errors_name_the_mistake() {
         ("PUT streams/y", json!({ "filters": ["a"], "max_age_ms": 0 }), 400, "maximum age"),
         ("PUT streams/y", json!({ "filters": ["a"], "max_age": 1 }), 400, "max_age_ms"),
         ("PUT queues/y", json!({ "filters": ["a"], "prefetch": 1001 }), 400, "prefetch must be at most"),
+        ("PUT queues/y", json!({ "filters": ["a"], "order_by": "level:0" }), 400, "level:N"),
+        ("PUT queues/y", json!({ "filters": ["a"], "dedup_window_ms": 0 }), 400, "greater than 0"),
+        ("PUT streams/y", json!({ "filters": ["a"], "max_per_topic": 0 }), 400, "greater than 0"),
+        (
+            "PUT queues/x",
+            json!({ "filters": ["a"], "order_by": "topic" }),
+            409,
+            "cannot change while it has jobs",
+        ),
         ("GET streams/x/messages?start=7", none.clone(), 400, "offset:N"),
         ("GET streams/x/messages?start=offset:2", none.clone(), 400, "next offset is 1"),
         ("GET streams/x/messages?filter=b", none.clone(), 400, "a/#"),
