@@ -267,6 +267,8 @@ fn streams_and_queues(cluster: &Cluster, operator: &mut Operator) {
     operator.run("stream purge", "orders", "");
     operator.run("stream rm", "orders", "");
 
+    operator.run("queue jobs ls", "packing", "");
+    operator.run("queue jobs show", "packing 0", "");
     reject(cluster, "packing", 2);
     operator.run("queue ls", "", "");
     operator.run("queue show", "packing", "");

@@ -72,6 +72,7 @@ mod presence;
 mod presubscription;
 mod probes;
 mod proxy;
+mod queue_operations;
 mod recover;
 mod retained;
 mod retained_api;

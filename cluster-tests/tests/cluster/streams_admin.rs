@@ -23,25 +23,25 @@ fn lines(api: SocketAddr, command: &str) -> Vec<Value> {
 }
 
 #[track_caller]
-fn run(api: SocketAddr, command: &str) -> Value {
+pub fn run(api: SocketAddr, command: &str) -> Value {
     lines(api, command).remove(0)
 }
 
 #[track_caller]
-fn fails(api: SocketAddr, command: &str, code: i32, why: &str) {
+pub fn fails(api: SocketAddr, command: &str, code: i32, why: &str) {
     let said = run_json(api, &command.split(' ').collect::<Vec<_>>(), "");
     assert!(said.code == Some(code) && said.stderr.contains(why), "{command}: {said:?}");
 }
 
 /// The given fields of each item of a list.
-fn columns(list: &Value, fields: &[&str]) -> Value {
+pub fn columns(list: &Value, fields: &[&str]) -> Value {
     let items = list.as_array().unwrap_or_else(|| panic!("not a list: {list}"));
     items.iter().map(|item| fields.iter().map(|field| item[field].clone()).collect::<Value>()).collect()
 }
 
 /// Waits until the document at `path` has these fields.
 #[track_caller]
-fn wait_for(api: SocketAddr, path: &str, expected: &Value) {
+pub fn wait_for(api: SocketAddr, path: &str, expected: &Value) {
     eventually(&format!("{path} to have {expected}"), SOON, || {
         let found = document(api, &format!("/api/v1/{path}"));
         expected.as_object()?.iter().all(|(field, value)| found[field] == *value).then_some(())
@@ -49,7 +49,7 @@ fn wait_for(api: SocketAddr, path: &str, expected: &Value) {
 }
 
 #[track_caller]
-fn wait_for_metrics(api: SocketAddr, expected: &[(&str, f64)]) {
+pub fn wait_for_metrics(api: SocketAddr, expected: &[(&str, f64)]) {
     for (name, value) in expected {
         eventually(&format!("{name} to be {value}"), SOON, || {
             (http::metric(&http::get(api, "/metrics").ok()?.1, name) == Some(*value)).then_some(())

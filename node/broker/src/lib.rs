@@ -84,7 +84,7 @@ pub use sink_error::SinkError;
 pub use state::CONSUMER_PREFIX;
 pub use streams::{ReaderInfo, StreamMessage, StreamSlice, Streams};
 pub use subscribe::sys::{SysInterest, SysValues};
-pub use work_queues::{DeadLetter, FlowQueues, WorkQueues, WorkerInfo};
+pub use work_queues::{DeadLetter, FlowQueues, Job, JobPage, WorkQueues, WorkerInfo};
 
 /// What a node's configuration says about its broker.
 #[derive(Default)]

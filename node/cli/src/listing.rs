@@ -18,6 +18,7 @@ struct Page<T> {
         alias = "dead_letters",
         alias = "flows",
         alias = "groups",
+        alias = "jobs",
         alias = "members",
         alias = "messages",
         alias = "subscriptions",

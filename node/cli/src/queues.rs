@@ -2,17 +2,20 @@
 
 use std::time::Duration;
 
-use api::messages::Purged;
-use api::queues::{DeadLetter, DeadLetterInfo, QueueInfo, QueueList, QueueRequest, Redriven, WorkerList};
+use api::messages::{MessageProperties, Purged};
+use api::queues::{
+    AttemptFailure, DeadLetter, DeadLetterInfo, Job, JobInfo, QueueInfo, QueueList, QueueRequest, Redriven,
+    WorkerList,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::args::{DeadCommand, DeadSelection, Format, QueueCommand, QueueOptions};
+use super::args::{DeadCommand, DeadSelection, Format, JobsCommand, QueueCommand, QueueOptions};
 use super::backup::shown_time;
 use super::client::{Api, escape};
 use super::exit::Failure;
 use super::listing::{PAGE, ensure_complete, list};
-use super::sinks::explain_unknown_option;
+use super::sinks::{explain_unknown_option, explain_unknown_route};
 use super::{out, retained, units};
 
 const QUEUES: &str = "/api/v1/queues";
@@ -72,7 +75,28 @@ pub async fn run(command: QueueCommand, format: Format) -> Result<(), Failure> {
             out::say(&format!("removed the work queue {name}; jobs and dead letters discarded: {purged}"));
             out::done(format, &out::Removed { removed: name })
         }
+        QueueCommand::Jobs(command) => {
+            run_jobs(command, format).await.map_err(|failure| explain_unknown_route(failure, "`queue jobs`"))
+        }
         QueueCommand::Dead(command) => run_dead(command, format).await,
+    }
+}
+
+async fn run_jobs(command: JobsCommand, format: Format) -> Result<(), Failure> {
+    match command {
+        JobsCommand::Ls { api, name, limit } => {
+            let listing =
+                list::<JobInfo>(&Api::new(api.api), &format!("{}/jobs?", path(&name)), limit).await?;
+            out::show(format, &listing.items, |jobs| job_table(jobs))
+        }
+        JobsCommand::Show { api, name, id, raw } => {
+            let job: Job = Api::new(api.api).get(&format!("{}/jobs/{id}", path(&name))).await?;
+            let payload = retained::decode(&job.payload_base64)?;
+            if raw {
+                return out::write(&payload).map(drop);
+            }
+            out::show(format, &job, |job| describe_job(job, &payload))
+        }
     }
 }
 
@@ -197,15 +221,51 @@ fn describe(QueueDetails { queue, workers }: &QueueDetails) -> String {
     format!("{fields}\n{}", out::table(["CLIENT", "NODE", "IN-FLIGHT", "OVERDUE", "HEALTH"], rows))
 }
 
-fn reason(letter: &DeadLetterInfo) -> String {
-    if let Some(detail) = &letter.detail {
-        return if letter.reason == "flow_failed" {
-            detail.clone()
-        } else {
-            format!("{}: {detail}", letter.reason)
-        };
+fn reason(AttemptFailure { reason, reason_code, detail }: &AttemptFailure) -> String {
+    match (detail, reason_code) {
+        (Some(detail), _) if reason == "flow_failed" => detail.clone(),
+        (Some(detail), _) => format!("{reason}: {detail}"),
+        (None, Some(code)) => format!("{reason}:{code:#04x}"),
+        (None, None) => reason.clone(),
     }
-    letter.reason_code.map_or_else(|| letter.reason.clone(), |code| format!("{}:{code:#04x}", letter.reason))
+}
+
+fn job_table(jobs: &[JobInfo]) -> String {
+    let rows = jobs.iter().map(|job| {
+        [
+            job.job_id.to_string(),
+            job.state.clone(),
+            job.attempts.to_string(),
+            units::age(Some(job.age_ms)),
+            job.bytes.to_string(),
+            job.key.clone().unwrap_or_default(),
+            job.topic.clone(),
+            job.last_failure.as_ref().map(reason).unwrap_or_default(),
+        ]
+    });
+    out::table(["JOB-ID", "STATE", "ATTEMPTS", "AGE", "BYTES", "KEY", "TOPIC", "LAST-FAILURE"], rows)
+}
+
+fn describe_job(Job { info, publisher, properties, .. }: &Job, payload: &[u8]) -> String {
+    let expires = match info.expires_in_ms {
+        None => "never".to_owned(),
+        Some(0) => "expired".to_owned(),
+        in_ms => format!("in {}", units::age(in_ms)),
+    };
+    let rows = vec![
+        ("job id", info.job_id.to_string()),
+        ("state", info.state.clone()),
+        ("topic", info.topic.clone()),
+        ("key", info.key.clone().unwrap_or_default()),
+        ("publisher", publisher.clone()),
+        ("enqueued", shown_time(info.enqueued_ms)),
+        ("age", units::age(Some(info.age_ms))),
+        ("expires", expires),
+        ("attempts", info.attempts.to_string()),
+        ("last failure", info.last_failure.as_ref().map(reason).unwrap_or_default()),
+        ("bytes", info.bytes.to_string()),
+    ];
+    describe_message(rows, properties, payload)
 }
 
 fn dead_table(letters: &[DeadLetterInfo]) -> String {
@@ -213,7 +273,7 @@ fn dead_table(letters: &[DeadLetterInfo]) -> String {
         [
             letter.id.to_string(),
             shown_time(letter.failed_ms),
-            reason(letter),
+            reason(&letter.failure),
             letter.attempts.to_string(),
             letter.bytes.to_string(),
             letter.topic.clone(),
@@ -224,7 +284,7 @@ fn dead_table(letters: &[DeadLetterInfo]) -> String {
 
 fn describe_dead(letter: &DeadLetter, payload: &[u8]) -> String {
     let DeadLetter { info, properties, .. } = letter;
-    let mut rows = vec![
+    let rows = vec![
         ("id", info.id.to_string()),
         ("job id", info.job_id.to_string()),
         ("topic", info.topic.clone()),
@@ -232,9 +292,14 @@ fn describe_dead(letter: &DeadLetter, payload: &[u8]) -> String {
         ("enqueued", shown_time(info.enqueued_ms)),
         ("failed", shown_time(info.failed_ms)),
         ("attempts", info.attempts.to_string()),
-        ("reason", reason(info)),
+        ("reason", reason(&info.failure)),
         ("bytes", info.bytes.to_string()),
     ];
+    describe_message(rows, properties, payload)
+}
+
+/// `rows`, followed by the properties and the payload.
+fn describe_message(mut rows: Vec<(&str, String)>, properties: &MessageProperties, payload: &[u8]) -> String {
     rows.extend(properties.content_type.clone().map(|kind| ("content type", kind)));
     rows.extend(properties.response_topic.clone().map(|topic| ("response topic", topic)));
     rows.extend(
@@ -268,16 +333,17 @@ mod tests {
     #[test]
     fn text_from_clients_cannot_end_a_line() {
         let mut letter = DeadLetter { publisher: "p\n".to_owned(), ..DeadLetter::default() };
-        (letter.info.topic, letter.info.reason) = ("a\nb".to_owned(), "rejected".to_owned());
-        letter.info.reason_code = Some(0x80);
+        (letter.info.topic, letter.info.failure.reason) = ("a\nb".to_owned(), "rejected".to_owned());
+        letter.info.failure.reason_code = Some(0x80);
         letter.properties.user_properties = vec![("k\n".to_owned(), "v\n".to_owned())];
         assert_eq!(describe_dead(&letter, b"x\ny").lines().count(), 11);
-        let failed = DeadLetterInfo {
-            reason: "failed".to_owned(),
-            detail: Some("\u{1b}[2J\n".to_owned()),
-            ..letter.info.clone()
-        };
-        assert!(dead_table(&[failed]).contains("  failed: \\u{1b}[2J\\n  0"));
         assert!(dead_table(&[letter.info]).ends_with("rejected:0x80  0         0      a\\nb\n"));
+
+        let (mut job, detail) = (Job::default(), Some("\u{1b}[2J\n".to_owned()));
+        job.info.last_failure =
+            Some(AttemptFailure { reason: "failed".to_owned(), reason_code: None, detail });
+        job.info.key = Some("k\n".to_owned());
+        assert_eq!(describe_job(&job, b"x\ny").lines().count(), 12);
+        assert!(job_table(&[job.info]).ends_with("k\\n  -      failed: \\u{1b}[2J\\n\n"));
     }
 }

@@ -14,8 +14,22 @@ const NEWER_FIELDS: [(&str, &str); 4] = [
 /// the Helm job retries it until then.
 pub fn explain_unknown_option(failure: Failure) -> Failure {
     let is_unknown = |field: &str| failure.message.contains(&format!("{field}: unknown field"));
-    let Some((_, option)) = NEWER_FIELDS.iter().find(|(field, _)| is_unknown(field)) else { return failure };
-    let what = format!("the node runs a version that does not support {option}: upgrade all members first");
+    NEWER_FIELDS
+        .iter()
+        .find(|(field, _)| is_unknown(field))
+        .map_or(failure, |(_, option)| unsupported(option))
+}
+
+/// Rewords an older node's response to a route that it lacks.
+pub fn explain_unknown_route(failure: Failure, command: &str) -> Failure {
+    match failure.message.as_str() {
+        "no such endpoint" | "method not allowed for this endpoint" => unsupported(command),
+        _ => failure,
+    }
+}
+
+fn unsupported(what: &str) -> Failure {
+    let what = format!("the node runs a version that does not support {what}: upgrade all members first");
     Failure::new(Exit::Error, what)
 }
 

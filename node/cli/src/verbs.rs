@@ -10,7 +10,7 @@ use api::messages::{Purged, RetainedInfo, RetainedMessage};
 use api::nodes::{ListenerInfo, NodeInfo};
 use api::presence::UserPresence;
 use api::presubscriptions::{GroupInfo, SubscribedFilter};
-use api::queues::{DeadLetter, DeadLetterInfo, QueueInfo, Redriven};
+use api::queues::{DeadLetter, DeadLetterInfo, Job, JobInfo, QueueInfo, Redriven};
 use api::settings::{BanInfo, Checked, RuleList, UserInfo};
 use api::streams::{StreamInfo, StreamMessage};
 use api::subscriptions::{SubscriptionInfo, TopicInfo};
@@ -106,6 +106,8 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("queue show", document::<queues::QueueDetails>()),
     ("queue purge", document::<Purged>()),
     ("queue rm", document::<out::Removed<String>>()),
+    ("queue jobs ls", document::<Vec<JobInfo>>()),
+    ("queue jobs show", document::<Job>()),
     ("queue dead ls", document::<Vec<DeadLetterInfo>>()),
     ("queue dead show", document::<DeadLetter>()),
     ("queue dead redrive", document::<Redriven>()),

@@ -282,5 +282,8 @@ pub const ORDERED_JOB_BYTES: u64 = 64;
 pub const DEDUP_WINDOW_MAX_MS: u64 = 7 * 86_400_000;
 /// Dead letters of one queue that were removed one by one, while an older one is left.
 pub const DEAD_HOLES_MAX: usize = 4_096;
+/// Separate runs of expired jobs that were removed from between older and newer ones of a queue. The same applies to its
+/// dead letters.
+pub const EXPIRED_RUNS_MAX: usize = 32_768;
 
 word_setting!(WhenFull { DropOldest = "drop_oldest", Refuse = "refuse" });

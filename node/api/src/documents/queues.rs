@@ -147,6 +147,64 @@ pub struct WorkerInfo {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JobPage {
+    /// Oldest first.
+    pub jobs: Vec<JobInfo>,
+    /// The cursor of the next page; `null` on the last page.
+    pub next: Option<String>,
+}
+
+/// An unfinished job without its payload.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JobInfo {
+    /// The `job-id` that workers see.
+    pub job_id: u64,
+    /// `waiting`, `blocked` (behind an older job with the same key), `in_flight`, `retrying`, or `exhausted` (about to
+    /// become a dead letter).
+    pub state: String,
+    /// Attempts used, including one in flight.
+    pub attempts: u32,
+    /// `null`: no attempt has failed.
+    pub last_failure: Option<AttemptFailure>,
+    pub topic: String,
+    /// Its ordering key; `null`: the queue is unordered.
+    pub key: Option<String>,
+    /// Size of the payload.
+    pub bytes: u64,
+    /// When it was enqueued, as Unix time in milliseconds.
+    pub enqueued_ms: u64,
+    pub age_ms: u64,
+    /// The rest of its Message Expiry Interval: 0 if it has expired; `null`: it has none.
+    pub expires_in_ms: Option<u64>,
+}
+
+/// Why an attempt at a job failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AttemptFailure {
+    /// `failed`, `rejected`, `ack_timeout`, `disconnected`, `too_large` or `expired`; for a flow, `flow_failed`.
+    pub reason: String,
+    /// With `rejected`, the reason code of the worker's PUBACK.
+    pub reason_code: Option<u8>,
+    /// With `failed`, the reason that the worker gave. With `flow_failed`, the error of the target or the statement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+}
+
+/// An unfinished job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Job {
+    #[serde(flatten)]
+    pub info: JobInfo,
+    /// QoS of the original publish.
+    pub qos: u8,
+    /// Client ID of the publisher; empty: the API or a flow.
+    pub publisher: String,
+    #[serde(flatten)]
+    pub properties: MessageProperties,
+    pub payload_base64: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeadLetterPage {
     /// Oldest first.
     pub dead_letters: Vec<DeadLetterInfo>,
@@ -164,14 +222,8 @@ pub struct DeadLetterInfo {
     /// Size of the payload.
     pub bytes: u64,
     pub attempts: u32,
-    /// Why the last attempt failed: `failed`, `rejected`, `ack_timeout`, `disconnected`, `too_large` or `expired`; for a
-    /// flow, `flow_failed`.
-    pub reason: String,
-    /// With `rejected`, the reason code of the worker's PUBACK.
-    pub reason_code: Option<u8>,
-    /// With `failed`, the reason that the worker gave. With `flow_failed`, the error of the target or the statement.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub detail: Option<String>,
+    #[serde(flatten)]
+    pub failure: AttemptFailure,
     /// When the job was enqueued, as Unix time in milliseconds.
     pub enqueued_ms: u64,
     /// When it became a dead letter, as Unix time in milliseconds.

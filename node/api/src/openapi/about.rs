@@ -37,6 +37,7 @@ pub(super) fn parameter_description(parameter: &str) -> Option<String> {
     let text = match parameter {
         "cursor" => "The `next` value of the previous page. Omit it for the first page.",
         "id" => "Client ID.",
+        "job" => "Job ID, as workers see it.",
         "letter" => "Dead letter ID.",
         "limit" => {
             return Some(format!("Page size: {DEFAULT_PAGE} by default, at most {MAX_PAGE}."));

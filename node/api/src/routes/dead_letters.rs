@@ -12,6 +12,7 @@ use server::{Member, Node};
 use state::limits::DEAD_HOLES_MAX;
 use state::{FailureReason, Unchanged};
 
+use super::jobs::{failure_shown, start_of};
 use super::messages::properties_shown;
 use super::queues::{authorize_purge, find};
 use super::sinks::Sink;
@@ -31,10 +32,7 @@ pub async fn list(
     Path(name): Path<String>,
     Query(Paging { cursor, limit }): Query<Paging>,
 ) -> Reply<DeadLetterPage> {
-    let from = cursor
-        .map_or(Ok(0), |cursor| cursor.parse())
-        .map_err(|_| ApiError::invalid("cursor: invalid value"))?;
-    let member = member_of(&node)?;
+    let (from, member) = (start_of(cursor)?, member_of(&node)?);
     let letters = member.broker.work_queues.dead_letters(&name, from, page_limit(limit)).await;
     let letters = letters.map_err(|error| Sink::Queue(&name).error(error))?;
     // A short page does not imply the end.
@@ -70,12 +68,7 @@ fn info(letter: &broker::DeadLetter) -> DeadLetterInfo {
         topic: letter.message.topic.to_string(),
         bytes: letter.message.payload.len() as u64,
         attempts: failure.attempts,
-        reason: failure.reason.name().to_owned(),
-        reason_code: if let FailureReason::Rejected(code) = failure.reason { Some(code) } else { None },
-        detail: flows::envelope::reason(&letter.message)
-            .filter(|_| failure.reason == FailureReason::Flow)
-            .or(failure.reason.detail())
-            .map(str::to_owned),
+        failure: failure_shown(&failure.reason, &letter.message),
         enqueued_ms: failure.enqueued_ms,
         failed_ms: letter.failed_ms,
     }

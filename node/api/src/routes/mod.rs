@@ -8,6 +8,7 @@ mod dead_letters;
 mod delayed;
 pub(super) mod flows;
 mod groups;
+mod jobs;
 mod keys;
 pub(super) mod live;
 mod log;
@@ -265,7 +266,7 @@ fn streams() -> Vec<Route> {
     ]
 }
 
-/// The content of dead letters is private.
+/// The content of jobs and dead letters is private.
 fn queues() -> Vec<Route> {
     vec![
         get(VIEWER, "/api/v1/queues", queues::list)
@@ -280,6 +281,10 @@ fn queues() -> Vec<Route> {
         delete(ADMIN, "/api/v1/queues/{name}", queues::remove)
             .named("removeQueue", "Remove a work queue, and disconnect its workers")
             .fails(&[Conflict, Timeout]),
+        get(OPERATOR, "/api/v1/queues/{name}/jobs", jobs::list)
+            .named("listJobs", "List unfinished jobs, without their payloads"),
+        get(OPERATOR, "/api/v1/queues/{name}/jobs/{job}", jobs::show)
+            .named("getJob", "Get an unfinished job, without leasing it"),
         delete(OPERATOR, "/api/v1/queues/{name}/jobs", queues::purge)
             .named(
                 "purgeQueue",

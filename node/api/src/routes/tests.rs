@@ -157,6 +157,8 @@ fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static str)> {
         ("listQueues", "/api/v1/queues", none.clone(), 200, r#""name":"q""#),
         ("getQueue", "/api/v1/queues/q", none.clone(), 200, r#""jobs":0"#),
         ("listQueueWorkers", "/api/v1/queues/q/workers", none.clone(), 200, r#""unanswered":[]"#),
+        ("listJobs", "/api/v1/queues/q/jobs", none.clone(), 200, r#""next":null"#),
+        ("getJob", "/api/v1/queues/q/jobs/7", none.clone(), 404, "no unfinished job 7"),
         ("listDeadLetters", "/api/v1/queues/q/dead-letters", none.clone(), 200, r#""next":null"#),
         ("getDeadLetter", "/api/v1/queues/q/dead-letters/7", none.clone(), 404, "no dead letter 7"),
         ("redriveDeadLetter", "/api/v1/queues/q/dead-letters/7/redrive", none.clone(), 404, "no dead letter"),

@@ -17,8 +17,8 @@ use crate::SinkError;
 /// Jobs or dead letters in one command, and their bytes. A single one may be larger.
 const BATCH: usize = 256;
 const BATCH_BYTES: usize = 512 << 10;
-/// The same for a page of [`WorkQueues::dead_letters`].
-const PAGE_BYTES: usize = 4 << 20;
+/// The same for a page of jobs or dead letters in the API.
+pub(super) const PAGE_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Debug)]
 pub struct DeadLetter {
@@ -98,8 +98,7 @@ impl WorkQueues {
         max: usize,
         bytes: usize,
     ) -> io::Result<Vec<DeadLetter>> {
-        let present =
-            queue.dead.ranges().flat_map(|range| range.start.max(ids.start)..range.end.min(ids.end));
+        let present = queue.dead.ranges_from(ids.start).flatten().take_while(|id| *id < ids.end);
         let records = self.read(&Owner::Node, queue.dead.feed, present.take(max).collect(), bytes).await?;
         let letter = |(id, record): (u64, Arc<Record>)| {
             let failure = record.annotation.as_ref().and_then(|annotation| annotation.failure.clone());

@@ -4,12 +4,16 @@
 //! dispatch  the task that hands jobs to workers
 //! pool      the workers of one queue
 //! dead      dead letters
+//! expiry    removes expired jobs from queues that are nearly full
+//! inspect   lists unfinished jobs
 //! flows     the queues of flows
 //! ```
 
 mod dead;
 mod dispatch;
+mod expiry;
 mod flows;
+mod inspect;
 mod pool;
 
 use std::sync::Arc;
@@ -29,14 +33,16 @@ use util::rate_limit::RateLimit;
 
 pub use self::dead::DeadLetter;
 use self::dispatch::{Dispatch, Event};
+use self::expiry::Expiry;
 pub use self::flows::FlowQueues;
+pub use self::inspect::{Job, JobPage};
 use crate::SinkError;
 use crate::access::Acl;
 use crate::backlog::Backlogs;
 use crate::backlog::oldest::OldestRecords;
 use crate::node::LocalNode;
 
-/// How often exhausted jobs become dead letters.
+/// How often exhausted jobs become dead letters, and expired ones are looked for.
 const UPKEEP_INTERVAL: Duration = Duration::from_millis(250);
 const WARNING_INTERVAL_MS: u64 = 10_000;
 
@@ -86,7 +92,7 @@ impl WorkQueues {
     }
 
     async fn upkeep(&self) {
-        let mut ticks = env::ticks(UPKEEP_INTERVAL);
+        let (mut ticks, mut expiry) = (env::ticks(UPKEEP_INTERVAL), Expiry::default());
         loop {
             ticks.tick().await;
             let (mut oldest, mut exhausted) = (Vec::new(), Vec::new());
@@ -100,6 +106,7 @@ impl WorkQueues {
                     self.bury(&name).await;
                 }
             }
+            self.remove_expired(&mut expiry).await;
         }
     }
 

@@ -45,7 +45,7 @@ pub use import::{ExistingUsers, ImportArgs, NoMatch};
 pub use log::LogCommand;
 pub use mqtt::{MqttArgs, MqttCommand, Protocol};
 pub use node::NodeCommand;
-pub use queues::{DeadCommand, DeadSelection, QueueCommand, QueueOptions};
+pub use queues::{DeadCommand, DeadSelection, JobsCommand, QueueCommand, QueueOptions};
 pub use retained::RetainedCommand;
 pub use streams::StreamCommand;
 pub use tls::TlsArgs;
@@ -110,7 +110,7 @@ pub enum Command {
     /// Record topics in streams, which clients can replay.
     #[command(subcommand)]
     Stream(StreamCommand),
-    /// Manage work queues and their dead letters.
+    /// Manage work queues, their jobs and their dead letters.
     #[command(subcommand)]
     Queue(QueueCommand),
     /// Manage MQTT users.

@@ -59,6 +59,9 @@ pub enum QueueCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Inspect unfinished jobs, without leasing them.
+    #[command(subcommand)]
+    Jobs(JobsCommand),
     /// Inspect, redrive or discard dead letters.
     #[command(subcommand)]
     Dead(DeadCommand),
@@ -97,6 +100,35 @@ pub struct QueueOptions {
     /// Ignore a message whose `msg-id` user property was seen within this window, such as 2m, or `none`.
     #[arg(long, value_name = "DURATION", default_value = "none", value_parser = age_limit)]
     pub dedup_window: Limit,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum JobsCommand {
+    /// List a work queue's unfinished jobs, oldest first.
+    Ls {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The work queue.
+        name: String,
+        /// Maximum number of jobs; 0 for all.
+        #[arg(long, default_value_t = 1_000)]
+        limit: usize,
+    },
+    /// Show an unfinished job with its payload.
+    #[command(after_long_help = "Examples:\n  rookery queue jobs show resize 7\n  \
+        rookery queue jobs show resize 7 --raw > job.bin")]
+    Show {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The work queue.
+        name: String,
+        /// Job ID, from `rookery queue jobs ls`.
+        #[arg(value_name = "JOB-ID")]
+        id: u64,
+        /// Write only the payload, byte for byte.
+        #[arg(long)]
+        raw: bool,
+    },
 }
 
 #[derive(Debug, Subcommand)]

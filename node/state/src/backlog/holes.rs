@@ -1,33 +1,51 @@
-//! The positions of a stream or a work queue whose records were discarded as unreadable.
+//! The positions of a stream or a work queue whose records were discarded out of order: as unreadable, or as expired.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Gap, Size};
 
-/// Sorted and disjoint. It is almost always empty, and cheap to clone.
+/// Disjoint. It is usually empty, and cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holes(Option<Arc<Vec<Gap>>>);
+#[serde(from = "Option<Vec<Gap>>", into = "Option<Vec<Gap>>")]
+pub struct Holes {
+    /// Keyed by their ends. Never an empty map.
+    gaps: Option<Arc<BTreeMap<u64, Gap>>>,
+    count: u64,
+}
+
+impl From<Option<Vec<Gap>>> for Holes {
+    fn from(gaps: Option<Vec<Gap>>) -> Self {
+        let mut holes = Self::default();
+        gaps.into_iter().flatten().for_each(|gap| holes.insert(gap));
+        holes
+    }
+}
+
+impl From<Holes> for Option<Vec<Gap>> {
+    fn from(holes: Holes) -> Self {
+        holes.gaps.map(|gaps| gaps.values().cloned().collect())
+    }
+}
 
 impl Holes {
-    fn gaps(&self) -> &[Gap] {
-        self.0.as_deref().map_or(&[], Vec::as_slice)
-    }
-
-    fn set(&mut self, gaps: Vec<Gap>) {
-        self.0 = (!gaps.is_empty()).then(|| Arc::new(gaps));
+    /// The gaps that contain or follow `position`, in ascending order.
+    fn gaps_from(&self, position: u64) -> impl Iterator<Item = &Gap> {
+        let ends = (Bound::Excluded(position), Bound::Unbounded);
+        self.gaps.iter().flat_map(move |gaps| gaps.range(ends).map(|(_, gap)| gap))
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_none()
+        self.gaps.is_none()
     }
 
     /// How many positions they span.
     #[inline]
     pub fn count(&self) -> u64 {
-        self.gaps().iter().map(Gap::count).sum()
+        self.count
     }
 
     pub fn contains(&self, position: u64) -> bool {
@@ -37,17 +55,23 @@ impl Holes {
     /// The non-empty parts of `positions` between the holes, in ascending order.
     pub fn runs(&self, positions: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         let Range { start, end } = positions;
-        let gaps = &self.gaps()[self.gaps().partition_point(|gap| gap.positions.end <= start)..];
-        let gaps = &gaps[..gaps.partition_point(|gap| gap.positions.start < end)];
-        let starts = std::iter::once(start).chain(gaps.iter().map(|gap| gap.positions.end));
-        let ends = gaps.iter().map(|gap| gap.positions.start).chain([end]);
-        starts.zip(ends).map(|(start, end)| start..end).filter(|run| !run.is_empty())
+        let gaps = self.gaps_from(start).map(|gap| gap.positions.clone());
+        let gaps = gaps.take_while(move |gap| gap.start < end).chain(std::iter::once(end..end));
+        let runs = gaps.scan(start, |start, gap| Some(std::mem::replace(start, gap.end)..gap.start));
+        runs.filter(|run| !run.is_empty())
     }
 
     /// The first of [`Self::runs`], or else the empty range at the end of `positions`.
     pub fn first_run(&self, positions: Range<u64>) -> Range<u64> {
         let end = positions.end;
         self.runs(positions).next().unwrap_or(end..end)
+    }
+
+    /// Whether `positions` would extend a hole, or be one of at most `max`.
+    pub(crate) fn has_room_for(&self, positions: &Range<u64>, max: usize) -> bool {
+        self.gaps.as_ref().map_or(0, |gaps| gaps.len()) < max
+            || self.contains(positions.start.saturating_sub(1))
+            || self.contains(positions.end)
     }
 
     /// Adds the part of `gap` that is within `bounds`. Returns how many of its positions are new.
@@ -59,30 +83,77 @@ impl Holes {
             end_bytes: gap.end_bytes.filter(|_| positions.end == gap.positions.end),
             positions,
         };
-        let mut gaps: Vec<Gap> = self.runs(wanted).map(part).collect();
-        let count = gaps.iter().map(Gap::count).sum();
-        if count > 0 {
-            gaps.extend_from_slice(self.gaps());
-            gaps.sort_by_key(|gap| gap.positions.start);
-            self.set(gaps);
+        let (before, parts) = (self.count, self.runs(wanted).map(part).collect::<Vec<_>>());
+        parts.into_iter().for_each(|part| self.insert(part));
+        self.count - before
+    }
+
+    /// Adjacent gaps are merged, unless that would lose a size.
+    fn insert(&mut self, mut gap: Gap) {
+        self.count += gap.count();
+        let gaps = Arc::make_mut(self.gaps.get_or_insert_default());
+        let is_unsized = |gap: &Gap| gap.start_bytes.is_none() && gap.end_bytes.is_none();
+        if is_unsized(&gap) {
+            let Range { start, end } = gap.positions;
+            if let Some(left) = gaps.get(&start).filter(|left| is_unsized(left)) {
+                gap.positions.start = left.positions.start;
+                gaps.remove(&start);
+            }
+            let right = gaps.range(end..).next().map(|(_, right)| right);
+            if let Some(right) = right.filter(|right| right.positions.start == end && is_unsized(right)) {
+                gap.positions.end = right.positions.end;
+            }
         }
-        count
+        gaps.insert(gap.positions.end, gap);
     }
 
     /// Forgets the holes that `head` has reached, and returns the first place from there on that is not in one.
     #[inline]
     pub(crate) fn pass(&mut self, mut head: Size) -> Size {
-        let mut passed = 0;
-        while let Some(gap) = self.gaps().get(passed).filter(|gap| gap.positions.start <= head.messages) {
+        while let Some(gap) = self.pop_reached(head.messages) {
             if gap.positions.end > head.messages {
                 head =
                     Size { messages: gap.positions.end, bytes: head.bytes.max(gap.end_bytes.unwrap_or(0)) };
             }
-            passed += 1;
-        }
-        if passed > 0 {
-            self.set(self.gaps()[passed..].to_vec());
         }
         head
+    }
+
+    fn pop_reached(&mut self, position: u64) -> Option<Gap> {
+        let gaps = self.gaps.as_mut()?;
+        gaps.values().next().filter(|first| first.positions.start <= position)?;
+        let (_, gap) = Arc::make_mut(gaps).pop_first()?;
+        self.gaps.take_if(|gaps| gaps.is_empty());
+        self.count -= gap.count();
+        Some(gap)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gap(positions: Range<u64>) -> Gap {
+        Gap { feed: 1, positions, start_bytes: None, end_bytes: None }
+    }
+
+    #[test]
+    fn adjacent_holes_merge_and_keep_the_format_of_older_releases() {
+        let mut holes = Holes::default();
+        for positions in [2..3, 8..9, 5..6, 3..5] {
+            holes.add(&gap(positions), 0..10);
+        }
+        assert_eq!((holes.count(), holes.runs(1..10).collect()), (5, vec![1..2, 6..8, 9..10]));
+        let released = postcard::to_stdvec(&Some(vec![gap(2..6), gap(8..9)])).expect("encodes");
+        assert_eq!(postcard::to_stdvec(&holes).expect("encodes"), released);
+        assert_eq!(postcard::from_bytes::<Holes>(&released).expect("decodes"), holes);
+
+        assert_eq!(
+            [0..1, 1..2, 6..7].map(|positions| holes.has_room_for(&positions, 2)),
+            [false, true, true]
+        );
+        assert_eq!((holes.pass(Size { messages: 3, bytes: 0 }).messages, holes.count()), (6, 1));
+        holes.pass(Size { messages: 8, bytes: 0 });
+        assert_eq!(holes, Holes::default());
     }
 }

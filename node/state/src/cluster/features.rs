@@ -108,6 +108,8 @@ pub(crate) const FILTER_QUOTA_LEVEL: u32 = 16;
 pub const SINK_OPTIONS_LEVEL: u32 = 16;
 /// Since this level workers can answer explicitly, and nodes decide whether a job's attempt counts.
 pub const WORKERS_LEVEL: u32 = 16;
+/// Since this level expired jobs and their dead letters are removed from a work queue that is nearly full.
+pub const JOB_EXPIRY_LEVEL: u32 = 16;
 
 impl Cluster {
     #[inline]

@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     /// Whether the disk budget keeps messages out of the work queue with this feed.
-    pub(crate) fn is_out_of_disk(&self, feed: FeedId) -> bool {
+    pub fn is_out_of_disk(&self, feed: FeedId) -> bool {
         self.pressure().disk || self.is_feed_over_share(feed)
     }
 

@@ -109,6 +109,7 @@ impl Contents {
                 | kind::WORK_QUEUE
                 | kind::STREAM_HOLES
                 | kind::QUEUE_HOLES
+                | kind::EXPIRED_LETTERS
                 | kind::QUEUE_EXTENSION
                 | kind::QUEUE_KEYS
                 | kind::DELAYED => {
@@ -194,6 +195,10 @@ impl Contents {
                 let total =
                     if kind == kind::STREAM_HOLES { &mut self.stream_messages } else { &mut self.jobs };
                 *total = total.saturating_sub(holes.count());
+            }
+            kind::EXPIRED_LETTERS => {
+                let (_, expired): (Arc<str>, Holes) = take(bytes)?;
+                self.dead_letters = self.dead_letters.saturating_sub(expired.count());
             }
             kind::QUEUE_EXTENSION => {
                 let (name, (options, _)): (Arc<str>, (QueueOptions, ScheduleItem)) = take(bytes)?;

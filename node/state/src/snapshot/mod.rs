@@ -92,6 +92,8 @@ mod kind {
     pub const STREAM_OPTIONS: u8 = 120;
     pub const QUEUE_EXTENSION: u8 = 121;
     pub const QUEUE_KEYS: u8 = 122;
+    // Since `JOB_EXPIRY_LEVEL`. Follows its `WORK_QUEUE`.
+    pub const EXPIRED_LETTERS: u8 = 165;
     pub const END: u8 = 255;
 }
 

@@ -268,6 +268,12 @@ impl Loader {
                 let stream = routing.streams.all_mut().get_mut(&name);
                 stream.ok_or_else(|| damaged("the snapshot has holes without a stream"))?.holes = holes;
             }
+            kind::EXPIRED_LETTERS => {
+                let (name, expired): (Arc<str>, _) = take(bytes)?;
+                let queue = routing.work_queues.get_mut(&name);
+                queue.ok_or_else(|| damaged("the snapshot has holes without a queue"))?.dead.expired =
+                    expired;
+            }
             kind::QUEUE_HOLES => {
                 let (name, holes): (Arc<str>, _) = take(bytes)?;
                 let queue = routing.work_queues.get_mut(&name);

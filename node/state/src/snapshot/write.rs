@@ -211,6 +211,9 @@ impl Frozen {
         for (name, queue) in self.work_queues.iter().filter(|(_, queue)| !queue.holes.is_empty()) {
             records.item(kind::QUEUE_HOLES, &(name, &queue.holes))?;
         }
+        for (name, queue) in self.work_queues.iter().filter(|(_, queue)| !queue.dead.expired.is_empty()) {
+            records.item(kind::EXPIRED_LETTERS, &(name, &queue.dead.expired))?;
+        }
         self.write_sink_options(&mut records)?;
         self.cluster.state_budgets.iter().try_for_each(|budget| records.item(kind::STATE_BUDGET, &budget))?;
         let items = records.items;

@@ -19,6 +19,7 @@ mod fencing;
 mod fixtures;
 mod flow_queues;
 mod footprint;
+mod job_expiry;
 mod listing;
 mod logins;
 mod memory;

@@ -16,17 +16,17 @@ pub(super) fn declare(config: WorkQueueConfig) -> Command {
     Command::WorkQueue(WorkCommand::Declare { name: "jobs".into(), config: Arc::new(config), replace: true })
 }
 
-fn rig(config: WorkQueueConfig) -> Rig {
+pub(super) fn rig(config: WorkQueueConfig) -> Rig {
     let mut rig = Rig::with_streams(QueueLimits::UNLIMITED);
     rig.run(1, declare(config));
     rig
 }
 
-fn queue(rig: &Rig) -> &WorkQueue {
+pub(super) fn queue(rig: &Rig) -> &WorkQueue {
     rig.state.work_queues().get("jobs").expect("the queue")
 }
 
-fn stored(rig: &Rig, feed: FeedId, position: u64) -> &Record {
+pub(super) fn stored(rig: &Rig, feed: FeedId, position: u64) -> &Record {
     &rig.records.by_address[&Address { feed, position }]
 }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::backlog::feeds::Feeds;
-use crate::limits::DEAD_HOLES_MAX;
-use crate::{FeedId, Gap, Size, Unchanged};
+use crate::limits::{DEAD_HOLES_MAX, EXPIRED_RUNS_MAX};
+use crate::{FeedId, Gap, Holes, Size, Unchanged};
 
 /// Why an attempt at a job has failed. New ones go to the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,26 +77,50 @@ pub struct DeadLetters {
     bytes: u64,
     /// Letters after `head` that were redriven or purged one by one.
     holes: BTreeSet<u64>,
+    /// Letters after `head` that were discarded as expired. Disjoint from `holes`, and a snapshot item of its own.
+    #[serde(skip)]
+    pub(crate) expired: Holes,
 }
 
 impl DeadLetters {
     pub(super) fn new(feed: FeedId) -> Self {
-        Self { feed, head: 0, tail: Size::default(), bytes: 0, holes: BTreeSet::new() }
+        Self {
+            feed,
+            head: 0,
+            tail: Size::default(),
+            bytes: 0,
+            holes: BTreeSet::new(),
+            expired: Holes::default(),
+        }
     }
 
     pub fn size(&self) -> Size {
-        Size { messages: self.tail.messages - self.head - self.holes.len() as u64, bytes: self.bytes }
+        let removed = self.holes.len() as u64 + self.expired.count();
+        Size { messages: self.tail.messages - self.head - removed, bytes: self.bytes }
+    }
+
+    /// The id that the next letter gets.
+    pub fn next_id(&self) -> u64 {
+        self.tail.messages
     }
 
     pub fn contains(&self, id: u64) -> bool {
-        (self.head..self.tail.messages).contains(&id) && !self.holes.contains(&id)
+        (self.head..self.tail.messages).contains(&id)
+            && !self.holes.contains(&id)
+            && !self.expired.contains(id)
     }
 
     /// The ids, in ascending order.
     pub fn ranges(&self) -> impl Iterator<Item = Range<u64>> {
-        let starts = std::iter::once(self.head).chain(self.holes.iter().map(|hole| hole + 1));
-        let ends = self.holes.iter().copied().chain([self.tail.messages]);
-        starts.zip(ends).map(|(start, end)| start..end).filter(|range| !range.is_empty())
+        self.ranges_from(0)
+    }
+
+    /// The ids from `start` on, in ascending order.
+    pub fn ranges_from(&self, start: u64) -> impl Iterator<Item = Range<u64>> {
+        let start = start.max(self.head);
+        let starts = std::iter::once(start).chain(self.holes.range(start..).map(|hole| hole + 1));
+        let ends = self.holes.range(start..).copied().chain([self.tail.messages]);
+        starts.zip(ends).flat_map(|(start, end)| self.expired.runs(start..end))
     }
 
     /// Appends the message being stored.
@@ -127,15 +151,39 @@ impl DeadLetters {
         count
     }
 
+    /// Removes consecutive letters of this total size, and returns how many. Removes none if one of them is gone already,
+    /// since the size would be wrong.
+    pub(super) fn discard_expired(&mut self, ids: Range<u64>, bytes: u64) -> u64 {
+        let present = self.ranges_from(ids.start).next();
+        if !present.is_some_and(|present| present.start == ids.start && present.end >= ids.end)
+            || !(ids.start == self.head || self.expired.has_room_for(&ids, EXPIRED_RUNS_MAX))
+        {
+            return 0;
+        }
+        let gap = Gap { feed: self.feed, positions: ids.clone(), start_bytes: None, end_bytes: None };
+        let count = self.expired.add(&gap, ids);
+        self.advance_head();
+        self.release(bytes);
+        count
+    }
+
     fn take(&mut self, ids: Range<u64>) {
         if ids.contains(&self.head) {
             // After a lost store, that is every letter.
             self.holes = self.holes.split_off(&ids.end);
             self.head = ids.end;
         } else {
-            self.holes.extend(ids);
+            self.holes.extend(self.expired.runs(ids).flatten());
         }
-        while self.holes.remove(&self.head) {
+        self.advance_head();
+    }
+
+    fn advance_head(&mut self) {
+        loop {
+            self.head = self.expired.pass(Size { messages: self.head, bytes: 0 }).messages;
+            if !self.holes.remove(&self.head) {
+                return;
+            }
             self.head += 1;
         }
     }
@@ -149,7 +197,7 @@ impl DeadLetters {
     pub(super) fn purge(&mut self) -> u64 {
         let count = self.size().messages;
         (self.head, self.bytes) = (self.tail.messages, 0);
-        self.holes.clear();
+        (self.holes, self.expired) = Default::default();
         count
     }
 }

@@ -49,6 +49,14 @@ impl WorkHandler<'_> {
             WorkCommand::Expire { name, feed, jobs } => {
                 queue_of(self.routing, name, *feed).map(|queue| queue.expire(jobs))
             }
+            WorkCommand::DiscardExpired { name, feed, jobs, letters } => {
+                let count = queue_of(self.routing, name, *feed).map(|queue| {
+                    let letters =
+                        letters.iter().map(|(ids, bytes)| queue.dead.discard_expired(ids.clone(), *bytes));
+                    letters.sum::<u64>() + queue.discard_expired(jobs)
+                });
+                count.map(|count| self.dropped(name, DropReason::MessageExpired, count))
+            }
             WorkCommand::Bury { name, feed, jobs } => self.bury(name, *feed, jobs),
             WorkCommand::Redrive { name, feed, letters } => self.redrive(name, *feed, letters),
             WorkCommand::PurgeDead { name, feed, only } => {
@@ -114,8 +122,12 @@ impl WorkHandler<'_> {
     /// Accounts for what an operator has discarded.
     fn purged(&mut self, name: &Arc<str>, count: u64) -> u64 {
         self.feeds.note_erasure(self.cluster);
+        self.dropped(name, DropReason::Purged, count)
+    }
+
+    fn dropped(&mut self, name: &Arc<str>, reason: DropReason, count: u64) -> u64 {
         if count > 0 {
-            let (consumer, reason) = (ConsumerId::WorkQueue(Arc::clone(name)), DropReason::Purged);
+            let consumer = ConsumerId::WorkQueue(Arc::clone(name));
             self.cx.effects.push(Effect::Dropped(Dropped { consumer, reason, count, topic: None }));
         }
         count

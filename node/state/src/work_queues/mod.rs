@@ -23,6 +23,7 @@ pub(crate) mod queue;
 pub(crate) mod schedule;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use mqtt::Message;
@@ -145,6 +146,8 @@ pub enum WorkCommand {
     Report(Box<Report>),
     /// Exhausts waiting jobs whose Message Expiry Interval has passed, so that they become dead letters.
     Expire { name: Arc<str>, feed: FeedId, jobs: Vec<JobId> },
+    /// Discards expired jobs that no worker has, and runs of dead letters that are expired jobs. Each comes with its size.
+    DiscardExpired { name: Arc<str>, feed: FeedId, jobs: Vec<(JobId, u32)>, letters: Vec<(Range<u64>, u64)> },
 }
 
 /// As [`WorkCommand::Settle`].

@@ -14,7 +14,7 @@ use super::keys::{KeyHash, Keys};
 use super::schedule::{Holder, Schedule, ScheduleItem, Settled, Stage};
 use super::{Assignment, JobId, JobResult, Lease, QueueOptions, WorkQueueConfig};
 use crate::backlog::feeds::Feeds;
-use crate::limits::{HANDED_OUT_MAX, JOBS_UNDER_WAY_MAX};
+use crate::limits::{EXPIRED_RUNS_MAX, HANDED_OUT_MAX, JOBS_UNDER_WAY_MAX};
 use crate::{Cluster, Effect, Epoch, FeedId, FeedRange, Gap, Holes, NodeId, Size};
 
 /// Where an unfinished job is.
@@ -349,17 +349,36 @@ impl WorkQueue {
         // Jobs in backoff may fill the schedule, and must not keep expired ones from being buried.
         let room = (2 * JOBS_UNDER_WAY_MAX).saturating_sub(self.schedule.len());
         let jobs: Vec<JobId> = jobs.iter().copied().filter(waits).take(room).collect();
+        let mut count = 0;
         for run in jobs.chunk_by(|a, b| a + 1 == *b) {
             let positions = run[0]..run[0] + run.len() as u64;
+            if positions.start > self.next && !self.holes.has_room_for(&positions, EXPIRED_RUNS_MAX) {
+                continue;
+            }
             let gap = Gap { feed: self.feed, positions, start_bytes: None, end_bytes: None };
             self.holes.add(&gap, self.next..self.tail.messages);
             self.move_next(self.next);
+            for job in run {
+                self.schedule.expire(*job);
+                self.keys.note_under_way(*job);
+            }
+            count += run.len() as u64;
         }
-        for job in &jobs {
-            self.schedule.expire(*job);
-            self.keys.note_under_way(*job);
+        count
+    }
+
+    /// Removes those of these jobs that wait, and returns how many. A job whose last attempt failed is still buried.
+    pub(super) fn discard_expired(&mut self, jobs: &[(JobId, u32)]) -> u64 {
+        self.expire(&jobs.iter().map(|(job, _)| *job).collect::<Vec<_>>());
+        let mut count = 0;
+        for &(job, size_bytes) in jobs {
+            let under_way = self.schedule.get(job).filter(|job| job.stage == Stage::Exhausted);
+            if under_way.is_some_and(|job| job.reason == Some(FailureReason::Expired)) {
+                self.finish(job, size_bytes as usize);
+                count += 1;
+            }
         }
-        jobs.len() as u64
+        count
     }
 
     fn remove(&mut self, job: JobId) {

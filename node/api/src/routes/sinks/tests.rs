@@ -96,6 +96,8 @@ async fn errors_name_the_mistake() {
         ("GET streams/y/readers", none.clone(), 404, "stream \"y\" not found"),
         ("DELETE streams/y", none.clone(), 404, "stream \"y\" not found"),
         ("DELETE queues/x", none.clone(), 409, "force=true"),
+        ("GET queues/y/jobs/0", none.clone(), 404, "work queue \"y\" not found"),
+        ("GET queues/x/jobs?cursor=x", none.clone(), 400, "cursor"),
         ("GET queues/y/workers", none.clone(), 404, "work queue \"y\" not found"),
         ("GET queues/y/dead-letters/0", none.clone(), 404, "work queue \"y\" not found"),
         ("GET queues/x/dead-letters/0", none.clone(), 404, "no dead letter 0"),

@@ -1,0 +1,93 @@
+//! The unfinished jobs of work queues.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use broker::SinkError;
+use mqtt::Message;
+use server::Node;
+use state::{FailureReason, JobState, Unchanged};
+
+use super::messages::properties_shown;
+use super::queues::find;
+use super::sinks::Sink;
+use crate::ErrorKind;
+use crate::error::ApiError;
+use crate::members::member_of;
+use crate::queues::{AttemptFailure, Job, JobInfo, JobPage};
+use crate::request::{Paging, Path, Query, Reply, page_limit};
+
+pub async fn list(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+    Query(Paging { cursor, limit }): Query<Paging>,
+) -> Reply<JobPage> {
+    let (from, member) = (start_of(cursor)?, member_of(&node)?);
+    let page = member.broker.work_queues.jobs(&name, from, page_limit(limit)).await;
+    let page = page.map_err(|error| Sink::Queue(&name).error(error))?;
+    Ok(Json(JobPage {
+        jobs: page.jobs.iter().map(info).collect(),
+        next: page.next.map(|next| next.to_string()),
+    }))
+}
+
+pub async fn show(State(node): State<Arc<Node>>, Path((name, id)): Path<(String, u64)>) -> Reply<Job> {
+    let member = member_of(&node)?;
+    let job = member.broker.work_queues.job(&name, id).await.map_err(|error| match error {
+        SinkError::Unchanged(Unchanged::NotFound) if find(&member, &name).is_ok() => {
+            let what = format!(
+                "the work queue {name:?} has no unfinished job {id}: it may have been completed, or be a dead letter"
+            );
+            ApiError::new(ErrorKind::NotFound, what)
+        }
+        error => Sink::Queue(&name).error(error),
+    })?;
+    let message = &job.message;
+    Ok(Json(Job {
+        info: info(&job),
+        qos: message.qos as u8,
+        publisher: message.publisher.to_string(),
+        properties: properties_shown(&message.properties),
+        payload_base64: STANDARD.encode(&message.payload),
+    }))
+}
+
+/// The position at which a page of jobs or dead letters starts.
+pub(super) fn start_of(cursor: Option<String>) -> Result<u64, ApiError> {
+    cursor.map_or(Ok(0), |cursor| cursor.parse()).map_err(|_| ApiError::invalid("cursor: invalid value"))
+}
+
+fn info(job: &broker::Job) -> JobInfo {
+    let state = match job.status.state {
+        JobState::Waiting => "waiting",
+        JobState::Blocked => "blocked",
+        JobState::InFlight => "in_flight",
+        JobState::Retrying => "retrying",
+        JobState::Exhausted => "exhausted",
+    };
+    JobInfo {
+        job_id: job.id,
+        state: state.to_owned(),
+        attempts: job.status.attempts,
+        last_failure: job.status.reason.as_ref().map(|reason| failure_shown(reason, &job.message)),
+        topic: job.message.topic.to_string(),
+        key: job.key.as_deref().map(str::to_owned),
+        bytes: job.message.payload.len() as u64,
+        enqueued_ms: job.enqueued_ms,
+        age_ms: job.age_ms,
+        expires_in_ms: job.expires_in_ms,
+    }
+}
+
+pub(super) fn failure_shown(reason: &FailureReason, message: &Message) -> AttemptFailure {
+    let detail =
+        if *reason == FailureReason::Flow { flows::envelope::reason(message) } else { reason.detail() };
+    AttemptFailure {
+        reason: reason.name().to_owned(),
+        reason_code: if let FailureReason::Rejected(code) = reason { Some(*code) } else { None },
+        detail: detail.map(str::to_owned),
+    }
+}
