@@ -48,11 +48,13 @@ auth:
   # not change rules.
   rules: []
 
-# Streams by name, such as {chat: {filters: ["chat/#"], maxAge: 30d, maxBytes: 2GiB}}. Every install, upgrade and
-# rollback applies them, with the defaults for omitted options. Removing an entry does not delete the stream.
+# Streams by name, such as {chat: {filters: ["chat/#"], maxAge: 30d}}, with the options maxAge, maxBytes, maxPerTopic
+# and dedupWindow. Every install, upgrade and rollback applies them, with the defaults for omitted options. Removing an
+# entry does not delete the stream.
 streams: {}
 # Work queues by name, such as {jobs: {filters: ["jobs/#"]}}, with the options maxAttempts, ackTimeout, backoff,
-# prefetch, maxMessages and maxBytes. They are applied like streams. Removing an entry does not delete the queue.
+# prefetch, maxMessages, maxBytes, orderBy, explicitAck and dedupWindow. They are applied like streams. Removing an entry
+# does not delete the queue.
 queues: {}
 
 # An existing Secret with the keys join-secret (at least 32 characters, with which pods join the cluster), api-token (with

@@ -66,6 +66,10 @@ REFUSED: list[tuple[dict, str]] = [
     ({"queues": {"a": {"filters": []}}}, "filters"),
     ({"queues": {"a": {"filters": ["a"], "maxAttempts": 0}}}, "maxAttempts"),
     ({"queues": {"a": {"filters": ["a"], "ackTimeout": "0s"}}}, "ackTimeout"),
+    ({"queues": {"a": {"filters": ["a"], "orderBy": "level:0"}}}, "orderBy"),
+    ({"queues": {"a": {"filters": ["a"], "explicitAck": "false"}}}, "explicitAck"),
+    ({"queues": {"a": {"filters": ["a"], "dedupWindow": 120}}}, "dedupWindow"),
+    ({"streams": {"a": {"filters": ["a"], "maxPerTopic": 0}}}, "maxPerTopic"),
 ]
 POD = "StatefulSet rookery spec template spec"
 TEST = "Pod rookery-test spec"
@@ -83,6 +87,7 @@ SECRET = "{apiVersion: v1, kind: Secret, metadata: {name: '{{ .Release.Name }}-m
 RULES = ['allow user "rookery" any #', "deny any x"]
 BACKUPS = {"schedules": {"night": "30 2 * * *"}}
 CHAT = {"streams": {"chat": {"filters": ["--help", "$$/$(A) `b`"], "maxBytes": 10**10}}}
+ORDERED = {"filters": ["a"], "orderBy": "level:2"}
 ISSUER = {"enabled": True, "certManager": {"issuerRef": {"name": "ours"}}}
 TLS_ALONE = {"listeners": {"tcp": False}, "tls": ISSUER}
 ANNOTATED = {"ingress": {"enabled": True, "host": "a.example.org", "annotations": {"a": "b"}}}
@@ -121,6 +126,9 @@ MEANINGS: list[tuple[dict | str, str, object]] = [
     (CHAT, f"{STREAMS} 4 -1", "$$/$(A) `b`"),
     ("production", f"{STREAMS} 4 3", "--ack-timeout=2m"),
     ("production", f"{STREAMS} 4 7", "--max-messages=1000000"),
+    ({"queues": {"a": ORDERED | {"explicitAck": True}}}, f"{STREAMS} 4 3", "--explicit-ack"),
+    ({"queues": {"a": ORDERED | {"explicitAck": False}}}, f"{STREAMS} 4 3", "--order-by=level:2"),
+    ({"streams": {"a": {"filters": ["a"], "maxPerTopic": 1}}}, f"{STREAMS} 4 3", "--max-per-topic=1"),
     ({"streams": {"chat": None}}, STREAMS, "one of 0 objects"),
     (CHAT | {"recover": "rookery-2"}, STREAMS, "one of 0 objects"),
     ({"backup": BACKUPS}, f"{BACKUP} containers rookery args 3 2", "--keep=5"),

@@ -7,9 +7,15 @@
 {{- if $entry }}
 {{- $options := list "--replace" }}
 {{- range $key, $value := omit $entry "filters" }}
+{{- if kindIs "bool" $value }}
+{{- if $value }}
+{{- $options = append $options (printf "--%s" (kebabcase $key)) }}
+{{- end }}
+{{- else }}
 {{- /* Helm reads numbers as floats, and would print a million as 1e+06. */}}
 {{- $text := kindIs "string" $value | ternary $value (int64 $value) }}
 {{- $options = append $options (printf "--%s=%v" (kebabcase $key) $text) }}
+{{- end }}
 {{- end }}
 {{- $commands = append $commands (concat (list $kind "add") $options $api (list "--" $name) $entry.filters) }}
 {{- end }}
@@ -18,8 +24,8 @@
 
 {{- if and $commands (not .Values.recover) }}
 {{- /*
-Without `--wait`, the job starts with the rollout. In an upgrade from a release without streams, old nodes do not know
-the route (3), and new ones refuse (1) until the last node is upgraded. So retries have to outlast the rollout.
+Without `--wait`, the job starts with the rollout. In an upgrade, old nodes may not know the route (3) or an option (1),
+and new ones refuse (1) until the last node is upgraded. So retries have to outlast the rollout.
 */}}
 {{- $perNode := add (include "rookery.drainDelay" .) .Values.drain.timeoutSeconds .Values.minReadySeconds 60 }}
 {{- $retryFor := printf "%vs" (max 240 (mul .Values.replicas $perNode)) }}
