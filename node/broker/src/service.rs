@@ -14,7 +14,7 @@ use session::{
     AckTicket, AuthStep, Conn, ConnectRequest, DeliveryInterest, DeliveryStage, Ended, Event, JobTicket,
     LogIn, Metric, SentMessage, Service, SubscribeItem, Unacknowledged,
 };
-use state::{DeliveryStep, DropReason, NodeId, QueueSeq};
+use state::{DeliveryStep, DropReason, NodeId, QueueSeq, WORKER_PREFIX};
 use util::env;
 
 use crate::Broker;
@@ -95,6 +95,10 @@ impl Service for Front {
             if self.tracer.as_ref().is_some_and(|tracer| tracer.explains()) {
                 self.broker.publisher.explain(conn, publication);
             }
+        }
+        if publication.topic.starts_with(WORKER_PREFIX) {
+            self.broker.work_queues.answer(conn, publication.topic, publication.payload, ticket);
+            return 0;
         }
         let stamped =
             self.broker.stamps.apply(conn, conn.client(), publication.topic, publication.properties);

@@ -1,39 +1,45 @@
-//! The task that hands leased jobs to this node's workers, and reports what became of them.
+//! The task that owns this node's workers, and reports what became of their jobs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use accounting::{Category, Owner};
+use accounting::{Owner, Reservation};
 use auth::Ask;
+use cluster::raft::{Abandoned, Applied};
 use mqtt::{QoS, ReasonCode};
-use session::{Cause, Conn, JobNotSent, JobTicket, Reason};
-use state::limits::LOAD_BYTES;
-use state::{Assignment, Command, FailureReason, FeedId, JobResult, Lease, Record, RecordSource as _};
-use tokio::sync::{mpsc, oneshot};
+use session::{Cause, Conn, Ended, JobTicket, Reason};
+use state::{
+    Assignment, Command, DropReason, FailureReason, FeedId, JobResult, JobState, Lease, Outcome,
+    QUEUE_PREFIX, Report, WORKER_PREFIX, WORKERS_LEVEL, WorkCommand,
+};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use util::env;
 
 use super::WorkerInfo;
+use super::answer::{Answer, Receipt, Verb};
+use super::hand_out::HandOut;
 use super::pool::Pool;
+use super::worker::WorkerSubscription;
 use crate::access::Acl;
 use crate::backlog::Backlogs;
-use crate::backlog::properties::job_message;
-use crate::deliver::fanout::ids;
 use crate::node::LocalNode;
 
-/// How often the room of all workers is computed again.
+/// How often deadlines are checked, and the room of all workers is computed again.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 /// Events that are handled before their results are proposed.
-const EVENTS_AT_ONCE: usize = 256;
-/// A job that this node cannot read goes behind others, and the node leaves the queue to its peers for a moment.
-const UNREADABLE: JobResult = JobResult::Returned { delay_ms: 1_000 };
-const UNREADABLE_PAUSE: Duration = Duration::from_millis(250);
+const EVENTS_AT_ONCE: usize = 1_024;
+const NEEDS_EXPLICIT_ACK: &str =
+    "the work queue requires explicit acknowledgement: subscribe to $worker/NAME/#";
+
+/// What an answer is charged to while it waits: the shared allowance, or else its owner's memory.
+pub(super) type AnswerCharge = Result<OwnedSemaphorePermit, Box<Reservation>>;
 
 pub(super) enum Event {
     Subscribed {
         conn: Arc<Conn>,
         filter: Box<str>,
-        id: u32,
+        subscription: WorkerSubscription,
     },
     Unsubscribed {
         conn: u64,
@@ -41,13 +47,19 @@ pub(super) enum Event {
     },
     Ended {
         conn: u64,
+        why: Ended,
     },
     Acknowledged {
         conn: u64,
         ticket: JobTicket,
         code: ReasonCode,
     },
-    Assigned(Assignment),
+    Answered {
+        answer: Answer,
+        receipt: Receipt,
+        _charge: AnswerCharge,
+    },
+    Assigned(Box<Assignment>),
     /// A queue was created, changed or removed.
     Declared,
     List {
@@ -60,56 +72,73 @@ pub(super) struct Dispatch {
     node: Arc<LocalNode>,
     acl: Arc<Acl>,
     backlogs: Arc<Backlogs>,
+    hand_out: HandOut,
     pools: BTreeMap<FeedId, Pool>,
-    /// Subscriptions whose queue does not exist: the server has made them, or it was removed while the session was offline.
-    dormant: BTreeMap<(u64, Box<str>), (Arc<Conn>, u32)>,
+    /// Subscriptions whose queue does not exist.
+    dormant: BTreeMap<(u64, Box<str>), (Arc<Conn>, WorkerSubscription)>,
 }
 
 impl Dispatch {
     pub(super) fn new(node: &Arc<LocalNode>, acl: &Arc<Acl>, backlogs: &Arc<Backlogs>) -> Self {
+        let hand_out = HandOut { node: node.clone(), acl: acl.clone(), backlogs: backlogs.clone() };
         let (node, acl, backlogs) = (node.clone(), acl.clone(), backlogs.clone());
-        Self { node, acl, backlogs, pools: BTreeMap::new(), dormant: BTreeMap::new() }
+        Self { node, acl, backlogs, hand_out, pools: BTreeMap::new(), dormant: BTreeMap::new() }
     }
 
     pub(super) async fn run(mut self, mut events: mpsc::UnboundedReceiver<Event>) {
-        let (mut ticks, mut batch) = (env::ticks(REVIEW_INTERVAL), Vec::new());
+        let (mut ticks, mut batch, mut is_review_due) = (env::ticks(REVIEW_INTERVAL), Vec::new(), false);
         loop {
             let has_workers = self.pools.values().any(Pool::has_workers);
             tokio::select! {
                 biased;
-                _ = ticks.tick(), if has_workers => self.review(),
+                _ = ticks.tick(), if has_workers && !is_review_due => is_review_due = true,
                 count = events.recv_many(&mut batch, EVENTS_AT_ONCE) => if count == 0 { return },
+            }
+            if is_review_due {
+                // An answer that has arrived is in time, however long this task was busy.
+                batch.extend((0..events.len()).map_while(|_| events.try_recv().ok()));
             }
             // An epoch ends with all its connections and leases.
             let epoch = self.node.epoch();
             self.pools.retain(|_, pool| pool.epoch == epoch);
+            let now = env::now();
             for event in batch.drain(..) {
                 self.handle(event).await;
             }
-            for command in self.pools.values_mut().filter_map(Pool::take_command) {
-                self.node.log.propose_detached(Command::WorkQueue(command));
+            batch.shrink_to(EVENTS_AT_ONCE);
+            if std::mem::take(&mut is_review_due) {
+                self.review(now);
+            }
+            for pool in self.pools.values_mut() {
+                self.hand_out.serve(pool).await;
+                if let Some((report, receipts)) = pool.take_report() {
+                    propose(&self.node, report, receipts);
+                }
             }
         }
     }
 
-    fn review(&mut self) {
-        let state = self.node.state();
+    fn review(&mut self, now: env::Instant) {
         for pool in self.pools.values_mut() {
+            let state = self.node.state();
             let queue = state.work_queues().get(&pool.name);
-            pool.has_unclaimed = queue.is_some_and(|queue| queue.size().messages > queue.in_flight() as u64);
-            pool.review();
+            pool.has_healthy_elsewhere = queue.is_some_and(|queue| {
+                queue.has_healthy_workers_besides(self.node.me, pool.epoch, state.cluster())
+            });
+            drop(state);
+            pool.review(now);
         }
     }
 
     async fn handle(&mut self, event: Event) {
         match event {
-            Event::Subscribed { conn, filter, id } => self.attach(conn, filter, id),
+            Event::Subscribed { conn, filter, subscription } => _ = self.attach(&conn, filter, subscription),
             Event::Unsubscribed { conn, filter } => {
                 self.pools.values_mut().for_each(|pool| pool.unsubscribe(conn, &filter));
                 self.dormant.remove(&(conn, filter));
             }
-            Event::Ended { conn } => {
-                self.pools.values_mut().for_each(|pool| pool.remove(conn));
+            Event::Ended { conn, why } => {
+                self.pools.values_mut().for_each(|pool| pool.ended(conn, why));
                 let of_conn = (conn, Box::default())..(conn + 1, Box::default());
                 self.dormant.extract_if(of_conn, |_, _| true).for_each(drop);
             }
@@ -118,7 +147,22 @@ impl Dispatch {
                     pool.acknowledged(conn, ticket, code);
                 }
             }
-            Event::Assigned(assignment) => self.hand_out(assignment).await,
+            Event::Answered { answer, receipt, .. } => {
+                let unheld = match self.pools.values_mut().find(|pool| pool.name == answer.queue) {
+                    Some(pool) => pool.answer(&answer, receipt).err(),
+                    None => Some(receipt),
+                };
+                if let Some(receipt) = unheld {
+                    self.answer_unheld(&answer, receipt).await;
+                }
+            }
+            Event::Assigned(assignment) => {
+                let is_current =
+                    |pool: &&mut Pool| (pool.feed, pool.epoch) == (assignment.feed, assignment.epoch);
+                if let Some(pool) = self.pool(&assignment.name).filter(is_current) {
+                    pool.assigned(*assignment);
+                }
+            }
             Event::Declared => self.follow_declarations(),
             // The caller may have stopped waiting.
             Event::List { feed, to } => {
@@ -128,116 +172,128 @@ impl Dispatch {
     }
 
     /// The pool of the queue with this name, if it exists.
-    fn pool(&mut self, name: &Arc<str>) -> Option<(FeedId, &mut Pool)> {
+    fn pool(&mut self, name: &Arc<str>) -> Option<&mut Pool> {
         let (feed, config) = self.node.state().work_queues().get(name).map(|q| (q.feed, q.config.clone()))?;
         let epoch = self.node.epoch();
         self.pools.retain(|_, pool| pool.epoch == epoch);
-        Some((feed, self.pools.entry(feed).or_insert_with(|| Pool::new(name.clone(), feed, config, epoch))))
+        Some(self.pools.entry(feed).or_insert_with(|| Pool::new(name.clone(), feed, config, epoch)))
     }
 
-    fn attach(&mut self, conn: Arc<Conn>, filter: Box<str>, id: u32) {
-        if conn.is_closing() {
-            return;
-        }
-        let name = self.node.state().work_queues().named_by(&filter).map(|(name, _)| name.clone());
-        // A persistent session's subscription may be older than the rules. `send` would disconnect it again and again.
+    /// An answer about a job that the connection does not hold, usually because the worker has reconnected. Only `done`
+    /// counts then: anything else would affect another worker's attempt.
+    async fn answer_unheld(&mut self, answer: &Answer, receipt: Receipt) {
+        let filter = format!("{WORKER_PREFIX}{}/#", answer.queue);
         let ask = Ask::Subscribe { filter: &filter, qos: QoS::AtLeastOnce };
-        if !self.acl.permits(&conn, ask) {
-            return self.acl.note_denied(&conn, ask);
+        if !self.acl.permits(&receipt.conn, ask) {
+            self.acl.note_denied(&receipt.conn, ask);
+            self.node.drops.publish(&receipt.conn, DropReason::Denied, None);
+            return receipt.send(ReasonCode::NotAuthorized);
         }
-        match name.and_then(|name| self.pool(&name)) {
-            Some((_, pool)) => pool.attach(&conn, filter, id),
-            None => _ = self.dormant.insert((conn.id(), filter), (conn, id)),
+        if answer.verb != Verb::Done {
+            return receipt.send(ReasonCode::NoMatchingSubscribers);
         }
+        let job = self.node.state().work_queues().get(&answer.queue).and_then(|queue| {
+            let job = queue.position_of(answer.job_id)?;
+            let was_leased = !matches!(queue.status(job)?.state, JobState::Waiting | JobState::Blocked);
+            was_leased.then_some((queue.feed, job))
+        });
+        let Some((feed, job)) = job else { return receipt.send(ReasonCode::NoMatchingSubscribers) };
+        let read = move |backlogs: &Backlogs| backlogs.store().try_read(feed, job..job + 1, 0).ok()?.pop();
+        let record = self.backlogs.read_for(&Owner::Queue(answer.queue.clone()), read).await;
+        match (record, self.pool(&answer.queue).filter(|pool| pool.feed == feed)) {
+            (Some(record), Some(pool)) => {
+                let size_bytes = record.message.size_bytes() as u32;
+                pool.settle(Lease { job, attempt: answer.attempt }, JobResult::DoneLate { size_bytes });
+                pool.send_when_committed(receipt);
+            }
+            _ => receipt.send(ReasonCode::NoMatchingSubscribers),
+        }
+    }
+
+    /// The subscription may be older than its queue, the queue's options or the ACL. An error says why it gets no jobs.
+    fn attach(
+        &mut self,
+        conn: &Arc<Conn>,
+        filter: Box<str>,
+        subscription: WorkerSubscription,
+    ) -> Result<(), Reason<'static>> {
+        if conn.is_closing() {
+            return Ok(());
+        }
+        let ask = Ask::Subscribe { filter: &filter, qos: QoS::AtLeastOnce };
+        if !self.acl.permits(conn, ask) {
+            self.acl.note_denied(conn, ask);
+            return Err(Reason::new(ReasonCode::NotAuthorized, "the ACL denies a topic of the work queue"));
+        }
+        let queue = self
+            .node
+            .state()
+            .work_queues()
+            .named_by(&filter)
+            .map(|(name, queue)| (name.clone(), queue.options));
+        if queue.as_ref().is_some_and(|(_, options)| options.explicit_ack && filter.starts_with(QUEUE_PREFIX))
+        {
+            return Err(Reason::new(ReasonCode::AdministrativeAction, NEEDS_EXPLICIT_ACK));
+        }
+        match queue.and_then(|(name, _)| self.pool(&name)) {
+            Some(pool) => pool.attach(conn, filter, subscription),
+            None => _ = self.dormant.insert((conn.id(), filter), (conn.clone(), subscription)),
+        }
+        Ok(())
     }
 
     fn follow_declarations(&mut self) {
         let queues = self.node.state().work_queues().clone();
-        self.pools.retain(|feed, pool| match queues.get(&pool.name).filter(|queue| queue.feed == *feed) {
-            Some(queue) => {
-                pool.config = queue.config.clone();
-                true
+        self.pools.retain(|feed, pool| {
+            let Some(queue) = queues.get(&pool.name).filter(|queue| queue.feed == *feed) else {
+                pool.close();
+                return false;
+            };
+            pool.config = queue.config.clone();
+            if queue.options.explicit_ack {
+                pool.close_workers(true, NEEDS_EXPLICIT_ACK);
             }
-            // Otherwise they would wait for ever.
-            None => {
-                pool.close_all("the work queue was removed");
-                false
-            }
+            true
         });
-        for ((_, filter), (conn, id)) in std::mem::take(&mut self.dormant) {
-            self.attach(conn, filter, id);
-        }
-    }
-
-    async fn hand_out(&mut self, Assignment { epoch, name, feed, leases, ids, total, .. }: Assignment) {
-        match self.pool(&name) {
-            Some((current, pool)) if current == feed && pool.epoch == epoch => pool.assigned = total,
-            _ => return,
-        }
-        for mut run in leases.chunk_by(|a, b| a.job + 1 == b.job) {
-            while let Some(first) = run.first() {
-                let jobs = first.job..first.job + run.len() as u64;
-                // This task serves all queues and must not wait for memory, so it falls back to one job at a time.
-                let owner = Owner::Queue(name.clone());
-                let mut memory = self.node.memory.reservation(Category::Replays, &owner);
-                let max_bytes = if memory.try_grow(LOAD_BYTES as u64).is_ok() { LOAD_BYTES } else { 0 };
-                let read = move |backlogs: &Backlogs| backlogs.store().read(feed, jobs, max_bytes);
-                let read = self.backlogs.read_for(&owner, read).await;
-                let Some(pool) = self.pools.get_mut(&feed) else { return };
-                let Ok(records) = read else {
-                    pool.settle(*first, UNREADABLE);
-                    pool.paused_until = Some(env::now() + UNREADABLE_PAUSE);
-                    run = &run[1..];
-                    continue;
-                };
-                memory.resize(records.iter().map(|record| record.message.size_bytes() as u64).sum());
-                let (_batch, now_ms) = (session::WriteBatch::begin(), self.node.clock.now_ms());
-                for (lease, record) in run.iter().zip(&records) {
-                    if let Err(result) =
-                        send(pool, &self.acl, feed, *lease, ids.job_id(lease.job), record, now_ms)
-                    {
-                        pool.settle(*lease, result);
-                    }
-                }
-                run = &run[records.len()..];
+        for ((_, filter), (conn, subscription)) in std::mem::take(&mut self.dormant) {
+            // Only here: a resumed session would be disconnected again and again.
+            if let Err(why) = self.attach(&conn, filter, subscription) {
+                conn.close(Cause::Server, why);
             }
         }
     }
 }
 
-/// Sends a job to the next worker with room, or returns what became of it instead.
-fn send(
-    pool: &mut Pool,
-    acl: &Acl,
-    feed: FeedId,
-    lease: Lease,
-    job_id: u64,
-    record: &Record,
-    now_ms: u64,
-) -> Result<(), JobResult> {
-    if (1..=now_ms).contains(&record.message.expires_at_ms) {
-        return Err(JobResult::Failed(FailureReason::Expired));
-    }
-    let (message, ack_timeout_ms) = (job_message(record, job_id, lease.attempt), pool.config.ack_timeout_ms);
-    let ticket = JobTicket { feed, lease, size_bytes: record.message.size_bytes() as u32 };
-    while let Some(worker) = pool.next_worker() {
-        // The rules or the queue's filters may have changed since it subscribed.
-        let ask = Ask::Subscribe { filter: &message.topic, qos: QoS::AtLeastOnce };
-        if !acl.permits(&worker.conn, ask) {
-            acl.note_denied(&worker.conn, ask);
-            let why = Reason::new(ReasonCode::NotAuthorized, "the ACL denies a topic of the work queue");
-            worker.conn.close(Cause::Server, why);
-            continue;
-        }
-        let id = worker.filters.values().next().copied().unwrap_or(0);
-        match worker.conn.paced().send_job(&message, ids(&id), ticket, now_ms) {
-            Ok(()) => {
-                worker.sent(lease, ack_timeout_ms);
-                return Ok(());
+fn propose(node: &LocalNode, report: Report, receipts: Vec<Receipt>) {
+    let is_supported = node.state().cluster().feature_level() >= WORKERS_LEVEL;
+    let command = if is_supported { WorkCommand::Report(Box::new(report)) } else { as_settle(report) };
+    let done = move |applied: Result<Applied, Abandoned>| {
+        let code = match applied.map(|applied| applied.outcome) {
+            Ok(Outcome::Counted(_)) => ReasonCode::Success,
+            Ok(_) => ReasonCode::NoMatchingSubscribers,
+            // The epoch has ended, and with it the connections.
+            Err(Abandoned) => return,
+        };
+        session::batch_writes(|| receipts.iter().for_each(|receipt| receipt.send(code)));
+    };
+    node.log.propose(Command::WorkQueue(command), Box::new(done));
+}
+
+/// The report as older releases understand it. They cannot isolate a job, so every crash counts.
+fn as_settle(Report { name, feed, results, credit, .. }: Report) -> WorkCommand {
+    let older = |(lease, result)| {
+        let result = match result {
+            JobResult::Renewed => return None,
+            JobResult::DoneLate { size_bytes } => JobResult::Done { size_bytes },
+            JobResult::Released { delay_ms } => JobResult::Returned { delay_ms },
+            JobResult::Interrupted { is_orderly: true, .. } => JobResult::Returned { delay_ms: 0 },
+            JobResult::Interrupted { .. } => JobResult::Failed(FailureReason::Disconnected),
+            JobResult::Failed(FailureReason::Worker { .. }) => {
+                JobResult::Failed(FailureReason::Rejected(ReasonCode::UnspecifiedError.as_u8()))
             }
-            Err(JobNotSent::TooLarge) => return Err(JobResult::Failed(FailureReason::TooLarge)),
-            Err(JobNotSent::NoRoom) => {}
-        }
-    }
-    Err(JobResult::Returned { delay_ms: 0 })
+            result => result,
+        };
+        Some((lease, result))
+    };
+    WorkCommand::Settle { name, feed, results: results.into_iter().filter_map(older).collect(), credit }
 }

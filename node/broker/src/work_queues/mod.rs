@@ -1,20 +1,25 @@
 //! Work queues on this node: their workers, and the requests of operators.
 //!
 //! ```text
-//! dispatch  the task that hands jobs to workers
-//! pool      the workers of one queue
+//! dispatch  the task that owns the workers;  hand_out: reads and sends their jobs
+//! pool      the workers of one queue;  worker: one of them;  held: its jobs and their deadlines
+//! answer    what a worker publishes about a job
 //! dead      dead letters
 //! expiry    removes expired jobs from queues that are nearly full
 //! inspect   lists unfinished jobs
 //! flows     the queues of flows
 //! ```
 
+mod answer;
 mod dead;
 mod dispatch;
 mod expiry;
 mod flows;
+mod hand_out;
+mod held;
 mod inspect;
 mod pool;
+mod worker;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,29 +27,37 @@ use std::time::Duration;
 
 use mqtt::{QoS, ReasonCode};
 use parking_lot::Mutex;
-use session::{Conn, Ended, JobTicket};
+use session::{AckTicket, Conn, Ended, JobTicket};
 use state::{
     Address, Assignment, Command, QueueOptions, SINK_OPTIONS_LEVEL, Unchanged, WORKER_PREFIX, WORKERS_LEVEL,
     WorkCommand, WorkQueue, WorkQueueConfig, check_name, worker_queue,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use util::env;
 use util::rate_limit::RateLimit;
 
+use self::answer::{Answer, Receipt};
 pub use self::dead::DeadLetter;
 use self::dispatch::{Dispatch, Event};
 use self::expiry::Expiry;
 pub use self::flows::FlowQueues;
 pub use self::inspect::{Job, JobPage};
+use self::worker::WorkerSubscription;
 use crate::SinkError;
 use crate::access::Acl;
 use crate::backlog::Backlogs;
 use crate::backlog::oldest::OldestRecords;
 use crate::node::LocalNode;
+use crate::node::clients::owner_of;
+use state::DropReason;
+use state::limits::JOB_REASON_BYTES_MAX;
 
 /// How often exhausted jobs become dead letters, and expired ones are looked for.
 const UPKEEP_INTERVAL: Duration = Duration::from_millis(250);
 const WARNING_INTERVAL_MS: u64 = 10_000;
+/// Answers that may wait for the dispatch task before further ones are charged to their owners.
+const UNCHARGED_ANSWERS: usize = 4_096;
+const ANSWER_BYTES: usize = size_of::<Event>() + JOB_REASON_BYTES_MAX;
 
 /// A worker on this node.
 #[derive(Clone, Debug)]
@@ -61,8 +74,9 @@ pub struct WorkerInfo {
 pub struct WorkQueues {
     node: Arc<LocalNode>,
     backlogs: Arc<Backlogs>,
-    /// Its length is bounded by the connections, their subscriptions and the jobs in flight.
+    /// Its length is bounded by the connections, their subscriptions, the jobs in flight and the charges for answers.
     events: mpsc::UnboundedSender<Event>,
+    uncharged_answers: Arc<Semaphore>,
     /// Until [`Self::run`] takes it.
     dispatch: Mutex<Option<(Dispatch, mpsc::UnboundedReceiver<Event>)>>,
     /// Until then, the end of a connection is no event.
@@ -78,6 +92,7 @@ impl WorkQueues {
             node: node.clone(),
             backlogs: backlogs.clone(),
             events,
+            uncharged_answers: Arc::new(Semaphore::new(UNCHARGED_ANSWERS)),
             dispatch: Mutex::new(Some((Dispatch::new(node, acl, backlogs), receiver))),
             has_had_workers: AtomicBool::new(false),
             oldest: OldestRecords::default(),
@@ -207,18 +222,22 @@ impl WorkQueues {
         }
     }
 
-    pub(crate) fn attach(&self, conn: &Arc<Conn>, filter: &str, _qos: QoS, id: u32) {
+    pub(crate) fn attach(&self, conn: &Arc<Conn>, filter: &str, qos: QoS, id: u32) {
         self.has_had_workers.store(true, Ordering::SeqCst);
-        self.send(Event::Subscribed { conn: conn.clone(), filter: filter.into(), id });
+        self.send(Event::Subscribed {
+            conn: conn.clone(),
+            filter: filter.into(),
+            subscription: WorkerSubscription { qos, id },
+        });
     }
 
     pub(crate) fn detach(&self, conn: &Conn, filter: &str) {
         self.send(Event::Unsubscribed { conn: conn.id(), filter: filter.into() });
     }
 
-    pub(crate) fn ended(&self, conn: &Conn, _why: Ended) {
+    pub(crate) fn ended(&self, conn: &Conn, why: Ended) {
         if self.has_had_workers.load(Ordering::SeqCst) {
-            self.send(Event::Ended { conn: conn.id() });
+            self.send(Event::Ended { conn: conn.id(), why });
         }
     }
 
@@ -226,8 +245,31 @@ impl WorkQueues {
         self.send(Event::Acknowledged { conn: conn.id(), ticket, code });
     }
 
+    /// Handles a PUBLISH below `$worker/`.
+    pub(crate) fn answer(&self, conn: &Arc<Conn>, topic: &str, payload: &[u8], ticket: Option<AckTicket>) {
+        let receipt = Receipt { conn: conn.clone(), ticket };
+        let answer = match Answer::parse(topic, payload) {
+            Ok(answer) => answer,
+            Err(why) => {
+                if self.warnings.permit().is_some() {
+                    tracing::warn!(client = conn.client(), topic, "invalid answer to a job: {why}");
+                }
+                self.node.drops.publish(conn, DropReason::Denied, Some(topic));
+                return receipt.refuse_for_good(why.code());
+            }
+        };
+        let mut charge = (self.uncharged_answers.clone().try_acquire_owned()).map_err(|_| {
+            Box::new(self.node.memory.reservation(accounting::Category::Inbound, &owner_of(conn)))
+        });
+        if charge.as_mut().is_err_and(|memory| memory.try_grow(ANSWER_BYTES as u64).is_err()) {
+            self.node.drops.publish(conn, DropReason::Overloaded, Some(topic));
+            return receipt.send(ReasonCode::QuotaExceeded);
+        }
+        self.send(Event::Answered { answer, receipt, _charge: charge });
+    }
+
     pub(crate) fn assigned(&self, assignment: Assignment) {
-        self.send(Event::Assigned(assignment));
+        self.send(Event::Assigned(Box::new(assignment)));
     }
 
     pub(crate) fn declared(&self) {

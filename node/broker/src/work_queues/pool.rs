@@ -1,54 +1,65 @@
-//! The workers of one queue on this node, and the credit that the node gives for them.
+//! The workers of one queue on this node: which one gets a job, and the credit that the node gives for them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::{QoS, ReasonCode};
-use session::{Cause, Conn, JobTicket, Reason};
-use state::{Epoch, FailureReason, FeedId, JobResult, Lease, WorkCommand, WorkQueueConfig};
+use mqtt::ReasonCode;
+use session::{Cause, Conn, Ended, JobTicket, Reason};
+use state::limits::JOBS_UNDER_WAY_MAX;
+use state::{
+    Assignment, Epoch, FailureReason, FeedId, JobId, JobResult, Lease, QUEUE_PREFIX, Report, WorkQueueConfig,
+};
 use util::env::{self, Instant};
 
 use super::WorkerInfo;
+use super::answer::{Answer, Receipt, Verb};
+use super::held::{Leased, RENEWAL_INTERVAL};
+use super::worker::{Worker, WorkerSubscription};
 
-/// Overdue jobs that a worker may hold besides its prefetch.
-const OVERDUE_MAX: usize = 64;
+/// How long a job waits here for a suitable worker before other nodes get a chance.
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
-pub(super) struct Worker {
-    pub conn: Arc<Conn>,
-    /// Its subscriptions to the queue, with their identifiers. Without any, it only finishes its jobs.
-    pub filters: BTreeMap<Box<str>, u32>,
-    /// Unacknowledged jobs with their deadlines.
-    jobs: BTreeMap<Lease, Instant>,
-    /// Its share of [`Pool::free`].
-    free: u64,
-    /// Its last acknowledgement.
-    answered_at: Instant,
-    is_listed: bool,
+/// A job that has a worker, and has yet to be read and sent.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Placed {
+    pub conn: u64,
+    pub serial: u64,
+    pub job: Leased,
 }
 
 pub(super) struct Pool {
     pub name: Arc<str>,
     pub config: Arc<WorkQueueConfig>,
     pub epoch: Epoch,
-    feed: FeedId,
+    pub feed: FeedId,
+    /// Whether another node has a healthy worker.
+    pub has_healthy_elsewhere: bool,
+    /// No credit is given until then.
+    pub paused_until: Option<Instant>,
     /// By connection.
     workers: BTreeMap<u64, Worker>,
     /// Workers that may have room, in the order of their turns.
     turns: VecDeque<u64>,
-    /// Jobs that the workers have room for.
-    free: u64,
-    /// Whether jobs are ready that no node has credit for.
-    pub has_unclaimed: bool,
-    /// No credit is given until then.
-    pub paused_until: Option<Instant>,
-    /// See [`state::Assignment::total`].
-    pub assigned: u64,
-    /// As last proposed.
-    credit: u64,
-    results: Vec<(Lease, JobResult)>,
     /// Workers whose room has to be computed again.
     changed: BTreeSet<u64>,
+    /// Jobs that the workers have room for.
+    free: u64,
+    healthy: u32,
+    /// Jobs without a worker, the oldest first.
+    waiting: VecDeque<Leased>,
+    /// The worker that gets no other jobs, so that it becomes idle for an isolated one.
+    draining: Option<u64>,
+    /// The connection that last failed or released a job.
+    avoided: BTreeMap<JobId, u64>,
+    next_serial: u64,
+    /// See [`Assignment::total`].
+    assigned: u64,
+    /// The credit and the healthy workers as last proposed.
+    reported: (u64, u32),
+    results: Vec<(Lease, JobResult)>,
+    /// Of the answers among the results.
+    receipts: Vec<Receipt>,
 }
 
 impl Pool {
@@ -58,15 +69,21 @@ impl Pool {
             config,
             epoch,
             feed,
+            has_healthy_elsewhere: false,
+            paused_until: None,
             workers: BTreeMap::new(),
             turns: VecDeque::new(),
-            free: 0,
-            has_unclaimed: false,
-            paused_until: None,
-            assigned: 0,
-            credit: 0,
-            results: Vec::new(),
             changed: BTreeSet::new(),
+            free: 0,
+            healthy: 0,
+            waiting: VecDeque::new(),
+            draining: None,
+            avoided: BTreeMap::new(),
+            next_serial: 0,
+            assigned: 0,
+            reported: (0, 0),
+            results: Vec::new(),
+            receipts: Vec::new(),
         }
     }
 
@@ -74,81 +91,235 @@ impl Pool {
         !self.workers.is_empty()
     }
 
-    pub(super) fn attach(&mut self, conn: &Arc<Conn>, filter: Box<str>, id: u32) {
-        let new = || Worker {
-            conn: conn.clone(),
-            filters: BTreeMap::new(),
-            jobs: BTreeMap::new(),
-            free: 0,
-            answered_at: env::now(),
-            is_listed: false,
-        };
-        self.workers.entry(conn.id()).or_insert_with(new).filters.insert(filter, id);
+    fn ack_timeout(&self) -> Duration {
+        Duration::from_millis(self.config.ack_timeout_ms)
+    }
+
+    pub(super) fn attach(&mut self, conn: &Arc<Conn>, filter: Box<str>, subscription: WorkerSubscription) {
+        let worker = self.workers.entry(conn.id()).or_insert_with(|| Worker::new(conn));
+        worker.subscriptions.insert(filter, subscription);
         self.changed.insert(conn.id());
     }
 
-    /// The worker can still acknowledge the jobs that it has.
+    /// The worker can still answer the jobs that it has.
     pub(super) fn unsubscribe(&mut self, conn: u64, filter: &str) {
-        if self.workers.get_mut(&conn).is_some_and(|worker| worker.filters.remove(filter).is_some()) {
+        if self.workers.get_mut(&conn).is_some_and(|worker| worker.subscriptions.remove(filter).is_some()) {
             self.changed.insert(conn);
         }
     }
 
-    /// The connection has ended, so its jobs have failed.
-    pub(super) fn remove(&mut self, conn: u64) {
-        let Some(worker) = self.workers.remove(&conn) else { return };
+    pub(super) fn ended(&mut self, conn: u64, why: Ended) {
+        if let Some(worker) = self.remove(conn) {
+            self.results.extend(worker.ended(why));
+        }
+    }
+
+    fn remove(&mut self, conn: u64) -> Option<Worker> {
+        let worker = self.workers.remove(&conn)?;
         self.free -= worker.free;
-        let failed = JobResult::Failed(FailureReason::Disconnected);
-        self.results.extend(worker.jobs.into_keys().map(|lease| (lease, failed.clone())));
+        self.healthy -= u32::from(worker.is_counted);
+        if self.workers.is_empty() {
+            self.avoided.clear();
+        }
+        Some(worker)
     }
 
     pub(super) fn acknowledged(&mut self, conn: u64, ticket: JobTicket, code: ReasonCode) {
-        if let Some(worker) = self.workers.get_mut(&conn) {
-            worker.jobs.remove(&ticket.lease);
-            worker.answered_at = env::now();
-            self.changed.insert(conn);
+        let Some(worker) = self.workers.get(&conn) else { return };
+        self.changed.insert(conn);
+        let index = worker.held.index_of(ticket.serial).filter(|index| !worker.held.get(*index).is_explicit);
+        if let Some(index) = index {
+            let verb =
+                if code.is_error() { Verb::Fail(FailureReason::Rejected(code.as_u8())) } else { Verb::Done };
+            self.answer_at(conn, index, verb);
         }
-        let result = match code.is_error() {
-            true => JobResult::Failed(FailureReason::Rejected(code.as_u8())),
-            false => JobResult::Done { size_bytes: ticket.size_bytes },
-        };
-        self.settle(ticket.lease, result);
+    }
+
+    /// Returns the receipt if the connection does not hold that job.
+    pub(super) fn answer(&mut self, answer: &Answer, receipt: Receipt) -> Result<(), Receipt> {
+        let (conn, only_live) = (receipt.conn.id(), matches!(answer.verb, Verb::Extend(_)));
+        let held = self.workers.get(&conn).map(|worker| &worker.held);
+        let find = |only_live| held?.find(answer.job_id, answer.attempt, only_live);
+        let Some(index) = find(only_live).or_else(|| find(false)) else { return Err(receipt) };
+        match self.answer_at(conn, index, answer.verb.clone()) {
+            false => receipt.send(ReasonCode::NoMatchingSubscribers),
+            true if only_live => receipt.send(ReasonCode::Success),
+            true => self.send_when_committed(receipt),
+        }
+        Ok(())
+    }
+
+    /// Returns whether the answer was in time.
+    fn answer_at(&mut self, conn: u64, index: usize, verb: Verb) -> bool {
+        let timeout = self.ack_timeout();
+        let Some(worker) = self.workers.get_mut(&conn) else { return false };
+        let (result, is_in_time) = worker.answer(index, verb, timeout, env::now());
+        self.changed.insert(conn);
+        if let Some((lease, result)) = result {
+            self.settle_for(conn, lease, result);
+        }
+        is_in_time
     }
 
     pub(super) fn settle(&mut self, lease: Lease, result: JobResult) {
         self.results.push((lease, result));
     }
 
-    /// The worker whose turn it is. It uses up one unit of its room.
-    pub(super) fn next_worker(&mut self) -> Option<&mut Worker> {
-        self.update_room();
-        while let Some(conn) = self.turns.pop_front() {
-            let Some(worker) = self.workers.get_mut(&conn) else { continue };
-            worker.is_listed = worker.free > 1;
-            if worker.free > 0 {
-                (worker.free, self.free) = (worker.free - 1, self.free - 1);
-                self.turns.extend(worker.is_listed.then_some(conn));
-                return self.workers.get_mut(&conn);
+    pub(super) fn send_when_committed(&mut self, receipt: Receipt) {
+        self.receipts.extend(receipt.ticket.is_some().then_some(receipt));
+    }
+
+    fn settle_for(&mut self, conn: u64, lease: Lease, result: JobResult) {
+        if matches!(result, JobResult::Failed(_) | JobResult::Released { .. }) {
+            self.avoided.insert(lease.job, conn);
+            // Most entries are of jobs that were finished on another node.
+            if self.avoided.len() > JOBS_UNDER_WAY_MAX {
+                self.avoided.pop_first();
             }
         }
-        None
+        self.settle(lease, result);
+    }
+
+    pub(super) fn assigned(&mut self, Assignment { leases, mut isolated, ids, total, .. }: Assignment) {
+        let renewed_at = env::now();
+        isolated.sort_unstable();
+        self.assigned = total;
+        self.waiting.extend(leases.into_iter().map(|lease| Leased {
+            lease,
+            job_id: ids.job_id(lease.job),
+            is_isolated: isolated.binary_search(&lease.job).is_ok(),
+            renewed_at,
+        }));
+    }
+
+    /// Gives waiting jobs to workers, and returns those to the cluster that are not worth keeping.
+    pub(super) fn place(&mut self) -> Vec<Placed> {
+        self.update_room();
+        let (mut placed, mut lacks_idle_worker) = (Vec::new(), false);
+        let isolated = self.waiting.iter().find(|job| job.is_isolated);
+        self.draining = isolated.and_then(|job| {
+            let suitable = self.workers.iter().filter(|(conn, worker)| self.suits(job, **conn, worker));
+            suitable.min_by_key(|(_, worker)| (worker.held.live(), worker.free == 0)).map(|(conn, _)| *conn)
+        });
+        let has_subscribers =
+            !self.waiting.is_empty() && self.workers.values().any(|worker| worker.subscription().is_some());
+        for job in std::mem::take(&mut self.waiting) {
+            match (!job.is_isolated || !lacks_idle_worker).then(|| self.choose(job)).flatten() {
+                Some(chosen) => placed.push(chosen),
+                // With room that does not suit it, a job that was returned would come back at once.
+                None if has_subscribers && (job.is_isolated || self.room() > 0) => {
+                    lacks_idle_worker |= job.is_isolated;
+                    self.waiting.push_back(job);
+                }
+                None => self.settle(job.lease, JobResult::Returned { delay_ms: 0 }),
+            }
+        }
+        self.draining = self.draining.filter(|_| lacks_idle_worker);
+        placed
+    }
+
+    fn has_healthy(&self) -> bool {
+        self.healthy > 0 || self.has_healthy_elsewhere
+    }
+
+    /// A suspect worker gets only first attempts while a healthy one exists, so it can cost a job one attempt at most.
+    fn suits(&self, job: &Leased, conn: u64, worker: &Worker) -> bool {
+        let is_avoided = self.avoided.get(&job.lease.job) == Some(&conn);
+        let has_alternative = || match self.healthy {
+            0 => self.workers.iter().any(|(other, worker)| *other != conn && worker.is_responsive()),
+            healthy => healthy > u32::from(worker.is_counted),
+        };
+        let is_retry = job.lease.attempt > 1 || job.is_isolated;
+        let is_unfit =
+            (is_retry && worker.is_suspect() && self.has_healthy()) || (is_avoided && has_alternative());
+        worker.subscription().is_some() && !is_unfit
+    }
+
+    /// Gives a job to the first suitable worker in turn.
+    fn choose(&mut self, job: Leased) -> Option<Placed> {
+        while self
+            .turns
+            .front()
+            .is_some_and(|conn| self.workers.get(conn).is_none_or(|worker| worker.free == 0))
+        {
+            let conn = self.turns.pop_front()?;
+            self.workers.entry(conn).and_modify(|worker| worker.is_listed = false);
+        }
+        let turn = self.turns.iter().position(|conn| {
+            let Some(worker) = self.workers.get(conn).filter(|worker| worker.free > 0) else { return false };
+            let is_available =
+                if job.is_isolated { worker.held.live() == 0 } else { self.draining != Some(*conn) };
+            is_available && self.suits(&job, *conn, worker)
+        })?;
+        let (conn, deadline) = (self.turns.remove(turn)?, env::now() + self.ack_timeout());
+        let worker = self.workers.get_mut(&conn)?;
+        let used = if job.is_isolated { worker.free } else { 1 };
+        (worker.free, self.free) = (worker.free - used, self.free - used);
+        worker.is_listed = worker.free > 0;
+        self.turns.extend(worker.is_listed.then_some(conn));
+        self.next_serial += 1;
+        worker.note_chosen();
+        worker.held.push(self.next_serial, job, worker.subscription()?.1, deadline);
+        self.avoided.remove(&job.lease.job);
+        Some(Placed { conn, serial: self.next_serial, job })
+    }
+
+    pub(super) fn worker(&self, conn: u64) -> Option<&Worker> {
+        self.workers.get(&conn)
+    }
+
+    pub(super) fn sent(&mut self, placed: Placed, size_bytes: u32) {
+        let deadline = env::now() + self.ack_timeout();
+        self.workers
+            .entry(placed.conn)
+            .and_modify(|worker| worker.held.sent(placed.serial, size_bytes, deadline));
+    }
+
+    pub(super) fn not_sent(&mut self, placed: Placed, result: JobResult) {
+        if let Some(worker) = self.workers.get_mut(&placed.conn) {
+            worker.held.index_of(placed.serial).and_then(|index| worker.held.remove(index));
+            self.changed.insert(placed.conn);
+        }
+        self.settle_for(placed.conn, placed.job.lease, result);
     }
 
     /// Deadlines pass, and connections get room, without an event.
-    pub(super) fn review(&mut self) {
+    pub(super) fn review(&mut self, now: Instant) {
+        let mut results = Vec::new();
+        for (conn, worker) in &mut self.workers {
+            worker.review(&self.config, now, |lease, result| results.push((*conn, lease, result)));
+        }
+        results.into_iter().for_each(|(conn, lease, result)| self.settle_for(conn, lease, result));
         self.changed.extend(self.workers.keys());
+        // A worker drains only while an isolated job waits, so one of them stays.
+        let mut stays = self.draining.is_some();
+        self.waiting.retain_mut(|job| {
+            if job.is_isolated && std::mem::take(&mut stays) {
+                if job.renewed_at + RENEWAL_INTERVAL <= now {
+                    job.renewed_at = now;
+                    self.results.push((job.lease, JobResult::Renewed));
+                }
+                return true;
+            }
+            let is_kept = now < job.renewed_at + WAIT_MAX;
+            self.results.extend((!is_kept).then_some((job.lease, JobResult::Returned { delay_ms: 0 })));
+            is_kept
+        });
     }
 
     fn update_room(&mut self) {
-        let (now, timeout) = (env::now(), Duration::from_millis(self.config.ack_timeout_ms));
+        let now = env::now();
         for conn in std::mem::take(&mut self.changed) {
             let Some(worker) = self.workers.get_mut(&conn) else { continue };
-            let free = worker.room(self.config.prefetch, self.has_unclaimed, now, timeout);
+            let is_healthy = worker.is_healthy();
+            self.healthy = self.healthy + u32::from(is_healthy) - u32::from(worker.is_counted);
+            worker.is_counted = is_healthy;
+            let free = worker.room(self.config.prefetch, self.healthy > 0 || self.has_healthy_elsewhere, now);
             (self.free, worker.free) = (self.free - worker.free + free, free);
             if free > 0 && !std::mem::replace(&mut worker.is_listed, true) {
                 self.turns.push_back(conn);
             }
-            if worker.filters.is_empty() && worker.jobs.is_empty() {
+            if worker.subscriptions.is_empty() && worker.held.len() == 0 {
                 self.remove(conn);
             }
         }
@@ -158,65 +329,45 @@ impl Pool {
         }
     }
 
-    /// What the cluster has to learn.
-    pub(super) fn take_command(&mut self) -> Option<WorkCommand> {
-        self.update_room();
-        self.paused_until = self.paused_until.filter(|until| env::now() < *until);
-        let credit = self.assigned + if self.paused_until.is_some() { 0 } else { self.free };
-        if self.results.is_empty() && credit == self.credit {
-            return None;
-        }
-        self.credit = credit;
-        let (name, results) = (self.name.clone(), std::mem::take(&mut self.results));
-        Some(WorkCommand::Settle { name, feed: self.feed, results, credit })
+    /// Room for jobs that need not run alone.
+    fn room(&self) -> u64 {
+        self.free - self.draining.and_then(|conn| self.workers.get(&conn)).map_or(0, |worker| worker.free)
     }
 
-    pub(super) fn close_all(&self, why: &str) {
-        for worker in self.workers.values() {
-            worker.conn.close(Cause::Server, Reason::new(ReasonCode::AdministrativeAction, why));
+    /// What the cluster has to learn, and the answers that are acknowledged once it has.
+    pub(super) fn take_report(&mut self) -> Option<(Report, Vec<Receipt>)> {
+        self.update_room();
+        self.paused_until = self.paused_until.filter(|until| env::now() < *until);
+        let (room, healthy_workers) =
+            if self.paused_until.is_some() { (0, 0) } else { (self.room(), self.healthy.min(2)) };
+        let credit = self.assigned + room;
+        if self.results.is_empty() && (credit, healthy_workers) == self.reported {
+            return None;
         }
+        self.reported = (credit, healthy_workers);
+        let (name, results) = (self.name.clone(), std::mem::take(&mut self.results));
+        Some((
+            Report { name, feed: self.feed, results, credit, healthy_workers },
+            std::mem::take(&mut self.receipts),
+        ))
+    }
+
+    /// Disconnects the workers, or only those whose PUBACK completes a job.
+    pub(super) fn close_workers(&self, only_implicit: bool, why: &str) {
+        for worker in self.workers.values() {
+            if !only_implicit || worker.subscriptions.keys().any(|filter| filter.starts_with(QUEUE_PREFIX)) {
+                worker.conn.close(Cause::Server, Reason::new(ReasonCode::AdministrativeAction, why));
+            }
+        }
+    }
+
+    /// The queue was removed.
+    pub(super) fn close(&self) {
+        self.receipts.iter().for_each(|receipt| receipt.send(ReasonCode::NoMatchingSubscribers));
+        self.close_workers(false, "the work queue was removed");
     }
 
     pub(super) fn info(&self) -> Vec<WorkerInfo> {
-        let now = env::now();
-        let info = |worker: &Worker| WorkerInfo {
-            client: worker.conn.client().into(),
-            in_flight: worker.jobs.len(),
-            overdue: worker.overdue(now),
-            is_suspect: false,
-        };
-        self.workers.values().map(info).collect()
-    }
-}
-
-impl Worker {
-    pub(super) fn sent(&mut self, lease: Lease, ack_timeout_ms: u64) {
-        self.jobs.insert(lease, env::now() + Duration::from_millis(ack_timeout_ms));
-    }
-
-    fn overdue(&self, now: Instant) -> usize {
-        self.jobs.values().filter(|deadline| **deadline <= now).count()
-    }
-
-    /// Overdue jobs do not count for the prefetch, so a job that is never acknowledged blocks no other. They do keep their
-    /// packet ids, and only a new connection frees these.
-    fn room(&mut self, prefetch: u32, has_unclaimed: bool, now: Instant, timeout: Duration) -> u64 {
-        if self.filters.is_empty() {
-            return 0;
-        }
-        let overdue = self.overdue(now);
-        let window = if overdue >= OVERDUE_MAX { 0 } else { self.conn.paced().room(QoS::AtLeastOnce) };
-        let newest = self.jobs.values().max().filter(|deadline| **deadline <= now);
-        if window == 0 && newest.is_some_and(|deadline| *deadline + timeout <= now) {
-            let why =
-                Reason::new(ReasonCode::QuotaExceeded, "all jobs in flight have exceeded the ack timeout");
-            self.conn.close(Cause::Server, why);
-        }
-        // It has missed a deadline and may hang, so it gets only jobs that nobody else takes.
-        let is_silent = self.jobs.values().any(|deadline| (self.answered_at..=now).contains(deadline));
-        if is_silent && !has_unclaimed {
-            return 0;
-        }
-        u64::from(prefetch).saturating_sub((self.jobs.len() - overdue) as u64).min(window.into())
+        self.workers.values().map(Worker::info).collect()
     }
 }

@@ -4,20 +4,21 @@
 use std::sync::Arc;
 
 use mqtt::{Message, QoS};
-use state::{FeedId, Lease};
+use state::{FeedId, JobId};
 
 use super::sender::{Outgoing, Sender};
 use super::{Copies, Delivery, record};
 use crate::outbound::{Outbound, packet_bytes};
 use crate::{Conn, Metric};
 
-/// Identifies a job until its worker acknowledges it.
+/// Identifies the delivery of a job until its worker acknowledges it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobTicket {
     /// Of the work queue.
     pub feed: FeedId,
-    pub lease: Lease,
-    pub size_bytes: u32,
+    pub job: JobId,
+    /// Tells deliveries of the same job apart.
+    pub serial: u64,
 }
 
 /// Why a job was not sent.
@@ -96,7 +97,7 @@ impl PacedDeliveries<'_> {
         })
     }
 
-    /// Sends a job at QoS 1. Its PUBACK goes to [`Service::job_acknowledged`](crate::Service::job_acknowledged). It is no
+    /// Sends a job at QoS 0 or 1. Its PUBACK goes to [`Service::job_acknowledged`](crate::Service::job_acknowledged). It is no
     /// part of a persistent session, so a later connection does not get it again.
     ///
     /// # Errors
@@ -104,24 +105,27 @@ impl PacedDeliveries<'_> {
     pub fn send_job(
         self,
         message: &Message,
+        qos: QoS,
         subscription_ids: &[u32],
         ticket: JobTicket,
         now_ms: u64,
     ) -> Result<(), JobNotSent> {
-        let (conn, qos) = (self.conn, QoS::AtLeastOnce);
+        let (conn, is_acknowledged) = (self.conn, qos != QoS::AtMostOnce);
         conn.with_out(|out| {
             // The job is leased already, so it does not yield to a congested socket.
             if self.window_room(out, qos) == 0 || !out.reserve(conn, packet_bytes(&message.borrow())) {
                 return Err(JobNotSent::NoRoom);
             }
-            let packet_id = out.sending().window.free_job_id(ticket);
+            let packet_id = if is_acknowledged { out.sending().window.free_job_id(ticket) } else { 0 };
             let publication = &message.borrow();
             let outgoing =
                 Outgoing { publication, subscription_ids, qos, retain: false, dup: false, packet_id };
             if !Sender::new(conn, out).append_publish(&outgoing, &Copies::default(), now_ms) {
                 return Err(JobNotSent::TooLarge);
             }
-            out.sending().window.push_job(packet_id, ticket);
+            if is_acknowledged {
+                out.sending().window.push_job(packet_id, ticket);
+            }
             conn.context().counters.add_publishes_sent(qos, 1);
             Ok(())
         })

@@ -13,6 +13,11 @@ use crate::held_bytes;
 /// With fewer entries than this, finished ones are not worth removing.
 const COMPACT_FROM: usize = 64;
 const KEPT_UNIT_BYTES: usize = 256;
+const QUARTER: u64 = PACKET_IDS / 4;
+/// The part of a quarter for the first copies of jobs. The rest is for repeated ones.
+const FIRST_COPY_IDS: u64 = 12_288;
+/// Scattered ids that are tried for a repeated job, before the next free one.
+const SPARE_TRIES: u64 = 16;
 
 /// The packet id of a queue position. It is the same on every connection of the session, so a new owner
 /// derives the same ids [MQTT-4.4.0-1].
@@ -118,15 +123,21 @@ impl Window {
         !self.jobs.is_empty() && self.jobs.contains_key(&packet_id)
     }
 
-    /// A packet id for a job; there must be room. It is far ahead of the positions, because those of a persistent session
-    /// cannot skip it. It depends on the job, so that a late PUBACK for a job of an earlier connection finishes no other.
+    /// A packet id for a job; there must be room. It is in the quarter of all ids that is opposite the positions, because
+    /// those of a persistent session cannot skip it.
+    ///
+    /// Some libraries send the PUBACK for a job of an earlier connection on the next one. So the id depends on the job
+    /// alone, and a second copy on one connection gets an id that no first copy of any job has.
     pub fn free_job_id(&self, ticket: JobTicket) -> u16 {
-        let spread = ticket.lease.job.wrapping_add(ticket.feed.wrapping_mul(7919)) % (PACKET_IDS / 4);
-        let mut seq = self.next + PACKET_IDS / 2 + spread;
-        while self.is_in_use(packet_id_of(seq)) {
-            seq += 1;
-        }
-        packet_id_of(seq)
+        let quarter = (self.next % PACKET_IDS / QUARTER + 2) % 4 * QUARTER;
+        let job = ticket.job.wrapping_add(ticket.feed.wrapping_mul(7919));
+        let spare = |copy: u64| {
+            let scattered = job.wrapping_add(copy << 48).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+            FIRST_COPY_IDS + scattered % (QUARTER - FIRST_COPY_IDS)
+        };
+        let offsets = std::iter::once(job % FIRST_COPY_IDS).chain((0..SPARE_TRIES).map(spare));
+        let mut ids = offsets.chain(FIRST_COPY_IDS..).map(|offset| packet_id_of(quarter + offset));
+        ids.find(|id| !self.is_in_use(*id)).unwrap_or_default()
     }
 
     pub fn push_job(&mut self, packet_id: u16, ticket: JobTicket) {
@@ -276,6 +287,25 @@ mod tests {
         assert!(window.flights.len() <= COMPACT_FROM + 1, "{} kept", window.flights.len());
         window.advance(0, Awaits::Nothing);
         assert!(window.is_empty());
+    }
+
+    #[test]
+    fn no_copy_of_a_job_has_the_packet_id_of_a_nearby_job_on_another_connection() {
+        let ticket = |job| JobTicket { feed: 3, job, serial: 0 };
+        let mut old = Window::starting_at(0);
+        let copies = [(); 40].map(|()| {
+            let id = old.free_job_id(ticket(6_000));
+            old.push_job(id, ticket(6_000));
+            id
+        });
+        for position in [0, 1, 5_000] {
+            let new = Window::starting_at(position);
+            assert_eq!(new.free_job_id(ticket(6_000)), copies[0]);
+            assert!(
+                (0..FIRST_COPY_IDS)
+                    .all(|job| job == 6_000 || !copies.contains(&new.free_job_id(ticket(job))))
+            );
+        }
     }
 
     #[test]
