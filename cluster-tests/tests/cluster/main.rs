@@ -28,6 +28,7 @@ mod database_auth;
 mod delayed;
 mod delivery_events;
 mod destructive;
+mod disk_erasure;
 mod disk_full;
 mod drain;
 mod durability;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use state::{Address, FeedId, Needed, Record};
 
@@ -30,6 +30,8 @@ pub enum Compaction {
     Cheap,
     /// Those with at least 5 % garbage, because space is short.
     Thorough,
+    /// Those with any garbage, for an erasure. They are *condemned*: later passes of any kind finish the job.
+    Exhaustive,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,6 +64,16 @@ impl Pin {
 impl Drop for Pin {
     fn drop(&mut self) {
         self.store.pins.lock().retain(|records| !Arc::ptr_eq(records, &self.records));
+    }
+}
+
+/// The pins that existed at one moment.
+#[derive(Debug)]
+pub struct OpenPins(Vec<Weak<OnceLock<Needed>>>);
+
+impl OpenPins {
+    pub fn are_released(&self) -> bool {
+        self.0.iter().all(|pin| pin.strong_count() == 0)
     }
 }
 
@@ -118,6 +130,21 @@ impl MessageStore {
         Pin { store: Arc::clone(self), records }
     }
 
+    /// Does not block.
+    pub fn open_pins(&self) -> OpenPins {
+        OpenPins(self.pins.lock().iter().map(Arc::downgrade).collect())
+    }
+
+    /// Whether a file still exists in which a [`Compaction::Exhaustive`] pass has found garbage. Does not block.
+    pub fn has_condemned_files(&self) -> bool {
+        let (mut condemned, files) = (self.condemned.lock(), self.files.lock());
+        // Each entry is removed once, so polling costs nothing while a large store is rewritten.
+        while condemned.first().is_some_and(|file| !files.contains_key(file)) {
+            condemned.pop_first();
+        }
+        !condemned.is_empty()
+    }
+
     /// Begins a pass, which replaces the previous one: deletes the files without a `needed` record, and leaves the rest
     /// to [`Self::collect_step`]. `needed` must come from a state with committed commands only, frozen before this call.
     /// `keep_damaged`: damaged files stay, because their repair is incomplete.
@@ -156,9 +183,16 @@ impl MessageStore {
         };
         let (mut slots, mut live_slots) = (0, 0);
         let (mut dead, mut sparse, mut small) = (Vec::new(), Vec::new(), Vec::new());
+        let is_condemned = |usage: &FileUsage| self.condemned.lock().contains(&usage.file);
         for usage in self.scan_usage(files, needed)?.into_values() {
             let info = usage.info;
             slots += info.slots;
+            // The index may not list all that a damaged file holds.
+            let has_garbage = info.is_damaged || usage.live_slots < info.slots;
+            let is_surveyed = info.max_offset < needed.next_offset || !info.is_indexed();
+            if compaction == Compaction::Exhaustive && has_garbage && is_surveyed {
+                self.condemned.lock().insert(usage.file);
+            }
             if !info.is_indexed() {
                 // It cannot be read, so repair stores its records again. Counting both would make the budget drop others.
                 continue;
@@ -174,7 +208,7 @@ impl MessageStore {
             match () {
                 () if is_paused || (info.is_damaged && keep_damaged) => {}
                 () if usage.live_slots == 0 => dead.push(usage),
-                () if is_sparse || info.is_damaged => sparse.push(usage),
+                () if is_sparse || info.is_damaged || is_condemned(&usage) => sparse.push(usage),
                 () if info.bytes < self.file_bytes / 8 => small.push(usage),
                 () => {}
             }
@@ -184,6 +218,10 @@ impl MessageStore {
             / u128::from(indexed_slots.max(1))) as u64;
         // The sparsest first. The classes are coarse and the sort is stable, so that neighbours stay together.
         sparse.sort_by_key(|usage| usage.live_bytes * 8 / usage.info.bytes.max(1));
+        if compaction == Compaction::Cheap {
+            // While there is room, new garbage must not starve an erasure.
+            sparse.sort_by_cached_key(|usage| !is_condemned(usage));
+        }
         if small.len() >= SMALL_FILES_MAX {
             sparse.append(&mut small);
         }

@@ -34,7 +34,7 @@ mod topics;
 mod usage;
 mod verify;
 
-pub use collect::{Collected, Compaction, Pin};
+pub use collect::{Collected, Compaction, OpenPins, Pin};
 pub use directory::link_files;
 pub use disk::{FileId, Order};
 pub use export::Export;

@@ -1,6 +1,6 @@
 //! Appends and reads records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -44,6 +44,8 @@ pub struct MessageStore {
     pub(crate) has_headroom: Box<dyn Fn() -> bool + Send + Sync>,
     /// What each [`Pin`](crate::Pin) keeps. Unset: everything.
     pub(crate) pins: Mutex<Vec<Arc<OnceLock<Needed>>>>,
+    /// Files that have to go because of an erasure, and some that have gone. Taken before `files`.
+    pub(crate) condemned: Mutex<BTreeSet<FileId>>,
     pub(crate) is_suspect: AtomicBool,
     /// Counts the hints of damage, and what that count was before the last check that found nothing missing.
     pub(crate) suspicions: AtomicU64,
@@ -106,6 +108,7 @@ impl MessageStore {
             faults: Mutex::default(),
             has_headroom: Box::new(|| true),
             pins: Mutex::default(),
+            condemned: Mutex::default(),
             // Anything may have happened to the files while the node was down.
             is_suspect: AtomicBool::new(true),
             suspicions: AtomicU64::new(1),

@@ -5,7 +5,7 @@ use crate::deliver::retained;
 use std::io;
 use std::sync::Arc;
 
-use cluster::raft::{Completeness, Persisted, Replica, SnapshotView};
+use cluster::raft::{Completeness, ErasureMark, Persisted, Replica, SnapshotView};
 use futures::future::{BoxFuture, FutureExt as _};
 use session::tap::event;
 use state::limits::ONLINE_MAX;
@@ -38,6 +38,7 @@ impl Replica for Applier {
             let before = state.seen();
             let outcomes = state.apply(index, term, &pack, &mut effects)?;
             backlogs.append(&effects);
+            backlogs.note_erasures(&state);
             let seen = state.seen();
             if seen.wills_published > before.wills_published {
                 publisher.note_wills(index);
@@ -156,6 +157,14 @@ impl Replica for Applier {
 
     fn sync_messages(&self) {
         self.0.backlogs.repair.sync();
+    }
+
+    fn erasure_mark(&self) -> Option<ErasureMark> {
+        self.0.backlogs.erasure_mark()
+    }
+
+    fn erase_messages(&self) -> BoxFuture<'static, ()> {
+        self.0.backlogs.clone().erase_garbage().boxed()
     }
 
     fn completeness(&self) -> Completeness {

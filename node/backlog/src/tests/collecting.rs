@@ -28,6 +28,7 @@ fn act() -> impl Strategy<Value = Act> {
         3 => Just(Act::Survey),
         2 => Just(Act::Collect(Compaction::Cheap)),
         2 => Just(Act::Collect(Compaction::Thorough)),
+        1 => Just(Act::Collect(Compaction::Exhaustive)),
         1 => prop::bool::weighted(0.4).prop_map(Act::SetFull),
         1 => (1..7usize).prop_map(Act::LoseIndex),
         1 => (0..50u64).prop_map(Act::Restart),
@@ -134,4 +135,37 @@ fn a_full_disk_is_freed_by_deleting_files() {
     drop(store.collect_all(&needed(410..500), Compaction::Thorough, false));
     assert!(store.bytes() < before / 3);
     assert_complete(&store, &needed(410..500));
+}
+
+#[test]
+fn later_passes_finish_an_erasure_and_leave_files_without_garbage_alone() {
+    let volume = MemoryVolume::default();
+    let store = in_memory(&volume);
+    write(&store, 0..200);
+    let (before, kept) = (volume.files(), needed(1..200));
+    store.collect_all(&kept, Compaction::Thorough, false).expect("a pass");
+    assert!(store.try_read(1, 0..1, 0).is_ok(), "one record is too little garbage for an ordinary pass");
+
+    store.collect(&kept, Compaction::Exhaustive, false).expect("a pass");
+    volume.set_full(true);
+    store.collect_all(&kept, Compaction::Cheap, false).expect_err("the disk is full");
+    assert!(store.has_condemned_files() && is_readable(&store, &kept));
+    volume.set_full(false);
+    store.collect_all(&kept, Compaction::Cheap, false).expect("a pass");
+
+    assert!(!store.has_condemned_files());
+    let rewritten: Vec<_> = before.iter().filter(|file| !volume.files().contains(file)).collect();
+    assert_eq!(rewritten, [&before[0]]);
+    assert!(store.try_read(1, 0..1, 0).is_err() && store.try_read(2, 0..1, 0).is_err());
+    assert_complete(&store, &kept);
+}
+
+#[test]
+fn an_erasure_waits_only_for_pins_that_precede_it() {
+    let store = in_memory(&MemoryVolume::default());
+    let earlier = store.pin();
+    let (open, _later) = (store.open_pins(), store.pin());
+    assert!(!open.are_released());
+    drop(earlier);
+    assert!(open.are_released());
 }

@@ -28,8 +28,13 @@ pub(super) struct Collector {
 
 impl Backlogs {
     /// Begins a pass of garbage collection, whose compactions continue in the background. `keep_damaged`: damaged files
-    /// stay, because their repair is incomplete.
-    pub(super) async fn collect(&self, needed: Arc<Needed>, keep_damaged: bool) -> io::Result<Collected> {
+    /// stay, because their repair is incomplete. `is_erasure`: every file with garbage is rewritten.
+    pub(super) async fn collect(
+        &self,
+        needed: Arc<Needed>,
+        keep_damaged: bool,
+        is_erasure: bool,
+    ) -> io::Result<Collected> {
         let Collector { pass_begun, is_stepping, next_pass } = &self.collector;
         let wait = next_pass.lock().map_or(Duration::ZERO, |at| at.saturating_duration_since(env::now()));
         if !wait.is_zero() {
@@ -37,7 +42,11 @@ impl Backlogs {
             let _ = tokio::time::timeout(wait, is_stepping.wait_for(|is_stepping| !is_stepping)).await;
         }
         let is_nearly_full = self.store.disk_bytes() >= self.disk_budget() / 5 * 4;
-        let compaction = if is_nearly_full { Compaction::Thorough } else { Compaction::Cheap };
+        let compaction = match () {
+            () if is_erasure => Compaction::Exhaustive,
+            () if is_nearly_full => Compaction::Thorough,
+            () => Compaction::Cheap,
+        };
         let (store, began) = (self.store.clone(), env::now());
         let collected = env::blocking(move || store.collect(&needed, compaction, keep_damaged)).await?;
         let now = env::now();

@@ -4,6 +4,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use backlog::FileId;
@@ -114,11 +115,13 @@ impl Janitor {
             let (used_bytes, (early_at, early_bytes)) = (self.backlogs.store.disk_bytes(), self.early_round);
             let is_over_budget = used_bytes > self.backlogs.disk_budget();
             let has_grown = used_bytes >= early_bytes && env::now() >= early_at;
-            let is_urgent = is_new_damage || is_unverified || has_evicted || is_over_budget || has_grown;
+            let is_erasure = self.backlogs.eraser.is_requested.load(Ordering::SeqCst);
+            let is_urgent =
+                is_new_damage || is_unverified || has_evicted || is_over_budget || has_grown || is_erasure;
             if (env::now() < self.next_round && !is_urgent) || !self.has_work() {
                 continue;
             }
-            if let Err(error) = self.round().await {
+            if let Err(error) = self.round(is_erasure).await {
                 warn!(%error, "message store maintenance failed; retrying");
                 self.surveyed = None;
                 tokio::time::sleep(PAUSE_MIN).await;
@@ -161,7 +164,7 @@ impl Janitor {
 
     fn has_work(&self) -> bool {
         let Backlogs { node, store, stats, .. } = &*self.backlogs;
-        if self.needs_repair {
+        if self.needs_repair || self.backlogs.is_erasing() {
             return true;
         }
         if store.bytes() == 0 && node.queue_memory.messages() == 0 {
@@ -202,7 +205,7 @@ impl Janitor {
         }
     }
 
-    async fn round(&mut self) -> io::Result<()> {
+    async fn round(&mut self, is_erasure: bool) -> io::Result<()> {
         let backlogs = self.backlogs.clone();
         let (fingerprint, generation) = (backlogs.fingerprint(), backlogs.repair.generation());
         let frozen = Arc::new(backlogs.node.state().freeze_backlogs());
@@ -219,9 +222,13 @@ impl Janitor {
         }
         let budget = backlogs.disk_budget();
         let may_have_garbage = self.collected.is_none_or(|last| last.released != fingerprint.released);
-        if backlogs.store.bytes() > 0 && (may_have_garbage || backlogs.store.disk_bytes() > budget) {
+        let is_due = backlogs.store.bytes() > 0 && (may_have_garbage || backlogs.store.disk_bytes() > budget);
+        if is_due || backlogs.is_erasing() {
             let keep_damaged = self.needs_repair || !backlogs.store.is_verified();
-            let collected = self.timed(backlogs.collect(needed, keep_damaged)).await?;
+            let collected = self.timed(backlogs.collect(needed, keep_damaged, is_erasure)).await?;
+            if is_erasure {
+                backlogs.eraser.is_requested.store(false, Ordering::SeqCst);
+            }
             self.collected = (!collected.has_more).then_some(fingerprint);
             self.surveyed = self.collected;
             *backlogs.budget_signals.measured.lock() = self.collected.map(|of| (of, collected.live_bytes));

@@ -4,6 +4,7 @@
 //! ```text
 //! damage   recovers from I/O errors, and names the consumers of missing records;  discard: drops those
 //! enforcer the disk budget: evicts, and reports the owners that exceed their share
+//! eraser   has the janitor rewrite every file with garbage, after an erasure
 //! fill     moves stored messages into the queues of consumers that have room
 //! flusher  writes buffered records, and holds up `apply` for a slow disk;  collector: compacts files and the index
 //! janitor  garbage collection, limits and expiry
@@ -16,6 +17,7 @@ mod collector;
 pub(crate) mod damage;
 pub(crate) mod discard;
 mod enforcer;
+mod eraser;
 mod fill;
 mod flusher;
 mod heads;
@@ -94,6 +96,7 @@ pub struct Backlogs {
     affected: Mutex<Option<Arc<str>>>,
     flusher: flusher::Flusher,
     collector: collector::Collector,
+    eraser: eraser::Eraser,
     budget_reached: Notify,
     budget_signals: BudgetSignals,
     /// Whether queues exceeded their memory after the last entry.
@@ -126,6 +129,7 @@ impl Backlogs {
             affected: Mutex::default(),
             flusher: flusher::Flusher::default(),
             collector: collector::Collector::default(),
+            eraser: eraser::Eraser::default(),
             budget_reached: Notify::new(),
             budget_signals: BudgetSignals::default(),
             is_memory_short: AtomicBool::new(false),

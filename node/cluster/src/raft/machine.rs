@@ -84,6 +84,10 @@ impl Machine {
         self.replica.clone()
     }
 
+    pub(super) fn snapshots(&self) -> Snapshots {
+        self.snapshots.clone()
+    }
+
     pub(super) fn growth(&self) -> Arc<LogGrowth> {
         self.growth.clone()
     }

@@ -1,6 +1,6 @@
 //! Raft calls to the other nodes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use rookery_proto::consensus as pb;
 use rookery_proto::consensus::consensus_client::ConsensusClient;
 use state::{LogIndex, NodeId};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 use util::env;
@@ -61,6 +61,23 @@ impl AnnouncedCommit {
     }
 }
 
+/// Aborts append streams. openraft purges no entry that an open stream has yet to send, and a member with a stalled
+/// disk keeps its stream open indefinitely.
+#[derive(Clone, Default)]
+pub(super) struct StreamResets(watch::Sender<BTreeSet<NodeId>>);
+
+impl StreamResets {
+    pub(super) fn reset(&self, members: BTreeSet<NodeId>) {
+        self.0.send_replace(members);
+    }
+
+    /// Completes at the next reset of the stream to `target`.
+    async fn next(resets: &mut watch::Receiver<BTreeSet<NodeId>>, target: NodeId) -> Status {
+        while resets.changed().await.is_ok() && !resets.borrow_and_update().contains(&target) {}
+        Status::aborted("the append stream was reset, because it holds up an erasure")
+    }
+}
+
 /// Creates the clients that openraft asks for.
 #[derive(Clone)]
 pub struct Network {
@@ -68,11 +85,16 @@ pub struct Network {
     heard: Arc<Heard>,
     answers: Arc<Answers>,
     announced: Arc<AnnouncedCommit>,
+    resets: StreamResets,
 }
 
 impl Network {
     pub fn new(channels: Channels, heard: Arc<Heard>, answers: Arc<Answers>) -> Self {
-        Self { channels, heard, answers, announced: Arc::default() }
+        Self { channels, heard, answers, announced: Arc::default(), resets: StreamResets::default() }
+    }
+
+    pub(super) fn resets(&self) -> StreamResets {
+        self.resets.clone()
     }
 
     pub(super) fn announced(&self) -> Arc<AnnouncedCommit> {
@@ -85,8 +107,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: NodeId, node: &PeerNode) -> Peer {
         self.channels.learn_from_log(target, &node.peer_addr);
-        let Self { channels, heard, answers, announced } = self.clone();
-        Peer { target, channels, heard, answers, announced, exchange: None }
+        let Self { channels, heard, answers, announced, resets } = self.clone();
+        Peer { target, channels, heard, answers, announced, resets, exchange: None }
     }
 }
 
@@ -98,6 +120,7 @@ pub struct Peer {
     heard: Arc<Heard>,
     answers: Arc<Answers>,
     announced: Arc<AnnouncedCommit>,
+    resets: StreamResets,
     exchange: Option<Exchange>,
 }
 
@@ -160,7 +183,12 @@ impl Peer {
             let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
             answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("heartbeat timed out")))
         } else {
-            answer.await
+            let mut resets = self.resets.0.subscribe();
+            tokio::select! {
+                biased;
+                answer = answer => answer,
+                reset = StreamResets::next(&mut resets, self.target) => Err(reset),
+            }
         };
         let answer = answer.and_then(|answer| answer.ok_or_else(ended));
         let answer = self.answered(answer, Some(sent))?;
@@ -292,6 +320,15 @@ impl NetStreamAppend<TypeConfig> for Peer {
             });
             let answers = self.call(ANSWER_TIMEOUT, client.append(requests)).await?;
             let peer: &Self = self;
+            let stream = (answers, peer.resets.0.subscribe());
+            let answers = stream::unfold(stream, move |(mut answers, mut resets)| async move {
+                let answer = tokio::select! {
+                    biased;
+                    answer = answers.next() => answer?,
+                    reset = StreamResets::next(&mut resets, peer.target) => Err(reset),
+                };
+                Some((answer, (answers, resets)))
+            });
             Ok(answers
                 .map(move |answer| {
                     let request = sent.lock().pop_front();

@@ -18,6 +18,7 @@ use util::env;
 
 use super::answers::Answers;
 use super::discovery::{self, Discovery};
+use super::erasure::Eraser;
 use super::group::{Group, RevertedLogs};
 use super::growth::{LogGrowth, SnapshotStats};
 use super::heard::Heard;
@@ -60,6 +61,8 @@ pub struct NodeConfig {
     pub kept_log_bytes: u64,
     /// Most entries that are kept before the last snapshot.
     pub keep_log: u64,
+    /// How long a lagging follower may hold up an erasure, milliseconds. It then gets a snapshot instead of the log.
+    pub erasure_lag_ms: u64,
     /// Learners are promoted while there are fewer voters; 3 or 5.
     pub voters: usize,
     /// A learner takes over the vote of a voter that has been missing for this long, milliseconds.
@@ -84,6 +87,7 @@ impl Default for NodeConfig {
             snapshot_every: 250_000,
             kept_log_bytes: 64 << 20,
             keep_log: 250_000,
+            erasure_lag_ms: 15_000,
             voters: 3,
             dead_after_ms: 10_000,
             zone: String::new(),
@@ -138,6 +142,7 @@ struct Inner {
     proposer: Proposer,
     log: LogStore,
     growth: Arc<LogGrowth>,
+    eraser: Arc<Eraser>,
     route: watch::Receiver<Route>,
     applied: watch::Receiver<LogIndex>,
     announced: Arc<AnnouncedCommit>,
@@ -177,7 +182,7 @@ impl Node {
         let heard = Arc::new(Heard::new(env::boot_ms()));
         let answers = Arc::new(Answers::default());
         let network = Network::new(channels.clone(), heard.clone(), answers.clone());
-        let announced = network.announced();
+        let (announced, resets, snapshots) = (network.announced(), network.resets(), machine.snapshots());
         let (growth, applied) = (machine.growth(), machine.applied_changes());
         let raft = env::spawn_on(
             &runtime,
@@ -216,13 +221,21 @@ impl Node {
             voters: voters.clone(),
             twin: watch::channel(None).0,
         });
+        let eraser = Arc::new(Eraser {
+            group: group.clone(),
+            log: store.clone(),
+            snapshots,
+            resets,
+            erased: Mutex::default(),
+        });
         // One task: several that wake up together also wake a second thread, which finds nothing to do.
         let periodic = {
             let heartbeats = tasks::send_heartbeats(raft.clone(), heartbeat);
             let compaction = tasks::compact(raft.clone(), growth.clone(), compaction);
             let maintenance = maintenance::run(Arc::downgrade(&membership));
+            let erasure = eraser.clone().run();
             async move {
-                tokio::join!(heartbeats, compaction, maintenance);
+                tokio::join!(heartbeats, compaction, maintenance, erasure);
             }
         };
         let changes =
@@ -244,6 +257,7 @@ impl Node {
             proposer,
             log: store,
             growth,
+            eraser,
             route,
             applied,
             announced,
@@ -400,6 +414,11 @@ impl Node {
     /// Counts of this node's snapshots.
     pub fn snapshots(&self) -> SnapshotStats {
         self.0.growth.snapshots()
+    }
+
+    /// Erasures that this node has applied, and whose messages may still be on its disk.
+    pub fn pending_erasures(&self) -> u64 {
+        self.0.eraser.pending()
     }
 
     /// Stops Raft on this node. A leader hands over leadership first. Waiters are told that the outcome of their

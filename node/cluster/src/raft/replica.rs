@@ -5,7 +5,7 @@ use std::io;
 use futures::future::BoxFuture;
 use state::{At, Command, Epoch, Frozen, LogIndex, NodeId, Outcome, Pack, PackError};
 
-use super::Completeness;
+use super::{Completeness, ErasureMark};
 
 /// The replicated state behind the log. Called from one thread, in log order.
 pub trait Replica: Send + Sync + 'static {
@@ -51,6 +51,16 @@ pub trait Replica: Send + Sync + 'static {
     /// Tries to fetch the stored messages that a snapshot from another node refers to. The node acknowledges the
     /// snapshot only afterwards. What it lacks then shows in [`Self::completeness`].
     fn fetch_messages(&self) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+
+    /// What an erasure pass that began now would cover. `None`: none may run yet. Must not block.
+    fn erasure_mark(&self) -> Option<ErasureMark> {
+        None
+    }
+
+    /// Removes the stored messages from disk that the state no longer refers to.
+    fn erase_messages(&self) -> BoxFuture<'static, ()> {
         Box::pin(async {})
     }
 

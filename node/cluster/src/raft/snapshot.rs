@@ -9,9 +9,9 @@ use openraft::alias::CommittedLeaderIdOf;
 use openraft::async_runtime::AsyncRuntime;
 use util::env;
 
-use super::SnapshotView;
 use super::codec::{self, LogId, Membership, SnapshotMeta, StoredMembership};
 use super::types::{PeerNode, Runtime, SnapshotData, TypeConfig};
+use super::{ErasureMark, SnapshotView};
 use crate::peer::Member;
 use crate::store::{MemoryDisk, OpenError, SnapshotFolder, SnapshotReader, SnapshotWriter, StateFile};
 
@@ -161,6 +161,20 @@ impl Snapshots {
             }
         }
         Ok(newest)
+    }
+
+    /// What the last erasure pass has covered. Losing the note only repeats a pass, so a simulated disk keeps none. May
+    /// block.
+    pub(super) fn erased(&self) -> ErasureMark {
+        let Backend::Folder(folder) = &self.backend else { return ErasureMark::default() };
+        folder.erasure_note().and_then(|note| serde_json::from_slice(&note).ok()).unwrap_or_default()
+    }
+
+    /// Ends an erasure pass: removes the snapshots before `index`, and notes `mark`. May block.
+    pub(super) fn finish_erasure(&self, index: u64, mark: ErasureMark) -> io::Result<()> {
+        let Backend::Folder(folder) = &self.backend else { return Ok(()) };
+        folder.remove_before(&format!("{index:020}"))?;
+        folder.set_erasure_note(&serde_json::to_vec(&mark)?)
     }
 
     fn path(&self) -> PathBuf {

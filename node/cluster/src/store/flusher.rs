@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use util::env::{self, Instant};
 
-use super::log::{Job, LogOptions, Shared};
+use super::log::{Job, LogOptions, Shared, ignore_flushed};
 use super::mark::{Mark, Reached};
 use super::record::Record;
 use super::segments::{Segments, Written};
@@ -59,6 +59,13 @@ fn wait_for_room(shared: &Shared, error: &io::Error) -> bool {
     !state.closed
 }
 
+/// What is written with one sync.
+struct Batch {
+    jobs: Vec<Job>,
+    hint: Option<Bytes>,
+    is_roll_requested: bool,
+}
+
 struct Worker {
     shared: Arc<Shared>,
     segments: Segments,
@@ -72,8 +79,9 @@ struct Worker {
 
 impl Worker {
     fn run(mut self) {
-        while let Some((jobs, hint)) = self.next_group() {
+        while let Some(Batch { jobs, hint, is_roll_requested }) = self.next_group() {
             let result = self.write(&jobs, hint);
+            let result = result.and_then(|()| if is_roll_requested { self.roll() } else { Ok(()) });
             if let Err(error) = &result {
                 tracing::error!(%error, "cannot write the Raft log; this node can no longer acknowledge writes");
             }
@@ -89,7 +97,7 @@ impl Worker {
     }
 
     /// Waits for work; `None`: the log is closed and nothing is left.
-    fn next_group(&self) -> Option<(Vec<Job>, Option<Bytes>)> {
+    fn next_group(&self) -> Option<Batch> {
         let mut state = self.shared.state.lock();
         while state.queue.is_empty() && !state.closed {
             self.shared.wake.wait(&mut state);
@@ -98,7 +106,25 @@ impl Worker {
         if state.queue.is_empty() && (hint.is_none() || state.failure.is_some()) {
             return None;
         }
-        Some((std::mem::take(&mut state.queue), hint))
+        let is_roll_requested = std::mem::take(&mut state.is_roll_requested);
+        Some(Batch { jobs: std::mem::take(&mut state.queue), hint, is_roll_requested })
+    }
+
+    fn roll(&mut self) -> io::Result<()> {
+        let (entries, purged) = {
+            let state = self.shared.state.lock();
+            (state.durable.locations.range(), state.view.purged().map(|(upto, _)| *upto))
+        };
+        let last_entry = entries.last();
+        match self.segments.prepare_roll(last_entry) {
+            Ok(Some(records)) => {
+                self.write(&[Job { records, done: ignore_flushed() }], None)?;
+                self.shared.state.lock().rolled_at = Some(last_entry.or(purged).map_or(0, |last| last + 1));
+            }
+            Ok(None) => {}
+            Err(error) => tracing::warn!(%error, "cannot delete a spare log segment"),
+        }
+        Ok(())
     }
 
     /// Writes the group, and tells readers where it is on disk.

@@ -134,6 +134,9 @@ pub(super) struct State {
     pub queue: Vec<Job>,
     /// Written with the next group, never on its own.
     pub committed_hint: Option<Bytes>,
+    /// See [`LogStore::roll`]: its request, and the writer's response.
+    pub is_roll_requested: bool,
+    pub rolled_at: Option<u64>,
     /// The first failure; everything after it fails too.
     pub failure: Option<(io::ErrorKind, Arc<str>)>,
     pub closed: bool,
@@ -157,6 +160,8 @@ impl Shared {
                 durable,
                 queue: Vec::new(),
                 committed_hint: None,
+                is_roll_requested: false,
+                rolled_at: None,
                 failure: None,
                 closed: false,
             }),
@@ -260,6 +265,21 @@ impl LogStore {
         });
         self.submit(done, |_| Ok(Vec::new()))?;
         synced.await.unwrap_or_else(|_| Err(io::Error::other("the Raft log was closed")))
+    }
+
+    /// Continues the log in a file of zeros, and returns the index after the last entry in earlier files. Once these
+    /// entries are purged, no file has any byte of them. `None`: the new file is not ready yet; try again. Calls must
+    /// not overlap.
+    ///
+    /// # Errors
+    /// The log is closed, or a write has failed.
+    pub async fn roll(&self) -> io::Result<Option<u64>> {
+        if let Backing::Memory(_) = self.inner.backing {
+            return Ok(Some(self.range().end));
+        }
+        self.inner.shared.state.lock().is_roll_requested = true;
+        self.synced().await?;
+        Ok(self.inner.shared.state.lock().rolled_at.take())
     }
 
     /// Replaces the vote.

@@ -630,3 +630,49 @@ fn the_log_of_the_first_release_is_read() {
     assert_eq!(log.purged(), Some((2, Bytes::from_static(b"marker"))));
     assert_eq!(log.read(3..8, usize::MAX).unwrap(), (3..8).map(payload).collect::<Vec<_>>());
 }
+
+async fn roll(log: &LogStore) -> u64 {
+    loop {
+        if let Some(end) = log.roll().await.unwrap() {
+            return end;
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Whether any file has the entry, valid or not.
+fn is_on_disk(dir: &Path, index: u64) -> bool {
+    let wanted = format!("entry {index} ");
+    let mut contents = fs::read_dir(dir).unwrap().filter_map(|entry| fs::read(entry.unwrap().path()).ok());
+    contents.any(|bytes| bytes.windows(wanted.len()).any(|window| window == wanted.as_bytes()))
+}
+
+#[tokio::test]
+async fn a_purge_after_a_roll_leaves_nothing_in_spare_recycled_or_truncated_space() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(dir.path());
+    wait(|done| log.set_vote(Bytes::from_static(b"vote"), done).unwrap());
+    append(&log, 0..200);
+    purge(&log, 190);
+    append(&log, 200..300);
+    truncate(&log, 250);
+    assert!((0..150).any(|index| is_on_disk(dir.path(), index)), "recycled files keep their bytes");
+
+    assert_eq!(roll(&log).await, 250);
+    assert_holds(&log, 191..250);
+    append(&log, 250..252);
+    purge(&log, 249);
+    assert_eq!((0..300).filter(|index| is_on_disk(dir.path(), *index)).collect::<Vec<_>>(), [250, 251]);
+
+    // The purge may also come first.
+    purge(&log, 251);
+    log.close();
+    let log = open(dir.path());
+    assert_eq!(roll(&log).await, 252);
+    assert!(!is_on_disk(dir.path(), 251));
+    append(&log, 252..254);
+    log.close();
+    let log = open(dir.path());
+    assert_holds(&log, 252..254);
+    assert_eq!((log.missing(), log.vote()), (None, Some(Bytes::from_static(b"vote"))));
+}

@@ -9,7 +9,7 @@
 //! <data>/raft/               the Raft log: numbered segment files
 //! <data>/raft.mark           how far the log was written
 //! <data>/log.incomplete      exists while the node must not vote because its log is incomplete; says why
-//! <data>/snapshot/           snapshots of the replicated state
+//! <data>/snapshot/           snapshots of the replicated state, and a note of the last erasure pass
 //! <data>/messages/           the message store: backlogs of offline and slow consumers
 //! <data>/messages.budget     the disk budget of the last start
 //! <data>/flows/              messages that wait for the targets of flows on this node

@@ -33,6 +33,8 @@ struct Spares {
 #[derive(Default)]
 struct State {
     free: Vec<PathBuf>,
+    /// The last spare that this process has filled with zeros. The others may have old records.
+    zeroed: Option<PathBuf>,
     next_name: u64,
 }
 
@@ -91,7 +93,9 @@ impl Spares {
         filled(&tmp, self.size, Syncs::EachStep)?.sync_all()?;
         let path = self.name();
         fs::rename(&tmp, &path)?;
-        self.state.lock().free.push(path);
+        let mut state = self.state.lock();
+        state.zeroed = Some(path.clone());
+        state.free.push(path);
         Ok(())
     }
 }
@@ -146,11 +150,28 @@ impl Pool {
         Ok(file)
     }
 
-    /// Recycles or deletes a segment that is not needed any more. `in_use`: somebody may still read it, so its bytes
-    /// must not change.
-    pub fn give_back(&self, path: &Path, size: u32, in_use: bool) -> io::Result<()> {
+    /// Deletes the spares that may have old records. Returns whether a zeroed one is ready, and orders one if not.
+    pub fn discard_recycled(&self) -> io::Result<bool> {
+        let (recycled, is_ready) = {
+            let State { free, zeroed, .. } = &mut *self.shelf.state.lock();
+            let recycled: Vec<_> = free.extract_if(.., |spare| zeroed.as_ref() != Some(&*spare)).collect();
+            (recycled, !free.is_empty() || self.shelf.max == 0)
+        };
+        for (i, spare) in recycled.iter().enumerate() {
+            // The next attempt has to find those that are left.
+            remove_if_present(spare)
+                .inspect_err(|_| self.shelf.state.lock().free.extend_from_slice(&recycled[i..]))?;
+        }
+        if !is_ready {
+            self.request_spare();
+        }
+        Ok(is_ready)
+    }
+
+    /// Deletes a segment that is not needed any more, or keeps it as a spare if it `is_reusable`.
+    pub fn give_back(&self, path: &Path, size: u32, is_reusable: bool) -> io::Result<()> {
         let wanted = size == self.shelf.size && self.shelf.state.lock().free.len() < self.shelf.max;
-        if in_use || !wanted {
+        if !is_reusable || !wanted {
             return fs::remove_file(path);
         }
         let name = self.shelf.name();

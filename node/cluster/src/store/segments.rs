@@ -51,6 +51,10 @@ pub(super) struct Segments {
     committed: Option<Bytes>,
     /// The copies of vote, purge and commit hint have to be written before the next record.
     carries: bool,
+    /// The next write begins a new file.
+    is_roll_due: bool,
+    /// Files with a lower number may have erased data, so they are deleted instead of recycled.
+    recycle_from: u32,
 }
 
 /// Called with the error when the disk is full. Waits a while and returns whether to try again.
@@ -201,6 +205,8 @@ impl Segments {
             committed: scanned.durable.committed.clone(),
             // An interrupted write may have left the head of the last file incomplete.
             carries: true,
+            is_roll_due: false,
+            recycle_from: 0,
         };
         match (end, segments.live.back()) {
             (End::Open { at, dirty }, Some(last)) => {
@@ -234,7 +240,7 @@ impl Segments {
             if self.carries {
                 need += self.carried().iter().map(encoded_len).sum::<usize>();
             }
-            if !self.fits(need) {
+            if std::mem::take(&mut self.is_roll_due) || !self.fits(need) {
                 self.seal(start, &mut written, wait)?;
                 let carried = self.carried().iter().map(encoded_len).sum::<usize>();
                 self.begin_segment(encoded_len(record) + carried, wait)?;
@@ -260,6 +266,21 @@ impl Segments {
         Ok(written)
     }
 
+    /// Has the next write begin a file of zeros, and keeps all earlier files from being recycled. `last_entry`: the
+    /// last entry of the log. Returns the records to write, or `None` while there is no such file: a full disk must
+    /// not cost the log the room that it has.
+    pub fn prepare_roll(&mut self, last_entry: Option<u64>) -> io::Result<Option<Vec<Record>>> {
+        self.recycle_from = u32::MAX;
+        if !self.pool.discard_recycled()? {
+            return Ok(None);
+        }
+        // Truncated entries must not keep a file beyond the purge of the others.
+        self.live.iter_mut().for_each(|segment| segment.last_entry = segment.last_entry.min(last_entry));
+        (self.is_roll_due, self.recycle_from) = (true, self.live.back().map_or(0, |s| s.number) + 1);
+        // Repeating the purge drops the files that it has already emptied.
+        Ok(Some(self.carried()))
+    }
+
     /// Number of the last complete group. It grows with every write.
     pub fn last_whole(&self) -> u64 {
         self.whole
@@ -283,7 +304,7 @@ impl Segments {
         let Some(old) = self.live.pop_front() else { return Ok(()) };
         // A reader may still have a handle. The file is then deleted, not recycled.
         let in_use = Arc::strong_count(&old.file) > 1;
-        self.pool.give_back(&old.path, old.capacity, in_use)
+        self.pool.give_back(&old.path, old.capacity, !in_use && old.number >= self.recycle_from)
     }
 
     /// The first file that still has an entry after `upto`, or the one being written.

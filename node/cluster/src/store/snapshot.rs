@@ -12,7 +12,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use super::error::OpenError;
-use super::files::{create_private_dir, remove_if_present, sync_dir};
+use super::files::{create_private_dir, remove_if_present, replace_private, sync_dir};
 
 /// Version of the format that is written; older ones are read.
 const FORMAT: u16 = 1;
@@ -25,6 +25,8 @@ const KEPT: usize = 2;
 
 const EXTENSION: &str = "snap";
 const DAMAGED_EXTENSION: &str = "damaged";
+/// Notes the last erasure pass. It is in this folder, so that it is replaced together with the state that it refers to.
+const ERASURE_NOTE: &str = "erased";
 
 /// The two kinds of file that hold a replicated state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -339,11 +341,42 @@ impl SnapshotFolder {
         Ok(path)
     }
 
+    /// Removes the snapshots, damaged ones too, whose names sort before `name`. There must be a later one.
+    ///
+    /// # Errors
+    /// I/O errors; `NotFound`: there is no later one.
+    pub fn remove_before(&self, name: &str) -> io::Result<()> {
+        let first_kept = self.dir.join(name);
+        if self.list()?.first().is_none_or(|newest| *newest < first_kept) {
+            return Err(io::Error::new(ErrorKind::NotFound, "the newest snapshot is missing"));
+        }
+        for entry in fs::read_dir(&self.dir)? {
+            let path = entry?.path();
+            if path < first_kept && path.extension().is_some_and(|e| e == EXTENSION || e == DAMAGED_EXTENSION)
+            {
+                remove_if_present(&path)?;
+            }
+        }
+        sync_dir(&self.dir)
+    }
+
+    /// `None`: there is none, or it cannot be read.
+    pub fn erasure_note(&self) -> Option<Vec<u8>> {
+        fs::read(self.dir.join(ERASURE_NOTE)).ok()
+    }
+
+    /// # Errors
+    /// I/O errors.
+    pub fn set_erasure_note(&self, note: &[u8]) -> io::Result<()> {
+        replace_private(&self.dir.join(ERASURE_NOTE), note)
+    }
+
     /// Removes all finished snapshots, durably.
     ///
     /// # Errors
     /// I/O errors.
     pub fn clear(&self) -> io::Result<()> {
+        remove_if_present(&self.dir.join(ERASURE_NOTE))?;
         for path in self.list()? {
             remove_if_present(&path)?;
         }

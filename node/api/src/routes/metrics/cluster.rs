@@ -293,6 +293,11 @@ pub(super) const FAMILIES: &[Entry] = &[
         |c, to| to.set(c.backlog.repaired),
     ),
     Entry::gauge(
+        "rookery_erasures_pending",
+        "Purges and removals of streams and queues whose messages may still be on this node's disk",
+        |c, to| to.set(c.member.raft.pending_erasures()),
+    ),
+    Entry::gauge(
         "rookery_queue_memory_bytes",
         "Bytes of queued messages held in memory",
         |c, to| to.set(c.member.broker.node.queue_memory.held_bytes()),

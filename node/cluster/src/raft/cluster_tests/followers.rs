@@ -51,6 +51,31 @@ async fn a_follower_applies_committed_entries_while_its_disk_stalls() {
     assert_eq!(slow.state.all(), leader.state.all());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn erasures_share_one_snapshot_and_do_not_wait_for_a_stalled_follower() {
+    let leader = TestNode::start(1, NodeConfig { erasure_lag_ms: 100, ..NodeConfig::default() }).await;
+    leader.node.initialize(leader.member.clone()).await.expect("alone");
+    leader.up().await;
+    let sync = MemorySync::After(Duration::from_millis(1));
+    let slow = TestNode::start_syncing(MemoryDisk::default(), sync, 2, NodeConfig::default(), 1).await;
+    leader.node.membership().add_learner(slow.member.clone()).await.expect("added");
+    slow.up().await;
+    leader.tick(0).await;
+    until("the follower has the log", || leader.node.status().followers[0].lag == 0).await;
+    slow.disk.set_slowdown(10 * PATIENCE);
+    let mut last = 0;
+    for n in 1..20 {
+        last = leader.tick(n).await.at.index;
+    }
+    leader.state.0.lock().erasures += 50;
+    assert_eq!(leader.node.pending_erasures(), 50);
+    until("the pass is complete", || leader.node.pending_erasures() == 0).await;
+    assert!(leader.node.log().range().start > last);
+    assert!(leader.node.status().followers[0].matched < Some(last));
+    // A second one only if a trigger crosses the completion of the first.
+    assert!(leader.node.snapshots().written <= 2);
+}
+
 /// Sends a snapshot whose content is damaged, so that only a node that does not need it accepts it.
 async fn send_damaged_snapshot(from: &TestNode, to: &TestNode, last: u64) -> Result<(), tonic::Status> {
     let log_id = move |state: &RaftState<TypeConfig>| (*state.vote_ref(), state.log_ids.get(last));

@@ -37,6 +37,7 @@ struct State {
     origins: BTreeMap<NodeId, (Epoch, u64)>,
     ticks: Vec<(NodeId, u64)>,
     ballast: Vec<u8>,
+    erasures: u64,
 }
 
 impl Replica for Ticks {
@@ -63,6 +64,10 @@ impl Replica for Ticks {
     }
 
     fn flush(&self) {}
+
+    fn erasure_mark(&self) -> Option<ErasureMark> {
+        Some(ErasureMark { erasures: self.0.lock().erasures, period: 0 })
+    }
 
     fn snapshot(&self) -> Box<dyn SnapshotView> {
         Box::new(self.0.lock().clone())
