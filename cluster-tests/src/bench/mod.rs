@@ -11,6 +11,7 @@ mod growth;
 mod isolation;
 mod links;
 mod presubscription;
+mod queues;
 mod results;
 mod streams;
 
@@ -64,6 +65,8 @@ enum Scenario {
     Backlog(backlog::Args),
     /// Read performance of a stream of five million messages: one topic's history, and a full replay.
     Streams(streams::Args),
+    /// Jobs per second from a work queue, by the number of workers, their prefetch, and per-key ordering (1 minute).
+    Queues(queues::Args),
     /// Greedy workloads on three nodes with 1 GiB of memory and 2 GiB of disk each, and a bystander (7 minutes).
     Isolation(isolation::Args),
     /// A million connected clients over an in-memory transport.
@@ -180,6 +183,7 @@ fn run(scenario: Scenario) -> Failures {
         }
         Scenario::Backlog(args) => return backlog::run(&args),
         Scenario::Streams(args) => return streams::run(&args),
+        Scenario::Queues(args) => return queues::run(&args),
         Scenario::Isolation(args) => return isolation::run(&args),
         Scenario::Flows(args) => return flows::run(&args),
         Scenario::Presubscription(args) => return presubscription::run(&args),

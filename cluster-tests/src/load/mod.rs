@@ -7,11 +7,13 @@
 //! - [`Sessions`] creates persistent sessions whose clients are offline.
 //! - [`Sequence`] fills and drains the backlog of one session.
 //! - [`StreamHistory`] fills a stream and reads it.
+//! - [`Jobs`] fills a work queue, and [`Workers`] drain it.
 
 mod engine;
 mod fleet;
 pub(crate) mod frames;
 mod idle;
+mod jobs;
 mod link;
 mod priority;
 mod sequence;
@@ -37,6 +39,7 @@ use crate::worker::Stop;
 pub use engine::{Engine, run};
 pub use fleet::{Counters, Fleet, FleetConfig, Reconnect};
 pub use idle::Idle;
+pub use jobs::{Jobs, WorkerForm, Workers};
 pub use link::Link;
 pub(crate) use priority::{low_priority, own_thread};
 pub use sequence::Sequence;
