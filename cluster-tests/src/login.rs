@@ -24,6 +24,10 @@ pub const USE_ANOTHER_SERVER: u8 = 0x9c;
 pub const QUOTA_EXCEEDED: u8 = 0x97;
 pub const RATE_EXCEEDED: u8 = 0x9f;
 
+/// The hash of "password"; cheap to verify. From the tests of Argon2's reference implementation.
+pub const CHEAP: &str =
+    "$argon2id$v=19$m=256,t=2,p=2$c29tZXNhbHQ$bQk8UB/VmZZF4Oo79iDXuL5/0ttZwg2f/5U52iv1cDc";
+
 /// The equivalent code in CONNACK of this version.
 pub fn code_in(version: Version, code: u8) -> u8 {
     match (version, code) {

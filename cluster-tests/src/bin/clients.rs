@@ -1,10 +1,11 @@
-//! Runs the scenario with every client against a cluster and prints the table. `--write` puts it into the reference.
+//! Runs the scenario with every client against a cluster and prints the table, then the same for the example
+//! workers. `--write` puts the tables into the reference.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use cluster_tests::clients::{CLIENTS, Row, VERSIONS, table};
+use cluster_tests::clients::{CLIENTS, Client, Row, VERSIONS, Version, table, workers};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::report::write_section;
 
@@ -19,11 +20,38 @@ fn main() -> ExitCode {
     let clients = CLIENTS.iter().filter(|client| is_wanted(client.name));
     let jobs: Vec<_> =
         clients.flat_map(|client| VERSIONS.iter().map(move |version| (client, *version))).collect();
-    if jobs.is_empty() {
-        eprintln!("usage: clients [--write | PART_OF_THE_NAME_OF_A_CLIENT...]");
+    let with_workers = is_wanted("workers");
+    if jobs.is_empty() && !with_workers {
+        eprintln!("usage: clients [--write | workers | PART_OF_THE_NAME_OF_A_CLIENT...]");
         return ExitCode::from(2);
     }
 
+    let mut sections = Vec::new();
+    let mut failed = false;
+    if !jobs.is_empty() {
+        let rows = play(&jobs);
+        failed |= rows.iter().any(|row| !row.failures().is_empty());
+        sections.push(("table", table(&rows)));
+    }
+    if with_workers {
+        let rows = workers::play();
+        for failure in workers::failures(&rows) {
+            eprintln!("{failure}\n");
+            failed = true;
+        }
+        sections.push(("workers", workers::table(&rows)));
+    }
+    for (name, table) in &sections {
+        println!("{table}");
+        if write && !failed {
+            write_section("reference/clients.md", name, table).expect("the page is written");
+        }
+    }
+    if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+/// Runs the scenario for each client and version, and returns the rows in that order.
+fn play(jobs: &[(&Client, Version)]) -> Vec<Row> {
     let cluster = Cluster::start(3);
     let next = AtomicUsize::new(0);
     let rows: Mutex<Vec<(usize, Row)>> = Mutex::default();
@@ -47,15 +75,5 @@ fn main() -> ExitCode {
     });
     let mut rows = rows.into_inner().unwrap_or_else(PoisonError::into_inner);
     rows.sort_by_key(|(at, _)| *at);
-    let rows: Vec<Row> = rows.into_iter().map(|(_, row)| row).collect();
-
-    let table = table(&rows);
-    print!("{table}");
-    if rows.iter().any(|row| !row.failures().is_empty()) {
-        return ExitCode::FAILURE;
-    }
-    if write {
-        write_section("reference/clients.md", "table", &table).expect("the page is written");
-    }
-    ExitCode::SUCCESS
+    rows.into_iter().map(|(_, row)| row).collect()
 }

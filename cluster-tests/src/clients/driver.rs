@@ -37,7 +37,7 @@ const TAIL: u64 = 2000;
 
 /// Runs the program at a lower priority than the nodes. A starting browser takes all cores, and a node that gets no CPU
 /// time for seconds loses its lease.
-fn at_low_priority(program: &Command) -> Command {
+pub(super) fn at_low_priority(program: &Command) -> Command {
     let mut command = Command::new("nice");
     command.args(["-n", "10"]).arg(program.get_program()).args(program.get_args());
     let given = program.get_envs().filter_map(|(key, value)| Some((key, value?)));

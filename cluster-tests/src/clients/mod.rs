@@ -6,8 +6,10 @@ mod failover;
 mod message;
 mod scenario;
 mod table;
+pub mod workers;
 
 use std::fmt;
+use std::path::Path;
 use std::process::Command;
 
 use crate::cluster::Cluster;
@@ -299,11 +301,18 @@ fn rumqttc_version() -> Command {
 }
 
 fn java(library: &str) -> Command {
-    let classes = tools::tools_dir().join("java-clients");
+    let mut command = jvm(&tools::tools_dir().join("java-clients"));
+    command.args(["Driver", library]);
+    command
+}
+
+/// A JVM with `classes` and the client libraries on its class path.
+fn jvm(classes: &Path) -> Command {
+    let jars = tools::tools_dir().join("java-clients/*");
     let mut command = Command::new("java");
     // The JVM lives for seconds, so the optimizing compiler would only take CPU time from the nodes.
     command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"]);
-    command.arg("-cp").arg(format!("{0}:{0}/*", classes.display())).args(["Driver", library]);
+    command.arg("-cp").arg(format!("{}:{}", classes.display(), jars.display()));
     command
 }
 

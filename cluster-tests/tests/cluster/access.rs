@@ -7,6 +7,7 @@ use cluster_tests::cluster::cli::run_json;
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, CommandOutput, PATIENT};
 use cluster_tests::fresh;
 use cluster_tests::http;
+pub use cluster_tests::login::CHEAP;
 use cluster_tests::login::{BAD_PASSWORD, BANNED, NOT_AUTHORIZED, RATE_EXCEEDED, assert_refused, connect};
 use cluster_tests::mqtt::{self, Client, Error, Options, VERSIONS, Version, Will};
 use cluster_tests::wait::eventually;
@@ -16,10 +17,6 @@ use serde_json::{Value, json};
 const COMES: Duration = Duration::from_secs(10);
 
 const ADMINISTRATIVE: u8 = 0x98;
-
-/// The hash of "password"; cheap to verify. From the tests of Argon2's reference implementation.
-pub const CHEAP: &str =
-    "$argon2id$v=19$m=256,t=2,p=2$c29tZXNhbHQ$bQk8UB/VmZZF4Oo79iDXuL5/0ttZwg2f/5U52iv1cDc";
 
 /// The hash of "secret", by libxcrypt.
 pub const BCRYPT: &str = "$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";

@@ -1,7 +1,7 @@
 //! Third-party clients, unmodified, in both versions over every transport that they support: see
 //! `cluster_tests::clients`. `scripts/test clients` prints the results as a table.
 
-use cluster_tests::clients::{Cell, Client, failover};
+use cluster_tests::clients::{Cell, Client, failover, workers};
 use cluster_tests::cluster::Cluster;
 
 fn all_cells(name: &str) {
@@ -89,4 +89,17 @@ fn paho_go() {
 fn java_and_go_clients_fail_over_when_their_node_is_killed() {
     let clients = ["HiveMQ MQTT Client (Java)", "Paho Java", "Paho Go"].map(Client::named);
     failover(&mut Cluster::start(3), &clients).unwrap_or_else(|error| panic!("{error}"));
+}
+
+mod heavy {
+    use super::*;
+
+    #[test]
+    #[ignore = "release: third-party clients"]
+    fn example_workers_run_every_good_job_and_bury_only_the_poison_job() {
+        let rows = workers::play();
+        print!("{}", workers::table(&rows));
+        let failures = workers::failures(&rows);
+        assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    }
 }
