@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import copies
 import kubernetes
 import links
 import mentions
@@ -36,8 +37,8 @@ def main() -> None:
     # The packages of an example have pages of their own.
     everything = [path for path in everything if "node_modules" not in path.parts]
     pages = [Path(name).resolve() for name in names] or everything
-    problems = links.problems(CHECKOUT) + quotes.problems(CHECKOUT)
-    # CI runs only README.md, so that run checks the links and quotes of every page.
+    problems = links.problems(CHECKOUT) + quotes.problems(CHECKOUT) + copies.problems(everything)
+    # CI runs only README.md, so that run checks the links, quotes and copies of every page.
     if CHECKOUT / "README.md" not in pages:
         problems = [problem for problem in problems if problem[0] in pages]
     problems += mentions.problems(pages, binary)

@@ -9,6 +9,7 @@
 | ```` ```toml a.toml ````, `n2:a.toml` | a file that the reader writes; any language |
 | `<!-- sh` … `-->` | such a block, but hidden from the reader; mostly for preparations |
 | `<!-- not run: REASON -->` | the next commands are not run by the test |
+| `<!-- copy of PATH -->` | the next block must have the text of this file |
 | `<!-- takes root -->` | the page is skipped without root |
 | `<!-- Ctrl-C COMMAND -->` | the reader interrupts a command that is still running |
 
