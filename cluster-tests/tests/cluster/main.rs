@@ -74,6 +74,7 @@ mod presubscription;
 mod probes;
 mod proxy;
 mod queue_operations;
+mod readers;
 mod recover;
 mod retained;
 mod retained_api;

@@ -58,7 +58,7 @@ pub fn refusal(at: SocketAddr, filter: &str, qos: u8) -> (u8, String) {
 }
 
 /// Publishes each number to `chat/room/NUMBER % 3`.
-fn chat(at: SocketAddr, numbers: Range<u64>) {
+pub fn chat(at: SocketAddr, numbers: Range<u64>) {
     let mut client = connect(at, &Options::v5("talker"));
     for n in numbers {
         assert_eq!(client.publish(&format!("chat/room/{}", n % 3), n.to_string(), 1).expect("PUBACK"), 0);
@@ -83,7 +83,7 @@ fn timestamp_ms(api: SocketAddr, stream: &str, offset: u64) -> u64 {
 }
 
 /// A time after every message so far, and before every later one.
-fn later_time_ms(api: SocketAddr, stream: &str, last_offset: u64) -> u64 {
+pub fn later_time_ms(api: SocketAddr, stream: &str, last_offset: u64) -> u64 {
     let time_ms = timestamp_ms(api, stream, last_offset) + 1;
     let now_ms = || std::time::UNIX_EPOCH.elapsed().expect("a clock").as_millis() as u64;
     eventually("the clock advances", TIMEOUT, || (now_ms() > time_ms).then_some(time_ms))

@@ -73,13 +73,20 @@ pub async fn run(command: StreamCommand, format: Format) -> Result<(), Failure> 
             out::show(format, &details, describe)?;
             ensure_complete(&details.readers.unanswered)
         }
-        StreamCommand::Read { api, name, from, filter, limit } => {
-            read(&Api::new(api.api), &name, from, filter.as_deref(), limit, format).await
+        StreamCommand::Read { api, name, from, before, until, filter, limit } => {
+            let before = before.map(|offset| offset.to_string());
+            let selection =
+                [("before", before.as_deref()), ("until", until.as_deref()), ("filter", filter.as_deref())];
+            read(&Api::new(api.api), &name, from, &selection, limit, format).await
         }
-        StreamCommand::Purge { api, name, yes } => {
+        StreamCommand::Purge { api, name, filter, publisher, yes } => {
             let api = Api::new(api.api);
-            confirm(&api, &name, "Purge", yes).await?;
-            let purged: Purged = api.delete(&format!("{}/messages", path(&name))).await?;
+            let purged: Purged = if filter.is_some() || publisher.is_some() {
+                purge_selected(api, &name, PurgeRequest { filter, publisher, dry_run: false }, yes).await?
+            } else {
+                confirm(&api, &name, "Purge", yes).await?;
+                api.delete(&format!("{}/messages", path(&name))).await?
+            };
             out::say(&format!("messages discarded: {}", purged.purged));
             out::done(format, &purged)
         }
@@ -130,14 +137,14 @@ async fn read(
     api: &Api,
     name: &str,
     mut start: String,
-    filter: Option<&str>,
+    selection: &[(&str, Option<&str>)],
     limit: u64,
     format: Format,
 ) -> Result<(), Failure> {
     let (path, mut left) = (format!("{}/messages", path(name)), if limit == 0 { u64::MAX } else { limit });
     loop {
         let wanted = left.min(PAGE as u64).to_string();
-        let parameters = [("start", Some(&*start)), ("filter", filter), ("limit", Some(&*wanted))];
+        let parameters = [&[("start", Some(&*start)), ("limit", Some(&*wanted))][..], selection].concat();
         let page: StreamMessagePage = api.get(&query(&path, &parameters)).await?;
         let lines = page.messages.iter().map(|message| out::rendered(format, message, line));
         if out::write(lines.collect::<Result<String, _>>()?.as_bytes())?.is_break() || page.end {

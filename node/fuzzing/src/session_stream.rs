@@ -477,6 +477,7 @@ impl Run {
             received_ms: 0,
             dup: argument & 2 != 0,
             received: argument & 4 != 0 && qos == QoS::ExactlyOnce,
+            reader: None,
         };
         let page: Vec<QueuedDelivery> = {
             let known = &mut *self.broker.known.lock();

@@ -30,7 +30,7 @@ impl FromStr for StampFilter {
     fn from_str(filter: &str) -> Result<Self, String> {
         topic::valid_filter(filter, usize::MAX)
             .map_err(|error| format!("{filter:?} is not a valid topic filter: {error}"))?;
-        if ["$share/", "$stream/", "$queue/", "$worker/", "$delayed/"]
+        if ["$share/", "$stream/", "$reader/", "$queue/", "$worker/", "$delayed/"]
             .iter()
             .any(|prefix| filter.starts_with(prefix))
         {

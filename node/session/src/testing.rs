@@ -412,6 +412,7 @@ pub fn stored(seq: QueueSeq, payload: &[u8], qos: QoS) -> QueuedDelivery {
         dup: false,
         received_ms: 0,
         received: false,
+        reader: None,
     }
 }
 

@@ -141,7 +141,7 @@ pub fn sources(source: &str, at: usize) -> Result<Vec<Source>, SyntaxError> {
              processes each message once"
         ));
     }
-    if ["$stream/", "$queue/", "$worker/"].iter().any(|prefix| source.starts_with(prefix)) {
+    if ["$stream/", "$reader/", "$queue/", "$worker/"].iter().any(|prefix| source.starts_with(prefix)) {
         return wrong(format!(
             "{source}: a flow cannot read a stream or a work queue; select their topics instead"
         ));

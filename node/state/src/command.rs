@@ -607,6 +607,8 @@ pub struct QueuedDelivery {
     pub dup: bool,
     /// QoS 2: PUBREC is recorded; send PUBREL instead of PUBLISH.
     pub received: bool,
+    /// Set if a `$reader` subscription has queued it.
+    pub reader: Option<crate::ReaderDelivery>,
 }
 
 /// Where an applied command stands in the log.

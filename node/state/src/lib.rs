@@ -53,11 +53,12 @@ pub use cluster::clock::ClockReport;
 pub use cluster::drain::Drain;
 pub use cluster::features::{
     API_KEYS_LEVEL, CLOCK_LEVEL, COMPLETENESS_LEVEL, COPY_PER_IDENTIFIER_LEVEL, DEAD_LETTER_OVERFLOW_LEVEL,
-    DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, DELIVERY_EVENTS_LEVEL, DISCARD_LEVEL, DISK_SHARES_LEVEL,
+    DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, DELIVERY_EVENTS_LEVEL, DISCARD_LEVEL, DISK_SHARES_LEVEL, ERASE_LEVEL,
     FEATURE_LEVEL, FENCED_CLAIMS_LEVEL, FLOW_QUEUES_LEVEL, FLOWS_LEVEL, JOB_EXPIRY_LEVEL, LOGINS_LEVEL,
-    PASSWORD_HASHES_LEVEL, PRESUBSCRIPTION_LEVEL, REDIS_WAIT_LEVEL, RETAIN_LEVEL, RETAINED_OWNER_LEVEL,
-    ROOM_LEVEL, RULE_EXTENSIONS_LEVEL, SEALS_LEVEL, SERVICE_KEYS_LEVEL, SINK_OPTIONS_LEVEL,
-    STATE_BUDGET_LEVEL, STORE_LEVEL, STREAMS_LEVEL, UNIQUE_IDS_LEVEL, VERIFIERS_LEVEL, WORKERS_LEVEL,
+    PASSWORD_HASHES_LEVEL, PRESUBSCRIPTION_LEVEL, READERS_LEVEL, REDIS_WAIT_LEVEL, RETAIN_LEVEL,
+    RETAINED_OWNER_LEVEL, ROOM_LEVEL, RULE_EXTENSIONS_LEVEL, SEALS_LEVEL, SERVICE_KEYS_LEVEL,
+    SINK_OPTIONS_LEVEL, STATE_BUDGET_LEVEL, STORE_LEVEL, STREAMS_LEVEL, UNIQUE_IDS_LEVEL, VERIFIERS_LEVEL,
+    WORKERS_LEVEL,
 };
 pub use cluster::nodes::NodeStatus;
 pub use cluster::over_share::OverShare;
@@ -91,11 +92,13 @@ pub use sessions::presubscribe::{Maker, retain_handling};
 pub use sessions::view::{ClientInfo, SessionsView};
 pub use sessions::will::{Will, WillFate};
 pub use snapshot::{Contents, Frozen};
-pub use streams::places::{Place, Places, Seek, StreamPage};
+pub use streams::erasure::{Erase, Erasures, Swept};
+pub use streams::places::{Place, Places, ReadSpan, Seek, StreamPage};
 pub use streams::syntax::{
-    QUEUE_PREFIX, STREAM_PREFIX, Start, StreamFilter, SyntaxError, WORKER_PREFIX, check_name, duration_ms,
-    is_source, worker_queue,
+    End, QUEUE_PREFIX, READER_PREFIX, STREAM_PREFIX, Start, StreamFilter, SyntaxError, WORKER_PREFIX,
+    check_name, duration_ms, is_of_stream, is_source, worker_queue,
 };
+pub use streams::tag::{ReaderDelivery, ReaderTag, reader_topic};
 pub use streams::{Stream, StreamCommand, StreamConfig, StreamOptions, Streams};
 pub use sweep::{Due, SweepCursor};
 pub use work_queues::dead::{DeadLetters, Failure, FailureReason};

@@ -100,7 +100,7 @@ pub struct StreamMessagePage {
     pub messages: Vec<StreamMessage>,
     /// Pass it as `start=offset:N` to continue.
     pub next_offset: u64,
-    /// Whether the page reaches the end of the stream. An earlier page may be short or empty.
+    /// Whether the page reaches the end of the stream, `before` or `until`. An earlier page may be short or empty.
     pub end: bool,
 }
 

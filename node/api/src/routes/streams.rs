@@ -11,7 +11,7 @@ use broker::audit;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::{Member, Node};
-use state::{Start, Stream, StreamConfig, StreamOptions};
+use state::{End, Start, Stream, StreamConfig, StreamOptions};
 use util::env;
 
 use super::messages::properties_shown;
@@ -139,9 +139,13 @@ pub async fn purge(
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Reading {
-    /// `earliest` (the default), `latest`, `offset:N`, `last:N`, `ago:10m`, an RFC 3339 time, or Unix time. A position
-    /// that retention has removed means the oldest message.
+    /// `earliest` (the default), `latest`, `offset:N`, `last:N`, `ago:10m`, a date, an RFC 3339 time, or Unix time. A
+    /// position that retention has removed means the oldest message.
     start: Option<String>,
+    /// Only messages before this offset. `last:N` counts back from it.
+    before: Option<u64>,
+    /// Only messages recorded before this date, RFC 3339 time or Unix time. `last:N` counts back from it.
+    until: Option<String>,
     /// Only messages whose topic this filter matches.
     filter: Option<String>,
     limit: Option<usize>,
@@ -150,12 +154,17 @@ pub struct Reading {
 pub async fn messages(
     State(node): State<Arc<Node>>,
     Path(name): Path<String>,
-    Query(Reading { start, filter, limit }): Query<Reading>,
+    Query(Reading { start, before, until, filter, limit }): Query<Reading>,
 ) -> Reply<StreamMessagePage> {
     let start = start.map_or(Ok(Start::Earliest), |start| start.parse()).map_err(ApiError::invalid)?;
+    let until_ms = until.as_deref().map(End::parse_time).transpose().map_err(ApiError::invalid)?;
     let filter = filter.filter(|filter| !filter.is_empty());
     let member = member_of(&node)?;
-    let slice = member.broker.streams.read(&name, start, filter.as_deref(), page_limit(limit) as u64).await;
+    let slice = member
+        .broker
+        .streams
+        .read(&name, start, End { before, until_ms }, filter.as_deref(), page_limit(limit) as u64)
+        .await;
     let slice = slice.map_err(|error| Sink::Stream(&name).error(error))?;
     let shown = |broker::StreamMessage { offset, timestamp_ms, message }| StreamMessage {
         offset,

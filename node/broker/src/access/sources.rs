@@ -5,7 +5,7 @@ use auth::{Ask, Effect, Rule, Subject};
 use mqtt::QoS;
 use mqtt::topic::{filters_overlap, is_reserved};
 use session::Conn;
-use state::{QUEUE_PREFIX, STREAM_PREFIX, StreamFilter, WORKER_PREFIX, is_source};
+use state::{QUEUE_PREFIX, READER_PREFIX, STREAM_PREFIX, StreamFilter, WORKER_PREFIX, is_source};
 
 use super::Acl;
 
@@ -48,7 +48,9 @@ impl Acl {
         };
         if let Some(Ok(StreamFilter { name, filter, .. })) = StreamFilter::parse(whole) {
             let config = self.node.state().streams().get(name).map(|stream| stream.config.clone());
-            return barred(STREAM_PREFIX, name).unwrap_or_else(|| {
+            let by_prefix =
+                barred(STREAM_PREFIX, name).or_else(|| barred(READER_PREFIX, &format!("{name}/#")));
+            return by_prefix.unwrap_or_else(|| {
                 let Some(config) = config else { return (true, None) };
                 let shared = config
                     .filters

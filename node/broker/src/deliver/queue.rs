@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use mqtt::{QoS, ReasonCode};
+use mqtt::{Message, QoS, ReasonCode};
 use session::{Cause, Conn};
 use state::{
     Command, ConsumerId, DeliveryPage, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq, QueuedDelivery,
+    ReaderDelivery, reader_topic,
 };
 use util::env;
 
@@ -117,7 +118,9 @@ impl SessionQueues {
                 return false;
             }
             if conn.queued().skip(*seq) {
-                self.node.drops.expired_in_queue(client, 1);
+                if !page.revoked.contains(seq) {
+                    self.node.drops.expired_in_queue(client, 1);
+                }
                 self.note_progress(client, incarnation, &[(*seq, DeliveryStep::Done)]);
             }
             items = after;
@@ -129,14 +132,19 @@ impl SessionQueues {
     fn deliver_items(self: &Arc<Self>, conn: &Arc<Conn>, items: &[QueuedDelivery]) -> bool {
         let Some((client, incarnation)) = conn.claim() else { return false };
         let (acl, now_ms) = (SubscriptionAcl::new(&self.acl, conn), self.node.clock.now_ms());
-        if items.is_empty() || acl.is_unrestricted() {
+        if items.is_empty() || (acl.is_unrestricted() && items.iter().all(|item| item.reader.is_none())) {
             return conn.queued().deliver(items, now_ms) == items.len();
         }
         let _batch = session::WriteBatch::begin();
         // One at a time, so that the ACL is not evaluated for deliveries that the window has no room for.
         items.iter().all(|item| {
-            if item.received || acl.permits_message(&item.message.topic) {
-                return conn.queued().deliver(std::slice::from_ref(item), now_ms) == 1;
+            let is_notice = item.reader.as_ref().is_some_and(|reader| reader.offset.is_none());
+            if item.received || is_notice || acl.permits_message(&item.message.topic) {
+                let rewritten = with_reader_topic(item);
+                return conn
+                    .queued()
+                    .deliver(std::slice::from_ref(rewritten.as_ref().unwrap_or(item)), now_ms)
+                    == 1;
             }
             if conn.queued().skip_denied(item) {
                 // `Refused` hands a message of a shared subscription to another member.
@@ -226,4 +234,14 @@ impl SessionQueues {
             }),
         );
     }
+}
+
+/// The delivery as a `$reader` gets it. `None`: its topic stays as it is.
+fn with_reader_topic(item: &QueuedDelivery) -> Option<QueuedDelivery> {
+    let ReaderDelivery { tag, offset } = item.reader.as_ref()?;
+    let topic = reader_topic(&tag.prefix, (*offset)?, &item.message.topic).into();
+    Some(QueuedDelivery {
+        message: Arc::new(Message { topic, ..Message::clone(&item.message) }),
+        ..item.clone()
+    })
 }

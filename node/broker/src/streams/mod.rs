@@ -3,11 +3,17 @@
 //! ```text
 //! readers    the subscriptions, and the fan-out of new records to them
 //! replay     the task of one subscription
+//! notice     what a `$reader` is told besides messages
 //! scan       searches the store
 //! summary    the topics of a range that was scanned;  summary_cache: keeps them for other readers
 //! retention  trims streams
+//! purge      erases messages for an operator, and revokes them from sessions
+//! compaction enforces `max_per_topic`;  topic_table: finds the messages that it supersedes
 //! ```
 
+mod compaction;
+mod notice;
+mod purge;
 mod readers;
 mod replay;
 mod retention;
@@ -25,8 +31,8 @@ use mqtt::topic::{self, filters_overlap};
 use mqtt::{Message, ReasonCode, SubOptions};
 use session::{Cause, Conn, Reason};
 use state::{
-    Command, FeedId, Holes, Record, SINK_OPTIONS_LEVEL, Size, Start, Stream, StreamCommand, StreamConfig,
-    StreamFilter, StreamOptions, SyntaxError, Unchanged, check_name,
+    Command, End, FeedId, Holes, READERS_LEVEL, Record, SINK_OPTIONS_LEVEL, Seek, Size, Start, Stream,
+    StreamCommand, StreamConfig, StreamFilter, StreamOptions, SyntaxError, Unchanged, check_name,
 };
 use util::env;
 
@@ -77,7 +83,7 @@ pub struct StreamSlice {
     pub messages: Vec<StreamMessage>,
     /// Where the next slice begins.
     pub next_offset: u64,
-    /// Whether that is the end of the stream. A slice may be short or empty before.
+    /// Whether that is the end of the stream, or the requested end. A slice may be short or empty before.
     pub is_end: bool,
 }
 
@@ -107,7 +113,9 @@ impl Streams {
         tokio::join!(
             self.readers.fan_out(),
             self.readers.wake_overflowed(),
+            self.readers.request_checkpoints(),
             self.enforce_retention(),
+            self.compact(),
             self.summaries.expire()
         );
     }
@@ -171,6 +179,7 @@ impl Streams {
         &self,
         name: &str,
         start: Start,
+        end: End,
         filter: Option<&str>,
         max: u64,
     ) -> Result<StreamSlice, SinkError> {
@@ -185,16 +194,16 @@ impl Streams {
         scanner.follow(&stream);
         let head = || self.get(name).map(|stream| stream.head.messages);
         let place = stream.place(start, env::wall_ms());
-        let mut next = place.offset;
-        let mut searching = place.seek.map(|seek| Search { seek, end: next, found: next });
-        while let Some(search) = searching {
-            let (scanner, head) =
-                (Scanner { lane: scanner.search_lane(search, false), ..scanner.clone() }, head()?);
-            let read = move |scanner: &Scanner, _: &mut Reservation| scanner.search(search, head);
-            let (search, _) = self.scan(name, &Owner::Node, head, scanner, READ_BYTES, read).await?;
-            (next, searching) = (search.found, (search.end > head).then_some(search));
+        let End { before, until_ms } = end;
+        let mut end = stream.tail.messages.min(before.unwrap_or(u64::MAX));
+        if let Some(ms) = until_ms {
+            end = self.locate(name, &scanner, Seek::Time(ms), end).await?;
         }
-        let (end, now_ms) = (stream.tail.messages, self.node.clock.now_ms());
+        let mut next = match place.seek {
+            Some(seek) => self.locate(name, &scanner, seek, end).await?,
+            None => place.offset,
+        };
+        let now_ms = self.node.clock.now_ms();
         let (mut messages, mut room) = (Vec::new(), Size { messages: max, bytes: SLICE_BYTES });
         scanner.accepts =
             Some(Arc::new(move |record: &Record| !(1..=now_ms).contains(&record.message.expires_at_ms)));
@@ -219,6 +228,20 @@ impl Streams {
             next = page.next;
         }
         Ok(StreamSlice { messages, next_offset: next, is_end: next >= end })
+    }
+
+    /// Looks up a position among the offsets before `end`.
+    async fn locate(&self, name: &str, scanner: &Scanner, seek: Seek, end: u64) -> Result<u64, SinkError> {
+        let mut search = Search::before(end, seek);
+        loop {
+            let head = self.get(name)?.head.messages;
+            let scanner = Scanner { lane: scanner.search_lane(search, false), ..scanner.clone() };
+            let read = move |scanner: &Scanner, _: &mut Reservation| scanner.search(search, head);
+            (search, _) = self.scan(name, &Owner::Node, head, scanner, READ_BYTES, read).await?;
+            if search.end <= head {
+                return Ok(search.found);
+            }
+        }
     }
 
     /// The age of the stream's oldest message. It lags by up to a second.
@@ -290,6 +313,10 @@ impl Streams {
         is_resumed: bool,
     ) {
         let Some(Ok(parsed)) = StreamFilter::parse(whole) else { return };
+        // A persistent session may have subscribed when `$reader` was an ordinary topic.
+        if parsed.prefix.is_some() && self.node.state().cluster().feature_level() < READERS_LEVEL {
+            return;
+        }
         let owner = owner_of(conn);
         let mailbox = Mailbox::new(options, id, self.node.memory.reservation(Category::Replays, &owner));
         let Some(reader) = self.readers.insert(conn, owner, (whole, &parsed), mailbox) else { return };
@@ -297,8 +324,12 @@ impl Streams {
             // Its end may have been handled already.
             return self.detach(conn, None);
         }
-        let stream = self.get(parsed.name).ok().filter(|_| !conn.is_persistent());
-        let place = stream.map(|stream| stream.place(parsed.start.unwrap_or(start), env::wall_ms()));
+        // The task places a bounded read that may reach beyond what this node has applied.
+        let is_applied = |stream: &Stream| {
+            !parsed.end.is_set() || parsed.end.before.is_some_and(|before| before <= stream.tail.messages)
+        };
+        let stream = self.get(parsed.name).ok().filter(|stream| !conn.is_persistent() && is_applied(stream));
+        let place = stream.map(|stream| stream.place_of(&parsed, start, env::wall_ms()));
         let task = Replay::run(self.clone(), reader.clone(), place, is_resumed);
         // The filter is in the reader twice, in its key, and in the index of listeners.
         let bytes = size_of_val(&task) + size_of::<Reader>() + 4 * whole.len() + READER_OVERHEAD_BYTES;
@@ -322,6 +353,16 @@ impl Streams {
             let is_admitted = is_resumed || !self.readers.has_more_than(&reader.conn, READERS_WHEN_FULL);
             reserve(is_admitted.then_some(Category::Connections)?)
         })
+    }
+
+    /// The filter of the connection's reader that a subscription to `whole` would repeat or replace.
+    pub(crate) fn occupant(&self, conn: &Conn, whole: &str) -> Option<Box<str>> {
+        self.readers.occupant(conn, whole)
+    }
+
+    /// The number of the connection's bounded reads that are in progress.
+    pub(crate) fn bounded_reads(&self, conn: &Conn) -> usize {
+        self.readers.bounded_reads(conn)
     }
 
     /// Ends one subscription of the connection, or all.

@@ -1,16 +1,19 @@
 //! The stream subscriptions of this node's clients, and the fan-out of new records to them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use accounting::{Owner, Reservation};
 use mqtt::SubOptions;
 use mqtt::topic::Index;
 use parking_lot::Mutex;
 use session::Conn;
-use state::{BY_TOPIC, FeedId, Record, StreamFilter};
+use state::{BY_TOPIC, End, FeedId, Record, Start, StreamFilter};
 use tokio::sync::{Notify, Semaphore};
+use util::env;
 
 use crate::backlog::reads::footprint;
 
@@ -25,6 +28,11 @@ const FAN_OUT_STEP: usize = 1024;
 const COPIES_MAX: usize = 64;
 /// Readers of one connection that read the store or wait for its client at a time.
 const REPLAYS_MAX: usize = 64;
+/// Readers that are asked for a checkpoint per interval. Each may cost a log entry.
+const CHECKPOINTS_MAX: usize = 128;
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// Readers that are examined to find them.
+const CHECKPOINT_VISITS_MAX: usize = 4096;
 
 /// Consecutive records, until one is lost for lack of room.
 #[derive(Default)]
@@ -34,6 +42,8 @@ pub(super) struct Inbox {
     /// The part of the mailbox's reservation that is for these records.
     reserved_bytes: u64,
     pub has_overflowed: bool,
+    /// Unless it has overflowed, it lacks no record before this offset.
+    pub complete_to: u64,
 }
 
 impl Inbox {
@@ -60,6 +70,11 @@ pub(super) struct Mailbox {
     /// The next offset, while the reader is behind.
     pub behind_at: Option<u64>,
     pub is_stopped: bool,
+    /// The client has repeated its SUBSCRIBE.
+    pub is_repeated: bool,
+    pub wants_checkpoint: bool,
+    /// See [`Audience::fanned_out`]. `None` before the reader has joined, and once it is stopped.
+    fanned_out: Option<Arc<AtomicU64>>,
 }
 
 impl Mailbox {
@@ -72,11 +87,28 @@ impl Mailbox {
             footprint: None,
             behind_at: None,
             is_stopped: false,
+            is_repeated: false,
+            wants_checkpoint: false,
+            fanned_out: None,
+        }
+    }
+
+    pub(super) fn take_inbox(&mut self) -> Inbox {
+        self.note_fan_out();
+        std::mem::take(&mut self.inbox)
+    }
+
+    fn note_fan_out(&mut self) {
+        if let Some(fanned_out) = &self.fanned_out {
+            self.inbox.complete_to = fanned_out.load(Ordering::SeqCst);
         }
     }
 
     /// Returns false if the inbox has overflowed. `bytes`: this reader's share of the record.
     fn push(&mut self, record: &Arc<Record>, bytes: u64) -> bool {
+        if self.is_stopped {
+            return true;
+        }
         match self.memory.try_grow(bytes) {
             Ok(()) => self.inbox.reserved_bytes += bytes,
             Err(_) => self.inbox.has_overflowed = true,
@@ -96,6 +128,8 @@ pub(super) struct Throttle {
     /// A reader that is behind holds a permit for each step, and for the pause after it.
     pub replays: Semaphore,
     pub has_room: Notify,
+    /// The number of bounded reads in progress.
+    bounded: AtomicUsize,
 }
 
 /// One subscription of one connection.
@@ -109,19 +143,33 @@ pub(super) struct Reader {
     pub whole: Box<str>,
     pub stream: Box<str>,
     pub filter: Option<Arc<str>>,
+    /// See [`StreamFilter::prefix`].
+    pub prefix: Option<Box<str>>,
+    pub start: Option<Start>,
+    pub end: End,
     pub mailbox: Mutex<Mailbox>,
     pub wake: Notify,
 }
 
-/// A connection's number, and a whole filter.
+/// A connection's number, and the [slot](StreamFilter::slot) of a filter or else the whole filter.
 type Key = (u64, Box<str>);
 type ByKey = BTreeMap<Key, Arc<Reader>>;
 type BySerial = BTreeMap<u64, Arc<Reader>>;
 
 impl Reader {
     fn stop(&self) {
-        self.mailbox.lock().is_stopped = true;
+        let mut mailbox = self.mailbox.lock();
+        // The fan-out no longer tells this reader about records that it loses.
+        mailbox.note_fan_out();
+        (mailbox.is_stopped, mailbox.fanned_out) = (true, None);
+        drop(mailbox);
+        self.throttle.bounded.fetch_sub(usize::from(self.end.is_set()), Ordering::Relaxed);
         self.wake.notify_one();
+    }
+
+    /// Whether it is an unbounded `$reader`.
+    pub(super) fn is_tailing(&self) -> bool {
+        self.prefix.is_some() && !self.end.is_set()
     }
 }
 
@@ -132,6 +180,8 @@ struct Audience {
     /// These two have the listeners. A reader that is behind costs the fan-out nothing.
     unfiltered: BySerial,
     filtered: Index<BySerial>,
+    /// The fan-out is done with all records before this offset. It tells a reader how far nothing has matched.
+    fanned_out: Arc<AtomicU64>,
 }
 
 impl Audience {
@@ -175,7 +225,17 @@ impl Readers {
         self.by_key.lock().range(of(conn)).nth(count).is_some()
     }
 
-    /// Adds a reader. `None`: the connection has this subscription already, which gets the options of `mailbox`.
+    pub(super) fn occupant(&self, conn: &Conn, whole: &str) -> Option<Box<str>> {
+        let key = key_of(conn, whole);
+        self.by_key.lock().get(&key).map(|reader| reader.whole.clone())
+    }
+
+    pub(super) fn bounded_reads(&self, conn: &Conn) -> usize {
+        throttle_of(&self.by_key.lock(), conn).map_or(0, |throttle| throttle.bounded.load(Ordering::Relaxed))
+    }
+
+    /// Adds a reader, and stops the one that it replaces. `None`: the connection has this subscription already, which
+    /// gets the options of `mailbox`.
     pub(super) fn insert(
         &self,
         conn: &Arc<Conn>,
@@ -183,15 +243,20 @@ impl Readers {
         (whole, parsed): (&str, &StreamFilter<'_>),
         mailbox: Mailbox,
     ) -> Option<Arc<Reader>> {
-        let (mut by_key, key) = (self.by_key.lock(), (conn.id(), whole.into()));
-        if let Some(old) = by_key.get(&key) {
+        let (key, mut by_key) = (key_of(conn, whole), self.by_key.lock());
+        if let Some(old) = by_key.get(&key).filter(|old| *old.whole == *whole) {
             let mut current = old.mailbox.lock();
-            (current.options, current.id) = (mailbox.options, mailbox.id);
+            (current.options, current.id, current.is_repeated) = (mailbox.options, mailbox.id, true);
             old.wake.notify_one();
             return None;
         }
-        let new_throttle =
-            || Arc::new(Throttle { replays: Semaphore::new(REPLAYS_MAX), has_room: Notify::new() });
+        let new_throttle = || {
+            Arc::new(Throttle {
+                replays: Semaphore::new(REPLAYS_MAX),
+                has_room: Notify::new(),
+                bounded: AtomicUsize::new(0),
+            })
+        };
         let reader = Arc::new(Reader {
             serial: self.serials.fetch_add(1, Ordering::Relaxed),
             conn: conn.clone(),
@@ -200,21 +265,40 @@ impl Readers {
             whole: whole.into(),
             stream: parsed.name.into(),
             filter: parsed.filter.map(Arc::from),
+            prefix: parsed.prefix.map(Box::from),
+            start: parsed.start,
+            end: parsed.end,
             mailbox: Mutex::new(mailbox),
             wake: Notify::new(),
         });
-        by_key.insert(key, reader.clone());
+        reader.throttle.bounded.fetch_add(usize::from(parsed.end.is_set()), Ordering::Relaxed);
+        if let Some(replaced) = by_key.insert(key, reader.clone()) {
+            replaced.stop();
+        }
         self.count.store(by_key.len(), Ordering::SeqCst);
         Some(reader)
     }
 
     /// Stops one reader of the connection, or all.
     pub(super) fn remove(&self, conn: &Conn, whole: Option<&str>) {
-        let mut by_key = self.by_key.lock();
         match whole {
-            Some(whole) => by_key.remove(&(conn.id(), whole.into())).iter().for_each(|reader| reader.stop()),
-            None => by_key.extract_if(of(conn), |_, _| true).for_each(|(_, reader)| reader.stop()),
+            Some(whole) => {
+                let key = key_of(conn, whole);
+                self.remove_if(&key..=&key, |reader| *reader.whole == *whole);
+            }
+            None => self.remove_if(of(conn), |_| true),
         }
+    }
+
+    /// Stops this reader, and not a later one with the same filter.
+    pub(super) fn finish(&self, reader: &Reader) {
+        let key = key_of(&reader.conn, &reader.whole);
+        self.remove_if(&key..=&key, |current| current.serial == reader.serial);
+    }
+
+    fn remove_if(&self, keys: impl std::ops::RangeBounds<Key>, condition: impl Fn(&Reader) -> bool) {
+        let mut by_key = self.by_key.lock();
+        by_key.extract_if(keys, |_, reader| condition(reader)).for_each(|(_, reader)| reader.stop());
         self.count.store(by_key.len(), Ordering::SeqCst);
     }
 
@@ -228,7 +312,14 @@ impl Readers {
 
     /// Lists the reader as one of this feed.
     pub(super) fn join(&self, feed: FeedId, reader: &Arc<Reader>) {
-        self.audiences.lock().entry(feed).or_default().all.insert(reader.serial, reader.clone());
+        let fanned_out = {
+            let mut audiences = self.audiences.lock();
+            let audience = audiences.entry(feed).or_default();
+            audience.all.insert(reader.serial, reader.clone());
+            audience.fanned_out.clone()
+        };
+        let mut mailbox = reader.mailbox.lock();
+        mailbox.fanned_out = (!mailbox.is_stopped).then_some(fanned_out);
     }
 
     pub(super) fn leave(&self, feed: FeedId, reader: &Reader) {
@@ -308,6 +399,41 @@ impl Readers {
                     reader.wake.notify_one();
                 }
             }
+            self.note_fanned_out(&records);
+        }
+    }
+
+    fn note_fanned_out(&self, records: &[Arc<Record>]) {
+        let audiences = self.audiences.lock();
+        for target in records.iter().flat_map(|record| &record.targets) {
+            if let Some(audience) = audiences.get(&target.feed) {
+                audience.fanned_out.store(target.at.messages + 1, Ordering::SeqCst);
+            }
+        }
+    }
+
+    /// Asks idle `$reader`s in turn to record how far they have read. Otherwise one whose filter rarely matches would
+    /// look overtaken after a crash of its node. Never returns.
+    pub(super) async fn request_checkpoints(&self) {
+        let (mut ticks, mut after) = (env::ticks(CHECKPOINT_INTERVAL), Bound::<Key>::Unbounded);
+        loop {
+            ticks.tick().await;
+            let by_key = self.by_key.lock();
+            let (mut rest, mut asked) = (by_key.range((after, Bound::Unbounded)), 0);
+            let mut last = None;
+            for (key, reader) in rest.by_ref().take(CHECKPOINT_VISITS_MAX) {
+                last = Some(key);
+                let mut mailbox = reader.mailbox.lock();
+                if reader.is_tailing() && mailbox.behind_at.is_none() {
+                    mailbox.wants_checkpoint = true;
+                    reader.wake.notify_one();
+                    asked += 1;
+                }
+                if asked == CHECKPOINTS_MAX {
+                    break;
+                }
+            }
+            after = rest.next().and(last).cloned().map_or(Bound::Unbounded, Bound::Excluded);
         }
     }
 
@@ -353,6 +479,10 @@ impl Readers {
 
 fn throttle_of(by_key: &ByKey, conn: &Conn) -> Option<Arc<Throttle>> {
     by_key.range(of(conn)).next().map(|(_, reader)| reader.throttle.clone())
+}
+
+fn key_of(conn: &Conn, whole: &str) -> Key {
+    (conn.id(), StreamFilter::slot(whole).map_or_else(|| whole.into(), Box::from))
 }
 
 fn of(conn: &Conn) -> std::ops::Range<Key> {

@@ -2,6 +2,8 @@
 //!
 //! A reader listens and empties its inbox *before* it looks at the tail. So once it has read up to that tail, the inbox has
 //! every later record that matches, and replay runs into live delivery without a gap. Offsets rule out duplicates.
+//!
+//! A bounded read looks up its end first, and never listens. Notices take the same path as messages, which orders them.
 
 use std::io;
 use std::ops::Range;
@@ -10,15 +12,17 @@ use std::time::Duration;
 
 use accounting::{Category, Class, Lane, MemoryAccount, Reservation};
 use auth::Ask;
-use mqtt::{Publication, QoS, ReasonCode, SubOptions, Version};
+use mqtt::{Message, Publication, QoS, ReasonCode, SubOptions, Version};
 use session::{Cause, Delivery, Reason};
 use state::{
-    Address, Body, Command, DropReason, Filled, Outcome, Place, Record, Size, Start, StreamCommand,
-    StreamPage,
+    Address, Body, Command, DropReason, End, Filled, Holes, Outcome, Place, ReadSpan, Record, Seek, Size,
+    Start, StreamCommand, StreamFilter, StreamPage, reader_topic,
 };
 use tokio::sync::futures::Notified;
+use util::env;
 
 use super::Streams;
+use super::notice::Notice;
 use super::readers::Reader;
 use super::scan::{Page, READ_BYTES, Scanner, Search};
 use crate::access::subscription_acl::SubscriptionAcl;
@@ -47,12 +51,34 @@ enum Step {
     StreamRemoved,
 }
 
+/// Whether the client is still to be told that it has caught up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CaughtUp {
+    NotOwed,
+    /// Once the replay reaches the tail.
+    Owed,
+    /// Before the next message.
+    Due,
+}
+
+/// The progress of a bounded read.
+#[derive(Default)]
+struct Bounded {
+    /// `None` until the end has been looked up. `first` is final once the search for the start is.
+    span: Option<ReadSpan>,
+    /// The search for a matching message before the span.
+    older: Option<Search>,
+    is_finished: bool,
+}
+
 pub(super) struct Replay {
     streams: Arc<Streams>,
     reader: Arc<Reader>,
     scanner: Scanner,
     /// The next offset to read.
     offset: u64,
+    /// [`Stream::trimmed_to`](state::Stream::trimmed_to), as of this step.
+    trimmed_to: u64,
     search: Option<Search>,
     /// The place of a persistent session, as the state has it. `offset` is ahead if nothing has matched since.
     committed: Option<Place>,
@@ -63,6 +89,8 @@ pub(super) struct Replay {
     is_sparse: bool,
     /// Until then, retention only moves the start.
     has_begun: bool,
+    caught_up: CaughtUp,
+    bounded: Bounded,
 }
 
 impl Replay {
@@ -83,26 +111,39 @@ impl Replay {
         let scanner = streams.scanner(place.feed, reader.filter.clone());
         streams.readers.join(place.feed, &reader);
         let (search, committed) = (None, None);
+        let caught_up = if reader.is_tailing() { CaughtUp::Owed } else { CaughtUp::NotOwed };
         let mut this = Self {
             streams,
             reader,
             scanner,
             offset: 0,
+            trimmed_to: 0,
             search,
             committed,
             is_live: false,
             may_be_listening: false,
             is_sparse: false,
             has_begun: is_resumed,
+            caught_up,
+            bounded: Bounded::default(),
         };
         this.move_to(place);
         this.serve().await;
         this.streams.readers.leave(place.feed, &this.reader);
+        if this.reader.is_tailing() && this.reader.conn.is_closing() {
+            Box::pin(this.last_checkpoint()).await;
+        }
     }
 
     fn move_to(&mut self, Place { offset, seek, .. }: Place) {
         (self.offset, self.is_live) = (offset, false);
-        self.search = seek.map(|seek| Search { seek, end: offset, found: offset });
+        (self.search, self.bounded) = match seek {
+            Some(Seek::Done(span)) => (None, Bounded { span: Some(span), ..Bounded::default() }),
+            _ => (seek.map(|seek| Search::before(offset, seek)), Bounded::default()),
+        };
+        if self.caught_up == CaughtUp::Due {
+            self.caught_up = CaughtUp::Owed;
+        }
         self.reader.mailbox.lock().behind_at = Some(offset);
     }
 
@@ -127,7 +168,11 @@ impl Replay {
                     pause = PAUSE_MIN;
                     tokio::task::coop::consume_budget().await;
                 }
-                Step::Idle => self.reader.wake.notified().await,
+                Step::Idle => {
+                    // Or each idle reader would keep an old version of the tombstones alive.
+                    self.scanner.holes = Holes::default();
+                    self.reader.wake.notified().await;
+                }
                 Step::Blocked => {
                     let is_woken = wait(&self.reader, has_room, pause).await;
                     pause = if is_woken { PAUSE_MIN } else { (2 * pause).min(PAUSE_MAX) };
@@ -143,31 +188,66 @@ impl Replay {
 
     async fn step(&mut self) -> Step {
         self.follow_state();
-        let (inbox, options) = {
+        let (inbox, options, wants_checkpoint) = {
             let mut mailbox = self.reader.mailbox.lock();
-            (std::mem::take(&mut mailbox.inbox), mailbox.options)
+            if std::mem::take(&mut mailbox.is_repeated) && self.reader.is_tailing() {
+                self.caught_up = CaughtUp::Owed;
+            }
+            (mailbox.take_inbox(), mailbox.options, std::mem::take(&mut mailbox.wants_checkpoint))
         };
         let Some(offsets) = self.offsets() else { return Step::StreamRemoved };
         if self.is_live {
             self.is_live = !inbox.has_overflowed;
-            return self.follow(inbox.records, options).await;
+            let step = self.follow(inbox.records, options).await;
+            if !self.is_live {
+                return step;
+            }
+            self.offset = self.offset.max(inbox.complete_to);
+            if wants_checkpoint {
+                Box::pin(self.checkpoint()).await;
+            }
+            // Only a replay compares the offset with the tail.
+            self.is_live = self.caught_up == CaughtUp::NotOwed;
+            return if self.is_live { step } else { Step::Progress };
         }
         drop(inbox);
         self.reader.mailbox.lock().release_taken();
+        if self.caught_up == CaughtUp::Due {
+            return Box::pin(self.notify(Notice::CaughtUp { next_offset: self.offset }, options)).await;
+        }
+        if self.reader.end.is_set() && self.bounded.span.is_none() {
+            return Box::pin(self.find_end(offsets, options)).await;
+        }
         if let Some(search) = self.search {
             return Box::pin(self.seek(search, offsets.start, options)).await;
         }
-        self.skip_to(offsets.start);
-        let step = if self.offset >= offsets.end {
+        let end = self.bounded.span.map_or(offsets.end, |span| span.end);
+        // The offsets between the two were erased, which overtakes nobody.
+        let (trimmed_to, head) = (self.trimmed_to.min(end), offsets.start.min(end));
+        if self.offset < trimmed_to && self.is_told_of_gaps() {
+            return Box::pin(
+                self.notify(Notice::Overtaken { from: self.offset, next_offset: trimmed_to }, options),
+            )
+            .await;
+        }
+        self.skip_to(trimmed_to);
+        self.offset = self.offset.max(head);
+        if let Some(span) = self.bounded.span.filter(|_| self.offset >= end) {
+            return Box::pin(self.finish(span, offsets.start, options)).await;
+        }
+        let step = if self.offset >= end {
             Step::Progress
         } else if let Some(room) = self.room(options.qos) {
             // Boxed, because an idle reader's task is as large as its largest state.
-            Box::pin(self.replay_page(offsets.end, room, options)).await
+            Box::pin(self.replay_page(end, room, options)).await
         } else {
             Step::Blocked
         };
         // Compared with the tail from before the read: a busy stream grows during every read.
-        if self.offset >= offsets.end {
+        let is_at_tail = self.offset >= end && self.bounded.span.is_none();
+        if is_at_tail && self.caught_up == CaughtUp::Owed {
+            (self.caught_up, self.has_begun) = (CaughtUp::Due, true);
+        } else if is_at_tail {
             // If it starts listening only now, the next step looks at the tail again.
             self.is_live = self.streams.readers.listen(self.scanner.feed, &self.reader);
             (self.may_be_listening, self.has_begun) = (true, true);
@@ -202,6 +282,7 @@ impl Replay {
         let state = self.streams.node.state();
         let stream = state.streams().get(&self.reader.stream)?;
         self.scanner.follow(stream);
+        self.trimmed_to = stream.trimmed_to();
         (stream.feed == self.scanner.feed).then(|| stream.offsets())
     }
 
@@ -229,14 +310,62 @@ impl Replay {
         self.offset = self.offset.max(head);
     }
 
-    async fn seek(&mut self, search: Search, head: u64, options: SubOptions) -> Step {
+    /// Whether the reader gets `overtaken`. Retention silently moves a start that only means "the oldest of these".
+    fn is_told_of_gaps(&self) -> bool {
+        let is_exact = matches!(self.reader.start, None | Some(Start::Offset(_) | Start::Latest));
+        self.reader.prefix.is_some() && (self.has_begun || is_exact)
+    }
+
+    /// Runs one step of a search. It is complete once its `end` is at most `head`.
+    async fn advance(&mut self, search: Search, head: u64, options: SubOptions) -> Option<Search> {
         let lane = self.scanner.search_lane(search, self.is_sparse);
         let searched =
             self.read(head, options, lane, READ_BYTES, move |scanner, _| scanner.search(search, head));
-        let Some((search, _)) = searched.await else { return Step::Blocked };
+        let (search, _) = searched.await?;
+        self.is_sparse |= search.end > head;
+        Some(search)
+    }
+
+    async fn seek(&mut self, search: Search, head: u64, options: SubOptions) -> Step {
+        let Some(search) = self.advance(search, head, options).await else { return Step::Blocked };
         self.search = (search.end > head).then_some(search);
-        self.is_sparse |= self.search.is_some();
         self.offset = search.found;
+        if let Some(span) = &mut self.bounded.span {
+            span.first = search.found;
+            // A `last:N` that falls short has seen that there is nothing older.
+            self.bounded.older = matches!(search.seek, Seek::Last(1..)).then_some(search);
+        }
+        Step::Progress
+    }
+
+    /// Fixes the end of a bounded read: its bound, or the tail if that comes first.
+    async fn find_end(&mut self, offsets: Range<u64>, options: SubOptions) -> Step {
+        let End { before, until_ms } = self.reader.end;
+        let mut end = self.search.map_or(offsets.end, |search| search.end).min(before.unwrap_or(u64::MAX));
+        if let Some(ms) = until_ms {
+            let search = self.advance(Search::before(end, Seek::Time(ms)), offsets.start, options).await;
+            let Some(search) = search else { return Step::Blocked };
+            end = search.found;
+        }
+        self.offset = self.offset.min(end);
+        self.search = self.search.map(|search| Search::before(end, search.seek));
+        self.bounded.span = Some(ReadSpan { first: self.offset, end });
+        Step::Progress
+    }
+
+    /// Finds out whether there is an older page, and then ends the read.
+    async fn finish(&mut self, span: ReadSpan, head: u64, options: SubOptions) -> Step {
+        if self.bounded.is_finished {
+            // Not the end of the task: a repeated SUBSCRIBE may give it a new place before it is stopped.
+            return Step::Idle;
+        }
+        let older = self.bounded.older.unwrap_or(Search::before(span.first, Seek::Last(1)));
+        if older.end <= head {
+            let has_older = (head..span.first).contains(&older.found);
+            return self.notify(Notice::End { span, has_older }, options).await;
+        }
+        let Some(older) = self.advance(older, head, options).await else { return Step::Blocked };
+        self.bounded.older = Some(older);
         Step::Progress
     }
 
@@ -326,7 +455,7 @@ impl Replay {
         let id = self.reader.mailbox.lock().id;
         if self.reader.conn.is_persistent()
             && !page.records.is_empty()
-            && !self.commit(&page, options, id).await
+            && !self.commit(self.entries(&page, options, id), page.next, StreamCommand::Read).await
         {
             return Step::Blocked;
         }
@@ -339,9 +468,8 @@ impl Replay {
         Step::Progress
     }
 
-    /// Moves a persistent session's place past the page, whose messages join its queue at QoS 1 and 2.
-    async fn commit(&mut self, page: &Page, options: SubOptions, id: u32) -> bool {
-        let Some((client, incarnation)) = self.reader.conn.claim() else { return false };
+    /// What the page adds to a persistent session's queue: nothing at QoS 0.
+    fn entries(&self, page: &Page, options: SubOptions, id: u32) -> Vec<Filled> {
         let feed = self.scanner.feed;
         let entry = |(position, record): &(u64, Arc<Record>)| Filled {
             offset: record.offset,
@@ -355,12 +483,21 @@ impl Replay {
                 expires_at_ms: record.message.expires_at_ms,
             },
         };
-        let entries = page.records.iter().filter(|_| self.is_queued(options.qos)).map(entry).collect();
+        page.records.iter().filter(|_| self.is_queued(options.qos)).map(entry).collect()
+    }
+
+    /// Moves a persistent session's place to `offset`, and appends `entries` to its queue.
+    async fn commit(
+        &mut self,
+        entries: Vec<Filled>,
+        offset: u64,
+        command: fn(Box<StreamPage>) -> StreamCommand,
+    ) -> bool {
+        let Some((client, incarnation)) = self.reader.conn.claim() else { return false };
         let (client, filter) = (client.clone(), self.reader.whole.clone());
-        let to = Place { feed, offset: page.next, seek: None };
+        let to = Place { feed: self.scanner.feed, offset, seek: self.bounded.span.map(Seek::Done) };
         let read = StreamPage { client, incarnation, filter, from: self.committed, to, entries };
-        let applied =
-            self.streams.node.log.propose_and_wait(Command::Stream(StreamCommand::Read(Box::new(read))));
+        let applied = self.streams.node.log.propose_and_wait(Command::Stream(command(Box::new(read))));
         let is_committed = applied.await.is_ok_and(|applied| applied.outcome == Outcome::Ok);
         if is_committed {
             self.committed = Some(to);
@@ -368,30 +505,140 @@ impl Replay {
         is_committed
     }
 
+    /// Commits the offsets that a persistent session has passed since its last message. If it did not, retention would
+    /// overtake its place although it has read everything.
+    async fn checkpoint(&mut self) {
+        let Reader { conn, whole, .. } = &*self.reader;
+        let is_ahead =
+            self.committed.is_some_and(|place| place.feed == self.scanner.feed && place.offset < self.offset);
+        if is_ahead
+            && self.search.is_none()
+            && self.streams.node.may_acknowledge()
+            && self.streams.node.state().places().get(conn.client(), whole) == self.committed
+        {
+            self.commit(Vec::new(), self.offset, StreamCommand::Read).await;
+        }
+    }
+
+    /// The connection has ended. The command is void if the session has been resumed by then.
+    async fn last_checkpoint(&mut self) {
+        let inbox = self.reader.mailbox.lock().take_inbox();
+        if self.is_live && !inbox.has_overflowed {
+            let unsent = inbox.records.iter().find_map(|record| record.target(self.scanner.feed));
+            self.offset =
+                self.offset.max(inbox.complete_to.min(unsent.map_or(u64::MAX, |target| target.at.messages)));
+        }
+        drop(inbox);
+        let throttle = self.reader.throttle.clone();
+        let _permit = throttle.replays.acquire().await;
+        self.checkpoint().await;
+    }
+
+    /// Sends or queues a notice, and moves on to its offset.
+    async fn notify(&mut self, notice: Notice, options: SubOptions) -> Step {
+        let (reader, qos) = (self.reader.clone(), options.qos);
+        if self.room(qos).is_none() {
+            return Step::Blocked;
+        }
+        let (id, is_last) = (reader.mailbox.lock().id, matches!(notice, Notice::End { .. }));
+        let message =
+            Arc::new(notice.message(reader.prefix.as_deref().unwrap_or_default(), &reader.whole, qos));
+        // The subscription ends before its last notice is sent, so the client can repeat it at once.
+        if reader.conn.is_persistent() {
+            let entry = self.is_queued(qos).then(|| Filled {
+                offset: 0,
+                received_ms: self.streams.node.clock.now_ms(),
+                qos,
+                retain: false,
+                ids: ids(&id).to_vec(),
+                body: Body::Inline(message.clone()),
+            });
+            let command = if is_last { StreamCommand::Finish } else { StreamCommand::Read };
+            if !self.commit(entry.into_iter().collect(), notice.next_offset(), command).await {
+                return Step::Blocked;
+            }
+        } else if is_last {
+            self.streams.readers.finish(&reader);
+        }
+        if !self.is_queued(qos) {
+            self.send_notice(&message, id).await;
+        }
+        match notice {
+            Notice::CaughtUp { .. } => self.caught_up = CaughtUp::NotOwed,
+            Notice::End { .. } => (self.committed, self.bounded.is_finished) = (None, true),
+            Notice::Overtaken { next_offset, .. } => {
+                self.skip_to(next_offset);
+                if reader.is_tailing() {
+                    self.caught_up = CaughtUp::Owed;
+                }
+            }
+        }
+        Step::Progress
+    }
+
+    /// Another subscription may have taken the room since it was checked, and the notice cannot be read again later.
+    async fn send_notice(&self, message: &Message, id: u32) {
+        let (conn, publication, mut pause) = (&self.reader.conn, &message.borrow(), PAUSE_MIN);
+        let delivery = || Delivery {
+            publication,
+            qos: message.qos,
+            retain: false,
+            subscription_ids: ids(&id),
+            share: None,
+        };
+        while conn.paced().send(std::iter::once(delivery()), self.streams.node.clock.now_ms()) == 0
+            && !conn.is_closing()
+        {
+            tokio::time::sleep(pause).await;
+            pause = (2 * pause).min(PAUSE_MAX);
+        }
+    }
+
+    /// Decides whether an offset that has been read may still be sent. `None`: the stream was removed.
+    fn retained(&self) -> Option<impl Fn(u64) -> bool + use<>> {
+        let state = self.streams.node.state();
+        let stream =
+            state.streams().get(&self.reader.stream).filter(|stream| stream.feed == self.scanner.feed)?;
+        let erased = (stream.erasures.version > 0).then(|| Box::new(stream.clone()));
+        Some(move |offset| erased.as_ref().is_none_or(|stream| stream.contains(offset)))
+    }
+
     /// Returns how many of the page's messages the client has taken.
     async fn send(&self, page: &Page, options: SubOptions, id: u32, may_hold: bool) -> usize {
-        let Reader { conn, mailbox, throttle, .. } = &*self.reader;
+        let Reader { conn, mailbox, throttle, prefix, .. } = &*self.reader;
+        if mailbox.lock().is_stopped {
+            return 0;
+        }
+        let topic = |(offset, record): &(u64, Arc<Record>)| {
+            Some(reader_topic(prefix.as_deref()?, *offset, &record.message.topic))
+        };
+        let topics: Vec<String> = page.records.iter().map_while(topic).collect();
         let of_v5 = page.records.iter().filter(|_| conn.version() == Version::V5);
         let properties: Vec<Vec<u8>> =
             of_v5.map(|(offset, record)| stream_properties(record, *offset)).collect();
         let publications: Vec<Publication<'_>> = (page.records.iter().enumerate())
             .map(|(index, (_, record))| {
                 let properties = properties.get(index).map_or(&[][..], Vec::as_slice);
-                Publication { properties, ..record.message.borrow() }
+                let topic = topics.get(index).map_or(&*record.message.topic, String::as_str);
+                Publication { topic, properties, ..record.message.borrow() }
             })
             .collect();
         let mut sent = 0;
         loop {
-            let deliveries = publications[sent..].iter().map(|publication| Delivery {
-                publication,
-                // Not the lower of both: messages at QoS 0 would overtake the others, and could be lost.
-                qos: options.qos,
-                retain: publication.retain && options.retain_as_published,
-                subscription_ids: ids(&id),
-                share: None,
-            });
+            // The page may be older than an erasure. The next step reads the rest from the store again.
+            let Some(is_retained) = self.retained() else { return sent };
+            let unsent = publications[sent..].iter().zip(&page.records[sent..]);
+            let deliveries =
+                unsent.take_while(|(_, (offset, _))| is_retained(*offset)).map(|(publication, _)| Delivery {
+                    publication,
+                    // Not the lower of both: messages at QoS 0 would overtake the others, and could be lost.
+                    qos: options.qos,
+                    retain: publication.retain && options.retain_as_published,
+                    subscription_ids: ids(&id),
+                    share: None,
+                });
             sent += conn.paced().send(deliveries, self.streams.node.clock.now_ms());
-            if sent == publications.len() || !may_hold {
+            if !may_hold || page.records.get(sent).is_none_or(|(offset, _)| !is_retained(*offset)) {
                 return sent;
             }
             let notified = throttle.has_room.notified();
@@ -420,12 +667,20 @@ fn may_read_ahead(account: &MemoryAccount) -> bool {
 }
 
 /// The beginning of the reader's stream, once that exists. The server may have made the subscription, or the stream was
-/// removed while the session was offline. `None`: the reader was stopped.
+/// removed while the session was offline. A bounded read gets its own start. `None`: the reader was stopped.
 async fn declared(streams: &Streams, reader: &Reader) -> Option<Place> {
+    let bounded = StreamFilter::parse(&reader.whole)?.ok().filter(|parsed| parsed.end.is_set());
+    if bounded.is_some() && !reader.conn.is_persistent() {
+        // Its SUBSCRIBE has not passed through the log, and its `end` must not come early on a node that lags.
+        Box::pin(streams.node.log.catch_up()).await;
+    }
     let mut changes = streams.node.changes();
     while !reader.mailbox.lock().is_stopped {
         if let Some(stream) = streams.node.state().streams().get(&reader.stream) {
-            return Some(stream.place(Start::Earliest, 0));
+            return Some(match &bounded {
+                Some(parsed) => stream.place_of(parsed, Start::Earliest, env::wall_ms()),
+                None => stream.place(Start::Earliest, 0),
+            });
         }
         tokio::select! {
             biased;

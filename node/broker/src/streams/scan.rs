@@ -88,6 +88,13 @@ pub(super) struct Search {
     pub found: u64,
 }
 
+impl Search {
+    /// A search among the offsets before `end`.
+    pub(super) fn before(end: u64, seek: Seek) -> Self {
+        Self { seek, end, found: end }
+    }
+}
+
 /// A [`Search`] for `last:N`.
 struct Countdown {
     left: u64,
@@ -151,7 +158,7 @@ impl Scanner {
 
     pub(super) fn search_lane(&self, search: Search, is_sparse: bool) -> Lane {
         match search.seek {
-            Seek::Time(_) => Lane::Indexed,
+            Seek::Time(_) | Seek::Done(_) => Lane::Indexed,
             Seek::Last(_) => self.page_lane(is_sparse),
         }
     }
@@ -258,14 +265,14 @@ impl Scanner {
     /// # Errors
     /// The first record cannot be read. An error further on only ends the page.
     pub(super) fn page(&self, offsets: Range<u64>, max: Size) -> io::Result<Page> {
-        let Range { start, end } = self.holes.first_run(offsets);
+        let (end, start) = (offsets.end, self.holes.first_run(offsets).start);
         let page = Page { records: Vec::new(), next: start };
         let mut to = PageBuilder { page, room: max, memory_bytes: self.memory_bytes };
         let filled = self.fill_from_index(&mut to, end).and_then(|is_indexed| {
             if is_indexed || to.page.next > start || !self.may_read_sequentially() {
                 Ok(())
             } else {
-                self.fill(&mut to, end)
+                self.fill_runs(&mut to, end)
             }
         });
         match filled {
@@ -280,7 +287,8 @@ impl Scanner {
         // Rejected records count too, which bounds the work.
         let mut unread = to.room;
         for _ in 0..LOOKUPS {
-            let wanted = unread.messages.min(HITS_MAX) as usize;
+            to.page.next = self.holes.first_run(to.page.next..end).start;
+            let wanted = self.hits_wanted(unread.messages);
             if to.page.next >= end || wanted == 0 {
                 break;
             }
@@ -289,17 +297,43 @@ impl Scanner {
             else {
                 return Ok(false);
             };
-            for hit in found.hits {
+            for hit in found.hits.into_iter().filter(|hit| !self.holes.contains(hit.address.position)) {
                 let record = self.store.read_hit(hit)?;
                 unread = unread - Size::of(record.message.size_bytes());
                 to.advance(hit.address.position, Some(record).filter(|record| self.selects(record)));
-                if unread.bytes == 0 || to.is_full() {
+                if unread.messages == 0 || unread.bytes == 0 || to.is_full() {
                     return Ok(true);
                 }
             }
             to.page.next = found.rest.start;
         }
         Ok(true)
+    }
+
+    /// The index may still have erased records, which must not cost a lookup each.
+    fn hits_wanted(&self, count: u64) -> usize {
+        let min = if count == 0 || self.holes.is_empty() { 0 } else { STEP_MAX };
+        count.clamp(min, HITS_MAX) as usize
+    }
+
+    /// Continues across holes. After an erasure, there may be one between any two messages.
+    fn fill_runs(&self, to: &mut PageBuilder, end: u64) -> io::Result<()> {
+        let mut work = 0;
+        for run in self.holes.runs(to.page.next..end) {
+            to.page.next = run.start;
+            if work >= WORK_MAX || to.is_full() {
+                return Ok(());
+            }
+            let (len, before) = (run.end - run.start, to.page.records.len());
+            self.fill(to, run.end)?;
+            let has_rejected = ((to.page.records.len() - before) as u64) < len;
+            if to.page.next < run.end || (has_rejected && self.lane == Lane::Indexed) {
+                return Ok(());
+            }
+            work += LOOKUP_WORK + len * (self.mean_bytes + RECORD_WORK);
+        }
+        to.page.next = end;
+        Ok(())
     }
 
     fn fill(&self, to: &mut PageBuilder, end: u64) -> io::Result<()> {
@@ -383,6 +417,7 @@ impl Scanner {
                 let found = self.partition_point(offsets, |record| record.timestamp_ms() < ms)?;
                 return Ok(Search { end: 0, found, ..search });
             }
+            Seek::Done(span) => return Ok(Search { end: 0, found: span.first, ..search }),
             Seek::Last(count) => count,
         };
         let mut last = Countdown { left, end: search.end, found: search.found };
@@ -398,7 +433,7 @@ impl Scanner {
     fn count_down(&self, last: &mut Countdown, head: u64) -> io::Result<()> {
         let work = Cell::new(0);
         while last.left > 0 && last.end > head && work.get() < WORK_MAX {
-            let Some(run) = self.holes.runs(head..last.end).last() else {
+            let Some(run) = self.holes.last_run(head..last.end) else {
                 last.end = head;
                 break;
             };
@@ -408,12 +443,13 @@ impl Scanner {
                 work.update(|work| work + LOOKUP_WORK);
                 continue;
             }
-            let wanted = last.left.min(HITS_MAX) as usize;
+            let wanted = self.hits_wanted(last.left);
             if let Some(topic) = self.topic()
                 && let Some(found) =
-                    self.store.find_topic(self.feed, topic, run.clone(), Order::Descending, wanted)?
+                    self.store.find_topic(self.feed, topic, head..run.end, Order::Descending, wanted)?
             {
-                found.hits.iter().for_each(|hit| last.count(hit.address.position));
+                let hits = found.hits.iter().map(|hit| hit.address.position);
+                hits.filter(|offset| !self.holes.contains(*offset)).for_each(|offset| last.count(offset));
                 last.end = found.rest.end;
                 work.update(|work| work + WORK_MAX / LOOKUPS as u64);
                 continue;
@@ -425,10 +461,15 @@ impl Scanner {
                 Coverage::Gap(gap) => {
                     let start = run.start.max(gap.start);
                     last.end = run.end;
-                    return self.pass(gap, |pass| {
+                    self.pass(gap, |pass| {
                         let result = self.scan_backward(last, start, pass);
+                        work.update(|work| work + LOOKUP_WORK + pass.work);
                         (last.end..run.end, result)
-                    });
+                    })?;
+                    // Only a hole is crossed within the call.
+                    if last.end > run.start || self.lane == Lane::Indexed {
+                        break;
+                    }
                 }
             }
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use auth::Ask;
 use mqtt::{QoS, ReasonCode, topic};
 use session::{Conn, Event, SubscribeItem};
+use state::READER_PREFIX;
 
 use super::Subscriptions;
 use super::filters::Filters;
@@ -100,9 +101,13 @@ impl Subscriptions {
         if !conn.is_persistent() {
             let index = self.index.read();
             let have = index.filters(conn.id());
-            let is_there = |filter: &str| have.is_some_and(|have| have.contains(filter));
+            let is_there = |filter: &str| {
+                have.is_some_and(|have| have.contains(filter)) || self.occupant(conn, filter).is_some()
+            };
+            let has_readers = items.iter().any(|item| item.filter.starts_with(READER_PREFIX));
+            let reads = if has_readers { self.sources.streams.bounded_reads(conn) } else { 0 };
             refuse_more(shared, index.shared(conn.id()), is_shared, is_there, items, codes);
-            refuse_more(all, have.map_or(0, Filters::len), |_| true, is_there, items, codes);
+            refuse_more(all, have.map_or(0, Filters::len) + reads, |_| true, is_there, items, codes);
         } else if items.iter().any(|item| is_shared(item.filter)) {
             let (state, client) = (self.node.state(), conn.client());
             let is_there = |filter: &str| state.sessions().is_subscribed(client, filter);

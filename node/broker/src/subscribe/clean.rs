@@ -43,6 +43,10 @@ impl Subscriptions {
             let (mut made, mut begins, mut routes) = (0, false, Vec::new());
             // Retained messages are sent before the next subscription is made, which may have the same filter.
             for item in rest.iter().take(FILTERS_PER_LOCK) {
+                made += 1;
+                if !self.belongs_in_index(conn, item.filter) {
+                    continue;
+                }
                 let subscriber =
                     Subscriber { conn: conn.clone(), options: item.options, id: subscription_id };
                 let (new, change) = index.subscribe(item.filter, subscriber, &wait);
@@ -68,7 +72,6 @@ impl Subscriptions {
                 }
                 let gets_all = gets_all(item.options, new);
                 self.sys.join(conn, item.filter, item.options, subscription_id, gets_all);
-                made += 1;
                 if begins {
                     break;
                 }

@@ -13,6 +13,7 @@ mod initial_presence;
 pub mod overlap;
 pub mod presubscribe;
 mod quota;
+mod readers;
 pub mod sources;
 pub mod subscribers;
 pub mod sys;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use mqtt::{QoS, ReasonCode, SubOptions, Version, topic};
 use session::tap::event;
 use session::{Cause, Conn, FILTERS_AT_ONCE, SubscribeItem};
-use state::{Added, Command, LogIndex, Outcome, STREAM_PREFIX, Start, Subscription, retain_handling};
+use state::{Added, Command, LogIndex, Outcome, Start, Subscription, is_of_stream, retain_handling};
 
 use self::index::IndexLock;
 use self::quota::CleanQuota;
@@ -175,18 +176,10 @@ impl Subscriptions {
         let items: Vec<SubscribeItem<'_>> =
             items.iter().zip(&codes).filter(|(_, code)| !code.is_error()).map(|(item, _)| *item).collect();
         let mut answer = SubAck { packet_id, codes, reason, reserved };
-        let of_stream = items.iter().find(|item| item.filter.starts_with(STREAM_PREFIX));
+        let of_stream = items.iter().find(|item| is_of_stream(item.filter));
         let start = of_stream.and_then(|item| item.stream_offset?.parse().ok());
         if !conn.is_persistent() {
-            for item in &items {
-                self.sources.attach(
-                    conn,
-                    item.filter,
-                    item.options,
-                    subscription_id,
-                    start.unwrap_or_default(),
-                );
-            }
+            self.attach_clean(conn, &items, subscription_id, start.unwrap_or_default());
         }
         if items.len() > FILTERS_AT_ONCE || conn.is_persistent() {
             let subscriptions: Vec<Subscription> = items
@@ -271,7 +264,7 @@ impl Subscriptions {
         let of_servers: Vec<_> = of_servers.collect();
         let tapped = self.observers.tap_for(event::SUBSCRIBED).is_some();
         let tapped = if tapped { subscriptions.clone() } else { Vec::new() };
-        if subscriptions.iter().any(|s| s.filter.starts_with(STREAM_PREFIX)) {
+        if subscriptions.iter().any(|s| is_of_stream(&s.filter)) {
             // `ago:` counts from now.
             self.node.date_publish();
         }

@@ -366,7 +366,7 @@ impl Subscriptions {
                     this.node.spawn(move || again.change(&owned_conn, add, remove, done));
                 }),
             };
-            batch.iter().for_each(|s| self.sources.attach(conn, &s.filter, s.options, 0, Start::default()));
+            self.attach_clean(conn, &items(&batch), 0, Start::default());
             let next = move || {
                 drop(reserved);
                 rest();

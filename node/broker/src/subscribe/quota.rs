@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use session::Conn;
-use state::FilterQuota;
+use state::{FilterQuota, StreamFilter};
 
 use crate::node::clients::owner_of;
 
@@ -17,7 +17,7 @@ impl CleanQuota {
     /// Charges a subscription of a clean session if it fits. Call this after every other check, and before the
     /// subscription is made: the batches of several large requests interleave.
     pub(super) fn try_charge(&self, conn: &Conn, filter: &str) -> bool {
-        if conn.is_persistent() || !FilterQuota::applies_to(filter) {
+        if conn.is_persistent() || !FilterQuota::applies_to(filter) || StreamFilter::is_bounded(filter) {
             return true;
         }
         let (owner, mut quota) = (owner_of(conn), self.0.lock());

@@ -8,7 +8,10 @@ use std::sync::Arc;
 use mqtt::topic::parse_share;
 use mqtt::{ReasonCode, SubOptions};
 use session::{Conn, Ended, SubscribeItem};
-use state::{QUEUE_PREFIX, STREAM_PREFIX, Start, StreamFilter, Subscription, WORKER_PREFIX, is_source};
+use state::{
+    QUEUE_PREFIX, READER_PREFIX, READERS_LEVEL, Start, StreamFilter, Subscription, WORKER_PREFIX,
+    is_of_stream, is_source,
+};
 
 use super::of_queue;
 use super::sys::shares_only_values;
@@ -35,7 +38,7 @@ impl Refusal {
 /// Connects subscriptions to readers and workers.
 pub(crate) struct Sources {
     node: Arc<LocalNode>,
-    streams: Arc<Streams>,
+    pub(super) streams: Arc<Streams>,
     work_queues: Arc<WorkQueues>,
 }
 
@@ -87,7 +90,12 @@ impl Sources {
                 .map_err(|(code, text)| Refusal { code, text });
         }
         let Some(parsed) = StreamFilter::parse(filter) else { return Ok(()) };
-        let StreamFilter { name, start, filter } = parsed.map_err(Refusal::invalid)?;
+        if filter.starts_with(READER_PREFIX) && self.node.state().cluster().feature_level() < READERS_LEVEL {
+            return Err(Refusal::unsupported(&format!(
+                "$reader requires feature level {READERS_LEVEL}: upgrade all nodes first, or use $stream"
+            )));
+        }
+        let StreamFilter { name, start, filter, .. } = parsed.map_err(Refusal::invalid)?;
         let start = match (start, stream_offset) {
             (None, Some(text)) => {
                 text.parse().map_err(|why| Refusal::invalid(format!("stream-offset: {why}")))?
@@ -108,7 +116,7 @@ impl Sources {
     }
 
     fn serve(&self, conn: &Arc<Conn>, filter: &str, sub: (SubOptions, u32), start: Start, is_resumed: bool) {
-        if filter.starts_with(STREAM_PREFIX) {
+        if is_of_stream(filter) {
             self.streams.attach(conn, filter, sub, start, is_resumed);
         } else if is_of_queue(filter) {
             self.work_queues.attach(conn, filter, sub.0.qos, sub.1);
@@ -116,7 +124,7 @@ impl Sources {
     }
 
     pub(crate) fn detach(&self, conn: &Conn, filter: &str) {
-        if filter.starts_with(STREAM_PREFIX) {
+        if is_of_stream(filter) {
             self.streams.detach(conn, Some(filter));
         } else if is_of_queue(filter) {
             self.work_queues.detach(conn, filter);

@@ -89,6 +89,7 @@ impl Subscriptions {
         let (mut all, mut gone) = (Vec::with_capacity(filters.len()), Vec::new());
         for filter in filters {
             let (existed, change) = index.unsubscribe(&filter, conn.id());
+            let existed = existed || self.has_reader(conn, &filter);
             self.quota.release(conn.id(), &filter);
             conn.retained().set_replay(&filter, None);
             self.sources.detach(conn, &filter);

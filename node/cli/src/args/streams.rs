@@ -52,15 +52,23 @@ pub enum StreamCommand {
     },
     /// Print the messages of a stream, up to its current end.
     #[command(after_long_help = "Examples:\n  rookery stream read orders --from last:10\n  \
+        rookery stream read orders --from last:50 --before 1200\n  \
+        rookery stream read orders --from 2026-01-31 --until 2026-02-01 --limit 0\n  \
         rookery stream read orders --from ago:1h --filter 'orders/eu/#' --limit 0 -o json")]
     Read {
         #[command(flatten)]
         api: ApiArgs,
         /// The stream.
         name: String,
-        /// Where to start: earliest, offset:N, last:N, ago:10m, an RFC 3339 time, or Unix time.
+        /// Where to start: earliest, offset:N, last:N, ago:10m, a date, an RFC 3339 time, or Unix time.
         #[arg(long, value_name = "START", default_value = "earliest")]
         from: String,
+        /// Stop before this offset. `last:N` counts back from it.
+        #[arg(long, value_name = "OFFSET")]
+        before: Option<u64>,
+        /// Stop before this date (midnight UTC), RFC 3339 time or Unix time. `last:N` counts back from it.
+        #[arg(long, value_name = "TIME")]
+        until: Option<String>,
         /// Only messages matching this topic filter.
         #[arg(long)]
         filter: Option<String>,

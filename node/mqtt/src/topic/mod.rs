@@ -193,7 +193,9 @@ pub fn is_servers(topic: &str) -> bool {
 #[inline]
 pub fn is_reserved(topic: &str) -> bool {
     topic.starts_with('$')
-        && ["$SYS", "$presence", "$stream", "$queue", "$worker"].iter().any(|top| is_within(topic, top))
+        && ["$SYS", "$presence", "$stream", "$reader", "$queue", "$worker"]
+            .iter()
+            .any(|top| is_within(topic, top))
 }
 
 /// Whether the topic is `top` or below it.

@@ -103,6 +103,8 @@ pub const RETAINED_OWNER_LEVEL: u32 = 16;
 pub const REDIS_WAIT_LEVEL: u32 = 16;
 /// Since this level a subscription beyond the [`FilterQuota`](crate::FilterQuota) is refused.
 pub(crate) const FILTER_QUOTA_LEVEL: u32 = 16;
+/// Since this level clients can subscribe to `$reader/…`.
+pub const READERS_LEVEL: u32 = 16;
 /// Since this level streams and work queues have [`StreamOptions`](crate::StreamOptions) and
 /// [`QueueOptions`](crate::QueueOptions).
 pub const SINK_OPTIONS_LEVEL: u32 = 16;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use mqtt::Message;
 
 use super::is_expired;
-use crate::Body;
+use crate::{Body, ReaderTag};
 
 /// What the allocations of a queued message take besides its bytes.
 const MESSAGE_OVERHEAD: u64 = 256;
@@ -78,6 +78,8 @@ pub(crate) struct QueuedMessage {
     /// It came through a shared subscription. Only snapshots of format 1 need that.
     pub(super) is_shared: bool,
     pub(super) body: Body,
+    /// Set if a `$reader` subscription has queued it.
+    pub(super) reader: Option<Arc<ReaderTag>>,
 }
 
 impl QueuedMessage {
@@ -87,6 +89,20 @@ impl QueuedMessage {
         is_shared: bool,
         memory: &Arc<QueueMemory>,
     ) -> Arc<Self> {
+        Self::tagged(body, received, is_shared, None, memory)
+    }
+
+    pub(super) fn tagged(
+        body: Body,
+        received: Received,
+        is_shared: bool,
+        reader: Option<Arc<ReaderTag>>,
+        memory: &Arc<QueueMemory>,
+    ) -> Arc<Self> {
+        if let Some(tag) = &reader {
+            // The entries of a page share their tag, but a page may have only one.
+            memory.entry_bytes.fetch_add(tag.heap_bytes(), Ordering::Relaxed);
+        }
         let size_bytes = body.size_bytes();
         if let Body::Inline(_) = body {
             memory.messages.fetch_add(1, Ordering::Relaxed);
@@ -94,7 +110,7 @@ impl QueuedMessage {
         } else {
             memory.references.fetch_add(1, Ordering::Relaxed);
         }
-        Arc::new(Self { memory: Arc::clone(memory), size_bytes, received, is_shared, body })
+        Arc::new(Self { memory: Arc::clone(memory), size_bytes, received, is_shared, body, reader })
     }
 
     /// Counts an entry that refers to this message.
@@ -137,6 +153,9 @@ fn entry_bytes(has_extra: bool) -> u64 {
 
 impl Drop for QueuedMessage {
     fn drop(&mut self) {
+        if let Some(tag) = &self.reader {
+            self.memory.entry_bytes.fetch_sub(tag.heap_bytes(), Ordering::Relaxed);
+        }
         if let Body::Inline(_) = self.body {
             self.memory.messages.fetch_sub(1, Ordering::Relaxed);
             self.memory.held_bytes.fetch_sub(self.size_bytes as u64, Ordering::Relaxed);

@@ -11,6 +11,7 @@ mod memory;
 mod overflow;
 mod page;
 mod queue;
+mod readers;
 mod snapshot;
 
 use std::sync::Arc;

@@ -53,8 +53,12 @@ impl Queue {
                 break;
             }
             let dup = *seq < self.dup_upto;
-            if !dup && !entry.received && entry.is_expired(clock_ms) {
+            let is_revoked = entry.is_revoked() || (!dup && entry.is_cancelled());
+            // Only a PUBREL releases a packet id that the client may hold.
+            let received = entry.received || (is_revoked && dup && entry.qos == QoS::ExactlyOnce);
+            if !received && (is_revoked || (!dup && entry.is_expired(clock_ms))) {
                 page.expired.push(*seq);
+                page.revoked.extend(is_revoked.then_some(*seq));
                 continue;
             }
             let message = match &entry.queued_message.body {
@@ -73,7 +77,8 @@ impl Queue {
                 retain: entry.retain,
                 subscription_ids: entry.ids(),
                 dup,
-                received: entry.received,
+                received,
+                reader: entry.reader_delivery(),
             });
         }
         page

@@ -14,7 +14,7 @@ use super::overflow::Overflow;
 use super::{Entry, Queue, Queues};
 use crate::backlog::cursors::Cursors;
 use crate::snapshot::damaged;
-use crate::{Body, Offset, QueueSeq};
+use crate::{Body, Offset, QueueSeq, ReaderTag};
 
 /// A queued message, below [`STORE_LEVEL`](crate::STORE_LEVEL).
 #[derive(Serialize, Deserialize)]
@@ -31,11 +31,14 @@ pub(crate) struct TimedMessageItem {
     /// `None`: it was queued at an earlier feature level.
     received_ms: Option<u64>,
     pub body: Body,
+    /// It follows the item, in a record of another kind.
+    #[serde(skip)]
+    pub reader: Option<Arc<ReaderTag>>,
 }
 
 impl From<MessageItem> for TimedMessageItem {
     fn from(MessageItem { is_shared, message }: MessageItem) -> Self {
-        Self { is_shared, received_ms: None, body: Body::Inline(message) }
+        Self { is_shared, received_ms: None, body: Body::Inline(message), reader: None }
     }
 }
 
@@ -110,6 +113,7 @@ impl QueueEncoder {
                     is_shared: message.is_shared,
                     received_ms,
                     body: message.body.clone(),
+                    reader: message.reader.clone(),
                 })?;
             }
         }
@@ -159,7 +163,13 @@ impl QueueDecoder {
     /// Holds the next message.
     pub(crate) fn message(&mut self, item: TimedMessageItem, queues: &Queues, clock_ms: u64) {
         let received = item.received_ms.map_or(Received::NoLaterThan(clock_ms), Received::At);
-        self.messages.push(QueuedMessage::new(item.body, received, item.is_shared, &queues.memory));
+        self.messages.push(QueuedMessage::tagged(
+            item.body,
+            received,
+            item.is_shared,
+            item.reader,
+            &queues.memory,
+        ));
     }
 
     /// Adds its backlog to a decoded queue.

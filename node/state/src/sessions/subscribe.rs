@@ -10,7 +10,7 @@ use super::presence::Presence;
 use super::session::Session;
 use crate::backlog::cursors::Cursors;
 use crate::backlog::handler::BacklogHandler;
-use crate::cluster::features::FILTER_QUOTA_LEVEL;
+use crate::cluster::features::{FILTER_QUOTA_LEVEL, READERS_LEVEL};
 use crate::context::Context;
 use crate::limits::REPLAY_VISITS_MAX;
 use crate::queues::{QueueContext, Queues};
@@ -65,13 +65,15 @@ impl SubscriptionHandler<'_> {
         self.backlog().follow_if_offline(client);
         let charged_to = crate::routing::quota_owner(key, self.sessions);
         let has_quota = self.cluster.feature_level >= FILTER_QUOTA_LEVEL;
+        let moves: Vec<bool> = subscriptions.iter().map(|s| self.moves_reader(client, &s.filter)).collect();
         let Some(session) = self.sessions.session_mut(client) else { return Vec::new() };
         let most = self.cx.limits.subscriptions_per_client as usize;
         // A subscription to the same filter replaces the earlier one [MQTT-3.8.4-3], even at the limit.
         let (before, footprint) = (session.subs.len(), session.footprint());
         let added: Vec<Added> = subscriptions
             .iter()
-            .map(|s| {
+            .zip(moves)
+            .map(|(s, is_move)| {
                 // Each change of a subscription with a backlog leaves a cursor behind.
                 let cursors = session.queue.cursors().map_or(0, Cursors::len);
                 let is_unchanged = session.subs.get(&s.filter) == Some(&sub_of(s));
@@ -81,7 +83,7 @@ impl SubscriptionHandler<'_> {
                 let added = if let Some(old) = session.subs.get_mut(&s.filter) {
                     *old = sub_of(s);
                     Added::Replaced
-                } else if session.subs.len() >= most
+                } else if (session.subs.len() >= most && !is_move)
                     || (has_quota && !self.routing.quota.admits(&charged_to, &s.filter))
                 {
                     return Added::Refused;
@@ -101,17 +103,23 @@ impl SubscriptionHandler<'_> {
         let (after, grown) = (session.subs.len(), session.footprint());
         self.sessions.note_subscriptions(before, after);
         self.sessions.note_footprint(client, footprint, grown);
-        let mut visits = REPLAY_VISITS_MAX;
+        let (mut visits, mut replaced) = (REPLAY_VISITS_MAX, Vec::new());
         for (subscription, added) in subscriptions.iter().zip(&added).filter(|(_, a)| **a != Added::Refused) {
             if let Some(session) = self.sessions.session(client) {
                 self.routing.link(&subscription.filter, key, sub_of(subscription), session);
             }
             if is_source(&subscription.filter) {
-                self.place_reader(key, &subscription.filter, start);
+                replaced.extend(self.place_reader(key, &subscription.filter, start));
                 self.source_changed(client, &subscription.filter);
             }
             self.begin_replay(key, subscription, *added == Added::New);
             self.queue_retained(key, &mut visits);
+        }
+        if !replaced.is_empty() {
+            self.cancel_readers(client, &replaced);
+            // One request may move a reader away and back.
+            replaced.retain(|filter| self.sessions.places.get(client, filter).is_none());
+            self.forget_subscriptions(client, &replaced);
         }
         self.backlog().update_index(client);
         self.dispatcher().hand_out_to(client);
@@ -121,15 +129,28 @@ impl SubscriptionHandler<'_> {
     }
 
     /// Fixes where a new subscription to a stream begins. One that is repeated keeps its place, because most clients
-    /// subscribe again after every reconnect.
-    fn place_reader(&mut self, client: &Arc<str>, filter: &str, start: Start) {
-        let Some(Ok(parsed)) = StreamFilter::parse(filter) else { return };
-        if let Some(stream) = self.routing.streams.get(parsed.name)
-            && self.sessions.places.get(client, filter).is_none_or(|place| place.feed != stream.feed)
-        {
-            let date_ms = self.queues.feeds.date.now_ms(self.cluster.clock_ms());
-            self.sessions.places.set(client, filter, stream.place(parsed.start.unwrap_or(start), date_ms));
+    /// subscribe again after every reconnect. Returns the subscription that it replaces, which has lost its place.
+    fn place_reader(&mut self, client: &Arc<str>, filter: &str, start: Start) -> Option<Box<str>> {
+        let parsed = StreamFilter::parse(filter)?.ok()?;
+        let (stream, places) = (self.routing.streams.get(parsed.name)?, &mut self.sessions.places);
+        if parsed.prefix.is_some() && self.cluster.feature_level < READERS_LEVEL {
+            return None;
         }
+        let replaced: Option<Box<str>> = places.replaced_by(client, filter).map(Box::from);
+        if let Some(replaced) = &replaced {
+            places.remove(client, replaced);
+        }
+        if places.get(client, filter).is_none_or(|place| place.feed != stream.feed) {
+            let date_ms = self.queues.feeds.date.now_ms(self.cluster.clock_ms());
+            places.set(client, filter, stream.place_of(&parsed, start, date_ms));
+        }
+        replaced
+    }
+
+    /// Whether [`Self::place_reader`] will replace another subscription with this one.
+    fn moves_reader(&self, client: &str, filter: &str) -> bool {
+        matches!(StreamFilter::parse(filter), Some(Ok(parsed)) if self.routing.streams.get(parsed.name).is_some())
+            && self.sessions.places.replaced_by(client, filter).is_some()
     }
 
     fn source_changed(&mut self, client: &str, filter: &str) {
@@ -266,6 +287,18 @@ impl SubscriptionHandler<'_> {
 
     /// Removes subscriptions of a persistent session, regardless of its owner. Returns which existed.
     pub(crate) fn remove_subscriptions(&mut self, client: &str, filters: &[Box<str>]) -> Vec<bool> {
+        self.cancel_readers(client, filters);
+        self.forget_subscriptions(client, filters)
+    }
+
+    fn cancel_readers(&mut self, client: &str, filters: &[Box<str>]) {
+        if let Some(session) = self.sessions.session_mut(client) {
+            session.queue.cancel_readers(filters, self.queues);
+        }
+    }
+
+    /// As [`Self::remove_subscriptions`], but what a `$reader` has queued is still delivered.
+    pub(crate) fn forget_subscriptions(&mut self, client: &str, filters: &[Box<str>]) -> Vec<bool> {
         let Some(session) = self.sessions.session_mut(client) else { return vec![false; filters.len()] };
         let (before, footprint) = (session.subs.len(), session.footprint());
         let existed: Vec<bool> = filters

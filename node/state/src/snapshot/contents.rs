@@ -120,9 +120,14 @@ impl Contents {
                 kind::META..=kind::BEHIND_GROUPS
                 | kind::OUTAGE..=kind::PLACE
                 | kind::FLOW_STATE
+                | kind::READER_MESSAGE
                 | kind::SCOPED_API_KEY
                 | kind::ERASURES
+                | kind::DEDUP_SINK
+                | kind::DEDUP_ID
                 | kind::ID_SEED
+                | kind::STREAM_ERASURES
+                | kind::PENDING_TOMBSTONES
                 | kind::STATE_BUDGET
                 | kind::OVER_SHARE
                 | kind::STREAM_OPTIONS

@@ -92,8 +92,17 @@ mod kind {
     pub const STREAM_OPTIONS: u8 = 120;
     pub const QUEUE_EXTENSION: u8 = 121;
     pub const QUEUE_KEYS: u8 = 122;
+    // Since `SINK_OPTIONS_LEVEL`.
+    pub const DEDUP_SINK: u8 = 145;
+    pub const DEDUP_ID: u8 = 146;
+    // Since `ERASE_LEVEL`. They follow `STREAM_HOLES`.
+    pub const STREAM_ERASURES: u8 = 135;
+    pub const TOMBSTONES: u8 = 136;
+    pub const PENDING_TOMBSTONES: u8 = 137;
     // Since `JOB_EXPIRY_LEVEL`. Follows its `WORK_QUEUE`.
     pub const EXPIRED_LETTERS: u8 = 165;
+    // Since `READERS_LEVEL`. Replaces `TIMED_MESSAGE` for the entry of a `$reader`, and adds its tag.
+    pub const READER_MESSAGE: u8 = 130;
     pub const END: u8 = 255;
 }
 

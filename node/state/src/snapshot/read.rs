@@ -151,6 +151,11 @@ impl Loader {
                 self.queues.message(take::<MessageItem>(bytes)?.into(), queues, cluster.clock_ms())
             }
             kind::TIMED_MESSAGE => self.queues.message(take(bytes)?, queues, cluster.clock_ms()),
+            kind::READER_MESSAGE => {
+                let mut item: crate::queues::TimedMessageItem = take(bytes)?;
+                item.reader = Some(take(bytes)?);
+                self.queues.message(item, queues, cluster.clock_ms());
+            }
             kind::RETAINED => {
                 let item: RetainedItem = take(bytes)?;
                 routing.retained.insert(&item.message, item.revision, None);

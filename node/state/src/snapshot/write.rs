@@ -133,7 +133,10 @@ impl Frozen {
         let of_sessions = self.claims.sorted().filter_map(|(_, claimed)| Some(&claimed.session()?.queue));
         for queue in of_sessions.chain(self.backlogs.sorted().map(|(_, queue)| &**queue)) {
             queues.messages(queue, |item| match has_store {
-                true => records.item(kind::TIMED_MESSAGE, &item),
+                true => match &item.reader {
+                    Some(tag) => records.item(kind::READER_MESSAGE, &(&item, tag)),
+                    None => records.item(kind::TIMED_MESSAGE, &item),
+                },
                 false => records.item(kind::MESSAGE, &MessageItem::try_from(item)?),
             })?;
         }

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use super::erasure::Erasures;
 use super::places::StreamPage;
 use super::syntax::StreamFilter;
+use super::tag::ReaderTag;
 use super::{Stream, StreamCommand, StreamConfig, StreamOptions};
 use crate::backlog::BY_TOPIC;
 use crate::context::Context;
@@ -40,6 +42,11 @@ impl StreamHandler<'_> {
                 Outcome::Counted(self.routing.streams.trim(name, *feed, *to, &mut self.queues.feeds))
             }
             StreamCommand::Read(page) => self.read(page),
+            StreamCommand::Finish(page) => self.finish(page),
+            StreamCommand::Erase(erase) => self.erase(erase),
+            StreamCommand::Purge { name, feed } => self.purge(name, *feed),
+            StreamCommand::Revoke { clients } => self.revoke(clients),
+            StreamCommand::Swept(swept) => self.swept(swept),
         }
     }
 
@@ -88,15 +95,27 @@ impl StreamHandler<'_> {
         Outcome::Counted(stream.size().messages)
     }
 
+    fn finish(&mut self, page: &StreamPage) -> Outcome {
+        let outcome = self.read(page);
+        if outcome == Outcome::Ok {
+            let Self { cluster, routing, sessions, queues, cx } = self;
+            SubscriptionHandler { cluster, routing, sessions, queues, cx }
+                .forget_subscriptions(&page.client, std::slice::from_ref(&page.filter));
+        }
+        outcome
+    }
+
     fn read(&mut self, page: &StreamPage) -> Outcome {
         let StreamPage { client, incarnation, filter, from, to, entries } = page;
-        let name = StreamFilter::parse(filter).and_then(Result::ok).map(|parsed| parsed.name);
-        let stream = name.and_then(|name| self.routing.streams.get(name)).filter(|s| s.feed == to.feed);
+        let Some(Ok(StreamFilter { name, prefix, .. })) = StreamFilter::parse(filter) else {
+            return Outcome::Stale;
+        };
+        let stream = self.routing.streams.get(name).filter(|s| s.feed == to.feed);
         let Some(stream) = stream else { return Outcome::Stale };
         // A record that retention has passed since it was read may be deleted already.
         let is_retained = |filled: &Filled| {
-            let Body::Stored { address, .. } = filled.body else { return false };
-            stream.offsets().contains(&address.position) && !stream.holes.contains(address.position)
+            let Body::Stored { address, .. } = filled.body else { return prefix.is_some() };
+            stream.contains(address.position)
         };
         if self.sessions.places.get(client, filter) != *from || !entries.iter().all(is_retained) {
             return Outcome::Stale;
@@ -106,8 +125,9 @@ impl StreamHandler<'_> {
         let Some(session) = session.filter(|session| session.subs.contains_key(filter)) else {
             return Outcome::Stale;
         };
+        let tag = prefix.map(|prefix| Arc::new(ReaderTag::new(prefix, filter)));
         for filled in entries {
-            session.queue.append(self.queues.entry_of(filled), &qcx);
+            session.queue.append(self.queues.tagged_entry_of(filled, tag.clone()), &qcx);
         }
         self.sessions.places.set(client, filter, *to);
         self.sessions.wake(client, self.cluster, self.queues, self.cx);

@@ -1,14 +1,17 @@
 //! Streams: feeds with a name and a retention limit, which readers replay at their own pace.
 //!
 //! ```text
-//! syntax   names, `$stream/NAME[@START][/FILTER]`
+//! syntax   names, and the filters `$reader/…` and `$stream/…`
 //! places   where readers are; the state has the places of persistent sessions
+//! erasure  erases messages, also from the queues of sessions
+//! tag      marks what a `$reader` has queued
 //! handler  applies a `StreamCommand`
 //! ```
 
 pub(crate) mod handler;
 pub(crate) mod places;
 pub(crate) mod syntax;
+pub(crate) mod tag;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -93,9 +96,23 @@ impl Stream {
         self.head.messages..self.tail.messages
     }
 
-    /// The bytes include those of holes, until retention passes them.
+    /// The bytes include those of unreadable messages, until retention passes them.
     pub fn size(&self) -> Size {
-        self.tail - self.head - Size { messages: self.holes.count(), bytes: 0 }
+        self.tail
+            - self.head
+            - Size { messages: self.holes.count(), bytes: self.holes.tombstones.erased().bytes }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.holes.tombstones.heap_bytes() + self.erasures.pending.heap_bytes()
+    }
+
+    /// Removes the messages before `to`, which is beyond the head.
+    fn trim(&mut self, to: Size) {
+        let removed = self.head.messages..to.messages.min(self.tail.messages);
+        let last = self.holes.last_run(removed).filter(|_| !self.holes.tombstones.is_empty());
+        self.move_head(to);
+        self.erasures.before_head = last.map_or(0, |run| self.head.messages - run.end);
     }
 
     /// The records that the store has to keep.
@@ -134,6 +151,20 @@ pub enum StreamCommand {
         options: StreamOptions,
         replace: bool,
     },
+    /// This and the next three need [`ERASE_LEVEL`](crate::ERASE_LEVEL).
+    Erase(Box<Erase>),
+    /// Erases all messages.
+    Purge {
+        name: Arc<str>,
+        feed: FeedId,
+    },
+    /// Drops erased messages from the queues of these sessions.
+    Revoke {
+        clients: Vec<Arc<str>>,
+    },
+    Swept(Vec<Swept>),
+    /// As `Read`, for the last page of a bounded read. It also removes the subscription.
+    Finish(Box<StreamPage>),
 }
 
 /// All streams, by name.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use util::heap;
 
 use super::Stream;
-use super::syntax::Start;
+use super::syntax::{Start, StreamFilter};
 use crate::cow::CowMap;
 use crate::limits::STREAM_PAGE;
 use crate::{Body, FeedId, Filled, Incarnation, NodeId, Size, State};
@@ -16,7 +16,7 @@ use crate::{Body, FeedId, Filled, Incarnation, NodeId, Size, State};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
     pub feed: FeedId,
-    /// The next offset to read. With `seek`, the tail at the time of the subscription.
+    /// The next offset to read. Until the start has been looked up, the tail at the time of the subscription.
     pub offset: u64,
     pub seek: Option<Seek>,
 }
@@ -27,6 +27,15 @@ pub enum Seek {
     Last(u64),
     /// Milliseconds since the Unix epoch.
     Time(u64),
+    /// A bounded read whose start and end have been looked up. Since [`READERS_LEVEL`](crate::READERS_LEVEL).
+    Done(ReadSpan),
+}
+
+/// The offsets `first..end` of a bounded read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadSpan {
+    pub first: u64,
+    pub end: u64,
 }
 
 impl Stream {
@@ -43,6 +52,17 @@ impl Stream {
         };
         Place { feed: self.feed, offset, seek }
     }
+
+    /// As [`Self::place`], for a subscription. `start` applies if its filter names none.
+    pub fn place_of(&self, filter: &StreamFilter<'_>, start: Start, date_ms: u64) -> Place {
+        match filter.start.unwrap_or(start) {
+            // Not moved up to the head, so that the reader is told what it has missed.
+            Start::Offset(offset) if filter.prefix.is_some() => {
+                Place { feed: self.feed, offset: offset.min(self.tail.messages), seek: None }
+            }
+            start => self.place(start, date_ms),
+        }
+    }
 }
 
 /// Moves a persistent session's place, and queues the messages that it passes. Void unless the place is still `from`.
@@ -54,21 +74,25 @@ pub struct StreamPage {
     pub filter: Box<str>,
     pub from: Option<Place>,
     pub to: Place,
-    /// References to the stream's records. None at QoS 0, which the owner sends itself.
+    /// References to the stream's records, or a `$reader`'s notice inline. None at QoS 0, which the owner sends itself.
     pub entries: Vec<Filled>,
 }
 
 /// The places of persistent sessions, by client id and whole filter. A clone is a frozen copy.
 #[derive(Clone, Debug, Default)]
 pub struct Places {
-    by_client: CowMap<Arc<BTreeMap<Box<str>, Place>>>,
+    by_client: ByClient<Place>,
+    /// The filters of unbounded `$reader` subscriptions, by client id and [slot](StreamFilter::slot).
+    slots: ByClient<Box<str>>,
     /// The sum of [`place_bytes`].
     bytes: usize,
 }
 
 /// A place in a full B-tree node.
 fn place_bytes(filter: &str) -> usize {
-    size_of::<(Box<str>, Place)>() + heap::block(filter.len())
+    let in_slot =
+        |slot: String| size_of::<[Box<str>; 2]>() + heap::block(slot.len()) + heap::block(filter.len());
+    size_of::<(Box<str>, Place)>() + heap::block(filter.len()) + StreamFilter::slot(filter).map_or(0, in_slot)
 }
 
 impl Places {
@@ -82,27 +106,34 @@ impl Places {
         clients.flat_map(|(client, all)| all.iter().map(move |(filter, place)| (client, &**filter, *place)))
     }
 
+    /// The client's other subscription that a subscription to `filter` replaces.
+    pub(crate) fn replaced_by(&self, client: &str, filter: &str) -> Option<&str> {
+        let current = self.slots.get(client)?.get(&*StreamFilter::slot(filter)?)?;
+        (**current != *filter).then_some(current)
+    }
+
     pub(crate) fn set(&mut self, client: &Arc<str>, filter: &str, place: Place) {
-        if self.get(client, filter).is_none() {
+        if insert(&mut self.by_client, client, filter, place) {
             self.bytes += place_bytes(filter);
-        }
-        match self.by_client.get_mut(client) {
-            Some(all) => _ = Arc::make_mut(all).insert(filter.into(), place),
-            None => _ = self.by_client.insert(Arc::clone(client), Arc::new([(filter.into(), place)].into())),
+            if let Some(slot) = StreamFilter::slot(filter) {
+                insert(&mut self.slots, client, &slot, filter.into());
+            }
         }
     }
 
     pub(crate) fn remove(&mut self, client: &str, filter: &str) {
-        let Some(all) = self.by_client.get_mut(client).map(Arc::make_mut) else { return };
-        if all.remove(filter).is_some() {
+        if remove(&mut self.by_client, client, filter) {
             self.bytes -= place_bytes(filter);
-        }
-        if all.is_empty() {
-            self.by_client.remove(client);
+            if let Some(slot) = StreamFilter::slot(filter)
+                && self.replaced_by(client, filter).is_none()
+            {
+                remove(&mut self.slots, client, &slot);
+            }
         }
     }
 
     pub(crate) fn remove_all(&mut self, client: &str) {
+        self.slots.remove(client);
         if let Some(all) = self.by_client.remove(client) {
             self.bytes -= all.keys().map(|filter| place_bytes(filter)).sum::<usize>();
         }
@@ -111,8 +142,29 @@ impl Places {
     pub(crate) fn heap_bytes(&self) -> usize {
         // Most clients have one place, in a node that is otherwise empty.
         let nodes = self.by_client.len() * heap::btree::<(Box<str>, Place)>(1);
-        self.by_client.table_bytes() + nodes + self.bytes
+        let slots = self.slots.table_bytes() + self.slots.len() * heap::btree::<[Box<str>; 2]>(1);
+        self.by_client.table_bytes() + nodes + slots + self.bytes
     }
+}
+
+type ByClient<T> = CowMap<Arc<BTreeMap<Box<str>, T>>>;
+
+/// Returns whether the key is new.
+fn insert<T: Clone>(map: &mut ByClient<T>, client: &Arc<str>, key: &str, value: T) -> bool {
+    match map.get_mut(client) {
+        Some(all) => Arc::make_mut(all).insert(key.into(), value).is_none(),
+        None => map.insert(Arc::clone(client), Arc::new([(key.into(), value)].into())).is_none(),
+    }
+}
+
+/// Returns whether the key was there.
+fn remove<T: Clone>(map: &mut ByClient<T>, client: &str, key: &str) -> bool {
+    let Some(all) = map.get_mut(client).map(Arc::make_mut) else { return false };
+    let was_there = all.remove(key).is_some();
+    if all.is_empty() {
+        map.remove(client);
+    }
+    was_there
 }
 
 impl State {

@@ -10,10 +10,13 @@ use time::format_description::well_known::Rfc3339;
 use crate::limits::{DEDUP_WINDOW_MAX_MS, SINK_FILTER_BYTES_MAX, SINK_FILTERS_MAX, SINK_NAME_BYTES_MAX};
 
 pub const STREAM_PREFIX: &str = "$stream/";
+pub const READER_PREFIX: &str = "$reader/";
 pub const QUEUE_PREFIX: &str = "$queue/";
 pub const WORKER_PREFIX: &str = "$worker/";
 /// Input is cut to this many characters in an error, which may go into a SUBACK.
 const QUOTED_MAX: usize = 80;
+/// The options of a `$reader` are repeated in the topic of every message.
+const OPTIONS_BYTES_MAX: usize = 128;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SyntaxError {
@@ -31,10 +34,21 @@ pub enum SyntaxError {
     #[error("the topic filter {0:?} has a reserved prefix: use the topics that clients publish to")]
     ReservedFilter(String),
     #[error(
-        "invalid start position {0:?}: use earliest, latest, offset:N, last:N, ago:10m, an RFC 3339 time such as \
-         2026-01-31T12:00:00Z, or Unix time in seconds, milliseconds or microseconds"
+        "invalid start position {0:?}: use earliest, latest, offset:N, last:N, ago:10m, a date such as \
+         2026-01-31, an RFC 3339 time such as 2026-01-31T12:00:00Z, or Unix time in seconds, milliseconds or microseconds"
     )]
     Start(String),
+    #[error(
+        "invalid end position {0:?}: use before:OFFSET, or until:TIME with a date, an RFC 3339 time or Unix time"
+    )]
+    End(String),
+    #[error(
+        "invalid reader options {0:?}: use at most one start position, one before:OFFSET and one until:TIME, in up to \
+         {OPTIONS_BYTES_MAX} bytes"
+    )]
+    Options(String),
+    #[error("a reader's filter needs a wildcard for the offset: use $reader/NAME/# or $reader/NAME/+/FILTER")]
+    OffsetLevel,
     #[error("the start position is in the future: use latest, or check the client's clock")]
     Future,
     #[error(
@@ -96,7 +110,12 @@ pub fn worker_queue(filter: &str) -> Option<&str> {
 
 /// Whether a subscription gets its messages from a stream or a work queue, and not from the topic index.
 pub fn is_source(filter: &str) -> bool {
-    [STREAM_PREFIX, QUEUE_PREFIX, WORKER_PREFIX].iter().any(|prefix| filter.starts_with(prefix))
+    is_of_stream(filter) || [QUEUE_PREFIX, WORKER_PREFIX].iter().any(|prefix| filter.starts_with(prefix))
+}
+
+/// Whether the filter begins with `$reader/` or `$stream/`.
+pub fn is_of_stream(filter: &str) -> bool {
+    filter.starts_with(READER_PREFIX) || filter.starts_with(STREAM_PREFIX)
 }
 
 /// Where a reader begins.
@@ -121,16 +140,44 @@ impl FromStr for Start {
         let start = match text.split_once(':') {
             None if text == "earliest" => Some(Self::Earliest),
             None if text == "latest" => Some(Self::Latest),
-            None => unix_ms(text).map(Self::Time),
             Some(("offset", offset)) => number(offset).map(Self::Offset),
             Some(("last", count)) => number(count).map(Self::Last),
             Some(("ago", duration)) => duration_ms(duration).map(Self::Ago),
-            Some(_) => OffsetDateTime::parse(text, &Rfc3339)
-                .ok()
-                .map(|time| Self::Time(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0))),
+            _ => time_ms(text).map(Self::Time),
         };
         start.ok_or_else(|| SyntaxError::Start(quoted(text)))
     }
+}
+
+/// Where a read stops. Both bounds are exclusive, and the earlier one applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct End {
+    pub before: Option<u64>,
+    /// Milliseconds since the Unix epoch.
+    pub until_ms: Option<u64>,
+}
+
+impl End {
+    pub fn is_set(self) -> bool {
+        self != Self::default()
+    }
+
+    /// Parses the TIME of `until:TIME`.
+    ///
+    /// # Errors
+    /// [`SyntaxError::End`].
+    pub fn parse_time(text: &str) -> Result<u64, SyntaxError> {
+        time_ms(text).ok_or_else(|| SyntaxError::End(quoted(text)))
+    }
+}
+
+/// Parses Unix time, an RFC 3339 time, or a date, which means midnight UTC.
+fn time_ms(text: &str) -> Option<u64> {
+    let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
+    unix_ms(text).or_else(|| {
+        let time = parse(text).or_else(|| parse(&format!("{text}T00:00:00Z")))?;
+        Some(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0))
+    })
 }
 
 fn number(text: &str) -> Option<u64> {
@@ -155,31 +202,76 @@ pub fn duration_ms(text: &str) -> Option<u64> {
     number(digits)?.checked_mul(units.into_iter().find(|(name, _)| *name == unit)?.1)
 }
 
-/// `$stream/NAME[@START][/FILTER]`.
+/// `$reader/NAME[@OPTIONS]/#`, `$reader/NAME[@OPTIONS]/+/FILTER` or `$stream/NAME[@START][/FILTER]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamFilter<'a> {
     pub name: &'a str,
+    /// Always set for a bounded read.
     pub start: Option<Start>,
     /// `None`: all messages of the stream.
     pub filter: Option<&'a str>,
+    pub end: End,
+    /// `$reader/NAME[@OPTIONS]`. `None` for `$stream`, which rewrites no topics and sends no notices.
+    pub prefix: Option<&'a str>,
 }
 
 impl<'a> StreamFilter<'a> {
-    /// Parses a valid topic filter. `None`: it does not begin with `$stream/`.
+    /// Parses a valid topic filter. `None`: it is not [of a stream](is_of_stream).
     pub fn parse(whole: &'a str) -> Option<Result<Self, SyntaxError>> {
-        let rest = whole.strip_prefix(STREAM_PREFIX)?;
+        let of_reader = whole.strip_prefix(READER_PREFIX);
+        let rest = of_reader.or_else(|| whole.strip_prefix(STREAM_PREFIX))?;
         let (head, filter) = rest.split_once('/').map_or((rest, None), |(head, filter)| (head, Some(filter)));
-        let (name, start) = head.split_once('@').map_or((head, None), |(name, start)| (name, Some(start)));
+        let (name, options) =
+            head.split_once('@').map_or((head, None), |(name, options)| (name, Some(options)));
+        let prefix = of_reader.map(|_| &whole[..READER_PREFIX.len() + head.len()]);
         let parse = || {
             check_name(name)?;
+            let filter = match (prefix, filter) {
+                (None, _) | (_, Some("#")) => filter,
+                _ => Some(
+                    filter.and_then(|filter| filter.strip_prefix("+/")).ok_or(SyntaxError::OffsetLevel)?,
+                ),
+            };
             if filter == Some("") {
                 return Err(SyntaxError::Filter(String::new(), TopicError::Empty));
             }
-            let start = start.map(str::parse).transpose()?;
-            Ok(Self { name, start, filter: filter.filter(|filter| *filter != "#") })
+            let (start, end) = match options {
+                Some(options) if prefix.is_some() => reader_options(options)?,
+                _ => (options.map(str::parse).transpose()?, End::default()),
+            };
+            Ok(Self { name, start, filter: filter.filter(|filter| *filter != "#"), end, prefix })
         };
         Some(parse())
     }
+
+    /// Whether this is a valid `$reader` filter with an end.
+    pub fn is_bounded(whole: &'a str) -> bool {
+        matches!(Self::parse(whole), Some(Ok(parsed)) if parsed.end.is_set())
+    }
+
+    /// The filter of an unbounded `$reader`, without its options. A session has one subscription per slot.
+    pub fn slot(whole: &'a str) -> Option<String> {
+        let Self { name, filter, end, prefix, .. } = Self::parse(whole)?.ok()?;
+        (prefix.is_some() && !end.is_set())
+            .then(|| format!("{READER_PREFIX}{name}/+/{}", filter.unwrap_or("#")))
+    }
+}
+
+fn reader_options(options: &str) -> Result<(Option<Start>, End), SyntaxError> {
+    let (mut start, mut end) = (None, End::default());
+    for option in options.split(',') {
+        let is_repeated = match option.split_once(':') {
+            Some(("before", offset)) => {
+                end.before.replace(number(offset).ok_or_else(|| SyntaxError::End(quoted(option)))?).is_some()
+            }
+            Some(("until", time)) => end.until_ms.replace(End::parse_time(time)?).is_some(),
+            _ => start.replace(option.parse::<Start>()?).is_some(),
+        };
+        if is_repeated || options.len() > OPTIONS_BYTES_MAX {
+            return Err(SyntaxError::Options(quoted(options)));
+        }
+    }
+    Ok((start.or(end.is_set().then_some(Start::Earliest)), end))
 }
 
 #[cfg(test)]
@@ -197,6 +289,7 @@ mod tests {
             ("ago:250ms", Start::Ago(250)),
             ("2027-01-15T08:00:00.5Z", Start::Time(1_800_000_000_500)),
             ("2027-01-15T03:00:00-05:00", Start::Time(1_800_000_000_000)),
+            ("2027-01-15", Start::Time(1_799_971_200_000)),
             ("1800000000", Start::Time(1_800_000_000_000)),
             ("1800000000001", Start::Time(1_800_000_000_001)),
             ("1800000000001999", Start::Time(1_800_000_000_001)),
@@ -206,7 +299,7 @@ mod tests {
         }
         let huge = "ago:18446744073709551615d";
         for wrong in
-            ["", "17", "first", "offset:", "offset:+1", "last:-1", "ago:10", "ago:m", huge, "2027-01-15"]
+            ["", "17", "first", "offset:", "offset:+1", "last:-1", "ago:10", "ago:m", huge, "2027-02-30"]
         {
             assert_eq!(wrong.parse::<Start>(), Err(SyntaxError::Start(wrong.to_owned())));
         }
@@ -214,7 +307,9 @@ mod tests {
 
     #[test]
     fn stream_filters() {
-        let parsed = |name, start, filter| Some(Ok(StreamFilter { name, start, filter }));
+        let parsed = |name, start, filter| {
+            Some(Ok(StreamFilter { name, start, filter, end: End::default(), prefix: None }))
+        };
         assert_eq!(StreamFilter::parse("$stream/chat"), parsed("chat", None, None));
         assert_eq!(StreamFilter::parse("$stream/chat/#"), parsed("chat", None, None));
         assert_eq!(
@@ -226,6 +321,42 @@ mod tests {
         {
             assert!(matches!(StreamFilter::parse(wrong), Some(Err(_))), "{wrong}");
         }
+    }
+
+    #[test]
+    fn reader_filters() {
+        let parse = |whole| StreamFilter::parse(whole).expect("a reader");
+        let page = StreamFilter {
+            name: "chat",
+            start: Some(Start::Last(50)),
+            filter: Some("chat/+/7"),
+            end: End { before: Some(1200), until_ms: None },
+            prefix: Some("$reader/chat@before:1200,last:50"),
+        };
+        assert_eq!(parse("$reader/chat@before:1200,last:50/+/chat/+/7"), Ok(page));
+        let day = parse("$reader/chat@until:2027-01-15/#").expect("valid");
+        assert_eq!((day.start, day.end.until_ms), (Some(Start::Earliest), Some(1_799_971_200_000)));
+
+        for wrong in ["$reader/chat", "$reader/chat/+", "$reader/chat/chat/#", "$reader/chat/7/#"] {
+            assert_eq!(parse(wrong), Err(SyntaxError::OffsetLevel), "{wrong}");
+        }
+        let long = format!("$reader/chat@offset:{}/#", "0".repeat(OPTIONS_BYTES_MAX));
+        for wrong in ["$reader/chat@earliest,last:1/#", "$reader/chat@before:1,before:2/#", &long] {
+            assert!(matches!(parse(wrong), Err(SyntaxError::Options(_))), "{wrong}");
+        }
+        for wrong in ["$reader/chat@before:x/#", "$reader/chat@until:ago:1h/#"] {
+            assert!(matches!(parse(wrong), Err(SyntaxError::End(_))), "{wrong}");
+        }
+        assert!(matches!(parse("$stream/chat@before:1"), Err(SyntaxError::Start(_))));
+    }
+
+    #[test]
+    fn only_unbounded_readers_of_the_same_messages_share_a_slot() {
+        let slot = StreamFilter::slot;
+        assert_eq!(slot("$reader/chat@offset:7/#"), slot("$reader/chat/+/#"));
+        assert_ne!(slot("$reader/chat/+/a"), slot("$reader/chat/+/b"));
+        assert_ne!(slot("$reader/chat/#"), slot("$reader/chat2/#"));
+        assert_eq!((slot("$reader/chat@before:7/#"), slot("$stream/chat@offset:7")), (None, None));
     }
 
     #[test]

@@ -30,6 +30,7 @@ mod presence;
 mod presence_model;
 mod presubscribing;
 mod publishing;
+mod readers;
 mod replay;
 mod replaying;
 mod restoring;
