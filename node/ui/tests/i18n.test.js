@@ -12,7 +12,7 @@ const KEPT = new Set(
     // ACL syntax.
     'allow deny user client address anonymous publish subscribe retain any',
     // Examples of input.
-    'earliest news log ff',
+    'earliest news log ff topic publisher',
   ].flatMap((line) => line.split(' ')),
 );
 const TEXT_ATTRIBUTES = ['title', 'label', 'aria-label', 'alt', 'hint', 'lead', 'confirm'];

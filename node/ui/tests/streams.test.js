@@ -15,6 +15,7 @@ checkPages('streams and queues', mocked, {
   'its messages': '/streams/chat?tab=messages',
   queues: '/queues',
   'a queue': '/queues/thumbnails',
+  'its jobs': '/queues/thumbnails?tab=jobs',
   'its dead letters': '/queues/thumbnails?tab=dead-letters',
 });
 
@@ -64,6 +65,27 @@ test("only an administrator is offered to purge a flow's queue", async () => {
   }
 });
 
+test('editing a stream or a queue keeps its options', async () => {
+  const url = await mocked();
+  const { page, close } = await open(url);
+  for (const [name, options] of [
+    ['queues/thumbnails', { order_by: 'level:2', explicit_ack: true, dedup_window_ms: 120_000 }],
+    ['streams/chat', { max_per_topic: 1000, dedup_window_ms: undefined }],
+  ]) {
+    await page.route(`**/api/v1/${name}`, (route) =>
+      route.request().method() === 'PUT' ? route.fulfill({ json: {} }) : route.continue(),
+    );
+    await page.goto(`${url}#/${name}`);
+    await page.getByRole('heading', { name: name.split('/')[1] }).waitFor();
+    await page.getByRole('button', { name: 'Edit…' }).click();
+    const saving = page.waitForRequest((request) => request.method() === 'PUT');
+    await page.getByRole('button', { name: 'Save' }).click();
+    const saved = (await saving).postDataJSON();
+    for (const [option, value] of Object.entries(options)) assert.equal(saved[option], value, option);
+  }
+  await close();
+});
+
 test('a stream and a queue are created, used and removed', async () => {
   const [{ url }, other] = await cluster();
   const { page, faults, close } = await open(`${url}#/streams`);
@@ -96,9 +118,10 @@ test('a stream and a queue are created, used and removed', async () => {
   await fill('Name', 'billing');
   await fill('Topic filters', 'orders/eu');
   await fill('Max attempts', '1');
-  await fill('Prefetch', '2');
+  await fill('Deduplication window', '90');
   await press('Create');
   await see('No workers');
+  await see('90 s');
 
   const markup = '<img src=x onerror=alert(1)>';
   for (const [topic, payload] of [
@@ -110,12 +133,25 @@ test('a stream and a queue are created, used and removed', async () => {
     const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body };
     assert.equal((await fetch(`${url}api/v1/publish`, init)).status, 200);
   }
-  const worker = await silent(other, 'biller', '$queue/billing');
-  await page.getByRole('row', { name: `biller ${other.name} 2 0` }).waitFor();
+  await follow('Jobs');
+  await press('Inspect');
+  await dialog.getByText(markup).waitFor();
+  await press('Close', dialog);
+  await follow('Status');
+  // A worker that vanishes uses up an attempt only if it has a single job.
+  const workers = [];
+  for (const id of ['biller-1', 'biller-2']) {
+    workers.push(await silent(other, id, '$queue/billing'));
+    await page.getByRole('row', { name: `${id} ${other.name} 1 0` }).waitFor();
+  }
   await follow('Dead letters');
   await see('No dead letters');
-  worker.destroy();
+  workers[0].destroy();
+  await see('Dead letters: 1');
+  workers[1].destroy();
   await see('Dead letters: 2');
+  await press('Refresh');
+  await page.getByRole('button', { name: 'Inspect' }).nth(1).waitFor();
   await press('Inspect');
   await dialog.getByText(markup).waitFor();
   await dialog.getByText('Worker disconnected').waitFor();

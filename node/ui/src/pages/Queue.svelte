@@ -9,6 +9,7 @@
   import { session } from '../lib/session.svelte';
   import { Button, Confirm, Facts, Loaded, Page, Panel } from '../lib/ui';
   import DeadLetters from './queues/DeadLetters.svelte';
+  import Jobs from './queues/Jobs.svelte';
   import QueueDialog from './queues/QueueDialog.svelte';
   import Workers from './queues/Workers.svelte';
   import type { QueueInfo } from './queues/types';
@@ -21,12 +22,16 @@
   /** The queue of a flow is configured and removed with its flow. */
   const isDeclared = !name.startsWith('flow:');
   const mayPurge = $derived(session.may(isDeclared ? 'operator' : 'admin'));
-  const showsDead = $derived(session.may('operator') && route.query.get('tab') === 'dead-letters');
+  const tab = $derived(session.may('operator') ? route.query.get('tab') : null);
+  const showsJobs = $derived(tab === 'jobs');
+  const showsDead = $derived(tab === 'dead-letters');
   const tabs = $derived([
-    { title: shared.status, href: href(['queues', name]), current: !showsDead },
+    { title: shared.status, href: href(['queues', name]), current: !showsJobs && !showsDead },
+    { title: t.jobs, href: href(['queues', name], { tab: 'jobs' }), current: showsJobs },
     { title: t.deadLetters, href: href(['queues', name], { tab: 'dead-letters' }), current: showsDead },
   ]);
   let editing = $state(false);
+  let purges = $state(0);
 
   function closeEditor() {
     editing = false;
@@ -34,6 +39,7 @@
   }
   async function purge() {
     await api.delete(path`queues/${name}/jobs`);
+    purges += 1;
     queue.reload();
     return shared.purged(name);
   }
@@ -76,7 +82,9 @@
   {/snippet}
   <Loaded of={queue}>
     {#snippet children(info)}
-      {#if showsDead}
+      {#if showsJobs}
+        {#key purges}<Jobs {name} />{/key}
+      {:else if showsDead}
         <DeadLetters {name} {mayPurge} count={info.dead_letters} changed={() => queue.reload()} />
       {:else}
         <div class="columns">
@@ -110,6 +118,9 @@
                 [t.backoff, amount(info.backoff_ms, 'ms')],
                 [t.maxJobs, info.max_messages === null ? shared.unlimited : number(info.max_messages)],
                 [shared.maxBytes, amount(info.max_bytes, 'bytes')],
+                [t.orderBy, info.order_by ?? shared.off],
+                [t.explicitAck, info.explicit_ack ? shared.on : shared.off],
+                [shared.dedupWindow, info.dedup_window_ms ? amount(info.dedup_window_ms, 'ms') : shared.off],
               ]}
             />
           </Panel>

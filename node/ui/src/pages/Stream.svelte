@@ -79,6 +79,8 @@
                 [t.filters, info.filters.map(visible).join('\n')],
                 [t.maxAge, amount(info.max_age_ms, 'ms')],
                 [t.maxBytes, amount(info.max_bytes, 'bytes')],
+                [t.maxPerTopic, info.max_per_topic ? number(info.max_per_topic) : t.unlimited],
+                [t.dedupWindow, info.dedup_window_ms ? amount(info.dedup_window_ms, 'ms') : t.off],
               ]}
             />
           </Panel>

@@ -3,11 +3,11 @@
   import { api, path } from '../../lib/api';
   import { number, time } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
-  import { reasonText } from '../../lib/mqtt/reasons';
   import { paged } from '../../lib/paged.svelte';
   import { short, visible } from '../../lib/payload';
   import { Button, Confirm, Dialog, Empty, Listed, Panel, Table } from '../../lib/ui';
-  import DeadLetterMessage from './DeadLetterMessage.svelte';
+  import JobMessage from './JobMessage.svelte';
+  import { failureText } from './failure';
   import type { DeadLetter } from './types';
 
   interface Props {
@@ -56,8 +56,6 @@
     inspecting = false;
     purging = true;
   }
-  const reason = ({ reason, reason_code, detail }: DeadLetter) =>
-    detail ?? (t.reasons[reason] ?? reason) + (reason_code === null ? '' : `: ${reasonText(reason_code)}`);
 </script>
 
 <Panel title={t.deadCount(number(count))} flush>
@@ -98,7 +96,7 @@
       >
         {#snippet row(letter: DeadLetter)}
           <td class="mono" title={visible(letter.topic)}>{short(letter.topic)}</td>
-          <td>{letter.detail ?? t.reasons[letter.reason] ?? letter.reason}</td>
+          <td>{short(failureText(letter), 200)}</td>
           <td class="number wide">{number(letter.attempts)}</td>
           <td class="number wide">{time(letter.failed_ms)}</td>
           <td class="number wide">{letter.id}</td>
@@ -121,10 +119,10 @@
     confirm={t.redrive}
     action={() => redrive(route)}
   >
-    <DeadLetterMessage
+    <JobMessage
       {route}
       facts={[
-        [t.reason, reason(letter)],
+        [t.reason, failureText(letter)],
         [t.attempts, number(letter.attempts)],
         [t.jobId, String(letter.job_id)],
         [t.enqueuedAt, time(letter.enqueued_ms)],

@@ -17,11 +17,15 @@
     prefetch = 1,
     max_messages = null,
     max_bytes = units.bytes.GiB,
+    order_by = null,
+    explicit_ack = false,
+    dedup_window_ms = null,
   } = existing ?? {};
   const settings = $state({ max_attempts, ack_timeout_ms, backoff_ms, prefetch, max_messages, max_bytes });
+  const options = $state({ order_by, explicit_ack, dedup_window_ms });
 </script>
 
-<ConfigDialog kind="queues" {existing} {settings} {close}>
+<ConfigDialog kind="queues" {existing} {settings} {options} {close}>
   <div class="pair">
     <Input label={t.maxAttempts} type="number" min="1" required bind:value={settings.max_attempts} />
     <Input
@@ -53,5 +57,20 @@
     hint={t.maxBytesHint}
     measure="bytes"
     bind:value={settings.max_bytes}
+  />
+  <Input
+    label={t.orderBy}
+    hint={t.orderByHint}
+    class="mono"
+    placeholder={shared.off}
+    bind:value={options.order_by}
+  />
+  <label class="row"><input type="checkbox" bind:checked={options.explicit_ack} />{t.explicitAckHint}</label>
+  <AmountField
+    label={shared.dedupWindow}
+    hint={shared.dedupHint}
+    placeholder={shared.off}
+    measure="ms"
+    bind:value={options.dedup_window_ms}
   />
 </ConfigDialog>

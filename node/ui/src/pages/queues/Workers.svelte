@@ -33,8 +33,11 @@
         rows={workers}
         key={(worker) => workers.indexOf(worker)}
       >
-        {#snippet row({ client_id, node, in_flight, overdue }: Worker)}
-          <td><Id id={client_id} /></td>
+        {#snippet row({ client_id, node, in_flight, overdue, suspect }: Worker)}
+          <td>
+            <Id id={client_id} />
+            {#if suspect}<span title={t.suspectHint}><Badge tone="warn">{t.suspect}</Badge></span>{/if}
+          </td>
           <td class="wide">{node}</td>
           <td class="number">{number(in_flight)}</td>
           <td class="number">
@@ -44,7 +47,7 @@
         {#snippet empty()}
           <Empty title={t.noWorkers}>
             <p>{t.noWorkersHelp}</p>
-            <Copy text="$queue/{name}" />
+            <Copy text="$worker/{name}/#" />
           </Empty>
         {/snippet}
       </Table>

@@ -9,6 +9,9 @@ export interface QueueInfo {
   prefetch: number;
   max_messages: number | null;
   max_bytes: number | null;
+  order_by: string | null;
+  explicit_ack: boolean;
+  dedup_window_ms: number | null;
   jobs: number;
   bytes: number;
   waiting: number;
@@ -27,17 +30,35 @@ export interface Worker {
   node: string;
   in_flight: number;
   overdue: number;
+  suspect: boolean;
 }
 
-export interface DeadLetter {
+/** Why an attempt failed. */
+export interface Failure {
+  reason: 'rejected' | 'failed' | 'ack_timeout' | 'disconnected' | 'too_large' | 'expired' | 'flow_failed';
+  detail?: string;
+  reason_code: number | null;
+}
+
+export interface Job {
+  job_id: number;
+  state: 'waiting' | 'blocked' | 'in_flight' | 'retrying' | 'exhausted';
+  attempts: number;
+  last_failure: Failure | null;
+  topic: string;
+  key: string | null;
+  bytes: number;
+  enqueued_ms: number;
+  age_ms: number;
+  expires_in_ms: number | null;
+}
+
+export interface DeadLetter extends Failure {
   id: number;
   job_id: number;
   topic: string;
   bytes: number;
   attempts: number;
-  reason: 'rejected' | 'ack_timeout' | 'disconnected' | 'too_large' | 'expired' | 'flow_failed';
-  detail?: string;
-  reason_code: number | null;
   enqueued_ms: number;
   failed_ms: number;
 }

@@ -9,10 +9,11 @@
     measure: Measure;
     /** In milliseconds or bytes; `null` while the field is empty. */
     value: number | null;
-    /** Otherwise, empty means unlimited. */
     required?: boolean;
+    /** What an empty field means; unlimited by default. */
+    placeholder?: string;
   }
-  let { label, hint, measure, value = $bindable(), required = false }: Props = $props();
+  let { label, hint, measure, value = $bindable(), required = false, placeholder }: Props = $props();
   const t = $derived(language.texts.streams);
   // svelte-ignore state_referenced_locally
   const [, initial] = unitOf(value ?? 0, measure);
@@ -33,7 +34,7 @@
         min="0"
         step="any"
         {required}
-        placeholder={required ? '' : t.unlimited}
+        placeholder={required ? '' : (placeholder ?? t.unlimited)}
         bind:value={count}
       />
       <select aria-label={t.unitOf(label)} bind:value={size}>

@@ -12,10 +12,12 @@
     existing?: { name: string; filters: string[] };
     /** The rest of the configuration, which `children` edit. */
     settings: object;
+    /** Like `settings`, but sent only if set: nodes of an older release refuse these fields. */
+    options: object;
     close: () => void;
     children: Snippet;
   }
-  let { kind, existing, settings, close, children: fields }: Props = $props();
+  let { kind, existing, settings, options, close, children: fields }: Props = $props();
   const t = $derived(language.texts.streams);
   const own = $derived(language.texts[kind]);
   let name = $state('');
@@ -24,11 +26,13 @@
   async function save() {
     // Filters may contain outer spaces and line breaks, which would not survive the text area.
     const filters = typed === undefined ? existing?.filters : lines(typed);
+    const enabled = Object.entries(options).filter(([, value]) => value || value === 0);
+    const config = { filters, ...settings, ...Object.fromEntries(enabled) };
     if (existing) {
-      await api.put(path`${kind}/${existing.name}`, { filters, ...settings });
+      await api.put(path`${kind}/${existing.name}`, config);
       return t.saved;
     }
-    await api.post(kind, { name, filters, ...settings });
+    await api.post(kind, { name, ...config });
     route.go([kind, name]);
   }
 </script>

@@ -45,7 +45,7 @@
         {#snippet empty()}
           <Empty title={t.noReaders}>
             <p>{t.noReadersHelp}</p>
-            <Copy text="$stream/{name}@earliest" />
+            <Copy text="$reader/{name}@earliest/#" />
           </Empty>
         {/snippet}
       </Table>

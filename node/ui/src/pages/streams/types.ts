@@ -6,6 +6,8 @@ export interface StreamInfo {
   filters: string[];
   max_age_ms: number | null;
   max_bytes: number | null;
+  max_per_topic: number | null;
+  dedup_window_ms: number | null;
   messages: number;
   bytes: number;
   first_offset: number;

@@ -21,6 +21,27 @@ export default {
   backoffHint: 'The delay before the first retry. It doubles with each retry, up to 5 minutes.',
   maxJobs: 'Max jobs',
   maxBytesHint: 'Includes dead letters. A full queue refuses publishes.',
+  orderBy: 'Ordering key',
+  orderByHint:
+    'topic, publisher, or a topic level such as level:2. Jobs with the same key run one at a time, in order. It can only be changed while the queue has no jobs.',
+  explicitAck: 'Explicit acknowledgement',
+  explicitAckHint: 'Require explicit acknowledgement (refuses $queue/ workers)',
+
+  unfinished: 'Unfinished jobs',
+  noJobs: 'No jobs',
+  noJobsHelp: 'A job is listed here until it is completed or becomes a dead letter.',
+  state: 'State',
+  states: {
+    waiting: 'Waiting',
+    blocked: 'Blocked by its key',
+    in_flight: 'In flight',
+    retrying: 'Retrying',
+    exhausted: 'Out of attempts',
+  },
+  key: 'Key',
+  lastFailure: 'Last failure',
+  age: 'Age',
+  expiresIn: 'Expires in',
 
   purge: 'Purge jobs',
   purgeText: (jobs: string) =>
@@ -30,8 +51,11 @@ export default {
 
   workers: 'Workers',
   overdue: 'Overdue',
+  suspect: 'suspect',
+  suspectHint: 'This worker is stuck or keeps failing, so it gets only an occasional job as a probe.',
   noWorkers: 'No workers',
-  noWorkersHelp: 'To receive jobs, subscribe to this filter at QoS 1:',
+  noWorkersHelp:
+    'To receive jobs, subscribe to this filter. Complete a job by publishing to its topic followed by /done.',
 
   deadLetters: 'Dead letters',
   deadCount: (count: string) => `Dead letters: ${count}`,
@@ -40,6 +64,7 @@ export default {
   reason: 'Reason',
   reasons: {
     rejected: 'Rejected',
+    failed: 'Failed',
     ack_timeout: 'Ack timeout',
     disconnected: 'Worker disconnected',
     too_large: 'Too large for the worker',

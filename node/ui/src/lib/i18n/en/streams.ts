@@ -20,6 +20,12 @@ export default {
   maxBytes: 'Max size',
   retentionHint:
     'Beyond either limit, the oldest messages are deleted. Lowering a limit takes effect immediately.',
+  maxPerTopic: 'Max messages per topic',
+  maxPerTopicHint: 'Older messages of each topic are deleted, including those already stored.',
+  dedupWindow: 'Deduplication window',
+  dedupHint: 'A message is ignored if its msg-id user property was seen within this time.',
+  on: 'On',
+  off: 'Off',
   unlimited: 'Unlimited',
   unitOf: (label: string) => `${label}: unit`,
   /** Without an entry, the symbol is shown. */

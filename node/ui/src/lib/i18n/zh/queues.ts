@@ -23,6 +23,27 @@ const texts: typeof en = {
   backoffHint: '首次重试前的等待时间。此后每次翻倍，最多增至 5 分钟。',
   maxJobs: '任务数上限',
   maxBytesHint: '包含死信。队列已满时会拒绝发布。',
+  orderBy: '顺序键',
+  orderByHint:
+    'topic、publisher，或 level:2 这样的主题层级。键相同的任务按顺序逐个处理。仅当队列中没有任务时才能修改。',
+  explicitAck: '显式确认',
+  explicitAckHint: '要求显式确认（拒绝 $queue/ 消费者）',
+
+  unfinished: '未完成的任务',
+  noJobs: '没有任务',
+  noJobsHelp: '任务在完成或转为死信之前，会显示在这里。',
+  state: '状态',
+  states: {
+    waiting: '等待中',
+    blocked: '等待同键任务',
+    in_flight: '处理中',
+    retrying: '等待重试',
+    exhausted: '尝试次数已用尽',
+  },
+  key: '键',
+  lastFailure: '最近一次失败',
+  age: '入队时长',
+  expiresIn: '剩余有效期',
 
   purge: '清空任务',
   purgeText: (jobs) => `将永久删除全部未完成的任务（当前 ${jobs} 个）。死信会保留。`,
@@ -30,8 +51,10 @@ const texts: typeof en = {
 
   workers: '消费者',
   overdue: '已超时',
+  suspect: '疑似异常',
+  suspectHint: '此消费者已卡住或持续失败，因此只会偶尔收到一个用于探测的任务。',
   noWorkers: '没有消费者',
-  noWorkersHelp: '以 QoS 1 订阅以下过滤器，即可接收任务：',
+  noWorkersHelp: '订阅以下过滤器即可接收任务。在任务主题后加上 /done 并发布，即可完成该任务。',
 
   deadLetters: '死信',
   deadCount: (count) => `死信：${count}`,
@@ -40,6 +63,7 @@ const texts: typeof en = {
   reason: '原因',
   reasons: {
     rejected: '被拒绝',
+    failed: '处理失败',
     ack_timeout: '确认超时',
     disconnected: '消费者断开连接',
     too_large: '超过消费者的最大报文长度',
