@@ -65,6 +65,8 @@ struct Case {
 const CASES: &[Case] = &[
     Case { target: Stream, command: Some(("stream purge", "s", "messages (3)")),
         route: Some(("purgeStream", "DELETE streams/s/messages", "", OPERATOR)) },
+    Case { target: Stream, command: Some(("stream purge", "s --filter s", "matching messages (3)")),
+        route: Some(("purgeStreamSelectively", "POST streams/s/purge", r#"{"filter": "s"}"#, OPERATOR)) },
     Case { target: Stream, command: Some(("stream rm", "s", "messages (3)")),
         route: Some(("removeStream", "DELETE streams/s", "", ADMIN)) },
     Case { target: Stream, command: Some(("stream add", "s s --replace --max-bytes 1KiB", "messages (3)")),

@@ -32,6 +32,7 @@ mod disk_erasure;
 mod disk_full;
 mod drain;
 mod durability;
+mod erasure;
 mod exactly_once;
 mod failover;
 mod failover_report;

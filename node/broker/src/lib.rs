@@ -82,7 +82,7 @@ pub use publish::stamps::SenderStamps;
 pub use service::{FromPeers, Front};
 pub use sink_error::SinkError;
 pub use state::CONSUMER_PREFIX;
-pub use streams::{ReaderInfo, StreamMessage, StreamSlice, Streams};
+pub use streams::{ReaderInfo, Selector, StreamMessage, StreamSlice, Streams};
 pub use subscribe::sys::{SysInterest, SysValues};
 pub use work_queues::{DeadLetter, FlowQueues, Job, JobPage, WorkQueues, WorkerInfo};
 

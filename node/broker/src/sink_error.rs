@@ -3,6 +3,7 @@
 use std::io;
 
 use cluster::raft::Abandoned;
+use state::limits::TOMBSTONES_MAX;
 use state::{Command, Outcome, STREAMS_LEVEL, SyntaxError, Unchanged};
 
 use crate::node::LocalNode;
@@ -27,6 +28,14 @@ pub enum SinkError {
         "this node cannot read the message store: {0}; if no node has a copy, run `rookery cluster discard-unreadable`"
     )]
     Unreadable(#[from] io::Error),
+    #[error("a selective purge needs a topic filter or a publisher, and neither may be empty")]
+    EmptySelector,
+    #[error(
+        "the stream has reached the maximum of {TOMBSTONES_MAX} erased ranges: lower its retention, or purge all of it"
+    )]
+    TooFragmented,
+    #[error("the purge is incomplete after {purged} messages, and has to be repeated: {cause}")]
+    Incomplete { purged: u64, cause: Box<Self> },
     /// A change may still be applied.
     #[error(transparent)]
     Abandoned(#[from] Abandoned),

@@ -1,7 +1,11 @@
 //! `rookery stream …`
 
+use std::time::Duration;
+
 use api::messages::Purged;
-use api::streams::{ReaderList, StreamInfo, StreamList, StreamMessage, StreamMessagePage, StreamRequest};
+use api::streams::{
+    PurgeRequest, ReaderList, StreamInfo, StreamList, StreamMessage, StreamMessagePage, StreamRequest,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -14,6 +18,8 @@ use super::sinks::explain_unknown_option;
 use super::{out, retained, units};
 
 const STREAMS: &str = "/api/v1/streams";
+/// A selective purge may scan the whole stream.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 /// A stream with its readers.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -102,6 +108,17 @@ pub async fn run(command: StreamCommand, format: Format) -> Result<(), Failure> 
 
 fn path(name: &str) -> String {
     format!("{STREAMS}/{}", escape(name))
+}
+
+async fn purge_selected(api: Api, name: &str, request: PurgeRequest, yes: bool) -> Result<Purged, Failure> {
+    let (api, path) = (api.with_timeout(PURGE_TIMEOUT), format!("{}/purge", path(name)));
+    // Counting reads as much as purging does.
+    if out::will_prompt(yes) {
+        let Purged { purged } = api.post(&path, &PurgeRequest { dry_run: true, ..request.clone() }).await?;
+        let name = out::printable(name);
+        out::confirm(&format!("Purge the stream {name}, discarding the matching messages ({purged})?"), yes)?;
+    }
+    api.post(&path, &request).await
 }
 
 /// Fails without a prompt if there is no such stream.

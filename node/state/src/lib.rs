@@ -46,7 +46,7 @@ mod work_queues;
 pub use backlog::{
     Address, Advance, Annotation, BY_TOPIC, Backlog, Body, Cut, DateReport, Discard, DiskBudget, Enforcement,
     Evictor, FeedId, FeedRange, Filled, FrozenBacklogs, Gap, HeadOffsets, Holes, Needed, Offset, Pressure,
-    QueueListing, Record, RecordSource, Size, Survey, Target, bisect_readable,
+    QueueListing, Record, RecordSource, Size, Survey, Target, Tombstone, bisect_readable,
 };
 pub use cluster::Cluster;
 pub use cluster::clock::ClockReport;

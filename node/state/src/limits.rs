@@ -253,6 +253,11 @@ pub const SINK_NAME_BYTES_MAX: usize = 64;
 pub const SINK_FILTERS_MAX: usize = 16;
 pub const SINK_FILTER_BYTES_MAX: usize = 1_024;
 
+/// Ranges of erased offsets between the retained messages of one stream. Each takes about 30 bytes on every node.
+pub const TOMBSTONES_MAX: usize = 1 << 22;
+pub const TOMBSTONES_PER_COMMAND: usize = 2048;
+/// A command that revokes erased messages ends with the session that takes it beyond this many queue entries.
+pub const REVOKED_ENTRIES_PER_COMMAND: usize = 8192;
 /// What one command moves from a stream to a persistent session. Its entries are references to the records.
 pub const STREAM_PAGE: Size = Size { messages: 1024, bytes: 4 << 20 };
 

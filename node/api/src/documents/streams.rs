@@ -119,3 +119,16 @@ pub struct StreamMessage {
     pub properties: MessageProperties,
     pub payload_base64: String,
 }
+
+/// Selects the messages that meet all given conditions. At least one is required.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PurgeRequest {
+    /// A topic filter.
+    pub filter: Option<String>,
+    /// The publisher's client ID.
+    pub publisher: Option<String>,
+    /// Only count the messages.
+    #[serde(default)]
+    pub dry_run: bool,
+}

@@ -263,6 +263,12 @@ fn streams() -> Vec<Route> {
         delete(OPERATOR, "/api/v1/streams/{name}/messages", streams::purge)
             .named("purgeStream", "Purge a stream's messages without resetting its offsets")
             .fails(&[Conflict, Timeout]),
+        post(OPERATOR, "/api/v1/streams/{name}/purge", streams::purge_selected)
+            .named(
+                "purgeStreamSelectively",
+                "Erase the messages that match a topic filter, a publisher or both",
+            )
+            .fails(&[Conflict]),
     ]
 }
 

@@ -60,7 +60,11 @@ impl<'a> Sink<'a> {
             SinkError::Unreadable(_) => {
                 ApiError::new(ErrorKind::Unavailable, format!("{error}; retry, or use another node"))
             }
-            SinkError::Abandoned(_) => ApiError::new(ErrorKind::Unavailable, error.to_string()),
+            SinkError::EmptySelector => ApiError::invalid(error),
+            SinkError::TooFragmented => conflict(error.to_string()),
+            SinkError::Abandoned(_) | SinkError::Incomplete { .. } => {
+                ApiError::new(ErrorKind::Unavailable, error.to_string())
+            }
         }
     }
 

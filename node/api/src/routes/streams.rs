@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use broker::audit;
+use broker::{Selector, audit};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::{Member, Node};
@@ -23,7 +23,8 @@ use crate::members::member_of;
 use crate::messages::Purged;
 use crate::request::{Body, Path, Query, Reply, page_limit, run_to_completion};
 use crate::streams::{
-    ReaderInfo, ReaderList, StreamInfo, StreamList, StreamMessage, StreamMessagePage, StreamRequest,
+    PurgeRequest, ReaderInfo, ReaderList, StreamInfo, StreamList, StreamMessage, StreamMessagePage,
+    StreamRequest,
 };
 
 pub async fn list(State(node): State<Arc<Node>>) -> Reply<StreamList> {
@@ -123,15 +124,43 @@ pub async fn remove(
     .await
 }
 
+/// Rejects every query parameter: ignoring a `filter` would purge the whole stream.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NoParameters {}
+
 pub async fn purge(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
+    Query(NoParameters {}): Query<NoParameters>,
 ) -> Reply<Purged> {
     let member = member_of(&node)?;
     run_to_completion(async move {
         let purged = Sink::Stream(&name).commit(member.broker.streams.purge(&name)).await;
         audit::noted(&caller.name, "stream_purged", &name, purged).map(|purged| Purged { purged })
+    })
+    .await
+}
+
+/// A route of its own, so that an older node refuses the request instead of purging everything.
+pub async fn purge_selected(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Body(PurgeRequest { filter, publisher, dry_run }): Body<PurgeRequest>,
+) -> Reply<Purged> {
+    let selector = Selector::new(filter.as_deref(), publisher.as_deref()).map_err(ApiError::invalid)?;
+    let member = member_of(&node)?;
+    if dry_run {
+        let count = member.broker.streams.count_selected(&name, &selector).await;
+        return Ok(Json(Purged { purged: count.map_err(|error| Sink::Stream(&name).error(error))? }));
+    }
+    run_to_completion(async move {
+        let purged = member.broker.streams.purge_selected(&name, &selector).await;
+        let purged = purged.map_err(|error| Sink::Stream(&name).error(error));
+        audit::noted(&caller.name, "stream_purged", &(&name, &selector), purged)
+            .map(|purged| Purged { purged })
     })
     .await
 }

@@ -151,6 +151,7 @@ fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static str)> {
         ("listStreamReaders", "/api/v1/streams/s/readers", none.clone(), 200, r#""unanswered":[]"#),
         ("readStream", "/api/v1/streams/s/messages?start=last:1", none.clone(), 200, r#""end":true"#),
         ("purgeStream", "/api/v1/streams/s/messages", none.clone(), 200, r#""purged":0"#),
+        ("purgeStreamSelectively", "/api/v1/streams/s/purge", json!({ "filter": "y" }), 200, r#""purged":0"#),
         ("removeStream", "/api/v1/streams/s", none.clone(), 200, r#""purged":0"#),
         ("addQueue", "/api/v1/queues", json!({ "name": "q", "filters": ["x"] }), 200, r#""prefetch":1"#),
         ("setQueue", "/api/v1/queues/q", json!({ "filters": ["x"], "prefetch": 9 }), 200, r#""prefetch":9"#),

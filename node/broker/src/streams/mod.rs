@@ -22,6 +22,7 @@ mod scan;
 mod scan_tests;
 mod summary;
 mod summary_cache;
+mod topic_table;
 
 use std::io;
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use state::{
 };
 use util::env;
 
+pub use self::purge::Selector;
 use self::readers::{Mailbox, Reader, Readers};
 use self::replay::Replay;
 use self::scan::{READ_BYTES, Scanner, Search};
@@ -158,17 +160,10 @@ impl Streams {
     /// # Errors
     /// See [`SinkError`].
     pub async fn remove(&self, name: &str) -> Result<u64, SinkError> {
-        self.node.change_sink(Command::Stream(StreamCommand::Remove { name: name.into() })).await
-    }
-
-    /// Removes all messages, and returns how many. Offsets continue.
-    ///
-    /// # Errors
-    /// See [`SinkError`].
-    pub async fn purge(&self, name: &str) -> Result<u64, SinkError> {
-        self.node.log.catch_up().await;
-        let trim = StreamCommand::Trim { name: name.into(), feed: self.get(name)?.feed, to: Size::MAX };
-        self.node.change_sink(Command::Stream(trim)).await
+        let removed =
+            self.node.change_sink(Command::Stream(StreamCommand::Remove { name: name.into() })).await?;
+        self.revoke_everywhere().await?;
+        Ok(removed)
     }
 
     /// Reads up to `max` messages. No ACL applies, and expired messages are left out.

@@ -60,17 +60,21 @@ impl Streams {
     /// An unreadable record goes once its neighbours or an [`AgeBound`] prove that it is over the limits.
     async fn trim(&self, name: &Arc<str>, stream: &Stream, bounds: &mut BTreeMap<FeedId, AgeBound>) {
         let (&Stream { feed, head, tail, .. }, cutoff_ms) = (stream, self.cutoff_ms(stream));
-        let first_byte = stream.config.max_bytes.map_or(0, |max| tail.bytes.saturating_sub(max));
+        let (max_bytes, holes) = (stream.config.max_bytes.unwrap_or(u64::MAX), stream.holes.clone());
+        let end = holes.last_run(stream.offsets()).map_or(head.messages, |run| run.end);
         let store = self.backlogs.store().clone();
         let search = move || {
             let at = |record: &Record| record.target(feed).map(|target| target.at).unwrap_or_default();
             // The newest message stays even if it exceeds the size by itself, or its readers might never get it.
-            let is_excess = |at: Size| at.bytes < first_byte && at.messages + 1 < tail.messages;
-            let read = |offset: u64| store.try_read(feed, offset..offset + 1, 0).ok()?.pop();
+            let is_excess = |at: Size| holes.unerased(at, tail).bytes > max_bytes && at.messages + 1 < end;
+            let read = |offset: u64| {
+                let offset = holes.first_run(offset..end).start;
+                store.try_read(feed, offset..offset + 1, 0).ok()?.pop()
+            };
             let is_over = |record: &Arc<Record>| record.received_ms < cutoff_ms || is_excess(at(record));
-            let (removed, kept) = bisect_readable(head.messages..tail.messages, read, is_over);
+            let (removed, kept) = bisect_readable(head.messages..end, read, is_over);
             let to = removed.map_or(head, |record| at(&record) + Size::of(record.message.size_bytes()));
-            // Records between the two are unreadable, and the last of them has at least one byte.
+            // Records between the two are unreadable or erased, and the last of them has at least one byte.
             let kept = kept.map_or(tail, |record| at(&record));
             (if is_excess(kept - Size::of(1)) { kept } else { to }, kept)
         };

@@ -1,6 +1,7 @@
 //! `rookery stream`
 
 use clap::Subcommand;
+use clap::builder::NonEmptyStringValueParser;
 
 use super::ApiArgs;
 use super::value::{Limit, age_limit, count_limit, size_limit};
@@ -76,12 +77,20 @@ pub enum StreamCommand {
         #[arg(long, default_value_t = 100)]
         limit: u64,
     },
-    /// Discard all messages in a stream. Offsets are not reset.
+    /// Erase all messages in a stream, or those of some topics or of one publisher. Offsets are not reset.
+    #[command(after_long_help = "Examples:\n  rookery stream purge chat --filter 'chat/room/7/#'\n  \
+        rookery stream purge chat --publisher ann-phone")]
     Purge {
         #[command(flatten)]
         api: ApiArgs,
         /// The stream.
         name: String,
+        /// Only messages matching this topic filter.
+        #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+        filter: Option<String>,
+        /// Only messages published by this client.
+        #[arg(long, value_name = "CLIENT_ID", value_parser = NonEmptyStringValueParser::new())]
+        publisher: Option<String>,
         /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,

@@ -107,6 +107,9 @@ impl<'a> Evictor<'a> {
     /// As [`Self::evict_to`], but skips records that cannot be read. Otherwise one of them would let its backlog fill
     /// the disk.
     pub fn cut(&mut self, backlog: &mut Backlog, keep: Size) -> bool {
+        if !backlog.holes.tombstones.is_empty() {
+            return self.cut_past_tombstones(backlog, keep);
+        }
         let (spans, evicted) = (backlog.spans.clone(), backlog.advance.evicted);
         self.evict_to(backlog, keep).unwrap_or_else(|_| {
             (backlog.spans, backlog.advance.evicted) = (spans, evicted);
@@ -149,6 +152,20 @@ impl<'a> Evictor<'a> {
             }
         }
         Ok(last.is_some())
+    }
+
+    /// Cuts a stream, whose erased messages neither count nor can be read.
+    fn cut_past_tombstones(&mut self, backlog: &mut Backlog, keep: Size) -> bool {
+        let (Span { feed, next, end, .. }, holes) = (backlog.spans[0], &backlog.holes);
+        let Some(newest) = holes.last_run(next.messages..end.messages) else { return false };
+        let read = |position| self.head(feed, holes.first_run(position..newest.end).start).ok();
+        let is_over =
+            |head: &Head| holes.unerased(head.at, end).exceeds(keep) && head.end.messages < newest.end;
+        let (Some(dropped), _) = bisect_readable(next.messages..newest.end, read, is_over) else {
+            return false;
+        };
+        backlog.spans[0].next = dropped.end;
+        true
     }
 
     /// Each cursor loses the same share, as far as readable records prove that it is over, so this may drop less than

@@ -1,4 +1,4 @@
-//! The positions of a stream or a work queue whose records were discarded out of order: as unreadable, or as expired.
+//! The positions of a stream or a work queue whose records were removed out of order: unreadable, expired or erased.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Gap, Size};
+use super::tombstones::Tombstones;
+use super::{Gap, Size, Tombstone};
 
 /// Disjoint. It is usually empty, and cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +15,10 @@ use super::{Gap, Size};
 pub struct Holes {
     /// Keyed by their ends. Never an empty map.
     gaps: Option<Arc<BTreeMap<u64, Gap>>>,
+    /// The positions in `gaps`.
     count: u64,
+    /// Erased records, none of them in a gap. A snapshot has them as items of their own.
+    pub(crate) tombstones: Tombstones,
 }
 
 impl From<Option<Vec<Gap>>> for Holes {
@@ -39,13 +43,18 @@ impl Holes {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.gaps.is_none()
+        self.gaps.is_none() && self.tombstones.is_empty()
     }
 
     /// How many positions they span.
     #[inline]
     pub fn count(&self) -> u64 {
-        self.count
+        self.count + self.tombstones.erased().messages
+    }
+
+    /// The size of `start..end` without the erased records. All of these are before `end`, and `start` is not within any.
+    pub fn unerased(&self, start: Size, end: Size) -> Size {
+        end - start - self.tombstones.erased_from(start.messages)
     }
 
     pub fn contains(&self, position: u64) -> bool {
@@ -54,6 +63,15 @@ impl Holes {
 
     /// The non-empty parts of `positions` between the holes, in ascending order.
     pub fn runs(&self, positions: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        self.between_gaps(positions).flat_map(|run| self.tombstones.runs(run))
+    }
+
+    /// The last of [`Self::runs`], without visiting every tombstone.
+    pub fn last_run(&self, positions: Range<u64>) -> Option<Range<u64>> {
+        self.between_gaps(positions).filter_map(|run| self.tombstones.last_run(run)).last()
+    }
+
+    fn between_gaps(&self, positions: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         let Range { start, end } = positions;
         let gaps = self.gaps_from(start).map(|gap| gap.positions.clone());
         let gaps = gaps.take_while(move |gap| gap.start < end).chain(std::iter::once(end..end));
@@ -88,6 +106,15 @@ impl Holes {
         self.count - before
     }
 
+    /// Adds sorted, non-empty tombstones.
+    pub(crate) fn erase(&mut self, tombstones: &[Tombstone]) {
+        self.tombstones.insert(tombstones);
+        self.count = 0;
+        for gap in self.gaps.take().iter().flat_map(|gaps| gaps.values()) {
+            self.add(gap, 0..u64::MAX);
+        }
+    }
+
     /// Adjacent gaps are merged, unless that would lose a size.
     fn insert(&mut self, mut gap: Gap) {
         self.count += gap.count();
@@ -110,6 +137,17 @@ impl Holes {
     /// Forgets the holes that `head` has reached, and returns the first place from there on that is not in one.
     #[inline]
     pub(crate) fn pass(&mut self, mut head: Size) -> Size {
+        loop {
+            let after_gaps = self.pass_gaps(head);
+            head = self.tombstones.pass(after_gaps);
+            if head == after_gaps {
+                return head;
+            }
+        }
+    }
+
+    #[inline]
+    fn pass_gaps(&mut self, mut head: Size) -> Size {
         while let Some(gap) = self.pop_reached(head.messages) {
             if gap.positions.end > head.messages {
                 head =

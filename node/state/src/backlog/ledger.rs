@@ -11,7 +11,7 @@ use std::sync::Arc;
 use accounting::Owner;
 
 use super::survey::{consumer, scaled};
-use super::{Address, BY_TOPIC, Body, FeedId, FeedRange, FrozenBacklogs, Needed, RecordSource, Size};
+use super::{Address, BY_TOPIC, Body, FeedId, FeedRange, FrozenBacklogs, Holes, Needed, RecordSource, Size};
 use crate::queues::Queue;
 use crate::sessions::logins::user_of;
 use crate::{ConsumerId, flow_of_queue};
@@ -81,6 +81,8 @@ pub(super) struct Ledger {
     extents: Vec<Extent>,
     /// Indexes of `extents`, sorted by [`Extent::sweep_key`].
     by_feed: Vec<u32>,
+    /// The holes of streams, whose extents span them.
+    holes: BTreeMap<FeedId, Holes>,
 }
 
 impl FrozenBacklogs {
@@ -108,6 +110,7 @@ impl FrozenBacklogs {
                 let (consumer, end_bytes) = (ConsumerId::Stream(name.clone()), stream.tail.bytes);
                 builder.add_backlog(Evictable { consumer, message_bytes: size.bytes, bytes, end_bytes })
             });
+            builder.ledger.holes.insert(feed, stream.holes.clone());
             let positions = stream.offsets();
             builder.ledger.extents.push(Extent { feed, positions, bytes, account, backlog, is_open: true });
         }
@@ -311,6 +314,11 @@ impl Ledger {
             if read.bytes >= SAMPLE.bytes {
                 break;
             }
+            // A failed read would make the store suspect damage.
+            let rest = position..extent.positions.end;
+            let live =
+                self.holes.get(&extent.feed).map_or(Some(position), |holes| holes.first_run(rest).next());
+            let Some(position) = live else { continue };
             let records = source.read(extent.feed, position..position + 1, 0).unwrap_or_default();
             let Some(record) = records.first() else { continue };
             let (size, own) = (Size::of(record.message.size_bytes()), self.account_extents(extent));

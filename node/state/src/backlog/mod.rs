@@ -11,6 +11,7 @@
 //! handler  opens and closes the cursors of sessions, and applies an `Advance`
 //! plan     computes an `Advance` from the store;  evict: the same for limits and the disk budget
 //! discard  removes records that no node can read;  holes: what that leaves in streams and work queues
+//! tombstones  the holes that erasure leaves in a stream
 //! survey   all backlogs at one moment: what the store has to keep
 //! ledger   how much of it each owner holds;  budget: who is evicted or refused
 //! ```
@@ -26,6 +27,7 @@ mod holes;
 mod ledger;
 mod plan;
 mod survey;
+pub(crate) mod tombstones;
 
 use std::io;
 use std::ops::{Add, AddAssign, Range, Sub};
@@ -43,6 +45,7 @@ pub use evict::{Evictor, bisect_readable};
 pub use holes::Holes;
 pub use plan::{Backlog, HeadOffsets, QueueListing};
 pub use survey::{FeedRange, FrozenBacklogs, Needed, Survey};
+pub use tombstones::Tombstone;
 
 /// About what a record takes on disk besides its message.
 const RECORD_OVERHEAD: u64 = 32;

@@ -15,7 +15,7 @@ use super::{Address, Advance, Body, Evictor, FeedId, Filled, Offset, Record, Rec
 use crate::limits::{GROUP_PAGE, LOAD_BYTES, SESSION_PAGE, UNDER_PRESSURE};
 use crate::queues::{Pending, Queue, is_expired};
 use crate::routing::subscribers::Sub;
-use crate::{ConsumerId, QueueSeq, State, Stream};
+use crate::{ConsumerId, Holes, QueueSeq, State, Stream};
 
 /// A page walks all subscriptions and cursors of its session. It has a message for every so many, to amortize that.
 const WALKED_PER_MESSAGE: usize = 16;
@@ -36,6 +36,8 @@ pub struct Backlog {
     pub(super) protected: Size,
     pub(super) clock_ms: u64,
     pub(super) advance: Advance,
+    /// Only a stream has any.
+    pub(super) holes: Holes,
 }
 
 /// The next records of one span.
@@ -88,10 +90,13 @@ impl State {
                 Some(backlog)
             }
             ConsumerId::Stream(name) => {
-                let Stream { feed, head, tail, .. } = *self.streams().get(name)?;
+                let Stream { feed, head, tail, ref holes, .. } = *self.streams().get(name)?;
                 let span =
                     Span { feed, sub: Sub { options: SubOptions::default(), id: 0 }, next: head, end: tail };
-                Some(Backlog::of_spans(consumer, vec![span], feed, clock_ms))
+                Some(Backlog {
+                    holes: holes.clone(),
+                    ..Backlog::of_spans(consumer, vec![span], feed, clock_ms)
+                })
             }
             ConsumerId::WorkQueue(_) => None,
         }
@@ -142,6 +147,7 @@ impl Backlog {
             starts: spans.iter().map(|span| span.next).collect(),
             spans,
             unqueued: Vec::new(),
+            holes: Holes::default(),
             in_memory: Size::default(),
             protected: Size::default(),
             clock_ms,

@@ -131,7 +131,7 @@ impl State {
 
 impl FrozenBacklogs {
     /// Each queue with its consumer's name, and whether that is a group. The order is the same on every node.
-    pub(super) fn queues(&self) -> impl Iterator<Item = (&Arc<str>, bool, &Queue)> {
+    pub(crate) fn queues(&self) -> impl Iterator<Item = (&Arc<str>, bool, &Queue)> {
         let sessions = self.claims.sorted().filter_map(|(id, c)| Some((id, false, &c.session()?.queue)));
         sessions.chain(self.groups.sorted().map(|(full, queue)| (full, true, &**queue)))
     }

@@ -90,6 +90,8 @@ pub const DEAD_LETTER_OVERFLOW_LEVEL: u32 = 16;
 pub const COMPLETENESS_LEVEL: u32 = 16;
 /// Since this level an operator can [discard](crate::Command::Discard) stored messages that no node can read.
 pub const DISCARD_LEVEL: u32 = 16;
+/// Since this level single messages can be [erased](crate::Erase) from a stream, and from the queues of its readers.
+pub const ERASE_LEVEL: u32 = 16;
 /// Since this level the state counts [erasures](crate::State::erasures), and nodes carry them out on disk.
 pub(crate) const DISK_ERASURE_LEVEL: u32 = 16;
 /// Since this level nodes propose [`Command::OverShare`](crate::Command::OverShare), and

@@ -45,6 +45,9 @@ impl QueueContext {
 
     /// Counts an entry that leaves a queue without being delivered. Returns false if it had expired.
     pub(super) fn note_dropped(&mut self, entry: &Entry) -> bool {
+        if entry.is_revoked() {
+            return false;
+        }
         let is_evicted = !entry.is_expired(self.clock_ms);
         *(if is_evicted { &mut self.evicted } else { &mut self.expired }) += 1;
         if self.topic.is_none() {

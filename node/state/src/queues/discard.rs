@@ -1,4 +1,4 @@
-//! Removes from a queue the stored messages that no node can read.
+//! Removes from a queue the stored messages that no node can read, or that were erased from their stream.
 
 use std::sync::Arc;
 
@@ -6,7 +6,10 @@ use mqtt::{Message, QoS};
 
 use super::memory::QueuedMessage;
 use super::{Entry, Queue, Queues};
-use crate::{Body, Gap};
+use crate::{Address, Body, Gap};
+
+/// A revoked entry has expired, so it is dropped if it returns to the waiting ones.
+const REVOKED_EXPIRY_MS: u64 = 1;
 
 impl Queue {
     /// Returns how many deliveries are lost.
@@ -32,14 +35,58 @@ impl Queue {
                 self.window.insert(seq, entry);
             }
         }
-        let Some(overflow) = &mut self.overflow else { return count };
+        count += self.remove_behind(is_lost);
+        count + self.overflow.as_mut().map_or(0, |overflow| overflow.cursors.discard(gaps, &mut queues.feeds))
+    }
+
+    /// Drops the stored messages that `is_erased`, and returns how many deliveries are lost.
+    ///
+    /// The client may hold the packet id of an entry in the window. Such an entry stays without its message, until the
+    /// client completes it or the owner finds that it need not (see [`Self::page`]).
+    pub(crate) fn revoke(
+        &mut self,
+        is_erased: impl Fn(Address) -> bool,
+        is_online: bool,
+        queues: &Queues,
+    ) -> u64 {
+        let is_lost = |entry: &Entry| matches!(entry.queued_message.body, Body::Stored { address, .. } if is_erased(address));
+        let mut count = self.take_waiting(is_lost).len() as u64 + self.remove_behind(is_lost);
+        let in_window: Vec<_> = self.window.extract_if(.., |_, entry| is_lost(entry)).collect();
+        for (seq, mut entry) in in_window {
+            count += u64::from(!entry.received);
+            self.bytes -= entry.queued_message.size_bytes();
+            self.window_bytes -= entry.queued_message.size_bytes();
+            if is_online || entry.qos == QoS::ExactlyOnce {
+                let body =
+                    Body::Inline(Arc::new(Message { expires_at_ms: REVOKED_EXPIRY_MS, ..placeholder() }));
+                entry.queued_message =
+                    QueuedMessage::new(body, entry.queued_message.received, false, &queues.memory);
+                self.bytes += entry.queued_message.size_bytes();
+                self.window_bytes += entry.queued_message.size_bytes();
+                self.window.insert(seq, entry);
+            }
+        }
+        count
+    }
+
+    /// Removes entries from behind the backlog, and returns how many.
+    pub(super) fn remove_behind(&mut self, is_lost: impl Fn(&Entry) -> bool) -> u64 {
+        let Some(overflow) = &mut self.overflow else { return 0 };
         let (lost, kept): (Vec<_>, Vec<_>) =
             std::mem::take(&mut overflow.behind).into_iter().partition(|(_, entry)| is_lost(entry));
         let bytes: usize = lost.iter().map(|(_, entry)| entry.queued_message.size_bytes()).sum();
         overflow.behind = kept.into_iter().collect();
         overflow.behind_bytes -= bytes;
         self.bytes -= bytes;
-        count + lost.len() as u64 + overflow.cursors.discard(gaps, &mut queues.feeds)
+        lost.len() as u64
+    }
+}
+
+impl Entry {
+    /// Whether [`Queue::revoke`] has removed its message, and counted it as dropped. No real message has an empty topic.
+    pub(super) fn is_revoked(&self) -> bool {
+        let message = self.queued_message.inline();
+        message.is_some_and(|message| message.expires_at_ms == REVOKED_EXPIRY_MS && message.topic.is_empty())
     }
 }
 

@@ -19,6 +19,8 @@ pub struct DeliveryPage {
     /// Positions whose message expired before this owner sent it. The owner must not send them
     /// and reports them as `Done`, which frees the positions.
     pub expired: Vec<QueueSeq>,
+    /// Those of `expired` that were erased or cancelled instead. The owner does not count them as dropped.
+    pub revoked: Vec<QueueSeq>,
     /// The message at `next` has to be read from the store first.
     pub needs_load: bool,
     /// More follows in the store.

@@ -257,8 +257,10 @@ impl Queue {
 
     /// How many deliveries are lost if the session ends now, and the topic of one. The client has those with a PUBREC.
     pub(crate) fn undelivered(&self, feeds: &Feeds) -> (u64, Option<Box<str>>) {
-        let is_lost = |e: &&Entry| !e.received && (e.group().is_none() || e.qos == QoS::ExactlyOnce);
-        let unsent = self.waiting.iter().chain(self.behind()).filter(|e| e.group().is_none());
+        let is_lost =
+            |e: &&Entry| !e.received && !e.is_revoked() && (e.group().is_none() || e.qos == QoS::ExactlyOnce);
+        let unsent =
+            self.waiting.iter().chain(self.behind()).filter(|e| e.group().is_none() && !e.is_revoked());
         let mut lost = self.window.values().filter(is_lost).chain(unsent).peekable();
         let topic = lost.peek().and_then(|entry| entry.topic());
         (lost.count() as u64 + (self.total(feeds) - self.in_memory()).messages, topic)

@@ -141,6 +141,7 @@ impl Routing {
         index.heap_bytes()
             + quota.heap_bytes()
             + routes.table().heap_bytes()
+            + self.streams.heap_bytes()
             + subscriber_bytes
             + of_groups
             + work_queues.heap_bytes()

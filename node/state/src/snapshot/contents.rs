@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::read::{check_head, record, take, unknown};
 use super::{ClaimItem, DelayedItem, RetainedItem, kind};
+use crate::backlog::tombstones::Tombstones;
 use crate::queues::{MessageItem, OverflowItem, TimedMessageItem};
 use crate::work_queues::schedule::ScheduleItem;
 use crate::{Ban, Body, FeedId, Flow, Holes, QueueOptions, Record, Stream, WorkQueue};
@@ -108,6 +109,7 @@ impl Contents {
                 | kind::STREAM
                 | kind::WORK_QUEUE
                 | kind::STREAM_HOLES
+                | kind::TOMBSTONES
                 | kind::QUEUE_HOLES
                 | kind::EXPIRED_LETTERS
                 | kind::QUEUE_EXTENSION
@@ -213,6 +215,15 @@ impl Contents {
                 }
             }
             kind::QUEUE_KEYS => self.jobs += take::<(Arc<str>, Vec<(u64, u64)>)>(bytes)?.1.len() as u64,
+            kind::TOMBSTONES => {
+                let ((_, page), mut tombstones) =
+                    (take::<(Arc<str>, Vec<u8>)>(bytes)?, Tombstones::default());
+                if !tombstones.restore(&page) {
+                    return Err(super::damaged("the snapshot has invalid tombstones"));
+                }
+                self.stream_messages = self.stream_messages.saturating_sub(tombstones.erased().messages);
+                self.stream_bytes = self.stream_bytes.saturating_sub(tombstones.erased().bytes);
+            }
             kind::FLOW => {
                 take::<(Arc<str>, Flow)>(bytes)?;
                 self.flows += 1;

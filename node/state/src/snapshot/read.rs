@@ -273,6 +273,21 @@ impl Loader {
                 let stream = routing.streams.all_mut().get_mut(&name);
                 stream.ok_or_else(|| damaged("the snapshot has holes without a stream"))?.holes = holes;
             }
+            kind::STREAM_ERASURES => {
+                let (name, erasures): (Arc<str>, _) = take(bytes)?;
+                let restored = routing.streams.update(&name, |stream| stream.erasures = erasures);
+                restored.ok_or_else(|| damaged("the snapshot has erasures without a stream"))?;
+            }
+            kind::TOMBSTONES | kind::PENDING_TOMBSTONES => {
+                let (name, page): (Arc<str>, Vec<u8>) = take(bytes)?;
+                let restore = |stream: &mut Stream| match kind {
+                    kind::TOMBSTONES => stream.holes.tombstones.restore(&page),
+                    _ => stream.erasures.pending.restore(&page),
+                };
+                if routing.streams.update(&name, restore) != Some(true) {
+                    return Err(damaged("the snapshot has invalid tombstones"));
+                }
+            }
             kind::EXPIRED_LETTERS => {
                 let (name, expired): (Arc<str>, _) = take(bytes)?;
                 let queue = routing.work_queues.get_mut(&name);

@@ -218,6 +218,7 @@ impl Frozen {
             records.item(kind::EXPIRED_LETTERS, &(name, &queue.dead.expired))?;
         }
         self.write_sink_options(&mut records)?;
+        self.write_stream_erasures(&mut records)?;
         self.cluster.state_budgets.iter().try_for_each(|budget| records.item(kind::STATE_BUDGET, &budget))?;
         let items = records.items;
         records.item(kind::END, &End { items })?;
@@ -235,6 +236,19 @@ impl Frozen {
             while keys.peek().is_some() {
                 records
                     .item(kind::QUEUE_KEYS, &(name, keys.by_ref().take(KEYS_PER_ITEM).collect::<Vec<_>>()))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_stream_erasures(&self, records: &mut Records<'_>) -> io::Result<()> {
+        for (name, stream) in self.streams.iter().filter(|(_, stream)| stream.erasures.version > 0) {
+            records.item(kind::STREAM_ERASURES, &(name, &stream.erasures))?;
+            for page in stream.holes.tombstones.encoded() {
+                records.item(kind::TOMBSTONES, &(name, page))?;
+            }
+            for page in stream.erasures.pending.encoded() {
+                records.item(kind::PENDING_TOMBSTONES, &(name, page))?;
             }
         }
         Ok(())

@@ -14,6 +14,7 @@ use crate::queues::{QueueContext, Queues};
 use crate::routing::Routing;
 use crate::routing::sinks::Sink;
 use crate::sessions::Sessions;
+use crate::sessions::subscribe::SubscriptionHandler;
 use crate::{Body, Cluster, Effect, Filled, Holes, Outcome, Size, Unchanged};
 
 pub(crate) struct StreamHandler<'a> {
@@ -75,6 +76,7 @@ impl StreamHandler<'_> {
                     tail: Size::default(),
                     holes: Holes::default(),
                     options,
+                    erasures: Erasures::default(),
                 }
             }
         };
@@ -85,7 +87,7 @@ impl StreamHandler<'_> {
     }
 
     fn remove(&mut self, name: &Arc<str>) -> Outcome {
-        let Some(stream) = self.routing.streams.all_mut().remove(name) else {
+        let Some(stream) = self.routing.streams.remove(name) else {
             return Outcome::Unchanged(Unchanged::NotFound);
         };
         self.routing.index.remove_sink(&stream.config.filters, &Sink::Stream(Arc::clone(name)));

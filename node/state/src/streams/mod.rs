@@ -8,6 +8,7 @@
 //! handler  applies a `StreamCommand`
 //! ```
 
+pub(crate) mod erasure;
 pub(crate) mod handler;
 pub(crate) mod places;
 pub(crate) mod syntax;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use self::erasure::{Erase, Erasures, Swept};
 use self::places::StreamPage;
 use self::syntax::{SyntaxError, check_dedup_window, check_filters};
 use crate::backlog::feeds::Feeds;
@@ -79,7 +81,7 @@ pub struct Stream {
     pub config: Arc<StreamConfig>,
     /// Differs from that of any earlier stream with the same name.
     pub feed: FeedId,
-    /// The totals of what retention has removed.
+    /// The totals of all before the oldest message.
     pub head: Size,
     /// The totals of all that was ever recorded.
     pub tail: Size,
@@ -89,6 +91,8 @@ pub struct Stream {
     /// Also an item of their own.
     #[serde(skip)]
     pub options: StreamOptions,
+    #[serde(skip)]
+    pub erasures: Erasures,
 }
 
 impl Stream {
@@ -169,29 +173,51 @@ pub enum StreamCommand {
 
 /// All streams, by name.
 #[derive(Clone, Debug, Default)]
-pub struct Streams(Arc<BTreeMap<Arc<str>, Stream>>);
+pub struct Streams {
+    by_name: Arc<BTreeMap<Arc<str>, Stream>>,
+    /// The memory of all tombstones. Derived.
+    heap_bytes: usize,
+}
 
 impl Streams {
     pub fn get(&self, name: &str) -> Option<&Stream> {
-        self.0.get(name)
+        self.by_name.get(name)
     }
 
     /// Sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Stream)> {
-        self.0.iter()
+        self.by_name.iter()
     }
 
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.by_name.len()
     }
 
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_name.is_empty()
     }
 
     pub(crate) fn all_mut(&mut self) -> &mut BTreeMap<Arc<str>, Stream> {
-        Arc::make_mut(&mut self.0)
+        Arc::make_mut(&mut self.by_name)
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.heap_bytes
+    }
+
+    /// Changes a stream, and accounts for its tombstones. `None`: there is no such stream.
+    pub(crate) fn update<T>(&mut self, name: &str, change: impl FnOnce(&mut Stream) -> T) -> Option<T> {
+        let stream = Arc::make_mut(&mut self.by_name).get_mut(name)?;
+        let (before, output) = (stream.heap_bytes(), change(stream));
+        self.heap_bytes = self.heap_bytes + stream.heap_bytes() - before;
+        Some(output)
+    }
+
+    fn remove(&mut self, name: &str) -> Option<Stream> {
+        let stream = self.all_mut().remove(name)?;
+        self.heap_bytes -= stream.heap_bytes();
+        Some(stream)
     }
 
     /// Appends the message being published.
@@ -203,24 +229,29 @@ impl Streams {
 
     /// Returns how many messages it has removed. A stale command removes none.
     pub(crate) fn trim(&mut self, name: &str, feed: FeedId, to: Size, feeds: &mut Feeds) -> u64 {
-        let Some(stream) = self.all_mut().get_mut(name).filter(|stream| stream.feed == feed) else {
-            return 0;
+        let trim = |stream: &mut Stream| {
+            let before = stream.size();
+            if stream.feed == feed && to.messages.min(stream.tail.messages) > stream.head.messages {
+                stream.trim(to);
+                feeds.note_release();
+            }
+            (before - stream.size()).messages
         };
-        let before = stream.size();
-        if to.messages.min(stream.tail.messages) > stream.head.messages {
-            stream.move_head(to);
-            feeds.note_release();
-        }
-        (before - stream.size()).messages
+        self.update(name, trim).unwrap_or(0)
     }
 
     /// Returns how many messages the stream loses.
     pub(crate) fn discard(&mut self, name: &str, gaps: &[Gap]) -> u64 {
-        let Some(stream) = self.all_mut().get_mut(name) else { return 0 };
-        let (feed, offsets) = (stream.feed, stream.offsets());
-        let own = gaps.iter().filter(|gap| gap.feed == feed);
-        let count = own.map(|gap| stream.holes.add(gap, offsets.clone())).sum();
-        stream.move_head(stream.head);
-        count
+        let discard = |stream: &mut Stream| {
+            let (feed, offsets) = (stream.feed, stream.offsets());
+            let own = gaps.iter().filter(|gap| gap.feed == feed);
+            let count: u64 = own.map(|gap| stream.holes.add(gap, offsets.clone())).sum();
+            stream.move_head(stream.head);
+            if stream.head.messages > offsets.start {
+                stream.erasures.before_head = 0;
+            }
+            count
+        };
+        self.update(name, discard).unwrap_or(0)
     }
 }

@@ -13,6 +13,7 @@ mod dividing;
 mod draining;
 mod elsewhere;
 mod epochs;
+mod erasing;
 mod evicting;
 mod features;
 mod fencing;
