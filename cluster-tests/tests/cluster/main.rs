@@ -25,6 +25,7 @@ mod copies;
 mod cut_off;
 mod dashboard;
 mod database_auth;
+mod dedup;
 mod delayed;
 mod delivery_events;
 mod destructive;

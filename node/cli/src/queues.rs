@@ -15,7 +15,7 @@ use super::backup::shown_time;
 use super::client::{Api, escape};
 use super::exit::Failure;
 use super::listing::{PAGE, ensure_complete, list};
-use super::sinks::{explain_unknown_option, explain_unknown_route};
+use super::sinks::{describe_duplicates, explain_unknown_option, explain_unknown_route};
 use super::{out, retained, units};
 
 const QUEUES: &str = "/api/v1/queues";
@@ -204,6 +204,7 @@ fn describe(QueueDetails { queue, workers }: &QueueDetails) -> String {
         ("dead letters", queue.dead_letters.to_string()),
         ("bytes", queue.bytes.to_string()),
         ("totals", totals),
+        ("duplicates", describe_duplicates(queue.duplicates, queue.dedup_evictions)),
         ("workers", workers.total.to_string()),
     ]);
     if workers.workers.is_empty() {

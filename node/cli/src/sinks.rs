@@ -33,6 +33,16 @@ fn unsupported(what: &str) -> Failure {
     Failure::new(Exit::Error, what)
 }
 
+/// The deduplication counters, for `show`.
+pub fn describe_duplicates(duplicates: u64, evictions: u64) -> String {
+    match evictions {
+        0 => format!("{duplicates} ignored"),
+        _ => {
+            format!("{duplicates} ignored; {evictions} IDs evicted early: shorten the window, or add memory")
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

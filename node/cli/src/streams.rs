@@ -14,7 +14,7 @@ use super::backup::shown_time;
 use super::client::{Api, escape};
 use super::exit::{Exit, Failure};
 use super::listing::{PAGE, ensure_complete, query};
-use super::sinks::explain_unknown_option;
+use super::sinks::{describe_duplicates, explain_unknown_option};
 use super::{out, retained, units};
 
 const STREAMS: &str = "/api/v1/streams";
@@ -213,6 +213,7 @@ fn describe(StreamDetails { stream, readers }: &StreamDetails) -> String {
         ("first offset", stream.first_offset.to_string()),
         ("next offset", stream.next_offset.to_string()),
         ("oldest", units::age(stream.oldest_age_ms)),
+        ("duplicates", describe_duplicates(stream.duplicates, stream.dedup_evictions)),
         ("readers", readers.total.to_string()),
     ]);
     if readers.readers.is_empty() {
@@ -284,6 +285,6 @@ mod tests {
             stream: StreamInfo { filters: vec!["a\n".to_owned()], ..StreamInfo::default() },
             readers: ReaderList { readers: vec![reader], total: 1, unanswered: Vec::new() },
         };
-        assert_eq!(describe(&details).lines().count(), 15);
+        assert_eq!(describe(&details).lines().count(), 16);
     }
 }

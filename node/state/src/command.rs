@@ -288,8 +288,8 @@ pub enum Command {
     /// The owners that exceed their share of the origin's disk budget, until it says otherwise or its epoch ends. Since
     /// [`DISK_SHARES_LEVEL`](crate::DISK_SHARES_LEVEL).
     OverShare(Arc<crate::OverShare>),
-    /// A retained publish of an authenticated user. It names the user because the publisher's login may be gone or replaced
-    /// by the time it is applied. Since [`RETAINED_OWNER_LEVEL`](crate::RETAINED_OWNER_LEVEL).
+    /// An authenticated user's publish that is retained or has a `msg-id`. It names the user because the login may be gone or
+    /// replaced by the time it is applied. Since [`RETAINED_OWNER_LEVEL`](crate::RETAINED_OWNER_LEVEL).
     UserPublish {
         user: Arc<str>,
         publish: Box<FilteredPublish>,
@@ -317,7 +317,7 @@ impl Command {
         self.on_behalf_of(None, queues)
     }
 
-    /// As [`Self::skipping`], and charges a retained message to `user`.
+    /// As [`Self::skipping`], and names the `user` who owns a retained message or a `msg-id`.
     #[inline]
     #[must_use]
     pub fn on_behalf_of(self, user: Option<&Arc<str>>, skipped: &[Arc<str>]) -> Self {

@@ -66,12 +66,13 @@ impl State {
     pub fn holdings(&self) -> Vec<Holding> {
         // No `..`: a new field does not compile until it is counted here, or explained.
         let Self { cluster, routing, sessions, delayed, queues, seen: _ } = self;
-        // Routes, chunks and drains end with a node's epoch, and the index and the quota are derived.
+        // Routes, chunks and drains end with a node's epoch, message IDs with their sink, and the index and the quota are derived.
         let Routing {
             retained,
             shared,
             streams,
             work_queues,
+            dedup: _,
             routes: _,
             index: _,
             quota: _,

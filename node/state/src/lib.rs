@@ -79,6 +79,7 @@ pub use memory::{
     StateMemory, UserTotals, clean_subscription_cost, persistent_subscription_cost, stored_message_cost,
 };
 pub use queues::{DeliveryPage, Loaded, Pending, QueueMemory};
+pub use routing::dedup::{DedupTotals, message_id};
 pub use routing::overlap::Overlap;
 pub use routing::quota::FilterQuota;
 pub use routing::retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};

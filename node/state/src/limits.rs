@@ -285,6 +285,13 @@ pub const ORDERED_JOBS_MAX: u64 = 4_000_000;
 /// What each of them counts against the state budget. `apply` depends on it.
 pub const ORDERED_JOB_BYTES: u64 = 64;
 pub const DEDUP_WINDOW_MAX_MS: u64 = 7 * 86_400_000;
+/// The `msg-id`s that all streams and work queues remember, and the fraction of the smallest state budget that they may take.
+pub const DEDUP_IDS_MAX: u64 = 4_000_000;
+pub const DEDUP_BUDGET_DIVISOR: u64 = 8;
+/// What each of them counts against that budget. `apply` depends on it.
+pub const DEDUP_ID_BYTES: u64 = 128;
+/// Most of them that one tick expires or evicts.
+pub const DEDUP_EXPIRED_PER_TICK: usize = 2_048;
 /// Dead letters of one queue that were removed one by one, while an older one is left.
 pub const DEAD_HOLES_MAX: usize = 4_096;
 /// Separate runs of expired jobs that were removed from between older and newer ones of a queue. The same applies to its

@@ -406,6 +406,7 @@ impl State {
         queues.set_clock(cluster);
         routing.retained.expire(clock_ms, RETAINED_EXPIRED_PER_TICK);
         routing.work_queues.tick(cluster, JOBS_PER_TICK, &mut cx.effects);
+        routing.dedup.tick(&routing.streams, &routing.work_queues, cluster);
         cluster.settings.expire(clock_ms);
         sessions.superseded.prune();
         follow_groups(cluster, routing, sessions, queues, cx);

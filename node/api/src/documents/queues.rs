@@ -57,6 +57,12 @@ pub struct QueueInfo {
     pub acknowledged: u64,
     pub failed_attempts: u64,
     pub dead_lettered: u64,
+    /// Messages ignored because of their `msg-id`.
+    #[serde(default)]
+    pub duplicates: u64,
+    /// `msg-id`s evicted before the end of their window, for lack of memory. Their duplicates are not detected.
+    #[serde(default)]
+    pub dedup_evictions: u64,
 }
 
 /// The full configuration of a work queue. An omitted field gets its default, also when a queue is replaced.

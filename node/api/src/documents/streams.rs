@@ -37,6 +37,12 @@ pub struct StreamInfo {
     pub next_offset: u64,
     /// Age of the oldest message; `null`: the stream is empty, or the node has not looked it up yet.
     pub oldest_age_ms: Option<u64>,
+    /// Messages ignored because of their `msg-id`.
+    #[serde(default)]
+    pub duplicates: u64,
+    /// `msg-id`s evicted before the end of their window, for lack of memory. Their duplicates are not detected.
+    #[serde(default)]
+    pub dedup_evictions: u64,
 }
 
 /// The full configuration of a stream. An omitted field gets its default, also when a stream is replaced.

@@ -55,6 +55,7 @@ pub(super) fn find(member: &Member, name: &str) -> Result<Arc<WorkQueue>, ApiErr
 fn info(member: &Member, name: &str, queue: &WorkQueue) -> QueueInfo {
     let (config, size, dead) = (&queue.config, queue.size(), queue.dead.size());
     let (in_flight, retrying) = (queue.in_flight() as u64, queue.retrying() as u64);
+    let dedup = member.broker.state().dedup_totals(queue.feed);
     QueueInfo {
         name: name.to_owned(),
         filters: config.filters.iter().map(ToString::to_string).collect(),
@@ -78,6 +79,8 @@ fn info(member: &Member, name: &str, queue: &WorkQueue) -> QueueInfo {
         acknowledged: queue.totals.acknowledged,
         failed_attempts: queue.totals.failed_attempts,
         dead_lettered: queue.totals.dead_lettered,
+        duplicates: dedup.duplicates,
+        dedup_evictions: dedup.evicted,
     }
 }
 

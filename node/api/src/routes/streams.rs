@@ -45,6 +45,7 @@ fn find(member: &Member, name: &str) -> Result<Stream, ApiError> {
 }
 
 pub(super) fn info(member: &Member, name: &str, stream: &Stream) -> StreamInfo {
+    let dedup = member.broker.state().dedup_totals(stream.feed);
     StreamInfo {
         name: name.to_owned(),
         filters: stream.config.filters.iter().map(ToString::to_string).collect(),
@@ -57,6 +58,8 @@ pub(super) fn info(member: &Member, name: &str, stream: &Stream) -> StreamInfo {
         first_offset: stream.offsets().start,
         next_offset: stream.offsets().end,
         oldest_age_ms: member.broker.streams.oldest_age_ms(stream),
+        duplicates: dedup.duplicates,
+        dedup_evictions: dedup.evicted,
     }
 }
 

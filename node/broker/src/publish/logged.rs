@@ -6,7 +6,7 @@ use cluster::raft::{Abandoned, Applied};
 use mqtt::{Message, Publication, QoS, ReasonCode, Version, topic};
 use session::{AckTicket, Cause, Conn, Durability, PublishOrder, PublishRefusal, Reason};
 use state::limits::WhenFull;
-use state::{Command, Incarnation, Outcome, RETAIN_LEVEL, RETAINED_OWNER_LEVEL};
+use state::{Command, Incarnation, Outcome, RETAIN_LEVEL, RETAINED_OWNER_LEVEL, message_id};
 
 use super::fan_out::Permit;
 use super::{Order, Publisher, Request, refuse};
@@ -34,14 +34,14 @@ impl Publisher {
         if congested && !cannot_refuse && self.node.is_overrun() {
             return refuse(conn, ticket, PublishRefusal::LogFull);
         }
+        let user = self.owning_user(conn, publication);
         // It would be acknowledged before `apply` could refuse it.
         if conn.durability() != Durability::Quorum
-            && self.node.state().refuses(publication, skipped, self.node.me)
+            && self.node.state().refuses(publication, user.map(AsRef::as_ref), skipped, self.node.me)
         {
             return refuse(conn, ticket, PublishRefusal::Limit);
         }
         let bytes = publication.size_bytes();
-        let user = self.retaining_user(conn, publication);
         let incarnation = self.required_incarnation(request, order);
         let order = order.get_or_insert_default();
         order.log_started(bytes);
@@ -107,13 +107,12 @@ impl Publisher {
         }
     }
 
-    /// The user to charge for a retained message.
+    /// The user who owns a retained message or a `msg-id`.
     #[inline]
-    fn retaining_user<'a>(&self, conn: &'a Conn, publication: &Publication<'_>) -> Option<&'a Arc<str>> {
-        if !publication.retain || self.node.state().cluster().feature_level() < RETAINED_OWNER_LEVEL {
-            return None;
-        }
-        conn.principal().map(|principal| &principal.name)
+    fn owning_user<'a>(&self, conn: &'a Conn, publication: &Publication<'_>) -> Option<&'a Arc<str>> {
+        let user = &conn.principal()?.name;
+        let needs_owner = publication.retain || message_id(publication.properties).is_some();
+        (needs_owner && self.node.state().cluster().feature_level() >= RETAINED_OWNER_LEVEL).then_some(user)
     }
 
     fn refuses_when_full(&self) -> bool {

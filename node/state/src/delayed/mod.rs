@@ -234,8 +234,11 @@ impl DelayedHandler<'_> {
         if let Some(void) = self.publisher.sessions.void_publish(publisher, exactly_once) {
             return void;
         }
+        let user = delayed.sender.as_ref().and_then(|sender| sender.user.as_deref());
         // Once it is acknowledged, it is stored regardless of the disk budget.
-        if or_refuse && self.publisher.cluster.restricts_storage() && self.publisher.refuses(&delayed.message)
+        if or_refuse
+            && self.publisher.cluster.restricts_storage()
+            && self.publisher.refuses(&delayed.message, user)
         {
             return Outcome::Refused;
         }

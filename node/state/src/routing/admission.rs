@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use mqtt::{Publication, QoS};
 
+use super::dedup::Candidate;
 use super::subscribers::Sub;
 use crate::context::Context;
 use crate::limits::{
@@ -17,20 +18,42 @@ use crate::{NodeId, RoutingView, Size, State};
 impl State {
     /// Whether a publish on the node `origin` would be refused now. For publishes that are acknowledged before they are
     /// applied. `skipped`: the queues of flows that reject it.
-    pub fn refuses(&self, publication: &Publication<'_>, skipped: &[Arc<str>], origin: NodeId) -> bool {
+    pub fn refuses(
+        &self,
+        publication: &Publication<'_>,
+        user: Option<&str>,
+        skipped: &[Arc<str>],
+        origin: NodeId,
+    ) -> bool {
         let limits: NodeLimits = self.cluster.nodes.limits(origin);
         let cx = Context { limits, when_full: self.cluster.when_full(), ..Context::default() };
-        self.routing().refuses(publication, skipped, &QueueContext::new(&self.cluster, &self.queues, &cx))
+        self.routing().refuses(
+            publication,
+            user,
+            skipped,
+            &QueueContext::new(&self.cluster, &self.queues, &cx),
+        )
     }
 }
 
 impl RoutingView<'_> {
     /// Whether a work queue or any consumer's queue is at its limits, or the message would be stored for an owner that
     /// the disk budget has no room for.
-    pub(super) fn refuses(self, message: &Publication<'_>, skipped: &[Arc<str>], qcx: &QueueContext) -> bool {
+    pub(super) fn refuses(
+        self,
+        message: &Publication<'_>,
+        user: Option<&str>,
+        skipped: &[Arc<str>],
+        qcx: &QueueContext,
+    ) -> bool {
         if self.routing.has_sinks() && message.qos > QoS::AtMostOnce {
             let sinks = self.routing.index.search(message.topic).sinks_taking(message.publisher, skipped);
-            if sinks.iter().any(|sink| self.routing.is_full(sink, message.size_bytes(), self.cluster)) {
+            let (routing, candidate) = (self.routing, Candidate::new(*message, user));
+            let mut full =
+                sinks.iter().filter(|sink| routing.is_full(sink, message.size_bytes(), self.cluster));
+            // A duplicate needs no room.
+            let is_duplicate = |key| routing.dedup.contains(key, self.cluster);
+            if full.any(|sink| !routing.dedup_key(sink, &candidate).is_some_and(is_duplicate)) {
                 return true;
             }
         }

@@ -1,6 +1,7 @@
 //! Routing: who gets the messages on a topic, the retained messages, and shared subscriptions.
 
 mod admission;
+pub(crate) mod dedup;
 pub(crate) mod index;
 pub(crate) mod overlap;
 pub(crate) mod publish;
@@ -18,6 +19,7 @@ use accounting::Owner;
 use mqtt::topic::{has_wildcard, parse_share};
 use util::heap;
 
+use self::dedup::Dedup;
 use self::index::{Matches, TopicIndex};
 use self::quota::FilterQuota;
 use self::retained::Retained;
@@ -42,6 +44,7 @@ pub(crate) struct Routing {
     pub shared: Shared,
     pub streams: Streams,
     pub work_queues: WorkQueues,
+    pub dedup: Dedup,
     /// The sum of [`Self::subscriber_bytes_of`] over all filters.
     pub subscriber_bytes: usize,
 }
@@ -144,6 +147,7 @@ impl Routing {
             + self.streams.heap_bytes()
             + subscriber_bytes
             + of_groups
+            + self.dedup.heap_bytes()
             + work_queues.heap_bytes()
     }
 

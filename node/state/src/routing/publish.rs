@@ -92,7 +92,7 @@ impl PublishHandler<'_> {
             && (self.cx.when_full == WhenFull::Refuse
                 || self.routing.has_sinks()
                 || self.cluster.restricts_storage())
-            && self.refuses(message)
+            && self.refuses(message, user.map(AsRef::as_ref))
         {
             return Outcome::Refused;
         }
@@ -106,10 +106,10 @@ impl PublishHandler<'_> {
     }
 
     /// Whether a message must be refused, because a consumer or its owner has no room.
-    pub(crate) fn refuses(&self, message: &Message) -> bool {
+    pub(crate) fn refuses(&self, message: &Message, user: Option<&str>) -> bool {
         let Self { cluster, routing, sessions, queues, cx, skipped } = self;
         let view = RoutingView { cluster, routing, sessions, feeds: &queues.feeds };
-        view.refuses(&message.borrow(), skipped, &QueueContext::new(cluster, queues, cx))
+        view.refuses(&message.borrow(), user, skipped, &QueueContext::new(cluster, queues, cx))
     }
 
     /// `Command::Retain`.
@@ -151,7 +151,7 @@ impl PublishHandler<'_> {
             }
         }
         if self.routing.has_sinks() {
-            reach.queued += self.append_to_sinks(message, source);
+            reach.queued += self.append_to_sinks(message, user.map(AsRef::as_ref), source);
         }
         self.queues.feeds.commit(message, self.cluster.clock_ms(), &mut self.cx.effects);
         if reach.is_refused() {

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use mqtt::{Message, QoS};
+use serde::{Deserialize, Serialize};
 
 use super::Routing;
+use super::dedup::Candidate;
 use super::publish::{PublishHandler, Source};
 use crate::{CONSUMER_PREFIX, Cluster, ConsumerId, DropReason, Dropped, Effect, flow_of_queue};
 
 /// Takes every message that matches one of its filters, at any QoS and without a subscriber.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Sink {
     Stream(Arc<str>),
     Queue(Arc<str>),
@@ -78,14 +80,21 @@ impl PublishHandler<'_> {
         }
     }
 
-    /// Appends the message to its sinks, and returns how many have taken it.
+    /// Appends the message to its sinks, and returns how many have taken it, now or as an earlier duplicate.
     ///
     /// What could be refused has been. Of the rest, a full sink takes messages that have been acknowledged, and drops
     /// those at QoS 0. It takes the broker's own until the disk budget closes it.
-    pub(super) fn append_to_sinks(&mut self, message: &Message, source: Source) -> u32 {
+    pub(super) fn append_to_sinks(&mut self, message: &Message, user: Option<&str>, source: Source) -> u32 {
         let Self { cluster, routing, queues, cx, skipped, .. } = self;
         let (size_bytes, mut taken) = (message.size_bytes(), 0);
+        let candidate = Candidate::new(message.borrow(), user);
         for sink in routing.index.search(&message.topic).sinks_taking(&message.publisher, skipped) {
+            let key = routing.dedup_key(&sink, &candidate);
+            if let Some(key) = key.filter(|key| routing.dedup.contains(*key, cluster)) {
+                routing.dedup.count_duplicate(key);
+                taken += 1;
+                continue;
+            }
             if (message.qos == QoS::AtMostOnce && routing.is_full(&sink, size_bytes, cluster))
                 || (source == Source::Broker && routing.is_closed(&sink, cluster))
             {
@@ -97,6 +106,9 @@ impl PublishHandler<'_> {
                 continue;
             }
             taken += 1;
+            if let Some(key) = key {
+                routing.dedup.record(&sink, key, cluster);
+            }
             match &sink {
                 Sink::Stream(name) => routing.streams.append(name, size_bytes, &mut queues.feeds),
                 Sink::Queue(name) => {

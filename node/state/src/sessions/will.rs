@@ -46,9 +46,9 @@ impl ClaimHandler<'_> {
         }
     }
 
-    /// The user to charge if the client's will is retained. The login ends with the claim, so call this first.
+    /// The user who owns the client's will, if it has one. The login ends with the claim, so call this first.
     pub(super) fn will_user(&self, client: &str) -> Option<Arc<str>> {
-        self.sessions.get(client)?.will().filter(|will| will.message.retain)?;
+        self.sessions.get(client)?.will()?;
         self.sessions.logins().user(client).map(Arc::from)
     }
 

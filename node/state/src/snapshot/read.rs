@@ -317,6 +317,8 @@ impl Loader {
                 let queue = queue.ok_or_else(|| damaged("the snapshot has keys without a queue"))?;
                 keys.into_iter().for_each(|(job, key)| queue.restore_key(job, key));
             }
+            kind::DEDUP_SINK => routing.dedup.restore_sink(take(bytes)?),
+            kind::DEDUP_ID => routing.dedup.restore_id(take(bytes)?),
             kind::STATE_BUDGET => {
                 let (node, budget) = take(bytes)?;
                 cluster.state_budgets.insert(node, budget);

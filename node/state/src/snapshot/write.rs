@@ -13,6 +13,7 @@ use crate::backlog::feeds::Feeds;
 use crate::cow::CowMap;
 use crate::queues::{MessageItem, Queue, QueueEncoder};
 use crate::routing::Routing;
+use crate::routing::dedup::FrozenDedup;
 use crate::routing::retained::Kept;
 use crate::routing::retained::replay::Revision;
 use crate::routing::routes::EpochIds;
@@ -47,6 +48,7 @@ pub struct Frozen {
     streams: Streams,
     places: Places,
     work_queues: WorkQueues,
+    dedup: FrozenDedup,
 }
 
 impl State {
@@ -58,6 +60,7 @@ impl State {
             shared,
             streams,
             work_queues,
+            dedup,
             index: _,
             quota: _,
             subscriber_bytes: _,
@@ -78,6 +81,7 @@ impl State {
             streams: streams.clone(),
             places: self.sessions.places.clone(),
             work_queues: work_queues.clone(),
+            dedup: dedup.freeze(),
         }
     }
 }
@@ -219,6 +223,8 @@ impl Frozen {
         }
         self.write_sink_options(&mut records)?;
         self.write_stream_erasures(&mut records)?;
+        self.dedup.sinks.iter().try_for_each(|sink| records.item(kind::DEDUP_SINK, &sink))?;
+        self.dedup.ids.iter().try_for_each(|id| records.item(kind::DEDUP_ID, &id))?;
         self.cluster.state_budgets.iter().try_for_each(|budget| records.item(kind::STATE_BUDGET, &budget))?;
         let items = records.items;
         records.item(kind::END, &End { items })?;

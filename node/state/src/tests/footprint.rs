@@ -129,6 +129,18 @@ fn clients_and_messages_are_counted_within_a_fifth() {
 }
 
 #[test]
+fn message_ids_are_counted_within_a_fifth() {
+    let measured = [(20, COUNT), (2_000, 2_000)].map(|(users, ids)| {
+        measure(&format!("{users} users"), |rig| {
+            rig.run(1, dedup::declare_stream(Some(60_000)));
+            run_all(rig, ids, |n| dedup::publish(&(n % users).to_string(), dedup::with_id("chat/a", n)));
+            rig.records = Records::default();
+        })
+    });
+    assert!(measured.iter().all(Option::is_none), "{measured:#?}");
+}
+
+#[test]
 fn what_is_charged_covers_a_session_offline_and_is_released_with_it() {
     for (kind, _, filter) in FILTERS {
         let mut rig = rig();

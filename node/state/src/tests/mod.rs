@@ -6,6 +6,7 @@ mod bounded_work;
 mod bounds;
 mod budget;
 mod clock;
+mod dedup;
 mod delayed;
 mod delivery;
 mod discarding;

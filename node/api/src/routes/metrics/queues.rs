@@ -100,6 +100,18 @@ pub(super) const FAMILIES: &[Entry] = &[
         |all, to| all.each(to, |queue| queue.dead_lettered),
     )
     .by(&["queue"]),
+    Entry::counter(
+        "rookery_queue_duplicates_total",
+        "Messages ignored because their msg-id was seen within the deduplication window, cluster-wide",
+        |all, to| all.each(to, |queue| queue.duplicates),
+    )
+    .by(&["queue"]),
+    Entry::counter(
+        "rookery_queue_dedup_evictions_total",
+        "Message IDs evicted before the end of the deduplication window for lack of memory, cluster-wide",
+        |all, to| all.each(to, |queue| queue.dedup_evictions),
+    )
+    .by(&["queue"]),
     Entry::gauge("rookery_queue_workers", "Workers connected to this node", |all, to| {
         all.workers.iter().for_each(|(name, count)| to.set_of([name], *count));
     })

@@ -61,6 +61,18 @@ pub(super) const FAMILIES: &[Entry] = &[
         |all, to| all.each(to, |stream| Duration::from_millis(stream.info.oldest_age_ms.unwrap_or(0))),
     )
     .by(&["stream"]),
+    Entry::counter(
+        "rookery_stream_duplicates_total",
+        "Messages ignored because their msg-id was seen within the deduplication window, cluster-wide",
+        |all, to| all.each(to, |stream| stream.info.duplicates),
+    )
+    .by(&["stream"]),
+    Entry::counter(
+        "rookery_stream_dedup_evictions_total",
+        "Message IDs evicted before the end of the deduplication window for lack of memory, cluster-wide",
+        |all, to| all.each(to, |stream| stream.info.dedup_evictions),
+    )
+    .by(&["stream"]),
     Entry::gauge("rookery_stream_readers", "Readers connected to this node", |all, to| {
         all.each(to, |stream| stream.readers);
     })
