@@ -33,6 +33,7 @@ mod disk_erasure;
 mod disk_full;
 mod drain;
 mod durability;
+mod early_workers;
 mod erasure;
 mod exactly_once;
 mod failover;

@@ -14,6 +14,7 @@ use util::env;
 use crate::Broker;
 use crate::leader::LeaderDuties;
 use crate::lease::monitor::LeaseMonitor;
+use crate::subscribe::early_workers::EarlyWorkers;
 
 /// How long acknowledgements and deferred commands wait for others at most.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(50);
@@ -53,6 +54,7 @@ impl Broker {
         let leader = LeaderDuties { node: self.node.clone(), delayed: self.delayed.clone() };
         env::spawn(scoped(leader.run(members_if_leader, stop.clone())));
         env::spawn(scoped(self.clone().maintain(stop.clone())));
+        spawn_until(stop, EarlyWorkers(self.subscriptions.clone()).run());
         spawn_until(stop, self.streams.clone().run());
         spawn_until(stop, self.work_queues.clone().run());
     }

@@ -89,7 +89,7 @@ pub use routing::view::{
 };
 pub use sessions::logins::{ClientOfUser, Login};
 pub use sessions::presence::{CONSUMER_PREFIX, PRESENCE};
-pub use sessions::presubscribe::{Maker, retain_handling};
+pub use sessions::presubscribe::{Maker, QueueAlias, retain_handling};
 pub use sessions::view::{ClientInfo, SessionsView};
 pub use sessions::will::{Will, WillFate};
 pub use snapshot::{Contents, Frozen};

@@ -7,6 +7,7 @@
 
 mod authorize;
 mod clean;
+pub mod early_workers;
 pub mod filters;
 pub mod index;
 mod initial_presence;
@@ -155,8 +156,11 @@ impl Subscriptions {
                 self.sources.is_shared(item.filter).then(|| shared_form(item.filter))
             };
             let shared: Vec<Option<String>> = items.iter().map(shared).collect();
-            let items: Vec<_> =
-                items.iter().zip(&shared).map(|(item, shared)| of_queue(*item, shared.as_deref())).collect();
+            let items: Vec<_> = items
+                .iter()
+                .zip(&shared)
+                .map(|(item, shared)| of_queue(&self.node, *item, shared.as_deref()))
+                .collect();
             return self.subscribe_resolved(conn, packet_id, subscription_id, &items);
         }
         self.subscribe_resolved(conn, packet_id, subscription_id, items);
@@ -298,13 +302,14 @@ impl Subscriptions {
 }
 
 /// Gives a `$queue/…` subscription its `shared` filter, or a worker's options. Other subscriptions stay as they are.
-fn of_queue<'a>(item: SubscribeItem<'a>, shared: Option<&'a str>) -> SubscribeItem<'a> {
+fn of_queue<'a>(node: &LocalNode, item: SubscribeItem<'a>, shared: Option<&'a str>) -> SubscribeItem<'a> {
     if !sources::is_of_queue(item.filter) {
         return item;
     }
     // Retries make a job at-least-once.
     let qos = if shared.is_some() { item.options.qos } else { item.options.qos.min(QoS::AtLeastOnce) };
     let options = SubOptions { qos, no_local: false, ..item.options };
+    let options = if shared.is_some() { early_workers::mark(node, options) } else { options };
     SubscribeItem { filter: shared.unwrap_or(item.filter), options, ..item }
 }
 

@@ -56,7 +56,7 @@ impl Sources {
     pub(super) fn resolve(&self, filter: &mut Box<str>, options: &mut SubOptions) {
         let shared = self.is_shared(filter).then(|| shared_form(filter));
         let item = SubscribeItem { filter, options: *options, stream_offset: None };
-        *options = of_queue(item, shared.as_deref()).options;
+        *options = of_queue(&self.node, item, shared.as_deref()).options;
         if let Some(shared) = shared {
             *filter = shared.into();
         }

@@ -34,6 +34,7 @@ pub enum Maker {
 
 /// The bits of Retain Handling.
 const HANDLING: u8 = 0b11;
+const QUEUE_ALIAS: u8 = 0b1000;
 const MAKER_SHIFT: u32 = 4;
 
 impl Maker {
@@ -55,7 +56,8 @@ impl Maker {
             Self::Group => 2,
             Self::Operator => 3,
         };
-        SubOptions { retain_handling: retain_handling(options) | maker << MAKER_SHIFT, ..options }
+        let kept = options.retain_handling & (HANDLING | QUEUE_ALIAS);
+        SubOptions { retain_handling: kept | maker << MAKER_SHIFT, ..options }
     }
 
     /// As the HTTP API calls it.
@@ -71,6 +73,21 @@ impl Maker {
     /// Whether the subscription ends at the next CONNECT unless the server makes it again.
     pub fn is_renewed(self) -> bool {
         matches!(self, Self::Connect | Self::Group)
+    }
+}
+
+/// Marks a subscription to `$share/$queue/FILTER` that was requested as `$queue/FILTER`, in another spare bit.
+pub struct QueueAlias;
+
+impl QueueAlias {
+    #[must_use]
+    pub fn set(options: SubOptions, is_alias: bool) -> SubOptions {
+        let bit = if is_alias { QUEUE_ALIAS } else { 0 };
+        SubOptions { retain_handling: (options.retain_handling & !QUEUE_ALIAS) | bit, ..options }
+    }
+
+    pub fn is_set(options: SubOptions) -> bool {
+        options.retain_handling & QUEUE_ALIAS != 0
     }
 }
 

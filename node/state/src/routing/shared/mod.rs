@@ -37,7 +37,7 @@ use crate::cluster::nodes::EpochId;
 use crate::cow::CowMap;
 use crate::limits::GROUP_IN_MEMORY;
 use crate::queues::{Entry, Queue, QueueContext, Queues};
-use crate::{Advance, Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId};
+use crate::{Advance, Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId, QueueAlias, Subscription};
 
 pub use choose::{Slot, choose};
 pub use cursor::{GroupCursor, Memory, SeededRandom};
@@ -331,6 +331,20 @@ impl SharedView<'_> {
     /// One of the persistent members.
     pub fn any_member(self, filter: &str) -> Option<Arc<str>> {
         self.routing.index.group(filter)?.members().first().map(|member| member.client.clone())
+    }
+
+    /// Up to `max` persistent members on `node` whose subscription is a [`QueueAlias`].
+    pub fn aliased_members(self, filter: &str, node: NodeId, max: usize) -> Vec<(Arc<str>, Subscription)> {
+        let members = self.routing.index.group(filter).map_or(&[][..], Group::members);
+        let Some(epoch_id) = self.cluster.nodes.epoch_id_of(node) else { return Vec::new() };
+        let aliased =
+            members.iter().filter(|m| m.owner == Some(epoch_id) && QueueAlias::is_set(m.sub.options));
+        aliased.take(max).map(|member| (member.client.clone(), member.sub.with_filter(filter))).collect()
+    }
+
+    /// Whether any message waits for a member, in memory or in the store.
+    pub fn has_backlog(self, filter: &str) -> bool {
+        self.routing.shared.backlog(filter).is_some()
     }
 
     /// Whether a persistent member of the shared subscription wants QoS 1 or 2.
