@@ -116,19 +116,82 @@ pub struct Reading {
     pub start: Start,
     pub qos: u8,
     pub is_persistent: bool,
+    /// `$reader` instead of `$stream`.
+    pub has_notices: bool,
+}
+
+impl Reading {
+    /// The first two levels of its topic filter.
+    pub fn prefix(&self) -> String {
+        let start = match self.start {
+            Start::Earliest => "@earliest".into(),
+            Start::Latest => String::new(),
+            Start::Offset(offset) => format!("@offset:{offset}"),
+            Start::Last(count) => format!("@last:{count}"),
+        };
+        format!("{}/{}{start}", if self.has_notices { "$reader" } else { "$stream" }, self.stream)
+    }
 }
 
 impl std::fmt::Display for Reading {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "$stream/{}", self.stream)?;
-        match self.start {
-            Start::Earliest => write!(f, "@earliest")?,
-            Start::Latest => {}
-            Start::Offset(offset) => write!(f, "@offset:{offset}")?,
-            Start::Last(count) => write!(f, "@last:{count}")?,
+        let prefix = self.prefix();
+        match (self.has_notices, self.filter) {
+            (false, None) => write!(f, "{prefix}"),
+            (false, Some(filter)) => write!(f, "{prefix}/{filter}"),
+            (true, None) => write!(f, "{prefix}/#"),
+            (true, Some(filter)) => write!(f, "{prefix}/+/{filter}"),
         }
-        self.filter.map_or(Ok(()), |filter| write!(f, "/{filter}"))
     }
+}
+
+/// A request to erase the messages of a stream that match a filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Purge {
+    pub stream: &'static str,
+    pub filter: &'static str,
+    /// The stream's tail on the operator's node, before the request.
+    pub tail: u64,
+}
+
+impl Purge {
+    pub fn selects(&self, stream: &str, message: MessageId) -> bool {
+        self.stream == stream && cast::matches(self.filter, message)
+    }
+}
+
+/// An attempt at a job. Deliveries that do not count share one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Attempt {
+    /// The `job-id`.
+    pub job: u64,
+    /// Counts from 1.
+    pub number: u64,
+}
+
+impl std::fmt::Display for Attempt {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "attempt {} of job {}", self.number, self.job)
+    }
+}
+
+/// What a worker says about a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Answer {
+    /// `done`, or the successful PUBACK of a `$queue` worker.
+    Done,
+    /// The negative PUBACK of a `$queue` worker.
+    Reject,
+    Extend {
+        by_ms: u64,
+    },
+    Release {
+        delay_ms: u64,
+    },
+    /// A `release` whose delay outlasts the run.
+    Park,
+    Retry,
+    Fail,
 }
 
 /// Something that a client observed or did, or that happened to the nodes. Some fields are only for readers of a trace.
@@ -145,6 +208,8 @@ pub enum Event {
     Subscribed { filter: &'static str },
     /// A PUBLISH is about to be sent. Recorded only for birth messages and at QoS 2.
     Sending { message: MessageId },
+    /// A message at QoS 1 is about to be sent again, on a new connection.
+    Repeating { message: MessageId },
     /// A successful PUBACK (QoS 1) or PUBREC (QoS 2). `sent_ms` is when this connection sent the PUBLISH; `again` says
     /// that an earlier connection had sent it too. `latest_ms` is the highest value of the message clock on any node.
     Acknowledged { message: MessageId, qos: u8, sent_ms: u64, again: bool, latest_ms: u64 },
@@ -165,10 +230,20 @@ pub enum Event {
     /// A PUBLISH from a stream that arrived. `new` is as in `Delivered`. `retained` has the highest head and tail of the
     /// stream on any node.
     Streamed { message: MessageId, offset: u64, dup: bool, new: bool, retained: Range<u64> },
-    /// A PUBLISH from the work queue that arrived.
-    Job { message: MessageId, job: u64, attempt: u64 },
-    /// A successful PUBACK for a job is about to be sent.
-    JobDone { job: u64 },
+    /// A `caught-up` notice that arrived. `retained` is as in `Streamed`.
+    CaughtUp { next_offset: u64, retained: Range<u64> },
+    /// An operator has requested a purge. Unless `Purged` follows, it may take effect at any later time.
+    Purging(Purge),
+    /// The purge has returned. `tail` is the highest on any node.
+    Purged { purge: Purge, tail: u64 },
+    /// A PUBLISH from the work queue that arrived. `buried` is the highest count of burials on any node.
+    Job { message: MessageId, attempt: Attempt, buried: u64 },
+    /// A worker's answer is about to be sent.
+    Answering { attempt: Attempt, answer: Answer },
+    /// Its PUBACK, with reason code 0.
+    AnswerConfirmed { attempt: Attempt, answer: Answer },
+    /// A redrive has returned. It covers the dead letters with these ids.
+    Redriven { letters: Range<u64> },
     /// A reader or worker got a packet that it never should, such as a SUBACK with an error.
     Unexpected { packet: String },
     /// A PUBLISH on a `$presence` topic that arrived.

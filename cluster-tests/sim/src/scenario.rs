@@ -2,6 +2,7 @@
 //! them, so that the remaining ones occur often and in combinations that are rare otherwise.
 
 use super::faults::{Kind, Refounding, StoreFault};
+use super::history::MessageId;
 use super::rng::Rng;
 
 /// The random stream for scenarios.
@@ -35,6 +36,18 @@ pub struct Sinks {
     pub prefetch: u32,
     /// With a limit, the queue refuses publishes at times.
     pub max_jobs: Option<u64>,
+    /// The queue is ordered by [`JOB_KEY`](super::actors::cast::JOB_KEY).
+    pub is_ordered: bool,
+    /// The queue has only `$worker` workers.
+    pub explicit_ack: bool,
+    /// The streams and the queue have a deduplication window.
+    pub deduplicates: bool,
+    /// An operator purges the streams by filter.
+    pub purges: bool,
+    /// An operator redrives dead letters.
+    pub redrives: bool,
+    /// The number of a message that no worker completes.
+    stuck_job: Option<u64>,
 }
 
 impl Sinks {
@@ -45,7 +58,19 @@ impl Sinks {
             recent_age_ms: rng.pick(&[None, None, Some(2_000)]),
             prefetch: rng.pick(&[1, 4]),
             max_jobs: rng.pick(&[None, None, Some(16)]),
+            is_ordered: rng.chance(60),
+            explicit_ack: rng.chance(25),
+            deduplicates: rng.chance(60),
+            purges: rng.chance(60),
+            redrives: rng.chance(60),
+            stuck_job: rng.chance(50).then(|| rng.between(10, 100)),
         })
+    }
+
+    /// Whether `$worker` workers park this job, and `$queue` workers reject it. Never in a queue with a limit, which the
+    /// later jobs of its key would fill for good.
+    pub fn is_stuck(self, job: MessageId) -> bool {
+        self.max_jobs.is_none() && self.stuck_job == Some(job.number)
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use cluster::raft::Change;
 use state::{Epoch, NodeId};
 
+use super::actors::cast::WORK_QUEUE;
 use super::history::{Event, History};
 use super::node::{FOUNDERS, Machine};
 
@@ -40,6 +41,14 @@ struct Seen {
     newest: BTreeMap<NodeId, (Epoch, bool)>,
     /// Per stream: the highest head and tail that any node has had.
     streams: BTreeMap<Arc<str>, Range<u64>>,
+    queue: QueueTails,
+}
+
+/// The jobs and the dead letters that the work queue has ever had, on the node that has applied the most.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct QueueTails {
+    pub jobs: u64,
+    pub dead: u64,
 }
 
 /// Membership changes that an operator requests, in order. Any leader carries them out.
@@ -125,6 +134,10 @@ impl World {
         self.seen().streams.get(name).cloned().unwrap_or_default()
     }
 
+    pub fn queue_tails(&self) -> QueueTails {
+        self.seen().queue
+    }
+
     /// The node's current epoch; 0 if it is down.
     pub fn epoch(&self, number: usize) -> Epoch {
         self.machine(number).member().map_or(0, |member| member.broker.node.epoch())
@@ -156,6 +169,10 @@ impl World {
             for (name, stream) in state.streams().iter() {
                 let (known, offsets) = (seen.streams.entry(name.clone()).or_default(), stream.offsets());
                 *known = known.start.max(offsets.start)..known.end.max(offsets.end);
+            }
+            if let Some(queue) = state.work_queues().get(WORK_QUEUE) {
+                seen.queue.jobs = seen.queue.jobs.max(queue.enqueued());
+                seen.queue.dead = seen.queue.dead.max(queue.totals.dead_lettered);
             }
             let same = state
                 .cluster()

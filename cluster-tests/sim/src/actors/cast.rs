@@ -174,7 +174,7 @@ pub struct StreamSpec {
     pub name: &'static str,
     /// The stream's own filters.
     pub records: [&'static str; 2],
-    /// The filters of readers. Each matches only a part of the stream.
+    /// The filters of readers and of purges. Each matches only a part of the stream.
     pub filters: &'static [&'static str],
 }
 
@@ -182,11 +182,11 @@ pub struct StreamSpec {
 pub const ARCHIVE: StreamSpec = StreamSpec {
     name: "archive",
     records: ["f/#", "t/pub-a"],
-    filters: &["f/pub-f", "t/pub-a", "f/#", "t/+"],
+    filters: &["f/pub-f/1", "t/pub-a", "f/#", "t/+", "f/+/2"],
 };
 /// Has a small byte limit. It shares records with [`ARCHIVE`] and with the work queue.
 pub const RECENT: StreamSpec =
-    StreamSpec { name: "recent", records: ["f/#", JOB_FILTER], filters: &["j/pub-j", "f/+"] };
+    StreamSpec { name: "recent", records: ["f/#", JOB_FILTER], filters: &["j/pub-j/1", "j/#", "f/+/+"] };
 pub const STREAMS: [StreamSpec; 2] = [ARCHIVE, RECENT];
 /// Publishes below `f/` at QoS 2, with a persistent session.
 pub const STREAM_PUBLISHER: &str = "pub-f";
@@ -199,13 +199,35 @@ pub const JOB_ATTEMPTS: u32 = 3;
 pub const ACK_TIMEOUT_MS: u64 = 500;
 /// Publishes jobs at QoS 1.
 pub const JOB_PUBLISHER: &str = "pub-j";
-pub const WORKER_FILTER: &str = "$queue/jobs";
+/// The topic level that [`key`] fills.
+pub const JOB_KEY: &str = "level:3";
+pub const QUEUE_FILTER: &str = "$queue/jobs";
+pub const WORKER_FILTER: &str = "$worker/jobs/#";
+/// The reason code with which a `$queue` worker rejects a job.
+pub const REJECTION_CODE: u8 = 0x80;
 pub const CLEAN_WORKERS: [&str; 2] = ["worker-a", "worker-b"];
 pub const PERSISTENT_WORKER: &str = "worker-p";
 /// Declares the streams and the work queue.
 pub const SINK_OPERATOR: &str = "sink-operator";
 
-/// Whether every worker rejects this job.
+/// These publishers give each message a `msg-id`. Ordinary subscribers get those of the second one too.
+pub const IDENTIFYING_PUBLISHERS: [&str; 2] = [JOB_PUBLISHER, QOS1_PUBLISHERS[0]];
+
+pub fn is_worker(client: &str) -> bool {
+    client == PERSISTENT_WORKER || CLEAN_WORKERS.contains(&client)
+}
+
+/// The last topic level of a message from [`JOB_PUBLISHER`] or [`STREAM_PUBLISHER`].
+pub fn key(message: MessageId) -> u64 {
+    message.number % 6
+}
+
+/// The reason that a worker gives with `retry` and `fail`.
+pub fn failure_text(job: u64) -> String {
+    format!("job {job} failed")
+}
+
+/// Whether every worker fails this job.
 pub fn is_poison(job: MessageId) -> bool {
     job.number % 25 == 7
 }
@@ -235,7 +257,15 @@ pub fn publisher(name: &str) -> Option<&'static str> {
     PUBLISHERS.iter().flat_map(|group| group.iter()).find(|known| **known == name).copied()
 }
 
-/// The topic of a publisher; no other client uses it.
+/// The topic of a message.
+pub fn topic(message: MessageId) -> String {
+    match message.publisher {
+        JOB_PUBLISHER | STREAM_PUBLISHER => format!("{}/{}", topic_of(message.publisher), key(message)),
+        publisher => topic_of(publisher),
+    }
+}
+
+/// The topic of a publisher, without a [`key`]; no other client uses it.
 pub fn topic_of(publisher: &str) -> String {
     let below = match publisher {
         EXPIRING_PUBLISHER => "e",
@@ -253,12 +283,16 @@ pub fn topic_of(publisher: &str) -> String {
     format!("{below}/{publisher}")
 }
 
-/// Whether a filter matches the publisher's topic.
-pub fn matches(filter: &str, publisher: &str) -> bool {
-    let topic = topic_of(publisher);
-    let filter = filter.strip_prefix("$share/g/").unwrap_or(filter);
-    match filter.strip_suffix('#').or_else(|| filter.strip_suffix('+')) {
-        Some(prefix) => topic.starts_with(prefix),
-        None => topic == filter,
+/// Whether a filter matches the message's topic.
+pub fn matches(filter: &str, message: MessageId) -> bool {
+    let topic = topic(message);
+    let mut levels = topic.split('/');
+    for wanted in filter.strip_prefix("$share/g/").unwrap_or(filter).split('/') {
+        if wanted == "#" {
+            return true;
+        } else if levels.next().is_none_or(|level| wanted != "+" && wanted != level) {
+            return false;
+        }
     }
+    levels.next().is_none()
 }

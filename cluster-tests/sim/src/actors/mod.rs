@@ -302,19 +302,21 @@ impl Cast {
     /// Starts the clients of the streams and the work queue.
     fn enter_sinks(&mut self, sim: &mut Sim<'_>, sinks: Sinks, mut stage: impl FnMut() -> Stage) {
         let mut actors = vec![
-            sink_operator::run(sinks, stage()).boxed_local(),
+            sink_operator::declare(sinks, stage()).boxed_local(),
             publisher::qos2(cast::STREAM_PUBLISHER, stage()).boxed_local(),
             publisher::qos1(cast::JOB_PUBLISHER, stage()).boxed_local(),
-            worker::run(cast::PERSISTENT_WORKER, stage()).boxed_local(),
+            worker::run(cast::PERSISTENT_WORKER, sinks, stage()).boxed_local(),
         ];
-        actors.extend(cast::CLEAN_WORKERS.map(|name| worker::run(name, stage()).boxed_local()));
+        actors.extend(cast::CLEAN_WORKERS.map(|name| worker::run(name, sinks, stage()).boxed_local()));
         actors.extend(cast::CLEAN_READERS.map(|name| stream_reader::clean(name, stage()).boxed_local()));
         actors.extend(
             cast::PERSISTENT_READERS.map(|name| stream_reader::persistent(name, stage()).boxed_local()),
         );
+        actors.extend(sinks.purges.then(|| sink_operator::purge(stage()).boxed_local()));
+        actors.extend(sinks.redrives.then(|| sink_operator::redrive(stage()).boxed_local()));
         self.share_host(sim, "sinks", actors);
         self.first.push((cast::SINK_OPERATOR, cast::JOB_FILTER));
-        self.mortal += 2;
+        self.mortal += 2 + usize::from(sinks.purges) + usize::from(sinks.redrives);
     }
 
     /// Runs several clients on one host: each step of the simulation visits every pair of hosts.

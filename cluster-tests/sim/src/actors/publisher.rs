@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::cast::{
-    DELAYING_PUBLISHER, EXPIRING_PUBLISHER, FLOODING_PUBLISHER, MESSAGE_EXPIRY_S, RETAINING_PUBLISHER,
-    delay_s, topic_of,
+    DELAYING_PUBLISHER, EXPIRING_PUBLISHER, FLOODING_PUBLISHER, IDENTIFYING_PUBLISHERS, JOB_PUBLISHER,
+    MESSAGE_EXPIRY_S, RETAINING_PUBLISHER, delay_s, topic,
 };
 use super::{Phase, Stage};
 use crate::client::{Client, Parting};
@@ -29,7 +29,7 @@ const REFUSAL_HEARD: Duration = Duration::from_secs(1);
 
 /// A message as its publisher sends it.
 pub fn publish(message: MessageId, qos: u8, id: u16, dup: bool) -> Publish {
-    let mut topic = topic_of(message.publisher);
+    let mut topic = topic(message);
     if message.publisher == DELAYING_PUBLISHER {
         topic = format!("$delayed/{}/{topic}", delay_s(message.number));
     }
@@ -37,6 +37,9 @@ pub fn publish(message: MessageId, qos: u8, id: u16, dup: bool) -> Publish {
     let mut props = Props::default();
     if message.publisher == EXPIRING_PUBLISHER {
         props = props.with(prop::MESSAGE_EXPIRY_S, Prop::U32(MESSAGE_EXPIRY_S));
+    }
+    if IDENTIFYING_PUBLISHERS.contains(&message.publisher) {
+        props = props.with(prop::USER_PROPERTY, Prop::Pair("msg-id".into(), message.to_string()));
     }
     Publish { topic, payload: message.payload(), qos, retain, dup, id, props }
 }
@@ -93,6 +96,7 @@ async fn publish_window(
     let (window, pace_ms) = if flood { (FLOOD_WINDOW, FLOOD_PACE_MS) } else { (WINDOW, PACE_MS) };
     let mut sent: VecDeque<Sent> = VecDeque::new();
     for number in open.iter().copied() {
+        client.note(Event::Repeating { message: message(number) });
         client.send(&packet(number)).await?;
         sent.push_back(Sent { number, at_ms: now_ms(), again: true });
     }
@@ -107,6 +111,10 @@ async fn publish_window(
             *next += 1;
             open.push_back(number);
             sent.push_back(Sent { number, at_ms: now_ms(), again: false });
+            // A lost PUBACK causes a duplicate, and faults alone lose few.
+            if name == JOB_PUBLISHER && stage.rng.chance(2) {
+                return Ok(Parting::Abrupt);
+            }
         }
         let pause = Duration::from_millis(stage.rng.between(pace_ms.0, pace_ms.1));
         let send_at = Instant::now() + pause;

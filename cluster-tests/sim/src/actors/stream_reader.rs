@@ -1,16 +1,17 @@
 //! Readers of streams. They draw their subscriptions from the seed, and reconnect to any node.
 
 use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::cast::STREAMS;
+use super::cast::{self, STREAMS};
 use super::receiver::{Receiver, number_property};
 use super::{Phase, Stage};
 use crate::client::{Client, Parting};
 use crate::history::{Event, MessageId, Reading, Start};
-use cluster_tests::mqtt::{self, Ack, AckKind, Options, Packet, Prop, Props, Version, prop};
+use cluster_tests::mqtt::{self, Ack, AckKind, Options, Packet, Prop, Props, Publish, Version, prop};
 
 /// With a small window, a reader alternates between live delivery and replay from the store.
 const RECEIVE_MAXIMUMS: [u16; 3] = [8, 32, 1_000];
@@ -49,7 +50,14 @@ fn draw(is_persistent: bool, Stage { rng, .. }: &mut Stage) -> Reading {
     let filter = rng.chance(60).then(|| rng.pick(stream.filters));
     let last = Start::Last(rng.between(1, 40));
     let start = rng.pick(&[Start::Earliest, Start::Latest, last]);
-    Reading { stream: stream.name, filter, start, qos: rng.pick(&[0, 1, 1, 2]), is_persistent }
+    Reading {
+        stream: stream.name,
+        filter,
+        start,
+        qos: rng.pick(&[0, 1, 1, 2]),
+        is_persistent,
+        has_notices: rng.chance(50),
+    }
 }
 
 /// One subscription.
@@ -108,11 +116,9 @@ impl Reader {
                     client.note(Event::Opened { reading, tail: retained.end });
                 }
                 Packet::Publish(publish) => {
-                    let message = MessageId::parse(&publish.payload).map_err(io::Error::other)?;
-                    let (offset, dup) = (number_property(&publish, "offset")?, publish.dup);
-                    let new = self.receiver.is_new(&publish);
-                    client.note(Event::Streamed { message, offset, dup, new, retained });
-                    self.next_offset = Some(offset + 1);
+                    if self.record(client, &publish, retained).is_none() {
+                        return Err(client.unexpected(&Packet::Publish(publish)));
+                    }
                     if stage.phases.now() == Phase::Faults
                         && Instant::now() + UNACKNOWLEDGED_WITHIN >= leave_at
                     {
@@ -127,5 +133,30 @@ impl Reader {
             }
         }
         Ok(parting)
+    }
+
+    /// Records a message or a notice. `None`: it is malformed.
+    fn record(&mut self, client: &Client, publish: &Publish, retained: Range<u64>) -> Option<()> {
+        let new = self.receiver.is_new(publish);
+        let (mut topic, mut label) = (&*publish.topic, None);
+        if self.reading.has_notices {
+            let rest = topic.strip_prefix(&self.reading.prefix())?.strip_prefix('/')?;
+            let (first, original) = rest.split_once('/').unwrap_or((rest, ""));
+            (topic, label) = (original, Some(first));
+        }
+        if let Some(notice @ ("caught-up" | "overtaken")) = label {
+            let json: serde_json::Value = serde_json::from_slice(&publish.payload).ok()?;
+            let next_offset = json["next_offset"].as_u64()?;
+            if notice == "caught-up" {
+                client.note(Event::CaughtUp { next_offset, retained });
+            }
+            self.next_offset = Some(next_offset);
+            return Some(());
+        }
+        let (message, offset) =
+            (MessageId::parse(&publish.payload).ok()?, number_property(publish, "offset").ok()?);
+        client.note(Event::Streamed { message, offset, dup: publish.dup, new, retained });
+        self.next_offset = Some(offset + 1);
+        (topic == cast::topic(message) && label.is_none_or(|label| label.parse() == Ok(offset))).then_some(())
     }
 }

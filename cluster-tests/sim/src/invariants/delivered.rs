@@ -57,7 +57,7 @@ impl Invariant for Delivered {
                     session.missing.remove(&message);
                 }
                 Event::Acknowledged { message, sent_ms, .. }
-                    if cast::matches(session.who.filter, message.publisher)
+                    if cast::matches(session.who.filter, message)
                         && session.subscribed_ms.is_some_and(|since_ms| sent_ms > since_ms)
                         && (session.who.source != Source::Group
                             || self.membership.is_in(sent_ms, entry.at_ms))

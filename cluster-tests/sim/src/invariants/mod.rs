@@ -1,15 +1,18 @@
 //! What must always hold. Every invariant processes events as clients observe them, so the run stops at the first
 //! violation.
 
+mod attempts;
 mod bounds;
 pub mod budgets;
 mod copies;
 mod delivered;
+mod erased;
 mod expired;
 mod flow_ids;
 mod group_left;
 mod group_membership;
 mod jobs;
+mod key_order;
 mod leased;
 mod newest_stays;
 mod node_epochs;
@@ -20,6 +23,8 @@ mod one_owner;
 mod order;
 mod presence;
 mod punctual;
+mod queue_copy;
+mod released;
 mod retained;
 mod routes_equal;
 mod sessions_kept;
@@ -91,9 +96,15 @@ impl Invariants {
             Box::new(copies::Copies::default()),
             Box::new(bounds::Bounds::default()),
         ];
-        if scenario.sinks.is_some() {
-            all.push(Box::new(streamed::Streamed::default()));
-            all.push(Box::new(jobs::Jobs::default()));
+        if let Some(sinks) = scenario.sinks {
+            all.push(Box::new(streamed::Streamed::new(sinks)));
+            all.push(Box::new(erased::Erased::default()));
+            all.push(Box::new(jobs::Jobs::new(sinks)));
+            all.push(Box::new(attempts::Attempts::new(scenario)));
+            all.push(Box::new(released::Released::default()));
+            if sinks.is_ordered {
+                all.push(Box::new(key_order::KeyOrder::default()));
+            }
         }
         if let Some(budgets) = scenario.greedy {
             all.push(Box::new(budgets::WithinBudgets::new(budgets)));

@@ -56,7 +56,7 @@ impl Subacked {
             }
             watcher.checked += 1;
             if *sent_ms > watcher.since_ms
-                && cast::matches(watcher.filter, message.publisher)
+                && cast::matches(watcher.filter, *message)
                 && (entry.client != GROUP_WATCHER || self.membership.is_in(sent_ms - GROUP_LAG_MS, *at_ms))
                 && !watcher.got.contains(message)
             {
