@@ -103,6 +103,7 @@ mod unique_ids;
 mod upgrade;
 mod websocket;
 mod work_queues;
+mod workers;
 
 mod timing {
     mod attack;

@@ -32,7 +32,7 @@ pub fn worker(at: SocketAddr, options: &Options) -> Client {
     client
 }
 
-fn enqueue(at: SocketAddr, payloads: impl IntoIterator<Item = impl ToString>) {
+pub fn enqueue(at: SocketAddr, payloads: impl IntoIterator<Item = impl ToString>) {
     let mut client = connect(at, &Options::v5(&fresh("producer")));
     for payload in payloads {
         assert_eq!(client.publish("jobs/new", payload.to_string(), 1).expect("PUBACK"), 0);

@@ -19,7 +19,7 @@ use util::env;
 use super::WorkerInfo;
 use super::answer::{Answer, Receipt, Verb};
 use super::hand_out::HandOut;
-use super::pool::Pool;
+use super::pool::{Pool, Proposal};
 use super::worker::WorkerSubscription;
 use crate::access::Acl;
 use crate::backlog::Backlogs;
@@ -111,9 +111,7 @@ impl Dispatch {
             }
             for pool in self.pools.values_mut() {
                 self.hand_out.serve(pool).await;
-                if let Some((report, receipts)) = pool.take_report() {
-                    propose(&self.node, report, receipts);
-                }
+                pool.take_proposals().into_iter().for_each(|proposal| propose(&self.node, proposal));
             }
         }
     }
@@ -203,8 +201,8 @@ impl Dispatch {
         match (record, self.pool(&answer.queue).filter(|pool| pool.feed == feed)) {
             (Some(record), Some(pool)) => {
                 let size_bytes = record.message.size_bytes() as u32;
-                pool.settle(Lease { job, attempt: answer.attempt }, JobResult::DoneLate { size_bytes });
-                pool.send_when_committed(receipt);
+                let (lease, conn) = (Lease { job, attempt: answer.attempt }, receipt.conn.id());
+                pool.settle_answered(conn, lease, JobResult::DoneLate { size_bytes }, Some(receipt));
             }
             _ => receipt.send(ReasonCode::NoMatchingSubscribers),
         }
@@ -264,12 +262,12 @@ impl Dispatch {
     }
 }
 
-fn propose(node: &LocalNode, report: Report, receipts: Vec<Receipt>) {
+fn propose(node: &LocalNode, Proposal { report, receipts, must_complete }: Proposal) {
     let is_supported = node.state().cluster().feature_level() >= WORKERS_LEVEL;
     let command = if is_supported { WorkCommand::Report(Box::new(report)) } else { as_settle(report) };
     let done = move |applied: Result<Applied, Abandoned>| {
         let code = match applied.map(|applied| applied.outcome) {
-            Ok(Outcome::Counted(_)) => ReasonCode::Success,
+            Ok(Outcome::Counted(completed)) if completed > 0 || !must_complete => ReasonCode::Success,
             Ok(_) => ReasonCode::NoMatchingSubscribers,
             // The epoch has ended, and with it the connections.
             Err(Abandoned) => return,

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use state::limits::JOB_LEASE_MS;
-use state::{FailureReason, JobResult, Lease};
+use state::{FailureReason, JobId, JobResult, Lease};
 use util::env::Instant;
 
 /// Leaves time for an election before a lease ends.
@@ -41,6 +41,10 @@ impl Delivery {
     pub(super) fn is_live(&self) -> bool {
         self.deadline.is_some()
     }
+
+    fn has_started(&self, blocker: Option<JobId>) -> bool {
+        self.is_overtaken || self.is_extended || blocker == Some(self.job.lease.job)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -67,6 +71,18 @@ impl Held {
     pub(super) fn has_isolated(&self) -> bool {
         self.live == 1
             && self.deliveries.iter().any(|delivery| delivery.is_live() && delivery.job.is_isolated)
+    }
+
+    /// Whether the worker has a single live job, which is not waiting behind an overdue one.
+    pub(super) fn has_one_running(&self) -> bool {
+        let blocker = self.blocker();
+        self.live == 1
+            && self.deliveries.iter().any(|delivery| delivery.is_live() && delivery.has_started(blocker))
+    }
+
+    /// The job that all later ones may be waiting for.
+    fn blocker(&self) -> Option<JobId> {
+        self.deliveries.iter().find(|delivery| !delivery.is_overtaken).map(|first| first.job.lease.job)
     }
 
     pub(super) fn push(&mut self, serial: u64, job: Leased, is_explicit: bool, deadline: Instant) {
@@ -129,8 +145,7 @@ impl Held {
 
     /// Ends the deliveries that have missed their deadline, and renews the leases of the others when that is due.
     pub(super) fn review(&mut self, now: Instant, mut settle: impl FnMut(Lease, JobResult)) {
-        let blocker =
-            self.deliveries.iter().find(|delivery| !delivery.is_overtaken).map(|first| first.job.lease.job);
+        let blocker = self.blocker();
         for delivery in &mut self.deliveries {
             let (Some(deadline), lease) = (deadline_of(delivery, self.waiting_deadline), delivery.job.lease)
             else {
@@ -138,7 +153,7 @@ impl Held {
             };
             if deadline <= now {
                 (delivery.deadline, self.live) = (None, self.live - 1);
-                match delivery.is_overtaken || delivery.is_extended || blocker == Some(lease.job) {
+                match delivery.has_started(blocker) {
                     true => settle(lease, JobResult::Failed(FailureReason::Timeout)),
                     false => settle(lease, JobResult::Released { delay_ms: 0 }),
                 }

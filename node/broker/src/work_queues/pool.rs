@@ -20,6 +20,14 @@ use super::worker::{Worker, WorkerSubscription};
 /// How long a job waits here for a suitable worker before other nodes get a chance.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// A report, and the answers that are acknowledged once it is committed.
+pub(super) struct Proposal {
+    pub report: Report,
+    pub receipts: Vec<Receipt>,
+    /// They succeed only if the report completes a job.
+    pub must_complete: bool,
+}
+
 /// A job that has a worker, and has yet to be read and sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Placed {
@@ -60,6 +68,8 @@ pub(super) struct Pool {
     results: Vec<(Lease, JobResult)>,
     /// Of the answers among the results.
     receipts: Vec<Receipt>,
+    /// Late completions, which fail if the job has become a dead letter meanwhile.
+    late: Vec<((Lease, JobResult), Receipt)>,
 }
 
 impl Pool {
@@ -84,6 +94,7 @@ impl Pool {
             reported: (0, 0),
             results: Vec::new(),
             receipts: Vec::new(),
+            late: Vec::new(),
         }
     }
 
@@ -131,42 +142,53 @@ impl Pool {
         if let Some(index) = index {
             let verb =
                 if code.is_error() { Verb::Fail(FailureReason::Rejected(code.as_u8())) } else { Verb::Done };
-            self.answer_at(conn, index, verb);
+            self.answer_at(conn, index, verb, None);
         }
     }
 
     /// Returns the receipt if the connection does not hold that job.
     pub(super) fn answer(&mut self, answer: &Answer, receipt: Receipt) -> Result<(), Receipt> {
-        let (conn, only_live) = (receipt.conn.id(), matches!(answer.verb, Verb::Extend(_)));
+        let (conn, prefers_live) = (receipt.conn.id(), matches!(answer.verb, Verb::Extend(_)));
         let held = self.workers.get(&conn).map(|worker| &worker.held);
         let find = |only_live| held?.find(answer.job_id, answer.attempt, only_live);
-        let Some(index) = find(only_live).or_else(|| find(false)) else { return Err(receipt) };
-        match self.answer_at(conn, index, answer.verb.clone()) {
-            false => receipt.send(ReasonCode::NoMatchingSubscribers),
-            true if only_live => receipt.send(ReasonCode::Success),
-            true => self.send_when_committed(receipt),
-        }
+        let Some(index) = find(prefers_live).or_else(|| find(false)) else { return Err(receipt) };
+        self.answer_at(conn, index, answer.verb.clone(), Some(receipt));
         Ok(())
     }
 
-    /// Returns whether the answer was in time.
-    fn answer_at(&mut self, conn: u64, index: usize, verb: Verb) -> bool {
+    fn answer_at(&mut self, conn: u64, index: usize, verb: Verb, receipt: Option<Receipt>) {
         let timeout = self.ack_timeout();
-        let Some(worker) = self.workers.get_mut(&conn) else { return false };
-        let (result, is_in_time) = worker.answer(index, verb, timeout, env::now());
+        let Some(worker) = self.workers.get_mut(&conn) else { return };
+        let is_live = worker.held.get(index).is_live();
         self.changed.insert(conn);
-        if let Some((lease, result)) = result {
-            self.settle_for(conn, lease, result);
+        match (worker.answer(index, verb, timeout, env::now()), receipt) {
+            (Some((lease, result)), receipt) => self.settle_answered(conn, lease, result, receipt),
+            (None, Some(receipt)) if is_live => receipt.send(ReasonCode::Success),
+            (None, Some(receipt)) => receipt.send(ReasonCode::NoMatchingSubscribers),
+            (None, None) => {}
         }
-        is_in_time
     }
 
-    pub(super) fn settle(&mut self, lease: Lease, result: JobResult) {
+    pub(super) fn settle_answered(
+        &mut self,
+        conn: u64,
+        lease: Lease,
+        result: JobResult,
+        receipt: Option<Receipt>,
+    ) {
+        match receipt.filter(|receipt| receipt.ticket.is_some()) {
+            Some(receipt) if matches!(result, JobResult::DoneLate { .. }) => {
+                self.late.push(((lease, result), receipt))
+            }
+            receipt => {
+                self.receipts.extend(receipt);
+                self.settle_for(conn, lease, result);
+            }
+        }
+    }
+
+    fn settle(&mut self, lease: Lease, result: JobResult) {
         self.results.push((lease, result));
-    }
-
-    pub(super) fn send_when_committed(&mut self, receipt: Receipt) {
-        self.receipts.extend(receipt.ticket.is_some().then_some(receipt));
     }
 
     fn settle_for(&mut self, conn: u64, lease: Lease, result: JobResult) {
@@ -258,7 +280,7 @@ impl Pool {
         worker.is_listed = worker.free > 0;
         self.turns.extend(worker.is_listed.then_some(conn));
         self.next_serial += 1;
-        worker.note_chosen();
+        worker.note_chosen(self.next_serial);
         worker.held.push(self.next_serial, job, worker.subscription()?.1, deadline);
         self.avoided.remove(&job.lease.job);
         Some(Placed { conn, serial: self.next_serial, job })
@@ -334,22 +356,30 @@ impl Pool {
         self.free - self.draining.and_then(|conn| self.workers.get(&conn)).map_or(0, |worker| worker.free)
     }
 
-    /// What the cluster has to learn, and the answers that are acknowledged once it has.
-    pub(super) fn take_report(&mut self) -> Option<(Report, Vec<Receipt>)> {
+    /// What the cluster has to learn.
+    pub(super) fn take_proposals(&mut self) -> Vec<Proposal> {
         self.update_room();
         self.paused_until = self.paused_until.filter(|until| env::now() < *until);
         let (room, healthy_workers) =
             if self.paused_until.is_some() { (0, 0) } else { (self.room(), self.healthy.min(2)) };
         let credit = self.assigned + room;
-        if self.results.is_empty() && (credit, healthy_workers) == self.reported {
-            return None;
+        let proposal = |results, receipts, must_complete| Proposal {
+            report: Report { name: self.name.clone(), feed: self.feed, results, credit, healthy_workers },
+            receipts,
+            must_complete,
+        };
+        // Each has a command of its own, whose outcome tells whether it was in time.
+        let late = self.late.drain(..).map(|(result, receipt)| proposal(vec![result], vec![receipt], true));
+        let mut proposals: Vec<Proposal> = late.collect();
+        if !self.results.is_empty() || (credit, healthy_workers) != self.reported {
+            proposals.push(proposal(
+                std::mem::take(&mut self.results),
+                std::mem::take(&mut self.receipts),
+                false,
+            ));
         }
         self.reported = (credit, healthy_workers);
-        let (name, results) = (self.name.clone(), std::mem::take(&mut self.results));
-        Some((
-            Report { name, feed: self.feed, results, credit, healthy_workers },
-            std::mem::take(&mut self.receipts),
-        ))
+        proposals
     }
 
     /// Disconnects the workers, or only those whose PUBACK completes a job.
@@ -363,7 +393,8 @@ impl Pool {
 
     /// The queue was removed.
     pub(super) fn close(&self) {
-        self.receipts.iter().for_each(|receipt| receipt.send(ReasonCode::NoMatchingSubscribers));
+        let receipts = self.receipts.iter().chain(self.late.iter().map(|(_, receipt)| receipt));
+        receipts.for_each(|receipt| receipt.send(ReasonCode::NoMatchingSubscribers));
         self.close_workers(false, "the work queue was removed");
     }
 

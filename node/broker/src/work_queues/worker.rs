@@ -51,7 +51,8 @@ pub(super) struct Worker {
     /// Since its last completed job.
     failures: u32,
     failed_probes: u32,
-    is_probing: bool,
+    /// The serial of the last delivery, if the worker was suspect then.
+    probe: Option<u64>,
     next_probe_at: Option<Instant>,
 }
 
@@ -67,7 +68,7 @@ impl Worker {
             silence: None,
             failures: 0,
             failed_probes: 0,
-            is_probing: false,
+            probe: None,
             next_probe_at: None,
         }
     }
@@ -89,19 +90,24 @@ impl Worker {
         self.silence.is_none() && !self.subscriptions.is_empty()
     }
 
-    pub(super) fn note_chosen(&mut self) {
-        self.is_probing = self.is_suspect();
+    pub(super) fn note_chosen(&mut self, serial: u64) {
+        self.probe = self.is_suspect().then_some(serial);
     }
 
-    /// Applies an answer to the delivery at `index`. Returns what the cluster has to record, and whether the answer was
-    /// still in time to have its effect.
+    fn is_probing(&self) -> bool {
+        self.probe
+            .and_then(|serial| self.held.index_of(serial))
+            .is_some_and(|index| self.held.get(index).is_live())
+    }
+
+    /// Applies an answer to the delivery at `index`, and returns what the cluster has to record.
     pub(super) fn answer(
         &mut self,
         index: usize,
         verb: Verb,
         timeout: Duration,
         now: Instant,
-    ) -> (Option<(Lease, JobResult)>, bool) {
+    ) -> Option<(Lease, JobResult)> {
         let delivery = *self.held.get(index);
         let (is_live, size_bytes) = (delivery.is_live(), delivery.size_bytes);
         self.silence = None;
@@ -109,7 +115,7 @@ impl Worker {
             let deadline = now + by.unwrap_or(timeout);
             self.held.note_progress(index, deadline.max(now + timeout));
             self.held.extend(index, deadline);
-            return (None, is_live);
+            return None;
         }
         self.held.note_progress(index, now + timeout);
         self.held.remove(index);
@@ -123,14 +129,14 @@ impl Worker {
                 JobResult::Failed(reason)
             }
             Verb::Release { delay_ms } if is_live => JobResult::Released { delay_ms },
-            _ => return (None, false),
+            _ => return None,
         };
-        (Some((delivery.job.lease, result)), true)
+        Some((delivery.job.lease, result))
     }
 
     fn note_failure(&mut self, now: Instant) {
         self.failures = self.failures.saturating_add(1);
-        if std::mem::take(&mut self.is_probing) {
+        if !self.is_probing() && self.probe.take().is_some() {
             let pause = PROBE_PAUSE.saturating_mul(2_u32.saturating_pow(self.failed_probes));
             self.next_probe_at = Some(now + pause.min(PROBE_PAUSE_MAX));
             self.failed_probes = self.failed_probes.saturating_add(1);
@@ -182,11 +188,11 @@ impl Worker {
     pub(super) fn room(&self, prefetch: u32, has_healthy_peers: bool, now: Instant) -> u64 {
         let limit = match self.is_suspect() {
             true if has_healthy_peers && self.next_probe_at.is_some_and(|at| now < at) => 0,
-            true => 1,
-            false if self.held.has_isolated() => 1,
-            false => prefetch,
+            true => u64::from(!self.is_probing()),
+            false => u64::MAX,
         };
-        match u64::from(limit).saturating_sub(self.held.live() as u64) {
+        let prefetch = if self.held.has_isolated() { 1 } else { prefetch };
+        match u64::from(prefetch).saturating_sub(self.held.live() as u64).min(limit) {
             0 => 0,
             room => room.min(self.window()),
         }
@@ -194,8 +200,7 @@ impl Worker {
 
     /// What the end of the connection means for the jobs that it held.
     pub(super) fn ended(&self, why: Ended) -> impl Iterator<Item = (Lease, JobResult)> {
-        // A probe may have been waiting behind an overdue job.
-        let was_alone = self.held.live() == 1 && self.silence.is_none();
+        let was_alone = self.held.has_one_running();
         let is_orderly =
             matches!(why, Ended::Disconnect { with_will: false, .. }) || self.subscriptions.is_empty();
         self.held.leases().enumerate().map(move |(index, lease)| {

@@ -22,6 +22,7 @@ mod fixtures;
 mod flow_queues;
 mod footprint;
 mod job_expiry;
+mod job_order;
 mod listing;
 mod logins;
 mod memory;

@@ -6,7 +6,7 @@ use super::store::restored;
 use super::*;
 use crate::limits::JOB_DEADLINE_SLACK_MS;
 
-const REJECTED: JobResult = JobResult::Failed(FailureReason::Rejected(0x80));
+pub(super) const REJECTED: JobResult = JobResult::Failed(FailureReason::Rejected(0x80));
 
 pub(super) fn config() -> WorkQueueConfig {
     WorkQueueConfig { max_attempts: 2, ..WorkQueueConfig::new(vec!["jobs/#".into()]) }
@@ -30,7 +30,7 @@ pub(super) fn stored(rig: &Rig, feed: FeedId, position: u64) -> &Record {
     &rig.records.by_address[&Address { feed, position }]
 }
 
-fn done(rig: &Rig, job: JobId) -> JobResult {
+pub(super) fn done(rig: &Rig, job: JobId) -> JobResult {
     JobResult::Done { size_bytes: stored(rig, queue(rig).feed, job).message.size_bytes() as u32 }
 }
 
@@ -44,7 +44,7 @@ pub(super) fn bury(rig: &Rig) -> Command {
     Command::WorkQueue(WorkCommand::Bury { name: "jobs".into(), feed, jobs })
 }
 
-fn redrive(rig: &Rig, id: u64) -> Command {
+pub(super) fn redrive(rig: &Rig, id: u64) -> Command {
     let letters = vec![(id, stored(rig, queue(rig).dead.feed, id).message.clone())];
     Command::WorkQueue(WorkCommand::Redrive { name: "jobs".into(), feed: queue(rig).feed, letters })
 }
@@ -54,7 +54,7 @@ pub(super) fn lease(job: JobId, attempt: u32) -> Lease {
 }
 
 /// What the last pack has leased.
-fn leased(rig: &Rig) -> Vec<(NodeId, Lease)> {
+pub(super) fn leased(rig: &Rig) -> Vec<(NodeId, Lease)> {
     let assignments = rig.effects.iter().filter_map(|effect| match effect {
         Effect::Jobs(assignment) => Some(assignment),
         _ => None,

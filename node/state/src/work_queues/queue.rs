@@ -313,7 +313,7 @@ impl WorkQueue {
         self.schedule.set_credit(holder, limit, healthy_workers);
     }
 
-    /// Returns whether the job is finished.
+    /// Returns whether the job is completed.
     pub(super) fn settle(
         &mut self,
         holder: Holder,
@@ -326,7 +326,7 @@ impl WorkQueue {
             && self.is_ordered()
             && self.schedule.finish_after_lease(lease.job, size_bytes)
         {
-            return false;
+            return true;
         }
         match self.schedule.settle(holder, lease, result, &self.config, cluster) {
             Settled::Unfinished => {}
