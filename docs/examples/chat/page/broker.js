@@ -3,6 +3,7 @@
 
 import { connect } from 'mqtt'
 import { endpoints } from './endpoints.js'
+import { READER_PREFIX, StreamReader } from './reader.js'
 
 /** How long the broker keeps what comes for a device that is away. Then the device reads the history. */
 const SESSION_SECONDS = 7 * 24 * 3600
@@ -50,6 +51,7 @@ export class Broker {
       resubscribe: false
     }
     this.client = connect(options)
+    this.reader = new StreamReader(this.client)
     this.client.on('connect', ({ sessionPresent }) => {
       // Subscribing again fetches the retained state.
       this.#watched = []
@@ -57,7 +59,7 @@ export class Broker {
     })
     this.client.on('close', () => listener.disconnected())
     this.client.on('message', (topic, payload, { properties }) => {
-      listener.message(topic, payload, { ...properties?.userProperties })
+      if (!topic.startsWith(READER_PREFIX)) listener.message(topic, payload, { ...properties?.userProperties })
     })
     /** @param {number | undefined} code */
     const end = (code) => {

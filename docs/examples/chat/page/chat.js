@@ -3,6 +3,7 @@
 import { Broker } from './broker.js'
 import { empty, insert, lastOfOthers, merge, raise, recall } from './conversation.js'
 import * as formats from './formats.js'
+import { History, PAGE_SIZE } from './history.js'
 import { Refused, service } from './service.js'
 import { store } from './store.js'
 
@@ -34,6 +35,7 @@ export class Chat {
   ended
   /** @type {Broker | undefined} */
   #broker
+  #history
   /** How far the service's clock is ahead. */
   #ahead = 0
   #lastTyping = 0
@@ -50,6 +52,11 @@ export class Chat {
   constructor(login, changed) {
     this.login = login
     this.changed = changed
+    this.#history = new History(
+      login,
+      (...range) => this.#broker?.reader.read(...range) ?? Promise.reject(new Error('not connected')),
+      service
+    )
     addEventListener('online', () => this.#broker?.hurry())
   }
 
@@ -72,6 +79,7 @@ export class Chat {
       connected: (isNew) => {
         this.isConnected = true
         this.connections++
+        this.#history.reset()
         if (isNew || !this.#hasHistory) void this.#readHistory()
         this.changed()
       },
@@ -191,7 +199,7 @@ export class Chat {
 
   /** Loads the latest page: the history of all conversations has only recent ones. @param {string} key */
   async readLatest(key) {
-    merge(this.conversation(key), await service.page(key, ''))
+    merge(this.conversation(key), await this.#history.read(key))
     if (this.conversation(key).messages.length) this.#keep(key)
     else this.changed()
   }
@@ -199,7 +207,7 @@ export class Chat {
   /** @param {string} key */
   async readOlder(key) {
     const conversation = this.conversation(key)
-    const past = await service.page(key, conversation.messages[0]?.id ?? '')
+    const past = await this.#history.read(key, conversation.messages.length + PAGE_SIZE)
     merge(conversation, past)
     conversation.more = past.more
     this.changed()
@@ -231,8 +239,10 @@ export class Chat {
     }
     if (kind === formats.RECEIVED) raise(conversation.received, from, co)
     else if (kind === formats.READ) raise(conversation.read, from, co)
-    else if (kind === formats.RECALL) recall(conversation, co, from)
-    else {
+    else if (kind === formats.RECALL) {
+      recall(conversation, co, from)
+      this.#history.addRecall(key, co, from)
+    } else {
       delete conversation.typing[from]
       insert(conversation, { id: formats.idOf(properties.id, payload), at, from, items })
     }
@@ -253,6 +263,8 @@ export class Chat {
       else delete people[uid]
       this.#setSeen({ ...this.seen, people })
     } else if (notice.type === formats.JOINED_GROUP && uid === this.login.uid) {
+      // A returning member has missed what was said meanwhile.
+      this.#history.reset()
       void this.refresh().then(() => this.#readHistory())
     } else void this.refresh()
     this.changed()
@@ -326,13 +338,18 @@ export class Chat {
   }
 
   async #readHistory() {
-    const history = await service.history().catch(() => undefined)
-    this.#hasHistory = Boolean(history)
-    if (!history && this.isConnected) setTimeout(() => this.#hasHistory || this.#readHistory(), HISTORY_BACKOFF_MS)
-    for (const [key, past] of Object.entries(history ?? {})) {
-      if (!past.messages.length) continue
-      merge(this.conversation(key), past)
-      this.#keep(key)
+    this.#hasHistory = false
+    try {
+      for await (const [key, past] of this.#history.recent(Object.keys(this.seen.groups))) {
+        if (!past.messages.length) continue
+        merge(this.conversation(key), past)
+        this.#keep(key)
+      }
+      this.#hasHistory = true
+    } catch {
+      // The broker refuses a group that the user has left, so the retry starts from the current ones.
+      const retry = () => this.#hasHistory || this.refresh().then(() => this.#readHistory())
+      if (this.isConnected) setTimeout(retry, HISTORY_BACKOFF_MS)
     }
   }
 

@@ -12,9 +12,10 @@
  * @property {Message[]} messages
  * @property {Marks} received
  * @property {Marks} read
- * @property {boolean} more the service has older messages
+ * @property {boolean} more the history has older messages
  * @property {Record<string, number>} typing until when, for each person
  */
+/** A page of the history. @typedef {Pick<Conversation, 'messages' | 'received' | 'read' | 'more'>} Past */
 
 /**
  * @param {string} key
@@ -36,7 +37,7 @@ export function insert({ messages }, message) {
 
 /**
  * Senders choose ids, so an id identifies a message only together with its sender.
- * @param {Message} message
+ * @param {Pick<Message, 'id' | 'from'>} message
  */
 export const identity = ({ id, from }) => `${id} ${from}`
 
@@ -51,9 +52,9 @@ export function recall({ messages }, id, from) {
 }
 
 /**
- * Adds what the service has.
+ * Adds a page of the history.
  * @param {Conversation} conversation
- * @param {Pick<Conversation, 'messages' | 'received' | 'read' | 'more'>} past
+ * @param {Past} past
  */
 export function merge(conversation, { messages, received, read, more }) {
   const sent = conversation.messages.filter(({ state }) => !state)

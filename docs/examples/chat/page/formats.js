@@ -39,6 +39,8 @@ export const ITEMS_MAX = 7
 export const DEVICE_KINDS = ['pc', 'phone', 'web']
 /** The user property in which the broker stamps the authenticated publisher. */
 export const SENDER = 'rookery-username'
+/** The stream that records messages and delivery ticks. */
+export const STREAM = 'chat'
 
 /**
  * Time (4 bytes), type (1: the lower half is the number of items), then for each item its kind (1), the length of what

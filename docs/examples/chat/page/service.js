@@ -13,8 +13,6 @@ import { store } from './store.js'
  * @property {string} [media] the media server's URL; empty: this origin
  * @property {number} now
  */
-/** @typedef {import('./chat.js').Message} Message */
-/** @typedef {{ messages: Message[], received: Record<string, string>, read: Record<string, string>, more: boolean }} Past */
 
 /** The service says no; `status` is that of HTTP. */
 export class Refused extends Error {
@@ -41,18 +39,16 @@ export const service = {
   /** @returns {Promise<Seen>} */
   me: () => call('GET', 'me'),
 
-  /** The end of each conversation. @returns {Promise<Record<string, Past>>} */
-  history: () => call('GET', 'history'),
+  /** The direct conversations that have messages from before the stream. @returns {Promise<string[]>} */
+  archived: () => call('GET', 'archived'),
 
   /**
-   * A page of one conversation.
+   * The entries of a conversation that this device cannot read from the stream.
    * @param {string} key
-   * @param {string} before a message id; empty: the latest page
-   * @returns {Promise<Past>}
+   * @param {number} offset how far back it has read
+   * @returns {Promise<import('./history.js').Entry[]>}
    */
-  async page(key, before) {
-    return (await call('GET', `history?${new URLSearchParams({ of: key, before })}`))[key]
-  },
+  backfill: (key, offset) => call('GET', `backfill?${new URLSearchParams({ of: key, offset: String(offset) })}`),
 
   /**
    * @param {string} name

@@ -60,6 +60,6 @@ function write(name, value) {
   try {
     localStorage.setItem(name, JSON.stringify(value))
   } catch {
-    // It is full, or this browser keeps nothing. The service has the history.
+    // It is full, or this browser keeps nothing. The stream has the history.
   }
 }

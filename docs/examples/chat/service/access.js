@@ -41,8 +41,8 @@ export function authenticate(directory, secret, { client_id, username, password 
     // For `clients.replaced_topic`.
     claims: { org },
     acl: [
-      // The stream still has the content of recalled messages.
-      'deny subscribe $stream/# $queue/#',
+      // The stream needs no rule: a reader gets only the topics that the device may subscribe to.
+      'deny subscribe $queue/# $worker/#',
       `allow publish ${[...topics('im/u/+', 'typing/u/+'), ...shared].join(' ')}`,
       `allow subscribe ${readable.join(' ')}`,
       'deny any #'

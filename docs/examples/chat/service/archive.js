@@ -5,10 +5,10 @@ import { appendFile, mkdir, readdir, readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { fileId, SENDER } from '../page/formats.js'
-import { parse } from './history.js'
+import { parse } from '../page/history.js'
 import { ifMissing } from './http.js'
 
-/** @typedef {import('./history.js').Entry} Entry */
+/** @typedef {import('../page/history.js').Entry} Entry */
 
 const FLOW = 'chat-history'
 const DRAIN_TIMEOUT_MS = 30_000

@@ -1,7 +1,6 @@
 // What the chat needs in the cluster: a stream, a work queue, three flows and an ACL rule.
 
-import { RECALL, SENDER } from '../page/formats.js'
-import { STREAM } from './rookery.js'
+import { RECALL, SENDER, STREAM } from '../page/formats.js'
 
 export const QUEUE = 'chat-agent'
 export const JOBS = 'chat/jobs/+'

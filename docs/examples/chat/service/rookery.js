@@ -1,10 +1,8 @@
 // A client of the cluster's HTTP API that fails over to the next node.
 
 import { setTimeout as pause } from 'node:timers/promises'
+import { STREAM } from '../page/formats.js'
 
-/** @typedef {{ offset: number, topic: string, payload: Buffer, properties: Record<string, unknown> }} StreamRecord */
-
-export const STREAM = 'chat'
 const TIMEOUT_MS = 5_000
 const ROUNDS = 5
 
@@ -22,16 +20,15 @@ export class Rookery {
    * The messages of one topic, up to the end of the stream.
    * @param {string} topic
    * @param {string} start
-   * @param {number} [pageSize]
-   * @returns {AsyncGenerator<StreamRecord, undefined>}
+   * @returns {AsyncGenerator<import('../page/reader.js').StreamRecord>}
    */
-  async *readStream(topic, start, pageSize = 1_000) {
+  async *readStream(topic, start) {
     for (let end = false; !end; ) {
-      const query = new URLSearchParams({ filter: topic, start, limit: String(pageSize) })
+      const query = new URLSearchParams({ filter: topic, start, limit: '1000' })
       const page = await this.call('GET', `streams/${STREAM}/messages?${query}`)
-      for (const { offset, payload_base64, user_properties = [] } of page.messages) {
+      for (const { payload_base64, user_properties = [] } of page.messages) {
         const payload = Buffer.from(payload_base64, 'base64')
-        yield { offset, topic, payload, properties: Object.fromEntries(user_properties) }
+        yield { topic, payload, properties: Object.fromEntries(user_properties) }
       }
       end = page.end
       start = `offset:${page.next_offset}`

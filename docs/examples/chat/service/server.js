@@ -151,15 +151,18 @@ export class Service {
         return device
       case 'GET me':
         return { ...directory.seenBy(device), nodes: addresses.nodes, media: addresses.publicMedia, now: Date.now() }
-      case 'GET history': {
-        const key = query.get('of')
-        if (!key) return history.recent(org, uid, gids)
+      case 'GET archived':
+        return (await this.archive.peers(org, uid)).map((peer) => `u/${peer}`)
+      case 'GET backfill': {
+        const key = query.get('of') ?? ''
+        const offset = query.get('offset') ?? '0'
+        if (!/^\d{1,15}$/.test(offset)) throw new Refusal(400, '"offset" must be an offset in the stream')
         const name = key.slice(2)
         const isParticipant = key.startsWith('u/')
           ? directory.organisationOf(name) === org
           : key === `g/${name}` && gids.includes(name)
         if (!isParticipant) throw new Refusal(404, 'there is no such conversation')
-        return { [key]: await history.read(org, uid, key, query.get('before') ?? undefined) }
+        return history.backfill(org, uid, key, Number(offset))
       }
       case 'POST groups': {
         if (gid === undefined) {

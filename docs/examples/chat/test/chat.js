@@ -8,6 +8,8 @@ import { fileURLToPath } from 'node:url'
 import { connect } from 'mqtt'
 import { chromium } from 'playwright-core'
 import { decodeMessage, decodeNotice, encodeMessage, FORCED_OFF, newId, TEXT } from '../page/formats.js'
+import { History } from '../page/history.js'
+import { READER_PREFIX, StreamReader } from '../page/reader.js'
 import { Rookery } from '../service/rookery.js'
 
 /** For a busy machine: a test that passes never waits so long. */
@@ -145,6 +147,7 @@ export async function startPhone({ url, nodes }, name) {
   const notices = []
   const client = connect(options)
   client.on('message', (topic, payload) => {
+    if (topic.startsWith(READER_PREFIX)) return
     if (topic.includes('/notice/')) {
       const { type = -1, about = {} } = decodeNotice(payload) ?? {}
       came.push(type)
@@ -181,9 +184,17 @@ export async function startPhone({ url, nodes }, name) {
     const headers = { authorization: `Bearer ${token}` }
     return fetch(`${url}/api/${path}`, { method: body ? 'POST' : 'GET', headers, body: JSON.stringify(body) })
   }
+  const reader = new StreamReader(client)
+  const get = async (/** @type {string} */ path) => (await call(path)).json()
   return {
     uid,
     token,
+    /** The page's history code, with nothing loaded yet. */
+    history: () =>
+      new History({ org, uid }, reader.read.bind(reader), {
+        archived: () => get('archived'),
+        backfill: (key, offset) => get(`backfill?of=${key}&offset=${offset}`)
+      }),
     came,
     notices,
     client,

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import { FORCED_OFF, RECALL, SENDER, TEXT } from '../page/formats.js'
+import { FORCED_OFF, READ, RECALL, SENDER, TEXT } from '../page/formats.js'
 import { choose, isConnected, logIn, open, said, say, startBrowser, startChat, startPhone, until } from './chat.js'
 
 /** @typedef {import('playwright-core').Page} Page */
@@ -201,6 +201,53 @@ test('who joins a group has it at once', async () => {
   await said(bob, 'Without Dan').waitFor()
   assert.ok(!phone.came.includes('Without Dan'))
   await phone.stop()
+  await dan.context().close()
+})
+
+test('a new member scrolls back through the broker, and a former member cannot', async (context) => {
+  const [writer, phone] = await Promise.all(['cleo', 'dan'].map((name) => startPhone(chat, name)))
+  context.after(() => Promise.all([writer.stop(), phone.stop()]))
+  const { gid } = await (await writer.call('groups', { name: 'Recipes', members: [] })).json()
+  const key = `g/${gid}`
+  const lines = Array.from({ length: 230 }, (_, n) => `step ${n}.`)
+  const ids = await Promise.all(lines.map((text) => writer.say(key, text)))
+  await writer.send(key, [{ kind: TEXT, co: 'step again' }], { properties: { id: ids[3] } })
+  await writer.send(key, [{ kind: RECALL, co: ids[60] }])
+  await Promise.all(ids.slice(0, 15).map((co) => writer.send(key, [{ kind: READ, co }])))
+  await assert.rejects(phone.history().read(key), /Not authorized/)
+
+  const dan = await open(browser, chat.url, 'dan')
+  await dan.route('**/api/backfill?*', (route) => route.fulfill({ json: [] }))
+  await writer.call(`groups/${gid}`, { add: [phone.uid] })
+  await choose(dan, 'Recipes')
+  const older = dan.getByRole('button', { name: 'Show older messages' })
+  const expected = lines.with(60, 'This message was recalled.')
+  const shown = () => dan.locator('.message .bubble > :is(p, em)').allTextContents()
+  /** @param {number} count */
+  const shows = (count) =>
+    until(async () => (await shown()).join() === expected.slice(-count).join(), `the last ${count} messages`, shown)
+  await shows(50)
+  await older.click()
+  await shows(100)
+
+  // This recall arrives live, before the page has read its message.
+  await writer.send(key, [{ kind: RECALL, co: ids[5] }])
+  expected[5] = expected[60]
+  expected.push('Enjoy')
+  await writer.say(key, 'Enjoy')
+  await shows(101)
+  // Each click adds a page, and one more for the live message, which the history does not count.
+  for (const count of [152, 203, 231]) {
+    await older.click()
+    await shows(count)
+  }
+  await older.waitFor({ state: 'detached' })
+
+  await writer.call(`groups/${gid}`, { remove: [phone.uid] })
+  await dan.locator('.entry', { hasText: 'Recipes' }).waitFor({ state: 'detached' })
+  const isRefused = (/** @type {Error} */ error) => /Not authorized/.test(error.message)
+  const read = () => phone.history().read(key)
+  await until(() => read().then(() => false, isRefused), "the former member's node refuses the read")
   await dan.context().close()
 })
 

@@ -6,7 +6,9 @@ import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { connectAsync } from 'mqtt'
 import { CONTACTS_CHANGED, DOCUMENT, encodeMessage, PRESENCE, RECALL, TEXT } from '../page/formats.js'
+import { StreamReader } from '../page/reader.js'
 import { choose, open, said, say, startBrowser, startChat, startPhone, until } from './chat.js'
 
 /** @typedef {Awaited<ReturnType<typeof startPhone>>} Phone */
@@ -81,14 +83,21 @@ after(async () => {
 /**
  * @param {Phone} phone
  * @param {string} key
- * @param {string} [before]
- * @returns {Promise<import('../page/service.js').Past>}
  */
-async function history(phone, key, before = '') {
-  return (await (await phone.call(`history?${new URLSearchParams({ of: key, before })}`)).json())[key]
+const history = (phone, key) => phone.history().read(key)
+
+/**
+ * What a new device lists.
+ * @param {Phone} phone
+ */
+async function recentOf(phone) {
+  const { groups } = await (await phone.call('me')).json()
+  const pages = []
+  for await (const page of phone.history().recent(Object.keys(groups))) pages.push(page)
+  return Object.fromEntries(pages)
 }
 
-/** @param {import('../page/service.js').Past} page */
+/** @param {import('../page/conversation.js').Past} page */
 const contents = ({ messages }) => messages.map(({ items }) => items[0]?.co)
 
 /** @param {string} path */
@@ -122,7 +131,7 @@ test("an earlier release's history and files open, and the backlog of its flow i
 
   const expected = ['archived', KEPT_FILE, undefined, 'in the backlog', 'in the stream']
   assert.deepEqual(contents(await history(bob, 'u/1')), expected)
-  const recent = await (await ann.call('history')).json()
+  const recent = await recentOf(ann)
   assert.deepEqual(contents(recent['u/2']), expected)
   assert.deepEqual(recent['u/2'].read, { 2: '0000000000001' })
   assert.deepEqual(contents(recent['g/11']), ['archived'])
@@ -140,16 +149,29 @@ test("an earlier release's history and files open, and the backlog of its flow i
 test('nobody reads a history that is not theirs, over HTTP or MQTT', async () => {
   await ann.say('u/2', 'private')
   const eve = await connect('eve')
-  assert.deepEqual(await (await dan.call('history')).json(), {})
+  assert.deepEqual(await recentOf(dan), {})
   for (const key of ['u/1', 'u/2', 'u/4']) assert.deepEqual((await history(dan, key)).messages, [])
   for (const of of ['g/11', 'g/12', 'g/+', 'u/+', 'u/#', 'u/5', 'u/1/../2', 'u/__proto__', '#']) {
-    assert.equal((await dan.call(`history?${new URLSearchParams({ of })}`)).status, 404, of)
+    assert.equal((await dan.call(`backfill?${new URLSearchParams({ of })}`)).status, 404, of)
   }
-  assert.equal((await eve.call('history?of=u/1')).status, 404)
-  assert.equal((await fetch(`${chat.url}/api/history`)).status, 401)
+  assert.equal((await eve.call('backfill?of=u/1')).status, 404)
+  assert.equal((await dan.call('backfill?of=u/1&offset=-1')).status, 400)
+  assert.equal((await fetch(`${chat.url}/api/backfill?of=u/1`)).status, 401)
+  await assert.rejects(history(dan, 'g/11'), /Not authorized/)
+  await assert.rejects(history(eve, 'g/11'), /Not authorized/)
+
+  // A wildcard is granted, but yields only the reader's own topics.
+  await Promise.all([ann.say('g/11', 'members only'), eve.say('u/5', 'note')])
+  const { records } = await new StreamReader(eve.client).read('#', 1_000)
+  assert.deepEqual([...new Set(records.map(({ topic }) => topic))], ['/e/hill/im/u/5'])
+
   const denied = [
-    '$stream/chat@earliest',
-    '$stream/chat@earliest//e/acme/im/u/4',
+    '$reader/chat@earliest/+//e/acme/im/u/2',
+    '$reader/chat@last:50,before:1000/+//e/acme/im/g/11',
+    '$reader/chat@earliest/+//e/acme/delivered/1',
+    '$reader/chat@earliest/+//e/hill/#',
+    '$worker/chat-agent/#',
+    '$stream/chat@earliest//e/acme/im/u/2',
     '$stream/chat@last:9//e/acme/im/g/11',
     '$queue/chat-agent',
     'chat/jobs/+',
@@ -172,15 +194,30 @@ test('a conversation pages back to its start, past other traffic, duplicates and
   await writer.send(`u/${reader.uid}`, [{ kind: TEXT, co: 'duplicate' }], { properties: { id: first } })
   const topic = `/e/acme/im/u/${reader.uid}`
   const noise = Buffer.from(encodeMessage({ at: 1, from: writer.uid, items: [{ kind: TEXT, co: 'not stamped' }] }))
-  await reader.stop()
   await chat.rookery.call('POST', 'publish', Array(1_000).fill({ topic, payload_base64: noise.toString('base64') }))
   await writer.send(`u/${reader.uid}`, [{ kind: TEXT, co: 'expires' }], { expiry: 1 })
   await until(async () => !contents(await history(reader, `u/${writer.uid}`)).includes('expires'), 'it has expired')
 
-  const pages = [await history(reader, `u/${writer.uid}`)]
-  while (pages[0].more) pages.unshift(await history(reader, `u/${writer.uid}`, pages[0].messages[0].id))
-  assert.deepEqual(pages.flatMap(contents), texts)
-  assert.equal(pages.length, 3)
+  const pager = reader.history()
+  for (const count of [50, 100, 150]) {
+    const page = await pager.read(`u/${writer.uid}`, count)
+    assert.deepEqual(contents(page), texts.slice(-count))
+    assert.equal(page.more, count < texts.length)
+  }
+})
+
+test('a message from an MQTT 3.1.1 app, which has no copy, is in the history of both users', async () => {
+  const [sender, receiver] = await Promise.all(['p8', 'p9'].map(connect))
+  const { uid, clientid, token } = await (
+    await sender.call('login', { login: 'p8', password: 'bread', device: 'pc' })
+  ).json()
+  const options = { clientId: clientid, username: uid, password: token, reconnectPeriod: 0 }
+  const app = await connectAsync(`mqtt://${chat.nodes[0].mqtt}`, { ...options, protocolVersion: 4 })
+  const payload = encodeMessage({ at: 1, from: uid, items: [{ kind: TEXT, co: 'from 3.1.1' }] })
+  await app.publishAsync(`/e/acme/im/u/${receiver.uid}`, Buffer.from(payload), { qos: 1 })
+  await app.endAsync()
+  assert.deepEqual(contents(await history(sender, `u/${receiver.uid}`)), ['from 3.1.1'])
+  assert.deepEqual(contents(await history(receiver, `u/${uid}`)), ['from 3.1.1'])
 })
 
 test('a delivery tick follows the PUBACK of the receiver, and is in the history', async () => {
@@ -206,11 +243,11 @@ test("only its sender's recall deletes a file", async () => {
   assert.equal((await fetch(`${chat.media}${url}?owner=1`, request)).status, 401)
   await agentIsIdle()
   assert.equal(await download(url), 200)
-  assert.deepEqual(contents(await history(bob, 'g/11')), ['archived', url, undefined])
+  assert.deepEqual(contents(await history(bob, 'g/11')), ['archived', 'members only', url, undefined])
 
   await ann.send('g/11', [{ kind: RECALL, co: id }])
   await until(async () => (await download(url)) === 404, 'the file is deleted')
-  assert.deepEqual(contents(await history(bob, 'g/11')), ['archived', undefined, undefined])
+  assert.deepEqual(contents(await history(bob, 'g/11')), ['archived', 'members only', undefined, undefined])
 })
 
 test('recalling a message to oneself deletes its file', async () => {
@@ -227,8 +264,11 @@ test('only the owner removes other members, and ownership passes on when the own
     (await by.call(`groups/${gid}`, { remove })).status
   assert.equal(await remove(bob, '4'), 403)
   assert.equal(await remove(bob, '1', '2'), 403)
+  await ann.say(`g/${gid}`, 'rota')
+  assert.deepEqual(contents(await history(dan, `g/${gid}`)), ['rota'])
   assert.equal(await remove(ann, '4'), 204)
-  assert.equal((await dan.call(`history?of=g/${gid}`)).status, 404)
+  await assert.rejects(history(dan, `g/${gid}`), /Not authorized/)
+  assert.equal((await dan.call(`backfill?of=g/${gid}`)).status, 404)
   await assert.rejects(dan.say(`g/${gid}`, 'still here'), /Not authorized/)
   assert.equal(await remove(ann, '1'), 204)
   assert.equal(await remove(bob, '3'), 204)

@@ -72,14 +72,15 @@ function Messages({ chat, of: key }) {
   const showOlder = async () => {
     const box = /** @type {HTMLElement} */ (list.current)
     const below = box.scrollHeight - box.scrollTop
-    await chat.readOlder(key)
+    // On failure the button stays, for another try.
+    await chat.readOlder(key).catch(() => {})
     requestAnimationFrame(() => {
       box.scrollTop = box.scrollHeight - below
     })
   }
   return html`
     <div class="messages" ref=${list} onScroll=${remember} onLoadCapture=${follow} role="log" tabindex="0">
-      ${more && html`<button class="quiet older" onClick=${showOlder}>${texts.older}</button>`}
+      ${more && html`<button class="quiet older" disabled=${!chat.isConnected} onClick=${showOlder}>${texts.older}</button>`}
       ${messages.length ? null : html`<p class="none">${texts.noMessages}</p>`}
       ${messages.flatMap((message, index) => {
         const before = messages[index - 1]
