@@ -3,6 +3,7 @@
 //! If a job moves on to its next attempt, the last delivery of the previous one has failed. A delivery whose release was
 //! confirmed has not. So if that applies to all that workers received, another delivery must have been lost in between,
 //! which takes a connection that ended. This is checked in the end, when no delivery is in transit any more.
+//! Seen to fail when workers send `retry` in place of `release`: seeds 25, 28 and 38.
 
 use std::collections::BTreeMap;
 
