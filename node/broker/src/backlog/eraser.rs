@@ -10,7 +10,7 @@ use util::env;
 
 use super::{Backlogs, INTERVAL};
 
-/// Each node runs a pass this often in any case, for the messages that retention and consumers have removed.
+/// Each node runs a pass this often while a stream has `max_per_topic`, which erases too often for a pass each time.
 const PERIOD_MS: u64 = 86_400_000;
 /// The periodic passes of the nodes are spread over this time.
 const STAGGER_MS: u64 = 3_600_000;
@@ -20,6 +20,8 @@ const FLUSH_RETRY: Duration = Duration::from_secs(1);
 pub(super) struct Eraser {
     /// One more than [`State::erasures`], or 0 for `None`. Raft's tasks must not wait for the state's lock.
     erasures: AtomicU64,
+    /// Whether periodic passes run.
+    is_periodic: AtomicBool,
     /// The janitor has to condemn the files with garbage, by a state that it freezes after it has read this.
     pub is_requested: AtomicBool,
 }
@@ -31,9 +33,17 @@ impl Backlogs {
         self.eraser.erasures.store(state.erasures().map_or(0, |count| count + 1), Ordering::Release);
     }
 
+    /// Visits every stream, so the janitor calls it instead of `apply`.
+    pub(super) fn update_erasure_schedule(&self) {
+        let is_periodic =
+            self.node.state().streams().iter().any(|(_, stream)| stream.options.max_per_topic.is_some());
+        self.eraser.is_periodic.store(is_periodic, Ordering::Relaxed);
+    }
+
     pub(crate) fn erasure_mark(&self) -> Option<ErasureMark> {
         let erasures = self.eraser.erasures.load(Ordering::Acquire).checked_sub(1)?;
-        let period = self.node.clock.now_ms().saturating_sub(self.node.me % STAGGER_MS) / PERIOD_MS;
+        let day = self.node.clock.now_ms().saturating_sub(self.node.me % STAGGER_MS) / PERIOD_MS;
+        let period = if self.eraser.is_periodic.load(Ordering::Relaxed) { day } else { 0 };
         Some(ErasureMark { erasures, period })
     }
 

@@ -106,6 +106,7 @@ impl Janitor {
             };
             // Before its epoch begins, the node's state may lag behind its files.
             self.backlogs.node.epoch_begun().await;
+            self.backlogs.update_erasure_schedule();
             self.scrub().await;
             let is_new_damage =
                 self.backlogs.store.take_suspicion() && !std::mem::replace(&mut self.needs_repair, true);

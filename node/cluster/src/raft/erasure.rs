@@ -16,6 +16,7 @@ use util::env;
 use super::group::Group;
 use super::network::StreamResets;
 use super::snapshot::{Snapshots, run_blocking};
+use super::status::FollowerStatus;
 use crate::store::LogStore;
 
 /// How often the state is checked for erasures.
@@ -32,6 +33,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// On a full disk, each attempt to prepare a segment takes the last free space for a moment.
 const ROLL_BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// A follower that has not answered for this long has lost its lease, so a snapshot disconnects no client.
+const SILENCE_MS: u64 = 2_000;
+/// A follower that still answers may hold up a requested erasure for this many times `erasure_lag_ms`.
+const RESPONSIVE_LAG_FACTOR: u32 = 20;
 /// How long a purge may take once the streams that held it up were reset.
 const RESET_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -47,6 +52,22 @@ pub struct ErasureMark {
 impl ErasureMark {
     fn covers(self, other: Self) -> bool {
         self.erasures == other.erasures && self.period >= other.period
+    }
+}
+
+/// The lagging followers that a leader waits for before it purges its log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Patience {
+    /// A periodic pass is not worth a snapshot transfer.
+    All,
+    /// They may have clients, which a snapshot would disconnect, or be catching up after an earlier snapshot.
+    Responsive,
+}
+
+impl Patience {
+    fn waits_for(self, follower: &FollowerStatus, index: LogIndex) -> bool {
+        follower.matched < Some(index)
+            && (self == Self::All || follower.answered_ms_ago.is_some_and(|ago| ago < SILENCE_MS))
     }
 }
 
@@ -80,9 +101,10 @@ impl Eraser {
             }
             let began = env::now();
             let result = self.pass(mark).await;
-            let took = env::now().saturating_duration_since(began);
+            let waited = result.as_ref().copied().unwrap_or_default();
+            let took = env::now().saturating_duration_since(began).saturating_sub(waited);
             match result {
-                Ok(()) => info!(took_ms = took.as_millis() as u64, "erased removed messages from disk"),
+                Ok(_) => info!(took_ms = took.as_millis() as u64, "erased removed messages from disk"),
                 Err(error) => warn!(%error, "cannot erase removed messages from disk; retrying"),
             }
             tokio::time::sleep((took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
@@ -93,22 +115,38 @@ impl Eraser {
         self.group.replica.erasure_mark().filter(|mark| !self.erased.lock().covers(*mark))
     }
 
-    async fn pass(&self, mark: ErasureMark) -> io::Result<()> {
+    /// Returns how long it has waited for followers.
+    async fn pass(&self, mark: ErasureMark) -> io::Result<Duration> {
         // Concurrently: on a full disk, either may free the space that the other needs.
         let ((), purged) = tokio::join!(self.group.replica.erase_messages(), self.erase_log());
-        let (snapshots, purged) = (self.snapshots.clone(), purged?);
+        let (snapshots, (purged, waited)) = (self.snapshots.clone(), purged?);
         // Older snapshots are of no use without the log that follows them.
         run_blocking(snapshots.uses_files(), move || snapshots.finish_erasure(purged, mark)).await?;
         *self.erased.lock() = mark;
-        Ok(())
+        Ok(waited)
     }
 
-    /// Deletes every segment that has an entry from before the call. Returns the index up to which the log is purged.
-    async fn erase_log(&self) -> io::Result<LogIndex> {
+    /// Deletes every segment that has an entry from before the call. Returns the index up to which the log is purged,
+    /// and how long it has waited for followers.
+    async fn erase_log(&self) -> io::Result<(LogIndex, Duration)> {
         // A received snapshot may have brought the erasure, and not have replaced the log yet.
         let last = self.roll().await?.max(self.snapshot_index().unwrap_or(0));
         let is_purged = || self.log.purged().is_some_and(|(upto, _)| upto >= last);
         let lag = Duration::from_millis(self.group.config.erasure_lag_ms);
+        // Once a purge is scheduled, any reconnect makes openraft send a snapshot to a follower that lacks these entries.
+        let began = env::now();
+        let waited = loop {
+            let waited = env::now().saturating_duration_since(began);
+            let patience = match () {
+                () if self.pending() == 0 => Patience::All,
+                () if waited < lag * RESPONSIVE_LAG_FACTOR => Patience::Responsive,
+                () => break waited,
+            };
+            if is_purged() || !self.group.status().followers.iter().any(|f| patience.waits_for(f, last)) {
+                break waited;
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        };
         let mut upto = last;
         loop {
             self.snapshot(upto).await?;
@@ -127,7 +165,7 @@ impl Eraser {
         }
         // The files are deleted when the purge is durable.
         self.log.synced().await?;
-        Ok(last)
+        Ok((last, waited))
     }
 
     /// Continues the log in a new segment. Returns the last entry in the earlier ones, when it has been applied.
@@ -171,5 +209,23 @@ impl Eraser {
 async fn until(holds: impl Fn() -> bool) {
     while !holds() {
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_requested_erasure_leaves_a_silent_follower_behind() {
+        let waits = |matched, answered_ms_ago| {
+            let follower = FollowerStatus { node: 2, matched, lag: 0, answered_ms_ago };
+            [Patience::All, Patience::Responsive].map(|patience| patience.waits_for(&follower, 10))
+        };
+        assert_eq!(waits(Some(10), None), [false, false]);
+        assert_eq!(waits(Some(9), Some(0)), [true, true]);
+        assert_eq!(waits(None, Some(0)), [true, true]);
+        assert_eq!(waits(Some(9), Some(SILENCE_MS)), [true, false]);
+        assert_eq!(waits(Some(9), None), [true, false]);
     }
 }

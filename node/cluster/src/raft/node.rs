@@ -61,7 +61,7 @@ pub struct NodeConfig {
     pub kept_log_bytes: u64,
     /// Most entries that are kept before the last snapshot.
     pub keep_log: u64,
-    /// How long a lagging follower may hold up an erasure, milliseconds. It then gets a snapshot instead of the log.
+    /// How long a stalled append stream may hold up an erasure, milliseconds. The follower then gets a snapshot.
     pub erasure_lag_ms: u64,
     /// Learners are promoted while there are fewer voters; 3 or 5.
     pub voters: usize,

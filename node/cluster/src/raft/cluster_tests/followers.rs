@@ -53,7 +53,7 @@ async fn a_follower_applies_committed_entries_while_its_disk_stalls() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn erasures_share_one_snapshot_and_do_not_wait_for_a_stalled_follower() {
-    let leader = TestNode::start(1, NodeConfig { erasure_lag_ms: 100, ..NodeConfig::default() }).await;
+    let leader = TestNode::start(1, NodeConfig { erasure_lag_ms: 20, ..NodeConfig::default() }).await;
     leader.node.initialize(leader.member.clone()).await.expect("alone");
     leader.up().await;
     let sync = MemorySync::After(Duration::from_millis(1));
