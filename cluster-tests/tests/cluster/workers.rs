@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use cluster_tests::backlog::{TIMEOUT, connect};
 use cluster_tests::cluster::{Cluster, PATIENT};
 use cluster_tests::fresh;
-use cluster_tests::mqtt::{AckKind, Client, Options, Publish};
+use cluster_tests::mqtt::{AckKind, Client, Options, Prop, Props, Publish, prop};
 use cluster_tests::wait::eventually;
 use serde_json::json;
 
@@ -164,6 +164,46 @@ fn a_library_that_holds_back_later_pubacks_buries_only_the_job_that_blocks_them(
     let mut blocked = worker(at, &anyone());
     blocked.ending(TIMEOUT).expect("it is disconnected");
     assert_eq!(settled(api, 9, 1)[0]["job_id"], 0);
+}
+
+#[test]
+fn a_worker_that_overdue_jobs_have_filled_is_disconnected_although_it_answered_last() {
+    let cluster = Cluster::start_with(1, PATIENT);
+    let (api, at) = (cluster.api(1), cluster.mqtt(1));
+    declare(api, json!({ "ack_timeout_ms": 700, "prefetch": 66 }));
+    enqueue(at, 0..66);
+    let mut client = explicit(at, &anyone());
+    let long = next(&mut client, "0");
+    assert_eq!(say(&mut client, &long, "extend", "1h"), 0);
+    let short = next(&mut client, "1");
+    say(&mut client, &short, "done", "");
+    eventually("the others are overdue", TIMEOUT, || {
+        (get(api, "queues/jobs")["workers"][0]["overdue"].as_u64() >= Some(64)).then_some(())
+    });
+    assert_eq!(say(&mut client, &long, "done", ""), 0);
+    client.ending(TIMEOUT).expect("it is disconnected");
+}
+
+#[test]
+fn a_key_sheds_its_expired_jobs_together() {
+    let cluster = Cluster::start_with(1, PATIENT);
+    let (api, at) = (cluster.api(1), cluster.mqtt(1));
+    declare(api, json!({ "order_by": "topic" }));
+    enqueue(at, ["first"]);
+    // One at a time, they would outlast the timeout.
+    let mut producer = connect(at, &anyone());
+    for _ in 0..150 {
+        let expiry = Props::default().with(prop::MESSAGE_EXPIRY_S, Prop::U32(1));
+        assert_eq!(producer.publish_with("jobs/new", "expires", 1, false, expiry).expect("PUBACK"), 0);
+    }
+    enqueue(at, ["last"]);
+    let mut client = explicit(at, &anyone());
+    for (verb, delay) in [("release", "1100ms"), ("done", "")] {
+        let first = next(&mut client, "first");
+        say(&mut client, &first, verb, delay);
+    }
+    next(&mut client, "last");
+    settled(api, 1, 150);
 }
 
 #[test]

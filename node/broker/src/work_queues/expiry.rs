@@ -3,6 +3,7 @@
 //! The state does not know when a job expires, so the queue's chosen node reads the records. Whenever it finds a queue
 //! nearly full, it marks everything that the queue holds, and from then on removes each marked job as it expires.
 //! Stopping at the threshold instead would leave a queue of expired jobs with too little room for the next burst.
+//! An ordered queue is also marked when a job is found expired at its turn.
 //!
 //! If only `max_messages` is short, expired jobs become dead letters. Dead letters count against `max_bytes`, so if that
 //! or the disk budget is short, expired jobs are discarded, and so are the dead letters that they became earlier.
@@ -116,6 +117,12 @@ fn is_nearly_full(used: u64, items: u64, max: Option<u64>) -> bool {
     max.is_some_and(|max| used >= max - max / 5 || used + used / items.max(1) > max)
 }
 
+/// A key moves on only once its job is buried, so without a sweep it would shed one expired job per tick.
+fn is_blocked_by_expired(queue: &WorkQueue) -> bool {
+    let mut reasons = queue.exhausted().take(PAGE).filter_map(|job| queue.status(job)?.reason);
+    queue.options.order_by.is_some() && reasons.any(|reason| reason == FailureReason::Expired)
+}
+
 impl Sweep {
     fn mark(&mut self, queue: &WorkQueue, is_out_of_disk: bool) {
         let (jobs, Size { messages, bytes }) = (queue.size().messages, queue.size() + queue.dead.size());
@@ -123,7 +130,9 @@ impl Sweep {
         if is_out_of_disk || is_nearly_full(bytes, messages, queue.config.max_bytes) {
             (self.jobs.unread.end, self.discard_before) = (queue.enqueued(), queue.enqueued());
             self.letters.unread.end = queue.dead.next_id();
-        } else if is_nearly_full(jobs, jobs, limits.into_iter().flatten().min()) {
+        } else if is_nearly_full(jobs, jobs, limits.into_iter().flatten().min())
+            || is_blocked_by_expired(queue)
+        {
             self.jobs.unread.end = queue.enqueued();
         }
         self.jobs.forget_before(queue.oldest().unwrap_or(u64::MAX));

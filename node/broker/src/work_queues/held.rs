@@ -23,6 +23,12 @@ pub(super) struct Leased {
     pub renewed_at: Instant,
 }
 
+impl Leased {
+    pub(super) fn is_retry(&self) -> bool {
+        self.lease.attempt > 1 || self.is_isolated
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Delivery {
     /// Ascending. The same lease can be delivered twice, since not every attempt counts.

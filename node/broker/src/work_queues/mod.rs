@@ -116,12 +116,13 @@ impl WorkQueues {
                 exhausted.extend(queue.exhausted().next().map(|_| name.clone()));
             }
             self.oldest.refresh(&self.backlogs, oldest).await;
+            // First, because it looks for expired jobs among the exhausted ones.
+            self.remove_expired(&mut expiry).await;
             for name in exhausted {
                 if self.node.may_acknowledge() && self.node.is_chosen_for(&name) {
                     self.bury(&name).await;
                 }
             }
-            self.remove_expired(&mut expiry).await;
         }
     }
 

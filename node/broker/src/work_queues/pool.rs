@@ -217,7 +217,7 @@ impl Pool {
     /// Gives waiting jobs to workers, and returns those to the cluster that are not worth keeping.
     pub(super) fn place(&mut self) -> Vec<Placed> {
         self.update_room();
-        let (mut placed, mut lacks_idle_worker) = (Vec::new(), false);
+        let (mut placed, mut lacks_idle_worker, mut lacks_retry_room) = (Vec::new(), false, false);
         let isolated = self.waiting.iter().find(|job| job.is_isolated);
         self.draining = isolated.and_then(|job| {
             let suitable = self.workers.iter().filter(|(conn, worker)| self.suits(job, **conn, worker));
@@ -226,11 +226,14 @@ impl Pool {
         let has_subscribers =
             !self.waiting.is_empty() && self.workers.values().any(|worker| worker.subscription().is_some());
         for job in std::mem::take(&mut self.waiting) {
-            match (!job.is_isolated || !lacks_idle_worker).then(|| self.choose(job)).flatten() {
+            // After an outage, thousands of retries may wait beside many suspect workers.
+            let is_futile = (job.is_isolated && lacks_idle_worker) || (job.is_retry() && lacks_retry_room);
+            match (!is_futile).then(|| self.choose(job)).flatten() {
                 Some(chosen) => placed.push(chosen),
                 // With room that does not suit it, a job that was returned would come back at once.
                 None if has_subscribers && (job.is_isolated || self.room() > 0) => {
                     lacks_idle_worker |= job.is_isolated;
+                    lacks_retry_room |= !is_futile && !self.may_have_retry_room();
                     self.waiting.push_back(job);
                 }
                 None => self.settle(job.lease, JobResult::Returned { delay_ms: 0 }),
@@ -244,6 +247,11 @@ impl Pool {
         self.healthy > 0 || self.has_healthy_elsewhere
     }
 
+    fn may_have_retry_room(&self) -> bool {
+        let mut listed = self.turns.iter().filter_map(|conn| self.workers.get(conn));
+        !self.has_healthy() || listed.any(|worker| worker.free > 0 && !worker.is_suspect())
+    }
+
     /// A suspect worker gets only first attempts while a healthy one exists, so it can cost a job one attempt at most.
     fn suits(&self, job: &Leased, conn: u64, worker: &Worker) -> bool {
         let is_avoided = self.avoided.get(&job.lease.job) == Some(&conn);
@@ -251,9 +259,8 @@ impl Pool {
             0 => self.workers.iter().any(|(other, worker)| *other != conn && worker.is_responsive()),
             healthy => healthy > u32::from(worker.is_counted),
         };
-        let is_retry = job.lease.attempt > 1 || job.is_isolated;
-        let is_unfit =
-            (is_retry && worker.is_suspect() && self.has_healthy()) || (is_avoided && has_alternative());
+        let is_unfit = (job.is_retry() && worker.is_suspect() && self.has_healthy())
+            || (is_avoided && has_alternative());
         worker.subscription().is_some() && !is_unfit
     }
 

@@ -32,7 +32,6 @@ pub(super) struct WorkerSubscription {
 #[derive(Clone, Copy, Debug)]
 struct Silence {
     since: Instant,
-    last_timeout: Instant,
     /// Another job has timed out behind the first.
     is_blocking: bool,
 }
@@ -48,6 +47,10 @@ pub(super) struct Worker {
     pub is_listed: bool,
     pub is_counted: bool,
     silence: Option<Silence>,
+    /// Since when it has had neither a live job nor room for one, and has not answered.
+    full_since: Option<Instant>,
+    /// That has lasted for an ack timeout, so no retry may wait for it.
+    is_stalled: bool,
     /// Since its last completed job.
     failures: u32,
     failed_probes: u32,
@@ -66,6 +69,8 @@ impl Worker {
             is_listed: false,
             is_counted: false,
             silence: None,
+            full_since: None,
+            is_stalled: false,
             failures: 0,
             failed_probes: 0,
             probe: None,
@@ -87,7 +92,7 @@ impl Worker {
     }
 
     pub(super) fn is_responsive(&self) -> bool {
-        self.silence.is_none() && !self.subscriptions.is_empty()
+        self.silence.is_none() && !self.is_stalled && !self.subscriptions.is_empty()
     }
 
     pub(super) fn note_chosen(&mut self, serial: u64) {
@@ -110,7 +115,7 @@ impl Worker {
     ) -> Option<(Lease, JobResult)> {
         let delivery = *self.held.get(index);
         let (is_live, size_bytes) = (delivery.is_live(), delivery.size_bytes);
-        self.silence = None;
+        (self.silence, self.full_since, self.is_stalled) = (None, None, false);
         if let Verb::Extend(by) = verb {
             let deadline = now + by.unwrap_or(timeout);
             self.held.note_progress(index, deadline.max(now + timeout));
@@ -156,10 +161,13 @@ impl Worker {
             settle(lease, result);
         });
         if self.held.live() < live {
-            let silence = self.silence.get_or_insert(Silence { since: now, last_timeout: now, is_blocking });
-            (silence.last_timeout, silence.is_blocking) = (now, silence.is_blocking || is_blocking);
+            self.silence.get_or_insert(Silence { since: now, is_blocking }).is_blocking |= is_blocking;
             self.note_failure(now);
         }
+        let is_full = self.held.live() == 0 && !self.subscriptions.is_empty() && self.window() == 0;
+        self.full_since = is_full.then_some(self.full_since.unwrap_or(now));
+        self.is_stalled =
+            self.full_since.is_some_and(|since| since + Duration::from_millis(config.ack_timeout_ms) <= now);
         if self.is_hopeless(config, now) {
             let why =
                 Reason::new(ReasonCode::QuotaExceeded, "all jobs in flight have exceeded the ack timeout");
@@ -170,13 +178,14 @@ impl Worker {
     /// Only a new connection frees the packet ids of overdue jobs, and the PUBACKs that a library holds back behind them.
     /// It also cuts off a late PUBACK, so a blocked worker has as long as its job could have lasted.
     fn is_hopeless(&self, config: &WorkQueueConfig, now: Instant) -> bool {
-        let Some(Silence { since, last_timeout, is_blocking }) = self.silence else { return false };
+        if self.is_stalled && (self.silence.is_some() || self.held.overdue() > 0) {
+            return true;
+        }
+        let Some(Silence { since, is_blocking: true }) = self.silence else { return false };
         let retries_ms = || -> u64 {
             (1..config.max_attempts).map(|n| config.backoff_after(n) + config.ack_timeout_ms).sum()
         };
-        let is_full = self.held.live() == 0 && !self.subscriptions.is_empty() && self.window() == 0;
-        (is_full && last_timeout + Duration::from_millis(config.ack_timeout_ms) <= now)
-            || (is_blocking && since + Duration::from_millis(config.ack_timeout_ms + retries_ms()) <= now)
+        since + Duration::from_millis(config.ack_timeout_ms + retries_ms()) <= now
     }
 
     fn window(&self) -> u64 {
