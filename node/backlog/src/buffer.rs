@@ -101,6 +101,14 @@ impl Buffer {
         take_bytes(consecutive.map(|(_, (_, record))| record), bytes)
     }
 
+    /// As [`Self::read`], for positions that need not be consecutive.
+    pub(crate) fn read_each(&self, feed: FeedId, positions: &[u64], bytes: u64) -> Vec<Arc<Record>> {
+        take_bytes(
+            positions.iter().map_while(|&position| self.by_address.get(&Address { feed, position })),
+            bytes,
+        )
+    }
+
     /// Up to `max` of the `positions` whose topic has this hash.
     pub(crate) fn with_topic(
         &self,

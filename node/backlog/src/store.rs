@@ -24,6 +24,8 @@ use crate::usage::{Backpressure, Usage};
 /// The size of a file, and of the write buffer. It bounds the store's memory: small records take several times as much
 /// there, and a flush, a compaction and the scrub each hold a whole file.
 pub(crate) const FILE_BYTES: u64 = 2 << 20;
+/// Reading past this much between two wanted records is cheaper than another lookup.
+const SKIP_BYTES_MAX: u32 = 16 << 10;
 
 /// One node's stored messages. Methods block, unless they say otherwise.
 pub struct MessageStore {
@@ -240,8 +242,13 @@ impl MessageStore {
         Ok(records)
     }
 
-    /// The newest copy of the record at `address`, and of its successors below `end` that follow it in the same file.
-    fn read_from_file(&self, address: Address, end: u64, max_bytes: u64) -> io::Result<Vec<Arc<Record>>> {
+    /// The newest copy of the record at `address`, and of the `later` ones that follow it in the same bucket and file.
+    fn read_from_file(
+        &self,
+        address: Address,
+        later: impl Iterator<Item = u64>,
+        max_bytes: u64,
+    ) -> io::Result<Vec<Arc<Record>>> {
         let runs = self.check_index(self.index().bucket(address))?;
         let mut newest: [Option<(FileId, Slot)>; BUCKET_LEN as usize] = [None; _];
         for run in runs.iter().filter(|run| self.files.lock().contains_key(&run.file)) {
@@ -249,15 +256,18 @@ impl MessageStore {
                 newest[usize::from(slot.position) % newest.len()] = Some((run.file, *slot));
             }
         }
-        let from = &newest[(address.position % BUCKET_LEN) as usize..];
-        let Some((file, first)) = from[0] else { return Err(not_found()) };
+        let copy_at = |position: u64| newest[(position % BUCKET_LEN) as usize];
+        let Some((file, first)) = copy_at(address.position) else { return Err(not_found()) };
         let mut slots = vec![(address, first)];
-        for (position, copy) in (address.position..end).zip(from).skip(1) {
-            let (_, last) = slots[slots.len() - 1];
+        for position in later.take_while(|position| position / BUCKET_LEN == address.position / BUCKET_LEN) {
+            let (previous, last) = slots[slots.len() - 1];
             let is_next = |(of, slot): &(FileId, Slot)| {
-                *of == file && slot.at > last.at && u64::from(slot.at - first.at + slot.len) <= max_bytes
+                *of == file
+                    && slot.at > last.at
+                    && u64::from(slot.at - first.at + slot.len) <= max_bytes
+                    && (position == previous.position + 1 || slot.at - last.at <= last.len + SKIP_BYTES_MAX)
             };
-            let Some((_, slot)) = copy.filter(is_next) else { break };
+            let Some((_, slot)) = copy_at(position).filter(is_next) else { break };
             slots.push((Address { position, ..address }, slot));
         }
         self.read_slots(file, &slots)
@@ -284,8 +294,33 @@ impl MessageStore {
         }
         // A buffered record replaces its copy in a file.
         let end = positions.end.min(next_buffered.unwrap_or(u64::MAX));
-        let read = || self.read_from_file(address, end, max_bytes);
+        let read = || self.read_from_file(address, address.position + 1..end, max_bytes);
         // A compaction may have moved the record between the lookup and the read.
+        read().or_else(|_| read())
+    }
+
+    /// As [`Self::try_read`], for ascending `positions` that need not be consecutive. Those that are close together share
+    /// one lookup, and the records between them need not exist.
+    ///
+    /// # Errors
+    /// As [`Self::try_read`].
+    pub fn try_read_each(
+        &self,
+        feed: FeedId,
+        positions: &[u64],
+        max_bytes: u64,
+    ) -> io::Result<Vec<Arc<Record>>> {
+        let Some((&position, later)) = positions.split_first() else { return Ok(Vec::new()) };
+        let address = Address { feed, position };
+        let (buffered, end) = {
+            let buffer = self.buffer.lock();
+            (buffer.read_each(feed, positions, max_bytes), buffer.next_position(address).unwrap_or(u64::MAX))
+        };
+        if !buffered.is_empty() {
+            return Ok(buffered);
+        }
+        let read =
+            || self.read_from_file(address, later.iter().copied().take_while(|at| *at < end), max_bytes);
         read().or_else(|_| read())
     }
 }

@@ -93,3 +93,19 @@ fn a_message_file_is_read_as_it_was_first_written() {
         assert_eq!(read_all(&in_memory(&volume), 1, 0..2).expect("records"), [record(0), record(1)]);
     }
 }
+
+#[test]
+fn one_read_returns_scattered_records_up_to_the_first_that_is_missing() {
+    let store = MessageStore::default();
+    (0..200).step_by(2).for_each(|offset| store.append(record(offset)));
+    store.flush().expect("a flush");
+    append(&store, 200..210);
+    let read = |positions: &[u64]| -> std::io::Result<Vec<u64>> {
+        Ok(store.try_read_each(1, positions, 1 << 20)?.iter().map(|record| record.offset).collect())
+    };
+    assert_eq!(read(&[2, 4, 40, 41, 42]).expect("from a file"), [2, 4, 40]);
+    assert_eq!(read(&[126, 128]).expect("one bucket"), [126]);
+    assert_eq!(read(&[198, 200]).expect("up to the buffer"), [198]);
+    assert_eq!(read(&[201, 205, 210]).expect("from the buffer"), [201, 205]);
+    assert!(read(&[3, 4]).is_err());
+}

@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use accounting::{Category, Lane, Owner, Reservation};
 use state::limits::{LOAD_BYTES, WhenFull};
-use state::{
-    Address, Advance, CONSUMER_PREFIX, Command, ConsumerId, Evictor, Loaded, RecordSource as _, Size,
-};
+use state::{Address, Advance, CONSUMER_PREFIX, Command, ConsumerId, Evictor, Loaded, Size};
 use util::env;
 
 use super::Backlogs;
@@ -149,11 +147,12 @@ impl Backlogs {
     /// Stops at the first that cannot be read, or that uses up `memory_bytes`. Blocks.
     fn read_messages(&self, addresses: &[Address], mut memory_bytes: u64) -> Loaded {
         let mut loaded = Loaded::new();
-        for run in addresses.chunk_by(|a, b| a.feed == b.feed && a.position + 1 == b.position) {
-            let mut rest = run;
-            while let Some(&Address { feed, position }) = rest.first() {
-                let positions = position..position + rest.len() as u64;
-                let Ok(records) = self.store.read(feed, positions, memory_bytes as usize) else {
+        for run in addresses.chunk_by(|a, b| a.feed == b.feed && a.position < b.position) {
+            let (mut rest, positions) = (run, run.iter().map(|at| at.position).collect::<Vec<_>>());
+            while let Some(&Address { feed, .. }) = rest.first() {
+                let unread = &positions[run.len() - rest.len()..];
+                let Ok(records) = self.store.try_read_each(feed, unread, memory_bytes) else {
+                    self.store.suspect();
                     return loaded;
                 };
                 for (address, record) in rest.iter().zip(&records) {

@@ -34,6 +34,8 @@ const HITS_MAX: u64 = 4096;
 const STEP_MAX: u64 = 128;
 /// Hits that are at most this far apart are read together.
 const HIT_DISTANCE_MAX: u64 = 16;
+/// Runs between holes that are at most this long are read together.
+const FRAGMENT_MAX: u64 = 16;
 
 pub(super) type Predicate<T> = Option<Arc<dyn Fn(&T) -> bool + Send + Sync>>;
 
@@ -318,21 +320,50 @@ impl Scanner {
 
     /// Continues across holes. After an erasure, there may be one between any two messages.
     fn fill_runs(&self, to: &mut PageBuilder, end: u64) -> io::Result<()> {
-        let mut work = 0;
-        for run in self.holes.runs(to.page.next..end) {
+        let is_fragment = |run: &Range<u64>| run.end < end && run.end - run.start <= FRAGMENT_MAX;
+        let (mut runs, mut work) = (self.holes.runs(to.page.next..end).peekable(), 0);
+        while let Some(run) = runs.next() {
             to.page.next = run.start;
             if work >= WORK_MAX || to.is_full() {
                 return Ok(());
             }
-            let (len, before) = (run.end - run.start, to.page.records.len());
-            self.fill(to, run.end)?;
+            let (mut len, mut upto, before) = (run.end - run.start, run.end, to.page.records.len());
+            if is_fragment(&run) {
+                let wanted = if self.lane == Lane::Scan { STEP_MAX } else { STEP_MAX.min(to.room.messages) };
+                let mut offsets: Vec<u64> = run.collect();
+                while let Some(run) = runs.next_if(|run| len < wanted && is_fragment(run)) {
+                    (len, upto) = (len + run.end - run.start, run.end);
+                    offsets.extend(run);
+                }
+                self.fill_from_offsets(to, &offsets, &mut work)?;
+            } else {
+                self.fill(to, upto)?;
+                work += LOOKUP_WORK + len * (self.mean_bytes + RECORD_WORK);
+            }
             let has_rejected = ((to.page.records.len() - before) as u64) < len;
-            if to.page.next < run.end || (has_rejected && self.lane == Lane::Indexed) {
+            if to.page.next < upto || (has_rejected && self.lane == Lane::Indexed) {
                 return Ok(());
             }
-            work += LOOKUP_WORK + len * (self.mean_bytes + RECORD_WORK);
         }
         to.page.next = end;
+        Ok(())
+    }
+
+    /// There are only holes between the `offsets`.
+    fn fill_from_offsets(&self, to: &mut PageBuilder, mut offsets: &[u64], work: &mut u64) -> io::Result<()> {
+        while let Some(&first) = offsets.first().filter(|_| *work < WORK_MAX) {
+            to.page.next = first;
+            let records = self.store.try_read_each(self.feed, offsets, READ_BYTES.min(self.memory_bytes))?;
+            let (read, unread) = offsets.split_at(records.len());
+            (offsets, *work) = (unread, *work + LOOKUP_WORK);
+            for (offset, record) in read.iter().zip(records) {
+                *work += work_of(&record);
+                to.advance(*offset, Some(record).filter(|record| self.selects(record)));
+                if to.is_full() {
+                    return Ok(());
+                }
+            }
+        }
         Ok(())
     }
 

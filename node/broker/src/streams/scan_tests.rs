@@ -9,7 +9,7 @@ use accounting::{Category, Lane, MemoryAccount};
 use backlog::MessageStore;
 use mqtt::topic::matches;
 use mqtt::{Message, QoS};
-use state::{BY_TOPIC, FeedId, Holes, Record, Seek, Size, Target};
+use state::{BY_TOPIC, FeedId, Gap, Holes, Record, Seek, Size, Target};
 
 use super::scan::{Scanner, Search};
 use super::summary_cache::{Coverage, SummaryCache};
@@ -189,6 +189,21 @@ fn the_indexed_lane_never_scans() {
     assert_eq!(denied.page_lane(page.is_sparse(0)), Lane::Scan);
     let search = denied.search(Search { seek: Seek::Last(50), end: COUNT, found: COUNT }, 0).unwrap();
     assert!(search.end >= COUNT - 128);
+}
+
+#[test]
+fn a_fragmented_stream_is_read_exactly() {
+    let is_kept = |offset: &u64| offset.is_multiple_of(3) || (1_000..1_100).contains(offset);
+    let hole = |at: u64| Gap { feed: FEED, positions: at..at + 1, start_bytes: None, end_bytes: None };
+    let holes = Holes::from(Some((0..COUNT).filter(|at| !is_kept(at)).map(hole).collect::<Vec<_>>()));
+    let base =
+        Scanner { store: store_of((0..COUNT).filter(is_kept)), holes, ..scanner(&MemoryAccount::new(0)) };
+    for scanner in [Scanner { lane: Lane::Indexed, ..base.clone() }, filtered(&base, "chat/3/#"), base] {
+        let filter = scanner.filter.as_deref().unwrap_or("#");
+        let expected: Vec<u64> =
+            (0..COUNT).filter(|at| is_kept(at) && matches(filter, &topic_at(*at))).collect();
+        assert_eq!(read_from(&scanner, 0).0, expected, "{filter}");
+    }
 }
 
 #[test]
