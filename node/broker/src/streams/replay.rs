@@ -594,13 +594,17 @@ impl Replay {
         }
     }
 
-    /// Decides whether an offset that has been read may still be sent. `None`: the stream was removed.
-    fn retained(&self) -> Option<impl Fn(u64) -> bool + use<>> {
+    /// How many of `records`, from the first on, may still be sent. `version`: of the erasures that they were checked against.
+    fn sendable(&self, records: &[(u64, Arc<Record>)], version: &mut u64) -> usize {
         let state = self.streams.node.state();
-        let stream =
-            state.streams().get(&self.reader.stream).filter(|stream| stream.feed == self.scanner.feed)?;
-        let erased = (stream.erasures.version > 0).then(|| Box::new(stream.clone()));
-        Some(move |offset| erased.as_ref().is_none_or(|stream| stream.contains(offset)))
+        let stream = match state.streams().get(&self.reader.stream).filter(|s| s.feed == self.scanner.feed) {
+            None => return 0,
+            Some(stream) if stream.erasures.version == *version => return records.len(),
+            Some(stream) => stream.clone(),
+        };
+        drop(state);
+        *version = stream.erasures.version;
+        stream.count_retained(records.iter().map(|(offset, _)| *offset))
     }
 
     /// Returns how many of the page's messages the client has taken.
@@ -623,22 +627,20 @@ impl Replay {
                 Publication { topic, properties, ..record.message.borrow() }
             })
             .collect();
-        let mut sent = 0;
+        let (mut sent, mut end, mut version) = (0, publications.len(), 0);
         loop {
             // The page may be older than an erasure. The next step reads the rest from the store again.
-            let Some(is_retained) = self.retained() else { return sent };
-            let unsent = publications[sent..].iter().zip(&page.records[sent..]);
-            let deliveries =
-                unsent.take_while(|(_, (offset, _))| is_retained(*offset)).map(|(publication, _)| Delivery {
-                    publication,
-                    // Not the lower of both: messages at QoS 0 would overtake the others, and could be lost.
-                    qos: options.qos,
-                    retain: publication.retain && options.retain_as_published,
-                    subscription_ids: ids(&id),
-                    share: None,
-                });
+            end = sent + self.sendable(&page.records[sent..end], &mut version);
+            let deliveries = publications[sent..end].iter().map(|publication| Delivery {
+                publication,
+                // Not the lower of both: messages at QoS 0 would overtake the others, and could be lost.
+                qos: options.qos,
+                retain: publication.retain && options.retain_as_published,
+                subscription_ids: ids(&id),
+                share: None,
+            });
             sent += conn.paced().send(deliveries, self.streams.node.clock.now_ms());
-            if !may_hold || page.records.get(sent).is_none_or(|(offset, _)| !is_retained(*offset)) {
+            if !may_hold || sent == end {
                 return sent;
             }
             let notified = throttle.has_room.notified();

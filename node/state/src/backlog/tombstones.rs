@@ -90,6 +90,8 @@ impl Page {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Pages {
     all: Vec<Arc<Page>>,
+    /// For each page, the total size of the tombstones up to its end.
+    totals: Vec<Size>,
     erased: Size,
     len: usize,
     heap_bytes: usize,
@@ -99,7 +101,8 @@ impl Pages {
     fn push(&mut self, page: Arc<Page>) {
         self.erased += page.erased;
         self.len += page.len;
-        self.heap_bytes += page.heap_bytes();
+        self.heap_bytes += page.heap_bytes() + size_of::<Size>();
+        self.totals.push(self.erased);
         self.all.push(page);
     }
 
@@ -189,9 +192,10 @@ impl Tombstones {
 
     /// The total size of the tombstones that start at or after `offset`.
     pub(crate) fn erased_from(&self, offset: u64) -> Size {
-        let [first, rest @ ..] = &self.pages()[self.page_from(offset)..] else { return Size::default() };
+        let index = self.page_from(offset);
+        let (Some(pages), Some(first)) = (&self.0, self.pages().get(index)) else { return Size::default() };
         let of_first = decode(&first.encoded).filter(|t| t.start.messages >= offset).map(Tombstone::size);
-        of_first.chain(rest.iter().map(|page| page.erased)).fold(Size::default(), |sum, size| sum + size)
+        of_first.fold(pages.erased - pages.totals[index], |sum, size| sum + size)
     }
 
     /// Adds sorted, non-empty tombstones. Only the pages that they touch are rewritten.

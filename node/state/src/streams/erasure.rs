@@ -21,6 +21,9 @@ use crate::{
     Size, Tombstone, Unchanged,
 };
 
+/// Walking the holes across more offsets than this costs more than a lookup.
+const WALK_MAX: u64 = 128;
+
 /// Erases messages. Offsets before the head are only revoked from queues.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erase {
@@ -43,7 +46,7 @@ pub struct Swept {
 /// What a stream remembers of its erasures, besides its holes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erasures {
-    /// Counts the commands that have erased messages.
+    /// Counts the commands that erase messages, including those that have found none.
     pub version: u64,
     /// How many offsets directly before the head were erased, rather than removed by retention.
     pub(super) before_head: u64,
@@ -72,12 +75,36 @@ impl Stream {
         self.offsets().contains(&offset) && !self.holes.contains(offset)
     }
 
+    /// How many of `offsets` the stream has, up to the first that it lacks. Much faster than [`Self::contains`] for each.
+    pub fn count_retained(&self, offsets: impl Iterator<Item = u64>) -> usize {
+        let runs_from =
+            |offset: u64| self.holes.runs(offset.max(self.head.messages)..self.tail.messages).peekable();
+        let (mut runs, mut previous) = (runs_from(self.tail.messages), self.tail.messages);
+        let is_retained = |&offset: &u64| {
+            if offset < previous || offset - previous > WALK_MAX {
+                runs = runs_from(offset);
+            }
+            previous = offset;
+            while runs.next_if(|run| run.end <= offset).is_some() {}
+            runs.peek().is_some_and(|run| run.start <= offset)
+        };
+        offsets.take_while(is_retained).count()
+    }
+
+    /// The number of messages from `offset` on, without the erased ones.
+    pub fn lag(&self, offset: u64) -> u64 {
+        let next = self.holes.first_run(offset.max(self.head.messages)..self.tail.messages).start;
+        self.tail.messages - next - self.holes.tombstones.erased_from(next).messages
+    }
+
     /// Returns how many messages the stream loses.
     fn erase(&mut self, tombstones: &[Tombstone]) -> Result<u64, Unchanged> {
         let mut tombstones = tombstones.to_vec();
         tombstones.retain(|t| t.start.messages < t.end.messages && t.end.messages <= self.tail.messages);
         Tombstone::coalesce(&mut tombstones);
         if tombstones.is_empty() {
+            // Readers may hold a page with matching messages that retention has removed.
+            self.erasures.version += 1;
             return Ok(0);
         }
         let mut erased = self.clone();
@@ -124,7 +151,7 @@ impl<'a> Revoked<'a> {
     }
 }
 
-fn address_of(body: &Body) -> Option<Address> {
+pub(super) fn address_of(body: &Body) -> Option<Address> {
     match body {
         Body::Stored { address, .. } => Some(*address),
         Body::Inline(_) => None,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::erasure::Erasures;
+use super::erasure::{Erasures, address_of};
 use super::places::StreamPage;
 use super::syntax::StreamFilter;
 use super::tag::ReaderTag;
@@ -15,7 +15,7 @@ use crate::routing::Routing;
 use crate::routing::sinks::Sink;
 use crate::sessions::Sessions;
 use crate::sessions::subscribe::SubscriptionHandler;
-use crate::{Body, Cluster, Effect, Filled, Holes, Outcome, Size, Unchanged};
+use crate::{Cluster, ERASE_LEVEL, Effect, Holes, Outcome, Size, Unchanged};
 
 pub(crate) struct StreamHandler<'a> {
     pub cluster: &'a Cluster,
@@ -114,12 +114,16 @@ impl StreamHandler<'_> {
         };
         let stream = self.routing.streams.get(name).filter(|s| s.feed == to.feed);
         let Some(stream) = stream else { return Outcome::Stale };
-        // A record that retention has passed since it was read may be deleted already.
-        let is_retained = |filled: &Filled| {
-            let Body::Stored { address, .. } = filled.body else { return prefix.is_some() };
-            stream.contains(address.position)
+        // A record that was removed since it was read may be deleted already.
+        let stored = entries.iter().filter_map(|filled| Some(address_of(&filled.body)?.position));
+        let retained = match self.cluster.feature_level() >= ERASE_LEVEL {
+            true => stream.count_retained(stored.clone()),
+            // Older nodes ignore holes here.
+            false => stored.clone().filter(|offset| stream.offsets().contains(offset)).count(),
         };
-        if self.sessions.places.get(client, filter) != *from || !entries.iter().all(is_retained) {
+        // Only a `$reader` has notices.
+        let required = if prefix.is_some() { stored.count() } else { entries.len() };
+        if self.sessions.places.get(client, filter) != *from || retained < required {
             return Outcome::Stale;
         }
         let qcx = QueueContext::new(self.cluster, self.queues, self.cx);

@@ -9,9 +9,13 @@ use super::streams::{declare, read, subscribe_reader, trim};
 use super::*;
 
 fn rig(messages: u64) -> Rig {
+    rig_at(ERASE_LEVEL, messages)
+}
+
+fn rig_at(level: u32, messages: u64) -> Rig {
     let mut rig = Rig::default();
-    rig.up_as(1, NodeInfo { feature_level: ERASE_LEVEL, ..NodeInfo::default() });
-    rig.run(1, Command::Raise { level: ERASE_LEVEL });
+    rig.up_as(1, NodeInfo { feature_level: level, ..NodeInfo::default() });
+    rig.run(1, Command::Raise { level });
     rig.tick(1_000);
     rig.run(1, declare("chat", &["chat"], false));
     rig.publish_all("chat", 0..messages);
@@ -83,6 +87,12 @@ proptest! {
             let (stream, size) = (chat(&rig), size_of_all(live.iter().copied()));
             prop_assert_eq!((stream.size(), stream.trimmed_to()), (size, trimmed_to));
             prop_assert_eq!(stream.head.messages, live.first().copied().unwrap_or(30));
+            for offset in 0..32 {
+                prop_assert_eq!(stream.lag(offset), live.range(offset..).count() as u64);
+                let offsets = live.range(..offset).copied().chain([offset, 0]);
+                let expected = offsets.clone().take_while(|offset| live.contains(offset)).count();
+                prop_assert_eq!(stream.count_retained(offsets), expected);
+            }
             let needed = rig.state.freeze_backlogs().survey().needed;
             prop_assert!(needed.ranges().iter().flat_map(|range| range.positions.clone()).eq(live.iter().copied()));
             let contents = Contents::read(&mut bytes(&rig.state).as_slice()).expect("a snapshot");
@@ -168,4 +178,16 @@ fn the_disk_budget_cuts_a_stream_with_tombstones_only_by_the_excess() {
     assert!(Evictor::new(&rig.records).cut(&mut backlog, Size { bytes: keep.bytes, ..Size::MAX }));
     rig.advance(backlog.into_advance());
     assert_eq!((chat(&rig).size(), rig.dropped_for(DropReason::QueueFull)), (keep, 3));
+}
+
+#[test]
+fn a_page_with_a_discarded_message_is_void_only_once_all_nodes_agree() {
+    for (level, outcome) in [(ERASE_LEVEL - 1, Outcome::Ok), (ERASE_LEVEL, Outcome::Stale)] {
+        let mut rig = rig_at(level, 4);
+        subscribe_reader(&mut rig);
+        let page = read(&rig, 0..3);
+        let gaps = vec![Gap { feed: chat(&rig).feed, positions: 1..2, start_bytes: None, end_bytes: None }];
+        rig.run(1, Command::Discard(Discard { gaps, consumers: vec![ConsumerId::Stream("chat".into())] }));
+        assert_eq!(rig.run(1, page), outcome);
+    }
 }
