@@ -47,6 +47,19 @@ fn assert_receives(client: &mut Client, numbers: &[u64]) {
 }
 
 #[test]
+fn a_single_message_is_erased_only_if_it_meets_the_other_conditions() {
+    let cluster = Cluster::start_with(1, PATIENT);
+    let api = cluster.api(1);
+    put(api, "streams/chat", &json!({ "filters": ["chat/#"] }));
+    chat(cluster.mqtt(1), "ann", 0..6);
+    for (offset, filter) in [(1, "chat/0"), (3, "chat/0"), (5, "#"), (u64::MAX, "#")] {
+        let body = json!({ "offset": offset, "filter": filter }).to_string();
+        assert_eq!(http::post(api, "/api/v1/streams/chat/purge", &body).expect("a response").0, 200);
+    }
+    assert_eq!(offsets(api, "start=earliest"), [0, 1, 2, 4]);
+}
+
+#[test]
 fn a_purge_erases_exactly_the_selected_messages_for_every_kind_of_reader() {
     let cluster = Cluster::start_with(3, PATIENT);
     let api = cluster.api(1);

@@ -28,7 +28,7 @@ pub enum SinkError {
         "this node cannot read the message store: {0}; if no node has a copy, run `rookery cluster discard-unreadable`"
     )]
     Unreadable(#[from] io::Error),
-    #[error("a selective purge needs a topic filter or a publisher, and neither may be empty")]
+    #[error("a selective purge needs a topic filter, a publisher or an offset, and none may be empty")]
     EmptySelector,
     #[error(
         "the stream has reached the maximum of {TOMBSTONES_MAX} erased ranges: lower its retention, or purge all of it"

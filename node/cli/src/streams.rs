@@ -85,10 +85,11 @@ pub async fn run(command: StreamCommand, format: Format) -> Result<(), Failure> 
                 [("before", before.as_deref()), ("until", until.as_deref()), ("filter", filter.as_deref())];
             read(&Api::new(api.api), &name, from, &selection, limit, format).await
         }
-        StreamCommand::Purge { api, name, filter, publisher, yes } => {
+        StreamCommand::Purge { api, name, filter, publisher, offset, yes } => {
             let api = Api::new(api.api);
-            let purged: Purged = if filter.is_some() || publisher.is_some() {
-                purge_selected(api, &name, PurgeRequest { filter, publisher, dry_run: false }, yes).await?
+            let purged: Purged = if filter.is_some() || publisher.is_some() || offset.is_some() {
+                purge_selected(api, &name, PurgeRequest { filter, publisher, offset, dry_run: false }, yes)
+                    .await?
             } else {
                 confirm(&api, &name, "Purge", yes).await?;
                 api.delete(&format!("{}/messages", path(&name))).await?

@@ -134,6 +134,8 @@ pub struct PurgeRequest {
     pub filter: Option<String>,
     /// The publisher's client ID.
     pub publisher: Option<String>,
+    /// The offset of a single message.
+    pub offset: Option<u64>,
     /// Only count the messages.
     #[serde(default)]
     pub dry_run: bool,

@@ -264,10 +264,7 @@ fn streams() -> Vec<Route> {
             .named("purgeStream", "Purge a stream's messages without resetting its offsets")
             .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/streams/{name}/purge", streams::purge_selected)
-            .named(
-                "purgeStreamSelectively",
-                "Erase the messages that match a topic filter, a publisher or both",
-            )
+            .named("purgeStreamSelectively", "Erase messages by topic filter, publisher or offset")
             .fails(&[Conflict]),
     ]
 }

@@ -151,9 +151,10 @@ pub async fn purge_selected(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(PurgeRequest { filter, publisher, dry_run }): Body<PurgeRequest>,
+    Body(PurgeRequest { filter, publisher, offset, dry_run }): Body<PurgeRequest>,
 ) -> Reply<Purged> {
-    let selector = Selector::new(filter.as_deref(), publisher.as_deref()).map_err(ApiError::invalid)?;
+    let selector =
+        Selector::new(filter.as_deref(), publisher.as_deref(), offset).map_err(ApiError::invalid)?;
     let member = member_of(&node)?;
     if dry_run {
         let count = member.broker.streams.count_selected(&name, &selector).await;
@@ -239,7 +240,7 @@ pub(super) fn progress(stream: &Stream, place: Option<u64>) -> (u64, u64) {
     let offsets = stream.offsets();
     // Retention may have passed the reader, and the reader this copy of the stream.
     let offset = place.map_or(offsets.end, |place| place.max(offsets.start));
-    (offset, offsets.end.saturating_sub(offset))
+    (offset, stream.lag(offset))
 }
 
 /// The readers that are connected to this node.

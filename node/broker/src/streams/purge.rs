@@ -29,13 +29,18 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Selector {
     filter: Option<Arc<str>>,
     publisher: Option<Arc<str>>,
+    offset: Option<u64>,
 }
 
 impl Selector {
     /// # Errors
     /// The filter is invalid, or there is no condition. An unset shell variable must not select everything.
-    pub fn new(filter: Option<&str>, publisher: Option<&str>) -> Result<Self, SinkError> {
-        if filter.or(publisher).is_none() || [filter, publisher].contains(&Some("")) {
+    pub fn new(
+        filter: Option<&str>,
+        publisher: Option<&str>,
+        offset: Option<u64>,
+    ) -> Result<Self, SinkError> {
+        if (filter.or(publisher).is_none() && offset.is_none()) || [filter, publisher].contains(&Some("")) {
             return Err(SinkError::EmptySelector);
         }
         if let Some(filter) = filter {
@@ -44,7 +49,7 @@ impl Selector {
         }
         // As for readers, `#` is the whole stream, including topics that start with `$`.
         let filter = filter.filter(|filter| *filter != "#");
-        Ok(Self { filter: filter.map(Arc::from), publisher: publisher.map(Arc::from) })
+        Ok(Self { filter: filter.map(Arc::from), publisher: publisher.map(Arc::from), offset })
     }
 }
 
@@ -79,7 +84,7 @@ impl Streams {
     /// # Errors
     /// See [`SinkError`].
     pub async fn purge_matching(&self, name: &str, filter: &str) -> Result<u64, SinkError> {
-        self.purge_selected(name, &Selector::new(Some(filter), None)?).await
+        self.purge_selected(name, &Selector::new(Some(filter), None, None)?).await
     }
 
     /// Erases the selected messages that were recorded before the call, and returns how many. When it returns, no node
@@ -123,7 +128,12 @@ impl Streams {
             scanner.accepts = Some(Arc::new(move |record: &Record| *record.message.publisher == *publisher));
         }
         let purge = Purge { streams: self, name: name.into(), scanner, batch: Vec::new(), purged: 0 };
-        Ok((purge, stream.offsets()))
+        // From 0, because sessions may have read ahead what retention has removed.
+        let end = stream.offsets().end;
+        Ok((
+            purge,
+            selector.offset.map_or(0..end, |offset| offset.min(end)..offset.saturating_add(1).min(end)),
+        ))
     }
 
     pub(super) fn can_erase(&self) -> bool {
@@ -212,7 +222,8 @@ impl Streams {
 }
 
 impl Purge<'_> {
-    async fn run(&mut self, mut offsets: Range<u64>) -> Result<(), SinkError> {
+    async fn run(&mut self, selected: Range<u64>) -> Result<(), SinkError> {
+        let mut offsets = selected.clone();
         while !offsets.is_empty() {
             let (page, _memory) =
                 self.streams.scan_retained(&self.name, &self.scanner, offsets.clone()).await?;
@@ -224,14 +235,14 @@ impl Purge<'_> {
         // Even if it is empty: matching messages that retention has removed may still be on disk.
         self.flush().await?;
         // After the scan, because retention may have overtaken that.
-        self.erase_queued_before(offsets.end).await?;
+        self.erase_queued(selected).await?;
         self.streams.revoke_everywhere().await
     }
 
     /// Erases the selected messages that retention has removed, but that sessions have read ahead.
-    async fn erase_queued_before(&mut self, end: u64) -> Result<(), SinkError> {
+    async fn erase_queued(&mut self, Range { start, end }: Range<u64>) -> Result<(), SinkError> {
         let (owner, feed) = (Owner::Stream(self.name.clone()), self.scanner.feed);
-        let mut queued = self.queued(0..end).await;
+        let mut queued = self.queued(start..end).await;
         let mut done = 0;
         while let Some(&first) = queued.get(done) {
             let run = (first..).zip(&queued[done..]).take_while(|(offset, queued)| offset == *queued);

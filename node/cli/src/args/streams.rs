@@ -77,7 +77,7 @@ pub enum StreamCommand {
         #[arg(long, default_value_t = 100)]
         limit: u64,
     },
-    /// Erase all messages in a stream, or those of some topics or of one publisher. Offsets are not reset.
+    /// Erase all messages in a stream, those of some topics or of one publisher, or a single one. Offsets are not reset.
     #[command(after_long_help = "Examples:\n  rookery stream purge chat --filter 'chat/room/7/#'\n  \
         rookery stream purge chat --publisher ann-phone")]
     Purge {
@@ -91,6 +91,9 @@ pub enum StreamCommand {
         /// Only messages published by this client.
         #[arg(long, value_name = "CLIENT_ID", value_parser = NonEmptyStringValueParser::new())]
         publisher: Option<String>,
+        /// Only the message at this offset.
+        #[arg(long)]
+        offset: Option<u64>,
         /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,
