@@ -239,6 +239,30 @@ fn a_broken_or_stuck_worker_buries_nothing_beside_a_healthy_one() {
 }
 
 #[test]
+fn a_worker_in_a_crash_loop_buries_nothing_beside_a_busy_one() {
+    let cluster = Cluster::start_with(1, PATIENT);
+    let (api, at) = (cluster.api(1), cluster.mqtt(1));
+    declare(api, json!({ "max_attempts": 2, "backoff_ms": 0 }));
+    let mut healthy = explicit(at, &anyone());
+    enqueue(at, ["long", "a", "b", "c"]);
+    let long = next(&mut healthy, "long");
+    for (crashes, text) in (1..).zip(["a", "b", "c"]) {
+        let mut crashing = explicit(at, &anyone());
+        next(&mut crashing, text);
+        crashing.crash();
+        eventually("the crash counts", TIMEOUT, || {
+            (get(api, "queues/jobs")["failed_attempts"] == crashes).then_some(())
+        });
+    }
+    say(&mut healthy, &long, "done", "");
+    for _ in 0..3 {
+        let job = healthy.recv(TIMEOUT).expect("a job");
+        say(&mut healthy, &job, "done", "");
+    }
+    settled(api, 0, 0);
+}
+
+#[test]
 fn a_puback_from_an_earlier_connection_completes_no_other_job() {
     let cluster = Cluster::start_with(1, PATIENT);
     let (api, at) = (cluster.api(1), cluster.mqtt(1));

@@ -15,7 +15,7 @@ use util::env::{self, Instant};
 use super::WorkerInfo;
 use super::answer::{Answer, Receipt, Verb};
 use super::held::{Leased, RENEWAL_INTERVAL};
-use super::worker::{Worker, WorkerSubscription};
+use super::worker::{CrashLoop, Worker, WorkerSubscription};
 
 /// How long a job waits here for a suitable worker before other nodes get a chance.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -60,6 +60,7 @@ pub(super) struct Pool {
     draining: Option<u64>,
     /// The connection that last failed or released a job.
     avoided: BTreeMap<JobId, u64>,
+    crash_loop: Option<CrashLoop>,
     next_serial: u64,
     /// See [`Assignment::total`].
     assigned: u64,
@@ -89,6 +90,7 @@ impl Pool {
             waiting: VecDeque::new(),
             draining: None,
             avoided: BTreeMap::new(),
+            crash_loop: None,
             next_serial: 0,
             assigned: 0,
             reported: (0, 0),
@@ -107,7 +109,7 @@ impl Pool {
     }
 
     pub(super) fn attach(&mut self, conn: &Arc<Conn>, filter: Box<str>, subscription: WorkerSubscription) {
-        let worker = self.workers.entry(conn.id()).or_insert_with(|| Worker::new(conn));
+        let worker = self.workers.entry(conn.id()).or_insert_with(|| Worker::new(conn, self.crash_loop));
         worker.subscriptions.insert(filter, subscription);
         self.changed.insert(conn.id());
     }
@@ -120,9 +122,12 @@ impl Pool {
     }
 
     pub(super) fn ended(&mut self, conn: u64, why: Ended) {
-        if let Some(worker) = self.remove(conn) {
-            self.results.extend(worker.ended(why));
+        let Some(worker) = self.remove(conn) else { return };
+        let is_crash = |(_, result)| matches!(result, JobResult::Interrupted { is_orderly: false, .. });
+        if !worker.is_proven && worker.ended(why).any(is_crash) {
+            self.crash_loop = Some(CrashLoop::after_crash(self.crash_loop, env::now()));
         }
+        self.results.extend(worker.ended(why));
     }
 
     fn remove(&mut self, conn: u64) -> Option<Worker> {
@@ -160,6 +165,9 @@ impl Pool {
         let timeout = self.ack_timeout();
         let Some(worker) = self.workers.get_mut(&conn) else { return };
         let is_live = worker.held.get(index).is_live();
+        if verb == Verb::Done && !worker.is_proven {
+            self.crash_loop = None;
+        }
         self.changed.insert(conn);
         match (worker.answer(index, verb, timeout, env::now()), receipt) {
             (Some((lease, result)), receipt) => self.settle_answered(conn, lease, result, receipt),

@@ -36,6 +36,26 @@ struct Silence {
     is_blocking: bool,
 }
 
+/// Connections in a row that crashed with a job before they had completed one. A worker in a crash loop may have a new
+/// client ID each time, so every newcomer is suspect until one completes a job.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CrashLoop {
+    crashes: u32,
+    last_at: Instant,
+}
+
+impl CrashLoop {
+    pub(super) fn after_crash(before: Option<Self>, now: Instant) -> Self {
+        Self { crashes: before.map_or(1, |before| before.crashes.saturating_add(1)), last_at: now }
+    }
+}
+
+fn probe_pause(failed_probes: u32) -> Duration {
+    let doublings = failed_probes.checked_sub(1);
+    doublings
+        .map_or(Duration::ZERO, |n| PROBE_PAUSE.saturating_mul(2_u32.saturating_pow(n)).min(PROBE_PAUSE_MAX))
+}
+
 pub(super) struct Worker {
     pub conn: Arc<Conn>,
     /// Without any, it only finishes its jobs.
@@ -46,6 +66,8 @@ pub(super) struct Worker {
     /// Whether the pool has it among its turns, and among its healthy workers.
     pub is_listed: bool,
     pub is_counted: bool,
+    /// It has completed a job.
+    pub is_proven: bool,
     silence: Option<Silence>,
     /// Since when it has had neither a live job nor room for one, and has not answered.
     full_since: Option<Instant>,
@@ -60,7 +82,8 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(conn: &Arc<Conn>) -> Self {
+    pub(super) fn new(conn: &Arc<Conn>, crash_loop: Option<CrashLoop>) -> Self {
+        let failed_probes = crash_loop.map_or(0, |crash_loop| crash_loop.crashes - 1);
         Self {
             conn: conn.clone(),
             subscriptions: BTreeMap::new(),
@@ -68,13 +91,14 @@ impl Worker {
             free: 0,
             is_listed: false,
             is_counted: false,
+            is_proven: false,
             silence: None,
             full_since: None,
             is_stalled: false,
-            failures: 0,
-            failed_probes: 0,
+            failures: crash_loop.map_or(0, |_| FAILURES_MAX),
+            failed_probes,
             probe: None,
-            next_probe_at: None,
+            next_probe_at: crash_loop.map(|crash_loop| crash_loop.last_at + probe_pause(failed_probes)),
         }
     }
 
@@ -127,6 +151,7 @@ impl Worker {
         let result = match verb {
             Verb::Done => {
                 (self.failures, self.failed_probes, self.next_probe_at) = (0, 0, None);
+                self.is_proven = true;
                 if is_live { JobResult::Done { size_bytes } } else { JobResult::DoneLate { size_bytes } }
             }
             Verb::Fail(reason) if is_live => {
@@ -142,9 +167,8 @@ impl Worker {
     fn note_failure(&mut self, now: Instant) {
         self.failures = self.failures.saturating_add(1);
         if !self.is_probing() && self.probe.take().is_some() {
-            let pause = PROBE_PAUSE.saturating_mul(2_u32.saturating_pow(self.failed_probes));
-            self.next_probe_at = Some(now + pause.min(PROBE_PAUSE_MAX));
             self.failed_probes = self.failed_probes.saturating_add(1);
+            self.next_probe_at = Some(now + probe_pause(self.failed_probes));
         }
     }
 
