@@ -387,7 +387,7 @@ export class Chat {
    */
   #nextMs(last) {
     const now = Date.now() + this.#ahead
-    const before = last ? Number.parseInt(last.slice(0, 9), 36) : 0
+    const before = last ? formats.timeOf(last) : 0
     return before >= now && before < now + 60_000 ? before + 1 : now
   }
 }

@@ -58,8 +58,10 @@ export function recall({ messages }, id, from) {
  */
 export function merge(conversation, { messages, received, read, more }) {
   const sent = conversation.messages.filter(({ state }) => !state)
+  // A recalled message may be far older than the rest of the page.
+  const first = messages.find(({ items }) => items.length) ?? messages[0]
   // This device was away for so long that messages between are missing: it begins with the new ones.
-  const isGap = more && messages.length > 0 && sent.length > 0 && sent[sent.length - 1].id < messages[0].id
+  const isGap = more && messages.length > 0 && sent.length > 0 && sent[sent.length - 1].id < first.id
   if (isGap) conversation.messages = conversation.messages.filter(({ state }) => state)
   if (isGap || !sent.length || messages[0]?.id <= sent[0].id) conversation.more = more
   for (const message of messages) insert(conversation, message)

@@ -150,12 +150,21 @@ export function newId(now) {
 }
 
 /**
+ * @param {unknown} id
+ * @returns {id is string}
+ */
+export const isId = (id) => typeof id === 'string' && /^[0-9a-z]{13}$/.test(id)
+
+/** The time in a message id, in milliseconds since 1970. @param {string} id */
+export const timeOf = (id) => Number.parseInt(id.slice(0, 9), 36)
+
+/**
  * The id that comes with a message, or one made of its content: clients of MQTT 3.1.1 cannot send one.
  * @param {unknown} given
  * @param {Uint8Array} bytes
  */
 export function idOf(given, bytes) {
-  if (typeof given === 'string' && /^[0-9a-z]{13}$/.test(given)) return given
+  if (isId(given)) return given
   const seconds = new DataView(bytes.buffer, bytes.byteOffset, bytes.length).getUint32(0)
   const hash = bytes.reduce((hash, byte) => Math.imul(hash ^ byte, 0x01000193) >>> 0, 0x811c9dc5)
   return (seconds * 1000).toString(36).padStart(9, '0') + (hash % 36 ** 4).toString(36).padStart(4, '0')

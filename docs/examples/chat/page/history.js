@@ -2,7 +2,7 @@
 // has the incoming messages and the copies of the outgoing ones. The broker's ACL decides what a device may read.
 
 import { identity, raise } from './conversation.js'
-import { decodeStamped, idOf, READ, RECALL, RECEIVED, TYPING } from './formats.js'
+import { decodeStamped, idOf, isId, READ, RECALL, RECEIVED, TYPING, timeOf } from './formats.js'
 
 /** @typedef {import('./conversation.js').Message} Message */
 /** @typedef {import('./conversation.js').Marks} Marks */
@@ -78,8 +78,11 @@ export class History {
     const isDirect = key.startsWith('u/')
     const cursor = this.#cursor(isDirect ? `im/u/${this.login.uid}` : `im/${key}`)
     const loaded = () => cursor.entries.get(key) ?? []
+    // Tombstones do not count: a recent recall may refer to a message far older than the loaded records.
+    const loadedCount = () =>
+      new Set(loaded().flatMap(({ id, from = '' }) => (id ? [identity({ id, from })] : []))).size
     // Receipts and other conversations share the topic, so one page may take several reads.
-    for (let size = PAGE_SIZE; cursor.more && this.#page(key, loaded(), count).messages.length < count; size *= 2) {
+    for (let size = PAGE_SIZE; cursor.more && loadedCount() < count; size *= 2) {
       await this.#readOlder(cursor, Math.min(size, READ_SIZE_MAX))
     }
     const ticks = (isDirect && (await this.#tail(`delivered/${this.login.uid}`)).entries.get(key)) || []
@@ -139,7 +142,8 @@ export class History {
     const unique = new Map()
     /** @type {{ received: Marks, read: Marks }} */
     const marks = { received: {}, read: {} }
-    for (const { id, at = 0, from = '', items = [], ...receipts } of applyRecalls(entries, this.#recalls.get(key))) {
+    const all = applyRecalls([...entries, ...(this.#recalls.get(key) ?? [])])
+    for (const { id, at = 0, from = '', items = [], ...receipts } of [...all, ...all.flatMap(tombstone)]) {
       if (id && !unique.has(identity({ id, from }))) unique.set(identity({ id, from }), { id, at, from, items })
       for (const kind of /** @type {const} */ (['received', 'read'])) {
         for (const [uid, id] of Object.entries(receipts[kind] ?? {})) raise(marks[kind], uid, id)
@@ -151,13 +155,22 @@ export class History {
 }
 
 /**
+ * The placeholder for a recalled message, which the agent erases from the stream. It belongs to the recall's sender, so a
+ * forged recall cannot replace another sender's message.
+ * @param {Entry} entry
+ * @returns {Entry[]} empty unless the entry is a recall
+ */
+function tombstone({ gone, from }) {
+  return isId(gone) ? [{ id: gone, at: Math.floor(timeOf(gone) / 1000), from, items: [] }] : []
+}
+
+/**
  * Removes the content of the messages that their senders have recalled.
  * @param {Entry[]} entries
- * @param {Entry[]} [recalls] in addition to those among the entries
  * @returns {Entry[]}
  */
-export function applyRecalls(entries, recalls = []) {
-  const recalled = new Set([...entries, ...recalls].flatMap(({ gone, from }) => (gone ? [`${gone} ${from}`] : [])))
+export function applyRecalls(entries) {
+  const recalled = new Set(entries.flatMap(({ gone, from }) => (gone ? [`${gone} ${from}`] : [])))
   return entries.map((entry) =>
     entry.id && recalled.has(`${entry.id} ${entry.from}`) ? { ...entry, items: [] } : entry
   )

@@ -6,9 +6,6 @@ import { CONTACTS_CHANGED, DEVICE_KINDS, decodeMessage, encodeNotice, fileId, PR
 import { AGENT_USER } from './access.js'
 import { QUEUE } from './provision.js'
 
-/** The PUBACK reason code that makes the broker retry a job. */
-const UNSPECIFIED_ERROR = 0x80
-
 export class Agent {
   /** Jobs run one at a time, also across reconnects. */
   #lastJob = Promise.resolve()
@@ -28,24 +25,18 @@ export class Agent {
       password: secret,
       connectTimeout: 5_000,
       reconnectOnConnackError: true,
-      resubscribe: false,
-      customHandleAcks: (topic, payload, { properties }, acknowledge) => {
-        const { 'job-id': id, attempt } = properties?.userProperties ?? {}
-        const { stream } = this.client
-        this.#lastJob = this.#lastJob.then(async () => {
-          let code = 0
-          await this.#run(topic, payload, attempt !== '1').catch((error) => {
-            console.error(`Job ${id} on ${topic} failed in attempt ${attempt}: ${error.message}`)
-            code = UNSPECIFIED_ERROR
-          })
-          // On a newer connection, the packet id may belong to another job. The broker redelivers this one.
-          if (this.client.connected && this.client.stream === stream) acknowledge(code)
-        })
-      }
+      resubscribe: false
+    })
+    this.client.on('message', (topic, payload) => {
+      const { stream } = this.client
+      this.#lastJob = this.#lastJob.then(async () => {
+        // The broker redelivers the prefetched jobs of a lost connection.
+        if (this.client.connected && this.client.stream === stream) await this.#handle(topic, payload)
+      })
     })
     this.client.on('error', (error) => console.error(`The agent is reconnecting: ${error.message || error}`))
     this.client.on('connect', () => {
-      this.client.subscribe(`$queue/${QUEUE}`, { qos: 1 }, (error) => {
+      this.client.subscribe(`$worker/${QUEUE}/#`, { qos: 1 }, (error) => {
         if (error) console.error(`The agent cannot subscribe to ${QUEUE}: ${error.message}`)
       })
     })
@@ -53,6 +44,26 @@ export class Agent {
 
   stop() {
     this.client.end(true)
+  }
+
+  /**
+   * Runs a job, and answers `done` or `retry`.
+   * @param {string} jobTopic `$worker/QUEUE/JOB-ID/ATTEMPT/TOPIC`
+   * @param {Buffer} payload
+   */
+  async #handle(jobTopic, payload) {
+    const [, , id, attempt, ...levels] = jobTopic.split('/')
+    const topic = levels.join('/')
+    const [verb, reason] = await this.#run(topic, payload, attempt !== '1').then(
+      () => ['done', ''],
+      (error) => {
+        console.error(`Job ${id} on ${topic} failed in attempt ${attempt}: ${error.message}`)
+        return ['retry', String(error.message)]
+      }
+    )
+    this.client.publish(`${jobTopic}/${verb}`, reason, { qos: 1 }, (error) => {
+      if (error) console.error(`The agent cannot answer job ${id} with ${verb}: ${error.message}`)
+    })
   }
 
   /**
@@ -66,7 +77,7 @@ export class Agent {
     if (!job) throw new Error('the payload is not a JSON object')
     if (topic === 'chat/jobs/person') await this.#updatePerson(job)
     else if (topic === 'chat/jobs/presence') await this.#announcePresence(job, isRetry)
-    else if (topic === 'chat/jobs/recall') await this.#deleteFiles(job)
+    else if (topic === 'chat/jobs/recall') await this.#recall(job)
     else throw new Error('unknown job: the topics are chat/jobs/person, chat/jobs/presence and chat/jobs/recall')
   }
 
@@ -101,13 +112,17 @@ export class Agent {
   }
 
   /** @param {{ topic: string, sender?: string, to?: string, message: string }} recall */
-  async #deleteFiles({ topic, sender, to, message }) {
-    const { history, media } = this.backend
+  async #recall({ topic, sender, to, message }) {
+    const { history, media, rookery } = this.backend
     const [, , org, , kind, name] = topic.split('/')
     const id = decodeMessage(Buffer.from(message, 'base64'))?.items[0]?.co
     const isCopy = kind === 'u' && name === sender && typeof to === 'string'
     if (!sender || !id || isCopy || !/^[\w-]{1,64}$/.test(name)) return
-    const { items, isArchived } = await history.find(org, sender, `${kind}/${name}`, id)
+    const key = `${kind}/${name}`
+    const { items, isArchived, offsets } = await history.find(org, sender, key, id)
     for (const file of items.map(fileId)) if (file) await media.delete(file, sender, isArchived)
+    if (isArchived) await history.archive.recall(org, sender, key, id)
+    // Erase last: a retry needs the message to find its files.
+    for (const offset of offsets) await rookery.erase(offset)
   }
 }

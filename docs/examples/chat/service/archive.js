@@ -77,6 +77,19 @@ export class Archive {
     }
   }
 
+  /**
+   * Records the recall of an archived message, so that the backfill omits its content.
+   * @param {string} org
+   * @param {string} from
+   * @param {string} key
+   * @param {string} id
+   */
+  async recall(org, from, key, id) {
+    const file = this.#file(org, from, key)
+    if ((await readEntries(file)).some((entry) => entry.gone === id && entry.from === from)) return
+    await appendFile(file, `\n${JSON.stringify({ gone: id, from })}`, { flush: true })
+  }
+
   /** Earlier releases kept the files of recalled messages. @param {import('./media.js').MediaClient} media */
   async #deleteRecalledFiles(media) {
     for (const name of await readdir(this.folder, { recursive: true }).catch(ifMissing([]))) {

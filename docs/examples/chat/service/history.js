@@ -3,8 +3,6 @@
 
 import { applyRecalls, parse } from '../page/history.js'
 
-/** @typedef {import('../page/history.js').Entry} Entry */
-
 export class History {
   /**
    * @param {import('./rookery.js').Rookery} rookery
@@ -26,14 +24,17 @@ export class History {
   async backfill(org, uid, key, offset) {
     const entries = offset ? [] : await this.archive.read(org, uid, key)
     if (key.startsWith('u/')) {
-      for await (const { entry, hasId } of this.#sent(org, uid, key, `offset:${offset}`))
-        if (!hasId) entries.push(entry)
+      for await (const record of this.rookery.readStream(`/e/${org}/im/${key}`, `offset:${offset}`)) {
+        const parsed = parse(record)
+        if (parsed?.from === uid && !parsed.copyTo && !('id' in record.properties)) entries.push(parsed.entry)
+      }
     }
     return applyRecalls(entries)
   }
 
   /**
-   * A message of this sender as it was sent, even if it has been recalled.
+   * The items of this sender's message, and the offsets of all its records: the original, retransmissions, and the copies
+   * for the sender's other devices.
    * @param {string} org
    * @param {string} from
    * @param {string} key
@@ -41,28 +42,17 @@ export class History {
    */
   async find(org, from, key, id) {
     const archived = (await this.archive.read(org, from, key)).find((entry) => entry.id === id && entry.from === from)
-    if (archived) return { items: archived.items ?? [], isArchived: true }
-    // Most recalls are of recent messages.
-    for (const start of ['last:1000', 'earliest']) {
-      for await (const { entry } of this.#sent(org, from, key, start)) {
-        if (entry.id === id) return { items: entry.items ?? [], isArchived: false }
+    const items = []
+    const offsets = []
+    for (const name of new Set(key.startsWith('u/') ? [key, `u/${from}`] : [key])) {
+      for await (const record of this.rookery.readStream(`/e/${org}/im/${name}`, 'earliest')) {
+        const parsed = parse(record)
+        if (parsed?.from !== from || parsed.entry.id !== id) continue
+        if ((parsed.copyTo ? `u/${parsed.copyTo}` : name) !== key) continue
+        items.push(...(parsed.entry.items ?? []))
+        offsets.push(record.offset)
       }
     }
-    return { items: [], isArchived: false }
-  }
-
-  /**
-   * What a user has published to a conversation, without the copies for their other devices.
-   * @param {string} org
-   * @param {string} from
-   * @param {string} key
-   * @param {string} start
-   * @returns {AsyncGenerator<{ entry: Entry, hasId: boolean }>}
-   */
-  async *#sent(org, from, key, start) {
-    for await (const record of this.rookery.readStream(`/e/${org}/im/${key}`, start)) {
-      const parsed = parse(record)
-      if (parsed?.from === from && !parsed.copyTo) yield { entry: parsed.entry, hasId: 'id' in record.properties }
-    }
+    return { items: archived?.items ?? items, isArchived: Boolean(archived), offsets }
   }
 }

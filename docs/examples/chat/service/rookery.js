@@ -20,19 +20,27 @@ export class Rookery {
    * The messages of one topic, up to the end of the stream.
    * @param {string} topic
    * @param {string} start
-   * @returns {AsyncGenerator<import('../page/reader.js').StreamRecord>}
+   * @returns {AsyncGenerator<import('../page/reader.js').StreamRecord & { offset: number }>}
    */
   async *readStream(topic, start) {
     for (let end = false; !end; ) {
       const query = new URLSearchParams({ filter: topic, start, limit: '1000' })
       const page = await this.call('GET', `streams/${STREAM}/messages?${query}`)
-      for (const { payload_base64, user_properties = [] } of page.messages) {
+      for (const { offset, payload_base64, user_properties = [] } of page.messages) {
         const payload = Buffer.from(payload_base64, 'base64')
-        yield { topic, payload, properties: Object.fromEntries(user_properties) }
+        yield { offset, topic, payload, properties: Object.fromEntries(user_properties) }
       }
       end = page.end
       start = `offset:${page.next_offset}`
     }
+  }
+
+  /**
+   * Erases one record from the stream. Idempotent.
+   * @param {number} offset
+   */
+  async erase(offset) {
+    await this.call('POST', `streams/${STREAM}/purge`, { offset })
   }
 
   /**

@@ -308,7 +308,10 @@ test('a new device gets its history after a node was killed', async () => {
   await said(bob, 'Is the oven on?').waitFor()
   assert.equal(await said(bob, 'This message was recalled.').count(), 2)
   await choose(bob, 'Early shift')
-  assert.equal(await said(bob, 'Take the day off').locator('strong').textContent(), 'Cleo Diaz')
-  assert.equal(await said(bob, 'We open at six').locator('strong').textContent(), 'Ann Berg')
+  await said(bob, 'Take the day off').waitFor()
+  // Cleo's forged recall leaves a tombstone under her own name, and Ann's message intact.
+  const shown = await bob.locator('.message .bubble > :is(strong, p, em)').allTextContents()
+  const group = ['Ann Berg', 'We open at six', 'Cleo Diaz', 'This message was recalled.', 'Take the day off']
+  assert.deepEqual(shown.slice(0, group.length), group)
   await ann.locator('.entry', { hasText: 'Bob Chen' }).locator('.online').waitFor()
 })

@@ -71,6 +71,9 @@ test('messages are ordered and deduplicated, and a recalled one stays recalled',
   conversations.merge(conversation, { ...past, messages: [message(8, '2')] })
   assert.deepEqual(ids(), [8])
   assert.equal(conversation.more, true)
+  // The tombstone of an old message does not hide a gap.
+  conversations.merge(conversation, { ...past, messages: [{ ...message(1, '2'), items: [] }, message(12, '2')] })
+  assert.deepEqual(ids(), [1, 12])
 })
 
 test("a message with another sender's id does not hide that message", () => {

@@ -7,7 +7,16 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { connectAsync } from 'mqtt'
-import { CONTACTS_CHANGED, DOCUMENT, encodeMessage, PRESENCE, RECALL, TEXT } from '../page/formats.js'
+import {
+  CONTACTS_CHANGED,
+  DOCUMENT,
+  decodeMessage,
+  encodeMessage,
+  PRESENCE,
+  RECALL,
+  SENDER,
+  TEXT
+} from '../page/formats.js'
 import { StreamReader } from '../page/reader.js'
 import { choose, open, said, say, startBrowser, startChat, startPhone, until } from './chat.js'
 
@@ -100,6 +109,17 @@ async function recentOf(phone) {
 /** @param {import('../page/conversation.js').Past} page */
 const contents = ({ messages }) => messages.map(({ items }) => items[0]?.co)
 
+/**
+ * The senders of the records with this content that a raw `$reader` subscription gets.
+ * @param {Phone} phone
+ * @param {string} content
+ */
+async function rawSenders(phone, content) {
+  const { records } = await new StreamReader(phone.client).read('/e/acme/im/#', 1_000)
+  const matching = records.filter(({ payload }) => decodeMessage(payload)?.items[0]?.co === content)
+  return matching.map(({ properties }) => properties[SENDER])
+}
+
 /** @param {string} path */
 const download = async (path) => (await fetch(chat.media + path)).status
 
@@ -144,6 +164,8 @@ test("an earlier release's history and files open, and the backlog of its flow i
   assert.equal(await download(KEPT_FILE), 200)
   await bob.send('u/1', [{ kind: RECALL, co: '0000000000002' }])
   await until(async () => (await download(KEPT_FILE)) === 404, 'the archived file is deleted')
+  await agentIsIdle()
+  assert.ok(!(await (await ann.call('backfill?of=u/2')).text()).includes(KEPT_FILE))
 })
 
 test('nobody reads a history that is not theirs, over HTTP or MQTT', async () => {
@@ -243,11 +265,38 @@ test("only its sender's recall deletes a file", async () => {
   assert.equal((await fetch(`${chat.media}${url}?owner=1`, request)).status, 401)
   await agentIsIdle()
   assert.equal(await download(url), 200)
-  assert.deepEqual(contents(await history(bob, 'g/11')), ['archived', 'members only', url, undefined])
+  // Both of Bob's recalls leave a tombstone under his own name.
+  assert.deepEqual(contents(await history(bob, 'g/11')), ['archived', 'members only', url, undefined, undefined])
+  assert.deepEqual(await rawSenders(bob, url), [ann.uid])
 
   await ann.send('g/11', [{ kind: RECALL, co: id }])
   await until(async () => (await download(url)) === 404, 'the file is deleted')
-  assert.deepEqual(contents(await history(bob, 'g/11')), ['archived', 'members only', undefined, undefined])
+  await agentIsIdle()
+  assert.deepEqual(contents(await history(bob, 'g/11')), ['archived', 'members only', undefined, undefined, undefined])
+  assert.deepEqual(await rawSenders(bob, url), [])
+})
+
+test("a recall erases the message, its retransmission and its copies, but not another sender's", async () => {
+  const [sender, receiver] = await Promise.all(['p10', 'p11'].map(connect))
+  const [to, back] = [`u/${receiver.uid}`, `u/${sender.uid}`]
+  const id = await sender.say(to, 'secret')
+  const sameId = { properties: { id } }
+  await sender.send(to, [{ kind: TEXT, co: 'secret' }], sameId)
+  await sender.send(back, [{ kind: TEXT, co: 'another conversation' }], sameId)
+  await receiver.send(back, [{ kind: TEXT, co: 'another sender' }], sameId)
+  for (const phone of [sender, receiver]) assert.equal((await rawSenders(phone, 'secret')).length, 2)
+  const [{ at }] = (await history(receiver, back)).messages
+
+  await sender.send(to, [{ kind: RECALL, co: id }])
+  await until(async () => !(await rawSenders(receiver, 'secret')).length, 'the message is erased')
+  await agentIsIdle()
+  for (const phone of [sender, receiver]) {
+    assert.deepEqual(await rawSenders(phone, 'secret'), [])
+    assert.deepEqual(await rawSenders(phone, 'another sender'), [receiver.uid])
+    const { messages } = await history(phone, phone === sender ? to : back)
+    assert.deepEqual(messages[0], { id, at, from: sender.uid, items: [] })
+  }
+  assert.equal((await rawSenders(sender, 'another conversation')).length, 2)
 })
 
 test('recalling a message to oneself deletes its file', async () => {
@@ -256,6 +305,7 @@ test('recalling a message to oneself deletes its file', async () => {
   await dan.send('u/4', [{ kind: RECALL, co: id }])
   await agentIsIdle()
   assert.equal(await download(url), 404)
+  assert.deepEqual(await rawSenders(dan, url), [])
 })
 
 test('only the owner removes other members, and ownership passes on when the owner leaves', async () => {
