@@ -152,7 +152,7 @@ fn deploys_and_crashes_bury_only_the_job_that_crashes_its_worker() {
         }
         (get(api, "queues/jobs")["jobs"] == 0).then_some(())
     });
-    assert_eq!((settled(api, 0, 1)[0]["job_id"].as_u64(), crashes), (Some(5), 3));
+    assert_eq!((settled(api, 0, 1)[0]["job_id"].as_u64(), crashes), (Some(5), 4));
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn a_worker_that_overdue_jobs_have_filled_is_disconnected_although_it_answered_l
     let short = next(&mut client, "1");
     say(&mut client, &short, "done", "");
     eventually("the others are overdue", TIMEOUT, || {
-        (get(api, "queues/jobs")["workers"][0]["overdue"].as_u64() >= Some(64)).then_some(())
+        (get(api, "queues/jobs/workers")["workers"][0]["overdue"].as_u64() >= Some(64)).then_some(())
     });
     assert_eq!(say(&mut client, &long, "done", ""), 0);
     client.ending(TIMEOUT).expect("it is disconnected");
@@ -260,6 +260,50 @@ fn a_worker_in_a_crash_loop_buries_nothing_beside_a_busy_one() {
         say(&mut healthy, &job, "done", "");
     }
     settled(api, 0, 0);
+}
+
+#[test]
+fn an_extended_job_does_not_hold_up_isolated_ones() {
+    let cluster = Cluster::start_with(1, PATIENT);
+    let (api, at) = (cluster.api(1), cluster.mqtt(1));
+    declare(api, json!({ "prefetch": 3 }));
+    enqueue(at, ["a", "b"]);
+    let crashing = || {
+        let mut client = explicit(at, &anyone());
+        client.texts(2, TIMEOUT).expect("jobs");
+        enqueue(at, ["short"]);
+        // Otherwise its successor would start as suspect.
+        let short = next(&mut client, "short");
+        say(&mut client, &short, "done", "");
+        client.unsubscribe(&["$worker/jobs/#"]).expect("UNSUBACK");
+        client
+    };
+    let crash = |mut client: Client| {
+        assert_eq!(client.subscribe(&[("$worker/jobs/#", 1)]).expect("SUBACK"), [1]);
+        client.crash();
+    };
+    crash(crashing());
+    let (second, mut busy) = (crashing(), explicit(at, &anyone()));
+    enqueue(at, ["long"]);
+    let long = next(&mut busy, "long");
+    say(&mut busy, &long, "extend", "1h");
+    crash(second);
+    for text in ["a", "b"] {
+        let job = next(&mut busy, text);
+        assert!(busy.quiet().expect("connected"), "it is isolated");
+        say(&mut busy, &job, "done", "");
+    }
+    settled(api, 1, 0);
+}
+
+#[test]
+fn a_job_at_the_limit_of_topic_levels_can_be_answered() {
+    let cluster = Cluster::start_with(1, PATIENT);
+    declare(cluster.api(1), json!({}));
+    let mut client = explicit(cluster.mqtt(1), &anyone());
+    assert_eq!(client.publish(&format!("jobs{}", "/x".repeat(199)), "deep", 1).expect("PUBACK"), 0);
+    let job = next(&mut client, "deep");
+    assert_eq!(say(&mut client, &job, "done", ""), 0);
 }
 
 #[test]

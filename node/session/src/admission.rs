@@ -58,11 +58,13 @@ pub(super) fn check_format(
 /// # Errors
 /// The topic name (that of the alias, if the packet has none) is too long or has too many levels.
 pub(super) fn check_topic(name: &str, limits: &Limits) -> Result<(), DecodeError> {
-    let levels_max = usize::from(limits.topic_levels_max);
+    // A worker's answer wraps its job's topic. A client would resend a refused one after every reconnect.
+    let (extra_levels, extra_bytes) = if name.starts_with(state::WORKER_PREFIX) { (5, 128) } else { (0, 0) };
+    let levels_max = usize::from(limits.topic_levels_max) + extra_levels;
     if name.len() > levels_max && topic::level_count(name) > levels_max {
         return Err(DecodeError::new(ReasonCode::TopicNameInvalid, "too many topic levels"));
     }
-    if name.len() > usize::from(limits.topic_max_bytes) {
+    if name.len() > usize::from(limits.topic_max_bytes) + extra_bytes {
         return Err(DecodeError::new(ReasonCode::TopicNameInvalid, "topic is too long"));
     }
     Ok(())

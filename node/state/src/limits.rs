@@ -275,6 +275,8 @@ pub const JOB_DEADLINE_SLACK_MS: u64 = 250;
 pub const JOBS_PER_TICK: usize = 8_192;
 /// A node renews its leases well within this time, so one ends only if the node has lost track of the job.
 pub const JOB_LEASE_MS: u64 = 30_000;
+/// See [`WorkQueueConfig::avoidance_ms`](crate::WorkQueueConfig::avoidance_ms).
+pub const JOB_AVOIDANCE_MAX_MS: u64 = 10_000;
 /// Orderly leaves of its workers that a job survives without using up an attempt. Without a limit, a job that makes its
 /// worker exit cleanly would be retried forever.
 pub const JOB_INTERRUPTIONS_MAX: u8 = 20;

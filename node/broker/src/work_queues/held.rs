@@ -18,7 +18,7 @@ pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_millis(JOB_LEASE_MS
 pub(super) struct Leased {
     pub lease: Lease,
     pub job_id: u64,
-    /// It must be the only job of its worker.
+    /// See [`Assignment::isolated`](state::Assignment::isolated).
     pub is_isolated: bool,
     pub renewed_at: Instant,
 }
@@ -74,9 +74,26 @@ impl Held {
         self.deliveries.len() - self.live
     }
 
+    fn live_deliveries(&self) -> impl Iterator<Item = &Delivery> {
+        self.deliveries.iter().filter(|delivery| delivery.is_live())
+    }
+
+    /// No job is delivered after an isolated one, so it is the last.
     pub(super) fn has_isolated(&self) -> bool {
-        self.live == 1
-            && self.deliveries.iter().any(|delivery| delivery.is_live() && delivery.job.is_isolated)
+        self.deliveries.iter().rfind(|delivery| delivery.is_live()).is_some_and(|last| last.job.is_isolated)
+    }
+
+    /// The jobs that have to end before an isolated one can start. Extended jobs may take hours, so it runs beside
+    /// them, and a crash then counts for none. `None`: they leave it no room.
+    pub(super) fn before_isolated(&self, prefetch: u32) -> Option<usize> {
+        let extended = || self.live_deliveries().filter(|delivery| delivery.is_extended);
+        let has_room =
+            extended().count() < prefetch as usize && !extended().any(|delivery| delivery.job.is_isolated);
+        has_room.then(|| self.live - extended().count())
+    }
+
+    pub(super) fn has_extended(&self) -> bool {
+        self.live_deliveries().any(|delivery| delivery.is_extended)
     }
 
     /// Whether the worker has a single live job, which is not waiting behind an overdue one.
@@ -175,7 +192,7 @@ impl Held {
 
     /// The leases of the live deliveries, the oldest first.
     pub(super) fn leases(&self) -> impl Iterator<Item = Lease> {
-        self.deliveries.iter().filter(|delivery| delivery.is_live()).map(|delivery| delivery.job.lease)
+        self.live_deliveries().map(|delivery| delivery.job.lease)
     }
 }
 

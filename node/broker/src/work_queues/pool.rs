@@ -58,8 +58,8 @@ pub(super) struct Pool {
     waiting: VecDeque<Leased>,
     /// The worker that gets no other jobs, so that it becomes idle for an isolated one.
     draining: Option<u64>,
-    /// The connection that last failed or released a job.
-    avoided: BTreeMap<JobId, u64>,
+    /// The connection that last failed or released a job, and until when the job avoids it.
+    avoided: BTreeMap<JobId, (u64, Instant)>,
     crash_loop: Option<CrashLoop>,
     next_serial: u64,
     /// See [`Assignment::total`].
@@ -200,8 +200,14 @@ impl Pool {
     }
 
     fn settle_for(&mut self, conn: u64, lease: Lease, result: JobResult) {
-        if matches!(result, JobResult::Failed(_) | JobResult::Released { .. }) {
-            self.avoided.insert(lease.job, conn);
+        let delay_ms = match result {
+            JobResult::Failed(_) => Some(self.config.backoff_after(lease.attempt)),
+            JobResult::Released { delay_ms } => Some(delay_ms.into()),
+            _ => None,
+        };
+        if let Some(delay_ms) = delay_ms {
+            let until = env::now() + Duration::from_millis(delay_ms + self.config.avoidance_ms());
+            self.avoided.insert(lease.job, (conn, until));
             // Most entries are of jobs that were finished on another node.
             if self.avoided.len() > JOBS_UNDER_WAY_MAX {
                 self.avoided.pop_first();
@@ -229,7 +235,10 @@ impl Pool {
         let isolated = self.waiting.iter().find(|job| job.is_isolated);
         self.draining = isolated.and_then(|job| {
             let suitable = self.workers.iter().filter(|(conn, worker)| self.suits(job, **conn, worker));
-            suitable.min_by_key(|(_, worker)| (worker.held.live(), worker.free == 0)).map(|(conn, _)| *conn)
+            let ranked = suitable.filter_map(|(conn, worker)| {
+                Some((worker.held.before_isolated(self.config.prefetch)?, worker.free == 0, *conn))
+            });
+            ranked.min().map(|(.., conn)| conn)
         });
         let has_subscribers =
             !self.waiting.is_empty() && self.workers.values().any(|worker| worker.subscription().is_some());
@@ -262,7 +271,8 @@ impl Pool {
 
     /// A suspect worker gets only first attempts while a healthy one exists, so it can cost a job one attempt at most.
     fn suits(&self, job: &Leased, conn: u64, worker: &Worker) -> bool {
-        let is_avoided = self.avoided.get(&job.lease.job) == Some(&conn);
+        let is_avoided =
+            self.avoided.get(&job.lease.job).is_some_and(|(of, until)| *of == conn && env::now() < *until);
         let has_alternative = || match self.healthy {
             0 => self.workers.iter().any(|(other, worker)| *other != conn && worker.is_responsive()),
             healthy => healthy > u32::from(worker.is_counted),
@@ -282,12 +292,17 @@ impl Pool {
             let conn = self.turns.pop_front()?;
             self.workers.entry(conn).and_modify(|worker| worker.is_listed = false);
         }
-        let turn = self.turns.iter().position(|conn| {
-            let Some(worker) = self.workers.get(conn).filter(|worker| worker.free > 0) else { return false };
-            let is_available =
-                if job.is_isolated { worker.held.live() == 0 } else { self.draining != Some(*conn) };
-            is_available && self.suits(&job, *conn, worker)
-        })?;
+        let first = |is_available: &dyn Fn(u64, &Worker) -> bool| {
+            self.turns.iter().position(|conn| {
+                let worker = self.workers.get(conn).filter(|worker| worker.free > 0);
+                worker.is_some_and(|worker| is_available(*conn, worker) && self.suits(&job, *conn, worker))
+            })
+        };
+        let turn = match job.is_isolated {
+            true => first(&|_, worker| worker.held.live() == 0)
+                .or_else(|| first(&|_, worker| worker.held.before_isolated(self.config.prefetch) == Some(0))),
+            false => first(&|conn, _| self.draining != Some(conn)),
+        }?;
         let (conn, deadline) = (self.turns.remove(turn)?, env::now() + self.ack_timeout());
         let worker = self.workers.get_mut(&conn)?;
         let used = if job.is_isolated { worker.free } else { 1 };

@@ -210,6 +210,7 @@ impl Worker {
             (1..config.max_attempts).map(|n| config.backoff_after(n) + config.ack_timeout_ms).sum()
         };
         since + Duration::from_millis(config.ack_timeout_ms + retries_ms()) <= now
+            && !self.held.has_extended()
     }
 
     fn window(&self) -> u64 {
@@ -234,8 +235,7 @@ impl Worker {
     /// What the end of the connection means for the jobs that it held.
     pub(super) fn ended(&self, why: Ended) -> impl Iterator<Item = (Lease, JobResult)> {
         let was_alone = self.held.has_one_running();
-        let is_orderly =
-            matches!(why, Ended::Disconnect { with_will: false, .. }) || self.subscriptions.is_empty();
+        let is_orderly = why != Ended::Closed(Cause::Lost) || self.subscriptions.is_empty();
         self.held.leases().enumerate().map(move |(index, lease)| {
             let is_blameless = why == Ended::Closed(Cause::Server) || (is_orderly && index > 0);
             match is_blameless {

@@ -133,6 +133,31 @@ fn a_retry_waits_for_another_node_only_while_that_has_a_healthy_worker() {
 }
 
 #[test]
+fn a_retry_does_not_wait_for_a_busy_node_indefinitely() {
+    let mut rig = rig(None);
+    rig.publish_all("jobs/a", 0..1);
+    report(&mut rig, 1, vec![], (1, 1));
+    report(&mut rig, 2, vec![], (0, 1));
+    assert_eq!(settle(&mut rig, lease(0, 1), REJECTED), []);
+    rig.tick(config().avoidance_ms());
+    assert_eq!(leased(&rig), [(1, lease(0, 2))]);
+}
+
+#[test]
+fn a_job_that_its_worker_has_failed_for_good_cannot_be_completed() {
+    let mut rig = rig(None);
+    rig.publish_all("jobs/a", 0..1);
+    report(&mut rig, 1, vec![], (1, 1));
+    settle(
+        &mut rig,
+        lease(0, 1),
+        JobResult::Failed(FailureReason::Worker { text: "".into(), is_final: true }),
+    );
+    settle(&mut rig, lease(0, 1), JobResult::DoneLate { size_bytes: 1 });
+    assert_eq!(queue(&rig).exhausted().collect::<Vec<_>>(), [0]);
+}
+
+#[test]
 fn each_key_runs_in_order_whatever_happens_to_its_jobs() {
     for seed in 0..30_u64 {
         let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;

@@ -34,8 +34,8 @@ use self::ids::IdRanges;
 use self::keys::OrderKey;
 use self::queue::WorkQueue;
 use crate::limits::{
-    JOB_ATTEMPTS_MAX, JOB_BACKOFF_MAX_MS, JOB_DELAY_MAX_MS, JOB_PREFETCH_MAX, ORDERED_JOB_BYTES,
-    ORDERED_JOBS_MAX,
+    JOB_ATTEMPTS_MAX, JOB_AVOIDANCE_MAX_MS, JOB_BACKOFF_MAX_MS, JOB_DELAY_MAX_MS, JOB_PREFETCH_MAX,
+    ORDERED_JOB_BYTES, ORDERED_JOBS_MAX,
 };
 use crate::streams::syntax::{QUEUE_PREFIX, SyntaxError, check_dedup_window, check_filters, worker_queue};
 use crate::{Cluster, Effect, Epoch, FeedId, NodeId};
@@ -72,6 +72,12 @@ impl WorkQueueConfig {
             max_messages: None,
             max_bytes: Some(1 << 30),
         }
+    }
+
+    /// How long a retry waits for another worker than the one that failed it. A job that is not extended ends within the
+    /// ack timeout, and a worker that fails everything is soon suspect.
+    pub fn avoidance_ms(&self) -> u64 {
+        self.ack_timeout_ms.min(JOB_AVOIDANCE_MAX_MS)
     }
 
     /// The delay after this many failed attempts.
@@ -207,7 +213,7 @@ pub struct Assignment {
     pub name: Arc<str>,
     pub feed: FeedId,
     pub leases: Vec<Lease>,
-    /// Those of them that must be the only job of their worker.
+    /// Those of them that may have crashed their workers, and so run alone.
     pub isolated: Vec<JobId>,
     pub ids: IdRanges,
     /// Leases of this queue to this epoch so far, these included.

@@ -284,7 +284,11 @@ impl WorkQueue {
 
     fn next_lease(&self, cluster: &Cluster) -> Option<(Holder, JobId)> {
         let fresh = self.keys.first_runnable().or((self.next < self.tail.messages).then_some(self.next));
-        self.schedule.next_lease(fresh.filter(|_| self.schedule.len() < JOBS_UNDER_WAY_MAX), cluster)
+        self.schedule.next_lease(
+            fresh.filter(|_| self.schedule.len() < JOBS_UNDER_WAY_MAX),
+            &self.config,
+            cluster,
+        )
     }
 
     /// Leases ready jobs to nodes with credit, and returns how many. The next tick continues after [`HANDED_OUT_MAX`].

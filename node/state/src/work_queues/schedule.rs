@@ -10,6 +10,9 @@ use super::{JobId, JobResult, Lease, WorkQueueConfig};
 use crate::limits::{JOB_DEADLINE_SLACK_MS, JOB_INTERRUPTIONS_MAX, JOB_LEASE_MS};
 use crate::{Cluster, Epoch, NodeId, WORKERS_LEVEL};
 
+/// Crashes after which a job runs alone. Most single crashes have another cause, and isolation costs throughput.
+const ISOLATED_FROM: u8 = 2;
+
 /// One epoch of a node.
 pub(super) type Holder = (NodeId, Epoch);
 
@@ -40,8 +43,8 @@ pub(super) struct Job {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Marks {
-    /// Its worker has vanished, so it may be what crashed it.
-    is_isolated: bool,
+    /// Workers that have vanished while they had it.
+    crashes: u8,
     /// Workers that have left in order while it was their oldest job.
     interruptions: u8,
     /// Its size, if an earlier delivery has completed it while this lease blocks its key.
@@ -179,19 +182,30 @@ impl Schedule {
     }
 
     /// The next lease to make: a retry if one is due, so that a long queue does not stretch its backoff, or else `fresh`.
-    pub(super) fn next_lease(&self, fresh: Option<JobId>, cluster: &Cluster) -> Option<(Holder, JobId)> {
+    pub(super) fn next_lease(
+        &self,
+        fresh: Option<JobId>,
+        config: &WorkQueueConfig,
+        cluster: &Cluster,
+    ) -> Option<(Holder, JobId)> {
         let later = self.credits.range((Bound::Excluded(self.last_served), Bound::Unbounded));
         let mut in_turn = later.chain(self.credits.range(..=self.last_served));
         in_turn.find_map(|(holder, credit)| {
             let has_room = credit.assigned < credit.limit && cluster.is_live(holder.0, holder.1);
-            let job = has_room.then(|| self.retry_for(*holder, credit, cluster).or(fresh))??;
+            let job = has_room.then(|| self.retry_for(*holder, credit, config, cluster).or(fresh))??;
             Some((*holder, job))
         })
     }
 
     /// While another node has a healthy worker, a retry goes neither to a node without one, nor back to the node that
-    /// failed it, unless that has a second one.
-    fn retry_for(&self, holder: Holder, credit: &Credit, cluster: &Cluster) -> Option<JobId> {
+    /// failed it, unless that has a second one or the job has waited long enough.
+    fn retry_for(
+        &self,
+        holder: Holder,
+        credit: &Credit,
+        config: &WorkQueueConfig,
+        cluster: &Cluster,
+    ) -> Option<JobId> {
         let takes =
             |workers: u32| credit.healthy_workers >= workers || !self.has_healthy_besides(holder, cluster);
         let first_after = |bound| self.order.range((bound, Bound::Unbounded)).next();
@@ -199,7 +213,11 @@ impl Schedule {
             first_after(Bound::Included((Stage::Avoiding(Holder::default()), 0, 0))),
             |(stage, ..)| first_after(Bound::Excluded((*stage, u64::MAX, JobId::MAX))),
         );
-        let avoiding = avoiding.filter(|(stage, ..)| *stage != Stage::Avoiding(holder) || takes(2));
+        let avoiding = avoiding.filter(|(stage, until_ms, _)| {
+            *stage != Stage::Avoiding(holder)
+                || until_ms + config.avoidance_ms() <= cluster.clock_ms()
+                || takes(2)
+        });
         let firsts = avoiding.map(|(_, until_ms, id)| (*until_ms, *id)).chain(self.at(Stage::Backoff).next());
         firsts.min().filter(|(until_ms, _)| *until_ms <= cluster.clock_ms() && takes(1)).map(|(_, id)| id)
     }
@@ -215,7 +233,7 @@ impl Schedule {
         let job = self.take_or_new(id);
         let term_ms =
             if nodes_judge(cluster) { JOB_LEASE_MS } else { config.ack_timeout_ms + JOB_DEADLINE_SLACK_MS };
-        let (attempts, is_isolated) = (job.attempts + 1, job.marks.is_isolated);
+        let (attempts, is_isolated) = (job.attempts + 1, job.marks.crashes >= ISOLATED_FROM);
         self.put(
             id,
             Job { stage: Stage::Leased(holder), until_ms: cluster.clock_ms() + term_ms, attempts, ..job },
@@ -250,7 +268,10 @@ impl Schedule {
     ) -> Settled {
         let Some(job) = self.jobs.get(&lease.job) else { return Settled::Unfinished };
         if let JobResult::Done { size_bytes } | JobResult::DoneLate { size_bytes } = *result {
-            return Settled::Done { size_bytes };
+            // Its worker was told that it is a dead letter.
+            let has_failed =
+                job.stage == Stage::Exhausted && matches!(job.reason, Some(FailureReason::Worker { .. }));
+            return if has_failed { Settled::Unfinished } else { Settled::Done { size_bytes } };
         }
         if job.stage != Stage::Leased(holder) || job.attempts != lease.attempt {
             return Settled::Unfinished;
@@ -272,7 +293,7 @@ impl Schedule {
                 job.put_back(Stage::Backoff, 0)
             }
             JobResult::Interrupted { was_alone, .. } => {
-                job.marks.is_isolated = true;
+                job.marks.crashes = job.marks.crashes.saturating_add(1);
                 match was_alone {
                     true => job.fail(FailureReason::Disconnected, avoiding, config, clock_ms),
                     false => job.put_back(Stage::Backoff, 0),
