@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use accounting::{Category, Owner};
 use auth::Ask;
+use backlog::MessageStore;
 use mqtt::{QoS, ReasonCode};
 use session::{Cause, JobNotSent, JobTicket, Reason};
 use state::limits::LOAD_BYTES;
-use state::{FailureReason, FeedId, JobId, JobResult, Record, RecordSource, WORKER_PREFIX};
+use state::{FailureReason, FeedId, JobId, JobResult, Record, WORKER_PREFIX};
 use util::env;
 
 use super::pool::{Placed, Pool};
@@ -40,7 +41,7 @@ impl HandOut {
             let max_bytes = if memory.try_grow(LOAD_BYTES as u64).is_ok() { LOAD_BYTES } else { 0 };
             let (feed, jobs): (_, Vec<JobId>) =
                 (pool.feed, rest.iter().map(|placed| placed.job.lease.job).collect());
-            let read = move |backlogs: &Backlogs| read_jobs(&**backlogs.store(), feed, &jobs, max_bytes);
+            let read = move |backlogs: &Backlogs| read_jobs(backlogs.store(), feed, &jobs, max_bytes);
             let records = self.backlogs.read_for(&owner, read).await;
             if records.is_empty() {
                 pool.not_sent(*first, UNREADABLE);
@@ -89,13 +90,17 @@ impl HandOut {
     }
 }
 
-/// The records of the first `jobs`, up to one that cannot be read or reaches `max_bytes`.
-fn read_jobs(store: &impl RecordSource, feed: FeedId, jobs: &[JobId], max_bytes: usize) -> Vec<Arc<Record>> {
+/// The records of the first `jobs`, up to one that cannot be read or reaches `max_bytes`. Nodes take turns, so
+/// the jobs of one are close together but rarely consecutive.
+fn read_jobs(store: &MessageStore, feed: FeedId, jobs: &[JobId], max_bytes: usize) -> Vec<Arc<Record>> {
     let (mut records, mut bytes) = (Vec::with_capacity(jobs.len()), 0);
-    while let Some(run) = jobs[records.len()..].chunk_by(|a, b| a + 1 == *b).next()
+    while let Some(run) = jobs[records.len()..].chunk_by(|a, b| a < b).next()
         && (records.is_empty() || bytes < max_bytes)
     {
-        match store.read(feed, run[0]..run[0] + run.len() as u64, max_bytes.saturating_sub(bytes)) {
+        match store
+            .try_read_each(feed, run, max_bytes.saturating_sub(bytes) as u64)
+            .inspect_err(|_| store.suspect())
+        {
             Ok(read) if !read.is_empty() => {
                 bytes += read.iter().map(|record| record.message.size_bytes()).sum::<usize>();
                 records.extend(read);
