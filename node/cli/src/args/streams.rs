@@ -78,8 +78,6 @@ pub enum StreamCommand {
         limit: u64,
     },
     /// Erase all messages in a stream, those of some topics or of one publisher, or a single one. Offsets are not reset.
-    #[command(after_long_help = "Examples:\n  rookery stream purge chat --filter 'chat/room/7/#'\n  \
-        rookery stream purge chat --publisher ann-phone")]
     Purge {
         #[command(flatten)]
         api: ApiArgs,
