@@ -33,8 +33,10 @@ struct Spares {
 #[derive(Default)]
 struct State {
     free: Vec<PathBuf>,
-    /// The last spare that this process has filled with zeros. The others may have old records.
-    zeroed: Option<PathBuf>,
+    /// The spares that this process has filled with zeros. The others may have old records.
+    zeroed: Vec<PathBuf>,
+    /// How many of these a roll is waiting for.
+    zeroed_wanted: usize,
     next_name: u64,
 }
 
@@ -85,8 +87,17 @@ impl Spares {
         self.dir.join(format!("spare-{:06}.log", state.next_name))
     }
 
+    fn pop(&self) -> Option<PathBuf> {
+        let mut state = self.state.lock();
+        let spare = state.free.pop()?;
+        state.zeroed.retain(|zeroed| *zeroed != spare);
+        Some(spare)
+    }
+
     fn prepare_spare(&self) -> io::Result<()> {
-        if self.state.lock().free.len() >= self.max.min(1) {
+        let is_stocked =
+            |state: &State| state.free.len() >= self.max.min(1) && state.zeroed.len() >= state.zeroed_wanted;
+        if is_stocked(&self.state.lock()) {
             return Ok(());
         }
         let tmp = self.dir.join("spare.tmp");
@@ -94,7 +105,7 @@ impl Spares {
         let path = self.name();
         fs::rename(&tmp, &path)?;
         let mut state = self.state.lock();
-        state.zeroed = Some(path.clone());
+        state.zeroed.push(path.clone());
         state.free.push(path);
         Ok(())
     }
@@ -131,7 +142,7 @@ impl Pool {
     /// Creates a durable file of `size` bytes at `path` that begins with `header`. Zeros follow, or old records of a
     /// recycled file.
     pub fn take(&self, path: &Path, size: u32, header: &[u8]) -> io::Result<File> {
-        let spare = if size == self.shelf.size { self.shelf.state.lock().free.pop() } else { None };
+        let spare = if size == self.shelf.size { self.shelf.pop() } else { None };
         let (file, from) = match spare {
             Some(spare) => (open_private(&spare)?, spare),
             None => {
@@ -150,12 +161,17 @@ impl Pool {
         Ok(file)
     }
 
-    /// Deletes the spares that may have old records. Returns whether a zeroed one is ready, and orders one if not.
+    /// Deletes the spares that may have old records. Returns whether two zeroed ones are ready, and orders one if not.
+    /// One is for a roll. The other has to stay, because a start on a full disk may need to delete it.
     pub fn discard_recycled(&self) -> io::Result<bool> {
         let (recycled, is_ready) = {
-            let State { free, zeroed, .. } = &mut *self.shelf.state.lock();
-            let recycled: Vec<_> = free.extract_if(.., |spare| zeroed.as_ref() != Some(&*spare)).collect();
-            (recycled, !free.is_empty() || self.shelf.max == 0)
+            let State { free, zeroed, zeroed_wanted, .. } = &mut *self.shelf.state.lock();
+            let kept = usize::from(zeroed.is_empty()).min(free.len());
+            let recycled: Vec<_> = free.extract_if(kept.., |spare| !zeroed.contains(spare)).collect();
+            let wanted = self.shelf.max.min(2);
+            let is_ready = zeroed.len() >= wanted;
+            *zeroed_wanted = if is_ready { 0 } else { wanted };
+            (recycled, is_ready)
         };
         for (i, spare) in recycled.iter().enumerate() {
             // The next attempt has to find those that are left.
