@@ -412,7 +412,7 @@ impl Pool {
         proposals
     }
 
-    /// Disconnects the workers, or only those whose PUBACK completes a job.
+    /// Disconnects all workers, or with `only_implicit` those that use implicit acknowledgement (`$queue`).
     pub(super) fn close_workers(&self, only_implicit: bool, why: &str) {
         for worker in self.workers.values() {
             if !only_implicit || worker.subscriptions.keys().any(|filter| filter.starts_with(QUEUE_PREFIX)) {

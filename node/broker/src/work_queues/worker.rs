@@ -37,7 +37,7 @@ struct Silence {
 }
 
 /// Connections in a row that crashed with a job before they had completed one. A worker in a crash loop may have a new
-/// client ID each time, so every newcomer is suspect until one completes a job.
+/// client ID each time, so new connections start as suspect until one of them completes a job.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CrashLoop {
     crashes: u32,
