@@ -158,6 +158,23 @@ fn a_purge_also_discards_what_is_being_retried() {
 }
 
 #[test]
+fn a_purge_during_a_pause_discards_what_was_read_ahead() {
+    let secrets = Secrets::new();
+    let cluster = Cluster::start_with(1, &secrets.config());
+    let (api, topic) = (cluster.api(1), fresh("t"));
+    let hook = flow_to_dead_hook(api, "f", &format!("SELECT payload.n AS n FROM \"{topic}\""), "cluster");
+    publish(cluster.mqtt(1), &topic, 0..1_000, 1);
+    eventually("a first attempt", ARRIVES, || (!hook.requests().is_empty()).then_some(()));
+    flow(api, &["pause", "f"]);
+    let said = cli::run_json(api, &["queue", "purge", "flow:f", "--yes"], "");
+    assert_eq!(said.code, Some(0), "{said:?}");
+    publish(cluster.mqtt(1), &topic, 1_000..1_010, 1);
+    hook.answer(Answer::Status(204));
+    flow(api, &["resume", "f"]);
+    assert_eq!(numbers(&drain(api, "f", &hook)), Vec::from_iter(1_000..1_010));
+}
+
+#[test]
 fn a_node_that_leaves_hands_its_backlog_over() {
     let secrets = Secrets::new();
     let mut cluster = Cluster::start_with(4, &secrets.config());

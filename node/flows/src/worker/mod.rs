@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, pending};
+use futures::future::{BoxFuture, FutureExt as _, pending};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use util::rate_limit::RateLimit;
@@ -112,6 +112,10 @@ impl Worker {
                         () = Box::pin(self.hand_over(&mut window)) => {}
                         () = patience => {}
                     }
+                }
+                // The queue may have been purged while the flow was paused.
+                Some(_) if !window.is_empty() && self.backlog.lost().now_or_never().is_some() => {
+                    window.clear()
                 }
                 Some(checked) if !window.is_empty() => {
                     let pipeline = Pipeline::new(&self.flow, &plan, checked, &self.services, &mut window);

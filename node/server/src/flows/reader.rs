@@ -36,8 +36,8 @@ struct Cursor {
     appended: Arc<Notify>,
     /// The place behind each message that is not done.
     open: VecDeque<Size>,
-    /// Survives the worker's interruptions.
-    reading: Option<Reading>,
+    /// With its first position. Survives the worker's interruptions.
+    reading: Option<(u64, Reading)>,
     /// Started by the first acknowledgement, so that an idle flow has no task.
     acknowledger: Option<Acknowledger>,
 }
@@ -154,6 +154,7 @@ impl QueueReader {
         };
         // A purge, or the last acknowledgement of the previous reader, may have moved the head.
         let positions = holes.first_run(cursor.next.max(positions.start)..positions.end);
+        cursor.reading.take_if(|(start, _)| *start != positions.start);
         if cursor.reading.is_none() && positions.is_empty() {
             let has_open = !cursor.open.is_empty();
             tokio::select! {
@@ -165,7 +166,8 @@ impl QueueReader {
             return Step::Again;
         }
         let read = || start_reading(&self.session, feed, positions, ids, max, max_bytes);
-        let records = cursor.reading.get_or_insert_with(read).await;
+        let (_, reading) = cursor.reading.get_or_insert_with(read);
+        let records = reading.await;
         cursor.reading = None;
         match records {
             Ok((records, ids)) => {
@@ -217,10 +219,11 @@ fn start_reading(
     ids: IdRanges,
     max: usize,
     max_bytes: usize,
-) -> Reading {
-    let positions = positions.start..positions.end.min(positions.start + max as u64);
+) -> (u64, Reading) {
+    let start = positions.start;
+    let positions = start..positions.end.min(start + max as u64);
     let records = session.broker().flow_queues.read(&session.flow, feed, positions, max_bytes);
-    Box::pin(async move { Ok((records.await?, ids)) })
+    (start, Box::pin(async move { Ok((records.await?, ids)) }))
 }
 
 fn start_acknowledger(session: &Session, feed: FeedId) -> Acknowledger {
