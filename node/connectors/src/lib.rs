@@ -105,6 +105,12 @@ pub trait Action: Send {
     /// left, and others. If the future is dropped, the next call begins with a new connection.
     fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report>;
 
+    /// Follows a dropped [`Self::deliver`] of the same rows, as the last call. An action that is still sending them in the
+    /// background waits for their outcomes, for a bounded time, so that its successor does not send them again.
+    fn drain<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
+        Box::pin(std::future::ready(Report::new(items.len())))
+    }
+
     /// Connects and logs in, and changes nothing at the target. The error says what is wrong, where, and what to do.
     fn check(&mut self) -> BoxFuture<'_, Result<(), String>>;
 }

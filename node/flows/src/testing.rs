@@ -70,6 +70,8 @@ pub enum Answer {
     Fail,
     /// Takes the batch, and does not tell.
     TakeAndHang,
+    /// Takes so many in the background, and reports them only when it is drained.
+    TakeInBackground(usize),
     Hang,
 }
 
@@ -136,6 +138,7 @@ struct ScriptedAction {
     number: usize,
     /// It is open as long as this is there.
     _connection: Arc<()>,
+    unreported: usize,
 }
 
 impl Connector for ScriptedConnector {
@@ -152,7 +155,7 @@ impl Connector for ScriptedConnector {
         let connection = Arc::new(());
         self.0.opened.lock().push(connection.clone());
         let number = self.0.opened.lock().len();
-        Box::new(ScriptedAction { target: self.0.clone(), number, _connection: connection })
+        Box::new(ScriptedAction { target: self.0.clone(), number, _connection: connection, unreported: 0 })
     }
 
     fn preview(&self, items: &[Item]) -> Vec<String> {
@@ -163,6 +166,12 @@ impl Connector for ScriptedConnector {
 impl Action for ScriptedAction {
     fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(ready(Ok(())))
+    }
+
+    fn drain<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
+        let mut report = Report::new(items.len());
+        report.deliver(0..self.unreported);
+        Box::pin(ready(report))
     }
 
     fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
@@ -194,6 +203,11 @@ impl Action for ScriptedAction {
                 Answer::Fail => report.fail(0..items.len(), "500"),
                 Answer::TakeAndHang => {
                     target.take(items);
+                    pending::<()>().await;
+                }
+                Answer::TakeInBackground(taken) => {
+                    target.take(&items[..taken]);
+                    self.unreported = taken;
                     pending::<()>().await;
                 }
                 Answer::Hang => pending::<()>().await,

@@ -122,6 +122,14 @@ impl Action for Redacting<Box<dyn Action>> {
         })
     }
 
+    fn drain<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
+        Box::pin(async move {
+            let mut report = self.inner.drain(items).await;
+            self.secrets.redact(report.texts().collect()).await;
+            report
+        })
+    }
+
     fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let mut checked = self.inner.check().await;

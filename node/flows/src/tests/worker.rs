@@ -309,6 +309,20 @@ impl WorkerQueue for SharedWorkerQueue {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_batch_that_outlasts_a_change_is_drained_and_not_repeated() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let target = Target::new(1, 100, [Answer::TakeInBackground(60)]);
+    let process = Process::start(&dir.path().join("f"), 1, plan(&target, |_, _| {}));
+    process.push(0, 100);
+    target.wait_for(60).await;
+    process.plan.send_replace(plan(&target, |_, _| {}));
+    process.wait_until_all_is_done().await;
+    assert!(target.taken.lock().iter().map(number).eq((0..100).map(|n| n.to_string())));
+    assert_eq!(process.flow.status().sent, 100);
+    process.die();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_worker_forgets_what_belongs_to_another_node() {
     let dir = tempfile::tempdir().expect("a folder");
     let target = Target::new(1, 10, [Answer::TakeSome(1), Answer::Hang]);

@@ -1,10 +1,9 @@
 //! Sends the window of a worker under one definition. A feeder, the lanes and the dead letters run concurrently, in one task.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{Action, Report};
+use connectors::{Action, Outcome, Report};
 use futures::future::{join, join_all, pending};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -42,6 +41,13 @@ impl State<'_> {
     }
 }
 
+/// What outlives the future of a lane, which may be dropped while it sends.
+#[derive(Default)]
+struct Lane {
+    action: Option<Box<dyn Action>>,
+    in_flight: Option<Batch>,
+}
+
 pub(super) struct Pipeline<'a> {
     flow: &'a Flow,
     plan: &'a Arc<Plan>,
@@ -71,8 +77,9 @@ impl<'a> Pipeline<'a> {
 
     /// Runs until the definition changes, the flow is idle, or the messages belong to another node.
     pub async fn run(self, backlog: &mut dyn WorkerQueue, mut plans: watch::Receiver<Arc<Plan>>) {
-        let lanes = (0..self.checked.batching().lanes).map(|lane| self.lane(lane));
-        let mut sending = pin!(join(join_all(lanes), self.dead_letters()));
+        let mut lanes: Vec<_> = (0..self.checked.batching().lanes).map(|_| Lane::default()).collect();
+        let running = lanes.iter_mut().enumerate().map(|(index, lane)| self.lane(index, lane));
+        let mut sending = Box::pin(join(join_all(running), self.dead_letters()));
         tokio::select! {
             biased;
             // An error is a change too: the worker ends.
@@ -82,8 +89,20 @@ impl<'a> Pipeline<'a> {
         }
         self.state.lock().is_stopping = true;
         self.changed.notify_waiters();
-        // Batches that take longer are sent again.
         let _ = timeout(GRACE, sending).await;
+        // A stopping node has no time for more.
+        if plans.has_changed().is_ok() {
+            join_all(lanes.into_iter().map(|lane| self.drain(lane))).await;
+        }
+    }
+
+    /// Settles what an action can still tell of an interrupted batch. The rest is sent again.
+    async fn drain(&self, lane: Lane) {
+        let Lane { action: Some(mut action), in_flight: Some(batch) } = lane else { return };
+        let report = action.drain(&batch.items).await;
+        if report.outcomes.contains(&Outcome::Delivered) {
+            self.settle(batch, report);
+        }
     }
 
     /// Acknowledges, evaluates and reads messages. Returns when there is nothing left for this node to do.
@@ -210,18 +229,17 @@ impl<'a> Pipeline<'a> {
         }
     }
 
-    async fn lane(&self, lane: usize) {
-        let mut action = None;
+    async fn lane(&self, index: usize, lane: &mut Lane) {
         loop {
             let changed = self.changed.notified();
             let next = match &mut *self.state.lock() {
                 State { is_stopping: true, .. } => return,
-                State { scheduler, .. } => scheduler.next(lane, env::now()),
+                State { scheduler, .. } => scheduler.next(index, env::now()),
             };
             match next {
                 Next::Send(batch) => {
-                    let report = self.deliver(&mut action, &batch).await;
-                    self.settle(batch, report);
+                    let report = self.deliver(&mut lane.action, lane.in_flight.insert(batch)).await;
+                    self.settle(lane.in_flight.take().expect("it was just inserted"), report);
                     // A target that answers at once must not keep the other lanes from running.
                     yield_now().await;
                 }
