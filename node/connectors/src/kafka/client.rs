@@ -96,6 +96,7 @@ impl<R: Role> Client<R> {
         endpoint: &Endpoint,
         context: &Arc<Context>,
         mut config: ClientConfig,
+        monitor: Monitor,
     ) -> Result<Self, String> {
         let credentials = match &endpoint.sasl {
             Some(sasl) => Some(sasl.credentials(&endpoint.servers, context).await?),
@@ -111,8 +112,7 @@ impl<R: Role> Client<R> {
             if let Some((Credentials::Password((user, password)), _)) = &credentials {
                 config.set("sasl.username", user.as_str()).set("sasl.password", password.as_str());
             }
-            let client: R =
-                config.create_with_context(Monitor::new(node.reach.clone())).map_err(without_values)?;
+            let client: R = config.create_with_context(monitor).map_err(without_values)?;
             if let Some((credentials, _)) = &credentials {
                 apply(client.native(), credentials)?;
             }

@@ -40,6 +40,42 @@ pub fn bootstrap(client: &Native, servers: &str) -> Result<(), String> {
     if added > 0 { Ok(()) } else { Err(format!("{servers:?} contains no broker")) }
 }
 
+/// Has the client connect to the controller as soon as it knows one. Does not block.
+///
+/// The first metadata response retires the bootstrap connection. librdkafka then waits half of `reconnect.backoff.ms`
+/// before it picks another broker, and up to 500 ms before it asks for a producer id. A request for a specific broker
+/// skips both delays; its result is discarded.
+pub fn connect_to_controller(client: &Native) {
+    /// Short, so that a dead controller does not keep causing connection errors.
+    const TIMEOUT_MS: c_int = 1000;
+    let (native, mut error) = (client.native_ptr(), [0; 256]);
+    // SAFETY: the request copies its options and holds its own reference to the queue, which discards events once the
+    // handle is gone.
+    unsafe {
+        let queue = Queue(sys::rd_kafka_queue_new(native));
+        let options = sys::rd_kafka_AdminOptions_new(
+            native,
+            sys::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECLUSTER,
+        );
+        sys::rd_kafka_AdminOptions_set_request_timeout(options, TIMEOUT_MS, error.as_mut_ptr(), error.len());
+        sys::rd_kafka_DescribeCluster(native, options, queue.0);
+        sys::rd_kafka_AdminOptions_destroy(options);
+    }
+}
+
+/// Requests a topic's metadata unless the client knows the topic. Does not block. Producing alone would leave that to a
+/// timer that runs once a second.
+pub fn request_metadata(client: &Native, topic: &str) {
+    let Ok(name) = CString::new(topic) else { return };
+    // SAFETY: the client is live and copies the name. The handle is released once; the client keeps the topic.
+    unsafe {
+        let handle = sys::rd_kafka_topic_new(client.native_ptr(), name.as_ptr(), ptr::null_mut());
+        if !handle.is_null() {
+            sys::rd_kafka_topic_destroy(handle);
+        }
+    }
+}
+
 /// Replaces `connect(2)` for every broker, bootstrap or advertised, after name resolution. Returns an errno.
 unsafe extern "C" fn connect(
     socket: c_int,
@@ -201,10 +237,10 @@ pub fn headers(message: &BorrowedMessage<'_>) -> Vec<(String, Vec<u8>)> {
 }
 
 /// The partition that the producer picks for a key that is not empty.
-pub fn partition(key: &[u8], partitions: usize) -> i32 {
+pub fn partition(key: &[u8], partitions: usize) -> usize {
     let partitions = i32::try_from(partitions).unwrap_or(i32::MAX).max(1);
     // SAFETY: this partitioner reads only the key, and divides by the count, which is positive.
-    unsafe {
+    let partition = unsafe {
         let (topic, opaque) = (ptr::null(), ptr::null_mut());
         sys::rd_kafka_msg_partitioner_murmur2(
             topic,
@@ -214,7 +250,8 @@ pub fn partition(key: &[u8], partitions: usize) -> i32 {
             opaque,
             opaque,
         )
-    }
+    };
+    partition.cast_unsigned() as usize
 }
 
 fn c_string(text: &str) -> Result<CString, String> {

@@ -16,14 +16,18 @@ use tokio::time::{sleep, timeout};
 use util::env;
 
 use super::client::Role as _;
-use super::producer::{self, Delivery, Producer};
+use super::pool::Pool;
+use super::producer::Delivery;
 use super::{BATCH_ROWS_MAX, Kafka, ffi, topics};
-use crate::{Action, Context, Item, Report};
+use crate::{Action, Context, Item, Outcome, Report};
 
 /// How long a topic may take to appear after the request that creates it.
 const CREATION: Duration = Duration::from_secs(2);
 const CREATION_POLL: Duration = Duration::from_millis(100);
-/// librdkafka keeps every topic that it was asked about, so the producer is replaced after this many bad ones.
+/// How long the rest of an interrupted batch is awaited: in all, and without a delivery report.
+const DRAIN_MAX: Duration = Duration::from_secs(10);
+const DRAIN_STALL: Duration = Duration::from_secs(1);
+/// librdkafka keeps every topic that it was asked about, so the producers are replaced after this many bad ones.
 const BAD_TOPICS_MAX: usize = 1000;
 /// Finished rows that are remembered although the flow has not asked for them again.
 const ORPHANS_MAX: usize = BATCH_ROWS_MAX;
@@ -40,9 +44,9 @@ pub struct Lane {
 /// The result of looking up topics: for each, its number of partitions or the broker's error.
 type Lookup = BoxFuture<'static, Result<Vec<(String, Result<usize, Code>)>, Code>>;
 
-/// One producer, and what it has learned.
+/// A pool of producers, and what it has learned.
 struct Session {
-    producer: Producer,
+    pool: Pool,
     /// Rows are queued only for these. librdkafka would hold rows for a missing topic, and not notice its creation.
     /// The values are partition counts, which may be stale.
     good_topics: HashMap<String, usize>,
@@ -89,9 +93,9 @@ impl Lane {
         self.collect_reports();
         let report = self.report(items);
         let Some(why) = outage else { return report };
-        if let Some(Session { producer, .. }) = &mut self.session
-            && (producer.fatal_error().is_some()
-                || producer.client.has_stale_certificates(&self.kafka.endpoint, &self.context).await)
+        if let Some(Session { pool, .. }) = &mut self.session
+            && (pool.fatal_error().is_some()
+                || pool.first().client.has_stale_certificates(&self.kafka.endpoint, &self.context).await)
         {
             self.session = None;
             self.rows.retain(|_, row| !row.is_in_flight());
@@ -106,14 +110,13 @@ impl Lane {
         let session = match session {
             Some(session) => session,
             None => {
-                let create = Producer::create(endpoint, context, producer::config(kafka, &context.flow));
-                let producer =
-                    timeout(endpoint.timeout, create).await.map_err(|_| endpoint.timed_out())??;
-                session.insert(Session::new(producer))
+                let create = Pool::create(kafka, context);
+                let pool = timeout(endpoint.timeout, create).await.map_err(|_| endpoint.timed_out())??;
+                session.insert(Session::new(pool))
             }
         };
-        let monitor = Arc::clone(session.producer.client.handle.native().context());
-        let mut batch = Batch { kafka, session, rows, items, refused_topics: HashMap::new() };
+        let monitor = session.pool.monitor();
+        let mut batch = Batch { kafka, context, session, rows, items, refused_topics: HashMap::new() };
         let sent = tokio::select! {
             biased;
             sent = batch.send() => sent,
@@ -123,7 +126,23 @@ impl Lane {
         if sent.is_ok() {
             monitor.recovered();
         }
-        batch.session.producer.fatal_error().map_or(sent, Err)
+        batch.session.pool.fatal_error().map_or(sent, Err)
+    }
+
+    /// Waits for the rows in flight while the brokers keep acknowledging them.
+    async fn drain_batch(&mut self, items: &[Item]) -> Report {
+        if let Self { kafka, context, session: Some(session), rows } = self {
+            let monitor = session.pool.monitor();
+            let mut batch = Batch { kafka, context, session, rows, items, refused_topics: HashMap::new() };
+            tokio::select! {
+                biased;
+                () = batch.settle_all() => {}
+                () = monitor.stalled(DRAIN_STALL) => {}
+                () = sleep(DRAIN_MAX) => {}
+            }
+        }
+        self.collect_reports();
+        self.report(items)
     }
 
     /// Records the delivery reports that have arrived.
@@ -155,8 +174,8 @@ impl Lane {
         for (why, rows) in failed {
             report.fail(rows, &self.kafka.endpoint.locate(why));
         }
-        for item in items {
-            if !matches!(self.rows.get(&item.id), Some(RowState::InFlight { .. } | RowState::Suspect)) {
+        for (item, outcome) in items.iter().zip(&report.outcomes) {
+            if *outcome != Outcome::Pending {
                 self.rows.remove(&item.id);
             }
         }
@@ -168,9 +187,9 @@ impl Lane {
 }
 
 impl Session {
-    fn new(producer: Producer) -> Self {
+    fn new(pool: Pool) -> Self {
         Self {
-            producer,
+            pool,
             good_topics: HashMap::new(),
             bad_topics: HashSet::new(),
             lookup: None,
@@ -203,6 +222,7 @@ impl Session {
 /// One attempt to send a batch. It may be dropped at any await.
 struct Batch<'a> {
     kafka: &'a Kafka,
+    context: &'a Arc<Context>,
     session: &'a mut Session,
     rows: &'a mut HashMap<Arc<str>, RowState>,
     items: &'a [Item],
@@ -243,7 +263,8 @@ impl Batch<'_> {
             self.settle_all().await;
         }
         for item in suspects {
-            self.enqueue(item, true).await?;
+            let partition = self.partition(item);
+            self.enqueue(item, partition, true).await?;
             self.settle(&item.id).await;
         }
         Ok(())
@@ -256,13 +277,13 @@ impl Batch<'_> {
     async fn enqueue_all(&mut self) -> Result<BTreeSet<String>, String> {
         let new = self.items.iter().filter(|item| !self.rows.contains_key(&item.id));
         let mut new: Vec<_> = new.map(|item| (self.partition(item), item)).collect();
-        new.sort_by_key(|(partition, _)| *partition);
+        new.sort_by_key(|(partition, _)| Pool::turn(*partition));
         let bursts: Vec<_> =
             new.chunk_by(|a, b| a.0 == b.0).flat_map(|rows| rows.chunks(YIELD_EVERY)).collect();
         let mut unknown = BTreeSet::new();
         for burst in bursts {
-            for (_, item) in burst {
-                unknown.extend(self.enqueue(item, false).await?);
+            for (partition, item) in burst {
+                unknown.extend(self.enqueue(item, *partition, false).await?);
             }
             yield_now().await;
         }
@@ -270,7 +291,7 @@ impl Batch<'_> {
     }
 
     /// Predicts the row's partition. Rows without a key need no grouping, since librdkafka's partitioning is sticky.
-    fn partition(&self, item: &Item) -> i32 {
+    fn partition(&self, item: &Item) -> usize {
         let key = self.kafka.key(item);
         match self.session.good_topics.get(&self.kafka.topic.render(&item.row)) {
             Some(partitions) if !key.is_empty() => ffi::partition(&key, *partitions),
@@ -279,7 +300,12 @@ impl Batch<'_> {
     }
 
     /// Returns the row's topic if that has to be looked up first.
-    async fn enqueue(&mut self, item: &Item, is_alone: bool) -> Result<Option<String>, String> {
+    async fn enqueue(
+        &mut self,
+        item: &Item,
+        partition: usize,
+        is_alone: bool,
+    ) -> Result<Option<String>, String> {
         let record = match self.kafka.record(item) {
             Ok(record) => record,
             Err(why) => {
@@ -290,14 +316,14 @@ impl Batch<'_> {
         let mut queued = match self.refused_topics.get(&record.topic) {
             Some(code) => Err(*code),
             None if is_alone || self.session.good_topics.contains_key(&record.topic) => {
-                self.session.producer.enqueue(&record)
+                self.session.pool.producer(partition).enqueue(&record)
             }
             None => return Ok(Some(record.topic)),
         };
         // A template can make the records of one batch larger than the producer's queue.
         if matches!(queued, Err(Code::QueueFull)) {
             self.settle_all().await;
-            queued = self.session.producer.enqueue(&record);
+            queued = self.session.pool.producer(partition).enqueue(&record);
         }
         let topic = record.topic;
         let state = match queued {
@@ -322,7 +348,7 @@ impl Batch<'_> {
     /// Sorts topics into good and refused ones. Returns whether some are neither, because they may be being created.
     async fn look_up(&mut self, names: BTreeSet<String>, may_wait: bool) -> Result<bool, String> {
         let (endpoint, session) = (&self.kafka.endpoint, &mut *self.session);
-        let (client, timeout) = (&session.producer.client, endpoint.timeout);
+        let (client, timeout) = (&session.pool.first().client, endpoint.timeout);
         let is_inherited = session.lookup.is_some();
         let lookup = session.lookup.get_or_insert_with(|| {
             client.call(move |producer| {
@@ -345,6 +371,7 @@ impl Batch<'_> {
         for (name, partitions) in results {
             match partitions {
                 Ok(partitions) => {
+                    session.pool.prepare(self.kafka, self.context, &name, partitions).await?;
                     session.good_topics.insert(name, partitions);
                 }
                 Err(_) if is_inherited => {}
@@ -374,20 +401,23 @@ impl Batch<'_> {
 
     /// Waits for the delivery report of a row that is in flight.
     async fn settle(&mut self, id: &Arc<str>) {
-        let Some(RowState::InFlight { delivery, topic, is_alone }) = self.rows.get_mut(id) else {
-            return;
-        };
+        let Some(row) = self.rows.get_mut(id) else { return };
+        let RowState::InFlight { delivery, topic, is_alone } = row else { return };
         let result = delivery.await.unwrap_or(Err(Code::PurgeQueue));
         match self.session.outcome(result, topic, *is_alone) {
-            Some(state) => self.rows.insert(Arc::clone(id), state),
-            None => self.rows.remove(id),
-        };
+            Some(state) => *row = state,
+            None => drop(self.rows.remove(id)),
+        }
     }
 }
 
 impl Action for Lane {
     fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
         Box::pin(self.deliver_batch(items))
+    }
+
+    fn drain<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
+        Box::pin(self.drain_batch(items))
     }
 
     fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {

@@ -10,10 +10,12 @@ pub mod ffi;
 mod lane;
 pub mod monitor;
 mod oauth;
+mod pool;
 mod producer;
 mod sasl;
 pub mod topics;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use sql::{Row, Template};
@@ -27,8 +29,7 @@ const ID: &str = "rookery-id";
 /// Longest name of a topic, which is the name of a folder too.
 const TOPIC_MAX_BYTES: usize = 249;
 const KNOWN: [&str; 7] = ["topic", "record_key", "value", "compression", "batch", "lanes", "linger_ms"];
-/// librdkafka sends one request per partition, and a broker serves a connection's requests one at a time. A batch thus
-/// takes as many replication round trips as a broker leads partitions, and must be large to amortize them.
+/// A batch takes one request per partition (see [`pool`]), and must be large to amortize them.
 const BATCH_ROWS: usize = 20_000;
 const BATCH_ROWS_MAX: usize = 50_000;
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
@@ -48,9 +49,9 @@ struct Kafka {
 struct Record<'a> {
     topic: String,
     /// Empty: it has none.
-    key: Vec<u8>,
+    key: Cow<'a, [u8]>,
     value: Vec<u8>,
-    headers: Vec<(&'static str, &'a str)>,
+    headers: [(&'static str, Option<&'a str>); 2],
     timestamp: i64,
 }
 
@@ -108,8 +109,8 @@ pub fn check_topic(name: &str) -> Result<(), String> {
 }
 
 impl Kafka {
-    fn key(&self, item: &Item) -> Vec<u8> {
-        self.key.as_ref().map_or_else(|| item.key.as_bytes().to_vec(), |key| key.render_bytes(&item.row))
+    fn key<'a>(&self, item: &'a Item) -> Cow<'a, [u8]> {
+        self.key.as_ref().map_or_else(|| item.key.as_bytes().into(), |key| key.render_bytes(&item.row).into())
     }
 
     /// # Errors
@@ -119,8 +120,7 @@ impl Kafka {
         check_topic(&topic)?;
         let value =
             self.value.as_ref().map_or_else(|| body(&item.row), |value| value.render_bytes(&item.row));
-        let mut headers = vec![(ID, &*item.id)];
-        headers.extend(item.flow_hops().map(|hops| (FLOW_HOPS, hops)));
+        let headers = [(ID, Some(&*item.id)), (FLOW_HOPS, item.flow_hops())];
         let key = self.key(item);
         Ok(Record { topic, key, value, headers, timestamp: i64::try_from(item.at_ms).unwrap_or(i64::MAX) })
     }

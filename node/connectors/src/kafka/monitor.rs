@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -26,11 +27,11 @@ pub struct Monitor {
     /// A broker has refused the credentials.
     pub login_refused: Notify,
     /// A delivery report has arrived.
-    progress: Notify,
+    progress: Arc<Notify>,
     /// The last connection error. Receivers are notified of each one.
     failure: watch::Sender<Option<String>>,
     /// Why the credentials cannot be refreshed.
-    pub refresh_error: Mutex<Option<String>>,
+    pub refresh_error: Arc<Mutex<Option<String>>>,
 }
 
 impl Monitor {
@@ -39,9 +40,19 @@ impl Monitor {
             reach,
             events: Notify::new(),
             login_refused: Notify::new(),
-            progress: Notify::new(),
+            progress: Arc::default(),
             failure: watch::Sender::new(None),
-            refresh_error: Mutex::new(None),
+            refresh_error: Arc::default(),
+        }
+    }
+
+    /// A monitor for another client, which shares its progress and errors with this one.
+    pub fn sibling(&self) -> Self {
+        Self {
+            progress: Arc::clone(&self.progress),
+            failure: self.failure.clone(),
+            refresh_error: Arc::clone(&self.refresh_error),
+            ..Self::new(self.reach.clone())
         }
     }
 

@@ -54,8 +54,10 @@ impl Producer {
         endpoint: &Endpoint,
         context: &Arc<Context>,
         config: ClientConfig,
+        monitor: Monitor,
     ) -> Result<Self, String> {
-        let client: Client<BaseProducer<Monitor>> = Client::create(endpoint, context, config).await?;
+        let client: Client<BaseProducer<Monitor>> =
+            Client::create(endpoint, context, config, monitor).await?;
         let producer = Arc::clone(&client.handle);
         let events = Task::spawn(async move {
             loop {
@@ -75,9 +77,9 @@ impl Producer {
     /// It was not queued.
     pub fn enqueue(&self, record: &Record<'_>) -> Result<Delivery, Code> {
         let (sender, delivery) = oneshot::channel();
-        let headers = record.headers.iter().fold(OwnedHeaders::new(), |headers, (key, value)| {
-            headers.insert(Header { key, value: Some(*value) })
-        });
+        let present = record.headers.iter().filter(|(_, value)| value.is_some());
+        let headers = present
+            .fold(OwnedHeaders::new(), |headers, (key, value)| headers.insert(Header { key, value: *value }));
         let mut queued = BaseRecord::<[u8], [u8], _>::with_opaque_to(&record.topic, Box::new(sender))
             .payload(&record.value)
             .timestamp(record.timestamp)

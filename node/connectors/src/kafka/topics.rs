@@ -8,7 +8,7 @@ use rdkafka::error::RDKafkaErrorCode as Code;
 use super::client::Role as _;
 use super::endpoint::Endpoint;
 use super::ffi::Native;
-use super::monitor::code_of;
+use super::monitor::{Monitor, code_of};
 use super::producer::Producer;
 use crate::Context;
 
@@ -70,7 +70,8 @@ pub async fn check(
 ) -> Result<(), String> {
     let timeout = endpoint.timeout.min(CHECK_TIMEOUT);
     let endpoint = Endpoint { create: false, timeout, ..endpoint.clone() };
-    let producer = Producer::create(&endpoint, context, endpoint.config(&context.flow)).await;
+    let (config, monitor) = (endpoint.config(&context.flow), Monitor::new(context.reach.clone()));
+    let producer = Producer::create(&endpoint, context, config, monitor).await;
     let producer = producer.map_err(|why| endpoint.locate(&why))?;
     let checked = producer.client.call(move |producer| {
         let client = producer.native();

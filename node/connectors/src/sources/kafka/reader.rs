@@ -71,7 +71,8 @@ impl Reader {
     /// Reads until it is dropped. Each new consumer reads the secrets again and goes on behind the last fetched record.
     pub async fn run(self: Arc<Self>) {
         loop {
-            match Client::create(&self.endpoint, &self.context, self.config()).await {
+            let monitor = Monitor::new(self.context.reach.clone());
+            match Client::create(&self.endpoint, &self.context, self.config(), monitor).await {
                 Ok(client) => {
                     let session = Session { reader: &self, client };
                     let Err(Restart) = tokio::select! {

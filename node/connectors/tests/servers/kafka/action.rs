@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
-use rookery_connectors::{FLOW_HOPS, Outcome};
+use rookery_connectors::{FLOW_HOPS, Outcome, Report};
 use serde_json::json;
 use test_servers::Kafka;
+use tokio::time::timeout;
 
 use super::{AT_MS, Node, deliver_all, item, items, outcomes, unavailable};
 
@@ -15,6 +17,7 @@ async fn rows_arrive_once_or_are_reported() {
     let node = Node::new();
     records_match_their_rows(&kafka, &node).await;
     a_full_batch_keeps_the_order_of_keys_across_many_partitions(&kafka, &node).await;
+    an_interrupted_batch_is_drained(&kafka, &node).await;
     a_batch_larger_than_the_queue_waits_for_room(&kafka, &node).await;
     only_bad_rows_are_rejected(&kafka, &node).await;
     a_missing_topic_fails_only_its_rows(&kafka, &node).await;
@@ -64,6 +67,18 @@ async fn a_full_batch_keeps_the_order_of_keys_across_many_partitions(kafka: &Kaf
     let mut action = node.action(&format!("{}/wide", kafka.url()), &[]);
     deliver_all(&mut *action, items(0..20_000)).await;
     assert_rows(kafka, "wide", 0..20_000);
+}
+
+async fn an_interrupted_batch_is_drained(kafka: &Kafka, node: &Node) {
+    kafka.create_topic("drained", 24);
+    let mut action = node.action(&format!("{}/drained", kafka.url()), &[]);
+    deliver_all(&mut *action, items(0..10)).await;
+    let rows = items(10..500);
+    kafka.server.hang();
+    assert!(timeout(Duration::from_millis(500), action.deliver(&rows)).await.is_err());
+    kafka.server.resume();
+    assert_eq!(action.drain(&rows).await, Report::delivered(rows.len()));
+    assert_rows(kafka, "drained", 0..500);
 }
 
 async fn a_batch_larger_than_the_queue_waits_for_room(kafka: &Kafka, node: &Node) {
