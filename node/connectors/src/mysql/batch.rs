@@ -4,14 +4,16 @@
 //! 1. A prepared `SELECT ?, … INTO @_r0, …` binds the statement and all values to user variables.
 //! 2. A multi-statement script, which names only those variables, has an `EXECUTE … USING` for each row. The server stops
 //!    at the first error.
+//!
+//! Some proxies and compatible servers refuse such scripts. Each row then takes a round trip.
 
 use std::future::Future;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Error, Params, Value};
+use mysql_async::{Conn, Error, Params, Row, Value};
 
-use super::{MySql, PARAMETERS_MAX, session, value, values, within};
+use super::{MySql, PARAMETERS_MAX, session, text, value, values, within};
 use crate::table::{Cell, Database as _, Ready, is_plain_dml};
 
 /// The error of a failed [guard](Batch::guard): `ER_SP_DOES_NOT_EXIST`, as for a missing savepoint.
@@ -35,22 +37,35 @@ pub struct Batch<'a> {
     conn: &'a mut Conn,
     timeout: Duration,
     is_mariadb: bool,
+    supports_scripts: bool,
     request_max_bytes: usize,
 }
 
 impl<'a> Batch<'a> {
     pub fn new(database: &'a mut MySql) -> Self {
         let request_max_bytes = database.request_max_bytes();
-        let (timeout, is_mariadb) = (database.plan.timeout, database.is_mariadb);
-        Self { conn: &mut database.conn, timeout, is_mariadb, request_max_bytes }
+        let (is_mariadb, supports_scripts) = (database.is_mariadb, database.supports_scripts);
+        let (conn, timeout) = (&mut database.conn, database.plan.timeout);
+        Self { conn, timeout, is_mariadb, supports_scripts, request_max_bytes }
+    }
+
+    /// Whether a trivial script takes effect. If it does not, the connection may be unusable.
+    pub async fn probe(mut self) -> bool {
+        let probe = async {
+            self.bind("SET @_probe = 1", &[]).await?;
+            self.send(vec![format!("PREPARE rookery FROM {}; EXECUTE rookery", variable(0))]).await?;
+            timed(self.timeout, self.conn.query_first::<Row, _>("SELECT @_probe")).await
+        };
+        matches!(probe.await, Ok(Some(row)) if text(&row, 0) == "1")
     }
 
     /// Commits the rows. After [`Stop::Error`] a transaction may be open.
     pub async fn run(mut self, sql: &str, rows: &[Ready<'_>]) -> Result<(), Stop> {
         if let [row] = rows {
-            // No transaction, so that a procedure may set the isolation level. It may also leave one open.
-            timed(self.timeout, self.conn.exec_drop(sql, values(&row.cells))).await?;
-            return timed(self.timeout, self.conn.query_drop("COMMIT")).await;
+            return self.run_alone(sql, row).await;
+        }
+        if !self.supports_scripts {
+            return self.run_row_by_row(sql, rows).await;
         }
         self.bind(sql, rows).await?;
         match self.send(self.transaction(rows, !is_plain_dml(sql))).await {
@@ -64,6 +79,31 @@ impl<'a> Batch<'a> {
             Err(stop) if stop.is_guard(LATER_GUARD) => Err(Stop::TransactionEnded),
             done => done,
         }
+    }
+
+    /// Starts no transaction, so that a procedure may set the isolation level. It may also leave one open.
+    async fn run_alone(&mut self, sql: &str, row: &Ready<'_>) -> Result<(), Stop> {
+        timed(self.timeout, self.conn.exec_drop(sql, values(&row.cells))).await?;
+        timed(self.timeout, self.conn.query_drop("COMMIT")).await
+    }
+
+    /// The equivalent of the script, with the server's status flags in place of the guards.
+    async fn run_row_by_row(&mut self, sql: &str, rows: &[Ready<'_>]) -> Result<(), Stop> {
+        let needs_guards = !is_plain_dml(sql);
+        timed(self.timeout, self.conn.query_drop("START TRANSACTION")).await?;
+        for (index, row) in rows.iter().enumerate() {
+            timed(self.timeout, self.conn.exec_drop(sql, values(&row.cells))).await?;
+            if needs_guards && !session::is_in_transaction(self.conn) {
+                if index > 0 {
+                    return Err(Stop::TransactionEnded);
+                }
+                for row in &rows[1..] {
+                    self.run_alone(sql, row).await?;
+                }
+                break;
+            }
+        }
+        timed(self.timeout, self.conn.query_drop("COMMIT")).await
     }
 
     async fn bind(&mut self, sql: &str, rows: &[Ready<'_>]) -> Result<(), Stop> {

@@ -53,6 +53,8 @@ struct MySql {
     conn: Conn,
     plan: Arc<Plan>,
     is_mariadb: bool,
+    /// Whether a [`Batch`] can run as a multi-statement script.
+    supports_scripts: bool,
     /// Largest request that the server reads, bytes.
     request_max: usize,
     warning: Option<String>,
@@ -96,13 +98,23 @@ impl Database for MySql {
             within(plan.timeout, conn.query_first::<Row, _>("SELECT version(), @@max_allowed_packet"))
                 .await?;
         let about = about.map_err(|error| told(&error))?.ok_or("the server did not report its version")?;
-        Ok(Self {
+        let mut database = Self {
             conn,
             plan: plan.clone(),
             is_mariadb: text(&about, 0).contains("MariaDB"),
+            supports_scripts: false,
             request_max: text(&about, 1).parse().unwrap_or(usize::MAX),
             warning,
-        })
+        };
+        if plan.batches_own_statement() {
+            database.supports_scripts = Batch::new(&mut database).probe().await;
+            if !database.supports_scripts {
+                // A proxy may refuse by closing the connection.
+                (database.conn, database.warning) =
+                    connect::open(&plan.server, plan.timeout, context).await?;
+            }
+        }
+        Ok(database)
     }
 
     fn is_closed(&self) -> bool {

@@ -54,6 +54,13 @@ pub struct Plan {
     has_warned: AtomicBool,
 }
 
+impl Plan {
+    /// Whether the user's statement may run for several rows at a time.
+    pub fn batches_own_statement(&self) -> bool {
+        matches!(self.way, Way::Own(_)) && self.batching.rows > 1
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Way {
     Rows(Rows),

@@ -18,7 +18,12 @@ struct Counted {
 }
 
 impl Counted {
-    async fn open(mut flow: Flow<'_>) -> Self {
+    async fn open(flow: Flow<'_>) -> Self {
+        Self::open_with(flow, |_| {}).await
+    }
+
+    /// `rewrite` may change the first packet that the client sends on each connection.
+    async fn open_with(mut flow: Flow<'_>, rewrite: fn(&mut [u8])) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         flow.hosts = listener.local_addr().expect("an address").to_string();
         let (port, round_trips) = (flow.server.port, Arc::new(AtomicUsize::new(0)));
@@ -26,7 +31,7 @@ impl Counted {
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let server = TcpStream::connect(("127.0.0.1", port)).await.expect("the server");
-                tokio::spawn(relay(client, server, counter.clone()));
+                tokio::spawn(relay(client, server, counter.clone(), rewrite));
             }
         });
         Self { action: flow.open(), round_trips }
@@ -39,7 +44,13 @@ impl Counted {
     }
 }
 
-async fn relay(mut client: TcpStream, mut server: TcpStream, counter: Arc<AtomicUsize>) -> Option<()> {
+async fn relay(
+    mut client: TcpStream,
+    mut server: TcpStream,
+    counter: Arc<AtomicUsize>,
+    rewrite: fn(&mut [u8]),
+) -> Option<()> {
+    let mut rewrite = Some(rewrite);
     client.set_nodelay(true).and(server.set_nodelay(true)).ok()?;
     let (mut request, mut response, mut is_answered) = (vec![0; 1 << 20], vec![0; 1 << 20], true);
     loop {
@@ -48,7 +59,11 @@ async fn relay(mut client: TcpStream, mut server: TcpStream, counter: Arc<Atomic
             biased;
             read = client.read(&mut request) => {
                 counter.fetch_add(usize::from(std::mem::take(&mut is_answered)), Ordering::Relaxed);
-                server.write_all(&request[..read.ok().filter(|count| *count > 0)?]).await.ok()?;
+                let request = &mut request[..read.ok().filter(|count| *count > 0)?];
+                if let Some(rewrite) = rewrite.take() {
+                    rewrite(request);
+                }
+                server.write_all(request).await.ok()?;
             }
             read = server.read(&mut response) => {
                 is_answered = true;
@@ -92,7 +107,39 @@ pub async fn do_not_grow_with_the_batch(server: &Server) {
     if server.product == Product::PostgreSql {
         a_busy_lane_renews_its_layout_along_the_way(server).await;
         wide_batches_are_split_only_for_defaults(server).await;
+    } else {
+        without_multi_statements_each_row_takes_a_round_trip(server).await;
     }
+}
+
+async fn without_multi_statements_each_row_takes_a_round_trip(server: &Server) {
+    server
+        .query(
+            "CREATE TABLE single (n int CHECK (n <> 2)); \
+             CREATE PROCEDURE own(n int) BEGIN START TRANSACTION; INSERT INTO single VALUES (n + 10); COMMIT; END; \
+             CREATE PROCEDURE undoes(n int) BEGIN INSERT INTO single VALUES (n + 20); \
+             IF n = 2 THEN ROLLBACK; END IF; END",
+        )
+        .await;
+    let open = |sql: &str| {
+        let flow = Flow::new(server, "single", &["n"]).with("sql", sql).ending("?sslmode=disable");
+        // Clears CLIENT_MULTI_STATEMENTS, bit 16 of the capabilities that follow the packet header.
+        Counted::open_with(flow, |handshake| handshake[6] &= !1)
+    };
+    let mut lane = open("UPDATE single SET n = ${n}").await;
+    assert!(lane.send(&numbers(100)).await > 100, "the server accepted a script");
+
+    // Rows ahead of a rejected one are rolled back, and so stored only once.
+    let mut lane = open("INSERT INTO single VALUES (${n})").await;
+    let rejected = lane.action.attempt(&numbers(4)).await.expect("the other rows are delivered");
+    assert_eq!(rejected.iter().map(|row| row.index).collect::<Vec<_>>(), [2]);
+    open("CALL own(${n})").await.send(&numbers(3)).await;
+    let mut lane = open("CALL undoes(${n})").await;
+    lane.send(&numbers(2)).await;
+    let why = lane.action.attempt(&numbers(4)).await.expect_err("earlier rows were rolled back");
+    assert!(why.contains("ended the transaction"), "{why}");
+    let stored = server.query("SELECT n FROM single ORDER BY n").await;
+    assert_eq!(stored, ["0", "1", "3", "10", "11", "12", "20", "21"]);
 }
 
 async fn a_busy_lane_renews_its_layout_along_the_way(server: &Server) {
