@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::cow::CowMap;
 use crate::cow_set::CowSet;
-use crate::{Effect, Outcome, SPARKPLUG_LEVEL, State, Unchanged};
+use crate::{Effect, Incarnation, Outcome, SPARKPLUG_LEVEL, State, Unchanged};
 
 /// Distinct tables per birth topic.
 pub(crate) const GENERATIONS_MAX: usize = 32;
@@ -37,6 +37,9 @@ pub enum BirthPosition {
     Remote { source: u32, revision: u64 },
 }
 
+/// A client ID, and the claim under which it published.
+type Connection = (Arc<str>, Incarnation);
+
 /// `Command::Births`. Each birth increments the registry's revision, and the outcome is the last one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BirthBatch {
@@ -46,8 +49,9 @@ pub struct BirthBatch {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BirthOrigin {
-    /// Published to this cluster. `owner`: the tenant or the user; empty for all anonymous clients.
-    Local { owner: Arc<str> },
+    /// Published to this cluster. `owner`: the tenant or the user; empty for all anonymous clients. `publisher`: `None`
+    /// for the API and for flows.
+    Local { owner: Arc<str>, publisher: Option<Connection> },
     /// Read from a remote broker, whose topics are separate from this cluster's.
     Remote { flow: Arc<str>, source: u32 },
 }
@@ -102,8 +106,10 @@ struct Generation {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct History {
-    /// The publisher of the last birth.
+    /// The tenant or user of the last birth.
     owner: Arc<str>,
+    /// The connection of the last birth that was not stale.
+    publisher: Option<Connection>,
     /// Oldest first, and never empty.
     generations: Vec<Generation>,
     is_truncated: bool,
@@ -117,7 +123,8 @@ impl History {
         let generations = self.generations.iter().map(|Generation { table, preceded_by, .. }| {
             GENERATION_BYTES + 8 * preceded_by.len() + table.as_ref().map_or(0, |table| table.size_bytes())
         });
-        (HISTORY_BYTES + key.len() + self.owner.len() + generations.sum::<usize>()) as u64
+        let client_bytes = self.publisher.as_ref().map_or(0, |(client, _)| client.len());
+        (HISTORY_BYTES + key.len() + self.owner.len() + client_bytes + generations.sum::<usize>()) as u64
     }
 
     fn eviction_key(&self, key: &Arc<str>) -> EvictionKey {
@@ -255,6 +262,7 @@ impl Tables {
         &mut self,
         key: Arc<str>,
         owner: &Arc<str>,
+        publisher: Option<Connection>,
         new: Generation,
         capacity: u64,
         evictions: &mut usize,
@@ -270,7 +278,7 @@ impl Tables {
                 generations.push(new);
             }
         }
-        let mut history = History { owner: owner.clone(), generations, is_truncated };
+        let mut history = History { owner: owner.clone(), publisher, generations, is_truncated };
         if history.generations.len() > GENERATIONS_MAX {
             history.evict_oldest();
         }
@@ -313,31 +321,45 @@ impl State {
 
     /// `Command::Births`.
     pub(crate) fn record_births(&mut self, batch: &BirthBatch, cx: &mut Context) -> Outcome {
-        let owner: Arc<str> = match &batch.origin {
-            BirthOrigin::Local { owner } if self.tracks_births() => owner.clone(),
-            BirthOrigin::Remote { flow, .. } if self.decodes_sparkplug(flow) => remote_owner(flow).into(),
+        let (owner, publisher): (Arc<str>, _) = match &batch.origin {
+            BirthOrigin::Local { owner, publisher } if self.tracks_births() => {
+                (owner.clone(), publisher.as_ref())
+            }
+            BirthOrigin::Remote { flow, .. } if self.decodes_sparkplug(flow) => {
+                (remote_owner(flow).into(), None)
+            }
             _ => return Outcome::Unchanged(Unchanged::NotFound),
         };
         let capacity = (self.cluster.smallest_state_budget() / STATE_SHARE).min(CAPACITY_MAX_BYTES);
         let (next_offset, mut evictions) = (self.queues.feeds.counters.next_offset, EVICTIONS_PER_COMMAND);
-        let BirthRegistry { revision, tables } = &mut self.cluster.births;
         for Birth { topic, table, preceded_by } in &batch.births {
-            *revision += 1;
+            self.cluster.births.revision += 1;
             let key: Arc<str> = match &batch.origin {
                 BirthOrigin::Local { .. } => Arc::from(&**topic),
                 BirthOrigin::Remote { flow, source } => remote_key(flow, *source, topic).into(),
             };
-            let mark = Mark { revision: *revision, next_offset };
-            let new = Generation {
-                first: mark,
-                last: mark,
-                table: table.clone(),
-                preceded_by: preceded_by[..].into(),
+            let (table, publisher) = match self.newer_history(&key, publisher) {
+                None => (table.clone(), publisher.cloned()),
+                Some(newer) if newer.generations.last().is_some_and(|last| last.table == *table) => continue,
+                // Data of both connections may follow, so neither table is safe.
+                Some(newer) => (None, newer.publisher.clone()),
             };
-            tables.get_or_insert_default().record(key, &owner, new, capacity, &mut evictions);
+            let mark = Mark { revision: self.cluster.births.revision, next_offset };
+            let new = Generation { first: mark, last: mark, table, preceded_by: preceded_by[..].into() };
+            let tables = self.cluster.births.tables.get_or_insert_default();
+            tables.record(key, &owner, publisher, new, capacity, &mut evictions);
         }
-        cx.effects.push(Effect::Births { revision: *revision });
-        Outcome::Counted(*revision)
+        let revision = self.cluster.births.revision;
+        cx.effects.push(Effect::Births { revision });
+        Outcome::Counted(revision)
+    }
+
+    /// The history of `key`, if a birth from `publisher` is stale: a newer connection has published one, and its client
+    /// is still connected. A node that was cut off can commit a birth long after the edge node has moved.
+    fn newer_history(&self, key: &str, publisher: Option<&Connection>) -> Option<&History> {
+        let (history, (_, incarnation)) = (self.cluster.births.history(key)?, publisher?);
+        let (client, newest) = history.publisher.as_ref()?;
+        (newest > incarnation && self.sessions().owner(client).is_some()).then_some(history)
     }
 
     /// Drops the births that are no longer kept up to date, after a flow was changed or removed.

@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn the_last_kind_of_command_is_known() {
-        let origin = crate::BirthOrigin::Local { owner: "".into() };
+        let origin = crate::BirthOrigin::Local { owner: "".into(), publisher: None };
         let last = Command::Births(crate::BirthBatch { origin, births: Vec::new() });
         let bytes = postcard::to_stdvec(&last).expect("encodable");
         assert_eq!(u32::from(bytes[0]) + 1, COMMAND_KINDS);

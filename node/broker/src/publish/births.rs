@@ -40,7 +40,9 @@ impl Publisher {
         SparkplugRole::of(publication, &self.node.state()) == SparkplugRole::Birth
     }
 
-    fn birth_command(&self, birth: &Publication<'_>, user: Option<&str>) -> Command {
+    fn birth_command(&self, birth: &Publication<'_>, conn: Option<&Conn>) -> Command {
+        let user = conn.and_then(Conn::principal).map(|user| &*user.name);
+        let publisher = conn.and_then(Conn::claim).map(|(client, incarnation)| (client.clone(), incarnation));
         let owner = match tenant::of_topic(birth.topic) {
             Some(tenant) => format!("{}{tenant}", tenant::PREFIX).into(),
             None => user.unwrap_or_default().into(),
@@ -48,7 +50,7 @@ impl Publisher {
         // When the disk is short, only the end of the previous birth is recorded.
         let table = (!self.node.refuses_writes()).then(|| sql::metric_table(birth.payload)).flatten();
         let birth = Birth { topic: birth.topic.into(), table: table.map(Arc::new), preceded_by: Vec::new() };
-        Command::Births(BirthBatch { origin: BirthOrigin::Local { owner }, births: vec![birth] })
+        Command::Births(BirthBatch { origin: BirthOrigin::Local { owner, publisher }, births: vec![birth] })
     }
 
     /// It counts as a logged publish, so the client's next direct ones wait until it is applied.
@@ -58,7 +60,7 @@ impl Publisher {
         birth: &Publication<'_>,
         order: &mut Order,
     ) {
-        let command = self.birth_command(birth, conn.principal().map(|user| &*user.name));
+        let command = self.birth_command(birth, Some(conn));
         let (order, bytes) = (order.get_or_insert_default(), birth.size_bytes());
         order.birth_started(bytes);
         if self.node.is_congested() {

@@ -99,14 +99,38 @@ async fn every_client_that_waits_for_other_nodes_gets_an_answer() {
     }
 }
 
-/// Otherwise the data behind it would get the names of the previous birth.
-#[tokio::test]
-async fn a_held_sparkplug_birth_is_recorded_although_it_is_refused() {
+async fn tracking_births() -> Bench {
     let mut bench = Bench::with_patience(2, 0).await;
     bench.outcome(A, Command::Raise { level: state::SPARKPLUG_LEVEL }).await;
     let flow = state::Change::SetFlow { name: "f".into(), text: "sparkplug_decode".into(), expected: None };
     bench.outcome(A, Command::Settings(flow)).await;
     assert!(bench.broker(A).state().tracks_births());
+    bench
+}
+
+#[tokio::test]
+async fn a_sparkplug_birth_that_commits_late_does_not_supersede_a_newer_one() {
+    const NBIRTH: &str = "spBv1.0/g/NBIRTH/e";
+    let mut bench = tracking_births().await;
+    let mut old = bench.client(A, "old", 0).await;
+    let mut new = bench.client(B, "new", 0).await;
+    // Each declares one metric, named by the last byte.
+    old.publish(NBIRTH, "\x12\x03\x0a\x01a", Q0);
+    new.publish(NBIRTH, "\x12\x03\x0a\x01b", Q0);
+    bench.commit(B);
+    bench.settle().await;
+    let topic = mqtt::sparkplug::Topic::parse(NBIRTH).expect("a Sparkplug topic");
+    let state = bench.broker(B).state();
+    let has_names = |revision| {
+        state.births().lookup("f", topic, state::BirthPosition::Revision(revision)).current.is_some()
+    };
+    assert_eq!([1, 2].map(has_names), [true, false]);
+}
+
+/// Otherwise the data behind it would get the names of the previous birth.
+#[tokio::test]
+async fn a_held_sparkplug_birth_is_recorded_although_it_is_refused() {
+    let mut bench = tracking_births().await;
     let mut publisher = bench.client(A, "publisher", 0).await;
     publisher.retain("t", "logged", Q1);
     publisher.publish("t", "held", Q1);

@@ -1,6 +1,7 @@
 //! The registry of Sparkplug births gives a message the table that was in effect, or none.
 
 use mqtt::sparkplug::{MetricTable, Scope, Topic};
+use util::fixture::first_format;
 
 use super::store::restored;
 use super::*;
@@ -21,20 +22,30 @@ fn tracking() -> Rig {
     rig
 }
 
-/// Records a birth in which alias 1 is `name`, and returns the revision.
-fn record(rig: &mut Rig, origin: BirthOrigin, topic: &str, name: &str) -> u64 {
+/// A birth in which alias 1 is `name`.
+fn command(origin: BirthOrigin, topic: &str, name: &str) -> Command {
     let mut table = MetricTable::default();
     table.declare(Scope::PAYLOAD, name, Some(1), 3);
     let birth =
         Birth { topic: topic.into(), table: Some(Arc::new(table.indexed())), preceded_by: Vec::new() };
-    match rig.run(1, Command::Births(BirthBatch { origin, births: vec![birth] })) {
+    Command::Births(BirthBatch { origin, births: vec![birth] })
+}
+
+/// Returns the revision.
+fn record(rig: &mut Rig, origin: BirthOrigin, topic: &str, name: &str) -> u64 {
+    match rig.run(1, command(origin, topic, name)) {
         Outcome::Counted(revision) => revision,
         other => panic!("{other:?}"),
     }
 }
 
 fn birth(rig: &mut Rig, owner: &str, topic: &str, name: &str) -> BirthPosition {
-    BirthPosition::Revision(record(rig, BirthOrigin::Local { owner: owner.into() }, topic, name))
+    BirthPosition::Revision(record(
+        rig,
+        BirthOrigin::Local { owner: owner.into(), publisher: None },
+        topic,
+        name,
+    ))
 }
 
 fn lookup(state: &State, topic: &str, position: BirthPosition) -> BirthLookup {
@@ -75,6 +86,53 @@ fn the_birth_of_an_edge_node_ends_those_of_its_devices() {
     let after = birth(&mut rig, "", DBIRTH, "new");
     let names = [before, between, after].map(|position| name(&rig.state, DBIRTH, position));
     assert_eq!(names, [Some("old".to_owned()), None, Some("new".to_owned())]);
+}
+
+#[test]
+fn a_stale_birth_never_supersedes_that_of_a_newer_connection() {
+    for new_client in ["edge", "edge with another client ID"] {
+        let mut rig = tracking();
+        let [old, new] = ["edge", new_client].map(|client| (client, rig.claim(1, clean(client)).0));
+        let name_after = |rig: &mut Rig, (client, incarnation): (&str, Incarnation), metric: &str| {
+            let origin =
+                BirthOrigin::Local { owner: "".into(), publisher: Some((client.into(), incarnation)) };
+            let position = BirthPosition::Revision(record(rig, origin, NBIRTH, metric));
+            name(&restored(&rig.state), NBIRTH, position)
+        };
+        for (connection, metric, expected) in [
+            (old, "a", Some("a")),
+            (new, "b", Some("b")),
+            (old, "b", Some("b")),
+            (old, "a", None),
+            (old, "a", None),
+            (new, "c", Some("c")),
+        ] {
+            assert_eq!(name_after(&mut rig, connection, metric).as_deref(), expected, "{connection:?}");
+        }
+        rig.release(1, new.0, new.1, WillFate::Discard);
+        assert_eq!(name_after(&mut rig, old, "a").as_deref(), Some("a"), "the newer connection has ended");
+    }
+}
+
+/// They came with feature level 16.
+#[test]
+fn births_are_read_as_they_were_first_written() {
+    let local = BirthOrigin::Local { owner: "ann".into(), publisher: Some(("edge".into(), 7)) };
+    let unusable = Birth { topic: NBIRTH.into(), table: None, preceded_by: vec![u64::MAX] };
+    let origin = BirthOrigin::Remote { flow: "f".into(), source: 7 };
+    let (mut rig, mut now) = (tracking(), Vec::new());
+    for (name, command) in [
+        ("local", command(local, NBIRTH, "metric")),
+        ("remote", Command::Births(BirthBatch { origin, births: vec![unusable] })),
+    ] {
+        now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        rig.run(1, command);
+    }
+    now.push(("state".to_owned(), bytes(&rig.state)));
+    let (_, state) = first_format("births.hex", &now).pop().expect("the state");
+    let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
+    assert!(bytes(&read) == bytes(&rig.state));
+    assert_eq!(name(&read, NBIRTH, BirthPosition::Revision(2)).as_deref(), Some("metric"));
 }
 
 #[test]
