@@ -19,6 +19,8 @@ use super::BirthStore;
 /// Twice the reader's Receive Maximum.
 const RECENT_MAX: usize = 2_048;
 const BIRTHS_PER_COMMAND: usize = 64;
+/// A command takes no further birth once its tables reach this size.
+const TABLE_BYTES_PER_COMMAND: usize = 1 << 20;
 
 /// A record, and where it stands.
 enum Staged {
@@ -115,12 +117,18 @@ impl RemoteBirths {
 
     fn stage(&mut self) {
         // A redelivery is looked up in the registry, which must have all births before it.
-        while let Some(record) = self.unread.pop_front_if(|record| {
-            self.births.len() < BIRTHS_PER_COMMAND && (self.births.is_empty() || !record.is_redelivery)
-        }) {
+        while !self.is_command_full()
+            && let Some(record) =
+                self.unread.pop_front_if(|record| self.births.is_empty() || !record.is_redelivery)
+        {
             let staged = self.position(record);
             self.staged.push(staged);
         }
+    }
+
+    fn is_command_full(&self) -> bool {
+        let table_bytes = self.births.iter().flat_map(|birth| &birth.table).map(|table| table.size_bytes());
+        self.births.len() >= BIRTHS_PER_COMMAND || table_bytes.sum::<usize>() >= TABLE_BYTES_PER_COMMAND
     }
 
     fn position(&mut self, mut record: Record) -> Staged {
@@ -159,5 +167,53 @@ impl RemoteBirths {
             self.recent.push_back((birth_topic(), digest));
         }
         Staged::After(record, self.births.len() as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use state::BirthLookup;
+
+    use super::*;
+
+    #[derive(Debug, Default)]
+    struct CountingStore(AtomicU64);
+
+    impl BirthStore for CountingStore {
+        fn revision(&self) -> u64 {
+            self.0.load(Ordering::Relaxed)
+        }
+
+        fn lookup(&self, _: &str, _: Topic<'_>, _: BirthPosition) -> BirthLookup {
+            BirthLookup::default()
+        }
+
+        fn original_revision(&self, _: &str, _: u32, _: Topic<'_>, _: u64) -> Option<u64> {
+            None
+        }
+
+        fn record(&self, batch: BirthBatch) -> BoxFuture<'static, Result<u64, String>> {
+            self.0.fetch_add(batch.births.len() as u64, Ordering::Relaxed);
+            Box::pin(std::future::ready(Ok(self.revision())))
+        }
+    }
+
+    #[tokio::test]
+    async fn commands_are_bounded_by_count_and_by_size() {
+        let metric = b"\x12\x03\x0a\x01m";
+        for (metrics, commands) in
+            [(1, vec![BIRTHS_PER_COMMAND, 1]), (TABLE_BYTES_PER_COMMAND / 64, vec![2, 2, 1])]
+        {
+            let mut births = RemoteBirths::new(Arc::new(CountingStore::default()), "f".into(), 7, Vec::new());
+            let topic = "spBv1.0/g/NBIRTH/e".to_owned();
+            let birth = Record { topic, payload: metric.repeat(metrics), ..Record::default() };
+            births.extend(vec![birth; commands.iter().sum()]);
+            for count in commands {
+                assert_eq!(births.next().await.expect("recorded").len(), count);
+            }
+            assert!(births.is_empty());
+        }
     }
 }
