@@ -214,8 +214,8 @@ fn ndeath_does_not_overtake_nbirth_on_a_slow_link() {
     let mut scada = host(&cluster, to, Version::V311, 1);
     for bd_seq in 0..3 {
         let mut edge = Edge::connect(&cluster, from, (Version::V311, "line1", bd_seq), 1);
-        // The first round also opens the forward streams.
-        let delay = Duration::from_millis(100 * u64::from(bd_seq));
+        // The first round also opens the forward streams. The delays stay far below the 500 ms for which a will is held.
+        let delay = Duration::from_millis(40 * u64::from(bd_seq));
         cluster.links().set(from, to, LinkState { delay, ..LinkState::default() });
         let messages = [edge.births(), edge.data(2), vec![edge.death()]].concat();
         drop(edge);
