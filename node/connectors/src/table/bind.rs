@@ -5,13 +5,10 @@ use std::collections::HashMap;
 
 use sql::Value;
 
-use super::cell::{Cell, Kind};
+use super::cell::{Cell, Kind, quoted};
 use super::database::{Column, Insert, Layout};
 use super::{Dialect, Rows, Way, moment};
 use crate::Item;
-
-/// How many characters of a value an error shows.
-const SHOWN_MAX: usize = 40;
 
 /// Where the values of a batch go.
 pub struct Binding<'a> {
@@ -128,10 +125,7 @@ impl<'a> Binding<'a> {
 
 fn cell<'a>(value: &'a Value, column: &Column) -> Result<Cell<'a>, String> {
     column.kind.cell(value).map_err(|misfit| {
-        let shown = value.to_json();
-        let end = shown.char_indices().nth(SHOWN_MAX).map_or(shown.len(), |(at, _)| at);
-        let rest = if end < shown.len() { "…" } else { "" };
         let Column { name, type_name, .. } = column;
-        format!("column {name} is {type_name}, which cannot hold {}{rest}{}", &shown[..end], misfit.hint())
+        format!("column {name} is {type_name}, which cannot hold {}{}", quoted(value), misfit.hint())
     })
 }
