@@ -81,6 +81,18 @@ def of_tools():
         yield name, text.strip()
 
 
+def of_dashboard():
+    """The licences of the npm packages that are bundled into the dashboard."""
+    root = pathlib.Path(__file__).resolve().parent.parent
+    files = {
+        "the dashboard's npm packages": "node/ui/dist/ui/licenses.txt",
+        # That package has its notices only in its source files.
+        "@bufbuild/protobuf, in the dashboard": "packaging/protobuf-es-notice.txt",
+    }
+    for name, path in files.items():
+        yield name, (root / path).read_text(encoding="utf-8").strip()
+
+
 def main():
     packages = {}
     for target in sys.argv[1:]:
@@ -92,12 +104,13 @@ def main():
     print("\nand the standard library of Rust (MIT OR Apache-2.0) and musl (MIT). The crates rdkafka-sys, openssl-src,")
     print("zstd-sys and libz-sys contain librdkafka (BSD-2-Clause), OpenSSL (Apache-2.0), Zstandard (BSD-3-Clause) and")
     print("zlib (Zlib). The image has the CA certificates that Mozilla trusts (MPL-2.0).")
+    print("The dashboard's npm packages are listed at the end.")
     # Print a text once for all packages that share it.
     owners: dict[str, list[str]] = {}
     for (name, version), package in sorted(packages.items()):
         for path, text in texts(package):
             owners.setdefault(text, []).append(f"{name} {version}: {path}")
-    for name, text in of_tools():
+    for name, text in (*of_tools(), *of_dashboard()):
         owners.setdefault(text, []).append(name)
     for text, names in owners.items():
         print("\n" + "=" * 100)

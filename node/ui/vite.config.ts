@@ -19,6 +19,8 @@ export default defineConfig({
     cssCodeSplit: false,
     chunkSizeWarningLimit: 1000,
     reportCompressedSize: false,
+    // packaging/third-party.py includes this in the notices of a release.
+    license: { fileName: 'ui/licenses.txt' },
     rolldownOptions: {
       checks: { pluginTimings: false },
       output: {
