@@ -14,14 +14,27 @@ const FRAME_OVERHEAD: u64 = 32;
 /// The memory of a record and its message besides their contents, and of each feed's entries in the buffer.
 const RECORD_MEMORY: u64 = 288;
 const TARGET_MEMORY: u64 = 80;
+/// Bounds how long a reader holds the buffer's lock, for which `apply` waits, while it updates the index.
+pub(crate) const UNINDEXED_TARGETS_MAX: usize = 32_768;
 
 #[derive(Default)]
 pub(crate) struct Buffer {
     records: VecDeque<Arc<Record>>,
-    by_address: BTreeMap<Address, Arc<Record>>,
-    by_topic: BTreeSet<TopicKey>,
+    /// Built on demand: most records of an offline consumer are flushed before anything reads them.
+    index: BufferIndex,
+    /// How many of the oldest `records` are in the index.
+    indexed: usize,
+    /// The targets of the others.
+    unindexed_targets: usize,
     bytes: u64,
     memory_bytes: u64,
+}
+
+/// The newest buffered record of each address.
+#[derive(Default)]
+pub(crate) struct BufferIndex {
+    by_address: BTreeMap<Address, Arc<Record>>,
+    by_topic: BTreeSet<TopicKey>,
 }
 
 /// About what a record takes in a file.
@@ -48,16 +61,29 @@ impl Buffer {
         self.memory_bytes
     }
 
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = Address> {
-        self.by_address.keys().copied()
-    }
-
     pub(crate) fn push(&mut self, record: Arc<Record>) {
         self.bytes += weight(&record);
         self.memory_bytes += footprint(&record);
-        self.by_address.extend(record.targets.iter().map(|target| (target.address(), Arc::clone(&record))));
-        self.by_topic.extend(topic_keys(&record));
+        self.unindexed_targets += record.targets.len();
         self.records.push_back(record);
+        while self.unindexed_targets > UNINDEXED_TARGETS_MAX {
+            self.index_next();
+        }
+    }
+
+    /// Brings the index up to date.
+    pub(crate) fn index(&mut self) -> &BufferIndex {
+        while self.indexed < self.records.len() {
+            self.index_next();
+        }
+        &self.index
+    }
+
+    fn index_next(&mut self) {
+        let record = &self.records[self.indexed];
+        self.index.insert(record);
+        self.indexed += 1;
+        self.unindexed_targets -= record.targets.len();
     }
 
     /// The oldest records after the first `skipped`, up to the one that reaches `bytes`.
@@ -68,19 +94,36 @@ impl Buffer {
     pub(crate) fn remove_oldest(&mut self, count: usize) {
         for _ in 0..count {
             let Some(record) = self.records.pop_front() else { return };
-            self.forget(&record);
+            self.forget(&record, self.indexed > 0);
         }
     }
 
     pub(crate) fn retain(&mut self, keep: impl Fn(&Record) -> bool) {
-        for record in std::mem::take(&mut self.records) {
-            if keep(&record) { self.records.push_back(record) } else { self.forget(&record) }
+        let indexed = self.indexed;
+        for (at, record) in std::mem::take(&mut self.records).into_iter().enumerate() {
+            if keep(&record) { self.records.push_back(record) } else { self.forget(&record, at < indexed) }
         }
     }
 
-    fn forget(&mut self, record: &Arc<Record>) {
+    fn forget(&mut self, record: &Arc<Record>, is_indexed: bool) {
         self.bytes -= weight(record);
         self.memory_bytes -= footprint(record);
+        if is_indexed {
+            self.indexed -= 1;
+            self.index.remove(record);
+        } else {
+            self.unindexed_targets -= record.targets.len();
+        }
+    }
+}
+
+impl BufferIndex {
+    fn insert(&mut self, record: &Arc<Record>) {
+        self.by_address.extend(record.targets.iter().map(|target| (target.address(), Arc::clone(record))));
+        self.by_topic.extend(topic_keys(record));
+    }
+
+    fn remove(&mut self, record: &Arc<Record>) {
         for target in &record.targets {
             // A later record with the same address stays readable.
             if self.by_address.get(&target.address()).is_some_and(|newest| Arc::ptr_eq(newest, record)) {
@@ -90,6 +133,10 @@ impl Buffer {
                 }
             }
         }
+    }
+
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = Address> {
+        self.by_address.keys().copied()
     }
 
     /// Consecutive records from the start of `positions`, up to the one that reaches `bytes`.

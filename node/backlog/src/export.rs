@@ -84,7 +84,7 @@ impl Export {
     /// The next position that may be present. The rest of a long range is skipped without trying each of them.
     fn after_missing(&self, address: Address) -> io::Result<u64> {
         let next = Address { position: address.position + 1, ..address };
-        let buffered = self.store.buffer.lock().next_position(next);
+        let buffered = self.store.buffer.lock().index().next_position(next);
         let runs = self.store.index().bucket(address)?;
         let in_bucket = runs.iter().flat_map(|run| run.slots.iter().map(|slot| run.address(slot).position));
         let in_files = match in_bucket.filter(|position| *position >= next.position).min() {

@@ -286,8 +286,9 @@ impl MessageStore {
         // The buffer first: a flush indexes its file before it removes the records.
         let address = Address { feed, position: positions.start };
         let (buffered, next_buffered) = {
-            let buffer = self.buffer.lock();
-            (buffer.read(feed, positions.clone(), max_bytes), buffer.next_position(address))
+            let mut buffer = self.buffer.lock();
+            let index = buffer.index();
+            (index.read(feed, positions.clone(), max_bytes), index.next_position(address))
         };
         if !buffered.is_empty() {
             return Ok(buffered);
@@ -313,8 +314,9 @@ impl MessageStore {
         let Some((&position, later)) = positions.split_first() else { return Ok(Vec::new()) };
         let address = Address { feed, position };
         let (buffered, end) = {
-            let buffer = self.buffer.lock();
-            (buffer.read_each(feed, positions, max_bytes), buffer.next_position(address).unwrap_or(u64::MAX))
+            let mut buffer = self.buffer.lock();
+            let index = buffer.index();
+            (index.read_each(feed, positions, max_bytes), index.next_position(address).unwrap_or(u64::MAX))
         };
         if !buffered.is_empty() {
             return Ok(buffered);

@@ -76,7 +76,7 @@ impl MessageStore {
             positions.start.max(segment * SEGMENT_LEN)..positions.end.min((segment + 1) * SEGMENT_LEN);
         let hash = xxh3_64(topic.as_bytes());
         // The buffer first: a flush indexes its file before it removes the records.
-        let buffered = self.buffer.lock().with_topic(feed, hash, searched.clone(), order, max);
+        let buffered = self.buffer.lock().index().with_topic(feed, hash, searched.clone(), order, max);
         let bound = |position| key(TOPIC, &[feed, segment, hash, position]);
         let pairs =
             self.check_index(self.disk.scan(&bound(searched.start), &bound(searched.end), order, max))?;

@@ -34,7 +34,7 @@ impl<'a> Present<'a> {
         // The buffer before the files: records move only that way.
         let (buffered, files) = {
             let _no_flush = store.writer.lock();
-            (store.buffer.lock().addresses().collect::<Vec<_>>(), store.files.lock().clone())
+            (store.buffer.lock().index().addresses().collect::<Vec<_>>(), store.files.lock().clone())
         };
         let mut this = Self { store, wanted, files, ranges: Vec::new() };
         buffered

@@ -1,8 +1,12 @@
 //! Appends, flushes and reads, and the format of the files.
 
+use std::collections::{BTreeMap, VecDeque};
+
+use proptest::prelude::*;
 use util::fixture::first_format;
 
 use super::*;
+use crate::buffer::{Buffer, UNINDEXED_TARGETS_MAX};
 use crate::disk::Disk as _;
 
 #[test]
@@ -108,4 +112,44 @@ fn one_read_returns_scattered_records_up_to_the_first_that_is_missing() {
     assert_eq!(read(&[198, 200]).expect("up to the buffer"), [198]);
     assert_eq!(read(&[201, 205, 210]).expect("from the buffer"), [201, 205]);
     assert!(read(&[3, 4]).is_err());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
+
+    /// The index is built lazily, so removals meet both indexed and unindexed records.
+    #[test]
+    fn the_buffer_finds_the_newest_copy_whenever_it_is_read(
+        steps in prop::collection::vec((0..8u8, 0..12u64), 0..100),
+    ) {
+        let (mut buffer, mut model) = (Buffer::default(), VecDeque::new());
+        for (offset, (kind, n)) in (0..).zip(steps) {
+            match kind {
+                0..=3 => {
+                    // Wide enough that a few of them exceed the bound.
+                    let feeds = if n == 0 && kind == 0 { UNINDEXED_TARGETS_MAX as u64 / 2 + 1 } else { 1 };
+                    let places: Vec<_> = (0..feeds).map(|feed| (feed, n)).collect();
+                    model.push_back(record_at(offset, &places, ""));
+                    buffer.push(model[model.len() - 1].clone());
+                }
+                4 => {
+                    buffer.remove_oldest(n as usize / 4);
+                    model.drain(..model.len().min(n as usize / 4));
+                }
+                5 => {
+                    buffer.retain(|record| record.targets[0].at.messages != n);
+                    model.retain(|record| record.targets[0].at.messages != n);
+                }
+                _ => {
+                    let newest: BTreeMap<_, _> = model.iter().map(|r| (r.targets[0].at.messages, r.offset)).collect();
+                    for position in 0..12 {
+                        let found = buffer.index().read_each(0, &[position], 0).pop().map(|r| r.offset);
+                        prop_assert_eq!(found, newest.get(&position).copied());
+                    }
+                }
+            }
+        }
+        buffer.remove_oldest(model.len());
+        prop_assert_eq!((buffer.bytes(), buffer.index().addresses().count()), (0, 0));
+    }
 }
