@@ -1,8 +1,8 @@
 //! A store's directory: `<id>.messages` files, and the index in `index/`, a fjall database.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read as _, Seek as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -179,10 +179,17 @@ impl Disk for Directory {
     }
 
     fn read(&self, file: FileId, at: u64, len: usize) -> io::Result<Vec<u8>> {
-        let mut file = File::open(self.path(file))?;
-        file.seek(io::SeekFrom::Start(at))?;
-        let mut bytes = Vec::with_capacity(len);
-        file.take(len as u64).read_to_end(&mut bytes)?;
+        let (file, mut bytes, mut filled) = (File::open(self.path(file))?, vec![0; len], 0);
+        // `read_to_end` would begin with 8 KiB, and take a system call for each doubling.
+        while filled < len {
+            match file.read_at(&mut bytes[filled..], at + filled as u64) {
+                Ok(0) => break,
+                Ok(read) => filled += read,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        bytes.truncate(filled);
         Ok(bytes)
     }
 

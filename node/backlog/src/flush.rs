@@ -1,10 +1,11 @@
 //! Writes records to files. A flush that has fallen behind writes several files with one round of syncs.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use state::Record;
+use state::{FeedId, Record};
 
 use crate::MessageStore;
 use crate::buffer::weight;
@@ -145,12 +146,27 @@ fn total_slots(records: &[Arc<Record>]) -> usize {
     records.iter().map(|record| record.targets.len()).sum()
 }
 
+/// Groups the records by feed, so that a consumer reads one extent per file. Feeds that share a record stay interleaved:
+/// every feed keeps its order, on which sequential reads and the precedence of the newest copy depend.
+fn clustered(records: &[Arc<Record>]) -> Vec<(Option<FeedId>, &Record)> {
+    let mut shared = BTreeSet::new();
+    for record in records.iter().filter(|record| record.targets.len() > 1) {
+        shared.extend(record.targets.iter().map(|target| target.feed));
+    }
+    let group = |record: &Record| {
+        record.targets.first().map(|target| target.feed).filter(|feed| !shared.contains(feed))
+    };
+    let mut grouped: Vec<_> = records.iter().map(|record| (group(record), &**record)).collect();
+    grouped.sort_by_key(|(group, _)| *group);
+    grouped
+}
+
 fn encode(records: &[Arc<Record>]) -> io::Result<(Vec<u8>, FileEntries)> {
     // Growing by doubling would leave twice the file's size to the allocator.
     let estimate = total_weight(records) as usize;
     let (mut bytes, mut entries) = (Vec::with_capacity(estimate + estimate / 8), FileEntries::default());
     bytes.extend_from_slice(&FILE_HEADER);
-    for record in records {
+    for (_, record) in clustered(records) {
         let at = bytes.len();
         format::encode(record, &mut bytes)?;
         entries.add(record, at, bytes.len() - at);

@@ -19,6 +19,8 @@ struct Image {
     files: BTreeMap<FileId, Vec<u8>>,
     index: BTreeMap<Vec<u8>, Vec<u8>>,
     is_full: bool,
+    #[cfg(test)]
+    reads: Vec<usize>,
 }
 
 impl MemoryVolume {
@@ -31,6 +33,12 @@ impl MemoryVolume {
         let image = self.0.lock();
         let index = image.index.iter().map(|(key, value)| key.len() + value.len());
         image.files.values().map(Vec::len).chain(index).sum::<usize>() as u64
+    }
+
+    /// The length of each read of a file since the last call.
+    #[cfg(test)]
+    pub(crate) fn take_reads(&self) -> Vec<usize> {
+        std::mem::take(&mut self.0.lock().reads)
     }
 
     /// Changes a file behind the store's back.
@@ -64,6 +72,8 @@ impl Disk for MemoryVolume {
     }
 
     fn read(&self, file: FileId, at: u64, len: usize) -> io::Result<Vec<u8>> {
+        #[cfg(test)]
+        self.0.lock().reads.push(len);
         let image = self.0.lock();
         let bytes = image.files.get(&file).ok_or(io::ErrorKind::NotFound)?;
         let rest = bytes.get(at as usize..).unwrap_or_default();

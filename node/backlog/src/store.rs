@@ -24,7 +24,7 @@ use crate::usage::{Backpressure, Usage};
 /// The size of a file, and of the write buffer. It bounds the store's memory: small records take several times as much
 /// there, and a flush, a compaction and the scrub each hold a whole file.
 pub(crate) const FILE_BYTES: u64 = 2 << 20;
-/// Reading past this much between two wanted records is cheaper than another lookup.
+/// Reading past this much between two wanted records is cheaper than another read.
 const SKIP_BYTES_MAX: u32 = 16 << 10;
 
 /// One node's stored messages. Methods block, unless they say otherwise.
@@ -242,8 +242,8 @@ impl MessageStore {
         Ok(records)
     }
 
-    /// The newest copy of the record at `address`, and of the `later` ones that follow it in the same bucket and file.
-    fn read_from_file(
+    /// The newest copy of the record at `address`, and of the `later` ones that follow it in the same bucket.
+    fn read_from_files(
         &self,
         address: Address,
         later: impl Iterator<Item = u64>,
@@ -258,19 +258,41 @@ impl MessageStore {
         }
         let copy_at = |position: u64| newest[(position % BUCKET_LEN) as usize];
         let Some((file, first)) = copy_at(address.position) else { return Err(not_found()) };
-        let mut slots = vec![(address, first)];
+        let (mut extents, mut bytes) = (vec![(file, vec![(address, first)])], u64::from(first.len));
+        let mut end = first.at + first.len;
         for position in later.take_while(|position| position / BUCKET_LEN == address.position / BUCKET_LEN) {
-            let (previous, last) = slots[slots.len() - 1];
-            let is_next = |(of, slot): &(FileId, Slot)| {
-                *of == file
-                    && slot.at > last.at
-                    && u64::from(slot.at - first.at + slot.len) <= max_bytes
-                    && (position == previous.position + 1 || slot.at - last.at <= last.len + SKIP_BYTES_MAX)
-            };
-            let Some((_, slot)) = copy_at(position).filter(is_next) else { break };
-            slots.push((Address { position, ..address }, slot));
+            let Some((file, slot)) = copy_at(position) else { break };
+            let gap = slot.at.checked_sub(end).filter(|gap| *gap <= SKIP_BYTES_MAX);
+            let extent = extents.last_mut().filter(|(last, _)| *last == file).zip(gap);
+            bytes += u64::from(slot.len) + extent.as_ref().map_or(0, |(_, gap)| u64::from(*gap));
+            if bytes > max_bytes {
+                break;
+            }
+            let next = (Address { position, ..address }, slot);
+            match extent {
+                Some(((_, slots), _)) => slots.push(next),
+                None => extents.push((file, vec![next])),
+            }
+            end = slot.at + slot.len;
         }
-        self.read_slots(file, &slots)
+        self.read_extents(&extents)
+    }
+
+    /// Reads each extent with one system call, up to the first record that cannot be read.
+    fn read_extents(&self, extents: &[(FileId, Vec<(Address, Slot)>)]) -> io::Result<Vec<Arc<Record>>> {
+        let mut records = Vec::new();
+        for (file, slots) in extents {
+            let expected = records.len() + slots.len();
+            match self.read_slots(*file, slots) {
+                Ok(read) => records.extend(read),
+                Err(error) if records.is_empty() => return Err(error),
+                Err(_) => {}
+            }
+            if records.len() < expected {
+                break;
+            }
+        }
+        Ok(records)
     }
 
     /// As [`RecordSource::read`], for a caller that expects some records to be missing.
@@ -295,7 +317,7 @@ impl MessageStore {
         }
         // A buffered record replaces its copy in a file.
         let end = positions.end.min(next_buffered.unwrap_or(u64::MAX));
-        let read = || self.read_from_file(address, address.position + 1..end, max_bytes);
+        let read = || self.read_from_files(address, address.position + 1..end, max_bytes);
         // A compaction may have moved the record between the lookup and the read.
         read().or_else(|_| read())
     }
@@ -322,7 +344,7 @@ impl MessageStore {
             return Ok(buffered);
         }
         let read =
-            || self.read_from_file(address, later.iter().copied().take_while(|at| *at < end), max_bytes);
+            || self.read_from_files(address, later.iter().copied().take_while(|at| *at < end), max_bytes);
         read().or_else(|_| read())
     }
 }

@@ -114,6 +114,69 @@ fn one_read_returns_scattered_records_up_to_the_first_that_is_missing() {
     assert!(read(&[3, 4]).is_err());
 }
 
+#[test]
+fn interleaved_feeds_are_read_with_one_lookup_per_bucket_and_one_read_per_file() {
+    const FEEDS: u64 = 50;
+    let volume = MemoryVolume::default();
+    let store = MessageStore::in_memory(&volume, 1 << 20).expect("a store");
+    let payload = "x".repeat(200);
+    let record = |feed, position| record_at(position * FEEDS + feed, &[(feed, position)], &payload);
+    for position in 0..100 {
+        (0..FEEDS).for_each(|feed| store.append(record(feed, position)));
+        if position % 25 == 24 {
+            store.flush().expect("a flush");
+        }
+    }
+    for feed in 0..FEEDS {
+        let expected: Vec<_> = (0..100).map(|position| record(feed, position)).collect();
+        assert!(store.read(feed, 0..100, 1 << 20).expect("records") == expected);
+        let reads = volume.take_reads();
+        assert!(reads.len() == 4 && reads.iter().all(|len| *len < 25 * 250), "{reads:?}");
+    }
+}
+
+#[test]
+fn a_feed_that_shares_records_stays_sequential_and_a_sparse_one_skips_the_gaps() {
+    const SHARED: FeedId = 100;
+    let volume = MemoryVolume::default();
+    let store = MessageStore::in_memory(&volume, 1 << 20).expect("a store");
+    let payload = "x".repeat(1_000);
+    // As for a stream beside the backlogs of 40 sessions. The last of every 41 records is only in the stream.
+    let record = |offset| {
+        let places = [(offset % 41, offset / 41), (SHARED, offset)];
+        record_at(offset, &places[usize::from(offset % 41 == 40)..], &payload)
+    };
+    (0..128).for_each(|offset| store.append(record(offset)));
+    store.flush().expect("a flush");
+    assert!(
+        store.read(SHARED, 0..128, 1 << 20).expect("records") == (0..128).map(record).collect::<Vec<_>>()
+    );
+    assert_eq!(volume.take_reads().len(), 1);
+    assert!(store.read(7, 0..3, 1 << 20).expect("records") == [7, 48, 89].map(record));
+    assert!(volume.take_reads().iter().sum::<usize>() < 3 * 1_100);
+}
+
+#[test]
+fn a_read_across_files_ends_at_the_first_damaged_record() {
+    for damaged in 1..6 {
+        let volume = MemoryVolume::default();
+        let store = in_memory(&volume);
+        let record = |position| record_at(position, &[(1, position)], "x");
+        for file in 0..3 {
+            (2 * file..2 * file + 2).for_each(|position| store.append(record(position)));
+            store.flush().expect("a flush");
+        }
+        volume.damage(volume.files()[damaged as usize / 2], |bytes| {
+            let at = if damaged % 2 == 0 { 20 } else { bytes.len() - 1 };
+            bytes[at] ^= 1;
+        });
+        assert_eq!(
+            store.read(1, 0..6, 1 << 20).expect("records"),
+            (0..damaged).map(record).collect::<Vec<_>>()
+        );
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
