@@ -12,6 +12,7 @@ use broker::{Front, LeaseLossRules};
 use cluster::peer::{self, Connector, Keyring};
 use cluster::raft::{self, NodeConfig, Snapshots};
 use cluster::store::{DataDir, Identity, KnownPeer, LogOptions, LogStore, OpenError};
+use futures::future::BoxFuture;
 use net::Bound;
 use session::Context;
 use state::NodeId;
@@ -32,7 +33,19 @@ use crate::{client_id_conflicts, disk, reach, shown, sys, traces};
 
 impl Node {
     /// Starts Raft and the peer listener. Opens the clients' listeners once this node's epoch has started.
-    pub(super) async fn start_member(
+    ///
+    /// Boxed, because an `async fn` is compiled in the crate that polls it, with every task that it spawns. openraft and
+    /// the peer listener would end up in the API crate, which the `release` profile barely optimizes.
+    #[inline(never)]
+    pub(super) fn start_member(
+        self: &Arc<Self>,
+        keyring: Keyring,
+        known: Vec<(NodeId, String)>,
+    ) -> BoxFuture<'_, Result<Arc<Member>, StartError>> {
+        Box::pin(self.start_member_unboxed(keyring, known))
+    }
+
+    async fn start_member_unboxed(
         self: &Arc<Self>,
         keyring: Keyring,
         known: Vec<(NodeId, String)>,
