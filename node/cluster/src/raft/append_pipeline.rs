@@ -22,8 +22,8 @@ const BATCH_BYTES: usize = 512 << 10;
 /// Batches that may wait for the disk. This bounds the memory of unsynced entries.
 const MAX_BATCHES: usize = 64;
 
-type Requests = BoxStream<'static, AppendRequest>;
-type Answer = Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>;
+pub(super) type Requests = BoxStream<'static, AppendRequest>;
+pub(super) type Answer = Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>;
 
 /// Submits the requests in order, and yields one answer for each, up to the first failure.
 pub(super) fn append_all(raft: Consensus, mut requests: Requests) -> impl Stream<Item = Answer> {

@@ -10,6 +10,7 @@ pub mod codec;
 mod compaction;
 mod completeness;
 mod copies;
+mod deferred_answers;
 mod discovery;
 mod erasure;
 mod group;

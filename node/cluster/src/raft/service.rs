@@ -17,6 +17,7 @@ use util::env;
 use super::append_pipeline::append_all;
 use super::change::Change;
 use super::codec::{LogId, Vote};
+use super::deferred_answers::defer_answers;
 use super::discovery::Twin;
 use super::node::{ChangeError, Node};
 use super::proposer::Writes;
@@ -159,7 +160,9 @@ impl Service for Handler {
                 }
             }
         });
-        let answers = append_all(self.node.raft().clone(), requests.boxed());
+        let answers = defer_answers(requests.boxed(), |requests| {
+            append_all(self.node.raft().clone(), requests).boxed()
+        });
         let answers = answers.map(|answer| match answer {
             Ok(answer) => Ok(append_answer(&answer)),
             Err(fatal) => Err(stopped(fatal)),
