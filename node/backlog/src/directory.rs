@@ -5,6 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use fjall::compaction::Leveled;
 use fjall::config::FilterPolicy;
@@ -13,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::disk::{Disk, FileId, IndexSize, NewFiles, Order, Pair};
+use crate::disk::{Disk, Extent, FileId, IndexSize, NewFiles, Order, Pair, read_one_by_one};
 
 const EXTENSION: &str = "messages";
 const UNFINISHED: &str = "tmp";
@@ -49,6 +50,8 @@ pub(crate) struct Directory {
     scans: RwLock<()>,
     /// The sequence number at which [`IndexSize::other_bytes`] was measured, and its value.
     measured: Mutex<(Option<u64>, u64)>,
+    /// Only one [`Disk::read_extents`] at a time keeps several files open, or readers could take the log's descriptors.
+    is_batch_open: AtomicBool,
 }
 
 impl Directory {
@@ -66,6 +69,7 @@ impl Directory {
             failure: Mutex::default(),
             scans: RwLock::default(),
             measured: Mutex::default(),
+            is_batch_open: AtomicBool::new(false),
         };
         let is_damaged = this.index_path().exists() && !this.has_intact_manifests().unwrap_or(false);
         if is_damaged || this.opening_marker().exists() {
@@ -191,6 +195,28 @@ impl Disk for Directory {
         }
         bytes.truncate(filled);
         Ok(bytes)
+    }
+
+    fn read_extents(&self, extents: &[Extent]) -> Vec<Vec<u8>> {
+        if self.is_batch_open.swap(true, Ordering::Relaxed) {
+            return read_one_by_one(self, extents);
+        }
+        // Readahead starts for all extents before the first read blocks, so page cache misses overlap.
+        let by_file = extents.chunk_by(|a, b| a.file == b.file).map_while(|extents| {
+            let file = File::open(self.path(extents[0].file)).ok()?;
+            extents.iter().for_each(|extent| start_readahead(&file, extent));
+            Some((file, extents))
+        });
+        let by_file: Vec<_> = by_file.collect();
+        let all = by_file.iter().flat_map(|(file, extents)| extents.iter().map(move |extent| (file, extent)));
+        let read = all.map_while(|(file, extent)| {
+            let mut bytes = vec![0; extent.len];
+            file.read_exact_at(&mut bytes, extent.at).is_ok().then_some(bytes)
+        });
+        let read = read.collect();
+        drop(by_file);
+        self.is_batch_open.store(false, Ordering::Relaxed);
+        read
     }
 
     fn write(&self, file: FileId, bytes: &[u8]) -> io::Result<()> {
@@ -385,6 +411,16 @@ fn message_files(dir: &Path) -> io::Result<Vec<(FileId, PathBuf)>> {
     }
     Ok(files)
 }
+
+#[cfg(target_os = "linux")]
+fn start_readahead(file: &File, extent: &Extent) {
+    let len = std::num::NonZeroU64::new(extent.len as u64);
+    // It is only a hint.
+    let _ = rustix::fs::fadvise(file, extent.at, len, rustix::fs::Advice::WillNeed);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn start_readahead(_: &File, _: &Extent) {}
 
 /// The file system commits them together, so on a disk with slow syncs they take as long as one.
 fn sync_concurrently(files: &[File]) -> io::Result<()> {

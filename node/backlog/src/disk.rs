@@ -28,6 +28,14 @@ impl Order {
     }
 }
 
+/// A byte range of a file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extent {
+    pub file: FileId,
+    pub at: u64,
+    pub len: usize,
+}
+
 /// Files with their contents, which are produced one at a time.
 pub(crate) type NewFiles<'a> = dyn Iterator<Item = io::Result<(FileId, Vec<u8>)>> + 'a;
 
@@ -47,6 +55,11 @@ pub(crate) trait Disk: Send + Sync {
 
     /// Fewer than `len` bytes if the file ends earlier.
     fn read(&self, file: FileId, at: u64, len: usize) -> io::Result<Vec<u8>>;
+
+    /// Reads scattered extents concurrently. The result ends before the first that cannot be read.
+    fn read_extents(&self, extents: &[Extent]) -> Vec<Vec<u8>> {
+        read_one_by_one(self, extents)
+    }
 
     /// Creates a file, atomically and durably.
     fn write(&self, file: FileId, bytes: &[u8]) -> io::Result<()>;
@@ -102,4 +115,9 @@ pub(crate) trait Disk: Send + Sync {
 
     /// Releases the disk. Later changes fail.
     fn close(&self) {}
+}
+
+/// [`Disk::read_extents`] without concurrency.
+pub(crate) fn read_one_by_one(disk: &(impl Disk + ?Sized), extents: &[Extent]) -> Vec<Vec<u8>> {
+    extents.iter().map_while(|&Extent { file, at, len }| disk.read(file, at, len).ok()).collect()
 }

@@ -16,11 +16,15 @@ use state::{Address, BY_TOPIC, FeedId, Record};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::MessageStore;
-use crate::disk::{FileId, Order};
+use crate::disk::{Extent, FileId, Order};
+use crate::format;
 use crate::index::{Slot, TOPIC, decode, key, parts};
 
 /// Positions of a feed.
 pub(crate) const SEGMENT_LEN: u64 = 1 << 19;
+
+/// Hits that are read concurrently. Each may hold a file descriptor meanwhile.
+const CONCURRENT_READS_MAX: usize = 16;
 
 /// A feed, the hash of a topic, and a position.
 pub(crate) type TopicKey = (FeedId, u64, u64);
@@ -98,9 +102,32 @@ impl MessageStore {
         Ok((self.verified() == Some(verified)).then_some(TopicHits { hits, rest }))
     }
 
+    /// Reads the first of `hits`, and more while they fit in `max_bytes`. A topic's records are typically in as many
+    /// files, so reading them one by one would cost a disk access each.
+    ///
     /// # Errors
     /// As [`Self::try_read`].
-    pub fn read_hit(&self, TopicHit { address, copy }: TopicHit) -> io::Result<Arc<Record>> {
+    pub fn read_hits(&self, hits: &[TopicHit], max_bytes: u64) -> io::Result<Vec<Arc<Record>>> {
+        let mut bytes = 0;
+        let extents = hits.iter().take(CONCURRENT_READS_MAX).map_while(|hit| {
+            let (file, slot) = hit.copy.filter(|(file, _)| self.files.lock().contains_key(file))?;
+            bytes += u64::from(slot.len);
+            (bytes <= max_bytes).then_some(Extent { file, at: slot.at.into(), len: slot.len as usize })
+        });
+        let frames = self.disk.read_extents(&extents.collect::<Vec<_>>());
+        let decoded = frames.iter().zip(hits).map_while(|(frame, hit)| {
+            let record = format::decode(frame).ok()?;
+            record.targets.iter().any(|target| target.address() == hit.address).then(|| Arc::new(record))
+        });
+        let records: Vec<_> = decoded.collect();
+        match hits.first() {
+            Some(first) if records.is_empty() => Ok(vec![self.read_hit(*first)?]),
+            _ => Ok(records),
+        }
+    }
+
+    /// Reports damage, and finds a record that is in the write buffer or was moved by a compaction.
+    fn read_hit(&self, TopicHit { address, copy }: TopicHit) -> io::Result<Arc<Record>> {
         let copy = copy.filter(|(file, _)| self.files.lock().contains_key(file));
         let records = match copy.map(|(file, slot)| self.read_slots(file, &[(address, slot)])) {
             Some(Ok(records)) => records,

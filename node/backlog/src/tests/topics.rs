@@ -38,10 +38,15 @@ fn search(store: &MessageStore, mut positions: Range<u64>, order: Order, max: us
     let mut all = Vec::new();
     while !positions.is_empty() {
         let found = store.find_topic(STREAM, "room/3", positions, order, max).expect("an index")?;
-        for hit in found.hits {
-            assert_eq!(store.read_hit(hit).expect("a record"), of_stream(hit.address.position));
-            all.push(hit.address.position);
+        let mut unread = &found.hits[..];
+        while !unread.is_empty() {
+            let records = store.read_hits(unread, u64::MAX).expect("a record");
+            assert!(
+                records.iter().zip(unread).all(|(record, hit)| *record == of_stream(hit.address.position))
+            );
+            unread = &unread[records.len()..];
         }
+        all.extend(found.hits.iter().map(|hit| hit.address.position));
         positions = found.rest;
     }
     Some(all)
@@ -64,6 +69,30 @@ fn a_topic_is_found_in_both_directions_across_files_segments_and_the_buffer() {
             assert_eq!(search(&store, positions, Order::Descending, max), Some(wanted));
         }
     }
+}
+
+#[test]
+fn a_batch_of_hits_ends_at_its_byte_limit_and_before_a_damaged_record() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = filled(in_directory(dir.path()));
+    let found = store.find_topic(STREAM, "room/3", POSITIONS, Order::Ascending, 10).expect("an index");
+    let hits = found.expect("a verified store").hits;
+    let count = |hits, max_bytes| store.read_hits(hits, max_bytes).map(|records| records.len()).ok();
+    assert_eq!((count(&hits, u64::MAX), count(&hits, 0)), (Some(10), Some(1)));
+
+    let mut frame = Vec::new();
+    crate::format::encode(&of_stream(hits[6].address.position), &mut frame).expect("encodable");
+    assert_eq!(count(&hits, 3 * frame.len() as u64), Some(3));
+    for (file, _) in store.disk.list().expect("a directory") {
+        let path = store.disk.describe(file);
+        let mut bytes = std::fs::read(&path).expect("a file");
+        if let Some(at) = bytes.windows(frame.len()).position(|window| window == frame) {
+            bytes[at + frame.len() - 1] ^= 1;
+            std::fs::write(&path, bytes).expect("a file");
+        }
+    }
+    assert_eq!((count(&hits, u64::MAX), count(&hits[6..], u64::MAX)), (Some(6), None));
+    assert!(!store.is_verified());
 }
 
 #[test]

@@ -286,29 +286,38 @@ impl Scanner {
     /// Returns false if the topic index cannot be used.
     fn fill_from_index(&self, to: &mut PageBuilder, end: u64) -> io::Result<bool> {
         let Some(topic) = self.topic() else { return Ok(false) };
-        // Rejected records count too, which bounds the work.
-        let mut unread = to.room;
+        // All lookups come first, so that the hits of different segments are read concurrently.
+        let (mut hits, mut next) = (Vec::new(), to.page.next);
         for _ in 0..LOOKUPS {
-            to.page.next = self.holes.first_run(to.page.next..end).start;
-            let wanted = self.hits_wanted(unread.messages);
-            if to.page.next >= end || wanted == 0 {
+            next = self.holes.first_run(next..end).start;
+            let wanted = self.hits_wanted(to.room.messages.min(HITS_MAX).saturating_sub(hits.len() as u64));
+            if next >= end || wanted == 0 {
                 break;
             }
-            let Some(found) =
-                self.store.find_topic(self.feed, topic, to.page.next..end, Order::Ascending, wanted)?
+            let Some(found) = self.store.find_topic(self.feed, topic, next..end, Order::Ascending, wanted)?
             else {
                 return Ok(false);
             };
-            for hit in found.hits.into_iter().filter(|hit| !self.holes.contains(hit.address.position)) {
-                let record = self.store.read_hit(hit)?;
+            hits.extend(found.hits.into_iter().filter(|hit| !self.holes.contains(hit.address.position)));
+            next = found.rest.start;
+        }
+        // Rejected records count too, which bounds the work.
+        let (mut hits, mut unread) = (&hits[..], to.room);
+        while let Some(first) = hits.first() {
+            to.page.next = first.address.position;
+            let wanted = &hits[..unread.messages.min(hits.len() as u64) as usize];
+            let records = self.store.read_hits(wanted, READ_BYTES.min(unread.bytes).min(to.memory_bytes))?;
+            let read;
+            (read, hits) = hits.split_at(records.len());
+            for (hit, record) in read.iter().zip(records) {
                 unread = unread - Size::of(record.message.size_bytes());
                 to.advance(hit.address.position, Some(record).filter(|record| self.selects(record)));
                 if unread.messages == 0 || unread.bytes == 0 || to.is_full() {
                     return Ok(true);
                 }
             }
-            to.page.next = found.rest.start;
         }
+        to.page.next = next;
         Ok(true)
     }
 
