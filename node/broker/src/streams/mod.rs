@@ -1,7 +1,8 @@
 //! Streams on this node: their readers, their retention, and the requests of operators.
 //!
 //! ```text
-//! readers    the subscriptions, and the fan-out of new records to them
+//! readers    the subscriptions, and their inboxes
+//! fan_out    delivers new records to readers that have caught up
 //! replay     the task of one subscription
 //! reader_acl what the ACL lets it read
 //! notice     what a `$reader` is told besides messages
@@ -13,6 +14,7 @@
 //! ```
 
 mod compaction;
+mod fan_out;
 mod notice;
 mod purge;
 mod reader_acl;
@@ -116,7 +118,7 @@ impl Streams {
     /// The background work. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::join!(
-            self.readers.fan_out(),
+            self.fan_out(),
             self.readers.wake_overflowed(),
             self.readers.request_checkpoints(),
             self.enforce_retention(),
@@ -262,6 +264,25 @@ impl Streams {
 
     fn get(&self, name: &str) -> Result<Stream, Unchanged> {
         self.node.state().streams().get(name).cloned().ok_or(Unchanged::NotFound)
+    }
+
+    /// How many of `records`, from the first on, may still be sent. `version`: of the erasures that they were checked against.
+    fn count_sendable(
+        &self,
+        name: &str,
+        feed: FeedId,
+        records: &[(u64, Arc<Record>)],
+        version: &mut u64,
+    ) -> usize {
+        let state = self.node.state();
+        let stream = match state.streams().get(name).filter(|stream| stream.feed == feed) {
+            None => return 0,
+            Some(stream) if stream.erasures.version == *version => return records.len(),
+            Some(stream) => stream.clone(),
+        };
+        drop(state);
+        *version = stream.erasures.version;
+        stream.count_retained(records.iter().map(|(offset, _)| *offset))
     }
 
     fn scanner(&self, feed: FeedId, filter: Option<Arc<str>>) -> Scanner {

@@ -1,4 +1,4 @@
-//! The stream subscriptions of this node's clients, and the fan-out of new records to them.
+//! The stream subscriptions of this node's clients, and their inboxes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -15,14 +15,13 @@ use state::{BY_TOPIC, End, FeedId, Record, Start, StreamFilter};
 use tokio::sync::{Notify, Semaphore};
 use util::env;
 
+use super::fan_out::Parked;
 use crate::backlog::reads::footprint;
 
 /// What a reader's inbox holds. It reads the rest from the store.
 const INBOX_BYTES: u64 = 64 << 10;
 /// The same for the records that wait for the fan-out.
 const PENDING_BYTES: u64 = 16 << 20;
-/// Readers that get a record before other tasks have their turn.
-const FAN_OUT_STEP: usize = 1024;
 /// Readers of one connection that the fan-out gives the same record. Its other readers fall back to the store, where
 /// they wait for their owner's turn.
 const COPIES_MAX: usize = 64;
@@ -98,6 +97,17 @@ impl Mailbox {
         std::mem::take(&mut self.inbox)
     }
 
+    /// Whether the subscription has ended or was repeated since the task's step began.
+    pub(super) fn has_changed(&self) -> bool {
+        self.is_stopped || self.is_repeated
+    }
+
+    /// The options and the identifier of the subscription, unless something waits for the reader's task.
+    pub(super) fn subscription_if_idle(&self) -> Option<(SubOptions, u32)> {
+        let has_mail = !self.inbox.records.is_empty() || self.inbox.has_overflowed || self.has_changed();
+        (!has_mail).then_some((self.options, self.id))
+    }
+
     fn note_fan_out(&mut self) {
         if let Some(fanned_out) = &self.fanned_out {
             self.inbox.complete_to = fanned_out.load(Ordering::SeqCst);
@@ -148,7 +158,18 @@ pub(super) struct Reader {
     pub start: Option<Start>,
     pub end: End,
     pub mailbox: Mutex<Mailbox>,
+    /// Only the task and the fan-out lock it, before any other lock. The fan-out holds it while it delivers, so the task
+    /// takes back an exact position.
+    pub parked: Mutex<Option<Parked>>,
     pub wake: Notify,
+}
+
+/// A reader whose filter matches a new record.
+pub(super) struct Listener {
+    pub feed: FeedId,
+    pub reader: Arc<Reader>,
+    /// Its connection has [`COPIES_MAX`] other listeners for the record.
+    pub is_surplus: bool,
 }
 
 /// A connection's number, and the [slot](StreamFilter::slot) of a filter or else the whole filter.
@@ -206,7 +227,7 @@ pub(super) struct Readers {
     /// The length of `by_key`, which spares other connections its lock.
     count: AtomicUsize,
     audiences: Mutex<BTreeMap<FeedId, Audience>>,
-    /// Records that `apply` has left to [`Self::fan_out`]: a million readers must not delay it.
+    /// Records that `apply` has left to the fan-out: a million readers must not delay it.
     pending: Mutex<Inbox>,
     has_pending: Notify,
     /// Readers that the fan-out has sent back to the store, and that have yet to be woken.
@@ -269,6 +290,7 @@ impl Readers {
             start: parsed.start,
             end: parsed.end,
             mailbox: Mutex::new(mailbox),
+            parked: Mutex::default(),
             wake: Notify::new(),
         });
         reader.throttle.bounded.fetch_add(usize::from(parsed.end.is_set()), Ordering::Relaxed);
@@ -368,42 +390,35 @@ impl Readers {
         }
     }
 
-    /// Puts new records into the inboxes of their readers. Never returns.
-    pub(super) async fn fan_out(&self) {
-        loop {
-            self.has_pending.notified().await;
-            let Inbox { records, has_overflowed, .. } = std::mem::take(&mut *self.pending.lock());
-            let mut served = 0;
-            for record in &records {
-                let listeners = self.listeners(record);
-                // The inboxes share the record, so each is charged a part of it.
-                let bytes =
-                    footprint(&record.message) / listeners.len().max(1) as u64 + size_of_val(record) as u64;
-                let (mut previous, mut copies) = (None, 0);
-                for (conn, feed, reader) in listeners {
-                    copies = if previous.replace(conn) == Some(conn) { copies + 1 } else { 1 };
-                    if copies <= COPIES_MAX && reader.mailbox.lock().push(record, bytes) {
-                        reader.wake.notify_one();
-                    } else {
-                        self.overflow(feed, reader);
-                    }
-                    served += 1;
-                    if served % FAN_OUT_STEP == 0 {
-                        tokio::task::yield_now().await;
-                    }
-                }
-            }
-            if has_overflowed {
-                for reader in self.by_key.lock().values() {
-                    reader.mailbox.lock().inbox.has_overflowed = true;
-                    reader.wake.notify_one();
-                }
-            }
-            self.note_fanned_out(&records);
+    /// Waits for records to fan out.
+    pub(super) async fn next_pending(&self) -> Inbox {
+        self.has_pending.notified().await;
+        std::mem::take(&mut *self.pending.lock())
+    }
+
+    /// Puts a record into the listener's inbox, or sends it back to the store. `bytes`: its share of the record.
+    pub(super) fn enqueue(&self, listener: &Listener, record: &Arc<Record>, bytes: u64) {
+        let Listener { feed, reader, is_surplus } = listener;
+        let mut mailbox = reader.mailbox.lock();
+        // Otherwise the task was woken already, and takes the inbox before it idles again.
+        let needs_wake = mailbox.inbox.records.is_empty();
+        let has_room = !is_surplus && mailbox.push(record, bytes);
+        drop(mailbox);
+        if !has_room {
+            self.overflow(*feed, reader.clone());
+        } else if needs_wake {
+            reader.wake.notify_one();
         }
     }
 
-    fn note_fanned_out(&self, records: &[Arc<Record>]) {
+    /// The fan-out is done with what [`Self::next_pending`] has returned.
+    pub(super) fn note_fanned_out(&self, Inbox { records, has_overflowed, .. }: &Inbox) {
+        if *has_overflowed {
+            for reader in self.by_key.lock().values() {
+                reader.mailbox.lock().inbox.has_overflowed = true;
+                reader.wake.notify_one();
+            }
+        }
         let audiences = self.audiences.lock();
         for target in records.iter().flat_map(|record| &record.targets) {
             if let Some(audience) = audiences.get(&target.feed) {
@@ -460,19 +475,23 @@ impl Readers {
         }
     }
 
-    /// The readers that listen for the record, sorted by their connection's number.
-    fn listeners(&self, record: &Record) -> Vec<(u64, FeedId, Arc<Reader>)> {
+    /// The readers that listen for the record, sorted by feed.
+    pub(super) fn listeners(&self, record: &Record) -> Vec<Listener> {
         let (audiences, mut found) = (self.audiences.lock(), Vec::new());
         for feed in record.targets.iter().map(|target| target.feed) {
             let Some(audience) = audiences.get(&feed) else { continue };
-            let mut add = |readers: &BySerial| {
-                found.extend(readers.values().map(|reader| (reader.conn.id(), feed, reader.clone())));
-            };
+            let listener =
+                |reader: &Arc<Reader>| Listener { feed, reader: reader.clone(), is_surplus: false };
+            let mut add = |readers: &BySerial| found.extend(readers.values().map(listener));
             add(&audience.unfiltered);
             audience.filtered.matches(&record.message.topic, add);
         }
         drop(audiences);
-        found.sort_by_key(|(conn, ..)| *conn);
+        found.sort_by_cached_key(|listener| listener.reader.conn.id());
+        for of_conn in found.chunk_by_mut(|a, b| Arc::ptr_eq(&a.reader.conn, &b.reader.conn)) {
+            of_conn.iter_mut().skip(COPIES_MAX).for_each(|listener| listener.is_surplus = true);
+        }
+        found.sort_by_key(|listener| listener.feed);
         found
     }
 }

@@ -19,6 +19,7 @@ use state::{
 };
 use tokio::sync::futures::Notified;
 
+use super::fan_out::delivery;
 use super::notice::Notice;
 use super::reader_acl::ReaderAcl;
 use super::readers::Reader;
@@ -30,6 +31,8 @@ use crate::deliver::fanout::ids;
 
 /// What is read at a time for a client that gets its messages from this task.
 const PAGE: Size = Size { messages: 2048, bytes: 256 << 10 };
+/// What a prefetch reads if there is no memory to read ahead.
+const PREFETCH_ROOM: Size = Size { messages: 1, ..PAGE };
 /// How long the rest of a page is kept for a client that has no room.
 const HOLD: Duration = Duration::from_secs(1);
 /// Pages are read ahead only while all replays together hold less than this fraction of the buffer budget, and less than
@@ -90,6 +93,8 @@ pub(super) struct Replay {
     is_sparse: bool,
     /// Until then, retention only moves the start.
     has_begun: bool,
+    /// Whether a page may be read although the client has no room. The first read then overlaps the wait for SUBACK.
+    may_prefetch: bool,
     caught_up: CaughtUp,
     bounded: Bounded,
 }
@@ -115,6 +120,7 @@ impl Replay {
         let caught_up = if reader.is_tailing() { CaughtUp::Owed } else { CaughtUp::NotOwed };
         let mut this = Self {
             acl: ReaderAcl::new(&streams),
+            may_prefetch: !reader.conn.is_persistent(),
             streams,
             reader,
             scanner,
@@ -173,7 +179,13 @@ impl Replay {
                 Step::Idle => {
                     // Or each idle reader would keep an old version of the tombstones alive.
                     self.scanner.holes = Holes::default();
+                    // A persistent session has to commit its place before each delivery.
+                    if self.is_live && !self.reader.conn.is_persistent() {
+                        *self.reader.parked.lock() = self.acl.park(self.offset);
+                    }
                     self.reader.wake.notified().await;
+                    self.offset =
+                        self.reader.parked.lock().take().map_or(self.offset, |parked| parked.offset);
                 }
                 Step::Blocked => {
                     let is_woken = wait(&self.reader, has_room, pause).await;
@@ -250,7 +262,8 @@ impl Replay {
         }
         let step = if self.offset >= end {
             Step::Progress
-        } else if let Some(room) = self.room(options.qos) {
+        } else if let Some(room) = self.room(options.qos).or(self.may_prefetch.then_some(PREFETCH_ROOM)) {
+            self.may_prefetch = false;
             // Boxed, because an idle reader's task is as large as its largest state.
             Box::pin(self.replay_page(end, room, options)).await
         } else {
@@ -394,15 +407,25 @@ impl Replay {
             let scanner = self.scanner(options);
             records.retain(|(_, record)| scanner.selects(record));
         }
-        let has_room = self
-            .room(options.qos)
-            .is_some_and(|room| !self.is_queued(options.qos) || records.len() as u64 <= room.messages);
-        let step = match has_room {
-            true => self.deliver(Page { records, next: last + 1 }, options, false).await,
+        let (page, throttle) = (Page { records, next: last + 1 }, self.reader.throttle.clone());
+        // Waiting out a burst is much cheaper than reading its records from the store again.
+        let hold =
+            self.reserve_hold(&page).and_then(|memory| Some((memory, throttle.replays.try_acquire().ok()?)));
+        let fits = |room: Size| !self.is_queued(options.qos) || page.records.len() as u64 <= room.messages;
+        let step = match hold.is_some() || self.room(options.qos).is_some_and(fits) {
+            true => self.deliver(page, options, hold.is_some()).await,
             false => Step::Blocked,
         };
         self.is_live &= self.offset > last;
         step
+    }
+
+    /// Charges live records in full, as a page that was read ahead: the other inboxes release their shares meanwhile.
+    fn reserve_hold(&self, page: &Page) -> Option<Reservation> {
+        let (Reader { conn, owner, .. }, account) = (&*self.reader, &self.streams.node.memory);
+        let may_hold = !conn.is_persistent() && may_read_ahead(account);
+        let mut memory = may_hold.then(|| account.reservation(Category::Replays, owner))?;
+        memory.try_grow(page.footprint_bytes()).is_ok().then_some(memory)
     }
 
     fn is_unrestricted(&self) -> bool {
@@ -479,7 +502,7 @@ impl Replay {
             false => self.send(&page, options, id, may_hold).await,
         };
         self.offset = page.records.get(sent).map_or(page.next, |(offset, _)| *offset);
-        self.has_begun = true;
+        self.has_begun |= sent > 0 || page.records.is_empty();
         Step::Progress
     }
 
@@ -609,22 +632,9 @@ impl Replay {
         }
     }
 
-    /// How many of `records`, from the first on, may still be sent. `version`: of the erasures that they were checked against.
-    fn sendable(&self, records: &[(u64, Arc<Record>)], version: &mut u64) -> usize {
-        let state = self.streams.node.state();
-        let stream = match state.streams().get(&self.reader.stream).filter(|s| s.feed == self.scanner.feed) {
-            None => return 0,
-            Some(stream) if stream.erasures.version == *version => return records.len(),
-            Some(stream) => stream.clone(),
-        };
-        drop(state);
-        *version = stream.erasures.version;
-        stream.count_retained(records.iter().map(|(offset, _)| *offset))
-    }
-
     /// Returns how many of the page's messages the client has taken.
     async fn send(&self, page: &Page, options: SubOptions, id: u32, may_hold: bool) -> usize {
-        let Reader { conn, mailbox, throttle, prefix, .. } = &*self.reader;
+        let Reader { conn, mailbox, throttle, prefix, stream, .. } = &*self.reader;
         if mailbox.lock().is_stopped {
             return 0;
         }
@@ -645,15 +655,10 @@ impl Replay {
         let (mut sent, mut end, mut version) = (0, publications.len(), 0);
         loop {
             // The page may be older than an erasure. The next step reads the rest from the store again.
-            end = sent + self.sendable(&page.records[sent..end], &mut version);
-            let deliveries = publications[sent..end].iter().map(|publication| Delivery {
-                publication,
-                // Not the lower of both: messages at QoS 0 would overtake the others, and could be lost.
-                qos: options.qos,
-                retain: publication.retain && options.retain_as_published,
-                subscription_ids: ids(&id),
-                share: None,
-            });
+            let unsent = &page.records[sent..end];
+            end = sent + self.streams.count_sendable(stream, self.scanner.feed, unsent, &mut version);
+            let deliveries =
+                publications[sent..end].iter().map(|publication| delivery(publication, options, &id));
             sent += conn.paced().send(deliveries, self.streams.node.clock.now_ms());
             if !may_hold || sent == end {
                 return sent;
@@ -661,7 +666,7 @@ impl Replay {
             let notified = throttle.has_room.notified();
             let has_room =
                 conn.paced().room_or_wait(options.qos) > 0 || wait(&self.reader, notified, HOLD).await;
-            if !has_room || mailbox.lock().is_stopped || self.acl.is_stale() {
+            if !has_room || mailbox.lock().has_changed() || self.acl.is_stale() {
                 return sent;
             }
         }

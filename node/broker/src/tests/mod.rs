@@ -18,6 +18,7 @@ mod late_claims;
 mod late_retained;
 mod leases;
 mod live_owner_whose_stream_is_down;
+mod live_readers;
 mod matching;
 mod one_path_per_publish;
 mod presence;

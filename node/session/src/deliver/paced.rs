@@ -75,26 +75,31 @@ impl PacedDeliveries<'_> {
     /// Sends messages in order while there is room, and returns how many it has taken. One that has expired or is too
     /// large is taken, and counted as dropped. For a persistent session, only at QoS 0.
     pub fn send<'m>(self, deliveries: impl Iterator<Item = Delivery<'m>>, now_ms: u64) -> usize {
-        let conn = self.conn;
-        conn.with_out(|out| {
-            let mut taken = 0;
-            for delivery in deliveries {
-                debug_assert!(!conn.is_persistent() || delivery.qos == QoS::AtMostOnce);
-                if self.window_room(out, delivery.qos) == 0
-                    || out.is_congested()
-                    || !out.reserve(conn, packet_bytes(delivery.publication))
-                {
-                    break;
-                }
-                let sent = match super::is_expired(delivery.publication.expires_at_ms, now_ms) {
-                    true => Err(Metric::DroppedExpired),
-                    false => Sender::new(conn, out).send(&delivery, &Copies::default(), now_ms),
-                };
-                record(conn, &delivery, sent);
-                taken += 1;
-            }
-            taken
+        self.conn.with_out(|out| {
+            deliveries.take_while(|delivery| self.send_in(out, delivery, &Copies::default(), now_ms)).count()
         })
+    }
+
+    /// As [`Self::send`], for one message whose `copies` other clients share. Returns whether it was taken.
+    pub fn send_shared(self, delivery: &Delivery<'_>, copies: &Copies, now_ms: u64) -> bool {
+        self.conn.with_out(|out| self.send_in(out, delivery, copies, now_ms))
+    }
+
+    fn send_in(self, out: &mut Outbound, delivery: &Delivery<'_>, copies: &Copies, now_ms: u64) -> bool {
+        let conn = self.conn;
+        debug_assert!(!conn.is_persistent() || delivery.qos == QoS::AtMostOnce);
+        if self.window_room(out, delivery.qos) == 0
+            || out.is_congested()
+            || !out.reserve(conn, packet_bytes(delivery.publication))
+        {
+            return false;
+        }
+        let sent = match super::is_expired(delivery.publication.expires_at_ms, now_ms) {
+            true => Err(Metric::DroppedExpired),
+            false => Sender::new(conn, out).send(delivery, copies, now_ms),
+        };
+        record(conn, delivery, sent);
+        true
     }
 
     /// Sends a job at QoS 0 or 1. Its PUBACK goes to [`Service::job_acknowledged`](crate::Service::job_acknowledged). It is no
