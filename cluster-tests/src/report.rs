@@ -46,6 +46,11 @@ pub fn short(value: f64) -> String {
     format!("{}{suffix}", (scaled * unit).round() / unit)
 }
 
+/// The value as [`short`] prints it. A ratio of such values is one that the reader can verify.
+pub fn as_printed(value: f64) -> f64 {
+    short(value).replace(',', "").replace('k', "e3").replace('M', "e6").parse().expect("a number")
+}
+
 pub fn ms(time: Duration) -> String {
     format!("{:.2} ms", time.as_secs_f64() * 1e3)
 }

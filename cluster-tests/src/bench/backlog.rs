@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 
-use super::{Failures, at_least, duration};
+use super::{Failures, Output, at_least, duration};
 use crate::attack::Process;
 use crate::backlog::{allocated_bytes, connect};
 use crate::cluster::Cluster;
 use crate::load::{Sequence, Sessions};
 use crate::mqtt::{Client, Options};
-use crate::report::{Table, environment, mb, median, ms, quantile, seconds, short, thousands};
+use crate::report::{Table, as_printed, mb, median, ms, quantile, seconds, short, thousands};
 use crate::{fresh, wait};
 
 const NODES: usize = 3;
@@ -59,18 +59,20 @@ pub struct Args {
     /// Length of each measurement of `fan-out`.
     #[arg(long, default_value = "3", value_parser = duration)]
     seconds: Duration,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn run(args: &Args) -> Failures {
-    print!("{}", environment()?);
-    let mut failures = Vec::new();
+    let (mut text, mut failures) = (String::new(), Vec::new());
     for part in if args.parts.is_empty() { Part::value_variants() } else { &args.parts } {
-        failures.extend(match part {
-            Part::Depth => depth(args)?,
-            Part::FanOut => fan_out(args)?,
-        });
+        let missed = match part {
+            Part::Depth => depth(args, &mut text),
+            Part::FanOut => fan_out(args, &mut text),
+        };
+        failures.extend(missed.unwrap_or_else(|error| vec![error.to_string()]));
     }
-    Ok(failures)
+    args.output.with_failures("backlog", text, failures)
 }
 
 fn anonymous_bytes(pids: &[u32]) -> Vec<u64> {
@@ -117,7 +119,7 @@ fn offline_sessions(cluster: &Cluster, count: usize, filter: &str) -> io::Result
     Ok(sessions)
 }
 
-fn depth(&Args { messages, payload_bytes, .. }: &Args) -> Failures {
+fn depth(&Args { messages, payload_bytes, .. }: &Args, text: &mut String) -> Failures {
     let mut cluster = Cluster::start(NODES);
     let client_id = offline_sessions(&cluster, 1, FILTER)?.client_id(0);
     let sequence = Sequence { topic: FILTER, messages, payload_bytes };
@@ -127,7 +129,11 @@ fn depth(&Args { messages, payload_bytes, .. }: &Args) -> Failures {
         |time: Duration| format!("{} ({}/s)", seconds(time), short(messages as f64 / time.as_secs_f64()));
 
     let (time, publishing) = with_peak_growth(&pids, &before, || timed(|| sequence.publish(first)));
-    println!("{} messages of {payload_bytes} B acknowledged in {}", thousands(messages as u64), rate(time?));
+    *text += &format!(
+        "{} messages of {payload_bytes} B were acknowledged in {}.\n",
+        thousands(messages as u64),
+        rate(time?)
+    );
     (1..=NODES).for_each(|i| cluster.kill9(i));
     let disk: Vec<u64> = (1..=NODES).map(|i| allocated_bytes(&cluster.node(i).data_dir())).collect();
 
@@ -139,10 +145,12 @@ fn depth(&Args { messages, payload_bytes, .. }: &Args) -> Failures {
 
     let mut failures = Vec::new();
     match time {
-        Ok(time) => println!("after kill -9 of all nodes, all arrived in order in {}\n", rate(time)),
+        Ok(time) => {
+            *text += &format!("After SIGKILL of all nodes, all arrived in order in {}.\n", rate(time))
+        }
         Err(error) => failures.push(error.to_string()),
     }
-    let mut table = Table::new("", (1..=NODES).map(|i| format!("n{i}")).chain(["limit".into()]));
+    let mut table = Table::new("Per node", (1..=NODES).map(|i| format!("n{i}")).chain(["limit".into()]));
     let mut check = |title: &str, values: &[u64], limit: u64, show: &dyn Fn(u64) -> String| {
         table.row(title, values.iter().chain([&limit]).map(|value| show(*value)));
         let worst = quantile(values, 1.0);
@@ -158,7 +166,7 @@ fn depth(&Args { messages, payload_bytes, .. }: &Args) -> Failures {
     });
     let ready_ms: Vec<u64> = ready.iter().map(|time| time.as_millis() as u64).collect();
     check("time to ready", &ready_ms, READY_MAX.as_millis() as u64, &|ms| seconds(Duration::from_millis(ms)));
-    println!("{table}");
+    *text += &format!("\n{table}\n");
     Ok(failures)
 }
 
@@ -178,7 +186,7 @@ impl FanOut {
     fn start(sessions: usize) -> io::Result<Self> {
         let cluster = Cluster::start_with(NODES, "[limits]\naccept_rate = 0\n");
         let time = timed(|| offline_sessions(&cluster, sessions, FILTER).map(drop))?;
-        println!("{} offline sessions created in {}", thousands(sessions as u64), seconds(time));
+        eprintln!("{} offline sessions created in {}", thousands(sessions as u64), seconds(time));
         offline_sessions(&cluster, 1, Self::BYSTANDER_TOPIC)?;
         Ok(FanOut { cluster, sessions, cpu_s: Vec::new(), bystander_latencies: Vec::new() })
     }
@@ -227,14 +235,14 @@ fn publish(client: &mut Client, topic: &str, payload: &[u8]) -> io::Result<()> {
     }
 }
 
-fn fan_out(args: &Args) -> Failures {
+fn fan_out(args: &Args, text: &mut String) -> Failures {
     let mut sides = [FanOut::start(args.few)?, FanOut::start(args.many)?];
     let payload = vec![b'.'; args.payload_bytes];
     for turn in (0..args.rounds).flat_map(|round| [round % 2, 1 - round % 2]) {
         sides[turn].measure(args.seconds, &payload)?;
     }
     let headings = ["CPU of all nodes per publish", "PUBACK of another client: p50", "p99", "max"];
-    let (mut table, mut failures) = (Table::new("offline sessions", headings), Vec::new());
+    let (mut table, mut failures) = (Table::new("Offline sessions", headings), Vec::new());
     for side in &sides {
         let cpu = format!("{} µs", short(median(side.cpu_s.iter().copied()) * 1e6));
         let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| quantile(&side.bystander_latencies, share));
@@ -244,11 +252,11 @@ fn fan_out(args: &Args) -> Failures {
             failures.push(format!("{sessions} sessions: the p99 PUBACK latency is {}", ms(p99)));
         }
     }
+    let [few, many] = sides.each_ref().map(|side| as_printed(median(side.cpu_s.iter().copied()) * 1e6));
     // With a short measurement, the CPU time can round to zero.
-    let rounds = sides[0].cpu_s.iter().zip(&sides[1].cpu_s);
-    let ratio = median(rounds.map(|(few, many)| many / few.max(f64::EPSILON)));
-    println!(
-        "\n{table}\nA publish to many takes {ratio:.2} times the CPU; median of {} rounds.",
+    let ratio = many / few.max(f64::EPSILON);
+    *text += &format!(
+        "{table}\nThe ratio of the CPU times is {ratio:.2}; they are medians of {} rounds.\n",
         args.rounds
     );
     if ratio > CPU_FACTOR {

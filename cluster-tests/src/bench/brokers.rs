@@ -8,12 +8,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-use super::results::NATS;
-use crate::cluster::{Cluster, Setup};
-use crate::fresh;
+use crate::cluster::{AGREE_TIMEOUT, Cluster, Setup};
+use crate::faults::SlowDisk;
 use crate::mqtt::{Client, Options, Transport};
 use crate::servers::{Sandbox, Server, find_program, listens};
-use crate::tools::repository;
+use crate::tools::{repository, tools_dir};
+use crate::{fresh, http, wait};
+
+/// NATS with its defaults, with which it acknowledges a message before it is on disk.
+pub const NATS: &str = "NATS";
+pub const NATS_FSYNC: &str = "NATS, fsync";
 
 /// A running broker of one or more nodes. Dropping it kills them.
 pub struct Broker {
@@ -43,6 +47,35 @@ impl Broker {
     pub fn cluster(&self) -> Option<RefMut<'_, Cluster>> {
         self._processes.downcast_ref().map(RefCell::borrow_mut)
     }
+
+    /// The index of the node that leads the Raft group with the QoS 1 messages. Only for Rookery and NATS.
+    pub fn leader(&self) -> io::Result<usize> {
+        if let Some(mut cluster) = self.cluster() {
+            return Ok(cluster.leader() - 1);
+        }
+        let monitor = self._processes.downcast_ref::<PeerProcesses>().map(|processes| processes.monitor);
+        let leader = monitor.and_then(|monitor| wait::within(AGREE_TIMEOUT, || nats_leader(monitor)));
+        leader.ok_or_else(|| io::Error::other("the leader is unknown"))
+    }
+}
+
+struct PeerProcesses {
+    /// The HTTP port of the first node, if the broker has one.
+    monitor: SocketAddr,
+    _servers: Vec<Server>,
+}
+
+fn nats_leader(monitor: SocketAddr) -> Option<usize> {
+    let (_, body) = http::get(monitor, "/jsz?accounts=true&streams=true").ok()?;
+    let info: serde_json::Value = serde_json::from_str(&body).ok()?;
+    let streams = info["account_details"].as_array()?.iter().filter_map(|it| it["stream_detail"].as_array());
+    let messages = streams.flatten().find(|stream| stream["name"] == "$MQTT_msgs")?;
+    messages["cluster"]["leader"].as_str()?.strip_prefix('n')?.parse::<usize>().ok()?.checked_sub(1)
+}
+
+/// The name of a broker's column when its fsync calls are delayed.
+pub fn on_slow_disk(name: &str) -> String {
+    format!("{name}, slow disk")
 }
 
 /// How to start a third-party broker. Arguments and files may contain the placeholders of [`Peer::start`].
@@ -53,6 +86,8 @@ pub struct Peer {
     program: PathBuf,
     arguments: String,
     files: &'static [(&'static str, &'static str)],
+    /// Replaces `{sync}`.
+    sync: &'static str,
 }
 
 const MOSQUITTO: &str = "listener {port} 127.0.0.1
@@ -118,11 +153,12 @@ raft_peer_addrs = {raft_addresses}
 leader_id = 1
 "#;
 
-/// Its MQTT sessions and QoS 1 messages are in JetStream, with three replicas. It does not sync them.
+/// Its MQTT sessions and QoS 1 messages are in JetStream, with three replicas.
 const NATS_CONF: &str = r#"server_name: n{node}
 listen: "127.0.0.1:{rpc_port}"
 log_file: "{folder}/nats.log"
-jetstream { store_dir: "{folder}/data" }
+http: "127.0.0.1:{http_port}"
+jetstream { store_dir: "{folder}/data"{sync} }
 cluster { name: bench, listen: "127.0.0.1:{raft_port}", routes: {routes} }
 mqtt { listen: "127.0.0.1:{port}", stream_replicas: 3, max_ack_pending: 1024 }
 "#;
@@ -135,8 +171,8 @@ fn keeps_sessions(address: SocketAddr) -> bool {
 }
 
 impl Peer {
-    /// Parses `NAME` or `NAME=PROGRAM` for a known broker, and `NAME=COMMAND` for any other. Installs a known broker
-    /// that is missing, if a registry has it.
+    /// Parses `NAME` or `NAME=PROGRAM` for a known broker, and `NAME=COMMAND` for any other. A bare name prefers the
+    /// current release that `scripts/test-tools` installs to the system's.
     pub fn parse(text: &str) -> io::Result<Self> {
         let (name, command) = text.split_once('=').unwrap_or((text, text));
         let (path, arguments) = command.split_once(' ').unwrap_or((command, ""));
@@ -154,21 +190,28 @@ impl Peer {
             _ => (name, 1, arguments, &[]),
         };
         let installed = || {
-            super::stdout(Command::new(repository().join("scripts/test-tools")).args(["peer", path])).ok()?;
-            find_program(path)
+            // If this fails, it has said why, and the system's version stands in.
+            let _ = Command::new(repository().join("scripts/test-tools")).args(["peer", path]).status();
+            let folders = ["bin", "mosquitto/usr/sbin"].map(|folder| tools_dir().join(folder).join(path));
+            folders.into_iter().find(|program| program.is_file()).or_else(|| find_program(path))
         };
-        let program = if path.contains('/') {
-            Path::new(path).canonicalize().ok()
-        } else {
-            find_program(path).or_else(installed)
-        };
+        let program = if path.contains('/') { Path::new(path).canonicalize().ok() } else { installed() };
         let program = program.ok_or_else(|| io::Error::other(format!("there is no program {path}")))?;
-        Ok(Peer { name: name.into(), nodes, program, arguments: arguments.into(), files })
+        Ok(Peer { name: name.into(), nodes, program, arguments: arguments.into(), files, sync: "" })
+    }
+
+    /// NATS, configured to fsync before it acknowledges.
+    pub fn with_fsync(&self) -> Self {
+        Peer { name: NATS_FSYNC.into(), sync: ", sync_interval: always", ..self.clone() }
+    }
+
+    pub fn on_slow_disk(&self, disk: &SlowDisk) -> io::Result<Self> {
+        Ok(Peer { name: on_slow_disk(&self.name), program: disk.wrap(&self.program)?, ..self.clone() })
     }
 
     /// Whether it replicates persistent sessions and their messages to disk. It is compared only in that.
     pub fn is_durable(&self) -> bool {
-        self.name == NATS
+        self.name.starts_with(NATS)
     }
 
     /// Its name and version. mosquitto prints that for any unknown option; others ignore the option and serve.
@@ -183,7 +226,7 @@ impl Peer {
     pub fn start(&self) -> Broker {
         let mut sandboxes: Vec<Sandbox> = (0..self.nodes).map(|_| Sandbox::create()).collect();
         let addresses: Vec<_> =
-            sandboxes.iter_mut().map(|sandbox| [(); 3].map(|()| sandbox.address())).collect();
+            sandboxes.iter_mut().map(|sandbox| [(); 4].map(|()| sandbox.address())).collect();
         let list = |kind: usize| {
             format!(
                 "{:?}",
@@ -192,13 +235,15 @@ impl Peer {
         };
         // In parallel: a node may listen only once its cluster has formed.
         let start = |node: usize, sandbox: Sandbox| {
-            let [mqtt, rpc, raft] = addresses[node];
+            let [mqtt, rpc, raft, http] = addresses[node];
             let placeholders = [
                 ("{folder}", sandbox.path().display().to_string()),
                 ("{node}", (node + 1).to_string()),
                 ("{port}", mqtt.port().to_string()),
                 ("{rpc_port}", rpc.port().to_string()),
                 ("{raft_port}", raft.port().to_string()),
+                ("{http_port}", http.port().to_string()),
+                ("{sync}", self.sync.to_owned()),
                 ("{rpc_addresses}", list(1)),
                 ("{raft_addresses}", list(2)),
                 (
@@ -224,6 +269,7 @@ impl Peer {
         });
         let (pids, nodes) =
             servers.iter().map(|server| (server.pid(), Transport::from(server.address))).unzip();
-        Broker { name: self.name.clone(), is_rookery: false, pids, nodes, _processes: Box::new(servers) }
+        let processes = PeerProcesses { monitor: addresses[0][3], _servers: servers };
+        Broker { name: self.name.clone(), is_rookery: false, pids, nodes, _processes: Box::new(processes) }
     }
 }

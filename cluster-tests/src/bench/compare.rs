@@ -1,4 +1,4 @@
-//! Compares Rookery with other brokers, with an older build, and with itself under other settings.
+//! Compares Rookery with other brokers, with an older build, and with itself under other conditions.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -6,76 +6,81 @@ use std::{fs, io};
 
 use clap::ValueEnum;
 
-use super::brokers::{Broker, Peer};
-use super::results::{METRICS, Metric, ROOKERY, Results, Sample, Start, THREE_NODES, baseline_of};
+use super::brokers::{Broker, NATS, NATS_FSYNC, Peer, on_slow_disk};
+use super::results::{Lifetime, Metric, ROOKERY, Ratio, Results, Start, baseline_of};
+use super::workloads::{Placement, Publish, UNSUBSCRIBED_ROW, Workload};
 use super::{Failures, Output, at_least, duration, links};
-use crate::attack::Process;
-use crate::cluster::Setup;
-use crate::load::{self, CpuTimer, Fleet, Idle, Job, Shape, Subscribed};
-use crate::mqtt::{Client, Options};
-use crate::report::{median, quantile, thousands};
-use crate::{fresh, wait};
+use crate::cluster::{Setup, binary};
+use crate::faults::SlowDisk;
+use crate::load::{Shape, Subscribed};
+use crate::report::{median, seconds};
 
+pub const DEFAULT_PEERS: &[&str] = &["mosquitto", "nats-server"];
 const FAN_IN: Shape = Shape::FanIn(100);
 const PAIRS: Shape = Shape::Pairs(500);
-/// The payload of messages for persistent sessions, whose cost depends on it more than that of the others.
-const DURABLE_PAYLOAD: usize = 200;
-const MAX_CONNECTS: usize = 5_000;
-/// Time for a broker to finish its work for clients that have connected, and again for those that have left.
-const SETTLE_TIME: Duration = Duration::from_millis(750);
-/// The quietest of these samples counts: some brokers are still busy with the previous workload.
-const IDLE_SAMPLES: usize = 4;
-const IDLE_ROW: &str = "no clients";
-const UNSUBSCRIBED_ROW: &str = "without a subscription";
+const SCATTER: Shape = Shape::Scatter(100, 200);
 const IDLE_BUDGET_BYTES: f64 = 600.0;
-/// Sequential requests of each kind in a round.
-const REQUESTS: usize = 200;
-const IN_MEMORY: Option<&str> = Some("listeners.tcp.durability=memory");
-/// The columns of [`Part::Durable`]: name, nodes, transport and a setting.
-const DURABLE: [(&str, usize, usize, Option<&str>); 4] = [
-    ("one node", 1, 0, None),
-    ("one node, memory", 1, 0, IN_MEMORY),
-    (THREE_NODES, 3, 0, None),
-    ("three nodes, memory", 3, 0, IN_MEMORY),
-];
+const FSYNC_DELAY: Duration = Duration::from_millis(2);
+/// The share of the [`SCATTER`] throughput that group commit must keep on the slow disk.
+const SLOW_DISK_RATIO_MIN: f64 = 0.7;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Throughput and CPU per message, same node.
+    /// Persistent sessions on three nodes, also with 2 ms added to every fsync.
+    Durable,
+    /// Throughput and CPU per message, one node.
     Messages,
-    /// CPU and latency of connecting, same node.
+    /// CPU and latency of connecting, one node.
     Connects,
     /// Memory of an idle connection.
     Memory,
-    /// Messages and connects on three nodes.
+    /// Cross-node messages and connects on three nodes.
     Cluster,
-    /// PUBACK and SUBACK on three nodes, one request at a time. Not on the page.
+    /// Messages and memory over WebSocket and TLS.
+    Transports,
+    /// PUBACK and SUBACK on three nodes, one request at a time. Not on a page.
     Requests,
-    /// Messages for persistent sessions, by cluster size and durability.
-    Durable,
     /// Bulk publishers on a follower, and the latency of other clients on it, with and without a link delay.
     Links,
-    /// Messages and memory over TCP, WebSocket and TLS.
-    Transports,
 }
 
 #[derive(clap::Args)]
-#[command(
-    after_help = "Exit code 1: an idle connection costs more than 600 B, or another broker delivers more."
-)]
+pub struct Beside {
+    /// Other brokers: mosquitto, nats-server, rumqttd, flashmq or rmqttd, each with an optional =PROGRAM; or NAME=COMMAND, in which
+    /// {port} is the MQTT port and {folder} a temporary directory. The first three are installed on demand. [default: the first two]
+    #[arg(long, num_args = 0.., value_name = "BROKER")]
+    pub beside: Option<Vec<String>>,
+}
+
+impl Beside {
+    pub fn parse(&self, defaults: &[&str]) -> io::Result<Vec<Peer>> {
+        match &self.beside {
+            Some(peers) => peers.iter().map(|text| Peer::parse(text)).collect(),
+            None => defaults.iter().copied().map(Peer::parse).collect(),
+        }
+    }
+}
+
+#[derive(clap::Args)]
+#[command(after_help = "To measure one cell in a few seconds:
+  bench compare durable --only '200 offline' --column Rookery --rounds 1
+
+Exit code 1: Rookery fails a workload, another broker delivers more, an idle connection costs more than 600 B, or the slow
+disk costs more than 30 % of the throughput.")]
 pub struct Args {
     /// All of them by default.
     parts: Vec<Part>,
-    /// Other brokers: mosquitto, rumqttd, nats-server, flashmq or rmqttd, each with an optional =PROGRAM; or NAME=COMMAND, in which
-    /// {port} is the MQTT port and {folder} a temporary directory. [default: the first three, which are installed]
-    #[arg(long, num_args = 0.., value_name = "BROKER")]
-    beside: Option<Vec<String>>,
+    #[command(flatten)]
+    peers: Beside,
     /// Another build of Rookery. Other brokers then run only if --beside names them.
     #[arg(long, value_name = "BINARY", conflicts_with = "write")]
     baseline: Option<PathBuf>,
-    /// Only this column of `durable`, such as "three nodes".
-    #[arg(long, value_name = "COLUMN", value_parser = DURABLE.map(|(name, ..)| name), conflicts_with = "write")]
-    only: Option<String>,
+    /// Only the workloads whose title contains this text. Repeatable. A drain is part of the workload that fills its sessions.
+    #[arg(long, value_name = "TEXT", conflicts_with = "write")]
+    only: Vec<String>,
+    /// Only the column with this heading, such as Rookery or "Rookery, slow disk", and its baseline. Repeatable.
+    #[arg(long, value_name = "HEADING", conflicts_with = "write")]
+    column: Vec<String>,
     /// A setting of Rookery. The page shows the defaults.
     #[arg(long, value_name = "KEY=VALUE", conflicts_with = "write")]
     set: Vec<String>,
@@ -83,12 +88,12 @@ pub struct Args {
     #[arg(long, default_value_t = 3, value_parser = at_least(1))]
     rounds: usize,
     /// Length of each measurement.
-    #[arg(long, default_value = "2.5", value_parser = duration)]
+    #[arg(long, default_value = "1", value_parser = duration)]
     seconds: Duration,
-    /// Idle connections whose memory is measured.
-    #[arg(long, default_value_t = 9_000, value_parser = at_least(1))]
+    /// Idle connections whose memory is measured; a third of them in `transports`.
+    #[arg(long, default_value_t = 9_000, value_parser = at_least(3))]
     connections: usize,
-    /// One short round against mosquitto, as a smoke test.
+    /// One short round, as a smoke test; by default against mosquitto.
     #[arg(long, conflicts_with = "write")]
     quick: bool,
     /// Write the figures of every round to this file, after each part.
@@ -98,306 +103,233 @@ pub struct Args {
     output: Output,
 }
 
-#[derive(Clone, Copy)]
-struct Publish {
-    shape: Shape,
-    qos: u8,
-    rate: Option<usize>,
-    subscribed: Subscribed,
-    /// In a cluster: whether publishers and subscribers are on different nodes.
-    across: Option<bool>,
-}
+impl Args {
+    fn has_column(&self, name: &str) -> bool {
+        self.column.is_empty() || self.column.iter().any(|column| column == name)
+    }
 
-#[derive(Clone, Copy)]
-enum Workload {
-    Publish(Publish),
-    /// Clients per second.
-    Connect(usize),
-    Idle,
-    Memory,
-    Requests,
-    /// Bulk publishers at this round-trip time between the nodes.
-    Bulk(Duration),
+    /// Connects need the idle load, which is subtracted from theirs.
+    fn has_workload(&self, workload: Workload) -> bool {
+        let needs_idle = |text: &String| matches!(workload, Workload::Idle) && text.contains("connects");
+        self.only.is_empty()
+            || self.only.iter().any(|text| workload.title().contains(text) || needs_idle(text))
+    }
 }
 
 pub fn run(mut args: Args) -> Failures {
     if args.quick {
         (args.rounds, args.seconds, args.connections) = (1, Duration::from_millis(100), 500);
     }
-    let defaults = match (&args.baseline, args.quick) {
-        (Some(_), _) => vec![],
-        (None, true) => vec!["mosquitto".into()],
-        (None, false) => vec!["mosquitto".into(), "rumqttd".into(), "nats-server".into()],
-    };
-    let peers = args.beside.as_ref().unwrap_or(&defaults).iter().map(|text| Peer::parse(text));
-    let peers = peers.collect::<io::Result<Vec<_>>>()?;
+    let peers = args.peers.parse(match (&args.baseline, args.quick) {
+        (Some(_), _) => &[],
+        (None, true) => &["mosquitto"],
+        (None, false) => DEFAULT_PEERS,
+    })?;
+    let disk = SlowDisk::new(FSYNC_DELAY)?;
     let (mut failures, mut json) = (Vec::new(), serde_json::Map::new());
     for &part in
         Part::value_variants().iter().filter(|part| args.parts.is_empty() || args.parts.contains(part))
     {
-        let (nodes, suffix) = match part {
-            Part::Messages | Part::Connects | Part::Memory => (1, ""),
-            Part::Cluster | Part::Requests => (3, ", three nodes"),
-            Part::Durable => (0, ", persistent sessions"),
-            Part::Links => (0, ", through a follower"),
-            Part::Transports => (0, ", by transport"),
-        };
-        let takes_part =
-            |peer: &&Peer| if peer.is_durable() { part == Part::Durable } else { peer.nodes == nodes };
-        let peers: Vec<&Peer> = peers.iter().filter(takes_part).collect();
-        // Persistent sessions stay, and a broker keeps the memory of earlier connections.
-        let restart = matches!(part, Part::Memory | Part::Durable | Part::Links | Part::Transports);
-        let starts = contenders(part, nodes, &peers, &args);
-        let results =
-            Results::collect(&starts, &workloads(part), args.rounds, restart, |workload, broker, so_far| {
-                measure(*workload, broker, so_far, &args)
-            })?;
+        let peers: Vec<&Peer> = peers.iter().filter(|peer| part.includes(peer)).collect();
+        let mut workloads = part.workloads(args.connections);
+        workloads.retain(|workload| args.has_workload(*workload));
+        let starts = contenders(part, &peers, &disk, &args)?;
+        let results = Results::collect(
+            &starts,
+            &workloads,
+            args.rounds,
+            part.lifetime(),
+            |workload, broker, so_far| {
+                if is_on_slow_disk(&broker.name) && !runs_on_slow_disk(*workload, broker) {
+                    return Ok(Vec::new());
+                }
+                let began = Instant::now();
+                let samples = workload.measure(broker, so_far, args.seconds);
+                eprintln!("{}: {} took {}", broker.name, workload.title(), seconds(began.elapsed()));
+                samples.map_err(|error| io::Error::other(format!("{}: {error}", workload.title())))
+            },
+        );
 
         let versions = peers.iter().map(|peer| peer.version()).collect::<io::Result<Vec<_>>>()?;
         let beside =
-            if versions.is_empty() { String::new() } else { format!(", against {}", versions.join(", ")) };
-        let mut text =
-            format!("{} rounds of {} s each{beside}.\n\n", args.rounds, args.seconds.as_secs_f64());
-        for (metric, title, plot) in
-            METRICS.into_iter().filter(|(metric, ..)| !results.rows(*metric).is_empty())
-        {
-            text += &format!("### {title}{suffix}\n\n");
-            if let Some(plot) = plot.filter(|_| nodes == 1) {
-                text += &args.output.plot(plot, title, results.medians(metric))?;
-            }
-            text += &format!("{}\n", results.table(metric));
-        }
+            if versions.is_empty() { String::new() } else { format!(", against {}", versions.join(" and ")) };
+        let (rounds, length_s) = (args.rounds, args.seconds.as_secs_f64());
+        let text = format!("{rounds} rounds of {length_s} s{beside}.\n\n{}", tables(&results, &peers));
         let name = part.to_possible_value().expect("not hidden").get_name().to_owned();
-        Output { write: args.output.write && part != Part::Requests }.section(&name, &text)?;
+        Output { write: args.output.write && part != Part::Requests, ..args.output }.section(&name, &text)?;
         json.insert(name, serde_json::json!(results));
         args.json.iter().try_for_each(|file| fs::write(file, serde_json::to_string(&json)?))?;
         // A quick run only shows that everything works, and two builds are often equally fast.
-        if nodes == 1 && !args.quick && args.baseline.is_none() {
-            failures.extend(exceeded(&results));
+        if !args.quick && args.baseline.is_none() {
+            failures.extend(missed_targets(&results, &peers));
+        }
+        if results.has_rookery_failed {
+            failures.extend(results.errors);
         }
     }
     Ok(failures)
 }
 
-fn exceeded(results: &Results) -> Vec<String> {
-    let slower = results.rows(Metric::Speed).into_iter().filter_map(|row| {
-        let ratio = results.ratio(Metric::Speed, row).filter(|ratio| *ratio < 1.0)?;
-        Some(format!("{row}: {ratio:.2} of the best other broker's throughput"))
-    });
-    let bytes = median(results.values(Metric::Memory, UNSUBSCRIBED_ROW, ROOKERY));
-    slower
-        .chain((bytes > IDLE_BUDGET_BYTES).then(|| format!("an idle connection costs {bytes:.0} B")))
-        .collect()
+fn is_on_slow_disk(column: &str) -> bool {
+    column.contains(&on_slow_disk(""))
 }
 
-fn contenders<'a>(part: Part, nodes: usize, peers: &[&'a Peer], args: &'a Args) -> Vec<Start<'a>> {
-    // The columns of Rookery: name, nodes, transport and a setting.
-    let variants = match part {
-        Part::Durable => DURABLE
-            .into_iter()
-            .filter(|(name, ..)| args.only.as_ref().is_none_or(|only| only == name))
-            .collect(),
-        Part::Transports => (0..)
-            .zip(["TCP", "WebSocket", "TLS", "WebSocket over TLS"])
-            .map(|(i, name)| (name, 1, i, None))
-            .collect(),
-        Part::Links => vec![(ROOKERY, 3, 0, None)],
-        _ => vec![(ROOKERY, nodes, 0, None)],
+/// NATS stalls for longer than the load generator waits when it has hundreds of sessions on a slow disk.
+fn runs_on_slow_disk(workload: Workload, broker: &Broker) -> bool {
+    let Workload::Publish(publish) = workload else { return false };
+    publish.subscribed == Subscribed::Away && (broker.is_rookery || publish.shape != SCATTER)
+}
+
+fn to_best(peers: &[&Peer]) -> Ratio {
+    Ratio::new("Rookery ÷ best", ROOKERY, &Vec::from_iter(peers.iter().map(|peer| peer.name.as_str())))
+}
+
+fn to_fast_disk() -> Ratio {
+    Ratio::new("÷ fast disk", &on_slow_disk(ROOKERY), &[ROOKERY])
+}
+
+fn tables(results: &Results, peers: &[&Peer]) -> String {
+    let mut ratios = if peers.iter().any(|peer| peer.is_durable()) {
+        vec![
+            Ratio::new("÷ NATS", ROOKERY, &[NATS]),
+            Ratio::new("÷ NATS, fsync", ROOKERY, &[NATS_FSYNC]),
+            Ratio::new("÷ NATS, fsync", &on_slow_disk(ROOKERY), &[&on_slow_disk(NATS_FSYNC)]),
+        ]
+    } else {
+        vec![to_best(peers)]
     };
-    let mut starts: Vec<Start<'a>> =
-        peers.iter().map(|&peer| Box::new(|| peer.start()) as Start<'a>).collect();
-    for (name, nodes, transport, setting) in variants {
-        let baseline = args.baseline.iter().map(|binary| (baseline_of(name), Some(binary.clone())));
-        for (name, binary) in baseline.chain([(name.to_owned(), None)]) {
+    ratios.push(to_fast_disk());
+    let brokers = results.brokers();
+    ratios.extend(
+        brokers.iter().map(|name| Ratio::new(&format!("{name} ÷ baseline"), name, &[&baseline_of(name)])),
+    );
+    let (slow, fast): (Vec<&str>, Vec<&str>) =
+        brokers.iter().copied().partition(|name| is_on_slow_disk(name));
+    let mut text = results.tables(&fast, &ratios);
+    if !slow.is_empty() {
+        text += &format!("With {} ms added to every fsync:\n\n", FSYNC_DELAY.as_millis());
+        text += &results.tables(&slow, &ratios);
+    }
+    text + &results.notes()
+}
+
+fn missed_targets(results: &Results, peers: &[&Peer]) -> Vec<String> {
+    let mut missed = Vec::new();
+    for row in results.rows(Metric::Speed, &[ROOKERY]) {
+        let below = |ratio, min| results.ratio(Metric::Speed, row, &ratio).filter(|ratio| *ratio < min);
+        if let Some(ratio) = below(to_best(peers), 1.0) {
+            missed.push(format!("{row}: {ratio:.2} of the best other broker's throughput"));
+        }
+        if let Some(ratio) = below(to_fast_disk(), SLOW_DISK_RATIO_MIN).filter(|_| row.contains("offline")) {
+            missed.push(format!("{row}: the slow disk leaves {ratio:.2} of the throughput"));
+        }
+    }
+    let bytes = median(results.values(Metric::Memory, UNSUBSCRIBED_ROW, ROOKERY));
+    missed.extend((bytes > IDLE_BUDGET_BYTES).then(|| format!("an idle connection costs {bytes:.0} B")));
+    missed
+}
+
+fn contenders<'a>(
+    part: Part,
+    peers: &[&Peer],
+    disk: &SlowDisk,
+    args: &'a Args,
+) -> io::Result<Vec<Start<'a>>> {
+    let mut starts: Vec<Start<'a>> = Vec::new();
+    for &peer in peers {
+        let mut variants = vec![peer.clone()];
+        if peer.is_durable() {
+            // With its defaults, NATS does not wait for the disk, so a slow one would change nothing.
+            variants.extend([peer.with_fsync(), peer.with_fsync().on_slow_disk(disk)?]);
+        }
+        for peer in variants.into_iter().filter(|peer| args.has_column(&peer.name)) {
+            starts.push(Box::new(move || peer.start()));
+        }
+    }
+    // The columns of Rookery, each with the index of its transport.
+    let columns: Vec<(String, usize)> = match part {
+        Part::Durable => vec![(ROOKERY.into(), 0), (on_slow_disk(ROOKERY), 0)],
+        Part::Transports => {
+            vec![("WebSocket".into(), 1), ("TLS".into(), 2)]
+        }
+        _ => vec![(ROOKERY.into(), 0)],
+    };
+    for (name, transport) in columns.into_iter().filter(|(name, _)| args.has_column(name)) {
+        let baseline = args.baseline.iter().map(|program| (baseline_of(&name), program.clone()));
+        for (name, program) in baseline.chain([(name.clone(), binary())]) {
+            let program = if is_on_slow_disk(&name) { disk.wrap(&program)? } else { program };
             starts.push(Box::new(move || {
-                let settings = args.set.iter().cloned().chain(setting.map(String::from)).collect();
-                let linked = part == Part::Links;
-                let setup = Setup { binary: binary.clone(), settings, linked, ..Setup::default() };
-                Broker::rookery(&name, nodes, transport, setup)
+                let (binary, settings) = (Some(program.clone()), args.set.clone());
+                let setup = Setup { binary, settings, linked: part == Part::Links, ..Setup::default() };
+                Broker::rookery(&name, part.nodes(), transport, setup)
             }));
         }
     }
-    starts
+    Ok(starts)
 }
 
-fn workloads(part: Part) -> Vec<Workload> {
-    let plain = |shape, qos| Publish { shape, qos, rate: None, subscribed: Subscribed::Clean, across: None };
-    let both_qos = |shape| [plain(shape, 0), plain(shape, 1)];
-    let steady = |rate| Publish { rate: Some(rate), ..plain(PAIRS, 1) };
-    // Idle comes first: its load is subtracted from that of the connects.
-    let connects =
-        [Workload::Idle, Workload::Connect(200), Workload::Connect(1_000), Workload::Connect(5_000)];
-    let (publishes, others): (Vec<Publish>, &[Workload]) = match part {
-        Part::Messages => {
-            let all = [FAN_IN, Shape::FanOut(1_000), PAIRS].into_iter().flat_map(both_qos);
-            (all.chain([plain(PAIRS, 2), steady(5_000)]).collect(), &[])
+impl Part {
+    fn nodes(self) -> usize {
+        match self {
+            Part::Messages | Part::Connects | Part::Memory | Part::Transports => 1,
+            Part::Durable | Part::Cluster | Part::Requests | Part::Links => 3,
         }
-        Part::Connects => (vec![], &connects),
-        Part::Memory => (vec![], &[Workload::Memory]),
-        Part::Cluster => {
-            let pairs = [plain(PAIRS, 0), plain(PAIRS, 1), steady(1_000)];
-            let all = pairs
-                .map(|p| (p, false))
+    }
+
+    fn includes(self, peer: &Peer) -> bool {
+        match self {
+            Part::Durable => peer.is_durable(),
+            Part::Transports | Part::Links => false,
+            _ => !peer.is_durable() && peer.nodes == self.nodes(),
+        }
+    }
+
+    /// Persistent sessions stay, and a broker keeps the memory of earlier connections.
+    fn lifetime(self) -> Lifetime {
+        match self {
+            Part::Durable | Part::Memory | Part::Transports | Part::Links => Lifetime::Round,
+            Part::Messages | Part::Connects | Part::Cluster | Part::Requests => Lifetime::Run,
+        }
+    }
+
+    fn workloads(self, connections: usize) -> Vec<Workload> {
+        let steady = |rate| Publish { rate: Some(rate), ..Publish::new(PAIRS, 1) };
+        match self {
+            // The 200 sessions come last: NATS keeps a Raft group for each, even when it is idle.
+            Part::Durable => [
+                (Shape::Pairs(1), Subscribed::Away, Placement::Leader),
+                (Shape::Pairs(1), Subscribed::Away, Placement::Follower),
+                (Shape::Pairs(1), Subscribed::Persistent, Placement::Leader),
+                (FAN_IN, Subscribed::Persistent, Placement::Spread),
+                (SCATTER, Subscribed::Away, Placement::Spread),
+            ]
+            .map(|(shape, subscribed, placement)| {
+                Workload::Publish(Publish { subscribed, placement, ..Publish::new(shape, 1) })
+            })
+            .into(),
+            Part::Messages => [(FAN_IN, 0), (FAN_IN, 1), (Shape::FanOut(1_000), 1), (PAIRS, 1), (PAIRS, 2)]
+                .map(|(shape, qos)| Publish::new(shape, qos))
                 .into_iter()
-                .chain(pairs.into_iter().chain(both_qos(FAN_IN)).map(|p| (p, true)));
-            // Some clusters are busy for a while after their start, so Idle follows these.
-            (all.map(|(publish, across)| Publish { across: Some(across), ..publish }).collect(), &connects)
-        }
-        Part::Requests => (vec![], &[Workload::Requests]),
-        Part::Durable => {
-            let online = [Shape::Pairs(1), PAIRS, FAN_IN].map(|shape| (shape, Subscribed::Persistent));
-            let all = online.into_iter().chain([(FAN_IN, Subscribed::Away)]);
-            (all.map(|(shape, subscribed)| Publish { subscribed, ..plain(shape, 1) }).collect(), &[])
-        }
-        Part::Links => return links::ROUND_TRIPS.map(Workload::Bulk).into(),
-        Part::Transports => ([FAN_IN, PAIRS].into_iter().flat_map(both_qos).collect(), &[Workload::Memory]),
-    };
-    publishes.into_iter().map(Workload::Publish).chain(others.iter().copied()).collect()
-}
-
-fn measure(workload: Workload, broker: &Broker, so_far: &Results, args: &Args) -> io::Result<Vec<Sample>> {
-    let nodes = broker.pids.len() as f64;
-    match workload {
-        Workload::Publish(publish) => publish.measure(broker, args.seconds),
-        Workload::Idle => {
-            let samples = [(); IDLE_SAMPLES].map(|()| {
-                let cpu = CpuTimer::start(&broker.pids);
-                wait::pass(args.seconds);
-                cpu.cores()
-            });
-            Ok(vec![(Metric::Idle, IDLE_ROW.into(), quantile(&samples, 0.0) * 100.0 / nodes)])
-        }
-        // Clients connect to the last node; the CPU time is that of all.
-        Workload::Connect(rate) => {
-            let idle_percent = so_far.values(Metric::Idle, IDLE_ROW, &broker.name).pop().unwrap_or(0.0);
-            let clients = ((rate as f64 * args.seconds.as_secs_f64()) as usize).clamp(1, MAX_CONNECTS);
-            let cpu = CpuTimer::start(&broker.pids);
-            let times = connect_and_leave(broker, broker.nodes.len() - 1, clients, rate)?;
-            let cpu_us = cpu.seconds_above(idle_percent / 100.0 * nodes) * 1e6 / clients as f64;
-            let title = format!("{} connects/s", thousands(rate as u64));
-            Ok([&percentiles(Metric::ConnAck, &title, &times)[..], &[(Metric::Connect, title, cpu_us)]]
-                .concat())
-        }
-        Workload::Memory => {
-            // As many clients connect first, and stay: they use up what the broker has left over from its start.
-            let _first = Idle::connect(broker.nodes[0], args.connections)?;
-            let before = settled_memory(broker);
-            let each = |row: &str| {
-                (Metric::Memory, row.into(), (settled_memory(broker) - before) / args.connections as f64)
-            };
-            let mut clients = Idle::connect(broker.nodes[0], args.connections)?;
-            let connected = each(UNSUBSCRIBED_ROW);
-            clients.subscribe()?;
-            Ok(vec![connected, each("with a subscription")])
-        }
-        Workload::Bulk(round_trip) => links::measure(broker, round_trip, args.seconds),
-        Workload::Requests => requests(broker).map_err(|error| io::Error::other(error.to_string())),
-    }
-}
-
-/// Connects clients to a node at a steady rate, disconnects them, and returns how long each waited for its CONNACK.
-pub fn connect_and_leave(
-    broker: &Broker,
-    node: usize,
-    clients: usize,
-    rate: usize,
-) -> io::Result<Vec<Duration>> {
-    let fleet = Fleet::measure(broker.nodes[node].address(), clients, rate, &[])?;
-    let times = fleet.latencies();
-    wait::pass(SETTLE_TIME);
-    drop(fleet);
-    wait::pass(SETTLE_TIME);
-    Ok(times)
-}
-
-pub(super) fn percentiles(metric: Metric, title: &str, times: &[Duration]) -> [Sample; 2] {
-    [("p50", 0.5), ("p99", 0.99)]
-        .map(|(name, share)| (metric, format!("{title}, {name}"), quantile(times, share).as_secs_f64() * 1e3))
-}
-
-/// Resident bytes after a second without change.
-fn settled_memory(broker: &Broker) -> f64 {
-    let (mut last_kb, mut since) = (0, Instant::now());
-    while since.elapsed() < Duration::from_secs(1) {
-        wait::pass(Duration::from_millis(100));
-        let kb = Process(broker.pids[0]).memory_kb();
-        if std::mem::replace(&mut last_kb, kb) != kb {
-            since = Instant::now();
-        }
-    }
-    last_kb as f64 * 1024.0
-}
-
-fn requests(broker: &Broker) -> crate::mqtt::Result<Vec<Sample>> {
-    let [read, kept] = ["read", "kept"].map(fresh);
-    let connect = |node: usize, options: Options| Client::connect(broker.nodes[node], &options);
-    // Its messages fit into the socket's buffer, so it need not read them.
-    let mut reader = connect(1, Options::v311(&read))?;
-    reader.subscribe(&[(&read, 0)])?;
-    let mut offline = connect(1, Options::v311(&kept).persistent())?;
-    offline.subscribe(&[(&kept, 1)])?;
-    offline.disconnect()?;
-    let mut client = connect(0, Options::v311(&fresh("requests")))?;
-    let mut samples = Vec::new();
-    let kinds = [
-        ("PUBACK, subscriber on another node", Some(&read)),
-        ("PUBACK, offline persistent session", Some(&kept)),
-        ("SUBACK", None),
-    ];
-    for (title, topic) in kinds {
-        let mut times = Vec::new();
-        for _ in 0..REQUESTS {
-            let begin = Instant::now();
-            let code = match topic {
-                Some(topic) => client.publish(topic, [b'x'; load::PAYLOAD], 1)?,
-                None => client.subscribe(&[("requests/+/here", 1)])?[0],
-            };
-            times.push(begin.elapsed());
-            if code >= 0x80 {
-                return Err(crate::mqtt::Error::Refused(code));
+                .chain([steady(5_000)])
+                .map(Workload::Publish)
+                .collect(),
+            // Idle comes first: its load is subtracted from that of the connects.
+            Part::Connects => {
+                [Workload::Idle].into_iter().chain([200, 1_000, 5_000].map(Workload::Connect)).collect()
             }
-            if topic.is_none() {
-                client.unsubscribe(&["requests/+/here"])?;
+            Part::Memory => vec![Workload::Memory(connections)],
+            // Some clusters are busy for a while after their start, so Idle follows the messages.
+            Part::Cluster => [Publish::new(FAN_IN, 1), Publish::new(PAIRS, 1), steady(1_000)]
+                .map(|publish| Workload::Publish(Publish { placement: Placement::CrossNode, ..publish }))
+                .into_iter()
+                .chain([Workload::Idle, Workload::Connect(1_000)])
+                .collect(),
+            // Memory needs a new process.
+            Part::Transports => {
+                vec![Workload::Memory(connections / 3), Workload::Publish(Publish::new(FAN_IN, 1))]
             }
+            Part::Requests => vec![Workload::Requests],
+            Part::Links => links::ROUND_TRIPS.map(Workload::Bulk).into(),
         }
-        samples.extend(percentiles(Metric::Request, title, &times));
-    }
-    // A clean start ends the persistent session.
-    connect(1, Options::v311(&kept))?.disconnect()?;
-    Ok(samples)
-}
-
-impl Publish {
-    fn title(self) -> String {
-        let clients = match self.shape {
-            Shape::FanIn(n) | Shape::Bulk(n) => format!("{n} publishers to 1 subscriber"),
-            Shape::FanOut(n) => format!("1 publisher to {} subscribers", thousands(n as u64)),
-            Shape::Pairs(1) => "1 pair".into(),
-            Shape::Pairs(n) | Shape::Echo(n, _) => format!("{n} pairs"),
-        };
-        let away = if self.subscribed == Subscribed::Away { " (offline)" } else { "" };
-        let nodes = self.across.map_or("", |across| if across { ", cross-node" } else { ", same node" });
-        let rate = self.rate.map(|rate| format!(", {} messages/s", thousands(rate as u64)));
-        format!("{clients}{away}{nodes}{}, QoS {}", rate.unwrap_or_default(), self.qos)
-    }
-
-    fn measure(self, broker: &Broker, time: Duration) -> io::Result<Vec<Sample>> {
-        let Publish { shape, qos, rate, subscribed, across } = self;
-        let publish_at = vec![broker.nodes[usize::from(across == Some(true))]];
-        let payload_bytes = if subscribed == Subscribed::Clean { load::PAYLOAD } else { DURABLE_PAYLOAD };
-        let job =
-            Job { publish_at, payload_bytes, subscribed, rate, ..Job::new(shape, qos, broker.nodes[0]) };
-        let title = self.title();
-        let measured =
-            load::run(&job, time, &broker.pids).map_err(|e| io::Error::other(format!("{title}: {e}")))?;
-        let mut samples = vec![(Metric::Cpu, title.clone(), measured.cpu_us())];
-        if rate.is_some() || subscribed != Subscribed::Clean {
-            let times = [("p50", measured.p50_us), ("p99", measured.p99_us)];
-            samples.extend(
-                times.map(|(name, us)| (Metric::Latency, format!("{title}, {name}"), us as f64 / 1e3)),
-            );
-        }
-        samples.extend(rate.is_none().then(|| (Metric::Speed, title, measured.per_second())));
-        Ok(samples)
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use super::brokers::Broker;
-use super::compare::connect_and_leave;
+use super::workloads::connect_and_leave;
 use crate::cluster::Setup;
 use crate::load::{self, CpuTimer, Job, Shape};
 use crate::report::{Table, environment, median, quantile, short, thousands};

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::brokers::Broker;
-use super::compare::percentiles;
 use super::results::{Metric, Sample};
+use super::workloads::percentiles;
 use crate::faults::LinkState;
 use crate::load::{self, BULK_PAYLOAD, Job, PAYLOAD, Shape, Subscribed, WARM_UP};
 use crate::mqtt::{self, Client, Options};

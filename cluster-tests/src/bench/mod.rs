@@ -12,6 +12,7 @@ mod flows;
 mod growth;
 mod isolation;
 mod links;
+mod page;
 mod presubscription;
 mod queues;
 mod rebalance;
@@ -19,6 +20,7 @@ mod restarts;
 mod results;
 mod streams;
 mod usage;
+mod workloads;
 
 use std::process::{Command, ExitCode};
 use std::time::Duration;
@@ -32,8 +34,8 @@ use crate::attack::siege::{self, Siege};
 use crate::cluster::{Cluster, threads};
 use crate::failover::{self, Figures, Role};
 use crate::growth::sockets;
+use crate::reconnect;
 use crate::report::{environment, write_section};
-use crate::{reconnect, tools};
 
 /// The limits that were exceeded.
 type Failures = io::Result<Vec<String>>;
@@ -42,6 +44,8 @@ type Failures = io::Result<Vec<String>>;
 #[derive(Parser)]
 #[command(name = "bench")]
 enum Scenario {
+    /// Everything in docs/benchmarks.md: the parts of `compare`, then `streams`, `queues`, `backlog` and `flows` (15 minutes).
+    Page(page::Args),
     /// Throughput, latency, CPU and memory, compared with other brokers or another build.
     Compare(compare::Args),
     /// Message loss and client-visible delays when nodes are killed with SIGKILL (5 minutes).
@@ -76,7 +80,7 @@ enum Scenario {
     Rebalance(rebalance::Args),
     /// A backlog of ten million messages, and fan-out to a million offline sessions.
     Backlog(backlog::Args),
-    /// Read performance of a stream of five million messages: one topic's history, and a full replay.
+    /// Live readers of a stream; one topic's history and a full replay in a stream of five million messages.
     Streams(streams::Args),
     /// Jobs per second from a work queue, by the number of workers, their prefetch, and per-key ordering (1 minute).
     Queues(queues::Args),
@@ -109,29 +113,20 @@ enum Scenario {
 
 #[derive(Clone, Copy, clap::Args)]
 struct Output {
-    /// Also write the results to docs/benchmarks.md.
+    /// Also write the results to their section of docs/benchmarks.md or docs/benchmarks/resilience.md.
     #[arg(long)]
     write: bool,
+    /// Set by `page`, which states the commit and the machine once for all sections.
+    #[arg(long, hide = true)]
+    no_environment: bool,
 }
 
 impl Output {
-    /// Prints a section of the page, and writes it if asked to. Each section records its own commit and machine.
+    /// Prints a section of a page, and writes it if asked to.
     fn section(self, name: &str, text: &str) -> io::Result<()> {
-        let text = environment()? + text;
+        let text = if self.no_environment { text.to_owned() } else { environment()? + text };
         println!("{text}");
-        if self.write { write_section("benchmarks.md", name, &text) } else { Ok(()) }
-    }
-
-    /// Draws a bar chart if the page is written, and returns the paragraph that shows it.
-    fn plot(self, file: &str, title: &str, data: impl serde::Serialize) -> io::Result<String> {
-        if !self.write {
-            return Ok(String::new());
-        }
-        let mut python = Command::new("python3");
-        python.arg(tools::repository().join("cluster-tests/src/bench/plot.py"));
-        let svg = stdout(python.arg(json!([title, data]).to_string()))?;
-        fs::write(tools::repository().join(format!("docs/benchmarks/{file}.svg")), svg)?;
-        Ok(format!("![Bar chart: {title}](benchmarks/{file}.svg)\n\n"))
+        if self.write { write_section(page::with_section(name), name, &text) } else { Ok(()) }
     }
 
     /// Like [`section`](Self::section) with the missed targets below the table.
@@ -171,6 +166,7 @@ pub fn main() -> ExitCode {
 
 fn run(scenario: Scenario) -> Failures {
     match scenario {
+        Scenario::Page(args) => return page::run(&args),
         Scenario::Compare(args) => return compare::run(args),
         Scenario::Failover { roles, kills, output } => return failover(&roles, kills, output),
         Scenario::Storm { plan, output } => {

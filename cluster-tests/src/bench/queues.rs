@@ -77,9 +77,10 @@ pub fn run(args: &Args) -> Failures {
             continue;
         }
         let count = (workload.jobs * args.percent).div_ceil(100);
-        let (time, cpu_s) =
-            measure(&cluster, &format!("jobs-{row}"), Workload { jobs: count, ..workload }, form)
-                .map_err(|error| io::Error::other(format!("{title}: {error}")))?;
+        let measured = measure(&cluster, &format!("jobs-{row}"), Workload { jobs: count, ..workload }, form);
+        let Ok((time, cpu_s)) = measured.map_err(|error| failures.push(format!("{title}: {error}"))) else {
+            continue;
+        };
         let per_s = count as f64 / time.as_secs_f64();
         table.row(&title, [thousands(count as u64), short(per_s), short(cpu_s * 1e6 / count as f64)]);
         if workload == ORDERED_FLEET && args.percent >= 100 && per_s < ORDERED_PER_S_MIN {

@@ -3,13 +3,10 @@
 use std::io;
 
 use super::brokers::Broker;
-use crate::report::{Table, median, quantile, short};
+use crate::report::{Table, as_printed, median, quantile, short};
 
 /// The broker that the others are compared with.
 pub const ROOKERY: &str = "Rookery";
-/// The durable broker, and the variant of Rookery that it is compared with.
-pub const NATS: &str = "NATS JetStream";
-pub const THREE_NODES: &str = "three nodes";
 
 /// The name of a column of Rookery when it runs the other build.
 pub fn baseline_of(name: &str) -> String {
@@ -30,162 +27,174 @@ pub enum Metric {
     Idle,
 }
 
-/// The tables in their order, with titles and the names of their plots.
-pub const METRICS: [(Metric, &str, Option<&str>); 9] = [
-    (Metric::Speed, "Throughput (messages/s)", Some("speed")),
-    (Metric::Bandwidth, "Acknowledged throughput (MB/s)", None),
-    (Metric::Cpu, "CPU per message (µs)", Some("cpu")),
-    (Metric::Latency, "End-to-end latency (ms)", None),
-    (Metric::Request, "Request latency (ms)", None),
-    (Metric::Connect, "CPU per connect and disconnect (µs)", Some("connect")),
-    (Metric::ConnAck, "Connect latency (ms)", None),
-    (Metric::Memory, "Memory per idle connection (bytes)", Some("memory")),
-    (Metric::Idle, "Idle CPU per node (% of a core)", None),
+/// The tables in their order, with their titles.
+const METRICS: [(Metric, &str); 9] = [
+    (Metric::Speed, "Throughput (messages/s)"),
+    (Metric::Bandwidth, "Acknowledged throughput (MB/s)"),
+    (Metric::Cpu, "CPU per message (µs)"),
+    (Metric::Latency, "Latency (ms)"),
+    (Metric::Request, "Request latency (ms)"),
+    (Metric::Connect, "CPU per connect and disconnect (µs)"),
+    (Metric::ConnAck, "Connect latency (ms)"),
+    (Metric::Memory, "Memory per idle connection (bytes)"),
+    (Metric::Idle, "Idle CPU per node (% of a core)"),
 ];
 
 /// A figure with its table and row.
 pub type Sample = (Metric, String, f64);
 pub type Start<'a> = Box<dyn Fn() -> Broker + 'a>;
 
-/// Samples with the name of their broker, in the order of the rounds.
+/// How long a broker's processes live.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Lifetime {
+    /// All brokers stay up, and take turns at each workload.
+    Run,
+    /// In each round, a broker starts, runs all workloads, and stops. Its background work cannot disturb the others.
+    Round,
+}
+
+/// A column that divides the median of one broker by the best median of others.
+pub struct Ratio {
+    heading: String,
+    of: String,
+    to: Vec<String>,
+}
+
+impl Ratio {
+    pub fn new(heading: &str, of: &str, to: &[&str]) -> Self {
+        Ratio { heading: heading.into(), of: of.into(), to: to.iter().map(|name| (*name).into()).collect() }
+    }
+}
+
 #[derive(Default, serde::Serialize)]
-pub struct Results(Vec<(String, Sample)>);
+pub struct Results {
+    /// With the name of their broker, in the order of the rounds.
+    samples: Vec<(String, Sample)>,
+    /// Measurements that failed.
+    pub errors: Vec<String>,
+    pub has_rookery_failed: bool,
+}
 
 impl Results {
     /// Measures every workload with every broker in each round, so that other load on this machine affects all of them.
-    /// `measure` also gets the results so far. With `restart`, each measurement has a new broker.
-    ///
-    /// # Errors
-    /// When Rookery fails. Another broker that fails has no further figures for that workload.
+    /// `measure` also gets the results so far. A broker that fails has no further figures for that workload.
     pub fn collect<W>(
         starts: &[Start<'_>],
         workloads: &[W],
         rounds: usize,
-        restart: bool,
+        lifetime: Lifetime,
         mut measure: impl FnMut(&W, &Broker, &Results) -> io::Result<Vec<Sample>>,
-    ) -> io::Result<Self> {
+    ) -> Self {
         let (mut results, mut failed) = (Results::default(), Vec::new());
         let mut brokers: Vec<Option<Broker>> = starts.iter().map(|_| None).collect();
         let mut order: Vec<usize> = (0..starts.len()).collect();
         for _ in 0..rounds {
-            for (at, workload) in workloads.iter().enumerate() {
-                for &turn in &order {
-                    if failed.contains(&(at, turn)) {
-                        continue;
-                    }
+            let mut turns =
+                Vec::from_iter(order.iter().flat_map(|&turn| (0..workloads.len()).map(move |at| (at, turn))));
+            if lifetime == Lifetime::Run {
+                turns.sort_by_key(|(at, _)| *at);
+            }
+            for (at, turn) in turns {
+                if !failed.contains(&(at, turn)) {
                     let broker = brokers[turn].take().unwrap_or_else(&starts[turn]);
-                    match measure(workload, &broker, &results) {
+                    match measure(&workloads[at], &broker, &results) {
                         Ok(samples) => {
-                            results.0.extend(samples.into_iter().map(|sample| (broker.name.clone(), sample)));
-                            brokers[turn] = (!restart).then_some(broker);
-                        }
-                        Err(error) if broker.is_rookery => {
-                            return Err(io::Error::other(format!("{}: {error}", broker.name)));
+                            results.add(&broker.name, samples);
+                            brokers[turn] = Some(broker);
                         }
                         // It is started again: it may hang for good, and would then have no figure in any later row.
                         Err(error) => {
-                            eprintln!("{}: {error}", broker.name);
+                            results.errors.push(format!("{}: {error}", broker.name));
+                            results.has_rookery_failed |= broker.is_rookery;
                             failed.push((at, turn));
                         }
                     }
+                }
+                if lifetime == Lifetime::Round && at + 1 == workloads.len() {
+                    brokers[turn] = None;
                 }
             }
             // No broker is always last.
             order.reverse();
         }
-        Ok(results)
+        results
+    }
+
+    /// Adds the figures of one round.
+    pub fn add(&mut self, broker: &str, samples: impl IntoIterator<Item = Sample>) {
+        self.samples.extend(samples.into_iter().map(|sample| (broker.to_owned(), sample)));
     }
 
     /// The figure of each round.
     pub fn values(&self, metric: Metric, row: &str, broker: &str) -> Vec<f64> {
-        let matching =
-            self.0.iter().filter(|(name, (m, title, _))| name == broker && *m == metric && title == row);
+        let matching = self
+            .samples
+            .iter()
+            .filter(|(name, (m, title, _))| name == broker && *m == metric && title == row);
         matching.map(|(_, (.., value))| *value).collect()
     }
 
-    pub fn rows(&self, metric: Metric) -> Vec<&str> {
-        distinct(self.0.iter().filter(|(_, sample)| sample.0 == metric).map(|(_, sample)| &*sample.1))
+    /// The rows in which one of `brokers` has a figure.
+    pub fn rows(&self, metric: Metric, brokers: &[&str]) -> Vec<&str> {
+        let matching =
+            self.samples.iter().filter(|(name, (m, ..))| *m == metric && brokers.contains(&name.as_str()));
+        distinct(matching.map(|(_, sample)| &*sample.1))
     }
 
-    /// Rookery comes last, next to the ratio.
-    fn brokers(&self) -> Vec<&str> {
-        let mut names = distinct(self.0.iter().map(|(name, _)| &**name));
-        names.sort_by_key(|name| *name == ROOKERY);
+    /// Rookery comes last, next to the ratios.
+    pub fn brokers(&self) -> Vec<&str> {
+        let mut names = distinct(self.samples.iter().map(|(name, _)| &**name));
+        names.sort_by_key(|name| name.starts_with(ROOKERY));
         names
     }
 
-    /// Rookery's figure divided by the best other one: the median of this ratio over the rounds.
-    pub fn ratio(&self, metric: Metric, row: &str) -> Option<f64> {
-        self.ratio_to(metric, row, ROOKERY, &self.others())
-    }
-
-    fn others(&self) -> Vec<&str> {
-        self.brokers().into_iter().filter(|name| *name != ROOKERY).collect()
-    }
-
-    /// The heading of each ratio column, its broker, and the brokers that it is compared with. A variant of Rookery is
-    /// compared only with the same variant of the other build.
-    fn ratio_columns(&self) -> Vec<(String, &str, Vec<&str>)> {
-        let others = self.others();
-        let variants = others.iter().filter_map(|name| {
-            let baseline = others.iter().find(|other| **other == baseline_of(name))?;
-            Some((format!("{name} ÷ baseline"), *name, vec![*baseline]))
-        });
-        let durable = (format!("{THREE_NODES} ÷ NATS"), THREE_NODES, vec![NATS]);
-        variants.chain([durable, ("Rookery ÷ best".into(), ROOKERY, others.clone())]).collect()
-    }
-
-    fn ratio_to(&self, metric: Metric, row: &str, broker: &str, others: &[&str]) -> Option<f64> {
-        let ours = self.values(metric, row, broker);
+    /// Divides the medians as they are printed.
+    pub fn ratio(&self, metric: Metric, row: &str, ratio: &Ratio) -> Option<f64> {
         // A short measurement may yield zero, to which there is no ratio.
-        let others: Vec<_> = others
-            .iter()
-            .map(|name| self.values(metric, row, name))
-            .filter(|all| quantile(all, 0.0) > 0.0)
-            .collect();
+        let printed =
+            |name: &String| Some(as_printed(median(self.values(metric, row, name)))).filter(|it| *it > 0.0);
         let best = if matches!(metric, Metric::Speed | Metric::Bandwidth) { f64::max } else { f64::min };
-        let ratios = ours.iter().enumerate().map(|(round, own)| {
-            // A broker that failed may still be the best: its median stands in for the missing rounds.
-            let theirs =
-                others.iter().map(|all| all.get(round).copied().unwrap_or_else(|| quantile(all, 0.5)));
-            Some(own / theirs.reduce(best)?)
-        });
-        ratios.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty()).map(median)
+        Some(printed(&ratio.of)? / ratio.to.iter().filter_map(printed).reduce(best)?)
     }
 
-    /// Medians, with the lowest and the highest figure in brackets.
-    pub fn table(&self, metric: Metric) -> Table {
-        let (brokers, rows) = (self.brokers(), self.rows(metric));
-        let mut columns = self.ratio_columns();
-        columns.retain(|(_, name, others)| {
-            rows.iter().any(|row| self.ratio_to(metric, row, name, others).is_some())
-        });
-        let headings = columns.iter().map(|(heading, ..)| heading.as_str());
-        let mut table = Table::new("", brokers.iter().copied().chain(headings));
-        for row in rows {
-            let cells = brokers.iter().map(|broker| {
-                let values = self.values(metric, row, broker);
-                match [0.5, 0.0, 1.0].map(|share| short(quantile(&values, share))) {
-                    _ if values.is_empty() => "–".into(),
-                    [median, lowest, highest] if lowest == highest => median,
-                    [median, lowest, highest] => format!("{median} ({lowest}–{highest})"),
-                }
-            });
-            let ratios = columns.iter().map(|(_, name, others)| {
-                self.ratio_to(metric, row, name, others).map_or("–".into(), |ratio| format!("{ratio:.2}"))
-            });
-            table.row(row, cells.chain(ratios));
+    /// A table for each metric that these brokers have, followed by those of `ratios` that have a value. A cell is the
+    /// median, with the range in parentheses.
+    pub fn tables(&self, brokers: &[&str], ratios: &[Ratio]) -> String {
+        let mut text = String::new();
+        for (metric, title) in METRICS {
+            let rows = self.rows(metric, brokers);
+            if rows.is_empty() {
+                continue;
+            }
+            let has_value = |ratio: &&Ratio| {
+                brokers.contains(&ratio.of.as_str())
+                    && rows.iter().any(|row| self.ratio(metric, row, ratio).is_some())
+            };
+            let ratios: Vec<&Ratio> = ratios.iter().filter(has_value).collect();
+            let headings = ratios.iter().map(|ratio| ratio.heading.as_str());
+            let mut table = Table::new(title, brokers.iter().copied().chain(headings));
+            for row in rows {
+                let cells = brokers.iter().map(|broker| {
+                    let values = self.values(metric, row, broker);
+                    match [0.5, 0.0, 1.0].map(|share| short(quantile(&values, share))) {
+                        _ if values.is_empty() => "–".into(),
+                        [median, lowest, highest] if lowest == highest => median,
+                        [median, lowest, highest] => format!("{median} ({lowest}–{highest})"),
+                    }
+                });
+                let ratios = ratios.iter().map(|ratio| {
+                    self.ratio(metric, row, ratio).map_or("–".into(), |ratio| format!("{ratio:.2}"))
+                });
+                table.row(row, cells.chain(ratios));
+            }
+            text += &format!("{table}\n");
         }
-        table
+        text
     }
 
-    /// The median of each broker in each row.
-    pub fn medians(&self, metric: Metric) -> Vec<(&str, Vec<(&str, f64)>)> {
-        let of = |row| {
-            let values = self.brokers().into_iter().map(|name| (name, self.values(metric, row, name)));
-            (row, values.filter(|(_, all)| !all.is_empty()).map(|(name, all)| (name, median(all))).collect())
-        };
-        self.rows(metric).into_iter().map(of).collect()
+    /// A paragraph for each measurement that failed.
+    pub fn notes(&self) -> String {
+        self.errors.iter().map(|error| format!("**Failed**: {error}.\n\n")).collect()
     }
 }
 
@@ -201,85 +210,91 @@ mod tests {
 
     use super::*;
 
+    fn start(name: &'static str) -> Start<'static> {
+        Box::new(move || Broker {
+            name: name.into(),
+            is_rookery: name == ROOKERY,
+            pids: vec![],
+            nodes: vec![],
+            _processes: Box::new(Cell::new(false)),
+        })
+    }
+
+    fn flag(broker: &Broker) -> &Cell<bool> {
+        broker._processes.downcast_ref().expect("the flag")
+    }
+
     #[test]
     fn a_broker_that_hangs_loses_only_that_row() {
-        let start = |name: &'static str| -> Start<'_> {
-            let hung = || Box::new(Cell::new(false));
-            Box::new(move || Broker {
-                name: name.into(),
-                is_rookery: name == ROOKERY,
-                pids: vec![],
-                nodes: vec![],
-                _processes: hung(),
-            })
-        };
-        let mut failures = 0;
-        let results =
-            Results::collect(&[start("fragile"), start(ROOKERY)], &["a", "b"], 3, false, |row, broker, _| {
-                let hung: &Cell<bool> = broker._processes.downcast_ref().expect("the flag");
-                hung.set(hung.get() || (broker.name == "fragile" && *row == "b"));
-                failures += usize::from(hung.get());
+        for fragile in ["other", ROOKERY] {
+            let starts = [start(fragile), start("steady")];
+            let results = Results::collect(&starts, &["a", "b"], 3, Lifetime::Run, |row, broker, _| {
+                let hung = flag(broker);
+                hung.set(hung.get() || (broker.name == fragile && *row == "b"));
                 if hung.get() {
                     Err(io::Error::other("hangs"))
                 } else {
                     Ok(vec![(Metric::Cpu, row.to_string(), 1.0)])
                 }
             });
-        let results = results.expect("Rookery does not fail");
-        let rounds = |broker| ["a", "b"].map(|row| results.values(Metric::Cpu, row, broker).len());
-        assert_eq!((rounds(ROOKERY), rounds("fragile"), failures), ([3, 3], [3, 0], 1));
+            let rounds = |broker| ["a", "b"].map(|row| results.values(Metric::Cpu, row, broker).len());
+            assert_eq!((rounds("steady"), rounds(fragile)), ([3, 3], [3, 0]));
+            assert_eq!(results.errors, [format!("{fragile}: hangs")]);
+            assert_eq!(results.has_rookery_failed, fragile == ROOKERY);
+        }
     }
 
     #[test]
-    fn a_failure_of_any_variant_of_rookery_is_an_error() {
-        let start: Start<'_> = Box::new(|| Broker {
-            name: "three nodes".into(),
-            is_rookery: true,
-            pids: vec![],
-            nodes: vec![],
-            _processes: Box::new(()),
-        });
-        let results = Results::collect(&[start], &[()], 1, true, |(), _, _| Err(io::Error::other("lost")));
-        assert_eq!(results.err().map(|error| error.to_string()).as_deref(), Some("three nodes: lost"));
-    }
-
-    #[test]
-    fn each_variant_is_compared_with_its_own_baseline() {
-        let speeds = [("a, baseline", 2.0), ("a", 1.0), ("b, baseline", 4.0), ("b", 8.0)];
-        let samples = speeds.map(|(name, speed)| (name.to_owned(), (Metric::Speed, "row".to_owned(), speed)));
-        let table = crate::report::unpadded(&Results(samples.into()).table(Metric::Speed).to_string());
-        assert!(table.contains("| b | a ÷ baseline | b ÷ baseline |\n"), "{table}");
-        assert!(table.contains("| row | 2 | 1 | 4 | 8 | 0.50 | 2.00 |\n"), "{table}");
+    fn brokers_take_turns_and_restart_as_their_lifetime_says() {
+        let turns = |lifetime| {
+            let mut turns = Vec::new();
+            Results::collect(&[start("a"), start("b")], &[1, 2], 2, lifetime, |row, broker, _| {
+                let started = if flag(broker).replace(true) { "" } else { "+" };
+                turns.push(format!("{started}{}{row}", broker.name));
+                Ok(Vec::new())
+            });
+            turns.join(" ")
+        };
+        assert_eq!(turns(Lifetime::Run), "+a1 +b1 a2 b2 b1 a1 b2 a2");
+        assert_eq!(turns(Lifetime::Round), "+a1 a2 +b1 b2 +b1 b2 +a1 a2");
     }
 
     /// The ratios if more is better, and if less is.
     fn ratios(brokers: &[(&str, &[f64])]) -> [Option<f64>; 2] {
         [Metric::Speed, Metric::Cpu].map(|metric| {
-            let samples = brokers.iter().flat_map(|(name, values)| {
-                values.iter().map(move |value| (name.to_string(), (metric, String::new(), *value)))
-            });
-            Results(samples.collect()).ratio(metric, "")
+            let mut results = Results::default();
+            for (name, values) in brokers {
+                results.add(name, values.iter().map(|value| (metric, String::new(), *value)));
+            }
+            results.ratio(metric, "", &Ratio::new("", ROOKERY, &["a", "b", "c"]))
         })
     }
 
     #[test]
-    fn each_round_has_its_own_best() {
-        let found = ratios(&[("a", &[1.0, 4.0, 1.0]), ("b", &[4.0, 1.0, 1.0]), (ROOKERY, &[8.0; 3])]);
-        assert_eq!(found, [Some(2.0), Some(8.0)]);
+    fn a_ratio_divides_the_printed_medians() {
+        let found = ratios(&[("a", &[1.004, 9.0, 0.5]), ("b", &[4.0, 1.0, 5.0]), (ROOKERY, &[12_049.0; 3])]);
+        assert_eq!(found, [Some(3_000.0), Some(12_000.0)]);
     }
 
     #[test]
     fn a_broker_with_fewer_rounds_counts() {
-        for rounds in [1, 2] {
-            let (fast, frugal) = (&[4.0; 2][..rounds], &[1.0; 2][..rounds]);
-            let found =
-                ratios(&[("steady", &[2.0; 3]), ("fast", fast), ("frugal", frugal), (ROOKERY, &[8.0; 3])]);
-            assert_eq!(found, [Some(2.0), Some(8.0)]);
-        }
+        let found = ratios(&[("a", &[2.0; 3]), ("b", &[4.0]), ("c", &[1.0; 2]), (ROOKERY, &[8.0; 3])]);
+        assert_eq!(found, [Some(2.0), Some(8.0)]);
     }
 
     #[test]
     fn there_is_no_ratio_to_zero() {
-        assert_eq!(ratios(&[("asleep", &[0.0]), (ROOKERY, &[1.0])]), [None, None]);
+        assert_eq!(ratios(&[("a", &[0.0]), (ROOKERY, &[1.0])]), [None, None]);
+    }
+
+    #[test]
+    fn a_table_has_only_the_rows_and_ratios_of_its_brokers() {
+        let mut results = Results::default();
+        for (name, row, speed) in [("fast", "x", 4.0), ("fast", "y", 1.0), ("slow", "x", 2.0)] {
+            results.add(name, [(Metric::Speed, row.to_owned(), speed)]);
+        }
+        let ratios = [Ratio::new("÷ fast", "slow", &["fast"]), Ratio::new("÷ slow", "fast", &["slow"])];
+        let text = crate::report::unpadded(&results.tables(&["slow"], &ratios));
+        assert!(text.contains("| slow | ÷ fast |\n") && text.ends_with("| x | 2 | 0.50 |\n\n"), "{text}");
     }
 }

@@ -1,6 +1,6 @@
 //! Measures what the death of a node costs clients: real processes, kill -9, and probes that time every answer around
 //! the kill. Meanwhile `rookery failover test` runs against the same cluster and checks that nothing is lost.
-//! `scripts/bench failover --write` writes its section of `docs/benchmarks.md`.
+//! `scripts/bench failover --write` writes its section of `docs/benchmarks/resilience.md`.
 
 mod figures;
 mod kill;

@@ -1,4 +1,4 @@
-//! The failover tables of `docs/benchmarks.md`.
+//! The failover tables of `docs/benchmarks/resilience.md`.
 
 use super::{Figure, Figures, Role};
 use crate::report::{Table, thousands};

@@ -1,5 +1,5 @@
 //! Faults of machines and networks for clusters of real processes: links between peer ports that can be cut and slowed
-//! down, network namespaces with real packet loss, full disks, and the memory and disk limits of a container.
+//! down, network namespaces with real packet loss, full and slow disks, and the memory and disk limits of a container.
 
 mod caller;
 mod container;
@@ -7,6 +7,7 @@ mod delay;
 mod disk;
 mod links;
 mod netns;
+mod slow_disk;
 
 pub use caller::Callers;
 pub use container::{Container, ContainerLimits};
@@ -14,4 +15,5 @@ pub use delay::DelayProxy;
 pub use disk::SmallDisk;
 pub use links::{LinkState, Links};
 pub use netns::Namespaces;
+pub use slow_disk::SlowDisk;
 pub use test_servers::{HostFeature, is_root};

@@ -11,10 +11,11 @@ use util::histogram::Histogram;
 use super::frames::{Frame, Stamp, Template, connect_frame, connect_persistent_frame, split};
 use super::idle::{connect_all, subscribe_all};
 use super::link::Link;
-use super::{BULK_PAYLOAD, CpuTimer, Job, Measured, Shape, Subscribed, WARM_UP};
+use super::{BULK_PAYLOAD, CpuTimer, Job, Measured, Run, Shape, Subscribed, WARM_UP};
 
 /// Without a delivery for this long, a message was lost and the loop has stalled.
 const STALL: Duration = Duration::from_secs(5);
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(30);
 
 const READ_BUFFER: usize = 256 * 1024;
 
@@ -37,6 +38,11 @@ struct Conn {
 }
 
 impl Conn {
+    fn register(poll: &Poll, index: usize, mut link: Link) -> io::Result<Self> {
+        poll.registry().register(link.polled()?, Token(index), Interest::READABLE | Interest::WRITABLE)?;
+        Ok(Conn { link, partial: Vec::new(), out: Vec::new(), dirty: false })
+    }
+
     /// Whether something waits until the socket is writable.
     fn waits(&self) -> bool {
         !self.out.is_empty() || self.link.waits()
@@ -45,7 +51,6 @@ impl Conn {
 
 struct Publisher {
     conn: usize,
-    template: Template,
     sent: u64,
     acked: u64,
     delivered: u64,
@@ -67,6 +72,13 @@ pub struct Engine {
     buffers: Option<(Events, Vec<u8>)>,
     conns: Vec<Conn>,
     publishers: Vec<Publisher>,
+    /// One for each topic.
+    templates: Vec<Template>,
+    /// The client ids of the subscribers.
+    subscribers: Run,
+    is_publishing: bool,
+    /// While sessions are drained: the number of the next message, by subscriber and publisher.
+    expected: Option<Vec<Vec<u32>>>,
     /// Connections with data to write.
     dirty: Vec<usize>,
     /// Publishers that may have room in their window.
@@ -92,16 +104,7 @@ pub struct Engine {
 pub fn run(job: &Job, time: Duration, pids: &[u32]) -> io::Result<Measured> {
     let mut engine = Engine::connect(job.clone())?;
     engine.drive(WARM_UP)?;
-    engine.latency.clear();
-    let (cpu, delivered, start) = (CpuTimer::start(pids), engine.delivered, Instant::now());
-    engine.drive(time)?;
-    Ok(Measured {
-        delivered: engine.delivered - delivered,
-        seconds: start.elapsed().as_secs_f64(),
-        p50_us: engine.latency.quantile(0.5),
-        p99_us: engine.latency.quantile(0.99),
-        broker_cpu_s: cpu.seconds(),
-    })
+    engine.measure(time, pids)
 }
 
 impl Engine {
@@ -111,11 +114,12 @@ impl Engine {
         let (subscribers, publishers) = (job.shape.subscribers(), job.shape.publishers());
         let frame =
             if job.subscribed == Subscribed::Clean { connect_frame } else { connect_persistent_frame };
-        let mut links = connect_all(&job.subscribe_at, subscribers, frame)?;
-        subscribe_all(&mut links, job.qos, |i| job.shape.topic(i))?;
-        links.extend(connect_all(&job.publish_at, publishers, connect_frame)?);
+        let run = Run::new();
+        let mut links = connect_all(&run, &job.subscribe_at, subscribers, frame)?;
+        subscribe_all(&mut links, job.qos, |i| format!("{}{}", job.filter_prefix, job.topic(i)))?;
+        links.extend(connect_all(&Run::new(), &job.publish_at, publishers, connect_frame)?);
         if matches!(job.shape, Shape::Echo(..)) && job.subscribed != Subscribed::Away {
-            subscribe_all(&mut links, 0, |i| job.shape.topic(i))?;
+            subscribe_all(&mut links, 0, |i| job.topic(i))?;
         }
         if job.subscribed == Subscribed::Away {
             for mut link in links.drain(..subscribers) {
@@ -127,21 +131,15 @@ impl Engine {
         let first_publisher = links.len() - publishers;
 
         let poll = Poll::new()?;
-        let mut conns = Vec::with_capacity(links.len());
-        for (i, mut link) in links.into_iter().enumerate() {
-            let interests = Interest::READABLE | Interest::WRITABLE;
-            poll.registry().register(link.polled()?, Token(i), interests)?;
-            conns.push(Conn { link, partial: Vec::new(), out: Vec::new(), dirty: false });
-        }
+        let conns = links.into_iter().enumerate().map(|(i, link)| Conn::register(&poll, i, link));
+        let conns = conns.collect::<io::Result<_>>()?;
+        let templates = (0..job.shape.topics()).map(|index| match job.shape {
+            Shape::Echo(_, payload) => Template::verbatim(&job.topic(index), job.qos, payload.as_bytes()),
+            Shape::Bulk(_) => Template::verbatim(&job.topic(index), job.qos, &[b'.'; BULK_PAYLOAD]),
+            _ => Template::new(&job.topic(index), job.qos, job.payload_bytes),
+        });
         let publishers = (0..publishers).map(|p| Publisher {
             conn: first_publisher + p,
-            template: match job.shape {
-                Shape::Echo(_, payload) => {
-                    Template::verbatim(&job.shape.topic(p), job.qos, payload.as_bytes())
-                }
-                Shape::Bulk(_) => Template::verbatim(&job.shape.topic(p), job.qos, &[b'.'; BULK_PAYLOAD]),
-                shape => Template::new(&shape.topic(p), job.qos, job.payload_bytes),
-            },
             sent: 0,
             acked: 0,
             delivered: 0,
@@ -150,6 +148,10 @@ impl Engine {
         Ok(Engine {
             publishers: publishers.collect(),
             ready: (0..job.shape.publishers()).collect(),
+            templates: templates.collect(),
+            subscribers: run,
+            is_publishing: true,
+            expected: None,
             job,
             poll,
             buffers: None,
@@ -176,16 +178,98 @@ impl Engine {
     /// # Errors
     /// When the broker closes a connection or loses a message.
     pub fn drive(&mut self, time: Duration) -> io::Result<()> {
+        self.drive_until(time, |_| false)
+    }
+
+    /// Measures for `time`. `pids` are the broker's processes.
+    ///
+    /// # Errors
+    /// As [`Self::drive`].
+    pub fn measure(&mut self, time: Duration, pids: &[u32]) -> io::Result<Measured> {
+        self.timed(pids, |engine| engine.drive(time))
+    }
+
+    /// Stops publishing, and waits for the messages in flight.
+    ///
+    /// # Errors
+    /// When one of them does not arrive.
+    pub fn finish(&mut self) -> io::Result<()> {
+        self.is_publishing = false;
+        self.complete(|engine| engine.publishers.iter().all(|it| it.delivered >= it.sent))
+    }
+
+    /// End-to-end latency since the last measurement began, which includes the stragglers after [`Self::finish`].
+    pub fn latency(&self, share: f64) -> Duration {
+        Duration::from_micros(self.latency.quantile(share))
+    }
+
+    /// Reconnects all subscribers that are [`Subscribed::Away`] at once, and measures until they have every message.
+    /// The messages must have stamps, and one subscriber each.
+    ///
+    /// # Errors
+    /// When a message is missing or out of order.
+    pub fn drain(mut self, pids: &[u32]) -> io::Result<Measured> {
+        self.finish()?;
+        let shape = self.job.shape;
+        let first = |subscriber, publisher| {
+            let number =
+                (0..shape.stride() as u32).find(|n| shape.topic_index(publisher, (*n).into()) == subscriber);
+            number.unwrap_or(u32::MAX)
+        };
+        let firsts =
+            |subscriber| (0..shape.publishers()).map(|publisher| first(subscriber, publisher)).collect();
+        self.expected = Some((0..shape.subscribers()).map(firsts).collect());
+        self.conns.clear();
+        self.dirty.clear();
+        self.delivered = 0;
+        self.timed(pids, |engine| {
+            for i in 0..shape.subscribers() {
+                let target = engine.job.subscribe_at[i % engine.job.subscribe_at.len()];
+                let mut link = Link::open(target, engine.subscribers.connect(i, target.address())?)?;
+                link.send(&mut connect_persistent_frame(&engine.subscribers.client_id(i)))?;
+                engine.conns.push(Conn::register(&engine.poll, i, link)?);
+            }
+            engine.complete(|engine| engine.delivered == engine.sent as u64)
+        })
+    }
+
+    fn timed(
+        &mut self,
+        pids: &[u32],
+        work: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<Measured> {
+        self.latency.clear();
+        let (cpu, delivered, start) = (CpuTimer::start(pids), self.delivered, Instant::now());
+        work(self)?;
+        Ok(Measured {
+            delivered: self.delivered - delivered,
+            seconds: start.elapsed().as_secs_f64(),
+            p50_us: self.latency.quantile(0.5),
+            p99_us: self.latency.quantile(0.99),
+            broker_cpu_s: cpu.seconds(),
+        })
+    }
+
+    /// Runs until `is_done`, and sends the last acknowledgements.
+    fn complete(&mut self, is_done: impl Fn(&Self) -> bool) -> io::Result<()> {
+        self.drive_until(COMPLETION_TIMEOUT, &is_done)?;
+        if !is_done(self) {
+            return Err(io::Error::other(format!("messages are missing after {COMPLETION_TIMEOUT:?}")));
+        }
+        self.flush()
+    }
+
+    fn drive_until(&mut self, time: Duration, is_done: impl Fn(&Self) -> bool) -> io::Result<()> {
         let pause = if self.job.rate.is_some() { TICK } else { IDLE };
         let mut now = Instant::now();
         let (end, mut progress) = (now + time, (self.delivered, now));
-        while now < end {
+        while now < end && !is_done(self) {
             self.turn((end - now).min(pause))?;
             now = Instant::now();
             if progress.0 != self.delivered {
                 progress = (self.delivered, now);
             } else if now - progress.1 > STALL {
-                return Err(io::Error::other(format!("nothing delivered for {STALL:?}: a message was lost")));
+                return Err(io::Error::other(format!("nothing was delivered for {STALL:?}")));
             }
         }
         Ok(())
@@ -216,6 +300,9 @@ impl Engine {
     /// Sends what is due: at a steady rate in turns, otherwise for all publishers that have room in their window.
     fn send(&mut self) {
         let ready = std::mem::take(&mut self.ready);
+        if !self.is_publishing {
+            return;
+        }
         if let Some(rate) = self.job.rate {
             let due = (self.now_us as f64 * rate as f64 / 1e6) as usize;
             let burst = if self.arrivals.is_some() { (rate / 100).max(1) } else { usize::MAX };
@@ -240,7 +327,8 @@ impl Engine {
         let stamp = Stamp { sent_us: self.now_us, publisher: p as u32, number: publisher.sent as u32 };
         let packet_id = 1 + (publisher.sent % 65_535) as u16;
         let conn = publisher.conn;
-        publisher.template.write(&mut self.conns[conn].out, packet_id, stamp);
+        let template = &self.templates[self.job.shape.topic_index(p, publisher.sent)];
+        template.write(&mut self.conns[conn].out, packet_id, stamp);
         publisher.sent += 1;
         self.sent += 1;
         if self.job.subscribed == Subscribed::Away {
@@ -312,8 +400,11 @@ impl Engine {
                     let answer = if self.job.qos == 2 { PUBREC } else { PUBACK };
                     self.answer(i, answer, packet_id.to_be_bytes());
                 }
-                self.deliver(stamp);
+                if self.is_next(i, stamp)? {
+                    self.deliver(stamp);
+                }
             }
+            Frame::Answer(0) if self.expected.is_some() => {}
             Frame::PubRec(id) => self.answer(i, PUBREL, id),
             Frame::PubRel(id) => self.answer(i, PUBCOMP, id),
             Frame::PubAck | Frame::PubComp => {
@@ -333,6 +424,19 @@ impl Engine {
             }
         }
         Ok(())
+    }
+
+    /// While sessions are drained, fails on a gap and returns false for a redelivery.
+    fn is_next(&mut self, subscriber: usize, stamp: Stamp) -> io::Result<bool> {
+        let Some(expected) = &mut self.expected else { return Ok(true) };
+        match expected[subscriber].get_mut(stamp.publisher as usize) {
+            Some(next) if stamp.number == *next => {
+                *next += self.job.shape.stride() as u32;
+                Ok(true)
+            }
+            Some(next) if stamp.number < *next => Ok(false),
+            next => Err(io::Error::other(format!("session {subscriber} got {stamp:?} instead of {next:?}"))),
+        }
     }
 
     fn answer(&mut self, i: usize, first: u8, [high, low]: [u8; 2]) {

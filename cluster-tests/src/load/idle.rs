@@ -21,7 +21,7 @@ impl Idle {
     /// # Errors
     /// When one is refused or gets no answer.
     pub fn connect(broker: impl Into<Transport>, count: usize) -> io::Result<Self> {
-        Ok(Idle { connections: connect_all(&[broker.into()], count, connect_frame)? })
+        Ok(Idle { connections: connect_all(&Run::new(), &[broker.into()], count, connect_frame)? })
     }
 
     /// Subscribes each client to a topic of its own, and waits for the SUBACKs.
@@ -35,11 +35,12 @@ impl Idle {
 
 /// Connects client i to target i, modulo their count. `frame` builds the CONNECT for a client id.
 pub(super) fn connect_all(
+    run: &Run,
     targets: &[Transport],
     count: usize,
     frame: fn(&str) -> Vec<u8>,
 ) -> io::Result<Vec<Link>> {
-    let (run, mut links) = (Run::new(), Vec::with_capacity(count));
+    let mut links = Vec::with_capacity(count);
     for start in (0..count).step_by(BATCH) {
         for i in start..(start + BATCH).min(count) {
             let target = targets[i % targets.len()];

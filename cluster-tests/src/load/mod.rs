@@ -2,7 +2,7 @@
 //!
 //! - [`Engine`] publishes, either at a steady rate or in closed loops: a fixed number of messages is in flight, and the
 //!   next is sent when one has arrived (and, above QoS 0, was acknowledged). [`Steady`] runs it in the background, and
-//!   [`Idle`] only sets up its connections.
+//!   [`Idle`] only sets up its connections. It can also drain the offline sessions that it has filled.
 //! - [`Fleet`] connects and reconnects clients.
 //! - [`Sessions`] creates persistent sessions whose clients are offline.
 //! - [`Publisher`] publishes in bulk and survives failures; [`Probe`] measures durable latency meanwhile.
@@ -72,6 +72,8 @@ pub enum Shape {
     FanOut(usize),
     /// `n` publishers, each with its own subscriber, 1 message in flight.
     Pairs(usize),
+    /// Publishers and subscribers. Each publisher sends to the subscribers' own topics in turn, 10 messages in flight.
+    Scatter(usize, usize),
     /// `n` publishers of this payload, each to its own topic, 10 messages in flight. Unless they are
     /// [`Subscribed::Away`], they receive their own messages at QoS 0. Latency is not measured.
     Echo(usize, &'static str),
@@ -83,7 +85,9 @@ pub enum Shape {
 impl Shape {
     fn publishers(self) -> usize {
         match self {
-            Shape::FanIn(n) | Shape::Pairs(n) | Shape::Echo(n, _) | Shape::Bulk(n) => n,
+            Shape::FanIn(n) | Shape::Pairs(n) | Shape::Scatter(n, _) | Shape::Echo(n, _) | Shape::Bulk(n) => {
+                n
+            }
             Shape::FanOut(_) => 1,
         }
     }
@@ -92,30 +96,40 @@ impl Shape {
         match self {
             Shape::Echo(..) => 0,
             Shape::FanIn(_) | Shape::Bulk(_) => 1,
-            Shape::FanOut(n) | Shape::Pairs(n) => n,
+            Shape::FanOut(n) | Shape::Pairs(n) | Shape::Scatter(_, n) => n,
         }
     }
 
     /// Messages that each publisher keeps in flight.
     fn window(self) -> u64 {
         match self {
-            Shape::FanIn(_) | Shape::Echo(..) => 10,
+            Shape::FanIn(_) | Shape::Scatter(..) | Shape::Echo(..) => 10,
             Shape::FanOut(_) => 4,
             Shape::Pairs(_) => 1,
             Shape::Bulk(_) => 128,
         }
     }
 
-    fn topic(self, publisher: usize) -> String {
+    fn topics(self) -> usize {
         match self {
-            Shape::FanIn(_) | Shape::Bulk(_) => "load/in".into(),
-            Shape::FanOut(_) => "load/out".into(),
-            Shape::Pairs(_) | Shape::Echo(..) => format!("load/pair/{publisher}"),
+            Shape::FanIn(_) | Shape::Bulk(_) | Shape::FanOut(_) => 1,
+            Shape::Pairs(n) | Shape::Scatter(_, n) | Shape::Echo(n, _) => n,
         }
+    }
+
+    /// The number of topics that each publisher cycles through.
+    fn stride(self) -> usize {
+        if let Shape::Scatter(_, subscribers) = self { subscribers } else { 1 }
+    }
+
+    /// The index of the topic of a publisher's message with this number.
+    fn topic_index(self, publisher: usize, number: u64) -> usize {
+        (publisher + number as usize % self.stride()) % self.topics()
     }
 }
 
-/// What sessions the subscribers have. Persistent ones stay, and get messages of later measurements too.
+/// What sessions the subscribers have. Persistent ones stay, and get the messages of later measurements
+/// with the same [`Job::topic_root`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subscribed {
     Clean,
@@ -136,6 +150,10 @@ pub struct Job {
     pub subscribed: Subscribed,
     /// Messages a second of all publishers together. Without it, they publish in closed loops.
     pub rate: Option<usize>,
+    /// The first level of all topics.
+    pub topic_root: String,
+    /// Prepended to the topic in each subscription, such as `$stream/NAME/`.
+    pub filter_prefix: String,
 }
 
 impl Job {
@@ -150,6 +168,17 @@ impl Job {
             payload_bytes: PAYLOAD,
             subscribed: Subscribed::Clean,
             rate: None,
+            topic_root: "load".into(),
+            filter_prefix: String::new(),
+        }
+    }
+
+    fn topic(&self, index: usize) -> String {
+        let root = &self.topic_root;
+        match self.shape {
+            Shape::FanIn(_) | Shape::Bulk(_) => format!("{root}/in"),
+            Shape::FanOut(_) => format!("{root}/out"),
+            Shape::Pairs(_) | Shape::Scatter(..) | Shape::Echo(..) => format!("{root}/pair/{index}"),
         }
     }
 }

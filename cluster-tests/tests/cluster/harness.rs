@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_tests::fresh;
-use cluster_tests::load::{Idle, Job, Shape, Subscribed, run};
+use cluster_tests::load::{Engine, Idle, Job, Shape, Subscribed, run};
 use cluster_tests::mqtt::{Client, Error, Options, Prop, Props, Transport, VERSIONS, Version, Will, prop};
 use cluster_tests::servers::Mosquitto;
 use cluster_tests::traffic::{Collector, Traffic};
@@ -127,4 +127,27 @@ fn the_load_generator_measures_every_shape() {
     let mut idle = Idle::connect(mqtt, 300).expect("connects");
     assert_eq!(idle.connections.len(), 300);
     idle.subscribe().expect("subscribes");
+}
+
+#[test]
+#[ignore = "release: needs mosquitto"]
+fn a_drain_receives_every_message_and_fails_if_sessions_are_lost() {
+    let Some(mut broker) = Mosquitto::start() else { return };
+    let job = Job::new(Shape::Scatter(3, 5), 1, broker.server.address);
+    let fill = || {
+        let job =
+            Job { subscribed: Subscribed::Away, rate: Some(1_000), topic_root: fresh("load"), ..job.clone() };
+        let mut engine = Engine::connect(job).expect("connects");
+        while engine.sent() < 50 {
+            engine.drive(Duration::from_millis(10)).expect("publishes");
+        }
+        engine.finish().expect("acknowledged");
+        engine
+    };
+    let (kept, lost) = (fill(), fill());
+    let sent = kept.sent() as u64;
+    assert_eq!(kept.drain(&[]).expect("drains").delivered, sent);
+    broker.server.kill();
+    broker.server.restart();
+    assert!(lost.drain(&[]).is_err());
 }
