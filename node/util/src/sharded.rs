@@ -1,5 +1,5 @@
 //! Values of which each event loop has one for itself, so that no two loops write to the same cache line. All other
-//! threads share one more.
+//! threads share one more. Data that belongs to a connection, not to a loop, uses lock striping instead.
 
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crossbeam_utils::CachePadded;
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 static LOOPS: AtomicUsize = AtomicUsize::new(0);
 
@@ -115,6 +115,30 @@ impl<T> Drop for WriteGuard<'_, T> {
         for shard in &mut self.shards {
             **shard = Some(self.value.clone());
         }
+    }
+}
+
+const STRIPES: usize = 64;
+
+/// Lock striping: a `T` behind each of many mutexes, selected by a key. Consecutive keys get different stripes.
+#[derive(Debug)]
+pub struct Striped<T>(Box<[CachePadded<Mutex<T>>]>);
+
+impl<T: Default> Default for Striped<T> {
+    fn default() -> Self {
+        Self((0..STRIPES).map(|_| CachePadded::default()).collect())
+    }
+}
+
+impl<T> Striped<T> {
+    #[inline]
+    pub fn lock(&self, key: u64) -> MutexGuard<'_, T> {
+        self.0[key as usize % STRIPES].lock()
+    }
+
+    /// Locks each stripe when the iterator yields it.
+    pub fn lock_each(&self) -> impl Iterator<Item = MutexGuard<'_, T>> {
+        self.0.iter().map(|stripe| stripe.lock())
     }
 }
 

@@ -82,7 +82,7 @@ impl DisconnectHandler {
         if why == Ended::Closed(Cause::TakenOver) {
             return;
         }
-        self.queues.flush_session(client, incarnation);
+        self.queues.flush_session(conn);
         let (will, expiry_s) = match why {
             Ended::Disconnect { with_will: false, expiry_s } => (WillFate::Discard, expiry_s),
             Ended::Disconnect { with_will: true, expiry_s } => (WillFate::Fire, expiry_s),
@@ -98,7 +98,7 @@ impl DisconnectHandler {
         }
         // A takeover may overtake a release that waits, which must not lose a new expiry interval.
         let may_wait = !blocks_reconnect && expiry_s.is_none();
-        let holds_will = may_wait && will == WillFate::Fire && self.node.state().sessions().has_will(client);
+        let fires_will = will == WillFate::Fire && self.node.state().sessions().has_will(client);
         let (node, fan_out, ended, why) = (self.node.clone(), self.fan_out.clone(), conn.clone(), gone(why));
         let propose = move || {
             fan_out.pace_release(release, move |release, permit| {
@@ -107,10 +107,16 @@ impl DisconnectHandler {
                     drop(permit);
                     ended.disconnect_recorded();
                 });
-                node.log.propose_while(release_command(&node, release, why), Box::new(|| true), done);
+                let command = release_command(&node, release, why);
+                if fires_will {
+                    node.log.propose(command, done);
+                } else {
+                    // It is batched with claims, and may wait a few milliseconds for them.
+                    node.log.propose_while(command, Box::new(|| true), done);
+                }
             });
         };
-        if holds_will {
+        if may_wait && fires_will {
             self.publisher.hold_will(conn, Box::new(propose));
         } else {
             propose();

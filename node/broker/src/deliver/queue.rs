@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mqtt::{Message, QoS, ReasonCode};
 use session::{Cause, Conn};
 use state::{
-    Command, ConsumerId, DeliveryPage, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq, QueuedDelivery,
+    Command, ConsumerId, DeliveryPage, DeliveryStep, Loaded, Outcome, QueueSeq, QueuedDelivery,
     ReaderDelivery, reader_topic,
 };
 use util::env;
@@ -113,7 +113,6 @@ impl SessionQueues {
 
     /// Sends a page, and drops its expired messages when it is their turn. Returns whether there was room for all.
     fn deliver_page(self: &Arc<Self>, conn: &Arc<Conn>, page: &DeliveryPage) -> bool {
-        let Some((client, incarnation)) = conn.claim() else { return false };
         let mut items = page.items.as_slice();
         for seq in &page.expired {
             let (before, after) = items.split_at(items.partition_point(|item| item.seq < *seq));
@@ -122,9 +121,9 @@ impl SessionQueues {
             }
             if conn.queued().skip(*seq) {
                 if !page.revoked.contains(seq) {
-                    self.node.drops.expired_in_queue(client, 1);
+                    self.node.drops.expired_in_queue(conn.client(), 1);
                 }
-                self.note_progress(client, incarnation, &[(*seq, DeliveryStep::Done)]);
+                self.note_progress(conn, &[(*seq, DeliveryStep::Done)]);
             }
             items = after;
         }
@@ -133,7 +132,6 @@ impl SessionQueues {
 
     /// Sends the deliveries that the client's ACL allows, and drops the others. Returns whether there was room for all.
     fn deliver_items(self: &Arc<Self>, conn: &Arc<Conn>, items: &[QueuedDelivery]) -> bool {
-        let Some((client, incarnation)) = conn.claim() else { return false };
         let (access, now_ms) = (self.acl.read_access(conn), self.node.clock.now_ms());
         let is_unrestricted = items.is_empty() || access.is_unrestricted();
         if is_unrestricted && items.iter().all(|item| item.reader.is_none()) {
@@ -165,7 +163,7 @@ impl SessionQueues {
                     conn.deliveries().count_denied(&item.message.borrow());
                 }
                 // `Refused` hands a message of a shared subscription to another member.
-                self.note_progress(client, incarnation, &[(item.seq, DeliveryStep::Refused)]);
+                self.note_progress(conn, &[(item.seq, DeliveryStep::Refused)]);
             }
             true
         })
@@ -180,40 +178,34 @@ impl SessionQueues {
 
     /// The client acknowledged queued deliveries.
     pub(crate) fn acknowledged(self: &Arc<Self>, conn: &Arc<Conn>, steps: &[(QueueSeq, DeliveryStep)]) {
-        let Some((client, incarnation)) = conn.claim() else { return };
         if !self.redeliver_refused && steps.iter().any(|(_, step)| *step == DeliveryStep::Refused) {
             // By the standard, the message is discarded [MQTT-4.8.2-6].
             let discarded = |step| if step == DeliveryStep::Refused { DeliveryStep::Done } else { step };
             let steps: Vec<_> = steps.iter().map(|(seq, step)| (*seq, discarded(*step))).collect();
-            self.note_progress(client, incarnation, &steps);
+            self.note_progress(conn, &steps);
         } else {
-            self.note_progress(client, incarnation, steps);
+            self.note_progress(conn, steps);
         }
         // PUBREL waits until PUBREC is recorded, so these steps are proposed at once.
         if steps.iter().any(|(_, step)| *step == DeliveryStep::Received) {
-            self.flush_session(client, incarnation);
+            self.flush_session(conn);
         }
     }
 
-    fn note_progress(
-        self: &Arc<Self>,
-        client: &Arc<str>,
-        incarnation: Incarnation,
-        steps: &[(QueueSeq, DeliveryStep)],
-    ) {
-        if let Some(command) = self.progress.add(client, incarnation, steps) {
+    fn note_progress(self: &Arc<Self>, conn: &Conn, steps: &[(QueueSeq, DeliveryStep)]) {
+        if let Some(command) = self.progress.add(conn, steps) {
             return self.propose_progress(command);
         }
         // A member of a shared subscription with a full window gets its next message only after these are applied.
-        let full_window = self.node.state().sessions().full_shared_window(client);
-        if full_window.is_some_and(|window| self.progress.refills(client, window)) {
-            self.flush_session(client, incarnation);
+        let full_window = self.node.state().sessions().full_shared_window(conn.client());
+        if full_window.is_some_and(|window| self.progress.refills(conn, window)) {
+            self.flush_session(conn);
         }
     }
 
     /// Proposes the acknowledgements of one session without waiting for more.
-    pub fn flush_session(self: &Arc<Self>, client: &Arc<str>, incarnation: Incarnation) {
-        if let Some(progress) = self.progress.take(client, incarnation) {
+    pub fn flush_session(self: &Arc<Self>, conn: &Conn) {
+        if let Some(progress) = self.progress.take(conn) {
             self.propose_progress(progress);
         }
     }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use accounting::Owner;
 use auth::{Network, canonical};
-use parking_lot::{Mutex, MutexGuard};
 use session::Conn;
 use smallvec::SmallVec;
 use state::Incarnation;
 use util::linear::{Bucket, Table};
+use util::sharded::ShardedRwLock;
 
 use super::client_index::{Attributes, ClientIndex, ClientKey};
 
@@ -26,7 +26,8 @@ pub(crate) fn owner_of(conn: &Conn) -> Owner {
 /// The node's accepted connections.
 #[derive(Default)]
 pub struct Clients {
-    registry: Mutex<Registry>,
+    /// Every delivery to a persistent session reads it.
+    registry: ShardedRwLock<Registry>,
     /// Clients choose their ids, so the hash must not be predictable.
     hasher: RandomState,
 }
@@ -57,7 +58,7 @@ impl Clients {
     pub fn insert(&self, conn: Arc<Conn>) {
         debug_assert!(conn.claim().is_some(), "only accepted connections own a client id");
         let (key, attributes) = (self.key(conn.client()), self.attributes(&conn));
-        let mut registry = self.registry.lock();
+        let mut registry = self.registry.write();
         let replaced = match registry.connections.find_mut(spread(key), |c| c.client() == conn.client()) {
             Some(newer) if newer.incarnation() > conn.incarnation() => return,
             Some(older) => Some(std::mem::replace(older, conn)),
@@ -78,7 +79,7 @@ impl Clients {
     /// Removes a connection that has ended.
     pub fn leave(&self, conn: &Arc<Conn>) {
         let (key, is_it) = (self.key(conn.client()), |known: &Arc<Conn>| Arc::ptr_eq(known, conn));
-        let mut registry = self.registry.lock();
+        let mut registry = self.registry.write();
         let removed = registry.connections.remove(spread(key), is_it);
         if removed.is_some() && self.with_key(&registry, key).is_empty() {
             registry.index.remove(key);
@@ -105,7 +106,7 @@ impl Clients {
     }
 
     fn candidates(&self, keys: impl FnOnce(&ClientIndex) -> Vec<ClientKey>) -> Vec<Arc<Conn>> {
-        let registry = self.registry.lock();
+        let registry = self.registry.read();
         let keys = keys(&registry.index);
         let found: Vec<_> = keys.into_iter().flat_map(|key| self.with_key(&registry, key)).collect();
         drop(registry);
@@ -130,7 +131,7 @@ impl Clients {
     }
 
     pub fn get(&self, client: &str) -> Option<Arc<Conn>> {
-        self.registry.lock().connections.find(self.hash(client), |conn| conn.client() == client).cloned()
+        self.registry.read().connections.find(self.hash(client), |conn| conn.client() == client).cloned()
     }
 
     fn key(&self, name: &str) -> ClientKey {
@@ -150,7 +151,7 @@ impl Clients {
 
     /// Every connection, the oldest first. Not for `apply`.
     pub fn all(&self) -> Vec<Arc<Conn>> {
-        let all: Vec<_> = self.registry.lock().connections.iter().cloned().collect();
+        let all: Vec<_> = self.registry.read().connections.iter().cloned().collect();
         oldest_first(all)
     }
 
@@ -158,22 +159,21 @@ impl Clients {
     pub(crate) fn scan(&self) -> Vec<Arc<Conn>> {
         let mut found = Vec::with_capacity(self.len());
         for page in 0.. {
-            let registry = self.registry.lock();
+            let registry = self.registry.read();
             let Some(buckets) = registry.connections.slots().chunks(SCAN_BUCKETS).nth(page) else { break };
             found.extend(buckets.iter().flat_map(Bucket::entries).cloned());
-            MutexGuard::unlock_fair(registry);
         }
         oldest_first(found)
     }
 
     /// Every connection, the oldest first; the registry is empty afterwards.
     pub fn drain(&self) -> Vec<Arc<Conn>> {
-        let drained = std::mem::take(&mut *self.registry.lock());
+        let drained = std::mem::take(&mut *self.registry.write());
         oldest_first(drained.connections.iter().cloned())
     }
 
     pub fn len(&self) -> usize {
-        self.registry.lock().connections.len()
+        self.registry.read().connections.len()
     }
 
     pub fn is_empty(&self) -> bool {

@@ -1,41 +1,44 @@
 //! This node's last choice in each shared subscription.
 
-use std::collections::HashMap;
-
 use parking_lot::Mutex;
-use state::shared::{GroupCursor, Memory, key_of};
+use state::shared::{GroupCursor, Memory};
 use util::env;
+use util::linear::LinearMap;
+use util::sharded::ShardedRwLock;
 
-const SHARDS: usize = 16;
-/// Shared subscriptions remembered per shard. Beyond this, all of them are forgotten and turns start again.
-const GROUPS_MAX: usize = 4096;
+/// Shared subscriptions that are remembered. Beyond this, all of them are forgotten and turns start again.
+const GROUPS_MAX: usize = 65_536;
 
-/// Turns by whole filter. Its locks are the innermost ones, and held only for a moment.
+/// Turns by whole filter. Each has its own mutex and allocation, so only publishers to the same group contend. These locks
+/// are the innermost ones.
 #[derive(Default)]
-pub struct GroupCursors([Mutex<HashMap<Box<str>, GroupCursor>>; SHARDS]);
+pub struct GroupCursors(ShardedRwLock<LinearMap<Box<str>, Box<Mutex<GroupCursor>>>>);
 
 impl GroupCursors {
     pub fn of<'a>(&'a self, filter: &'a str) -> CursorRef<'a> {
-        CursorRef { shard: &self.0[key_of(filter) as usize % SHARDS], filter }
+        CursorRef { cursors: self, filter }
     }
 }
 
 /// The turn of one shared subscription. Concurrent callers share it.
 pub struct CursorRef<'a> {
-    shard: &'a Mutex<HashMap<Box<str>, GroupCursor>>,
+    cursors: &'a GroupCursors,
     filter: &'a str,
 }
 
 impl CursorRef<'_> {
     fn turn<R>(&self, f: impl FnOnce(&mut GroupCursor) -> R) -> R {
-        let mut turns = self.shard.lock();
-        if let Some(turn) = turns.get_mut(self.filter) {
-            return f(turn);
+        if let Some(turn) = self.cursors.0.read().get(self.filter) {
+            return f(&mut turn.lock());
         }
-        if turns.len() >= GROUPS_MAX {
-            turns.clear();
-        }
-        f(turns.entry(self.filter.into()).or_default())
+        let mut turns = self.cursors.0.write();
+        let forgotten = (turns.len() >= GROUPS_MAX).then(|| std::mem::take(&mut *turns));
+        let result =
+            f(turns.get_or_insert_with(self.filter, || (self.filter.into(), Box::default())).get_mut());
+        // Other loops need not wait while the old cursors are freed.
+        drop(turns);
+        drop(forgotten);
+        result
     }
 }
 
@@ -68,9 +71,9 @@ mod tests {
             (turns.of("a").next_turn(3), turns.of("a").next_turn(3), turns.of("b").next_turn(3)),
             (0, 1, 0)
         );
-        for n in 0..SHARDS * GROUPS_MAX * 2 {
+        for n in 0..GROUPS_MAX * 2 {
             turns.of(&n.to_string()).next_turn(2);
         }
-        assert!(turns.0.iter().all(|shard| shard.lock().len() <= GROUPS_MAX));
+        assert!(turns.0.read().len() <= GROUPS_MAX);
     }
 }

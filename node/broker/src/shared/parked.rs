@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use session::Conn;
 use state::NodeId;
+use util::sharded::Striped;
 
 #[derive(Default)]
 struct ParkedMember {
@@ -18,13 +18,13 @@ struct ParkedMember {
 
 /// By connection.
 #[derive(Default)]
-pub(super) struct ParkedMembers(Mutex<HashMap<u64, ParkedMember>>);
+pub(super) struct ParkedMembers(Striped<HashMap<u64, ParkedMember>>);
 
 impl ParkedMembers {
     /// `Service::wants_more` follows when the member has room.
     pub(super) fn park(&self, conn: &Arc<Conn>, filter: &Arc<str>, source: Option<NodeId>) {
         {
-            let mut members = self.0.lock();
+            let mut members = self.0.lock(conn.id());
             // Checked under the lock: `remove` may have run already, and would not run again.
             if conn.is_closing() {
                 return;
@@ -37,12 +37,12 @@ impl ParkedMembers {
 
     /// How many groups the member is parked in.
     pub(super) fn groups(&self, conn: &Conn) -> usize {
-        self.0.lock().get(&conn.id()).map_or(0, |member| member.groups.len())
+        self.0.lock(conn.id()).get(&conn.id()).map_or(0, |member| member.groups.len())
     }
 
     /// Takes the group whose turn it is.
     pub(super) fn take_next(&self, conn: &Conn) -> Option<(Arc<str>, Option<NodeId>)> {
-        let mut members = self.0.lock();
+        let mut members = self.0.lock(conn.id());
         let ParkedMember { groups, last } = members.get_mut(&conn.id())?;
         let after = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let next = groups.range::<str, _>((after, Bound::Unbounded)).next();
@@ -52,6 +52,9 @@ impl ParkedMembers {
 
     /// Forgets a connection that has ended. Returns the groups that it was parked in.
     pub(super) fn remove(&self, conn: &Conn) -> Vec<Arc<str>> {
-        self.0.lock().remove(&conn.id()).map_or_else(Vec::new, |member| member.groups.into_keys().collect())
+        self.0
+            .lock(conn.id())
+            .remove(&conn.id())
+            .map_or_else(Vec::new, |member| member.groups.into_keys().collect())
     }
 }

@@ -123,7 +123,7 @@ const ROWS: [Row; 12] = [
 ];
 
 /// Believes every user name, and gives those that ask for it an auto-subscription.
-struct Believing(Option<Tenant>);
+pub(super) struct Believing(pub Option<Tenant>);
 
 impl Authenticator for Believing {
     fn name(&self) -> &'static str {

@@ -1,12 +1,16 @@
 //! The publishes whose writes to memory `scripts/test sharing` traces. Each of several loops has a publisher and its
 //! subscriber. The loops take turns, and the trace shows by [`MARK`] which of them runs.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
+use auth::{Access, Chain, Rules};
+use mqtt::Tenant;
 use session::testing::{encoded, publish_bytes};
+use state::{Change, FEATURE_LEVEL, TenantConfig};
 use util::sharded;
 
+use super::reading::Believing;
 use super::*;
 
 const LOOPS: usize = 16;
@@ -20,62 +24,108 @@ struct Pair {
     topic: String,
     publisher: Client,
     subscriber: Client,
+    /// The packet ids of the deliveries that the subscriber has not acknowledged.
+    unacknowledged: VecDeque<u16>,
 }
 
 impl Pair {
-    /// Publishes, and acknowledges what the subscriber gets on this node.
     fn publish(&mut self, qos: QoS, times: usize) {
         let packet = publish_bytes(Version::V5, &self.topic, &[b'x'; 64], qos, qos as u16);
         (0..times).for_each(|_| self.publisher.send(&packet));
         self.publisher.link.bytes.lock().clear();
-        let all = std::mem::take(&mut *self.subscriber.link.bytes.lock());
-        let mut got = all.as_slice();
+    }
+
+    /// Returns how many messages the subscriber has received.
+    fn receive(&mut self) -> usize {
         assert!(!self.subscriber.conn.is_closing() && !self.publisher.conn.is_closing());
+        let mut all = self.subscriber.link.bytes.lock();
+        let (mut got, mut count) = (all.as_slice(), 0);
         while let Ok(Some(length)) = mqtt::frame_len(got, u32::MAX) {
             if let Ok(mqtt::Packet::Publish(publish)) = mqtt::decode_from_server(&got[..length], Version::V5)
-                && qos == Q1
             {
-                let id = publish.packet_id;
-                self.subscriber
-                    .send(&encoded(|out| encode::puback(out, Version::V5, id, ReasonCode::Success)));
+                self.unacknowledged.extend((publish.qos == Q1).then_some(publish.packet_id));
+                count += 1;
             }
             got = &got[length..];
+        }
+        all.clear();
+        count
+    }
+
+    fn acknowledge(&mut self, count: usize) {
+        for id in self.unacknowledged.drain(..count) {
+            self.subscriber.send(&encoded(|out| encode::puback(out, Version::V5, id, ReasonCode::Success)));
         }
     }
 }
 
-async fn pairs(bench: &mut Bench, subscribers_on: NodeId) -> Vec<Pair> {
+/// Publishers on node A. Each subscriber's filter is `prefix` followed by its own topic.
+async fn pairs(bench: &mut Bench, subscribers_on: NodeId, expiry_s: u32, prefix: &str) -> Vec<Pair> {
+    // Unique for each call, because the log only grows.
+    let group = bench.last();
     let mut pairs = Vec::new();
     for number in 0..LOOPS {
-        let topic = format!("{subscribers_on}/{number}");
-        let subscriber = bench.subscriber(subscribers_on, &format!("to-{topic}"), 0, &topic, Q1).await;
-        let publisher = bench.client(A, &format!("from-{topic}"), 0).await;
-        pairs.push(Pair { topic, publisher, subscriber });
+        let topic = format!("{group}/{number}");
+        let [publisher, subscriber] =
+            [(A, "from", 0), (subscribers_on, "to", expiry_s)].map(|(node, role, session_expiry_s)| {
+                let name = format!("{role}-{topic}");
+                let (client_id, username) = (name.as_str(), Some("user"));
+                bench.dial(
+                    node,
+                    &Connect { client_id, username, session_expiry_s, ..Connect::new(Version::V5) },
+                )
+            });
+        pairs.push(Pair { topic, publisher, subscriber, unacknowledged: VecDeque::with_capacity(1 + TIMES) });
+    }
+    bench.settle().await;
+    for Pair { topic, publisher, subscriber, .. } in &mut pairs {
+        assert_eq!([publisher.take(), subscriber.take()], [["CONNACK 00"]; 2]);
+        subscriber.subscribe(&format!("{prefix}{topic}"), Q1);
+    }
+    bench.settle().await;
+    for Pair { publisher, subscriber, .. } in &mut pairs {
+        assert_eq!(subscriber.take(), ["SUBACK 1"]);
+        // A buffer that grew during the trace could be reallocated in another thread's arena.
+        [publisher, subscriber].into_iter().for_each(|client| client.link.bytes.lock().reserve(4 << 10));
     }
     pairs
 }
 
-/// The threads live at the same time, so that none gets the stack or the heap of another.
-fn trace(name: &str, pairs: &mut [Pair], qos: QoS) {
+/// Runs `work` on a loop for each pair, with the number of messages.
+fn trace(name: &str, pairs: &mut [Pair], work: impl Fn(&mut Pair, usize) + Sync) {
     println!("traced {TIMES} {name}");
-    let (turn, all) = (Mutex::new(()), std::sync::Barrier::new(LOOPS));
+    take_turns(pairs, &work);
+}
+
+/// Each thread spawns the next after its turn, and joins it. So none gets the stack or the heap of another, and no
+/// synchronization shows up in the trace.
+fn take_turns(pairs: &mut [Pair], work: &(dyn Fn(&mut Pair, usize) + Sync)) {
+    let Some((pair, others)) = pairs.split_last_mut() else { return };
     std::thread::scope(|scope| {
-        for (number, pair) in pairs.iter_mut().enumerate() {
-            let (turn, all) = (&turn, &all);
-            scope.spawn(move || {
-                sharded::become_loop(number);
-                // A connection's first message allocates what the others use.
-                pair.publish(qos, 1);
-                all.wait();
-                let turn = turn.lock();
-                MARK.store(1, Ordering::SeqCst);
-                pair.publish(qos, TIMES);
-                MARK.store(0, Ordering::SeqCst);
-                drop(turn);
-                all.wait();
-            });
-        }
+        scope.spawn(|| {
+            sharded::become_loop(others.len());
+            // A connection's first message allocates what the others use.
+            work(pair, 1);
+            MARK.store(1, Ordering::SeqCst);
+            work(pair, TIMES);
+            MARK.store(0, Ordering::SeqCst);
+            take_turns(others, work);
+        });
     });
+}
+
+/// Traces direct publishes with their deliveries and acknowledgements.
+fn trace_local(subscriber: &str, pairs: &mut [Pair], qos: QoS) {
+    trace(&format!("to {subscriber} on this node at QoS {}", qos as u8), pairs, |pair, times| {
+        pair.publish(qos, times);
+        assert_eq!(pair.receive(), times);
+        pair.acknowledge(pair.unacknowledged.len());
+    });
+}
+
+fn log_in_to(bench: &mut Bench, node: NodeId, tenant: Option<Tenant>) {
+    let chain = Chain::new(vec![Box::new(Believing(tenant))]);
+    bench.set_access(node, Access::new(true).with_authenticators(chain));
 }
 
 #[tokio::test]
@@ -84,10 +134,33 @@ async fn loops_publish() {
     println!("mark {:p}, loops {LOOPS}", &MARK);
     sharded::expect_loops(LOOPS);
     let mut bench = Bench::without_network(2).await;
-    for (place, node) in [("this node", A), ("another node", B)] {
-        let mut pairs = pairs(&mut bench, node).await;
-        for qos in [Q0, Q1] {
-            trace(&format!("to {place} at QoS {}", qos as u8), &mut pairs, qos);
-        }
+    bench.outcome(A, Command::Raise { level: FEATURE_LEVEL }).await;
+    [A, B].into_iter().for_each(|node| log_in_to(&mut bench, node, None));
+
+    let mut remote = pairs(&mut bench, B, 0, "").await;
+    for qos in [Q0, Q1] {
+        let name = format!("to another node at QoS {}", qos as u8);
+        trace(&name, &mut remote, |pair, times| pair.publish(qos, times));
     }
+    for (subscriber, prefix) in [("a clean session", ""), ("a clean group member", "$share/g/")] {
+        let mut pairs = pairs(&mut bench, A, 0, prefix).await;
+        [Q0, Q1].into_iter().for_each(|qos| trace_local(subscriber, &mut pairs, qos));
+    }
+    trace_local("a persistent group member", &mut pairs(&mut bench, A, KEPT, "$share/g/").await, Q0);
+
+    let mut persistent = pairs(&mut bench, A, KEPT, "").await;
+    trace_local("a persistent session", &mut persistent, Q0);
+    // At QoS 1 the messages go through the log, which all loops share. So only their acknowledgements are traced.
+    persistent.iter_mut().for_each(|pair| pair.publish(Q1, 1 + TIMES));
+    bench.settle().await;
+    persistent.iter_mut().for_each(|pair| assert_eq!(pair.receive(), 1 + TIMES));
+    trace("PUBACKs of a persistent session on this node", &mut persistent, Pair::acknowledge);
+
+    let tenant: Tenant = "acme".parse().expect("a tenant");
+    let rules = Rules(["deny any secret/#", "allow any #"].map(|rule| rule.parse().expect("a rule")).into());
+    bench.propose(A, Command::Settings(Change::SetRules { rules, expected: None }));
+    let config = TenantConfig::default();
+    bench.outcome(A, Command::Settings(Change::SetTenant { tenant: tenant.clone(), config })).await;
+    log_in_to(&mut bench, A, Some(tenant));
+    trace_local("a tenant's persistent session with an ACL", &mut pairs(&mut bench, A, KEPT, "").await, Q0);
 }

@@ -1,6 +1,9 @@
 //! The rate limiter that all connections of a tenant or a user share on one node.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use util::sharded::Sharded;
 
 const NANOS_PER_MS: u64 = 1_000_000;
 /// An idle limiter admits this much of its rate at once.
@@ -17,6 +20,8 @@ pub struct PublishLimiter {
     /// When the bucket will be full again.
     full_ns: AtomicU64,
     admitted: AtomicU64,
+    /// Publishes admitted without a rate. Counted per loop, so that a tenant without a quota causes no contention.
+    unlimited: OnceLock<Sharded<AtomicU64>>,
     delayed: AtomicU64,
 }
 
@@ -40,7 +45,10 @@ impl PublishLimiter {
     pub fn reserve(&self, now_ms: u64, jitter: u64) -> Slot {
         let retry = Slot::Retry(HORIZON_MS / 2 + jitter % (HORIZON_MS / 2));
         let wait_ms = match self.interval_ns.load(Relaxed) {
-            UNLIMITED => 0,
+            UNLIMITED => {
+                self.unlimited.get_or_init(Sharded::default).mine().fetch_add(1, Relaxed);
+                return Slot::Reserved(0);
+            }
             BLOCKED => return retry,
             interval_ns => {
                 let now_ns = now_ms * NANOS_PER_MS;
@@ -69,13 +77,18 @@ impl PublishLimiter {
 
     /// How many publishes were admitted and delayed since the last call.
     pub fn take_counts(&self) -> (u64, u64) {
-        (self.admitted.swap(0, Relaxed), self.delayed.swap(0, Relaxed))
+        let admitted = self.admitted_counters().map(|counter| counter.swap(0, Relaxed)).sum();
+        (admitted, self.delayed.swap(0, Relaxed))
+    }
+
+    fn admitted_counters(&self) -> impl Iterator<Item = &AtomicU64> {
+        self.unlimited.get().into_iter().flat_map(Sharded::iter).chain([&self.admitted])
     }
 
     /// Whether a new limiter would behave the same.
     pub fn is_idle(&self, now_ms: u64) -> bool {
         self.full_ns.load(Relaxed) <= now_ms * NANOS_PER_MS
-            && self.admitted.load(Relaxed) == 0
+            && self.admitted_counters().all(|counter| counter.load(Relaxed) == 0)
             && self.delayed.load(Relaxed) == 0
     }
 }
@@ -104,6 +117,8 @@ mod tests {
         for rate in [None, Some(u64::MAX)] {
             limiter.set_rate(rate);
             assert!((0..1_000).all(|_| limiter.reserve(0, 0) == Slot::Reserved(0)));
+            assert!(!limiter.is_idle(1_000));
+            assert_eq!(limiter.take_counts(), (1_000, 0));
         }
     }
 }
