@@ -5,6 +5,7 @@
 mod tests;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +31,11 @@ pub const LINGER: Duration = Duration::from_millis(2);
 /// After any pack, one of patient commands waits this long: an entry of the log costs many times what a command in it
 /// does.
 pub const PATIENCE: Duration = Duration::from_millis(1);
+/// Replaces [`PATIENCE`] after a pack whose number of patient commands is in [`SUSTAINED_COMMANDS`].
+pub const SUSTAINED_PATIENCE: Duration = Duration::from_millis(4);
+/// With fewer patient commands, a pack may come from a single client that reconnects, and waiting would gather nothing.
+/// With more, the cost of the entry is already amortized.
+const SUSTAINED_COMMANDS: Range<usize> = 3..16;
 /// After any pack, one of commands that nobody waits for waits this long. Most often another command comes and takes
 /// them along, so they cost no entry of their own. They do not even wake the sender
 /// ([`super::Propose::flush_deferred`]).
@@ -71,6 +77,8 @@ pub struct ProposalQueue {
     /// [`MAX_WAITING_BYTES`], or less on a node with little memory.
     pub max_bytes: usize,
     last_busy: bool,
+    /// The number of patient commands in the last pack.
+    last_patient: usize,
     /// No command is accepted, except for the first one of a new epoch.
     pub paused: bool,
     last_sealed: Option<Instant>,
@@ -127,6 +135,7 @@ impl ProposalQueue {
             bytes: 0,
             max_bytes: MAX_WAITING_BYTES,
             last_busy: false,
+            last_patient: 0,
             paused: false,
             last_sealed: None,
             last_progress: None,
@@ -292,6 +301,8 @@ impl ProposalQueue {
         while self.has_room() && !self.queue.is_empty() {
             let full = self.queue.len() > 1 || self.queue.front().is_some_and(|f| f.closed);
             let patience = self.queue.front().map_or(Duration::ZERO, |front| front.patience);
+            let is_sustained = patience == PATIENCE && SUSTAINED_COMMANDS.contains(&self.last_patient);
+            let patience = if is_sustained { SUSTAINED_PATIENCE } else { patience };
             let is_busy = self.last_busy || self.unapplied.len() >= MIN_SLOTS;
             let linger = if is_busy { patience.max(LINGER) } else { patience };
             if let Some(sealed) = self.last_sealed
@@ -317,6 +328,7 @@ impl ProposalQueue {
         let (Some(front), Some(epoch)) = (self.queue.front_mut(), self.epoch) else { return };
         let seq = self.next_seq;
         self.next_seq += 1;
+        self.last_patient = front.revocable.len();
         if front.encoded.len() > MAX_PART_BYTES {
             let (part, bytes) = front.next_part();
             let (waiters, persisted) = if front.parted == front.encoded.len() {

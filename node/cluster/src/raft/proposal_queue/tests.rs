@@ -123,6 +123,28 @@ fn patient_commands_wait_for_others_but_hold_up_none() {
 }
 
 #[test]
+fn patience_grows_only_while_it_amortizes_the_entry() {
+    let Range { start, end } = SUSTAINED_COMMANDS;
+    let waits =
+        [(start - 1, PATIENCE), (start, SUSTAINED_PATIENCE), (end - 1, SUSTAINED_PATIENCE), (end, LINGER)];
+    for (commands, wait) in waits {
+        let began = Instant::now();
+        let (mut queue, now) = (opened(began), began + PATIENCE);
+        let push_patient = |queue: &mut ProposalQueue| {
+            assert!(queue.push_while(tick(7), Box::new(|| true), ignore()).is_ok());
+        };
+        (0..commands).for_each(|_| push_patient(&mut queue));
+        assert_eq!(decode(&queue.next_packs(now).0)[0].commands.len(), commands);
+        queue.applied(3, 1, now);
+
+        push_patient(&mut queue);
+        assert_eq!(queue.next_packs(now), (vec![], Some(now + wait)), "after {commands}");
+        push(&mut queue, 8);
+        assert_eq!(queue.next_packs(now + LINGER).0.len(), 1, "other commands do not wait longer");
+    }
+}
+
+#[test]
 fn a_command_larger_than_a_pack_goes_alone() {
     let now = Instant::now();
     let mut queue = opened(now);
