@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use mqtt::topic::{AnyOf, Index, is_reserved};
@@ -22,6 +23,8 @@ type Takers = Vec<Arc<Taker>>;
 #[derive(Default)]
 pub(crate) struct Interests {
     current: ArcSwap<Wanted>,
+    /// Spares a node without flows the cost of loading `current` for every publish.
+    has_takers: AtomicBool,
     writer: Mutex<Writer>,
 }
 
@@ -148,6 +151,7 @@ impl Interests {
         };
         writer.spare = self.current.swap(Arc::new(next));
         writer.missing = made;
+        self.has_takers.store(!writer.takers.is_empty(), Ordering::Release);
         self.update_deliveries(&writer);
     }
 
@@ -165,7 +169,12 @@ impl Interests {
     }
 
     /// Whether any flow takes messages on this topic, or events of this name. It may say so of a topic that none takes.
+    #[inline]
     pub fn include(&self, topic: &str) -> bool {
+        self.has_takers.load(Ordering::Acquire) && self.search(topic)
+    }
+
+    fn search(&self, topic: &str) -> bool {
         let wanted = self.current.load();
         if topic.starts_with(EVENTS) && wanted.events.contains_key(topic) {
             return true;

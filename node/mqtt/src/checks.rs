@@ -2,7 +2,7 @@
 
 use crate::{
     ForwardProperties, Packet, Properties, Publication, PublishOut, Version, decode, decode_from_server,
-    encode, frame_len, topic,
+    decode_publish, encode, frame_len, is_publish, topic,
 };
 
 /// Reads everything that a decoded packet holds lazily, and checks that nothing goes missing.
@@ -55,6 +55,9 @@ pub fn walk(packet: &Packet<'_>) {
 pub fn decode_all(bytes: &[u8], version: Option<Version>) {
     let framed = frame_len(bytes, u32::MAX);
     let from_server = version.map(|v| decode_from_server(bytes, v));
+    if let Some(version) = version.filter(|_| bytes.first().copied().is_some_and(is_publish)) {
+        assert_eq!(decode_publish(bytes, version).map(Packet::Publish), decode(bytes, Some(version)));
+    }
     for decoded in [Some(decode(bytes, version)), from_server].into_iter().flatten() {
         match decoded {
             Ok(packet) => {

@@ -121,6 +121,18 @@ pub fn decode(packet: &[u8], version: Option<Version>) -> Result<Packet<'_>, Dec
     }
 }
 
+/// As [`decode`], for a packet that [`is_publish`]. The hot path uses it to avoid moving a [`Packet`], which is as large
+/// as a CONNECT.
+///
+/// # Errors
+/// As [`decode`].
+#[inline]
+pub fn decode_publish(packet: &[u8], version: Version) -> Result<Publish<'_>, DecodeError> {
+    let (first, body) = split(packet, Some(version))?;
+    debug_assert!(is_publish(first), "not a PUBLISH");
+    publish(first, body, version == Version::V5, false)
+}
+
 /// Decodes one whole packet that a server sent, for clients.
 ///
 /// # Errors

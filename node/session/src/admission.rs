@@ -1,7 +1,8 @@
 //! Checks well-formed packets against the limits.
 
 use mqtt::{
-    Connect, DecodeError, ForwardProperties, Packet, ReasonCode, Tenant, UserProperties, tenant, topic,
+    Connect, DecodeError, ForwardProperties, Packet, Publish, ReasonCode, Tenant, UserProperties, tenant,
+    topic,
 };
 
 use super::Limits;
@@ -11,7 +12,6 @@ use super::Limits;
 /// CONNECT.
 pub(super) fn check(packet: &Packet<'_>, limits: &Limits) -> Result<(), DecodeError> {
     let properties = match packet {
-        Packet::Publish(p) => p.properties.user_properties(),
         Packet::Connect(connect) => {
             let refused = |fault| DecodeError { connack: Some(connect.version), ..fault };
             return check_connect(connect, limits).map_err(refused);
@@ -20,10 +20,17 @@ pub(super) fn check(packet: &Packet<'_>, limits: &Limits) -> Result<(), DecodeEr
         Packet::Subscribe(p) => p.user_properties,
         Packet::Unsubscribe(p) => p.user_properties,
         Packet::Auth(p) => p.user_properties,
-        // A DISCONNECT is accepted whatever it contains.
+        // A DISCONNECT is accepted whatever it contains. A PUBLISH goes through `check_publish`.
         _ => return Ok(()),
     };
     check_properties([properties, UserProperties::NONE], limits)
+}
+
+/// # Errors
+/// As [`check`].
+#[inline]
+pub(super) fn check_publish(publish: &Publish<'_>, limits: &Limits) -> Result<(), DecodeError> {
+    check_properties([publish.properties.user_properties(), UserProperties::NONE], limits)
 }
 
 fn check_connect(connect: &Connect<'_>, limits: &Limits) -> Result<(), DecodeError> {

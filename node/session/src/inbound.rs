@@ -489,6 +489,8 @@ impl Inbound {
         let version = (self.phase != Phase::Fresh).then(|| conn.version());
         let result = if self.phase == Phase::Challenged && !mqtt::may_precede_connack(bytes[0]) {
             Err(TOO_EARLY)
+        } else if let Some(version) = version.filter(|_| mqtt::is_publish(bytes[0])) {
+            self.publish(conn, bytes, version, batch)
         } else {
             mqtt::decode(bytes, version).and_then(|packet| {
                 admission::check(&packet, conn.limits())?;
@@ -511,13 +513,6 @@ impl Inbound {
         batch: &mut Batch,
     ) -> Result<(), DecodeError> {
         match packet {
-            Packet::Publish(publish) => {
-                // The topic of an alias counts for the publish rate too.
-                let aliased =
-                    if publish.topic.is_empty() { self.aliased(publish.topic_alias).len() } else { 0 };
-                self.keep_pace(conn, bytes.len() + aliased, batch.now_ms);
-                self.publish(conn, &publish, batch)
-            }
             Packet::PubAck(ack) => client_ack(conn, ClientAck::Ack, &ack, batch),
             Packet::PubRec(ack) => client_ack(conn, ClientAck::Rec, &ack, batch),
             Packet::PubComp(ack) => client_ack(conn, ClientAck::Comp, &ack, batch),

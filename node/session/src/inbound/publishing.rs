@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use mqtt::{DecodeError, Publication, Publish, QoS, ReasonCode};
+use mqtt::{DecodeError, Publication, QoS, ReasonCode, Version};
 
 use super::{Batch, Inbound};
 use crate::acks::Receive;
@@ -22,13 +22,19 @@ pub(super) struct Pace {
 }
 
 impl Inbound {
+    /// Decodes and handles a PUBLISH.
     pub(super) fn publish(
         &mut self,
         conn: &Arc<Conn>,
-        publish: &Publish<'_>,
+        bytes: &[u8],
+        version: Version,
         batch: &mut Batch,
     ) -> Result<(), DecodeError> {
-        let limits = conn.limits();
+        let (publish, limits) = (mqtt::decode_publish(bytes, version)?, conn.limits());
+        admission::check_publish(&publish, limits)?;
+        // The topic of an alias counts for the publish rate too.
+        let aliased = if publish.topic.is_empty() { self.aliased(publish.topic_alias).len() } else { 0 };
+        self.keep_pace(conn, bytes.len() + aliased, batch.now_ms);
         if publish.topic_alias != 0 && !publish.topic.is_empty() {
             self.define_alias(publish.topic_alias, publish.topic, limits.topic_alias_max)?;
         }
@@ -88,7 +94,7 @@ impl Inbound {
     }
 
     /// The topic of an alias; empty: not defined.
-    pub(super) fn aliased(&self, alias: u16) -> &str {
+    fn aliased(&self, alias: u16) -> &str {
         let aliases = self.rare.as_ref().map(|rare| &rare.aliases);
         let topic = aliases.and_then(|aliases| aliases.get(usize::from(alias).checked_sub(1)?));
         topic.map_or("", |topic| topic)
@@ -118,7 +124,7 @@ fn bad_alias() -> DecodeError {
 impl Inbound {
     /// Counts a PUBLISH of this many bytes. If the client is now above its rate, nothing more is processed
     /// for a while.
-    pub(super) fn keep_pace(&mut self, conn: &Arc<Conn>, bytes: usize, now_ms: u64) {
+    fn keep_pace(&mut self, conn: &Arc<Conn>, bytes: usize, now_ms: u64) {
         if self.throttled_for_ms(conn, 1, bytes as u64, now_ms) > 0 && !self.slowed {
             self.slowed = true;
             self.stalled = true;
