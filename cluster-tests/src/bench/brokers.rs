@@ -163,7 +163,14 @@ cluster { name: bench, listen: "127.0.0.1:{raft_port}", routes: {routes} }
 mqtt { listen: "127.0.0.1:{port}", stream_replicas: 3, max_ack_pending: 1024 }
 "#;
 
-/// NATS listens before JetStream has a leader, and refuses MQTT clients until then.
+/// NATS listens before JetStream has a leader. A client that connects earlier is refused only after seconds.
+fn wait_for_jetstream(mqtt: SocketAddr, monitor: SocketAddr) {
+    wait::eventually("NATS keeps sessions", AGREE_TIMEOUT, || {
+        let is_healthy = http::get(monitor, "/healthz").is_ok_and(|(status, _)| status == 200);
+        (is_healthy && keeps_sessions(mqtt)).then_some(())
+    });
+}
+
 fn keeps_sessions(address: SocketAddr) -> bool {
     let name = fresh("ready");
     let client = Client::connect(address, &Options::v311(&name));
@@ -259,14 +266,16 @@ impl Peer {
             }
             let mut command = sandbox.command(&self.program);
             command.args(self.arguments.split_whitespace().map(fill));
-            let serves = if self.is_durable() { keeps_sessions } else { listens };
-            Server::start(&self.name, sandbox, mqtt, command, serves)
+            Server::start(&self.name, sandbox, mqtt, command, listens)
         };
         let servers: Vec<Server> = std::thread::scope(|scope| {
             let spawn = |(node, sandbox)| scope.spawn(move || start(node, sandbox));
             let threads: Vec<_> = sandboxes.into_iter().enumerate().map(spawn).collect();
             threads.into_iter().map(|thread| thread.join().expect("the broker starts")).collect()
         });
+        if self.is_durable() {
+            addresses.iter().for_each(|[mqtt, .., monitor]| wait_for_jetstream(*mqtt, *monitor));
+        }
         let (pids, nodes) =
             servers.iter().map(|server| (server.pid(), Transport::from(server.address))).unzip();
         let processes = PeerProcesses { monitor: addresses[0][3], _servers: servers };

@@ -21,8 +21,8 @@ const SECTIONS: [(&str, &str, &str, &str); 10] = [
     ("connects", "compare connects", "", "--quick"),
     ("memory", "compare memory", "", "--quick"),
     ("cluster", "compare cluster", "", "--quick"),
-    ("transports", "compare transports", "", "--quick"),
-    ("streams", "streams", "", "--topics 100 --readers 10 --rounds 1 --seconds 0.1"),
+    ("transports", "compare transports", "--connections 6000", "--quick"),
+    ("streams", "streams", "--seconds 1.5", "--topics 100 --readers 10 --rounds 1 --seconds 0.1"),
     ("queues", "queues", "", "--percent 1"),
     (
         "backlog",

@@ -53,7 +53,7 @@ pub struct Args {
     #[arg(long, default_value_t = 1_000, value_parser = at_least(1))]
     readers: usize,
     /// Messages per second in `live`. Each goes to every subscriber.
-    #[arg(long, default_value_t = 50, value_parser = at_least(1))]
+    #[arg(long, default_value_t = 200, value_parser = at_least(1))]
     rate: usize,
     /// Length of each measurement of `live`.
     #[arg(long, default_value = "2", value_parser = duration)]
