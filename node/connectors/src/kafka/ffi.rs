@@ -40,39 +40,34 @@ pub fn bootstrap(client: &Native, servers: &str) -> Result<(), String> {
     if added > 0 { Ok(()) } else { Err(format!("{servers:?} contains no broker")) }
 }
 
-/// Has the client connect to the controller as soon as it knows one. Does not block.
+/// Has a new producer fetch its producer id and a topic's metadata at once. Does not block.
 ///
 /// The first metadata response retires the bootstrap connection. librdkafka then waits half of `reconnect.backoff.ms`
-/// before it picks another broker, and up to 500 ms before it asks for a producer id. A request for a specific broker
-/// skips both delays; its result is discarded.
-pub fn connect_to_controller(client: &Native) {
+/// before it picks another broker, up to 500 ms before it asks for a producer id, and up to a second before it looks up
+/// a new topic. An admin request goes to a specific broker, which skips these delays; its result is discarded.
+pub fn warm_up(client: &Native, topic: &str) {
     /// Short, so that a dead controller does not keep causing connection errors.
     const TIMEOUT_MS: c_int = 1000;
-    let (native, mut error) = (client.native_ptr(), [0; 256]);
-    // SAFETY: the request copies its options and holds its own reference to the queue, which discards events once the
-    // handle is gone.
-    unsafe {
-        let queue = Queue(sys::rd_kafka_queue_new(native));
-        let options = sys::rd_kafka_AdminOptions_new(
-            native,
-            sys::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECLUSTER,
-        );
-        sys::rd_kafka_AdminOptions_set_request_timeout(options, TIMEOUT_MS, error.as_mut_ptr(), error.len());
-        sys::rd_kafka_DescribeCluster(native, options, queue.0);
-        sys::rd_kafka_AdminOptions_destroy(options);
-    }
-}
-
-/// Requests a topic's metadata unless the client knows the topic. Does not block. Producing alone would leave that to a
-/// timer that runs once a second.
-pub fn request_metadata(client: &Native, topic: &str) {
     let Ok(name) = CString::new(topic) else { return };
-    // SAFETY: the client is live and copies the name. The handle is released once; the client keeps the topic.
+    let (native, mut error) = (client.native_ptr(), [0; 256]);
+    // SAFETY: the client is live, and keeps the topic after its handle is released. The request copies its arguments and
+    // holds its own reference to the queue, which discards events once the handle is gone.
     unsafe {
-        let handle = sys::rd_kafka_topic_new(client.native_ptr(), name.as_ptr(), ptr::null_mut());
+        let handle = sys::rd_kafka_topic_new(native, name.as_ptr(), ptr::null_mut());
         if !handle.is_null() {
             sys::rd_kafka_topic_destroy(handle);
         }
+        let queue = Queue(sys::rd_kafka_queue_new(native));
+        // Not DescribeCluster: librdkafka crashes on a response without a cluster id, which the protocol allows.
+        let options = sys::rd_kafka_AdminOptions_new(
+            native,
+            sys::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS,
+        );
+        sys::rd_kafka_AdminOptions_set_request_timeout(options, TIMEOUT_MS, error.as_mut_ptr(), error.len());
+        let topics = sys::rd_kafka_TopicCollection_of_topic_names([name.as_ptr()].as_mut_ptr(), 1);
+        sys::rd_kafka_DescribeTopics(native, topics, options, queue.0);
+        sys::rd_kafka_TopicCollection_destroy(topics);
+        sys::rd_kafka_AdminOptions_destroy(options);
     }
 }
 

@@ -46,12 +46,12 @@ impl Pool {
         topic: &str,
         partitions: usize,
     ) -> Result<(), String> {
-        for shard in 1..partitions.div_ceil(SHARD_PARTITIONS).min(PRODUCERS_MAX) {
+        for shard in 0..partitions.div_ceil(SHARD_PARTITIONS).min(PRODUCERS_MAX) {
             if shard == self.0.len() {
                 let producer = connect(kafka, context, self.monitor().sibling()).await?;
                 self.0.push(producer);
             }
-            ffi::request_metadata(self.0[shard].client.handle.native(), topic);
+            ffi::warm_up(self.0[shard].client.handle.native(), topic);
         }
         Ok(())
     }
@@ -74,7 +74,5 @@ impl Pool {
 
 async fn connect(kafka: &Kafka, context: &Arc<Context>, monitor: Monitor) -> Result<Producer, String> {
     let config = producer::config(kafka, &context.flow);
-    let producer = Producer::create(&kafka.endpoint, context, config, monitor).await?;
-    ffi::connect_to_controller(producer.client.handle.native());
-    Ok(producer)
+    Producer::create(&kafka.endpoint, context, config, monitor).await
 }
