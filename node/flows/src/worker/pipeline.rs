@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connectors::{Action, Outcome, Report};
-use futures::future::{join, join_all, pending};
+use futures::future::{FutureExt as _, join, join_all, pending};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::yield_now;
@@ -92,7 +92,14 @@ impl<'a> Pipeline<'a> {
         let _ = timeout(GRACE, sending).await;
         // A stopping node has no time for more.
         if plans.has_changed().is_ok() {
-            join_all(lanes.into_iter().map(|lane| self.drain(lane))).await;
+            let stopped = async { while plans.changed().await.is_ok() {} };
+            tokio::select! {
+                biased;
+                _ = join_all(lanes.into_iter().map(|lane| self.drain(lane))) => {}
+                // The next reader sends these rows again, and late copies would land behind newer rows.
+                () = backlog.lost() => self.state.lock().window.clear(),
+                () = stopped.then(|()| sleep(GRACE)) => {}
+            }
         }
     }
 
