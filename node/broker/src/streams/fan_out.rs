@@ -53,9 +53,10 @@ impl Budget {
 impl Streams {
     /// Never returns.
     pub(super) async fn fan_out(&self) {
-        let changes = self.node.changes();
+        // The budget spans batches: under sustained load, `next_pending` is always ready and never yields.
+        let (changes, mut budget) = (self.node.changes(), Budget::default());
         loop {
-            let (pending, mut budget) = (self.readers.next_pending().await, Budget::default());
+            let pending = self.readers.next_pending().await;
             for record in &pending.records {
                 let (listeners, mut unsent) = (self.readers.listeners(record), Vec::new());
                 for chunk in listeners.chunk_by(|a, b| a.feed == b.feed).flat_map(|of| of.chunks(CHUNK_LEN)) {

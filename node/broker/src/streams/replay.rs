@@ -18,6 +18,7 @@ use state::{
     Start, StreamCommand, StreamPage, reader_topic,
 };
 use tokio::sync::futures::Notified;
+use util::env;
 
 use super::fan_out::delivery;
 use super::notice::Notice;
@@ -653,19 +654,24 @@ impl Replay {
             })
             .collect();
         let (mut sent, mut end, mut version) = (0, publications.len(), 0);
+        // Only progress extends the hold. Checkpoint requests wake a live reader every second.
+        let mut progressed_at = env::now();
         loop {
             // The page may be older than an erasure. The next step reads the rest from the store again.
             let unsent = &page.records[sent..end];
             end = sent + self.streams.count_sendable(stream, self.scanner.feed, unsent, &mut version);
             let deliveries =
                 publications[sent..end].iter().map(|publication| delivery(publication, options, &id));
-            sent += conn.paced().send(deliveries, self.streams.node.clock.now_ms());
+            let taken = conn.paced().send(deliveries, self.streams.node.clock.now_ms());
+            sent += taken;
             if !may_hold || sent == end {
                 return sent;
             }
+            progressed_at = if taken > 0 { env::now() } else { progressed_at };
+            let left = HOLD.saturating_sub(env::now() - progressed_at);
             let notified = throttle.has_room.notified();
             let has_room =
-                conn.paced().room_or_wait(options.qos) > 0 || wait(&self.reader, notified, HOLD).await;
+                conn.paced().room_or_wait(options.qos) > 0 || wait(&self.reader, notified, left).await;
             if !has_room || mailbox.lock().has_changed() || self.acl.is_stale() {
                 return sent;
             }

@@ -148,13 +148,18 @@ async fn a_full_window_sends_a_reader_back_to_the_store_only_if_its_inbox_overfl
 
 #[tokio::test(start_paused = true)]
 async fn a_stalled_reader_resumes_from_the_store_after_its_last_direct_delivery() {
-    let mut rig = Rig::start().await;
-    let connect = Connect { receive_maximum: 4, ..clean("reader", Version::V5) };
-    let mut reader = rig.reader(&connect, "$stream/log", Q1).await;
-    rig.publish(0..10).await;
-    tokio::time::sleep(Duration::from_millis(1_100)).await;
-    assert_eq!(rig.behind_at(), Some(4));
-    assert_eq!(rig.drain(&mut reader).await, Vec::from_iter(0..10));
+    // Checkpoint requests keep waking a `$reader`, which must not extend its hold. Its notice takes one slot of the window.
+    for (filter, delivered) in [("$stream/log", 4), ("$reader/log/#", 3)] {
+        let mut rig = Rig::start().await;
+        let connect = Connect { receive_maximum: 4, ..clean("reader", Version::V5) };
+        let mut reader = rig.reader(&connect, filter, Q1).await;
+        rig.publish(0..10).await;
+        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        assert_eq!(rig.behind_at(), Some(delivered), "{filter}");
+        if filter.starts_with("$stream") {
+            assert_eq!(rig.drain(&mut reader).await, Vec::from_iter(0..10));
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
