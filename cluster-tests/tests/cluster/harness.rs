@@ -130,7 +130,6 @@ fn the_load_generator_measures_every_shape() {
 }
 
 #[test]
-#[ignore = "release: needs mosquitto"]
 fn a_drain_receives_every_message_and_fails_if_sessions_are_lost() {
     let Some(mut broker) = Mosquitto::start() else { return };
     let job = Job::new(Shape::Scatter(3, 5), 1, broker.server.address);
