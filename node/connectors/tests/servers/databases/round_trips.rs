@@ -117,7 +117,7 @@ async fn without_multi_statements_each_row_takes_a_round_trip(server: &Server) {
         .query(
             "CREATE TABLE single (n int CHECK (n <> 2)); \
              CREATE PROCEDURE own(n int) BEGIN START TRANSACTION; INSERT INTO single VALUES (n + 10); COMMIT; END; \
-             CREATE PROCEDURE undoes(n int) BEGIN INSERT INTO single VALUES (n + 20); \
+             CREATE PROCEDURE aborts(n int) BEGIN INSERT INTO single VALUES (n + 20); \
              IF n = 2 THEN ROLLBACK; END IF; END",
         )
         .await;
@@ -134,7 +134,7 @@ async fn without_multi_statements_each_row_takes_a_round_trip(server: &Server) {
     let rejected = lane.action.attempt(&numbers(4)).await.expect("the other rows are delivered");
     assert_eq!(rejected.iter().map(|row| row.index).collect::<Vec<_>>(), [2]);
     open("CALL own(${n})").await.send(&numbers(3)).await;
-    let mut lane = open("CALL undoes(${n})").await;
+    let mut lane = open("CALL aborts(${n})").await;
     lane.send(&numbers(2)).await;
     let why = lane.action.attempt(&numbers(4)).await.expect_err("earlier rows were rolled back");
     assert!(why.contains("ended the transaction"), "{why}");
