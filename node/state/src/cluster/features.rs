@@ -9,21 +9,6 @@ use super::Cluster;
 use crate::limits::QueueLimits;
 use crate::{Effect, NodeId, NodeInfo};
 
-/// The level that this build understands.
-///
-/// 1: the first release. 2: API keys. 3: a node's client limit can change. 4: messages that wait in shared
-/// subscriptions are handed out in bounded steps. 5: the log names removed members. 6: a user's verifier can
-/// be replaced by another one of the same password. 7: flows. 8: the log knows who is behind a client id,
-/// the server subscribes clients, and messages can be delayed. 9: what a session was sent counts for its limits, a
-/// client id can be claimed for nobody, and a step of a change of groups has a bounded number of subscriptions.
-/// 10: a retained message names the connection that published it. 11: a late claim displaces no newer connection,
-/// a node can be asked to flush its commands, the clock catches up after an outage, delayed messages have quotas, and
-/// group members match in normalized form. 12: backlogs are in the message store. 13: streams and work queues, and a
-/// member of a shared subscription is assigned no more than its window. 14: flows have queues of their own.
-/// 15: users may have bcrypt, PBKDF2 and salted SHA hashes, API keys may be for services, rules may use `connect`,
-/// `exact`, `share` and `$#`, a session gets one copy of a message per subscription identifier, and flows can read
-/// delivery events. 16: see the constants below that have this level.
-pub const FEATURE_LEVEL: u32 = 16;
 /// Since this level there may be API keys.
 pub const API_KEYS_LEVEL: u32 = 2;
 /// Since this level a node may change its client limit after its start.
