@@ -10,7 +10,7 @@
 //! ├ backlog   feeds and cursors: the part of the queues that is in the message store
 //! ├ streams   named feeds with retention;  work_queues: named feeds of jobs, and their dead letters
 //! └ delayed   delayed messages and their quotas
-//! quotas      what tenants and users consume
+//! quotas      what tenants and users consume;  resource: the table of what quotas limit
 //! sweep       what is due for the leader to sweep
 //! listing     listings for operators, almost without a lock;  holdings: totals;  memory: bytes
 //! compact     fields without spare capacity, which sessions are made of
@@ -40,6 +40,7 @@ mod placeholder;
 mod queues;
 mod quotas;
 pub mod release;
+mod resource;
 mod restore;
 mod routing;
 mod sessions;
@@ -77,7 +78,7 @@ pub use cluster::rebalance::{Rebalance, RebalanceCommand, RebalanceEnd, Rebalanc
 pub use cluster::settings::flows::Flow;
 pub use cluster::settings::schemas::Schemas;
 pub use cluster::settings::scoped::GroupChange;
-pub use cluster::settings::tenants::{Quotas, TenantConfig};
+pub use cluster::settings::tenants::TenantConfig;
 pub use cluster::settings::user_groups::UserGroup;
 pub use cluster::settings::users::UserBatch;
 pub use cluster::settings::{ApiKey, Ban, Change, Settings, Unchanged};
@@ -95,8 +96,9 @@ pub use memory::{
 };
 pub use queues::{DeliveryPage, Loaded, Pending, QueueMemory};
 pub use quotas::rates::PublishRates;
-pub use quotas::{QuotaExceeded, QuotaKey, QuotaRefusal, QuotaScope, Resource, Usage, UsageReport};
+pub use quotas::{QuotaExceeded, QuotaKey, QuotaRefusal, QuotaScope, UsageReport};
 pub use release::{FEATURE_LEVEL, SERVING_LEVEL};
+pub use resource::{PerResource, Quotas, Resource, ResourceInfo, Unit, Usage};
 pub use routing::dedup::{DedupTotals, message_id};
 pub use routing::overlap::Overlap;
 pub use routing::quota::FilterQuota;

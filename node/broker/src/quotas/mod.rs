@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use state::{QuotaRefusal, Resource};
+use state::{PerResource, QuotaRefusal};
 use tokio::sync::watch;
 use util::rate_limit::RateLimit;
 
@@ -25,8 +25,8 @@ use crate::node::LocalNode;
 
 const WARNING_INTERVAL_MS: u64 = 10_000;
 
-/// Refusals by `Resource as usize`. For the publish rate, the publishes that had to wait.
-pub type RefusalCounts = [u64; Resource::ALL.len()];
+/// Refusals by resource. For the publish rate, the publishes that had to wait.
+pub type RefusalCounts = PerResource<u64>;
 
 pub struct QuotaEnforcer {
     node: Arc<LocalNode>,
@@ -66,7 +66,7 @@ impl QuotaEnforcer {
     pub(crate) fn note_refused(&self, refusal: &QuotaRefusal, count: u64) {
         let (key, resource) = (refusal.key(), refusal.exceeded.resource);
         let tenant = key.tenant_name().unwrap_or("").into();
-        self.refusals.lock().entry(tenant).or_default()[resource as usize] += count;
+        self.refusals.lock().entry(tenant).or_default()[resource] += count;
         if let Some(suppressed) = self.warnings.permit() {
             tracing::warn!(
                 scope = key.scope.name(),

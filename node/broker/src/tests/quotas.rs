@@ -47,7 +47,7 @@ async fn requests_in_flight_count_and_answers_wait_until_all_nodes_know() {
     second.subscribe("d", Q0);
     bench.settle().await;
     assert_eq!((second.take().len(), subscriptions(&bench)), (2, (3, 3)));
-    assert_eq!(bench.broker(A).quotas.refusals_of(None)[Resource::Subscriptions as usize], 2);
+    assert_eq!(bench.broker(A).quotas.refusals_of(None)[Resource::Subscriptions], 2);
 
     first.unsubscribe("b");
     second.subscribe("d", Q0);

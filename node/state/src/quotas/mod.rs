@@ -1,4 +1,4 @@
-//! What tenants and users consume of their [`Quotas`]. `node/accounting/DESIGN.md` has the design.
+//! What tenants and users consume of their [`Quotas`](crate::Quotas). `node/accounting/DESIGN.md` has the design.
 //!
 //! ```text
 //! backlog  backlog bytes, and what a publish would add to them;  crate::backlog::measure corrects the estimate
@@ -18,79 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use self::rates::PublishRates;
 use crate::context::Context;
-use crate::{Effect, Incarnation, Outcome, Quotas, State};
-
-/// What a quota limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Resource {
-    Connections,
-    Sessions,
-    Subscriptions,
-    RetainedBytes,
-    BacklogBytes,
-    PublishRate,
-}
-
-impl Resource {
-    /// In the order of the discriminants.
-    pub const ALL: [Self; 6] = [
-        Self::Connections,
-        Self::Sessions,
-        Self::Subscriptions,
-        Self::RetainedBytes,
-        Self::BacklogBytes,
-        Self::PublishRate,
-    ];
-
-    /// The identifier in metrics, logs, reason strings and the API.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Connections => "connections",
-            Self::Sessions => "sessions",
-            Self::Subscriptions => "subscriptions",
-            Self::RetainedBytes => "retained_bytes",
-            Self::BacklogBytes => "backlog_bytes",
-            Self::PublishRate => "publish_rate",
-        }
-    }
-
-    pub const fn limit(self, quotas: &Quotas) -> Option<u64> {
-        match self {
-            Self::Connections => quotas.connections,
-            Self::Sessions => quotas.sessions,
-            Self::Subscriptions => quotas.subscriptions,
-            Self::RetainedBytes => quotas.retained_bytes,
-            Self::BacklogBytes => quotas.backlog_bytes,
-            Self::PublishRate => quotas.publish_rate,
-        }
-    }
-}
-
-/// What a tenant or a user consumes in the whole cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
-    pub connections: u64,
-    /// Persistent sessions, connected or offline.
-    pub sessions: u64,
-    pub subscriptions: u64,
-    pub retained_bytes: u64,
-    pub backlog_bytes: u64,
-    /// Messages in the last second.
-    pub publish_rate: u64,
-}
-
-impl Usage {
-    pub const fn of(&self, resource: Resource) -> u64 {
-        match resource {
-            Resource::Connections => self.connections,
-            Resource::Sessions => self.sessions,
-            Resource::Subscriptions => self.subscriptions,
-            Resource::RetainedBytes => self.retained_bytes,
-            Resource::BacklogBytes => self.backlog_bytes,
-            Resource::PublishRate => self.publish_rate,
-        }
-    }
-}
+use crate::{Effect, Incarnation, Outcome, Resource, State, Usage};
 
 /// Whose quota it is. The discriminant indexes tables that have one entry per scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -229,7 +229,7 @@ impl Sessions {
     /// What is left of a quota. `None`: unlimited.
     fn room(&self, key: QuotaKey<'_>, resource: Resource, cluster: &Cluster) -> Option<u64> {
         let limit = cluster.settings.quota(key, resource)?;
-        Some(limit.saturating_sub(self.usage_of(key, &cluster.nodes).of(resource)))
+        Some(limit.saturating_sub(self.usage_of(key, &cluster.nodes)[resource]))
     }
 
     /// Refuses a login that would add a connection or a session beyond a quota. `others`: the clients of the same user

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use server::Node;
-use state::{Quotas, Resource, Usage};
+use state::{PerResource, Quotas, Resource, Usage};
 
 use super::family::{Family, Series};
 
@@ -11,7 +11,7 @@ use super::family::{Family, Series};
 pub(super) struct Tenants {
     declared: Vec<(Arc<str>, Quotas, Usage)>,
     /// By tenant, then by resource.
-    refusals: Vec<(Option<Arc<str>>, [u64; Resource::ALL.len()])>,
+    refusals: Vec<(Option<Arc<str>>, PerResource<u64>)>,
 }
 
 impl Tenants {
@@ -30,7 +30,7 @@ impl Tenants {
     fn each(&self, to: &mut Series, value: fn(u64, Option<u64>) -> Option<u64>) {
         for (name, quotas, usage) in &self.declared {
             for resource in Resource::ALL {
-                if let Some(value) = value(usage.of(resource), resource.limit(quotas)) {
+                if let Some(value) = value(usage[resource], quotas[resource]) {
                     to.set_of([name, resource.name()], value);
                 }
             }
@@ -57,8 +57,8 @@ pub(super) const FAMILIES: &[Entry] = &[
          the tenant is empty for users outside tenants",
         |all, to| {
             for (tenant, counts) in &all.refusals {
-                for resource in Resource::ALL.into_iter().filter(|resource| counts[*resource as usize] > 0) {
-                    to.set_of([tenant.as_deref().unwrap_or_default(), resource.name()], counts[resource as usize]);
+                for resource in Resource::ALL.into_iter().filter(|resource| counts[*resource] > 0) {
+                    to.set_of([tenant.as_deref().unwrap_or_default(), resource.name()], counts[resource]);
                 }
             }
         },

@@ -23,10 +23,11 @@ use self::flows::{Flow, Flows};
 use self::local_names::LocalNames;
 use self::schemas::Schemas;
 use self::scoped::GroupChange;
-use self::tenants::{Quotas, TenantConfig, Tenants};
+use self::tenants::{TenantConfig, Tenants};
 use self::user_groups::{UserGroup, UserGroups};
 use self::users::UserBatch;
 use crate::Holding;
+use crate::Quotas;
 use crate::cow::CowMap;
 use crate::limits::{API_KEYS_MAX, BANS_LIFTED_PER_TICK, BANS_MAX, RULES_MAX, USERS_MAX};
 

@@ -8,39 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Settings, Unchanged};
 use crate::cow::CowMap;
 use crate::limits::{TENANTS_MAX, USER_QUOTAS_MAX};
-use crate::{QuotaKey, QuotaScope, Resource};
-
-/// Cluster-wide limits of a tenant or a user. `None`: unlimited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Quotas {
-    pub connections: Option<u64>,
-    /// Persistent sessions, connected or offline.
-    pub sessions: Option<u64>,
-    pub subscriptions: Option<u64>,
-    pub retained_bytes: Option<u64>,
-    pub backlog_bytes: Option<u64>,
-    /// Messages per second.
-    pub publish_rate: Option<u64>,
-}
-
-impl Quotas {
-    pub fn is_unlimited(&self) -> bool {
-        *self == Self::default()
-    }
-
-    /// Takes the limits that are not set from `defaults`.
-    #[must_use]
-    pub fn or(self, defaults: Self) -> Self {
-        Self {
-            connections: self.connections.or(defaults.connections),
-            sessions: self.sessions.or(defaults.sessions),
-            subscriptions: self.subscriptions.or(defaults.subscriptions),
-            retained_bytes: self.retained_bytes.or(defaults.retained_bytes),
-            backlog_bytes: self.backlog_bytes.or(defaults.backlog_bytes),
-            publish_rate: self.publish_rate.or(defaults.publish_rate),
-        }
-    }
-}
+use crate::{QuotaKey, QuotaScope, Quotas, Resource};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantConfig {
@@ -105,8 +73,8 @@ impl Tenants {
 
     pub(crate) fn quota(&self, key: QuotaKey<'_>, resource: Resource) -> Option<u64> {
         match key.scope {
-            QuotaScope::Tenant => resource.limit(&self.declared.get(key.name)?.quotas),
-            QuotaScope::User => resource.limit(&self.effective_quotas(key.name)),
+            QuotaScope::Tenant => self.declared.get(key.name)?.quotas[resource],
+            QuotaScope::User => self.effective_quotas(key.name)[resource],
         }
     }
 
