@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::limits::NodeLimits;
-use crate::routing::shared::Sharing;
+use crate::sharing::Sharing;
 use crate::{
     Advance, Assignment, Change, ClockReport, DateReport, DelayedChange, DelayedId, DelayedLimit, Drain,
     Dropped, Epoch, FeedId, FlowCommand, Incarnation, LogIndex, Login, NodeId, Pressure, QueueSeq, Record,

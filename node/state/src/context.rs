@@ -2,7 +2,7 @@
 
 use crate::cluster::nodes::EpochId;
 use crate::limits::{NodeLimits, WhenFull};
-use crate::routing::shared::{SeededRandom, Sharing};
+use crate::sharing::{SeededRandom, Sharing};
 use crate::{Effect, LogIndex, NodeId};
 
 /// Bits of an incarnation that count the commands of one log entry.

@@ -20,6 +20,7 @@
 // Unit tests run in real time and order their own tasks.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
+mod apply;
 mod backlog;
 mod births;
 mod cluster;
@@ -31,31 +32,31 @@ mod cow;
 mod cow_set;
 mod delayed;
 mod dropped;
-mod holdings;
 pub mod limits;
 mod listing;
 mod machine;
 mod memory;
-mod placeholder;
 mod queues;
 mod quotas;
 pub mod release;
 mod resource;
-mod restore;
+mod retained;
 mod routing;
 mod sessions;
+mod sharing;
 mod snapshot;
 mod streams;
-mod sweep;
+mod survey;
+mod syntax;
 #[cfg(test)]
 mod tests;
+mod view;
 mod work_queues;
 
-pub use backlog::measure::FrozenUsage;
+pub use backlog::tag::{ReaderDelivery, ReaderTag, reader_topic};
 pub use backlog::{
-    Address, Advance, Annotation, BY_TOPIC, Backlog, Body, Cut, DateReport, Discard, DiskBudget, Enforcement,
-    Evictor, FeedId, FeedRange, Filled, FrozenBacklogs, Gap, HeadOffsets, Holes, Needed, Offset, Pressure,
-    QueueListing, Record, RecordSource, Size, Survey, Target, Tombstone, bisect_readable,
+    Address, Advance, Annotation, BY_TOPIC, Body, DateReport, Discard, FeedId, Filled, Gap, Holes, Offset,
+    Pressure, Record, RecordSource, Size, Target, Tombstone,
 };
 pub use births::{Birth, BirthBatch, BirthLookup, BirthOrigin, BirthPosition, BirthRegistry};
 pub use cluster::Cluster;
@@ -88,8 +89,9 @@ pub use command::*;
 pub use delayed::usage::DelayedLimit;
 pub use delayed::{Delayed, DelayedChange, DelayedId, DelayedMessages, OwnRule, Sender};
 pub use dropped::{ConsumerId, DropReason, Dropped};
-pub use holdings::{Counts, Holding};
 pub use listing::{Listed, SettingsTable, Span, Walked, rank, walk_clients, walk_routes, walk_settings};
+pub use machine::holdings::{Counts, Holding};
+pub use machine::sweep::{Due, SweepCursor};
 pub use machine::{Seen, State};
 pub use memory::{
     StateMemory, UserTotals, clean_subscription_cost, persistent_subscription_cost, stored_message_cost,
@@ -99,14 +101,11 @@ pub use quotas::rates::PublishRates;
 pub use quotas::{QuotaExceeded, QuotaKey, QuotaRefusal, QuotaScope, UsageReport};
 pub use release::{FEATURE_LEVEL, SERVING_LEVEL};
 pub use resource::{PerResource, Quotas, Resource, ResourceInfo, Unit, Usage};
+pub use retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};
 pub use routing::dedup::{DedupTotals, message_id};
 pub use routing::overlap::Overlap;
 pub use routing::quota::FilterQuota;
-pub use routing::retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};
 pub use routing::shared;
-pub use routing::view::{
-    NodeIds, OfflineRecipient, Online, PublishMatch, ReachedSession, Recipients, RoutingView, SharedMatch,
-};
 pub use sessions::logins::{ClientOfUser, Login};
 pub use sessions::presence::{CONSUMER_PREFIX, PRESENCE};
 pub use sessions::presubscribe::{Maker, QueueAlias, retain_handling};
@@ -116,14 +115,20 @@ pub use sessions::will::{Will, WillFate};
 pub use snapshot::{Contents, Frozen};
 pub use streams::erasure::{Erase, Erasures, Swept};
 pub use streams::places::{Place, Places, ReadSpan, Seek, StreamPage};
-pub use streams::syntax::{
+pub use streams::{Stream, StreamCommand, StreamConfig, StreamOptions, Streams};
+pub use survey::measure::FrozenUsage;
+pub use survey::{
+    Backlog, Cut, DiskBudget, Enforcement, Evictor, FeedRange, FrozenBacklogs, HeadOffsets, Needed,
+    QueueListing, Survey, bisect_readable,
+};
+pub use syntax::{
     End, QUEUE_PREFIX, READER_PREFIX, STREAM_PREFIX, Start, StreamFilter, SyntaxError, WORKER_PREFIX,
     check_name, check_tenant_filters, duration_ms, is_of_stream, is_source, local_to_sink, split_sink,
     worker_queue,
 };
-pub use streams::tag::{ReaderDelivery, ReaderTag, reader_topic};
-pub use streams::{Stream, StreamCommand, StreamConfig, StreamOptions, Streams};
-pub use sweep::{Due, SweepCursor};
+pub use view::routing::{
+    NodeIds, OfflineRecipient, Online, PublishMatch, ReachedSession, Recipients, RoutingView, SharedMatch,
+};
 pub use work_queues::dead::{DeadLetters, Failure, FailureReason};
 pub use work_queues::flows::{FlowAction, FlowCommand, FlowLetter, FlowState, flow_of_queue, flow_queue};
 pub use work_queues::ids::IdRanges;

@@ -79,7 +79,7 @@ impl DerefMut for Cursor {
 
 /// A cursor at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Span {
+pub(crate) struct Span {
     pub feed: FeedId,
     pub sub: Sub,
     pub next: Size,
@@ -87,7 +87,7 @@ pub(super) struct Span {
 }
 
 impl Span {
-    pub(super) fn pending(&self) -> Size {
+    pub(crate) fn pending(&self) -> Size {
         self.end - self.next
     }
 }
@@ -142,7 +142,7 @@ impl Cursors {
         !self.is_following() && self.cursors.is_empty()
     }
 
-    pub(super) fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.stamp.version()
     }
 
@@ -150,7 +150,7 @@ impl Cursors {
         self.cursors.len()
     }
 
-    pub(super) fn spans<'a>(&'a self, feeds: &'a Feeds) -> impl Iterator<Item = Span> + 'a {
+    pub(crate) fn spans<'a>(&'a self, feeds: &'a Feeds) -> impl Iterator<Item = Span> + 'a {
         self.cursors.iter().map(|cursor| {
             let feed = feeds.of(&cursor.filter);
             Span { feed: feed.id, sub: cursor.sub, next: cursor.next, end: cursor.end().unwrap_or(feed.tail) }
@@ -158,7 +158,7 @@ impl Cursors {
     }
 
     /// For each of [`Self::spans`], whether it follows the tail of its feed.
-    pub(super) fn are_open(&self) -> impl Iterator<Item = bool> {
+    pub(crate) fn are_open(&self) -> impl Iterator<Item = bool> {
         self.cursors.iter().map(|cursor| cursor.end().is_none())
     }
 

@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::handler::BacklogHandler;
-use super::plan::target_in;
-use super::survey::consumer;
-use super::{Address, Body, FeedId, FeedRange, FrozenBacklogs, Needed, RecordSource, Size};
+use super::{Address, Body, FeedId, RecordSource, Size};
+use crate::apply::backlog::BacklogHandler;
 use crate::queues::Queue;
+use crate::survey::frozen::consumer;
+use crate::survey::plan::target_in;
+use crate::survey::{FeedRange, FrozenBacklogs, Needed};
 use crate::{ConsumerId, DropReason, Dropped, Effect, Outcome};
 
 /// Consecutive records of a feed that are lost.
@@ -51,7 +52,7 @@ impl Gap {
             (Some(start), Some(end)) => Size { messages: self.count(), bytes: end.saturating_sub(start) },
             _ => whole,
         };
-        super::survey::scaled(size.bytes, count, size.messages)
+        crate::survey::frozen::scaled(size.bytes, count, size.messages)
     }
 }
 

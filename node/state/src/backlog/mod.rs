@@ -17,18 +17,12 @@
 //! measure  the queued bytes of tenants and users
 //! ```
 
-mod budget;
 pub(crate) mod cursors;
 pub(crate) mod date;
 mod discard;
-mod evict;
 pub(crate) mod feeds;
-pub(crate) mod handler;
 mod holes;
-mod ledger;
-pub(crate) mod measure;
-mod plan;
-mod survey;
+pub(crate) mod tag;
 pub(crate) mod tombstones;
 
 use std::io;
@@ -40,13 +34,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ConsumerId, Failure};
 
-pub use budget::{Cut, DiskBudget, Enforcement};
 pub use date::DateReport;
 pub use discard::{Discard, Gap};
-pub use evict::{Evictor, bisect_readable};
 pub use holes::Holes;
-pub use plan::{Backlog, HeadOffsets, QueueListing};
-pub use survey::{FeedRange, FrozenBacklogs, Needed, Survey};
 pub use tombstones::Tombstone;
 
 /// About what a record takes on disk besides its message.

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use util::heap;
 
-use super::{FeedId, FeedRange, Record, Size};
+use super::{FeedId, Record, Size};
+use crate::survey::FeedRange;
 
 /// Tombstones in a page. A lookup decodes one page.
 const PAGE_MAX: usize = 128;

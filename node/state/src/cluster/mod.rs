@@ -8,6 +8,7 @@ pub(crate) mod over_share;
 pub(crate) mod rebalance;
 pub(crate) mod settings;
 pub(crate) mod state_budget;
+pub(crate) mod tenants;
 pub(crate) mod wall_clocks;
 
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::NodeLimits;
-use crate::routing::shared::Sharing;
+use crate::sharing::Sharing;
 use crate::{Command, Epoch, NodeId, NodeInfo, Pack};
 
 /// Short id of one epoch of one node; reused only when nothing refers to it.

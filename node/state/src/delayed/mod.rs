@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use util::heap;
 
 use self::usage::{DelayedLimit, DelayedLimits, DelayedQuota, DelayedUsage};
+use crate::apply::publish::{PublishHandler, Source};
 use crate::cow::CowMap;
 use crate::memory::message_bytes;
-use crate::routing::publish::{PublishHandler, Source};
 use crate::{Incarnation, Outcome, Seen, Unchanged};
 
 /// Names a delayed message. One that came later has a higher id.

@@ -10,12 +10,12 @@ use mqtt::tenant::{self, split_name};
 use mqtt::{Message, Publication, QoS};
 
 use super::{QuotaKey, QuotaRefusal, QuotaScope, Resource};
+use crate::apply::publish::{PublishHandler, Source};
 use crate::cow::CowMap;
 use crate::limits::OWNERS_CHECKED_MAX;
 use crate::queues::Queue;
 use crate::routing::Routing;
 use crate::routing::dedup::Candidate;
-use crate::routing::publish::{PublishHandler, Source};
 use crate::routing::shared::group::Group;
 use crate::routing::sinks::Sink;
 use crate::{Cluster, Delayed, Effect, Outcome, RoutingView, Size, State, UserTotals};

@@ -325,7 +325,7 @@ impl<'a> Matches<'a> {
     }
 
     /// One page of hits: the first `max` after `client`, and the remaining ones of the last client.
-    pub(super) fn hits_after(&self, client: &str, publisher: &str, max: usize) -> Vec<Hit<'a>> {
+    pub(crate) fn hits_after(&self, client: &str, publisher: &str, max: usize) -> Vec<Hit<'a>> {
         // Take one extra per filter, since No Local may exclude the publisher.
         let next = self.sessions().map(|sessions| sessions.after(client).take(max + 1));
         let mut hits = hits(next, publisher);
@@ -335,7 +335,7 @@ impl<'a> Matches<'a> {
         hits
     }
 
-    pub(super) fn sessions(&self) -> impl Iterator<Item = &'a Subscribers> {
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = &'a Subscribers> {
         self.entries().filter_map(|entry| entry.sessions())
     }
 

@@ -1,18 +1,13 @@
 //! Routing: who gets the messages on a topic, the retained messages, and shared subscriptions.
 
-mod admission;
 pub(crate) mod dedup;
 pub(crate) mod index;
 pub(crate) mod overlap;
-pub(crate) mod publish;
 pub(crate) mod quota;
-pub(crate) mod retained;
 pub(crate) mod routes;
 pub mod shared;
 pub(crate) mod sinks;
 pub(crate) mod subscribers;
-mod tenants;
-pub(crate) mod view;
 
 use std::sync::Arc;
 
@@ -24,13 +19,13 @@ use util::heap;
 use self::dedup::Dedup;
 use self::index::{Matches, TopicIndex};
 use self::quota::FilterQuota;
-use self::retained::Retained;
 use self::routes::Routes;
 use self::shared::Shared;
 use self::shared::group::{Group, Member};
 use self::subscribers::Sub;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::queues::Queue;
+use crate::retained::Retained;
 use crate::sessions::Sessions;
 use crate::{NodeId, Streams, WorkQueues};
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Routing;
 use super::dedup::Candidate;
-use super::publish::{PublishHandler, Source};
+use crate::apply::publish::{PublishHandler, Source};
 use crate::quotas::backlog::SinkRoom;
 use crate::{CONSUMER_PREFIX, Cluster, ConsumerId, DropReason, Dropped, Effect, flow_of_queue};
 
@@ -42,7 +42,7 @@ impl Routing {
     }
 
     /// Whether a sink has no room for a message.
-    pub(super) fn is_full(&self, sink: &Sink, size_bytes: usize, cluster: &Cluster) -> bool {
+    pub(crate) fn is_full(&self, sink: &Sink, size_bytes: usize, cluster: &Cluster) -> bool {
         match sink {
             Sink::Stream(name) => {
                 cluster.is_store_full()
@@ -73,7 +73,7 @@ impl Routing {
 
 impl PublishHandler<'_> {
     /// Tells the origin which flows it must not queue the message for on its own disk.
-    pub(super) fn name_flow_queues(&mut self, message: &Message) {
+    pub(crate) fn name_flow_queues(&mut self, message: &Message) {
         let sinks = self.routing.index.search(&message.topic).sinks();
         let queues: Vec<_> = sinks.iter().filter_map(Sink::flow_queue).cloned().collect();
         if !queues.is_empty() {
@@ -85,7 +85,7 @@ impl PublishHandler<'_> {
     ///
     /// What could be refused has been. Of the rest, a full sink takes messages that have been acknowledged, and drops
     /// those at QoS 0. It takes the broker's own until the disk budget closes it.
-    pub(super) fn append_to_sinks(&mut self, message: &Message, user: Option<&str>, source: Source) -> u32 {
+    pub(crate) fn append_to_sinks(&mut self, message: &Message, user: Option<&str>, source: Source) -> u32 {
         let Self { cluster, routing, queues, cx, skipped, .. } = self;
         let (size_bytes, mut taken, mut room) = (message.size_bytes(), 0, SinkRoom::default());
         let candidate = Candidate::new(message.borrow(), user, cluster);

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use util::heap;
 
-use super::retained::replay::Replayed;
 use crate::cow_set::CowSet;
+use crate::retained::replay::Replayed;
 use crate::{AtQos0, Overlap, Subscription, retain_handling};
 
 /// What a subscription says besides its filter.

@@ -2,13 +2,11 @@
 
 pub(crate) mod footprint;
 pub(crate) mod logins;
-pub(crate) mod ownership;
 pub(crate) mod presence;
 pub(crate) mod presubscribe;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 mod subs;
-pub(crate) mod subscribe;
 mod superseded;
 pub(crate) mod suspension;
 mod usage;
@@ -233,7 +231,7 @@ impl Sessions {
     }
 
     /// Adds a claim whose client id has none.
-    fn insert(&mut self, client: Arc<str>, claimed: Claimed) {
+    pub(crate) fn insert(&mut self, client: Arc<str>, claimed: Claimed) {
         debug_assert!(self.get(&client).is_none(), "{client:?} is claimed twice");
         if let Claimed::Persistent(session) = &claimed {
             self.persistent += 1;
@@ -246,7 +244,7 @@ impl Sessions {
         self.claims.insert(client, claimed);
     }
 
-    fn remove(&mut self, client: &str) -> Option<(Arc<str>, Claimed)> {
+    pub(crate) fn remove(&mut self, client: &str) -> Option<(Arc<str>, Claimed)> {
         let key = Arc::clone(self.key(client)?);
         if self.clean_subscriptions.len() > 0 {
             self.set_clean_subscriptions(client, 0);
@@ -371,7 +369,7 @@ impl Sessions {
     }
 
     /// Notes who is behind a claimed client id.
-    fn set_login(&mut self, client: &str, login: &Login) {
+    pub(crate) fn set_login(&mut self, client: &str, login: &Login) {
         self.change_login(client, |this| {
             if let Some((client, claimed)) = this.claims.get_key_value(client) {
                 this.logins.set(client, login, claimed.owner().is_some());
@@ -379,7 +377,7 @@ impl Sessions {
         });
     }
 
-    fn forget_login(&mut self, client: &str) {
+    pub(crate) fn forget_login(&mut self, client: &str) {
         self.change_login(client, |this| this.logins.remove(client));
     }
 

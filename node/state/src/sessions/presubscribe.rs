@@ -5,9 +5,9 @@ use std::sync::Arc;
 use mqtt::SubOptions;
 
 use super::session::{LastClaim, Session};
-use super::subscribe::SubscriptionHandler;
 use super::view::SessionsView;
 use super::{Claimed, Sessions};
+use crate::apply::subscribe::SubscriptionHandler;
 use crate::cluster::features::BOUNDED_FOLLOWING_LEVEL;
 use crate::context::Context;
 use crate::limits::{FOLLOWED_PER_STEP, FOLLOWED_SUBSCRIPTIONS_PER_STEP};

@@ -16,33 +16,34 @@ use crate::cluster::nodes::EpochId;
 use crate::compact::{Sparse, Vacant};
 use crate::limits::{ASSIGNED_IN_MEMORY, QueueLimits, RESERVE_AHEAD, RESERVED_MAX, SHARED_AHEAD};
 use crate::queues::{Entry, Queue, QueueContext, Queues};
-use crate::routing::retained::Retained;
+use crate::retained::Retained;
 use crate::{Claim, Claimant, Incarnation, Replay, Replayed, Replays, STREAMS_LEVEL};
 
 /// A moment that never comes.
 pub(crate) const NEVER: u64 = u64::MAX;
 
-/// Only the queue is visible to other modules, because the session table counts and indexes the other fields.
+/// The session table counts and indexes the owner, will, expiry and subscriptions, so change them only through
+/// [`Sessions::update`](super::Sessions::update).
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
-    pub(super) last_claim: LastClaim,
+    pub(crate) last_claim: LastClaim,
     /// The epoch that has the connection; it may have ended and not been swept yet.
-    pub(super) owner: Option<EpochId>,
+    pub(crate) owner: Option<EpochId>,
     /// Session Expiry Interval, seconds; `u32::MAX`: never.
-    pub(super) expiry_s: u32,
+    pub(crate) expiry_s: u32,
     pub(super) receive_maximum: u16,
     /// Without an owner: when the session ends, by the session clock.
-    pub(super) expires_at_ms: u64,
-    pub(super) subs: Subs,
+    pub(crate) expires_at_ms: u64,
+    pub(crate) subs: Subs,
     pub queue: Queue,
-    pub(super) unfinished: Sparse<Unfinished>,
+    pub(crate) unfinished: Sparse<Unfinished>,
     /// The topic index lists its subscriptions as parked. Only while it [can be](Self::can_park).
-    pub(super) is_parked: bool,
+    pub(crate) is_parked: bool,
 }
 
 /// State that most offline sessions lack.
 #[derive(Clone, Debug)]
-pub(super) struct Unfinished {
+pub(crate) struct Unfinished {
     /// With an owner: the connection's will. Without: one that waits for `will_at_ms`.
     pub will: Option<Arc<Will>>,
     /// Without an owner: when the will fires, by the session clock.
@@ -93,7 +94,7 @@ pub(crate) struct Replaying {
 
 impl Session {
     /// A session that no client has claimed yet.
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             last_claim: LastClaim::Never,
             owner: None,
@@ -129,18 +130,18 @@ impl Session {
         &self.subs
     }
 
-    pub(super) fn will(&self) -> Option<&Arc<Will>> {
+    pub(crate) fn will(&self) -> Option<&Arc<Will>> {
         self.unfinished.will.as_ref()
     }
 
-    pub(super) fn take_will(&mut self) -> Option<Arc<Will>> {
+    pub(crate) fn take_will(&mut self) -> Option<Arc<Will>> {
         self.unfinished.edit_if_any(|unfinished| {
             unfinished.will_at_ms = NEVER;
             unfinished.will.take()
         })
     }
 
-    pub(super) fn replaying(&self) -> Option<&Replaying> {
+    pub(crate) fn replaying(&self) -> Option<&Replaying> {
         self.unfinished.replaying.as_deref()
     }
 
@@ -170,7 +171,7 @@ impl Session {
     }
 
     /// Gives the session to the claiming connection.
-    pub(super) fn own(
+    pub(crate) fn own(
         &mut self,
         owner: EpochId,
         incarnation: Incarnation,
@@ -194,7 +195,7 @@ impl Session {
 
     /// The connection ended at `at_ms`: the session's expiry interval and the delay of its will begin. The
     /// will fires after its delay or when the session ends, whichever comes first [MQTT-3.1.3.2.2].
-    pub(super) fn disown(&mut self, at_ms: u64) {
+    pub(crate) fn disown(&mut self, at_ms: u64) {
         self.owner = None;
         self.expires_at_ms = after(at_ms, self.expiry_s);
         self.unfinished.edit_if_any(|unfinished| {
@@ -234,7 +235,7 @@ impl Session {
     }
 
     /// Whether the owner was asked for a `Command::Replay` that has not arrived. A new owner is asked again.
-    pub(super) fn set_replay_asked(&mut self, asked: bool) {
+    pub(crate) fn set_replay_asked(&mut self, asked: bool) {
         self.unfinished.edit_if_any(|unfinished| {
             if let Some(replaying) = &mut unfinished.replaying {
                 replaying.asked = asked;

@@ -95,7 +95,7 @@ impl Subs {
     }
 
     /// Adds or replaces a subscription.
-    pub(super) fn insert(&mut self, filter: ArcStr, sub: Sub) {
+    pub(crate) fn insert(&mut self, filter: ArcStr, sub: Sub) {
         match &mut self.0 {
             Repr::Few(few) => match position(few, &filter) {
                 Ok(at) => few[at].1 = sub,
@@ -113,7 +113,7 @@ impl Subs {
     }
 
     /// Returns the filter if there was such a subscription.
-    pub(super) fn remove(&mut self, filter: &str) -> Option<ArcStr> {
+    pub(crate) fn remove(&mut self, filter: &str) -> Option<ArcStr> {
         match &mut self.0 {
             Repr::Few(few) => position(few, filter).ok().map(|at| remove_at(few, at).0),
             Repr::Many(many) => {

@@ -4,9 +4,9 @@
 
 use mqtt::SubOptions;
 
-use super::subscribe::SubscriptionHandler;
 use super::view::SessionsView;
-use crate::routing::shared::dispatch::Dispatcher;
+use crate::apply::shared::Dispatcher;
+use crate::apply::subscribe::SubscriptionHandler;
 use crate::routing::subscribers::Sub;
 use crate::{Incarnation, Outcome, Subscription};
 

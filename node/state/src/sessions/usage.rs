@@ -234,7 +234,7 @@ impl Sessions {
 
     /// Refuses a login that would add a connection or a session beyond a quota. `others`: the clients of the same user
     /// that it would disconnect.
-    pub(super) fn check_log_in(
+    pub(crate) fn check_log_in(
         &self,
         log_in: &LogIn,
         others: &[Arc<str>],
@@ -272,7 +272,7 @@ impl Sessions {
     }
 
     /// How many subscriptions the client may add, and the quota that refuses the rest. `None`: any number.
-    pub(super) fn subscription_room(&self, client: &str, cluster: &Cluster) -> Option<(u64, QuotaRefusal)> {
+    pub(crate) fn subscription_room(&self, client: &str, cluster: &Cluster) -> Option<(u64, QuotaRefusal)> {
         if !cluster.settings.has_quotas() {
             return None;
         }

@@ -17,7 +17,7 @@ use mqtt::Message;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::nodes::EpochId;
-use crate::routing::retained::replay::Revision;
+use crate::retained::replay::Revision;
 use crate::{Delayed, DelayedId, Incarnation};
 
 pub use contents::Contents;

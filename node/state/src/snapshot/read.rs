@@ -12,9 +12,10 @@ use super::{
 };
 use crate::cluster::nodes::EpochId;
 use crate::queues::{BacklogItem, MessageItem, QueueDecoder};
-use crate::routing::shared::{GroupCursor, MemberCounts};
+use crate::routing::shared::MemberCounts;
 use crate::routing::sinks::Sink;
 use crate::sessions::snapshot::ClaimLinker;
+use crate::sharing::GroupCursor;
 use crate::{ApiKey, Ban, Cluster, Drain, Flow, QueueMemory, State, Stream, UserGroup, WorkQueue};
 
 impl State {

@@ -12,13 +12,14 @@ use crate::backlog::feeds::Feeds;
 use crate::cow::CowMap;
 use crate::queues::{MessageItem, Queue, QueueEncoder};
 use crate::quotas::backlog::QueuedBytes;
+use crate::retained::Kept;
+use crate::retained::replay::Revision;
 use crate::routing::Routing;
 use crate::routing::dedup::FrozenDedup;
-use crate::routing::retained::Kept;
-use crate::routing::retained::replay::Revision;
 use crate::routing::routes::EpochIds;
-use crate::routing::shared::{GroupCursor, MemberCounts};
+use crate::routing::shared::MemberCounts;
 use crate::sessions::Claimed;
+use crate::sharing::GroupCursor;
 use crate::work_queues::ids::IdSeed;
 use crate::{
     Cluster, Delayed, FlowState, FrozenBacklogs, Incarnation, Needed, Places, State, Streams, WorkQueues,

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::handler::StreamHandler;
 use super::{Stream, Streams};
+use crate::apply::streams::StreamHandler;
 use crate::backlog::tombstones::Tombstones;
 use crate::limits::TOMBSTONES_MAX;
 use crate::{
@@ -151,7 +151,7 @@ impl<'a> Revoked<'a> {
     }
 }
 
-pub(super) fn address_of(body: &Body) -> Option<Address> {
+pub(crate) fn address_of(body: &Body) -> Option<Address> {
     match body {
         Body::Stored { address, .. } => Some(*address),
         Body::Inline(_) => None,
@@ -159,7 +159,7 @@ pub(super) fn address_of(body: &Body) -> Option<Address> {
 }
 
 impl StreamHandler<'_> {
-    pub(super) fn erase(&mut self, Erase { name, feed, tombstones, max_per_topic }: &Erase) -> Outcome {
+    pub(crate) fn erase(&mut self, Erase { name, feed, tombstones, max_per_topic }: &Erase) -> Outcome {
         self.erase_with(name, *feed, max_per_topic.is_none(), |stream| {
             if max_per_topic.is_some() && *max_per_topic != stream.options.max_per_topic {
                 return Outcome::Stale;
@@ -168,7 +168,7 @@ impl StreamHandler<'_> {
         })
     }
 
-    pub(super) fn purge(&mut self, name: &str, feed: FeedId) -> Outcome {
+    pub(crate) fn purge(&mut self, name: &str, feed: FeedId) -> Outcome {
         self.erase_with(name, feed, true, |stream| Outcome::Counted(stream.purge()))
     }
 
@@ -188,7 +188,7 @@ impl StreamHandler<'_> {
         outcome.flatten().unwrap_or(Outcome::Unchanged(Unchanged::NotFound))
     }
 
-    pub(super) fn revoke(&mut self, clients: &[Arc<str>]) -> Outcome {
+    pub(crate) fn revoke(&mut self, clients: &[Arc<str>]) -> Outcome {
         let (revoked, is_requested, mut total) = (Revoked::new(&self.routing.streams), Cell::new(false), 0);
         let is_revoked = |address: Address| {
             let is_revoked = revoked.contains(address);
@@ -211,7 +211,7 @@ impl StreamHandler<'_> {
         Outcome::Counted(total)
     }
 
-    pub(super) fn swept(&mut self, all: &[Swept]) -> Outcome {
+    pub(crate) fn swept(&mut self, all: &[Swept]) -> Outcome {
         for Swept { name, feed, version } in all {
             self.routing.streams.update(name, |stream| {
                 if (stream.feed, stream.erasures.version) == (*feed, *version) {

@@ -9,10 +9,7 @@
 //! ```
 
 pub(crate) mod erasure;
-pub(crate) mod handler;
 pub(crate) mod places;
-pub(crate) mod syntax;
-pub(crate) mod tag;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,8 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use self::erasure::{Erase, Erasures, Swept};
 use self::places::StreamPage;
-use self::syntax::{SyntaxError, check_dedup_window, check_filters};
 use crate::backlog::feeds::Feeds;
+use crate::syntax::{SyntaxError, check_dedup_window, check_filters};
 use crate::{FeedId, FeedRange, Gap, Holes, Size};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -220,7 +217,7 @@ impl Streams {
         Some(output)
     }
 
-    fn remove(&mut self, name: &str) -> Option<Stream> {
+    pub(crate) fn remove(&mut self, name: &str) -> Option<Stream> {
         let stream = self.all_mut().remove(name)?;
         self.heap_bytes -= stream.heap_bytes();
         Some(stream)

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use util::heap;
 
 use super::Stream;
-use super::syntax::{Start, StreamFilter};
 use crate::cow::CowMap;
 use crate::limits::STREAM_PAGE;
+use crate::syntax::{Start, StreamFilter};
 use crate::{Body, FeedId, Filled, Incarnation, NodeId, Size, State};
 
 /// The position of one subscription in a stream.

@@ -124,13 +124,13 @@ impl DeadLetters {
     }
 
     /// Appends the message being stored.
-    pub(super) fn append(&mut self, size_bytes: usize, failure: Failure, feeds: &mut Feeds) {
+    pub(crate) fn append(&mut self, size_bytes: usize, failure: Failure, feeds: &mut Feeds) {
         feeds.append_dated(self.feed, &mut self.tail, size_bytes);
         feeds.annotate(failure);
         self.bytes += size_bytes as u64;
     }
 
-    pub(super) fn remove(&mut self, id: u64, size_bytes: usize) -> Result<(), Unchanged> {
+    pub(crate) fn remove(&mut self, id: u64, size_bytes: usize) -> Result<(), Unchanged> {
         if !self.contains(id) {
             return Err(Unchanged::NotFound);
         }
@@ -153,7 +153,7 @@ impl DeadLetters {
 
     /// Removes consecutive letters of this total size, and returns how many. Removes none if one of them is gone already,
     /// since the size would be wrong.
-    pub(super) fn discard_expired(&mut self, ids: Range<u64>, bytes: u64) -> u64 {
+    pub(crate) fn discard_expired(&mut self, ids: Range<u64>, bytes: u64) -> u64 {
         let present = self.ranges_from(ids.start).next();
         if !present.is_some_and(|present| present.start == ids.start && present.end >= ids.end)
             || !(ids.start == self.head || self.expired.has_room_for(&ids, EXPIRED_RUNS_MAX))
@@ -194,7 +194,7 @@ impl DeadLetters {
     }
 
     /// Discards all, and returns how many.
-    pub(super) fn purge(&mut self) -> u64 {
+    pub(crate) fn purge(&mut self) -> u64 {
         let count = self.size().messages;
         (self.head, self.bytes) = (self.tail.messages, 0);
         (self.holes, self.expired) = Default::default();

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::JobId;
 use crate::SyntaxError;
 use crate::cow_set::CowSet;
-use crate::streams::syntax::{local_to_sink, quoted};
+use crate::syntax::{local_to_sink, quoted};
 
 /// The part of a job that is its ordering key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

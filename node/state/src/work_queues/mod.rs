@@ -16,7 +16,6 @@
 
 pub(crate) mod dead;
 pub(crate) mod flows;
-pub(crate) mod handler;
 pub(crate) mod ids;
 pub(crate) mod keys;
 pub(crate) mod queue;
@@ -37,7 +36,7 @@ use crate::limits::{
     JOB_ATTEMPTS_MAX, JOB_AVOIDANCE_MAX_MS, JOB_BACKOFF_MAX_MS, JOB_DELAY_MAX_MS, JOB_PREFETCH_MAX,
     ORDERED_JOB_BYTES, ORDERED_JOBS_MAX,
 };
-use crate::streams::syntax::{
+use crate::syntax::{
     QUEUE_PREFIX, SyntaxError, check_dedup_window, check_filters, local_to_sink, split_sink, worker_queue,
 };
 use crate::{Cluster, Effect, Epoch, FeedId, NodeId};
@@ -286,7 +285,7 @@ impl WorkQueues {
         Arc::make_mut(&mut self.0).insert(name, Arc::new(queue));
     }
 
-    fn remove(&mut self, name: &str) {
+    pub(crate) fn remove(&mut self, name: &str) {
         Arc::make_mut(&mut self.0).remove(name);
     }
 

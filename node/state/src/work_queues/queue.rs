@@ -79,7 +79,7 @@ pub struct WorkQueue {
 }
 
 impl WorkQueue {
-    pub(super) fn new(config: Arc<WorkQueueConfig>, feeds: &mut Feeds) -> Self {
+    pub(crate) fn new(config: Arc<WorkQueueConfig>, feeds: &mut Feeds) -> Self {
         Self {
             config,
             feed: feeds.next_id(),
@@ -313,12 +313,12 @@ impl WorkQueue {
         count
     }
 
-    pub(super) fn set_credit(&mut self, holder: Holder, limit: u64, healthy_workers: Option<u32>) {
+    pub(crate) fn set_credit(&mut self, holder: Holder, limit: u64, healthy_workers: Option<u32>) {
         self.schedule.set_credit(holder, limit, healthy_workers);
     }
 
     /// Returns whether the job is completed.
-    pub(super) fn settle(
+    pub(crate) fn settle(
         &mut self,
         holder: Holder,
         lease: Lease,
@@ -345,7 +345,7 @@ impl WorkQueue {
     }
 
     /// Exhausts those of these jobs that wait, and returns how many.
-    pub(super) fn expire(&mut self, jobs: &[JobId]) -> u64 {
+    pub(crate) fn expire(&mut self, jobs: &[JobId]) -> u64 {
         let waits = |job: &JobId| {
             self.status(*job)
                 .is_some_and(|job| !matches!(job.state, JobState::InFlight | JobState::Exhausted))
@@ -372,7 +372,7 @@ impl WorkQueue {
     }
 
     /// Removes those of these jobs that wait, and returns how many. A job whose last attempt failed is still buried.
-    pub(super) fn discard_expired(&mut self, jobs: &[(JobId, u32)]) -> u64 {
+    pub(crate) fn discard_expired(&mut self, jobs: &[(JobId, u32)]) -> u64 {
         self.expire(&jobs.iter().map(|(job, _)| *job).collect::<Vec<_>>());
         let mut count = 0;
         for &(job, size_bytes) in jobs {
@@ -413,7 +413,7 @@ impl WorkQueue {
     }
 
     /// Removes a job without attempts left. Returns how many it had, and why the last one failed.
-    pub(super) fn take_exhausted(&mut self, id: JobId, size_bytes: usize) -> Option<(u32, FailureReason)> {
+    pub(crate) fn take_exhausted(&mut self, id: JobId, size_bytes: usize) -> Option<(u32, FailureReason)> {
         let job = self.schedule.get(id).filter(|job| job.stage == Stage::Exhausted)?.clone();
         self.finish(id, size_bytes);
         self.totals.dead_lettered += 1;
@@ -421,7 +421,7 @@ impl WorkQueue {
     }
 
     /// Discards all jobs, and returns how many.
-    pub(super) fn purge(&mut self) -> u64 {
+    pub(crate) fn purge(&mut self) -> u64 {
         let count = self.size().messages;
         (self.next, self.bytes) = (self.tail.messages, 0);
         (self.holes, self.keys) = Default::default();

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use mqtt::QoS;
 use smallvec::SmallVec;
 
-use super::choose::Slot;
-use super::{key_of, key_of_node};
 use crate::NodeId;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::routing::subscribers::Sub;
+use crate::sharing::{Slot, key_of, key_of_node};
 
 /// A persistent member.
 #[derive(Debug)]

@@ -1,26 +1,9 @@
 //! Shared subscriptions: their members, the choice of one for each message, and the messages that wait for a member.
 //!
-//! ```text
-//! group      the members of one shared subscription
-//! dispatch   gives a logged message to a member, or to the backlog;  offers: a client's backlogs
-//! choose     one choice among slots with weights;  hash: keys and rendezvous hashing
-//! strategy   the strategies, by name;  rules: which group uses which, by a node's configuration
-//! cursor     what a group remembers from choice to choice
-//! ```
-//!
-//! [`choose()`] is pure: the caller provides the members, a memory of earlier choices, and randomness. Nodes also use it
-//! for messages that bypass the log.
+//! `group` has the members of one shared subscription, and `offers` the backlogs that a client can take messages from.
 
-mod choose;
-mod cursor;
-pub(crate) mod dispatch;
 pub(crate) mod group;
-mod hash;
 mod offers;
-mod rules;
-mod strategy;
-#[cfg(test)]
-mod tests;
 
 use std::sync::Arc;
 
@@ -40,11 +23,7 @@ use crate::limits::GROUP_IN_MEMORY;
 use crate::queues::{Entry, Queue, QueueContext, Queues};
 use crate::{Advance, Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId, QueueAlias, Subscription};
 
-pub use choose::{Slot, choose};
-pub use cursor::{GroupCursor, Memory, SeededRandom};
-pub use hash::{key_of, key_of_node};
-pub use rules::{GroupRule, Sharing, SharingError};
-pub use strategy::Strategy;
+pub use crate::sharing::*;
 
 /// The cursor of a shared subscription leaves QoS and RETAIN as they were published: the member's options apply later.
 const AS_PUBLISHED: Sub = Sub {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use mqtt::{Message, QoS, SubOptions};
 use smallvec::SmallVec;
 
-use super::Routing;
-use super::index::Matches;
-use super::subscribers::{Hit, Sub, Subscribers, hits, per_session};
 use crate::backlog::feeds::Feeds;
 use crate::limits::{ONLINE_MAX, ONLINE_PAGE};
+use crate::routing::Routing;
+use crate::routing::index::Matches;
+use crate::routing::subscribers::{Hit, Sub, Subscribers, hits, per_session};
 use crate::sessions::Sessions;
 use crate::{AtQos0, CONSUMER_PREFIX, Cluster, ConsumerId, NodeId};
 

@@ -10,18 +10,18 @@ use std::sync::Arc;
 
 use mqtt::{Message, QoS};
 
-use super::group::{Group, Member, Party};
-use super::strategy::Strategy;
-use super::{Shared, choose};
+use super::publish::Reach;
 use crate::cluster::features::{HANDING_OUT_LEVEL, STREAMS_LEVEL};
 use crate::context::Context;
 use crate::limits::{ASSIGNED_IN_MEMORY, HANDED_OUT_MAX, MOVES_MAX, STUCK_MAX, UNDER_PRESSURE};
 use crate::queues::{Entry, QueueContext, QueuedMessage, Queues};
+use crate::retained::Retained;
 use crate::routing::Routing;
 use crate::routing::index::TopicIndex;
-use crate::routing::publish::Reach;
-use crate::routing::retained::Retained;
+use crate::routing::shared::Shared;
+use crate::routing::shared::group::{Group, Member, Party};
 use crate::sessions::Sessions;
+use crate::sharing::{Strategy, choose};
 use crate::{Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId, Suspended};
 
 /// Who gets a message.

@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 
 use accounting::{Owner, equal_share, water_level};
 
+use super::frozen::scaled;
 use super::ledger::{Account, Extent, Ledger};
-use super::survey::scaled;
-use super::{Backlog, Evictor, FeedId, FrozenBacklogs, RecordSource, Size};
+use super::{Backlog, Evictor, FrozenBacklogs};
+use crate::backlog::{FeedId, RecordSource, Size};
 use crate::limits::{OVER_SHARE_FEEDS_MAX, OVER_SHARE_NAME_BYTES_MAX, WhenFull};
 use crate::{ConsumerId, OverShare};
 

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use mqtt::Message;
 
-use super::dead::Failure;
-use super::flows::flow_of_queue;
-use super::queue::WorkQueue;
-use super::{JobId, JobResult, Lease, QueueOptions, Report, WorkCommand, WorkQueueConfig};
 use crate::backlog::feeds::Feeds;
 use crate::context::Context;
 use crate::limits::WORK_QUEUES_MAX;
 use crate::routing::Routing;
 use crate::routing::sinks::Sink;
+use crate::work_queues::dead::Failure;
+use crate::work_queues::flows::flow_of_queue;
+use crate::work_queues::queue::WorkQueue;
+use crate::work_queues::{JobId, JobResult, Lease, QueueOptions, Report, WorkCommand, WorkQueueConfig};
 use crate::{Cluster, ConsumerId, DropReason, Dropped, Effect, FeedId, Outcome, Unchanged};
 
 pub(crate) struct WorkHandler<'a> {

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use super::erasure::{Erasures, address_of};
-use super::places::StreamPage;
-use super::syntax::StreamFilter;
-use super::tag::ReaderTag;
-use super::{Stream, StreamCommand, StreamConfig, StreamOptions};
+use super::subscribe::SubscriptionHandler;
 use crate::backlog::BY_TOPIC;
+use crate::backlog::tag::ReaderTag;
 use crate::context::Context;
 use crate::limits::STREAMS_MAX;
 use crate::queues::{QueueContext, Queues};
 use crate::routing::Routing;
 use crate::routing::sinks::Sink;
 use crate::sessions::Sessions;
-use crate::sessions::subscribe::SubscriptionHandler;
+use crate::streams::erasure::{Erasures, address_of};
+use crate::streams::places::StreamPage;
+use crate::streams::{Stream, StreamCommand, StreamConfig, StreamOptions};
+use crate::syntax::StreamFilter;
 use crate::{Cluster, ERASE_LEVEL, Effect, Holes, Outcome, Size, Unchanged};
 
 pub(crate) struct StreamHandler<'a> {

@@ -9,9 +9,10 @@ use mqtt::topic::{Index, parse_share};
 use mqtt::{Message, QoS, SubOptions};
 use smallvec::SmallVec;
 
-use super::cursors::{Cursors, Span};
-use super::feeds::Feeds;
-use super::{Address, Advance, Body, Evictor, FeedId, Filled, Offset, Record, RecordSource, Size, Target};
+use super::Evictor;
+use crate::backlog::cursors::{Cursors, Span};
+use crate::backlog::feeds::Feeds;
+use crate::backlog::{Address, Advance, Body, FeedId, Filled, Offset, Record, RecordSource, Size, Target};
 use crate::limits::{GROUP_PAGE, LOAD_BYTES, SESSION_PAGE, UNDER_PRESSURE};
 use crate::queues::{Pending, Queue, is_expired};
 use crate::routing::subscribers::Sub;
@@ -326,7 +327,7 @@ fn merge(into: &mut Filled, other: &Filled) {
     into.ids.dedup();
 }
 
-pub(super) fn target_in(record: &Record, feed: FeedId) -> io::Result<Target> {
+pub(crate) fn target_in(record: &Record, feed: FeedId) -> io::Result<Target> {
     record.target(feed).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a record of another feed"))
 }
 

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use accounting::Owner;
 use smallvec::SmallVec;
 
-use super::{Address, Body, FeedId, FrozenBacklogs, Size};
+use super::FrozenBacklogs;
+use crate::backlog::{Address, Body, FeedId, Size};
 use crate::cluster::settings::tenants::Tenants;
 use crate::queues::Queue;
 use crate::quotas::backlog::QueuedBytes;
@@ -74,7 +75,7 @@ impl Tally {
     }
 
     fn into_bytes(self) -> u64 {
-        self.entry_bytes + super::survey::union_of_spans(self.spans)
+        self.entry_bytes + super::frozen::union_of_spans(self.spans)
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use super::Advance;
+use super::shared::Dispatcher;
+use super::subscribe::SubscriptionHandler;
+use crate::backlog::Advance;
 use crate::context::Context;
 use crate::queues::{QueueContext, Queues};
 use crate::routing::Routing;
-use crate::routing::shared::dispatch::Dispatcher;
 use crate::sessions::Sessions;
-use crate::sessions::subscribe::SubscriptionHandler;
 use crate::{Cluster, ConsumerId};
 
 pub(crate) struct BacklogHandler<'a> {
@@ -80,11 +80,11 @@ impl BacklogHandler<'_> {
         self.session_advanced(client);
     }
 
-    pub(super) fn group_advanced(&mut self, full: &Arc<str>) {
+    pub(crate) fn group_advanced(&mut self, full: &Arc<str>) {
         Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx).refilled(full);
     }
 
-    pub(super) fn session_advanced(&mut self, client: &Arc<str>) {
+    pub(crate) fn session_advanced(&mut self, client: &Arc<str>) {
         self.sessions.update_parking(client, &mut self.routing.index);
         let Self { cluster, routing, sessions, queues, cx } = self;
         if sessions.session(client).is_some_and(|session| session.owner().is_some()) {

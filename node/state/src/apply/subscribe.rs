@@ -5,19 +5,19 @@ use std::sync::Arc;
 use mqtt::Message;
 use mqtt::topic::parse_share;
 
-use super::Sessions;
-use super::presence::Presence;
-use super::session::Session;
+use super::backlog::BacklogHandler;
+use super::shared::Dispatcher;
 use crate::backlog::cursors::Cursors;
-use crate::backlog::handler::BacklogHandler;
 use crate::cluster::features::{FILTER_QUOTA_LEVEL, READERS_LEVEL};
 use crate::context::Context;
 use crate::limits::REPLAY_VISITS_MAX;
 use crate::queues::{QueueContext, Queues};
+use crate::retained::replay::Scope;
 use crate::routing::Routing;
-use crate::routing::retained::replay::Scope;
-use crate::routing::shared::dispatch::Dispatcher;
 use crate::routing::subscribers::Sub;
+use crate::sessions::Sessions;
+use crate::sessions::presence::Presence;
+use crate::sessions::session::Session;
 use crate::{
     Added, Cluster, ConsumerId, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq, Replay, Start,
     StreamFilter, Subscription, Suspended, is_source,

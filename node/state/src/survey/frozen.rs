@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::cursors::Cursors;
-use super::feeds::Feeds;
-use super::{Address, Body, FeedId, Offset, Size};
+use crate::backlog::cursors::Cursors;
+use crate::backlog::feeds::Feeds;
+use crate::backlog::{Address, Body, FeedId, Offset, Size};
 use crate::cluster::features::DISK_ERASURE_LEVEL;
 use crate::cow::{CowMap, PREFETCHED_SESSIONS};
 use crate::queues::Queue;
@@ -242,12 +242,12 @@ pub(super) fn union_of_spans(mut spans: Vec<(FeedId, u64, u64)>) -> u64 {
     bytes
 }
 
-pub(super) fn consumer(name: &Arc<str>, is_group: bool) -> ConsumerId {
+pub(crate) fn consumer(name: &Arc<str>, is_group: bool) -> ConsumerId {
     let name = Arc::clone(name);
     if is_group { ConsumerId::Group(name) } else { ConsumerId::Session(name) }
 }
 
 /// What is left of `part` if `whole` is cut down to `level`.
-pub(super) fn scaled(part: u64, level: u64, whole: u64) -> u64 {
+pub(crate) fn scaled(part: u64, level: u64, whole: u64) -> u64 {
     (u128::from(part) * u128::from(level.min(whole)) / u128::from(whole.max(1))) as u64
 }

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use mqtt::{Publication, QoS};
 
-use super::dedup::Candidate;
-use super::subscribers::Sub;
 use crate::backlog::feeds::Feed;
 use crate::context::Context;
 use crate::limits::{
     GROUP_IN_MEMORY, NodeLimits, OFFLINE_CHECKED_MAX, OWNERS_CHECKED_MAX, SESSION_IN_MEMORY, WhenFull,
 };
 use crate::queues::{Queue, QueueContext};
+use crate::routing::dedup::Candidate;
+use crate::routing::subscribers::Sub;
 use crate::sessions::logins::user_of;
 use crate::sessions::session::Session;
 use crate::{NodeId, RoutingView, Size, State};
@@ -40,7 +40,7 @@ impl State {
 impl RoutingView<'_> {
     /// Whether a work queue or any consumer's queue is at its limits, or the message would be stored for an owner that
     /// the disk budget has no room for.
-    pub(super) fn refuses(
+    pub(crate) fn refuses(
         self,
         message: &Publication<'_>,
         user: Option<&str>,

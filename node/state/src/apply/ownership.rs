@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::presence::{Presence, UserPresence};
-use super::session::{LastClaim, NEVER, Session};
+use super::backlog::BacklogHandler;
+use super::publish::PublishHandler;
+use super::shared::Dispatcher;
 use super::subscribe::SubscriptionHandler;
-use super::will::WillFate;
-use super::{Claimed, CleanClaim, Sessions};
-use crate::backlog::handler::BacklogHandler;
 use crate::cluster::features::CLAIM_FOR_NOBODY_LEVEL;
 use crate::context::Context;
 use crate::queues::{QueueContext, Queues};
 use crate::routing::Routing;
-use crate::routing::publish::PublishHandler;
-use crate::routing::shared::dispatch::Dispatcher;
+use crate::sessions::presence::{Presence, UserPresence};
+use crate::sessions::session::{LastClaim, NEVER, Session};
+use crate::sessions::will::WillFate;
+use crate::sessions::{Claimed, CleanClaim, Sessions};
 use crate::{
     Claim, Claimant, Cluster, Conflict, ConsumerId, DropReason, Dropped, Effect, Gone, Incarnation, LogIn,
     LogOff, Outcome, QueueSeq, Release, Seen,
@@ -368,7 +368,7 @@ impl ClaimHandler<'_> {
         Presence { cluster: self.cluster, routing: self.routing, sessions: self.sessions }
     }
 
-    pub(super) fn publisher(&mut self) -> PublishHandler<'_> {
+    pub(crate) fn publisher(&mut self) -> PublishHandler<'_> {
         let Self { cluster, routing, sessions, queues, cx, .. } = self;
         PublishHandler { cluster, routing, sessions, queues, cx, skipped: &[] }
     }

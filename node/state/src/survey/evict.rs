@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::io;
 use std::ops::Range;
 
-use super::cursors::Span;
+use super::Backlog;
+use super::frozen::scaled;
 use super::plan::target_in;
-use super::survey::scaled;
-use super::{Address, Backlog, FeedId, Offset, RecordSource, Size};
+use crate::backlog::cursors::Span;
+use crate::backlog::{Address, FeedId, Offset, RecordSource, Size};
 use crate::limits::QueueLimits;
 use crate::queues::is_expired;
 

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use mqtt::{Message, QoS};
 
-use super::Routing;
-use super::retained::retained_owner;
-use super::shared::dispatch::Dispatcher;
-use super::subscribers::Hit;
-use crate::backlog::handler::BacklogHandler;
+use super::backlog::BacklogHandler;
+use super::shared::Dispatcher;
 use crate::context::Context;
 use crate::limits::{SESSION_IN_MEMORY, WhenFull};
 use crate::queues::{Entry, QueueContext, Queues};
+use crate::retained::retained_owner;
+use crate::routing::Routing;
+use crate::routing::subscribers::Hit;
 use crate::sessions::Sessions;
 use crate::{Cluster, ConsumerId, Effect, FilteredPublish, Incarnation, Outcome, RoutingView};
 

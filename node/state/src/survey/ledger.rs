@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use accounting::Owner;
 
-use super::survey::{consumer, scaled};
-use super::{Address, BY_TOPIC, Body, FeedId, FeedRange, FrozenBacklogs, Holes, Needed, RecordSource, Size};
+use super::frozen::{consumer, scaled};
+use super::{FeedRange, FrozenBacklogs, Needed};
+use crate::backlog::{Address, BY_TOPIC, Body, FeedId, Holes, RecordSource, Size};
 use crate::queues::Queue;
 use crate::sessions::logins::user_of;
 use crate::{ConsumerId, flow_of_queue};

@@ -1,23 +1,29 @@
 //! The replicated state machine: accepts packs, and dispatches their commands to the parts of the state.
 
+pub(crate) mod holdings;
+pub(crate) mod placeholder;
+pub(crate) mod restore;
+pub(crate) mod sweep;
+
 use std::sync::Arc;
 
-use crate::backlog::handler::BacklogHandler;
+use crate::apply::backlog::BacklogHandler;
+use crate::apply::ownership::ClaimHandler;
+use crate::apply::publish::PublishHandler;
+use crate::apply::shared::Dispatcher;
+use crate::apply::streams::StreamHandler;
+use crate::apply::subscribe::SubscriptionHandler;
+use crate::apply::work_queues::WorkHandler;
 use crate::cluster::nodes::Accepted;
 use crate::context::Context;
 use crate::delayed::DelayedHandler;
 use crate::limits::{JOBS_PER_TICK, RETAINED_EXPIRED_PER_TICK};
 use crate::queues::Queues;
 use crate::routing::Routing;
-use crate::routing::publish::PublishHandler;
-use crate::routing::shared::dispatch::Dispatcher;
-use crate::routing::shared::{SeededRandom, SharedView};
+use crate::routing::shared::SharedView;
 use crate::sessions::Sessions;
-use crate::sessions::ownership::ClaimHandler;
 use crate::sessions::presubscribe::follow_groups;
-use crate::sessions::subscribe::SubscriptionHandler;
-use crate::streams::handler::StreamHandler;
-use crate::work_queues::handler::WorkHandler;
+use crate::sharing::SeededRandom;
 use crate::work_queues::ids::IdSeed;
 use crate::{
     Change, Cluster, Command, DelayedMessages, Effect, FLOW_QUEUES_LEVEL, LogIndex, Outcome, Pack, PackError,

@@ -1,0 +1,4 @@
+//! Read-only views that span several parts of the state.
+
+pub(crate) mod admission;
+pub(crate) mod routing;
