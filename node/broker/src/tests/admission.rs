@@ -2,7 +2,6 @@
 
 use accounting::Class;
 use auth::{Access, Chain};
-use state::STATE_BUDGET_LEVEL;
 
 use super::group_rules::Believing;
 use super::*;
@@ -170,9 +169,7 @@ async fn the_clean_clients_of_one_user_leave_headroom_for_others() {
 #[tokio::test]
 async fn the_retained_messages_of_one_user_leave_memory_for_others() {
     let mut bench = small_node().await;
-    bench.propose(A, Command::Raise { level: state::RETAINED_OWNER_LEVEL });
     bench.set_access(A, Access::new(true).with_authenticators(Chain::new(vec![Box::new(Believing)])));
-    bench.settle().await;
     let payload = "x".repeat(1_000);
     let mut accepted = Vec::new();
     for (name, user) in [("first", "greedy"), ("second", "greedy"), ("third", "other")] {
@@ -219,8 +216,6 @@ async fn a_large_will_is_refused_and_a_small_one_is_not() {
 #[tokio::test]
 async fn the_smallest_member_bounds_the_state_until_it_is_removed() {
     let mut bench = Bench::without_network(2).await;
-    bench.propose(A, Command::Raise { level: STATE_BUDGET_LEVEL });
-    bench.settle().await;
     bench.broker(B).node.memory.set_limit(LIMIT_BYTES);
     bench.broker(B).admission.report_budget();
     bench.settle().await;

@@ -18,8 +18,8 @@ use cluster::raft::{Abandoned, Applied, Done, Propose, Replica};
 use parking_lot::Mutex;
 use session::testing::{MemoryTransport, encoded, packets};
 use session::{Conn, Context, Flow, Inbound, Limits, batch_writes};
-use state::limits::{DelayPolicy, DelayedLimits};
-use state::{At, FEATURE_LEVEL, NodeInfo, NodeStatus, Outcome, Pack, State};
+use state::limits::{CLOCK_STEP_MAX_MS, DelayPolicy, DelayedLimits};
+use state::{At, ClockReport, FEATURE_LEVEL, NodeInfo, NodeStatus, Outcome, Pack, State};
 use tokio::sync::watch;
 
 use super::*;
@@ -104,7 +104,8 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// Nodes that are up, hold leases, and have applied everything. Requests do not wait for a lost lease.
+    /// Nodes at the current feature level that are up, hold leases, and have applied everything. Requests do not wait
+    /// for a lost lease.
     pub async fn start(nodes: u64) -> Self {
         Self::with_patience(nodes, 0).await
     }
@@ -154,6 +155,7 @@ impl Bench {
             bench.begin_epoch(id);
         }
         bench.settle().await;
+        bench.outcome(A, Command::Raise { level: FEATURE_LEVEL }).await;
         bench
     }
 
@@ -295,7 +297,9 @@ impl Bench {
             let (mut pack, dones): (Vec<_>, Vec<_>) = waiting.into_iter().unzip();
             commands.sent.push_back((seq, dones));
             for command in &mut pack {
-                if let Command::WallClock { wall_ms } = command {
+                if let Command::WallClock { wall_ms } | Command::ClockReport(ClockReport { wall_ms, .. }) =
+                    command
+                {
                     *wall_ms = self.wall_ms;
                 }
             }
@@ -370,8 +374,14 @@ impl Bench {
         }
     }
 
+    /// Proposes the ticks that advance the node's replicated clock, in steps too short to count as an outage.
     pub fn tick(&self, id: NodeId, elapsed_ms: u64) {
-        self.propose(id, Command::Tick { elapsed_ms });
+        let mut now_ms = self.broker(id).state().cluster().clock_ms();
+        let end_ms = now_ms + elapsed_ms;
+        while now_ms < end_ms {
+            now_ms = end_ms.min(now_ms + CLOCK_STEP_MAX_MS);
+            self.propose(id, Command::Clock { now_ms });
+        }
     }
 
     /// Proposes one sweep of what is due, as the leader does. Returns how many clients it has.

@@ -114,8 +114,6 @@ async fn an_operators_publishes_are_paced_and_keep_their_order() {
 #[tokio::test]
 async fn expensive_connects_and_disconnects_wait_unless_they_discard_a_will() {
     let mut bench = Bench::without_network(1).await;
-    bench.propose(A, Command::Raise { level: state::FEATURE_LEVEL });
-    bench.settle().await;
     let _crowd = crowd(&mut bench).await;
     let connect = |client_id| Connect { client_id, clean_start: false, ..Connect::new(Version::V5) };
     let will = || mqtt::Will {

@@ -3,7 +3,7 @@
 use cluster::peer::forward::Frame;
 use session::Metric;
 use session::testing::encoded;
-use state::{DropReason, FEATURE_LEVEL};
+use state::DropReason;
 
 use super::*;
 
@@ -11,8 +11,6 @@ const GROUP: &str = "$share/g/t";
 
 async fn start(nodes: u64) -> (Bench, Client) {
     let mut bench = Bench::start(nodes).await;
-    bench.propose(A, Command::Raise { level: FEATURE_LEVEL });
-    bench.settle().await;
     let publisher = bench.client(A, "publisher", 0).await;
     (bench, publisher)
 }

@@ -101,7 +101,6 @@ async fn every_client_that_waits_for_other_nodes_gets_an_answer() {
 
 async fn tracking_births() -> Bench {
     let mut bench = Bench::with_patience(2, 0).await;
-    bench.outcome(A, Command::Raise { level: state::SPARKPLUG_LEVEL }).await;
     let flow = state::Change::SetFlow { name: "f".into(), text: "sparkplug_decode".into(), expected: None };
     bench.outcome(A, Command::Settings(flow)).await;
     assert!(bench.broker(A).state().tracks_births());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use auth::{Banned, Rules};
 use state::limits::DelayPolicy;
-use state::{Change, DelayedChange, FEATURE_LEVEL, Outcome, Unchanged};
+use state::{Change, DelayedChange, Outcome, Unchanged};
 
 use super::bench::DELAYED_MAX;
 use super::*;
@@ -14,11 +14,6 @@ use crate::leader::TICK_MS;
 const SECOND_MS: u64 = 1_000;
 /// A node's estimate of the clock is ahead of the last tick by less than this, seconds.
 const AHEAD_S: u64 = 6;
-
-async fn level(bench: &mut Bench) {
-    bench.propose(A, Command::Raise { level: FEATURE_LEVEL });
-    bench.settle().await;
-}
 
 async fn set_rules(bench: &mut Bench, rules: &[&str]) {
     let rules = Rules(rules.iter().map(|rule| rule.parse().expect("a rule")).collect());
@@ -41,7 +36,6 @@ fn waiting(bench: &Bench) -> usize {
 #[tokio::test]
 async fn a_delayed_message_arrives_once_and_not_before_its_time() {
     let mut bench = Bench::start(2).await;
-    level(&mut bench).await;
     let mut subscriber = bench.subscriber(B, "subscriber", 0, "t", Q2).await;
     let mut publisher = bench.client(A, "publisher", KEPT).await;
     for qos in [Q0, Q1, Q2] {
@@ -68,10 +62,7 @@ async fn a_delayed_message_arrives_once_and_not_before_its_time() {
 async fn what_cannot_be_delayed_is_refused_with_the_reason() {
     let mut bench = Bench::start(1).await;
     let mut publisher = bench.client(A, "publisher", 0).await;
-    publisher.publish("$delayed/10/t", "x", Q1);
-    assert_eq!(publisher.take(), ["PUBACK 1 83"], "the cluster does not understand it yet");
-    level(&mut bench).await;
-    for (packet_id, topic) in (2..).zip(["$delayed/soon/t", "$delayed/1", "$delayed/1/$SYS/x"]) {
+    for (packet_id, topic) in (1..).zip(["$delayed/soon/t", "$delayed/1", "$delayed/1/$SYS/x"]) {
         publisher.publish(topic, "x", Q1);
         assert_eq!(publisher.take(), [format!("PUBACK {packet_id} 90")], "{topic}");
     }
@@ -87,7 +78,7 @@ async fn what_cannot_be_delayed_is_refused_with_the_reason() {
     publisher.publish("$delayed/1/t", "x", Q1);
     old.publish("$delayed/1/t", "x", Q1);
     bench.settle().await;
-    assert_eq!(publisher.take(), ["PUBACK 5 97"]);
+    assert_eq!(publisher.take(), ["PUBACK 4 97"]);
     assert_eq!((old.take().len(), old.is_closed()), (0, true), "3.1.1 is refused by a close");
     assert_eq!(bench.broker(A).state().seen().delayed_refused, 2);
 }
@@ -97,12 +88,9 @@ async fn a_valid_message_that_is_not_delayed_is_never_acknowledged_as_accepted()
     let mut bench = Bench::start(1).await;
     let old = Connect { client_id: "old", ..Connect::new(Version::V311) };
     let too_long = format!("$delayed/{}/t", DelayPolicy::DEFAULT_MAX_DELAY_S + 1);
-    for topic in ["$delayed/1/t", &too_long] {
-        let mut old = bench.connected(A, &old).await;
-        old.publish(topic, "x", Q1);
-        assert_eq!((old.take().len(), old.is_closed()), (0, true), "{topic}");
-        level(&mut bench).await;
-    }
+    let mut old = bench.connected(A, &old).await;
+    old.publish(&too_long, "x", Q1);
+    assert_eq!((old.take().len(), old.is_closed()), (0, true));
     let mut publisher = bench.client(A, "publisher", 0).await;
     publisher.publish(&too_long, "x", Q1);
     publisher.publish(&format!("$delayed/{}/t", DelayPolicy::DEFAULT_MAX_DELAY_S), "x", Q1);
@@ -117,7 +105,6 @@ fn waiting_on(bench: &Bench, node: NodeId) -> usize {
 #[tokio::test]
 async fn the_rules_are_asked_when_it_is_sent_and_when_it_is_due() {
     let mut bench = Bench::start(2).await;
-    level(&mut bench).await;
     set_rules(&mut bench, &["deny publish secret", "allow any #"]).await;
     let mut subscriber = bench.subscriber(B, "subscriber", 0, "#", Q1).await;
     let mut publisher = bench.client(A, "publisher", 0).await;
@@ -154,7 +141,6 @@ async fn the_rules_are_asked_when_it_is_sent_and_when_it_is_due() {
 #[tokio::test]
 async fn rules_that_overtake_a_delivery_count() {
     let mut bench = Bench::start(2).await;
-    level(&mut bench).await;
     let mut subscriber = bench.subscriber(B, "subscriber", 0, "t", Q1).await;
     let mut publisher = bench.client(A, "publisher", 0).await;
     publisher.publish("$delayed/0/t", "x", Q1);
@@ -173,7 +159,6 @@ async fn rules_that_overtake_a_delivery_count() {
 #[tokio::test]
 async fn messages_of_banned_clients_and_cancelled_ones_are_not_published() {
     let mut bench = Bench::start(2).await;
-    level(&mut bench).await;
     let mut subscriber = bench.subscriber(B, "subscriber", 0, "#", Q1).await;
     for client in ["banned", "other"] {
         bench.client(A, client, 0).await.publish("$delayed/5/t", client, Q1);
@@ -207,7 +192,6 @@ async fn lead(bench: &mut Bench, leader: NodeId, ticks: u64) {
 async fn paused() -> (Bench, Client) {
     let mut bench = Bench::without_network(3).await;
     tokio::time::pause();
-    level(&mut bench).await;
     let subscriber = bench.subscriber(A, "subscriber", 0, "t", Q1).await;
     (bench, subscriber)
 }

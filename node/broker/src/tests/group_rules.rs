@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use auth::{Access, Authenticator, Chain, Judge, Login, Principal, Rules, Verdict};
 use session::Metric;
-use state::{Change, FEATURE_LEVEL, Maker, Outcome, Subscription};
+use state::{Change, Maker, Outcome, Subscription};
 
 use super::*;
 
@@ -57,8 +57,6 @@ async fn start() -> Bench {
         let chain = Chain::new(vec![Box::new(Believing)]);
         bench.set_access(node, Access::new(true).with_authenticators(chain));
     }
-    bench.propose(A, Command::Raise { level: FEATURE_LEVEL });
-    bench.settle().await;
     let cluster = rules(&["allow publish,subscribe im/${group}", "allow subscribe open", "deny any #"]);
     change(&mut bench, Change::SetRules { rules: cluster, expected: None }).await;
     change(&mut bench, Change::SetGroup { name: "42".into(), subscriptions: Arc::default() }).await;

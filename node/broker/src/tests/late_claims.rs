@@ -1,17 +1,8 @@
 //! A claim may reach the log long after its client has given up and connected elsewhere. It must not affect that
 //! connection or its session.
 
-use state::FEATURE_LEVEL;
-
 use super::*;
 use crate::connect::RETRY_WINDOW;
-
-async fn start() -> Bench {
-    let mut bench = Bench::without_network(2).await;
-    bench.propose(A, Command::Raise { level: FEATURE_LEVEL });
-    bench.settle().await;
-    bench
-}
 
 fn clean_start() -> Connect<'static> {
     Connect { client_id: "c", clean_start: true, ..Connect::new(Version::V5) }
@@ -20,7 +11,7 @@ fn clean_start() -> Connect<'static> {
 /// A client outside the replicated state is invisible to takeovers, presence and groups.
 #[tokio::test(start_paused = true)]
 async fn connack_waits_for_the_claim() {
-    let mut bench = start().await;
+    let mut bench = Bench::without_network(2).await;
     let mut client = bench.dial(A, &clean_start());
     let claim = bench.commit(A);
     assert!(client.take().is_empty());
@@ -33,7 +24,7 @@ async fn connack_waits_for_the_claim() {
 async fn a_late_claim_leaves_a_newer_session_alone() {
     for (close_is_seen, second_stays) in [(true, true), (true, false), (false, true), (false, false)] {
         let case = format!("close is seen: {close_is_seen}, second stays: {second_stays}");
-        let mut bench = start().await;
+        let mut bench = Bench::without_network(2).await;
         let mut first = bench.dial(A, &clean_start());
         bench.node_mut(A).paused = true;
         if close_is_seen {
@@ -61,7 +52,7 @@ async fn a_late_claim_leaves_a_newer_session_alone() {
 /// [MQTT-3.1.4-3]
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lags_still_accepts_the_newest_connection() {
-    let mut bench = start().await;
+    let mut bench = Bench::without_network(2).await;
     bench.node_mut(A).paused = true;
     let mut older = bench.client(B, "c", KEPT).await;
     let mut newer = bench.dial(A, &clean_start());
@@ -73,7 +64,7 @@ async fn a_node_that_lags_still_accepts_the_newest_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_claims_of_one_node_succeed_in_order() {
-    let mut bench = start().await;
+    let mut bench = Bench::without_network(2).await;
     let mut clients = [(); 3].map(|()| bench.dial(A, &clean_start()));
     tokio::time::advance(RETRY_WINDOW).await;
     bench.settle().await;
@@ -86,7 +77,7 @@ async fn concurrent_claims_of_one_node_succeed_in_order() {
 async fn presence_shows_a_client_that_has_its_connack() {
     const TOPIC: &str = "$presence/clients/c";
     for has_route in [false, true] {
-        let mut bench = start().await;
+        let mut bench = Bench::without_network(2).await;
         let mut watcher = bench.client(B, "watcher", 0).await;
         let mut earlier = bench.client(B, "earlier", 0).await;
         if has_route {

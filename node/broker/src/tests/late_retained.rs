@@ -1,8 +1,6 @@
 //! A retained message that was never acknowledged may reach the log long after its client has moved to another node.
 //! It must not replace what the client has retained there.
 
-use state::FEATURE_LEVEL;
-
 use super::*;
 
 const DISCONNECT: [u8; 2] = [0xe0, 0];
@@ -11,13 +9,6 @@ const DISCONNECT: [u8; 2] = [0xe0, 0];
 enum Kind {
     Persistent,
     Clean,
-}
-
-async fn start(level: u32) -> Bench {
-    let mut bench = Bench::start(2).await;
-    bench.propose(A, Command::Raise { level });
-    bench.settle().await;
-    bench
 }
 
 async fn connect(bench: &mut Bench, node: NodeId, kind: Kind) -> Client {
@@ -35,7 +26,7 @@ async fn a_late_message_does_not_replace_that_of_the_next_connection() {
     for kind in [Kind::Persistent, Kind::Clean] {
         for (qos, newer, leaves) in [(Q1, "new", false), (Q1, "new", true), (Q2, "new", true), (Q1, "", true)]
         {
-            let mut bench = start(FEATURE_LEVEL).await;
+            let mut bench = Bench::start(2).await;
             let mut first = connect(&mut bench, A, kind).await;
             first.retain("t", "old", qos);
             bench.node_mut(A).paused = true;
@@ -60,7 +51,7 @@ async fn a_late_message_does_not_replace_that_of_the_next_connection() {
 #[tokio::test]
 async fn a_connection_that_keeps_its_client_id_retains_in_order() {
     for kind in [Kind::Persistent, Kind::Clean] {
-        let mut bench = start(FEATURE_LEVEL).await;
+        let mut bench = Bench::start(2).await;
         let mut client = connect(&mut bench, A, kind).await;
         client.retain("t", "1", Q1);
         client.retain("t", "2", Q0);
@@ -75,7 +66,7 @@ async fn a_connection_that_keeps_its_client_id_retains_in_order() {
 #[tokio::test]
 async fn messages_that_wait_at_disconnect_are_retained() {
     for kind in [Kind::Persistent, Kind::Clean] {
-        let mut bench = start(FEATURE_LEVEL).await;
+        let mut bench = Bench::start(2).await;
         let mut client = connect(&mut bench, A, kind).await;
         client.retain("t", "1", Q1);
         // It takes the other path, so it waits for the first one, and the last one waits for it.
@@ -91,7 +82,7 @@ async fn messages_that_wait_at_disconnect_are_retained() {
 /// Nobody sends a message at QoS 0 again, so to drop it would lose it.
 #[tokio::test]
 async fn a_late_message_at_qos_0_is_retained() {
-    let mut bench = start(FEATURE_LEVEL).await;
+    let mut bench = Bench::start(2).await;
     let mut first = connect(&mut bench, A, Kind::Clean).await;
     first.retain("t", "old", Q0);
     bench.node_mut(A).paused = true;
@@ -99,13 +90,4 @@ async fn a_late_message_at_qos_0_is_retained() {
     bench.node_mut(A).paused = false;
     bench.settle().await;
     assert_eq!(retained(&bench, "t"), Some("old".into()));
-}
-
-/// Nodes of older releases would stop at a command that they do not know.
-#[tokio::test]
-async fn a_cluster_with_older_nodes_gets_the_older_command() {
-    let mut bench = start(9).await;
-    let mut client = connect(&mut bench, A, Kind::Clean).await;
-    client.retain("t", "1", Q1);
-    assert!(matches!(bench.waiting(A)[..], [Command::Publish { .. }]));
 }

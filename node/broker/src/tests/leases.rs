@@ -43,7 +43,8 @@ async fn a_publish_that_waited_for_a_forward_continues_with_the_lease() {
     bench.broker(A).check_lease();
     session::flush_writes();
     assert_eq!(publisher.wait(1).await, ["PUBACK 1 00"]);
-    assert!(matches!(&bench.waiting(A)[..], [Command::Publish { message, .. }] if &*message.topic == "u"));
+    let [command] = &bench.waiting(A)[..] else { panic!("{:?}", bench.waiting(A)) };
+    assert_eq!(command.published().map(|message| &*message.topic), Some("u"));
 }
 
 /// A retained message waits for B's lease, and one at QoS 0 behind it, when their connection is lost. The

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use state::{FEATURE_LEVEL, StreamCommand, StreamConfig};
+use state::{StreamCommand, StreamConfig};
 use tokio::sync::watch;
 use util::batch::DELEGATE_AT;
 
@@ -19,7 +19,6 @@ impl Rig {
     /// The stream `log` records `t/#`.
     async fn start() -> Self {
         let (mut bench, (stop, stopped)) = (Bench::without_network(1).await, watch::channel(false));
-        bench.propose(A, Command::Raise { level: FEATURE_LEVEL });
         let config = Arc::new(StreamConfig::new(vec!["t/#".into()]));
         bench.propose(
             A,

@@ -7,18 +7,10 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use session::tap::Tap;
 use session::{Conn, ReplacedNotice};
-use state::{ConflictPolicy, FEATURE_LEVEL};
+use state::ConflictPolicy;
 
 use super::*;
 use crate::LogInRules;
-
-async fn start(nodes: u64) -> Bench {
-    let mut bench = Bench::start(nodes).await;
-    bench.propose(A, Command::Raise { level: FEATURE_LEVEL });
-    bench.settle().await;
-    assert_eq!(bench.broker(A).state().cluster().feature_level(), FEATURE_LEVEL);
-    bench
-}
 
 /// Without the numbers: QoS, packet, and what happened why.
 fn briefly(packets: Vec<String>) -> Vec<String> {
@@ -36,7 +28,7 @@ fn briefly(packets: Vec<String>) -> Vec<String> {
 /// Fails if an event overtakes the present state, or is lost with the node that it is about.
 #[tokio::test]
 async fn a_watcher_learns_the_truth_first_and_then_each_change() {
-    let mut bench = start(3).await;
+    let mut bench = Bench::start(3).await;
     let mut device = bench.client(A, "dev", 0).await;
     let mut watcher = bench.client(B, "watcher", 0).await;
     watcher.subscribe("$presence/clients/dev", Q1);
@@ -57,7 +49,7 @@ async fn a_watcher_learns_the_truth_first_and_then_each_change() {
 
 #[tokio::test]
 async fn nobody_publishes_presence_but_the_cluster() {
-    let mut bench = start(1).await;
+    let mut bench = Bench::start(1).await;
     let mut watcher = bench.subscriber(A, "watcher", 0, "$presence/#", Q1).await;
     watcher.publish("$presence/clients/boss", "{}", Q1);
     watcher.publish("$presence/clients/boss", "{}", Q0);
@@ -67,7 +59,7 @@ async fn nobody_publishes_presence_but_the_cluster() {
 
 #[tokio::test]
 async fn a_second_connection_replaces_the_first_one_or_is_refused() {
-    let mut bench = start(2).await;
+    let mut bench = Bench::start(2).await;
     let notice = ReplacedNotice {
         topic: "to/${clientid}".parse().expect("one"),
         payload: "bye".parse().expect("one"),
@@ -102,7 +94,7 @@ async fn a_second_connection_replaces_the_first_one_or_is_refused() {
 #[tokio::test]
 async fn only_what_a_client_leaves_behind_delays_the_end_of_its_stream() {
     const DISCONNECT: [u8; 2] = [0xe0, 0];
-    let mut bench = start(1).await;
+    let mut bench = Bench::start(1).await;
     let properties = ForwardProperties::default();
     let will =
         Will { topic: "t", payload: b"", qos: Q0, retain: false, delay_s: 0, expiry_s: None, properties };
@@ -151,7 +143,7 @@ impl Tap for Log {
 /// Fails if both nodes report an event, or none because nobody subscribes.
 #[tokio::test]
 async fn a_tap_sees_each_event_on_one_node() {
-    let mut bench = start(2).await;
+    let mut bench = Bench::start(2).await;
     let (here, there) = (Arc::new(Log::default()), Arc::new(Log::default()));
     bench.broker(A).observers.set_tap(here.clone());
     bench.broker(B).observers.set_tap(there.clone());

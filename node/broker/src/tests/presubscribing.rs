@@ -3,15 +3,13 @@
 use std::sync::Arc;
 
 use auth::SubscriptionTemplate;
-use state::{Added, Change, PRESUBSCRIPTION_LEVEL, Unchanged};
+use state::{Added, Change, Unchanged};
 
 use super::*;
 use crate::ChangeFailed;
 
 async fn bench(subscriptions: &[&str]) -> Bench {
-    let mut bench = Bench::start(3).await;
-    bench.propose(A, Command::Raise { level: PRESUBSCRIPTION_LEVEL });
-    bench.settle().await;
+    let bench = Bench::start(3).await;
     configure(&bench, subscriptions);
     bench
 }

@@ -1,7 +1,7 @@
 //! The subscriptions of clean sessions are admitted by their node, before the cluster knows of them.
 
 use auth::{Access, Chain};
-use state::{Change, FEATURE_LEVEL, Quotas, Resource};
+use state::{Change, Quotas, Resource};
 
 use super::group_rules::Believing;
 use super::*;
@@ -11,7 +11,6 @@ async fn start() -> Bench {
     for node in [A, B] {
         bench.set_access(node, Access::new(true).with_authenticators(Chain::new(vec![Box::new(Believing)])));
     }
-    bench.outcome(A, Command::Raise { level: FEATURE_LEVEL }).await;
     bench
 }
 

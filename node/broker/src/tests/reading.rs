@@ -8,8 +8,7 @@ use auth::{
 use mqtt::Tenant;
 use session::Metric;
 use state::{
-    Change, FEATURE_LEVEL, Maker, StreamCommand, StreamConfig, Subscription, TenantConfig, WorkCommand,
-    WorkQueueConfig,
+    Change, Maker, StreamCommand, StreamConfig, Subscription, TenantConfig, WorkCommand, WorkQueueConfig,
 };
 use tokio::sync::watch;
 
@@ -175,7 +174,6 @@ impl Rig {
         let (mut bench, (stop, stopped)) = (Bench::without_network(1).await, watch::channel(false));
         let chain = Chain::new(vec![Box::new(Believing(tenant.clone()))]);
         bench.set_access(A, Access::new(true).with_authenticators(chain));
-        bench.propose(A, Command::Raise { level: FEATURE_LEVEL });
         if let Some(tenant) = tenant.clone() {
             bench
                 .propose(A, Command::Settings(Change::SetTenant { tenant, config: TenantConfig::default() }));

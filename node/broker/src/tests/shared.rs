@@ -98,14 +98,9 @@ async fn unacknowledged_messages_of_an_ended_session_are_reassigned_at_qos_1_onl
         publisher.take();
         let (holder, other, _) = split(&mut one, &mut two);
         let name = holder.conn.client().to_owned();
-        let claim = Claim {
-            client: name.as_str().into(),
-            clean_start: true,
-            expiry_s: 0,
-            will: None,
-            claimant: Claimant::client(1),
-        };
-        bench.outcome(A, Command::Claim(claim)).await;
+        bench
+            .connected(A, &Connect { client_id: &name, clean_start: true, ..Connect::new(Version::V5) })
+            .await;
         assert_eq!(holder.take(), ["DISCONNECT 8e"]);
         assert_eq!(other.take().len(), usize::from(qos == Q1), "{qos:?}");
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use auth::{Access, Chain, Rules};
 use mqtt::Tenant;
 use session::testing::{encoded, publish_bytes};
-use state::{Change, FEATURE_LEVEL, TenantConfig};
+use state::{Change, TenantConfig};
 use util::sharded;
 
 use super::reading::Believing;
@@ -134,7 +134,6 @@ async fn loops_publish() {
     println!("mark {:p}, loops {LOOPS}", &MARK);
     sharded::expect_loops(LOOPS);
     let mut bench = Bench::without_network(2).await;
-    bench.outcome(A, Command::Raise { level: FEATURE_LEVEL }).await;
     [A, B].into_iter().for_each(|node| log_in_to(&mut bench, node, None));
 
     let mut remote = pairs(&mut bench, B, 0, "").await;

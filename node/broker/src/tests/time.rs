@@ -13,9 +13,9 @@ fn connect(client_id: &str) -> Connect<'_> {
 /// All nodes are down for a day. The first ones that are back accept nobody before it is known that all were
 /// down, and for how long. Otherwise a session whose connection ends before that would lose the day. Fails if
 /// `may_acknowledge` does not check the time.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_client_is_accepted_before_it_is_known_how_long_all_nodes_were_down() {
-    let mut bench = Bench::start(3).await;
+    let mut bench = Bench::without_network(3).await;
     bench.tick(A, 5_000);
     bench.wall_ms += 5_000;
     let mut leaving = bench.connected(B, &connect("leaving")).await;
@@ -59,9 +59,9 @@ async fn no_client_is_accepted_before_it_is_known_how_long_all_nodes_were_down()
 
 /// One node restarts while the others stay up. They report that as soon as they see it return, whatever the
 /// wall clocks show, and accept clients all the time. Fails if `carry_out` does not answer a NodeUp.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn live_nodes_tell_a_restarted_one_that_they_were_up() {
-    let mut bench = Bench::start(3).await;
+    let mut bench = Bench::without_network(3).await;
     bench.restart(B);
     bench.wall_ms += DAY_MS;
     bench.begin_epoch(B);
@@ -69,7 +69,7 @@ async fn live_nodes_tell_a_restarted_one_that_they_were_up() {
     for node in [A, B] {
         bench.apply(node, index);
     }
-    assert!(matches!(bench.waiting(A)[..], [Command::WallClock { .. }]));
+    assert!(matches!(bench.waiting(A)[..], [Command::ClockReport(_)]));
     assert_eq!(bench.dial(B, &connect("b")).take(), ["CONNACK 88"]);
     let mut other = bench.dial(A, &connect("a"));
     let answer = bench.commit(A);
@@ -124,22 +124,20 @@ async fn a_late_sweep_does_not_end_a_resumed_session() {
     assert_eq!(bench.broker(A).state().sessions().subscriptions("c").len(), 1);
 }
 
-/// A leader that is cut off keeps measuring time and cannot commit, and its successor measures the same time.
-/// What the first had proposed is committed when it is back, so at most one step of it may count twice. Fails
-/// if `LeaderDuties::run` proposes a tick while one is under way.
-#[tokio::test]
+/// A leader that is cut off keeps measuring time and cannot commit. Its ticks must not pile up. Fails if
+/// `LeaderDuties::run` proposes a tick while one is under way.
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_cannot_commit_proposes_one_tick() {
-    let mut bench = Bench::start(2).await;
-    tokio::time::pause();
+    let mut bench = Bench::without_network(2).await;
     let (_stop, stopped) = tokio::sync::watch::channel(false);
     let duties = tokio::spawn(bench.leader_duties(A).run(|| Some(Vec::new()), stopped));
     let ticks = |bench: &Bench| {
         let waiting = bench.waiting(A);
-        let elapsed = waiting.iter().filter_map(|command| match command {
-            Command::Tick { elapsed_ms } => Some(*elapsed_ms),
+        let readings = waiting.iter().filter_map(|command| match command {
+            Command::Clock { now_ms } => Some(*now_ms),
             _ => None,
         });
-        elapsed.collect::<Vec<u64>>()
+        readings.collect::<Vec<u64>>()
     };
     for _ in 0..40 {
         tokio::time::advance(std::time::Duration::from_millis(250)).await;

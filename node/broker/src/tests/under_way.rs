@@ -107,7 +107,6 @@ async fn a_saturated_log_throttles_only_bulk_publishers_and_loses_nothing() {
 #[tokio::test]
 async fn a_slow_message_store_slows_publishers_down_before_it_refuses_them() {
     let mut bench = Bench::start(1).await;
-    bench.propose(A, Command::Raise { level: state::FEATURE_LEVEL });
     bench.subscriber(A, "offline", KEPT, "t", Q1).await.lose();
     bench.settle().await;
     let (mut publisher, large) = (bench.client(A, "publisher", 0).await, "x".repeat(1_000_000));

@@ -1,7 +1,7 @@
 //! The order of a will relative to its client's messages, and the will of a client that reconnects at once.
 
 use mqtt::{ForwardProperties, Will};
-use state::{ConflictPolicy, FEATURE_LEVEL};
+use state::ConflictPolicy;
 
 use super::*;
 use crate::LogInRules;
@@ -11,9 +11,7 @@ use crate::publish::will::WILL_HOLD_TIMEOUT;
 const DISCONNECT: [u8; 2] = [0xe0, 0];
 
 async fn start() -> Bench {
-    let mut bench = Bench::start(3).await;
-    bench.propose(A, Command::Raise { level: FEATURE_LEVEL });
-    bench.settle().await;
+    let bench = Bench::start(3).await;
     eventually(|| bench.node(B).forwarder.is_connected(A)).await;
     bench
 }
