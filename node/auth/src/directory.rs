@@ -59,9 +59,6 @@ pub trait Directory: Send + Sync + 'static {
     /// The shapes of all users' verifiers.
     fn shapes(&self) -> Shapes;
 
-    /// Whether the cluster supports [`Self::renew`] yet.
-    fn renews(&self) -> bool;
-
     /// Replaces a user's verifier by that of `user`, unless the user has another password by then. Calls
     /// `decided` when that is known.
     fn renew(&self, name: Arc<str>, user: User, decided: Box<dyn FnOnce() + Send>);

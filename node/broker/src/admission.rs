@@ -10,8 +10,8 @@ use mqtt::{Publication, topic};
 use parking_lot::Mutex;
 use session::Conn;
 use state::{
-    Command, LogIn, RETAINED_OWNER_LEVEL, STATE_BUDGET_LEVEL, State, StateBudget, Subscription,
-    clean_subscription_cost, persistent_subscription_cost, stored_message_cost,
+    Command, LogIn, State, StateBudget, Subscription, clean_subscription_cost, persistent_subscription_cost,
+    stored_message_cost,
 };
 use util::rate_limit::RateLimit;
 
@@ -124,13 +124,7 @@ impl StateAdmission {
 
     /// Tells the other nodes how much replicated state this one has memory for, if that has changed.
     pub(crate) fn report_budget(&self) {
-        let known = {
-            let state = self.node.state();
-            if state.cluster().feature_level() < STATE_BUDGET_LEVEL {
-                return;
-            }
-            state.cluster().state_budget_of(self.node.me)
-        };
+        let known = self.node.state().cluster().state_budget_of(self.node.me);
         let usage = self.node.memory.usage();
         let current = usage.budget(Class::State).saturating_sub(self.index.read().heap_bytes() as u64);
         let max = usage.max_budget(Class::State);
@@ -340,9 +334,7 @@ impl StateAdmission {
         let mut share = share_of(used.free(usage.budget(Class::State), others.current), held);
         // Other workloads can shrink the budget below what is held. Client IDs are free, so anonymous clients
         // could not be told from a flood.
-        let is_charged =
-            category == Category::Sessions || state.cluster().feature_level() >= RETAINED_OWNER_LEVEL;
-        if matches!(owner, Owner::User(_)) && is_charged {
+        if matches!(owner, Owner::User(_)) {
             let unshrunk = share_of(used.free(max, others.max), held).min(usage.free(Class::Connection));
             share = share.max(unshrunk.min((least_max / SMALL_USER_DIVISOR).saturating_sub(held)));
         }

@@ -11,8 +11,8 @@ use mqtt::sparkplug::Topic;
 use session::tap::event;
 use state::limits::ONLINE_MAX;
 use state::{
-    BirthPosition, CLOCK_LEVEL, Command, Contents, DelayedChange, DropReason, Effect, Epoch, LogIndex,
-    NodeId, Outcome, Pack, PackError, State, StreamCommand, WorkCommand,
+    BirthPosition, Command, Contents, DelayedChange, DropReason, Effect, Epoch, LogIndex, NodeId, Outcome,
+    Pack, PackError, State, StreamCommand, WorkCommand,
 };
 use util::env;
 
@@ -33,7 +33,7 @@ impl Replica for Applier {
         // A flow sees each message once: on the node that has proposed the cause.
         let is_ours = || node.is_alive() && pack.origin == node.me;
         let mut birth_revision;
-        let (outcomes, has_learned_the_time) = {
+        let (outcomes, must_report_clocks) = {
             let mut state = node.state_mut();
             state.set_presence_tapped(is_ours() && observers.taps_presence());
             let before = state.seen();
@@ -54,9 +54,10 @@ impl Replica for Applier {
             }
             node.clock.follow(&state);
             self.0.admission.account(&state);
-            let has_learned_the_time = !is_recovering
-                && node.update_clock_known(&state)
-                && state.cluster().feature_level() >= CLOCK_LEVEL;
+            let has_reached_serving_level = node.update_serving_level(&state);
+            let has_learned_the_time = !is_recovering && node.update_clock_known(&state);
+            let must_report_clocks =
+                has_reached_serving_level || (has_learned_the_time && node.has_serving_level());
             if effects.iter().any(|effect| matches!(effect, Effect::Settings(_))) {
                 acl.follow_change(&state);
             }
@@ -69,14 +70,14 @@ impl Replica for Applier {
                     _ => None,
                 }));
             }
-            (outcomes, has_learned_the_time)
+            (outcomes, must_report_clocks)
         };
         if is_recovering {
             node.lease.applied(index, false);
             return Ok(outcomes);
         }
-        if has_learned_the_time {
-            // The report at the start of this epoch was paired with a clock that had not caught up.
+        if must_report_clocks {
+            // The last report was paired with a clock that had not caught up.
             node.report_wall_clock();
         }
         let _batch = session::WriteBatch::begin();

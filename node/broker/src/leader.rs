@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use state::limits::CLOCK_STEP_MAX_MS;
-use state::{CLOCK_LEVEL, Command, NodeId, SweepCursor};
-use tokio::sync::{oneshot, watch};
+use state::{Command, NodeId, SweepCursor};
+use tokio::sync::oneshot;
 use util::env;
 
 use crate::node::LocalNode;
@@ -27,15 +27,11 @@ pub(crate) struct LeaderDuties {
 impl LeaderDuties {
     /// Advances the cluster's clock, and proposes what is due and what follows from the membership, while
     /// this node leads: `members_if_leader` then returns them. On every node, reports the wall clock from time to
-    /// time.
+    /// time. Never returns.
     ///
     /// One sweep is under way at a time, and the next one follows when it is applied. So due work is done as
     /// fast as the log allows, and other commands wait for one sweep at most. The same holds for delayed messages.
-    pub async fn run(
-        self,
-        members_if_leader: impl Fn() -> Option<Vec<NodeId>>,
-        mut stop: watch::Receiver<bool>,
-    ) {
+    pub async fn run(self, members_if_leader: impl Fn() -> Option<Vec<NodeId>>) {
         let mut last = env::now();
         let mut reported = last;
         let mut cursor = SweepCursor::default();
@@ -61,21 +57,13 @@ impl LeaderDuties {
                         let elapsed_ms = now.saturating_duration_since(last).as_millis() as u64;
                         last = now;
                         tick = Some(self.node.log.propose_with_signal(self.tick(elapsed_ms)));
-                        self.follow_membership(&members);
+                        self.forget_removed_members(&members);
                     }
-                }
-                // Clients wait for the feature level, which need not wait for the next tick.
-                () = self.node.next_epoch_begun() => {
-                    if let Some(members) = members_if_leader() {
-                        self.follow_membership(&members);
-                    }
-                    continue;
                 }
                 // More may be due now.
                 () = ended(&mut tick) => if members_if_leader().is_none() { continue },
                 () = ended(&mut sweep) => {}
                 () = ended(&mut delivery) => {}
-                _ = stop.wait_for(|stop| *stop) => return,
             }
             // Wills and delayed messages may go to queues.
             if self.node.state().has_sinks() {
@@ -94,30 +82,18 @@ impl LeaderDuties {
 
     /// The command that advances the cluster's clock. `elapsed_ms`: since this node's last one, or since it leads.
     fn tick(&self, elapsed_ms: u64) -> Command {
-        let elapsed_ms = elapsed_ms.min(CLOCK_STEP_MAX_MS);
-        let state = self.node.state();
-        if state.cluster().feature_level() < CLOCK_LEVEL {
-            Command::Tick { elapsed_ms }
-        } else if self.node.is_clock_known() {
+        if self.node.is_clock_known() {
             Command::Clock { now_ms: self.node.clock.lead() }
         } else {
             // Only measures the wait for the other nodes. Their reports decide how much the clock has missed.
-            Command::Clock { now_ms: state.cluster().clock_ms() + elapsed_ms }
+            let clock_ms = self.node.state().cluster().clock_ms();
+            Command::Clock { now_ms: clock_ms + elapsed_ms.min(CLOCK_STEP_MAX_MS) }
         }
     }
 
-    /// Proposes what follows from the membership.
-    fn follow_membership(&self, members: &[NodeId]) {
-        let (level, removed) = {
-            let state = self.node.state();
-            (
-                state.cluster().feature_level_to_raise(members),
-                state.cluster().removed_clock_reporters(members),
-            )
-        };
-        if let Some(level) = level {
-            self.node.log.propose_detached(Command::Raise { level });
-        }
+    /// Proposes `Removed` for former members, including those that left below the serving level.
+    fn forget_removed_members(&self, members: &[NodeId]) {
+        let removed = self.node.state().cluster().removed_clock_reporters(members);
         for node in removed {
             self.node.log.propose_detached(Command::Removed { node });
         }

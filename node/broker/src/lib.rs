@@ -197,7 +197,7 @@ impl Broker {
                 &publisher,
             ),
             flow_queues: FlowQueues::new(&node, &backlogs),
-            overlap: OverlapPolicy::new(&node),
+            overlap: OverlapPolicy::default(),
             drain: Drainer::new(&node),
             rebalancer: Rebalancer::new(&node, &index),
             recovering: AtomicBool::new(true),

@@ -15,6 +15,7 @@ use crate::Broker;
 use crate::deliver::retained::end_denied_replays;
 use crate::leader::LeaderDuties;
 use crate::lease::monitor::LeaseMonitor;
+use crate::node::LocalNode;
 use crate::subscribe::early_workers::EarlyWorkers;
 
 /// How long acknowledgements and deferred commands wait for others at most.
@@ -34,6 +35,20 @@ pub(crate) fn spawn_until(stop: &watch::Receiver<bool>, task: impl Future<Output
     }));
 }
 
+/// As [`spawn_until`], but the task starts only once the cluster has reached the serving level. Every task that proposes
+/// commands needs this: below that level, some member may not understand them.
+pub(crate) fn spawn_when_serving(
+    node: &Arc<LocalNode>,
+    stop: &watch::Receiver<bool>,
+    task: impl Future<Output = ()> + Send + 'static,
+) {
+    let node = node.clone();
+    spawn_until(stop, async move {
+        node.serving_level_reached().await;
+        task.await;
+    });
+}
+
 impl Broker {
     /// Call this when Raft has replayed what this node had stored. Until then `apply` only rebuilds the state: the effects
     /// of those entries concerned an earlier process.
@@ -49,23 +64,25 @@ impl Broker {
     /// this node leads.
     pub fn spawn_tasks(
         self: &Arc<Self>,
-        members_if_leader: impl Fn() -> Option<Vec<NodeId>> + Send + 'static,
+        members_if_leader: impl Fn() -> Option<Vec<NodeId>> + Clone + Send + 'static,
         stop: &watch::Receiver<bool>,
     ) {
-        let leader = LeaderDuties { node: self.node.clone(), delayed: self.delayed.clone() };
-        env::spawn(scoped(leader.run(members_if_leader, stop.clone())));
-        env::spawn(scoped(self.clone().maintain(stop.clone())));
-        spawn_until(stop, EarlyWorkers(self.subscriptions.clone()).run());
-        spawn_until(stop, self.queues.suspensions.clone().run());
-        spawn_until(stop, end_denied_replays(self.node.clone(), self.acl.clone()));
-        spawn_until(stop, self.streams.clone().run());
-        spawn_until(stop, self.work_queues.clone().run());
-        spawn_until(stop, self.rebalancer.clone().run());
+        let node = &self.node;
+        spawn_until(stop, node.clone().raise_feature_level(members_if_leader.clone()));
+        let leader = LeaderDuties { node: node.clone(), delayed: self.delayed.clone() };
+        spawn_when_serving(node, stop, leader.run(members_if_leader));
+        spawn_when_serving(node, stop, self.clone().maintain());
+        spawn_when_serving(node, stop, EarlyWorkers(self.subscriptions.clone()).run());
+        spawn_when_serving(node, stop, self.queues.suspensions.clone().run());
+        spawn_when_serving(node, stop, end_denied_replays(node.clone(), self.acl.clone()));
+        spawn_when_serving(node, stop, self.streams.clone().run());
+        spawn_when_serving(node, stop, self.work_queues.clone().run());
+        spawn_when_serving(node, stop, self.rebalancer.clone().run());
         self.quotas.spawn_tasks(stop);
     }
 
-    /// Serves requests that wait for the lease, and flushes batched acknowledgements and commands.
-    async fn maintain(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
+    /// Serves requests that wait for the lease, and flushes batched acknowledgements and commands. Never returns.
+    async fn maintain(self: Arc<Self>) {
         let mut ticks = env::ticks(MAINTENANCE_INTERVAL);
         let mut idle_ticks = env::ticks(IDLE_INTERVAL);
         let mut last_drawn = None;
@@ -79,7 +96,6 @@ impl Broker {
                     self.check_lease();
                     continue;
                 }
-                _ = stop.wait_for(|stop| *stop) => return,
             }
             self.check_lease();
             self.connect.flushes.expire();

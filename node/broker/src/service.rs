@@ -124,7 +124,7 @@ impl Service for Front {
     }
 
     fn subscribe(&self, conn: &Arc<Conn>, packet_id: u16, subscription_id: u32, items: &[SubscribeItem<'_>]) {
-        let marked = (subscription_id != 0).then(|| self.broker.overlap.mark(conn, items));
+        let marked = (subscription_id != 0).then(|| self.broker.overlap.mark(items));
         self.broker.subscriptions.subscribe(
             conn,
             packet_id,

@@ -5,7 +5,7 @@ use std::io;
 use cluster::raft::Abandoned;
 use mqtt::tenant;
 use state::limits::TOMBSTONES_MAX;
-use state::{Command, Outcome, STREAMS_LEVEL, SyntaxError, TENANTS_LEVEL, Unchanged};
+use state::{Command, Outcome, SyntaxError, Unchanged};
 
 use crate::node::LocalNode;
 use crate::node::log::ChangeFailed;
@@ -14,10 +14,6 @@ use crate::node::log::ChangeFailed;
 pub enum SinkError {
     #[error(transparent)]
     Invalid(#[from] SyntaxError),
-    #[error("streams and work queues require feature level {STREAMS_LEVEL}: upgrade all nodes first")]
-    Unsupported,
-    #[error("this request requires feature level {0}: upgrade all nodes first")]
-    NeedsUpgrade(u32),
     #[error("tenant {0:?} not found: add it with `rookery tenants add`")]
     UnknownTenant(String),
     /// `NotFound`, `Exists`, `Full`, or `Conflict` for a work queue that is not empty.
@@ -45,20 +41,9 @@ pub enum SinkError {
 }
 
 impl LocalNode {
-    pub(crate) fn require_level(&self, level: u32) -> Result<(), SinkError> {
-        if self.state().cluster().feature_level() < level {
-            Err(SinkError::NeedsUpgrade(level))
-        } else {
-            Ok(())
-        }
-    }
-
     /// As [`Self::change_sink`], for the declaration of `name`.
     pub(crate) async fn declare_sink(&self, name: &str, command: Command) -> Result<(), SinkError> {
         let tenant = tenant::split_name(name).map(|(tenant, _)| tenant);
-        if tenant.is_some() {
-            self.require_level(TENANTS_LEVEL)?;
-        }
         match (self.change_sink(command).await, tenant) {
             (Err(SinkError::Unchanged(Unchanged::NotFound)), Some(tenant)) => {
                 Err(SinkError::UnknownTenant(tenant.to_owned()))
@@ -70,9 +55,6 @@ impl LocalNode {
     /// Proposes a command for a stream or a work queue, and waits until every live node has applied it. Returns how many
     /// messages it has removed or moved.
     pub(crate) async fn change_sink(&self, command: Command) -> Result<u64, SinkError> {
-        if self.state().cluster().feature_level() < STREAMS_LEVEL {
-            return Err(SinkError::Unsupported);
-        }
         self.report_date();
         match self.log.outcome_of(command).await {
             Ok(Outcome::Counted(count)) => Ok(count),

@@ -390,8 +390,7 @@ fn message_of(node: &Node, member: &Member, request: PublishRequest) -> Result<A
         None => request.topic,
     };
     match member.broker.delayed.check(&topic) {
-        // The caller waits for the feature level.
-        Ok(()) | Err(NotDelayed::Release) => {}
+        Ok(()) => {}
         Err(error @ NotDelayed::TooLong { .. }) if request.delay_s.is_some() => {
             return Err(format!("delay_s: {error}"));
         }

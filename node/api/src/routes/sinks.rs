@@ -56,7 +56,6 @@ impl<'a> Sink<'a> {
                 let max = if matches!(self, Self::Stream(_)) { STREAMS_MAX } else { WORK_QUEUES_MAX };
                 conflict(format!("the cluster has reached the maximum of {max} {kind}s"))
             }
-            SinkError::Unsupported | SinkError::NeedsUpgrade(_) => conflict(error.to_string()),
             SinkError::Invalid(_) | SinkError::BeyondEnd { .. } | SinkError::Disjoint(..) => {
                 ApiError::invalid(error)
             }

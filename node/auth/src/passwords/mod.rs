@@ -151,10 +151,6 @@ mod tests {
             Shapes::default()
         }
 
-        fn renews(&self) -> bool {
-            true
-        }
-
         fn renew(&self, name: Arc<str>, user: User, decided: Box<dyn FnOnce() + Send>) {
             self.0.lock().insert(name.to_string(), user);
             decided();

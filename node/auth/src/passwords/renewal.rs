@@ -42,7 +42,7 @@ impl Renewal {
 
     /// Whether the user's verifier has too few iterations.
     pub fn is_due(&self, user: &User) -> bool {
-        is_weak(user, self.iterations.load(Ordering::Relaxed)) && self.directory.renews()
+        is_weak(user, self.iterations.load(Ordering::Relaxed))
     }
 
     /// Queues the renewal. The password in `login` has passed the check against `hash`.

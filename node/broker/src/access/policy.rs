@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use auth::scram::Shapes;
 use auth::{Directory, NoMatch, Rule, Rules, User};
-use state::{Change, Command, State, VERIFIERS_LEVEL};
+use state::{Change, Command, State};
 
 use super::Acl;
 
@@ -84,10 +84,6 @@ impl Directory for Acl {
 
     fn shapes(&self) -> Shapes {
         self.node.state().settings().verifier_shapes()
-    }
-
-    fn renews(&self) -> bool {
-        self.node.state().cluster().feature_level() >= VERIFIERS_LEVEL
     }
 
     fn renew(&self, name: Arc<str>, user: User, decided: Box<dyn FnOnce() + Send>) {

@@ -59,7 +59,7 @@ impl Backlogs {
     }
 
     /// Discards the `lost` records, and returns how many messages their consumers lose. The inspection's pin must still
-    /// exist, and the cluster must have reached [`state::DISCARD_LEVEL`].
+    /// exist.
     ///
     /// # Errors
     /// See [`SinkError`]. Some may have been discarded.

@@ -8,10 +8,7 @@ use std::time::Duration;
 
 use backlog::MessageStore;
 use parking_lot::Mutex;
-use state::limits::WhenFull;
-use state::{
-    Command, DISK_SHARES_LEVEL, DiskBudget, Enforcement, FeedId, OverShare, Record, RecordSource, Size, State,
-};
+use state::{Command, DiskBudget, Enforcement, FeedId, OverShare, Record, RecordSource, State};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 use util::env::{self, Instant};
@@ -45,24 +42,6 @@ impl BudgetSignals {
         if used_bytes >= self.wake_at_bytes.load(Ordering::Relaxed) {
             self.wake_at_bytes.store(u64::MAX, Ordering::Relaxed);
             self.grown.notify_one();
-        }
-    }
-}
-
-impl Backlogs {
-    /// The size of the store from which this node reports [`Pressure::disk`](state::Pressure::disk).
-    pub(super) fn disk_pressure_bytes(&self, state: &State) -> u64 {
-        let (cluster, budget) = (state.cluster(), self.disk_budget());
-        if cluster.feature_level() >= DISK_SHARES_LEVEL {
-            return DiskBudget::hard_limit(budget);
-        }
-        // Older releases can only refuse everybody, which is avoided while eviction can make room.
-        let of_queues = state.work_queues().iter().map(|(_, queue)| queue.size() + queue.dead.size());
-        let pinned_bytes: u64 = of_queues.map(Size::on_disk).sum();
-        if cluster.when_full() == WhenFull::DropOldest && pinned_bytes < budget / 2 {
-            u64::MAX
-        } else {
-            budget
         }
     }
 }
@@ -156,14 +135,9 @@ impl Enforcer {
     /// Returns whether the cluster knows of `over_share`.
     async fn announce(&self, over_share: OverShare) -> bool {
         let node = &self.backlogs.node;
-        {
-            let state = node.state();
-            if state.cluster().over_share_of(node.me) == Some(&over_share).filter(|over| !over.is_empty()) {
-                return true;
-            }
-            if state.cluster().feature_level() < DISK_SHARES_LEVEL {
-                return false;
-            }
+        let expected = if over_share.is_empty() { None } else { Some(&over_share) };
+        if node.state().cluster().over_share_of(node.me) == expected {
+            return true;
         }
         node.log.propose_and_wait(Command::OverShare(Arc::new(over_share))).await.is_ok()
     }
@@ -182,9 +156,8 @@ impl Enforcer {
             );
             self.next_eviction_report = now + REPORT_INTERVAL;
         }
-        let can_refuse = self.backlogs.node.state().cluster().feature_level() >= DISK_SHARES_LEVEL;
         match &enforcement.refused {
-            Some((owner, held_bytes)) if can_refuse && now >= self.next_refusal_report => {
+            Some((owner, held_bytes)) if now >= self.next_refusal_report => {
                 warn!(
                     %owner,
                     held_bytes,

@@ -53,8 +53,6 @@ pub(super) struct Fingerprint {
 impl Fingerprint {
     pub(super) fn of(state: &State, node: &LocalNode) -> Self {
         let (appended, cursors) = state.backlog_changes();
-        // Without the store, messages for offline sessions are in memory.
-        let appended = if state.cluster().has_store() { appended } else { node.queue_memory.messages() };
         Self { appended, released: (cursors, node.queue_memory.references()) }
     }
 }
@@ -233,7 +231,10 @@ impl Janitor {
             self.surveyed = self.collected;
             *backlogs.budget_signals.measured.lock() = self.collected.map(|of| (of, collected.live_bytes));
         }
-        self.trim().await;
+        // The only part of a round that proposes commands.
+        if backlogs.node.has_serving_level() {
+            self.trim().await;
+        }
         Ok(())
     }
 

@@ -39,7 +39,7 @@ use backlog::{MessageStore, Pin};
 use cluster::peer::Dial;
 use cluster::raft::{Abandoned, SnapshotView};
 use parking_lot::Mutex;
-use state::{Command, ConsumerId, Effect, Frozen, Needed, Pressure, State};
+use state::{Command, ConsumerId, DiskBudget, Effect, Frozen, Needed, Pressure, State};
 use tokio::sync::{Notify, watch};
 use util::env;
 
@@ -48,7 +48,7 @@ use self::janitor::Janitor;
 use self::queue_budget::QueueBudget;
 use self::repair::Repair;
 use crate::View;
-use crate::lifecycle::spawn_until;
+use crate::lifecycle::{spawn_until, spawn_when_serving};
 use crate::node::LocalNode;
 use crate::node::log::Log;
 
@@ -215,9 +215,10 @@ impl Backlogs {
         spawn_until(stop, self.clone().run_flusher());
         spawn_until(stop, self.clone().run_collector());
         spawn_until(stop, self.clone().watch_damage());
-        spawn_until(stop, self.clone().report_pressure());
-        spawn_until(stop, Enforcer::new(self.clone()).run());
+        // Membership changes depend on its verification and repair, also below the serving level.
         spawn_until(stop, Janitor::new(self.clone()).run());
+        spawn_when_serving(&self.node, stop, self.clone().report_pressure());
+        spawn_when_serving(&self.node, stop, Enforcer::new(self.clone()).run());
     }
 
     /// Keeps the cluster informed of what this node is short of.
@@ -230,13 +231,11 @@ impl Backlogs {
                 _ = ticks.tick() => {}
             }
             self.queue_budget.update();
-            let (reported, disk_limit) = {
-                let state = self.node.state();
-                if !self.node.is_alive() || !state.cluster().has_store() {
-                    continue;
-                }
-                (state.cluster().pressure_of(self.node.me), self.disk_pressure_bytes(&state))
-            };
+            if !self.node.is_alive() {
+                continue;
+            }
+            let reported = self.node.state().cluster().pressure_of(self.node.me);
+            let disk_limit = DiskBudget::hard_limit(self.disk_budget());
             // With hysteresis, so that a node at its bound does not report all the time.
             let is_short = |used: u64, budget: u64, was_short: bool| {
                 used >= if was_short { budget - budget / 20 } else { budget }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mqtt::ReasonCode;
 use session::{Cause, Conn, Ended};
-use state::{Claim, Claimant, Command, Conflict, Gone, LogOff, Outcome, Release, WillFate};
+use state::{Claim, Claimant, Command, Conflict, Gone, LogOff, Release, WillFate};
 use util::env;
 
 use super::conflicts::ClientIdConflicts;
@@ -93,7 +93,7 @@ impl DisconnectHandler {
         // With the policy `refuse`, the client could not connect to another node before this is committed.
         let blocks_reconnect = self.log_ins.conflict_policy().refuse;
         if !blocks_reconnect && self.node.state().sessions().leaves_nothing(client, incarnation) {
-            self.node.log.propose_deferred(release_command(&self.node, release, gone(why)));
+            self.node.log.propose_deferred(log_off(release, gone(why)));
             return conn.disconnect_recorded();
         }
         // A takeover may overtake a release that waits, which must not lose a new expiry interval.
@@ -107,7 +107,7 @@ impl DisconnectHandler {
                     drop(permit);
                     ended.disconnect_recorded();
                 });
-                let command = release_command(&node, release, why);
+                let command = log_off(release, why);
                 if fires_will {
                     node.log.propose(command, done);
                 } else {
@@ -124,48 +124,35 @@ impl DisconnectHandler {
     }
 
     /// Ends a client's connection, on whatever node, and its session: claims the client id for nobody, with a
-    /// clean start. In a cluster with nodes of older releases this node gets it, and releases it.
+    /// clean start.
     ///
     /// # Errors
     /// This node's epoch ended before the outcome was known.
     pub async fn end_session(&self, client: &str) -> Result<(), ChangeFailed> {
-        let client: Arc<str> = client.into();
         let claim = Claim {
-            client: client.clone(),
+            client: client.into(),
             clean_start: true,
             expiry_s: 0,
             will: None,
             claimant: Claimant::Nobody,
         };
-        let applied = self.node.log.propose_and_wait(Command::Claim(claim)).await?;
-        let Outcome::Claimed { incarnation, .. } = applied.outcome else { return Ok(()) };
-        let will = WillFate::Discard;
-        self.node.log.change(Command::Release { client, incarnation, will, expiry_s: None, sent: None }).await
+        self.node.log.change(Command::Claim(claim)).await
     }
 
     /// Closes a connection of this node that another one has displaced, or that was kicked.
     pub(crate) fn close_replaced(&self, conn: &Arc<Conn>, by: Option<Conflict>) {
-        // Once connections claim by `LogIn`, an anonymous claim of a client's id is a kick. Presence says the same.
-        if by.is_none() && self.node.knows_logins() {
-            return conn.close(Cause::Server, ReasonCode::AdministrativeAction);
-        }
-        if by != Some(Conflict::Device) {
+        // Connections claim by logging in, so an anonymous claim of a client's id is a kick. Presence says the same.
+        let Some(conflict) = by else { return conn.close(Cause::Server, ReasonCode::AdministrativeAction) };
+        if conflict != Conflict::Device {
             self.conflicts.lost(conn);
         }
-        match by {
-            Some(_) => self.log_ins.close_with_notice(conn),
-            None => conn.replace(None),
-        }
+        self.log_ins.close_with_notice(conn);
     }
 }
 
-/// The command that ends a claim, in the newest form that all nodes understand.
-pub(super) fn release_command(node: &LocalNode, release: Release, why: Gone) -> Command {
-    if node.knows_logins() {
-        return Command::LogOff(LogOff { release, why, at_ms: env::wall_ms() });
-    }
-    let Release { client, incarnation, will, expiry_s, sent } = release;
-    Command::Release { client, incarnation, will, expiry_s, sent }
+/// The command that ends a claim.
+pub(super) fn log_off(release: Release, why: Gone) -> Command {
+    Command::LogOff(LogOff { release, why, at_ms: env::wall_ms() })
 }
 
 fn gone(why: Ended) -> Gone {

@@ -20,12 +20,11 @@ use mqtt::{Message, ReasonCode};
 use parking_lot::Mutex;
 use session::{AuthenticationWait, Cause, Conn, ConnectRequest, Grant, Reason, WillRequest};
 use state::{
-    Claim, Claimant, Command, Conflict, FENCED_CLAIMS_LEVEL, Gone, Incarnation, LOGINS_LEVEL, LogIn, NodeId,
-    Outcome, Release, Will, WillFate,
+    Claim, Claimant, Command, Conflict, Gone, Incarnation, LogIn, NodeId, Outcome, Release, Will, WillFate,
 };
 use util::env::{self, Instant};
 
-use self::disconnect::release_command;
+use self::disconnect::log_off;
 use self::events::ConnectionEvents;
 use self::flush::Flushes;
 use crate::access::Acl;
@@ -218,14 +217,7 @@ impl ConnectHandler {
 
     fn propose_claim(self: &Arc<Self>, pending: PendingConnect, permit: Permit) {
         let this = self.clone();
-        let level = self.node.state().cluster().feature_level();
-        let command = match level {
-            FENCED_CLAIMS_LEVEL.. => {
-                Command::FencedLogIn { log_in: pending.log_in.clone(), seen: pending.seen }
-            }
-            LOGINS_LEVEL.. => Command::LogIn(pending.log_in.clone()),
-            _ => Command::Claim(pending.log_in.claim.clone()),
-        };
+        let command = Command::FencedLogIn { log_in: pending.log_in.clone(), seen: pending.seen };
         let conn = pending.conn.clone();
         let is_needed = Box::new(move || !conn.is_closing());
         self.node.log.propose_while(
@@ -241,11 +233,10 @@ impl ConnectHandler {
     /// The node whose connection this claim would end with a will. The client may have sent DISCONNECT there a moment
     /// ago, which discards the will only if it is committed first [MQTT-3.14.4-3].
     fn node_to_flush(&self, pending: &PendingConnect) -> Option<NodeId> {
-        let node = {
-            let state = self.node.state();
-            let may_flush = !pending.has_flushed && state.cluster().feature_level() >= FENCED_CLAIMS_LEVEL;
-            may_flush.then(|| state.sessions().node_of_displaced_will(&pending.log_in))??
-        };
+        if pending.has_flushed {
+            return None;
+        }
+        let node = self.node.state().sessions().node_of_displaced_will(&pending.log_in)?;
         // The clients of a node that has just died must not wait for it.
         (node == self.node.me || self.node.forwarder.is_connected(node)).then_some(node)
     }
@@ -373,7 +364,7 @@ impl ConnectHandler {
         let release = Release { client, incarnation, will, expiry_s: None, sent: None };
         let node = self.node.clone();
         self.fan_out.pace_release(release, move |release, permit| {
-            node.log.propose(release_command(&node, release, Gone::Lost), Box::new(move |_| drop(permit)));
+            node.log.propose(log_off(release, Gone::Lost), Box::new(move |_| drop(permit)));
         });
     }
 

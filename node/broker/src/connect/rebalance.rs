@@ -75,7 +75,7 @@ impl Rebalancer {
         Arc::new(Self { node: node.clone(), index: index.clone(), disconnected: AtomicU64::default() })
     }
 
-    /// Returns when all live nodes have applied the command. The cluster must have `REBALANCE_LEVEL`.
+    /// Returns when all live nodes have applied the command.
     ///
     /// # Errors
     /// See [`ChangeFailed`].

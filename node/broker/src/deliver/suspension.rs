@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use session::Conn;
-use state::{Command, Maker, SUSPENDED_MEMBERS_LEVEL, Subscription, Suspended};
+use state::{Command, Maker, Subscription, Suspended};
 use tokio::sync::Notify;
 use util::env;
 
@@ -45,11 +45,7 @@ impl Suspensions {
     /// group's queue only if the member is suspended by then. Returns whether it will be.
     pub(super) fn denied(self: &Arc<Self>, conn: &Conn, filter: &str) -> bool {
         let Some((client, incarnation)) = conn.claim() else { return false };
-        let subscription = {
-            let state = self.node.state();
-            let is_supported = state.cluster().feature_level() >= SUSPENDED_MEMBERS_LEVEL;
-            state.sessions().subscription(client, filter).filter(|_| is_supported)
-        };
+        let subscription = self.node.state().sessions().subscription(client, filter);
         let Some(member) = subscription else { return false };
         if Suspended::is_set(member.options) {
             return true;

@@ -2,19 +2,19 @@
 //!
 //! Every node runs the clock on by its own monotonic clock, also while there is no leader. The leader writes its
 //! estimate to the log. The log may lag by seconds, so the others correct theirs by the readings in lease grants.
+//!
+//! Below the serving level the leader writes nothing, but the estimates keep running. The first tick afterwards catches
+//! up, so that time counts as an outage.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 use state::limits::CLOCK_STEP_MAX_MS;
-use state::{CLOCK_LEVEL, ClockReport, Command, DateReport, State};
+use state::{ClockReport, Command, DateReport, State};
 use util::env::{self, Instant};
 
 use super::LocalNode;
-
-/// Below [`CLOCK_LEVEL`] the cluster's clock never catches up, so the estimate leads the last tick by at most this.
-const LEGACY_AHEAD_MAX_MS: u64 = 5_000;
 
 /// The replicated clock as this node sees it, milliseconds.
 pub struct ClusterClock(ArcSwap<Estimate>);
@@ -26,32 +26,30 @@ struct Estimate {
     at: Instant,
     /// How far the leader's clock may be ahead.
     error_ms: u64,
-    catches_up: bool,
+    /// False until the first entry is applied: the age of the process says nothing about the cluster's clock.
+    is_running: bool,
 }
 
 impl Estimate {
     fn at(&self, now: Instant) -> u64 {
-        let since_ms = now.saturating_duration_since(self.at).as_millis() as u64;
-        self.clock_ms + if self.catches_up { since_ms } else { since_ms.min(LEGACY_AHEAD_MAX_MS) }
+        if !self.is_running {
+            return self.clock_ms;
+        }
+        self.clock_ms + now.saturating_duration_since(self.at).as_millis() as u64
     }
 }
 
 impl ClusterClock {
     pub(crate) fn new() -> Self {
-        Self(ArcSwap::from_pointee(Estimate { clock_ms: 0, at: env::now(), error_ms: 0, catches_up: false }))
+        Self(ArcSwap::from_pointee(Estimate { clock_ms: 0, at: env::now(), error_ms: 0, is_running: false }))
     }
 
     /// Called when an entry has been applied to `state`.
     pub(crate) fn follow(&self, state: &State) {
-        let (clock_ms, catches_up) =
-            (state.cluster().clock_ms(), state.cluster().feature_level() >= CLOCK_LEVEL);
+        let clock_ms = state.cluster().clock_ms();
         let old = **self.0.load();
-        let is_outdated = match catches_up && old.catches_up {
-            true => clock_ms > old.clock_ms && clock_ms > old.at(env::now()),
-            false => clock_ms != old.clock_ms || catches_up != old.catches_up,
-        };
-        if is_outdated {
-            self.0.rcu(|old| Estimate { clock_ms, at: env::now(), error_ms: old.error_ms, catches_up });
+        if !old.is_running || (clock_ms > old.clock_ms && clock_ms > old.at(env::now())) {
+            self.0.rcu(|old| Estimate { clock_ms, at: env::now(), error_ms: old.error_ms, is_running: true });
         }
     }
 
@@ -60,7 +58,7 @@ impl ClusterClock {
     pub fn synchronize(&self, bounds_ms: &RangeInclusive<u64>) {
         let (earliest_ms, latest_ms) = (*bounds_ms.start(), *bounds_ms.end().max(bounds_ms.start()));
         self.0.rcu(|old| {
-            if !old.catches_up {
+            if !old.is_running {
                 return **old;
             }
             let now = env::now();
@@ -115,7 +113,7 @@ impl LocalNode {
     /// The cluster's clock, if this node can vouch for it as the leader.
     pub fn leader_clock_ms(&self) -> Option<u64> {
         let is_known = self.is_alive() && self.is_clock_known();
-        (is_known && self.state().cluster().feature_level() >= CLOCK_LEVEL).then(|| self.clock.now_ms())
+        is_known.then(|| self.clock.now_ms())
     }
 
     /// This node's estimate of the clock by which sessions expire, milliseconds.
@@ -125,7 +123,7 @@ impl LocalNode {
         state.cluster().session_clock_ms() + since_tick_ms.min(CLOCK_STEP_MAX_MS)
     }
 
-    /// Gives the commands that follow their timestamp. Only from [`STREAMS_LEVEL`](state::STREAMS_LEVEL) on.
+    /// Gives the commands that follow their timestamp.
     pub(crate) fn report_date(&self) {
         let wall_ms = env::wall_ms();
         // Stored after the proposal, so that no other thread's publish gets ahead of it.
@@ -147,19 +145,18 @@ impl LocalNode {
     }
 
     /// Reports this node's clocks. A restarted node learns from them how much time it has missed, and the cluster how
-    /// long all nodes were down.
+    /// long all nodes were down. Below the serving level it reports only the wall clock, which every release understands.
     pub(crate) fn report_wall_clock(&self) {
         if !self.is_alive() {
             return;
         }
-        let (level, restart) = {
-            let state = self.state();
-            (state.cluster().feature_level(), state.cluster().pending_restart())
+        let wall_ms = (self.steady_ms)();
+        let report = if self.has_serving_level() && self.is_clock_known() {
+            let restart = self.state().cluster().pending_restart();
+            Command::ClockReport(ClockReport { clock_ms: self.clock.now_ms(), wall_ms, restart })
+        } else {
+            Command::WallClock { wall_ms }
         };
-        let (clock_ms, wall_ms) = (self.clock.now_ms(), (self.steady_ms)());
-        self.log.propose_detached(match level >= CLOCK_LEVEL && self.is_clock_known() {
-            true => Command::ClockReport(ClockReport { clock_ms, wall_ms, restart }),
-            false => Command::WallClock { wall_ms },
-        });
+        self.log.propose_detached(report);
     }
 }

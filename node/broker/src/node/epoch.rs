@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use state::{Command, Epoch, NodeId, ROOM_LEVEL};
+use state::{Command, Epoch, NodeId};
 
 use super::LocalNode;
 
@@ -65,9 +65,9 @@ impl LocalNode {
     }
 
     /// Tells the other nodes how many clients this one has room for, in this epoch. Returns false if that is
-    /// not possible yet: no epoch has begun, or some member would not understand the command.
+    /// not possible yet: no epoch has begun, or the cluster is below the serving level.
     pub fn announce_room(&self, connections_max: u32) -> bool {
-        let can_announce = self.is_alive() && self.state().cluster().feature_level() >= ROOM_LEVEL;
+        let can_announce = self.is_alive() && self.has_serving_level();
         if can_announce {
             self.log.propose_detached(Command::Room { connections_max });
         }

@@ -5,6 +5,7 @@ mod client_index;
 pub mod clients;
 pub mod clock;
 mod epoch;
+mod feature_level;
 pub mod log;
 mod reseed;
 pub mod views;
@@ -19,7 +20,7 @@ use cluster::peer::forward::Forwarder;
 use cluster::peer::lease::Lease;
 use cluster::raft::Propose;
 use state::shared::{key_of, key_of_node};
-use state::{Change, Command, Epoch, LOGINS_LEVEL, NodeId, QueueMemory, State};
+use state::{Change, Command, Epoch, NodeId, QueueMemory, State};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use util::env;
@@ -79,6 +80,7 @@ pub struct LocalNode {
     begun: Notify,
     /// Whether the cluster's clock includes the time that the cluster was down before this epoch, if it was.
     clock_known: AtomicBool,
+    serving: feature_level::ServingLatch,
     /// The wall clock of the last `Command::Date`.
     dated_ms: AtomicU64,
     last_seed: reseed::LastSeed,
@@ -111,6 +113,7 @@ impl LocalNode {
             alive: AtomicBool::new(false),
             begun: Notify::new(),
             clock_known: AtomicBool::new(false),
+            serving: feature_level::ServingLatch::default(),
             dated_ms: AtomicU64::new(0),
             last_seed: reseed::LastSeed::default(),
             stopping: AtomicBool::new(false),
@@ -179,14 +182,9 @@ impl LocalNode {
         chosen == Some(self.me)
     }
 
-    /// Whether all nodes understand the commands that say who a client is.
-    pub(crate) fn knows_logins(&self) -> bool {
-        self.state().cluster().feature_level() >= LOGINS_LEVEL
-    }
-
     /// Whether this node may acknowledge what the cluster must not contradict.
     pub fn may_acknowledge(&self) -> bool {
-        self.is_alive() && self.is_clock_known() && self.lease.is_valid()
+        self.is_alive() && self.has_serving_level() && self.is_clock_known() && self.lease.is_valid()
     }
 
     /// Whether the log or the message store falls behind, so that publishers should be slowed down.

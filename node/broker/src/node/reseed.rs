@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use state::{Command, UNIQUE_IDS_LEVEL};
+use state::Command;
 use util::env;
 
 use super::LocalNode;
@@ -26,10 +26,7 @@ impl LocalNode {
         let booted_at_ms = wall_ms.wrapping_sub(env::boot_ms());
         let is_seeded = last.epoch.load(Ordering::Acquire) == epoch;
         let step_ms = booted_at_ms.wrapping_sub(last.booted_at_ms.load(Ordering::Acquire)).cast_signed();
-        if (is_seeded && step_ms.unsigned_abs() < CLOCK_STEP_MS)
-            || !self.is_alive()
-            || self.state().cluster().feature_level() < UNIQUE_IDS_LEVEL
-        {
+        if (is_seeded && step_ms.unsigned_abs() < CLOCK_STEP_MS) || !self.is_alive() {
             return;
         }
         // A snapshot of the memory includes the random generator.

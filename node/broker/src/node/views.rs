@@ -100,6 +100,7 @@ impl LocalNode {
     pub(crate) fn replace_state(&self, new: State) -> State {
         let mut state = self.state_mut();
         self.views.generation.send_modify(|generation| *generation += 1);
+        self.update_serving_level(&new);
         std::mem::replace(&mut *state, new)
     }
 

@@ -8,10 +8,7 @@ use mqtt::topic::{self, Delay, DelayError};
 use mqtt::{Message, Publication, ReasonCode};
 use session::Conn;
 use state::limits::DelayPolicy;
-use state::{
-    Command, DELAYED_LEVEL, DELAYED_QUOTA_LEVEL, Delayed, DelayedChange, DelayedId, Incarnation, OwnRule,
-    Sender,
-};
+use state::{Command, Delayed, DelayedChange, DelayedId, Incarnation, OwnRule, Sender};
 use tokio::sync::oneshot;
 
 use crate::access::Acl;
@@ -30,8 +27,6 @@ const DELIVERED_MAX: usize = 256;
 pub enum NotDelayed {
     #[error(transparent)]
     Topic(#[from] DelayError),
-    #[error("a member runs a release without delayed messages: upgrade all members first")]
-    Release,
     #[error("the delay exceeds limits.max_delay_s ({max_s} s)")]
     TooLong { max_s: u32 },
 }
@@ -41,7 +36,6 @@ impl NotDelayed {
     pub(crate) const fn code(self) -> ReasonCode {
         match self {
             Self::Topic(_) | Self::TooLong { .. } => ReasonCode::TopicNameInvalid,
-            Self::Release => ReasonCode::ImplementationSpecificError,
         }
     }
 }
@@ -82,11 +76,7 @@ impl DelayedMessages {
         if delay?.seconds > max_s {
             return Err(NotDelayed::TooLong { max_s });
         }
-        if self.node.state().cluster().feature_level() < DELAYED_LEVEL {
-            Err(NotDelayed::Release)
-        } else {
-            Ok(())
-        }
+        Ok(())
     }
 
     /// The command that stores a message until it is due, and the message as it will be published then. `None`: its
@@ -102,10 +92,7 @@ impl DelayedMessages {
         let delayed = self.prepare(publication, delay, sender);
         let DelayPolicy { limits, quota, .. } = self.policy;
         let (message, delayed) = (Arc::clone(&delayed.message), Arc::new(delayed));
-        let change = match self.node.state().cluster().feature_level() >= DELAYED_QUOTA_LEVEL {
-            true => DelayedChange::AddWithinQuota { delayed, exactly_once, limits, quota },
-            false => DelayedChange::Add { delayed, exactly_once, or_refuse: true, limits },
-        };
+        let change = DelayedChange::AddWithinQuota { delayed, exactly_once, limits, quota };
         Some((message, Command::Delayed(change)))
     }
 

@@ -6,7 +6,7 @@ use cluster::raft::{Abandoned, Applied};
 use mqtt::{Message, Publication, QoS, ReasonCode, Version, topic};
 use session::{AckTicket, Cause, Conn, Durability, PublishOrder, PublishRefusal, Reason};
 use state::limits::WhenFull;
-use state::{Command, Incarnation, Outcome, RETAIN_LEVEL, RETAINED_OWNER_LEVEL, message_id};
+use state::{Command, Incarnation, Outcome, message_id};
 
 use super::fan_out::Permit;
 use super::{Order, Publisher, Request, refuse};
@@ -123,7 +123,7 @@ impl Publisher {
     fn owning_user<'a>(&self, conn: &'a Conn, publication: &Publication<'_>) -> Option<&'a Arc<str>> {
         let user = &conn.principal()?.name;
         let needs_owner = publication.retain || message_id(publication.properties).is_some();
-        (needs_owner && self.node.state().cluster().feature_level() >= RETAINED_OWNER_LEVEL).then_some(user)
+        needs_owner.then_some(user)
     }
 
     fn may_not_be_retained(&self, publication: &Publication<'_>, user: Option<&Arc<str>>) -> bool {
@@ -135,10 +135,9 @@ impl Publisher {
     fn refuses_when_full(&self) -> bool {
         let state = self.node.state();
         let cluster = state.cluster();
-        cluster.has_store()
-            && (cluster.when_full() == WhenFull::Refuse
-                || cluster.restricts_storage()
-                || state.settings().has_backlog_quotas())
+        cluster.when_full() == WhenFull::Refuse
+            || cluster.restricts_storage()
+            || state.settings().has_backlog_quotas()
     }
 
     /// A logged publish has been applied here.
@@ -225,8 +224,7 @@ impl Publisher {
     fn required_incarnation(&self, request: &Request<'_>, order: &Order) -> Option<Incarnation> {
         let may_drop_if_late = is_retained_before_acknowledged(request.conn, request.publication)
             // After DISCONNECT the client id is released already, and the client may never send the message again.
-            && !order.as_deref().is_some_and(PublishOrder::is_disconnected)
-            && self.node.state().cluster().feature_level() >= RETAIN_LEVEL;
+            && !order.as_deref().is_some_and(PublishOrder::is_disconnected);
         may_drop_if_late.then(|| request.conn.incarnation())?
     }
 }

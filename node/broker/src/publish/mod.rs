@@ -186,9 +186,7 @@ impl Publisher {
             self.node.drops.publish(conn, DropReason::Denied, Some(topic));
             match (why, ticket) {
                 // The message is valid, so a 3.x client must not take it for accepted: this closes its connection.
-                (NotDelayed::Release | NotDelayed::TooLong { .. }, Some(ticket)) => {
-                    conn.acks().acknowledge(ticket, why.code())
-                }
+                (NotDelayed::TooLong { .. }, Some(ticket)) => conn.acks().acknowledge(ticket, why.code()),
                 _ => deny(conn, ticket, Reason::new(why.code(), &why.to_string()), denied()),
             }
             return 0;

@@ -20,7 +20,7 @@ use util::rate_limit::RateLimit;
 
 use self::rates::RateLimiters;
 use self::subscriptions::CleanCounts;
-use crate::lifecycle::spawn_until;
+use crate::lifecycle::spawn_when_serving;
 use crate::node::LocalNode;
 
 const WARNING_INTERVAL_MS: u64 = 10_000;
@@ -49,8 +49,8 @@ impl QuotaEnforcer {
     }
 
     pub(crate) fn spawn_tasks(self: &Arc<Self>, stop: &watch::Receiver<bool>) {
-        spawn_until(stop, self.clone().run_rates());
-        spawn_until(stop, backlogs::run(self.node.clone()));
+        spawn_when_serving(&self.node, stop, self.clone().run_rates());
+        spawn_when_serving(&self.node, stop, backlogs::run(self.node.clone()));
     }
 
     /// What this node has refused since its start, by tenant. `None`: the users outside tenants.

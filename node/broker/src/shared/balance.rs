@@ -13,7 +13,7 @@ use mqtt::{Publication, QoS};
 use parking_lot::Mutex;
 use session::{Conn, Metric, WriteBatch};
 use state::limits::HANDED_OUT_MAX;
-use state::{Command, NodeId, STREAMS_LEVEL};
+use state::{Command, NodeId};
 
 use super::parked::ParkedMembers;
 use super::pending::{Pending, PendingQueues};
@@ -49,12 +49,8 @@ impl SharedSubscriptions {
         publication: &Publication<'_>,
     ) -> Option<Offer> {
         let ToGroup { filter, moves, hops } = share;
-        let (is_durable, level) = {
-            let state = self.node.state();
-            (state.shared().is_durable(filter), state.cluster().feature_level())
-        };
-        // Below the level, `Redeliver` drops the message if the last persistent member leaves first.
-        if is_durable && level >= STREAMS_LEVEL && !self.node.log.is_congested() {
+        let is_durable = self.node.state().shared().is_durable(filter);
+        if is_durable && !self.node.log.is_congested() {
             let command =
                 Command::Redeliver { filter: filter.into(), message: publication.to_message(), moves };
             let (this, filter) = (self.clone(), Arc::from(filter));

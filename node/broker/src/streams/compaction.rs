@@ -52,7 +52,7 @@ impl Streams {
             if !std::mem::take(&mut is_behind) {
                 ticks.tick().await;
             }
-            if !self.node.may_acknowledge() || !self.can_erase() {
+            if !self.node.may_acknowledge() {
                 continue;
             }
             let own: Vec<(Arc<str>, FeedId)> = {

@@ -36,9 +36,8 @@ use mqtt::topic::{self, filters_overlap};
 use mqtt::{Message, ReasonCode, SubOptions};
 use session::{Cause, Conn, Reason};
 use state::{
-    Command, End, FeedId, Holes, Place, READERS_LEVEL, Record, SINK_OPTIONS_LEVEL, Seek, Size, Start, Stream,
-    StreamCommand, StreamConfig, StreamFilter, StreamOptions, SyntaxError, Unchanged, check_name,
-    check_tenant_filters,
+    Command, End, FeedId, Holes, Place, Record, Seek, Size, Start, Stream, StreamCommand, StreamConfig,
+    StreamFilter, StreamOptions, SyntaxError, Unchanged, check_name, check_tenant_filters,
 };
 use util::env;
 
@@ -155,7 +154,6 @@ impl Streams {
         let declare = if options == StreamOptions::default() {
             StreamCommand::Declare { name: name.into(), config, replace }
         } else {
-            self.node.require_level(SINK_OPTIONS_LEVEL)?;
             StreamCommand::DeclareWith { name: name.into(), config, options, replace }
         };
         self.node.declare_sink(name, Command::Stream(declare)).await
@@ -333,10 +331,6 @@ impl Streams {
         is_resumed: bool,
     ) {
         let Some(Ok(parsed)) = StreamFilter::parse(whole) else { return };
-        // A persistent session may have subscribed when `$reader` was an ordinary topic.
-        if parsed.prefix.is_some() && self.node.state().cluster().feature_level() < READERS_LEVEL {
-            return;
-        }
         let owner = owner_of(conn);
         let mailbox = Mailbox::new(options, id, self.node.memory.reservation(Category::Replays, &owner));
         let Some(reader) = self.readers.insert(conn, owner, (whole, &parsed), mailbox) else { return };

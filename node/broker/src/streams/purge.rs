@@ -9,8 +9,7 @@ use cluster::raft::Abandoned;
 use mqtt::topic;
 use state::limits::{REVOKED_ENTRIES_PER_COMMAND, TOMBSTONES_PER_COMMAND};
 use state::{
-    Command, ERASE_LEVEL, Erase, FeedId, Outcome, Record, Size, Stream, StreamCommand, SyntaxError,
-    Tombstone, Unchanged,
+    Command, Erase, FeedId, Outcome, Record, Size, Stream, StreamCommand, SyntaxError, Tombstone, Unchanged,
 };
 use util::env;
 
@@ -70,10 +69,7 @@ impl Streams {
     pub async fn purge(&self, name: &str) -> Result<u64, SinkError> {
         self.node.log.catch_up().await;
         let (name, feed) = (Arc::from(name), self.get(name)?.feed);
-        let purge = match self.can_erase() {
-            true => StreamCommand::Purge { name, feed },
-            false => StreamCommand::Trim { name, feed, to: Size::MAX },
-        };
+        let purge = StreamCommand::Purge { name, feed };
         let purged = self.node.change_sink(Command::Stream(purge)).await?;
         self.revoke_everywhere().await?;
         Ok(purged)
@@ -121,7 +117,6 @@ impl Streams {
     ) -> Result<(Purge<'_>, Range<u64>), SinkError> {
         // Unlike `catch_up`, this fails rather than miss a message that another node has acknowledged.
         self.commit(Log::no_op()).await?;
-        self.node.require_level(ERASE_LEVEL)?;
         let stream = self.get(name)?;
         let mut scanner = self.scanner(stream.feed, selector.filter.clone());
         if let Some(publisher) = selector.publisher.clone() {
@@ -134,10 +129,6 @@ impl Streams {
             purge,
             selector.offset.map_or(0..end, |offset| offset.min(end)..offset.saturating_add(1).min(end)),
         ))
-    }
-
-    pub(super) fn can_erase(&self) -> bool {
-        self.node.state().cluster().feature_level() >= ERASE_LEVEL
     }
 
     /// Proposes a command, and waits until this node has applied it.
@@ -214,14 +205,12 @@ impl Streams {
         Ok(())
     }
 
-    /// As [`Self::revoke`], and waits until every live node has applied the result. Does nothing below [`ERASE_LEVEL`].
+    /// As [`Self::revoke`], and waits until every live node has applied the result.
     pub(super) async fn revoke_everywhere(&self) -> Result<(), SinkError> {
-        if self.can_erase() {
-            self.revoke().await?;
-            // Nodes report their progress at once after a stream's command, even an empty one.
-            let barrier = self.node.change_sink(Command::Stream(StreamCommand::Swept(Vec::new())));
-            tokio::time::timeout(COMMIT_TIMEOUT, barrier).await.map_err(|_| Abandoned)??;
-        }
+        self.revoke().await?;
+        // Nodes report their progress at once after a stream's command, even an empty one.
+        let barrier = self.node.change_sink(Command::Stream(StreamCommand::Swept(Vec::new())));
+        tokio::time::timeout(COMMIT_TIMEOUT, barrier).await.map_err(|_| Abandoned)??;
         Ok(())
     }
 }

@@ -9,26 +9,16 @@ use std::time::Duration;
 use futures::future::join_all;
 use mqtt::{QoS, ReasonCode, SubOptions};
 use session::{Cause, Conn, Reason, SubscribeItem};
-use state::{
-    Added, Maker, QUEUE_PREFIX, QueueAlias, SINK_OPTIONS_LEVEL, Subscription, flow_of_queue, local_to_sink,
-};
+use state::{Added, Maker, QUEUE_PREFIX, QueueAlias, Subscription, flow_of_queue, local_to_sink};
 use tokio::sync::oneshot;
 use util::env;
 
 use super::Subscriptions;
 use super::sources::shared_form;
-use crate::node::LocalNode;
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 /// Members of one shared subscription that a scan converts or disconnects, of each kind of session.
 const MEMBERS_PER_SCAN: usize = 256;
-
-/// Marks a `$queue/…` subscription that becomes a shared one, to tell it from an explicit `$share/$queue/…`. The state must
-/// not be locked.
-pub(super) fn mark(node: &LocalNode, options: SubOptions) -> SubOptions {
-    let is_understood = node.state().cluster().feature_level() >= SINK_OPTIONS_LEVEL;
-    QueueAlias::set(options, is_understood)
-}
 
 /// The background task that turns early workers into workers.
 pub(crate) struct EarlyWorkers(pub Arc<Subscriptions>);

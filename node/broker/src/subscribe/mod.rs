@@ -26,7 +26,9 @@ use std::sync::Arc;
 use mqtt::{QoS, ReasonCode, SubOptions, Version, topic};
 use session::tap::event;
 use session::{Cause, Conn, FILTERS_AT_ONCE, SubscribeItem};
-use state::{Added, Command, LogIndex, Outcome, Start, Subscription, is_of_stream, retain_handling};
+use state::{
+    Added, Command, LogIndex, Outcome, QueueAlias, Start, Subscription, is_of_stream, retain_handling,
+};
 
 use self::index::IndexLock;
 use self::quota::CleanQuota;
@@ -161,11 +163,8 @@ impl Subscriptions {
                 self.sources.is_shared(item.filter).then(|| shared_form(item.filter))
             };
             let shared: Vec<Option<String>> = items.iter().map(shared).collect();
-            let items: Vec<_> = items
-                .iter()
-                .zip(&shared)
-                .map(|(item, shared)| of_queue(&self.node, *item, shared.as_deref()))
-                .collect();
+            let items: Vec<_> =
+                items.iter().zip(&shared).map(|(item, shared)| of_queue(*item, shared.as_deref())).collect();
             return self.subscribe_resolved(conn, packet_id, subscription_id, &items);
         }
         self.subscribe_resolved(conn, packet_id, subscription_id, items);
@@ -318,14 +317,15 @@ impl Subscriptions {
 }
 
 /// Gives a `$queue/…` subscription its `shared` filter, or a worker's options. Other subscriptions stay as they are.
-fn of_queue<'a>(node: &LocalNode, item: SubscribeItem<'a>, shared: Option<&'a str>) -> SubscribeItem<'a> {
+fn of_queue<'a>(item: SubscribeItem<'a>, shared: Option<&'a str>) -> SubscribeItem<'a> {
     if !sources::is_of_queue(item.filter) {
         return item;
     }
     // Retries make a job at-least-once.
     let qos = if shared.is_some() { item.options.qos } else { item.options.qos.min(QoS::AtLeastOnce) };
     let options = SubOptions { qos, no_local: false, ..item.options };
-    let options = if shared.is_some() { early_workers::mark(node, options) } else { options };
+    // The mark tells it from an explicit `$share/$queue/…`.
+    let options = if shared.is_some() { QueueAlias::set(options, true) } else { options };
     SubscribeItem { filter: shared.unwrap_or(item.filter), options, ..item }
 }
 

@@ -12,7 +12,7 @@ use auth::{SubscriptionTemplate, TemplateValues};
 use mqtt::{ReasonCode, SubOptions};
 use parking_lot::Mutex;
 use session::{Conn, SubscribeItem};
-use state::{Command, Maker, Outcome, PRESUBSCRIPTION_LEVEL, Start, Subscription, Unchanged};
+use state::{Command, Maker, Outcome, Start, Subscription, Unchanged};
 
 use super::quota::QUOTA_EXCEEDED;
 use super::{Subscriptions, take_batch};
@@ -133,18 +133,12 @@ impl Presubscriptions {
     /// Gives a client that has just connected the subscriptions that it should have, and takes away what the server
     /// made earlier and no source names any more. If nothing differs, nothing goes through the log.
     pub(crate) fn presubscribe(self: &Arc<Self>, conn: &Arc<Conn>, done: Done) {
-        let mut wanted = self.permitted_of(conn, self.configured(conn));
+        let wanted = self.permitted_of(conn, self.configured(conn));
         if !conn.is_persistent() {
             return self.subscriptions.change(conn, wanted, Vec::new(), done);
         }
-        let (add, obsolete) = {
-            let state = self.node.state();
-            if state.cluster().feature_level() < PRESUBSCRIPTION_LEVEL {
-                // Older nodes would misread who made them. So they stay, like the client's own.
-                wanted.iter_mut().for_each(|wanted| wanted.options = Maker::Client.sign(wanted.options));
-            }
-            state.sessions().subscriptions_due(conn.client(), wanted, Maker::is_renewed)
-        };
+        let (add, obsolete) =
+            self.node.state().sessions().subscriptions_due(conn.client(), wanted, Maker::is_renewed);
         let remove = self.filters_to_remove(conn, obsolete);
         self.subscriptions.change(conn, add, remove, done);
     }

@@ -8,10 +8,7 @@ use std::sync::Arc;
 use mqtt::topic::parse_share;
 use mqtt::{ReasonCode, SubOptions};
 use session::{Conn, Ended, SubscribeItem};
-use state::{
-    QUEUE_PREFIX, READER_PREFIX, READERS_LEVEL, Start, StreamFilter, Subscription, WORKER_PREFIX,
-    is_of_stream, is_source,
-};
+use state::{QUEUE_PREFIX, Start, StreamFilter, Subscription, WORKER_PREFIX, is_of_stream, is_source};
 
 use super::of_queue;
 use super::sys::shares_only_values;
@@ -56,7 +53,7 @@ impl Sources {
     pub(super) fn resolve(&self, filter: &mut Box<str>, options: &mut SubOptions) {
         let shared = self.is_shared(filter).then(|| shared_form(filter));
         let item = SubscribeItem { filter, options: *options, stream_offset: None };
-        *options = of_queue(&self.node, item, shared.as_deref()).options;
+        *options = of_queue(item, shared.as_deref()).options;
         if let Some(shared) = shared {
             *filter = shared.into();
         }
@@ -90,11 +87,6 @@ impl Sources {
                 .map_err(|(code, text)| Refusal { code, text });
         }
         let Some(parsed) = StreamFilter::parse(filter) else { return Ok(()) };
-        if filter.starts_with(READER_PREFIX) && self.node.state().cluster().feature_level() < READERS_LEVEL {
-            return Err(Refusal::unsupported(&format!(
-                "$reader requires feature level {READERS_LEVEL}: upgrade all nodes first, or use $stream"
-            )));
-        }
         let StreamFilter { name, start, filter, .. } = parsed.map_err(Refusal::invalid)?;
         let start = match (start, stream_offset) {
             (None, Some(text)) => {

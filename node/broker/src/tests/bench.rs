@@ -99,6 +99,8 @@ pub struct Bench {
     network: Network,
     /// What the nodes' wall clocks show.
     pub wall_ms: u64,
+    /// The feature level that nodes support from their next epoch on.
+    pub supported_level: u32,
     patience_ms: u64,
     _shutdown: watch::Sender<bool>,
 }
@@ -122,21 +124,27 @@ impl Bench {
 
     /// As [`Bench::start`], but frames wait for ever. It needs no keys, which take valgrind minutes.
     pub async fn without_network(nodes: u64) -> Self {
+        Self::of_release(nodes, FEATURE_LEVEL).await
+    }
+
+    /// As [`Bench::without_network`], but the nodes support only this feature level.
+    pub async fn of_release(nodes: u64, level: u32) -> Self {
         let forward = ForwardConfig { grace_ms: u64::MAX, ..ForwardConfig::default() };
-        Self::on(Network::of(0).await, nodes, 0, forward).await
+        Self::on(Network::of(0).await, nodes, 0, forward, level).await
     }
 
     async fn with(nodes: u64, patience_ms: u64, forward: ForwardConfig) -> Self {
-        Self::on(Network::of(nodes).await, nodes, patience_ms, forward).await
+        Self::on(Network::of(nodes).await, nodes, patience_ms, forward, FEATURE_LEVEL).await
     }
 
-    async fn on(network: Network, nodes: u64, patience_ms: u64, forward: ForwardConfig) -> Self {
+    async fn on(network: Network, nodes: u64, patience_ms: u64, forward: ForwardConfig, level: u32) -> Self {
         let (shutdown, stop) = watch::channel(false);
         let mut bench = Self {
             nodes: Vec::new(),
             log: Vec::new(),
             network,
             wall_ms: 1_000_000,
+            supported_level: level,
             patience_ms,
             _shutdown: shutdown,
         };
@@ -155,7 +163,7 @@ impl Bench {
             bench.begin_epoch(id);
         }
         bench.settle().await;
-        bench.outcome(A, Command::Raise { level: FEATURE_LEVEL }).await;
+        bench.outcome(A, Command::Raise { level }).await;
         bench
     }
 
@@ -244,7 +252,8 @@ impl Bench {
                 .collect::<Vec<_>>()
         };
         abandoned.into_iter().for_each(|done| done(Err(Abandoned)));
-        let info = NodeInfo { name: format!("n{id}"), feature_level: FEATURE_LEVEL, ..NodeInfo::default() };
+        let info =
+            NodeInfo { name: format!("n{id}"), feature_level: self.supported_level, ..NodeInfo::default() };
         self.propose(id, Command::NodeUp { info });
         self.node(id).lease.grant();
     }

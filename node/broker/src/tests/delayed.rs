@@ -178,8 +178,7 @@ async fn messages_of_banned_clients_and_cancelled_ones_are_not_published() {
 
 /// Runs the node's duties as the leader, and commits what follows from them, for this many ticks.
 async fn lead(bench: &mut Bench, leader: NodeId, ticks: u64) {
-    let (_stop, stopped) = tokio::sync::watch::channel(false);
-    let duties = tokio::spawn(bench.leader_duties(leader).run(|| Some(Vec::new()), stopped));
+    let duties = tokio::spawn(bench.leader_duties(leader).run(|| Some(Vec::new())));
     for _ in 0..ticks {
         tokio::time::advance(Duration::from_millis(TICK_MS)).await;
         tokio::task::yield_now().await;

@@ -27,6 +27,7 @@ mod quotas;
 mod reading;
 mod resumption;
 mod route_states;
+mod serving_level;
 mod settings;
 mod shared;
 mod shared_events;

@@ -129,8 +129,7 @@ async fn a_late_sweep_does_not_end_a_resumed_session() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_cannot_commit_proposes_one_tick() {
     let mut bench = Bench::without_network(2).await;
-    let (_stop, stopped) = tokio::sync::watch::channel(false);
-    let duties = tokio::spawn(bench.leader_duties(A).run(|| Some(Vec::new()), stopped));
+    let duties = tokio::spawn(bench.leader_duties(A).run(|| Some(Vec::new())));
     let ticks = |bench: &Bench| {
         let waiting = bench.waiting(A);
         let readings = waiting.iter().filter_map(|command| match command {

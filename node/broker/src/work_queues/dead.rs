@@ -166,13 +166,10 @@ impl WorkQueues {
         self.node.log.catch_up().await;
         let queue = self.get(name)?;
         let (feed, all) = (queue.feed, queue.dead.size());
-        let may_estimate = self.node.state().cluster().feature_level() >= state::DISCARD_LEVEL;
         let only = match only {
             Some(id) => match self.dead_letter(name, id).await {
-                // Its size is unknown, so it counts as an average one. Older releases would not correct that estimate.
-                Err(SinkError::Unreadable(_)) if may_estimate => {
-                    Some((id, (all.bytes / all.messages.max(1)) as u32))
-                }
+                // Its size is unknown, so it counts as an average one.
+                Err(SinkError::Unreadable(_)) => Some((id, (all.bytes / all.messages.max(1)) as u32)),
                 letter => Some((id, letter?.message.size_bytes() as u32)),
             },
             None => None,

@@ -10,8 +10,8 @@ use cluster::raft::{Abandoned, Applied};
 use mqtt::{QoS, ReasonCode};
 use session::{Cause, Conn, Ended, JobTicket, Reason};
 use state::{
-    Assignment, Command, DropReason, FailureReason, FeedId, JobResult, JobState, Lease, Outcome,
-    QUEUE_PREFIX, Report, WORKER_PREFIX, WORKERS_LEVEL, WorkCommand,
+    Assignment, Command, DropReason, FeedId, JobResult, JobState, Lease, Outcome, QUEUE_PREFIX,
+    WORKER_PREFIX, WorkCommand,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use util::env;
@@ -270,8 +270,7 @@ impl Dispatch {
 }
 
 fn propose(node: &LocalNode, Proposal { report, receipts, must_complete }: Proposal) {
-    let is_supported = node.state().cluster().feature_level() >= WORKERS_LEVEL;
-    let command = if is_supported { WorkCommand::Report(Box::new(report)) } else { as_settle(report) };
+    let command = WorkCommand::Report(Box::new(report));
     let done = move |applied: Result<Applied, Abandoned>| {
         let code = match applied.map(|applied| applied.outcome) {
             Ok(Outcome::Counted(completed)) if completed > 0 || !must_complete => ReasonCode::Success,
@@ -282,23 +281,4 @@ fn propose(node: &LocalNode, Proposal { report, receipts, must_complete }: Propo
         session::batch_writes(|| receipts.iter().for_each(|receipt| receipt.send(code)));
     };
     node.log.propose(Command::WorkQueue(command), Box::new(done));
-}
-
-/// The report as older releases understand it. They cannot isolate a job, so every crash counts.
-fn as_settle(Report { name, feed, results, credit, .. }: Report) -> WorkCommand {
-    let older = |(lease, result)| {
-        let result = match result {
-            JobResult::Renewed => return None,
-            JobResult::DoneLate { size_bytes } => JobResult::Done { size_bytes },
-            JobResult::Released { delay_ms } => JobResult::Returned { delay_ms },
-            JobResult::Interrupted { is_orderly: true, .. } => JobResult::Returned { delay_ms: 0 },
-            JobResult::Interrupted { .. } => JobResult::Failed(FailureReason::Disconnected),
-            JobResult::Failed(FailureReason::Worker { .. }) => {
-                JobResult::Failed(FailureReason::Rejected(ReasonCode::UnspecifiedError.as_u8()))
-            }
-            result => result,
-        };
-        Some((lease, result))
-    };
-    WorkCommand::Settle { name, feed, results: results.into_iter().filter_map(older).collect(), credit }
 }

@@ -15,8 +15,7 @@ use std::sync::Arc;
 use accounting::{Lane, Owner};
 use state::limits::{LOAD_BYTES, ORDERED_JOBS_MAX};
 use state::{
-    Command, FailureReason, FeedId, JOB_EXPIRY_LEVEL, JobId, JobState, Record, Size, WorkCommand, WorkQueue,
-    flow_of_queue,
+    Command, FailureReason, FeedId, JobId, JobState, Record, Size, WorkCommand, WorkQueue, flow_of_queue,
 };
 
 use super::WorkQueues;
@@ -205,9 +204,8 @@ impl WorkQueues {
         let mut old = std::mem::take(&mut expiry.sweeps);
         {
             let state = self.node.state();
-            let is_supported = state.cluster().feature_level() >= JOB_EXPIRY_LEVEL;
             let queues = state.work_queues().iter();
-            for (name, queue) in queues.filter(|(name, _)| is_supported && flow_of_queue(name).is_none()) {
+            for (name, queue) in queues.filter(|(name, _)| flow_of_queue(name).is_none()) {
                 let mut sweep = old
                     .remove(&queue.feed)
                     .unwrap_or_else(|| Sweep { name: name.clone(), ..Sweep::default() });

@@ -26,8 +26,7 @@ impl FlowQueues {
         Arc::new(Self { node: node.clone(), backlogs: backlogs.clone(), readers: Mutex::default() })
     }
 
-    /// Proposes a command and waits until it is applied here. Returns what it has counted. The cluster must have reached
-    /// [`state::FLOW_QUEUES_LEVEL`].
+    /// Proposes a command and waits until it is applied here. Returns what it has counted.
     ///
     /// # Errors
     /// `NotFound`: the flow was removed. `Full`: the queue has no room.

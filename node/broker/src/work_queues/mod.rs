@@ -31,8 +31,8 @@ use mqtt::{QoS, ReasonCode};
 use parking_lot::Mutex;
 use session::{AckTicket, Conn, Ended, JobTicket};
 use state::{
-    Address, Assignment, Command, QueueOptions, SINK_OPTIONS_LEVEL, Unchanged, WORKER_PREFIX, WORKERS_LEVEL,
-    WorkCommand, WorkQueue, WorkQueueConfig, check_name, check_tenant_filters, worker_queue,
+    Address, Assignment, Command, QueueOptions, Unchanged, WORKER_PREFIX, WorkCommand, WorkQueue,
+    WorkQueueConfig, check_name, check_tenant_filters, worker_queue,
 };
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use util::env;
@@ -161,7 +161,6 @@ impl WorkQueues {
         let declare = if options == QueueOptions::default() {
             WorkCommand::Declare { name: name.into(), config, replace }
         } else {
-            self.node.require_level(SINK_OPTIONS_LEVEL)?;
             WorkCommand::DeclareWith { name: name.into(), config, options, replace }
         };
         self.node.declare_sink(name, Command::WorkQueue(declare)).await
@@ -213,9 +212,7 @@ impl WorkQueues {
                 let why = "expected $worker/NAME/#, where NAME is a work queue";
                 return Err((ReasonCode::TopicFilterInvalid, why.to_owned()));
             }
-            let is_supported = state.cluster().feature_level() >= WORKERS_LEVEL;
-            let why = || SinkError::NeedsUpgrade(WORKERS_LEVEL).to_string();
-            return if is_supported { Ok(()) } else { Err((unsupported, why())) };
+            return Ok(());
         }
         match state.work_queues().named_by(filter) {
             Some((name, queue)) if queue.options.explicit_ack => {
