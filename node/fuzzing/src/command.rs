@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mqtt::QoS;
-use state::{Command, Frozen, LogOff, NodeId, NodeInfo, Pack, PackError, Release, State, SweepCursor};
+use state::{
+    Command, FEATURE_LEVEL, Frozen, LogOff, NodeId, NodeInfo, Pack, PackError, Release, State, SweepCursor,
+};
 
 use super::source::Source;
 use super::topic_filter::retained_topics;
@@ -72,13 +74,14 @@ struct Replicas {
 }
 
 impl Replicas {
-    /// With all nodes up.
+    /// With all nodes up, at the current feature level.
     fn new() -> Self {
         let mut replicas = Self { states: Default::default(), index: 0, next: Default::default() };
         for node in 1..=NODES {
-            let taken = replicas.next(node, Command::NodeUp { info: NodeInfo::default() });
+            let taken = replicas.next(node, Command::Raise { level: FEATURE_LEVEL });
             assert_eq!(taken, Ok(()));
         }
+        assert_eq!(replicas.states[0].cluster().feature_level(), FEATURE_LEVEL);
         replicas
     }
 
@@ -95,6 +98,10 @@ impl Replicas {
             if !is_up {
                 commands.insert(0, Command::NodeUp { info: NodeInfo::default() });
             }
+        }
+        // A node that reports a lower level would be kept out.
+        if let Command::NodeUp { info } = &mut commands[0] {
+            info.feature_level = FEATURE_LEVEL;
         }
         let pack = Pack { origin: node, epoch: *epoch, seq: *seq, commands };
         *seq += 1;

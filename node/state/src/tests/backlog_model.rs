@@ -210,7 +210,7 @@ impl Model {
                 let Some((node, incarnation)) = self.owner(client) else { return };
                 let (client, will, sent) =
                     (CLIENTS[client].into(), WillFate::Discard, is_unsent.then_some(0));
-                self.rig.run(node, Command::Release { client, incarnation, will, expiry_s: None, sent });
+                self.rig.run(node, disconnect(Release { client, incarnation, will, expiry_s: None, sent }));
             }
             Act::Consume { client, max } => _ = self.consume(client, max),
             Act::Plan { account, plan, is_delayed } => match self.plan(&consumer(account), plan) {
@@ -222,11 +222,11 @@ impl Model {
             Act::Pressure(pressure) => _ = self.rig.run(2, Command::Pressure(pressure)),
             Act::Die => {
                 self.rig.down(1, 2);
-                self.rig.up_with_store(2, self.setup.limits);
+                self.rig.up_with(2, NodeLimits { queue: self.setup.limits, ..NodeLimits::default() });
             }
             Act::Sweep => CLIENTS.iter().for_each(|client| self.rig.sweep(client)),
             Act::Tick => self.rig.tick(1_000),
-            Act::Raise => _ = self.rig.run(1, Command::Raise { level: STORE_LEVEL }),
+            Act::Raise => self.rig.raise(FEATURE_LEVEL),
             Act::Snapshot => {
                 let now = bytes(&self.rig.state);
                 assert!(self.rig.twin.iter().all(|twin| bytes(twin) == now), "replicas diverge");
@@ -246,7 +246,8 @@ impl Model {
         if self.rig.run(1, Command::Publish { message, exactly_once: None, or_refuse: true })
             == Outcome::Refused
         {
-            assert_eq!(self.setup.limits.when_full, WhenFull::Refuse);
+            let is_disk_full = self.rig.state.cluster().pressure().disk;
+            assert!(is_disk_full || self.setup.limits.when_full == WhenFull::Refuse);
             return assert_eq!(self.rig.effects, [], "a publish is refused as a whole");
         }
         for (client, account) in self.accounts.iter_mut().enumerate().take(SHARED) {

@@ -134,7 +134,7 @@ fn sweeps_move_offline_sessions_to_the_feeds_once_the_level_is_raised() {
     rig.publish_all("a", 0..3);
     let mut cursor = SweepCursor::default();
     assert!(rig.state.due(0, &mut cursor, 7).is_empty() && rig.records.by_address.is_empty());
-    rig.run(1, Command::Raise { level: STORE_LEVEL });
+    rig.raise(FEATURE_LEVEL);
     for round in 0.. {
         let Due { clients, routes, more } = rig.state.due(0, &mut cursor, 7);
         assert!(clients.len() <= 7 && round < 20);

@@ -15,9 +15,7 @@ fn set_flow(rig: &mut Rig, name: &str, text: &str) {
 }
 
 fn tracking() -> Rig {
-    let mut rig = Rig::default();
-    rig.up_as(1, NodeInfo { feature_level: SPARKPLUG_LEVEL, limits: first_limits(), ..NodeInfo::default() });
-    rig.run(1, Command::Raise { level: SPARKPLUG_LEVEL });
+    let mut rig = Rig::new(1);
     set_flow(&mut rig, "f", "SPARKPLUG_DECODE(payload)");
     rig
 }
@@ -120,7 +118,10 @@ fn births_are_read_as_they_were_first_written() {
     let local = BirthOrigin::Local { owner: "ann".into(), publisher: Some(("edge".into(), 7)) };
     let unusable = Birth { topic: NBIRTH.into(), table: None, preceded_by: vec![u64::MAX] };
     let origin = BirthOrigin::Remote { flow: "f".into(), source: 7 };
-    let (mut rig, mut now) = (tracking(), Vec::new());
+    let mut rig = fixtures::nodes_of(release::V0_2, 1);
+    rig.raise(release::V0_2);
+    set_flow(&mut rig, "f", "SPARKPLUG_DECODE(payload)");
+    let mut now = Vec::new();
     for (name, command) in [
         ("local", command(local, NBIRTH, "metric")),
         ("remote", Command::Births(BirthBatch { origin, births: vec![unusable] })),

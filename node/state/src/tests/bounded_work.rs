@@ -4,18 +4,10 @@ use std::sync::atomic::Ordering;
 
 use super::store::{messages, restored, session};
 use super::*;
-use crate::cluster::features::FILTER_QUOTA_LEVEL;
 
 const TOPIC: &str = "a/a/a/a/a/a/a/a/a/a/a/a/a/a/a/a";
 /// Shapes of 16 levels that one owner may have.
 const SHAPES: usize = 256;
-
-fn rig(level: u32) -> Rig {
-    let mut rig = Rig::default();
-    rig.up_as(1, NodeInfo { feature_level: FEATURE_LEVEL, ..NodeInfo::default() });
-    rig.run(1, Command::Raise { level });
-    rig
-}
 
 /// Logs in, and subscribes to a filter that matches [`TOPIC`] for each number. Returns how many are granted.
 fn overlap(rig: &mut Rig, client: &str, user: &str, numbers: std::ops::Range<usize>) -> usize {
@@ -34,7 +26,7 @@ fn overlap(rig: &mut Rig, client: &str, user: &str, numbers: std::ops::Range<usi
 
 #[test]
 fn the_sessions_of_a_user_share_one_quota_of_shapes() {
-    let mut rig = rig(FILTER_QUOTA_LEVEL);
+    let mut rig = Rig::new(1);
     assert_eq!(overlap(&mut rig, "one", "ann", 0..200), 200);
     rig.twin = Some(restored(&rig.state));
     assert_eq!(overlap(&mut rig, "two", "ann", 200..1_000), SHAPES - 200);
@@ -51,9 +43,9 @@ fn the_sessions_of_a_user_share_one_quota_of_shapes() {
 
 #[test]
 fn subscriptions_beyond_the_quota_survive_an_upgrade() {
-    let mut rig = rig(FILTER_QUOTA_LEVEL - 1);
+    let mut rig = Rig::at(V0_1_THIRD).with_nodes(1);
     assert_eq!(overlap(&mut rig, "c", "", 0..400), 400);
-    rig.run(1, Command::Raise { level: FILTER_QUOTA_LEVEL });
+    rig.raise(FEATURE_LEVEL);
     rig.state = restored(&rig.state);
     assert_eq!(overlap(&mut rig, "c", "", 0..500), 400);
 }

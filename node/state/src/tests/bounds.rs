@@ -159,17 +159,19 @@ fn an_unknown_command_in_chunks_is_an_error() {
 
 #[test]
 fn a_message_larger_than_the_queue_is_queued() {
-    let mut rig = Rig::new(1);
+    let queue = QueueLimits { bytes: 4_000, ..QueueLimits::UNLIMITED };
+    let mut rig = limited(NodeLimits { queue, ..NodeLimits::default() });
     let (incarnation, _) = rig.claim(1, persistent("c"));
     rig.subscribe(1, "c", incarnation, &[sub("#", 1)]);
     rig.release(1, "c", incarnation, WillFate::Discard);
-    let large = vec![0; first_limits().queue.bytes as usize + 1];
+    let large = vec![0; 4_001];
     rig.publish(1, message("small", "x", 1));
     rig.publish(1, Message { payload: large.into(), ..message("large", "", 1) });
+    rig.evict("c");
     let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (1, 1), "the older one made room");
     rig.publish(1, message("small", "x", 1));
-    rig.claim(1, persistent("c"));
+    rig.resume(1, "c");
     assert_eq!(rig.payloads("c"), ["x"]);
 }
 

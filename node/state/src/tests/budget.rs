@@ -12,11 +12,11 @@ const RECORD_BYTES: u64 = 1_000;
 
 fn rig(when_full: WhenFull) -> Rig {
     let mut rig = Rig::default();
-    let limits = NodeLimits { queue: QueueLimits { when_full, ..QueueLimits::UNLIMITED }, ..first_limits() };
+    let limits =
+        NodeLimits { queue: QueueLimits { when_full, ..QueueLimits::UNLIMITED }, ..NodeLimits::default() };
     for node in 1..=2 {
-        rig.up_as(node, NodeInfo { feature_level: DISK_SHARES_LEVEL, limits, ..NodeInfo::default() });
+        rig.up_with(node, limits);
     }
-    rig.run(1, Command::Raise { level: DISK_SHARES_LEVEL });
     rig.tick(1_000);
     rig
 }
@@ -314,7 +314,8 @@ fn the_hard_limit_refuses_under_drop_oldest_too() {
 
 #[test]
 fn shares_are_ignored_below_their_feature_level() {
-    let mut rig = Rig::with_streams(QueueLimits { when_full: WhenFull::Refuse, ..QueueLimits::UNLIMITED });
+    let queue = QueueLimits { when_full: WhenFull::Refuse, ..QueueLimits::UNLIMITED };
+    let mut rig = Rig::at(V0_1_THIRD).with_queue_limits(queue);
     rig.offline("c", &[sub("a", 1)]);
     assert_eq!(rig.flood("a", 90), 90);
 }

@@ -5,15 +5,9 @@ use crate::limits::{CLOCK_STEP_MAX_MS, RESTART_TIMEOUT_MS};
 
 const OUTAGE_MS: u64 = 3_600_000;
 
-fn up(rig: &mut Rig, node: NodeId) {
-    rig.up_as(node, NodeInfo { feature_level: FEATURE_LEVEL, ..NodeInfo::default() });
-}
-
 /// Three nodes whose wall clocks show the same as the replicated clock: 0.
 fn three() -> Rig {
-    let mut rig = Rig::default();
-    (1..=3).for_each(|node| up(&mut rig, node));
-    rig.run(1, Command::Raise { level: FEATURE_LEVEL });
+    let mut rig = Rig::new(3);
     (1..=3).for_each(|node| report(&mut rig, node, 0, None));
     rig
 }
@@ -23,7 +17,7 @@ fn report(rig: &mut Rig, node: NodeId, now_ms: u64, restart: Option<u64>) {
 }
 
 fn restart(rig: &mut Rig, nodes: &[NodeId], wall_ms: u64) {
-    nodes.iter().for_each(|node| up(rig, *node));
+    nodes.iter().for_each(|node| rig.up(*node));
     for node in nodes {
         rig.run(*node, Command::WallClock { wall_ms });
     }
@@ -154,7 +148,7 @@ fn reports_that_are_committed_late_do_not_lengthen_the_next_stop() {
 fn clock_commands_and_outages_are_read_as_they_were_first_written() {
     let clock = Command::Clock { now_ms: OUTAGE_MS };
     let report = Command::ClockReport(ClockReport { clock_ms: 1, wall_ms: 2, restart: Some(3) });
-    let mut rig = Rig::new(1);
+    let mut rig = fixtures::unraised(1);
     rig.run(1, clock.clone());
     let encoded = |command| postcard::to_stdvec(command).expect("encodable");
     let now = [("Clock", encoded(&clock)), ("ClockReport", encoded(&report)), ("state", bytes(&rig.state))];

@@ -15,11 +15,7 @@ pub(super) fn declare_stream(dedup_window_ms: Option<u64>) -> Command {
 
 /// The stream `chat`, and the queue `jobs` with room for one job.
 fn rig() -> Rig {
-    let mut rig = Rig::default();
-    for node in 1..=2 {
-        rig.up_as(node, NodeInfo { feature_level: FEATURE_LEVEL, ..NodeInfo::default() });
-    }
-    rig.run(1, Command::Raise { level: FEATURE_LEVEL });
+    let mut rig = Rig::new(2);
     rig.run(1, declare_stream(Some(WINDOW_MS)));
     let config = WorkQueueConfig { max_messages: Some(1), ..WorkQueueConfig::new(vec!["jobs/#".into()]) };
     let options = QueueOptions { dedup_window_ms: Some(WINDOW_MS), ..QueueOptions::default() };
@@ -215,7 +211,7 @@ fn ids_survive_a_snapshot_a_restore_and_a_time_without_a_leader() {
 
     let mut clone = Rig { state: restored(&rig.state), ..Rig::default() };
     clone.state.prepare_for_new_cluster(1_000);
-    clone.up_as(2, NodeInfo { feature_level: FEATURE_LEVEL, ..NodeInfo::default() });
+    clone.up(2);
     assert!(!is_new(&mut clone, "ann", 1));
     assert_eq!(clone.state.dedup_totals(chat(&clone).feed).duplicates, 3);
 }
@@ -228,7 +224,7 @@ fn an_idle_or_removed_sink_releases_its_ids_in_bounded_steps() {
     let pack = rig.pack(1, all.collect());
     rig.apply(&pack);
     let full = rig.state.memory().sessions;
-    rig.tick(2 * WINDOW_MS);
+    rig.leap(2 * WINDOW_MS);
     assert!((empty + 10_000..full / 10).contains(&rig.state.memory().sessions));
     // Whichever of these are left, they have expired.
     assert!((0..200).all(|id| is_new(&mut rig, "", id)));

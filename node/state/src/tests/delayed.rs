@@ -139,7 +139,7 @@ fn a_persistent_session_gets_what_is_published_while_it_is_away() {
     wait(&mut rig, message("a", "x", 1), SECOND_MS);
     rig.tick(SECOND_MS);
     deliver(&mut rig);
-    rig.claim(1, persistent("c"));
+    rig.resume(1, "c");
     assert_eq!(rig.payloads("c"), ["x"]);
 }
 

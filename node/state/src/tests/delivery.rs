@@ -21,7 +21,7 @@ fn publish(rig: &mut Rig, payloads: std::ops::Range<u32>) {
 fn release(rig: &mut Rig, incarnation: Incarnation, sent: Option<QueueSeq>) {
     let client = "c".into();
     let will = WillFate::Discard;
-    rig.run(1, Command::Release { client, incarnation, will, expiry_s: None, sent });
+    rig.run(1, disconnect(Release { client, incarnation, will, expiry_s: None, sent }));
 }
 
 fn seqs(rig: &Rig) -> Vec<QueueSeq> {
@@ -181,7 +181,7 @@ fn a_waiting_message_expires_without_using_a_position() {
     expiring(&mut rig, "old", 50);
     expiring(&mut rig, "young", 500);
     rig.tick(50);
-    rig.claim(1, persistent("c"));
+    rig.resume(1, "c");
     assert_eq!((rig.payloads("c"), seqs(&rig)), (vec!["young".to_owned()], vec![0]));
 }
 
@@ -211,7 +211,11 @@ fn a_message_that_expires_after_its_reservation_is_reported_to_the_owner() {
 // Limits.
 
 fn limited(queue: QueueLimits) -> Rig {
-    let mut rig = Rig::default();
+    limited_at(FEATURE_LEVEL, queue)
+}
+
+fn limited_at(release: u32, queue: QueueLimits) -> Rig {
+    let mut rig = Rig::at(release);
     rig.up_with(1, NodeLimits { queue, ..NodeLimits::default() });
     rig
 }
@@ -225,10 +229,11 @@ fn the_oldest_unsent_message_is_dropped_and_counted_at_the_limit() {
     publish(&mut rig, 0..2);
     release(&mut rig, inc, Some(2));
     publish(&mut rig, 2..13);
+    rig.evict("c");
     let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (10, 3));
     assert_eq!(rig.dropped_for(DropReason::QueueFull), 3);
-    rig.claim(1, persistent("c"));
+    rig.resume(1, "c");
     assert_eq!(rig.payloads("c")[..4], ["0", "1", "5", "6"], "messages that were sent are kept");
 }
 
@@ -241,6 +246,7 @@ fn a_queue_is_bounded_in_bytes() {
     for _ in 0..6 {
         rig.publish(1, message("a", &payload, 1));
     }
+    rig.evict("c");
     let info = rig.state.sessions().client("c").expect("a session");
     assert!(info.queued_bytes <= 4000);
     assert_eq!((info.queued, info.dropped), (3, 3));
@@ -251,8 +257,7 @@ fn a_queue_is_bounded_in_bytes() {
 fn what_may_have_been_sent_counts_for_the_limits() {
     let limits = NodeLimits { queue: SMALL, ..NodeLimits::default() };
     let mut rig = Rig::default();
-    rig.up_as(1, NodeInfo { feature_level: FEATURE_LEVEL, limits, ..NodeInfo::default() });
-    rig.run(1, Command::Raise { level: FEATURE_LEVEL });
+    rig.up_with(1, limits);
     let inc = reader(&mut rig, u16::MAX);
     let payload = "x".repeat(1000);
     for _ in 0..20 {
@@ -284,6 +289,26 @@ fn a_full_queue_that_refuses_keeps_the_oldest_and_tells_the_publisher() {
     let inc = reader(&mut rig, 1);
     release(&mut rig, inc, None);
     publish(&mut rig, 0..10);
+    assert_eq!(or_refuse(&mut rig, message("a", "refused", 1)), Outcome::Refused);
+    // Without `or_refuse` the publisher cannot be told, so the message is kept beyond the limit.
+    assert_eq!(rig.publish(1, message("a", "10", 1)), 1);
+    let info = rig.state.sessions().client("c").expect("a session");
+    assert_eq!((info.queued, info.dropped), (11, 0));
+    rig.claim(1, persistent("c"));
+    assert_eq!(rig.drain("c"), (0..11).map(|n| n.to_string()).collect::<Vec<_>>());
+    assert_eq!(rig.dropped, []);
+    assert_eq!(
+        or_refuse(&mut rig, message("a", "11", 1)),
+        Outcome::Published { matched: 1, duplicate: false }
+    );
+}
+
+#[test]
+fn without_a_store_a_full_queue_counts_what_it_refuses_as_dropped() {
+    let mut rig = limited_at(V0_1_SECOND, QueueLimits { when_full: WhenFull::Refuse, ..SMALL });
+    let inc = reader(&mut rig, 1);
+    release(&mut rig, inc, None);
+    publish(&mut rig, 0..10);
     assert_eq!(or_refuse(&mut rig, message("a", "10", 1)), Outcome::Refused);
     let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (10, 1));
@@ -301,8 +326,19 @@ fn a_full_queue_that_refuses_keeps_the_oldest_and_tells_the_publisher() {
 }
 
 #[test]
-fn a_message_that_anybody_accepts_is_not_refused() {
+fn one_full_queue_refuses_a_message_for_everybody() {
     let mut rig = limited(QueueLimits { when_full: WhenFull::Refuse, messages: 1, ..SMALL });
+    let inc = reader(&mut rig, 1);
+    release(&mut rig, inc, None);
+    publish(&mut rig, 0..1);
+    rig.run(1, Command::RouteAdd { filter: "a".into() });
+    assert_eq!(or_refuse(&mut rig, retained("a", "x", 1)), Outcome::Refused);
+    assert!(rig.delivered().is_empty() && rig.retained("a").is_empty());
+}
+
+#[test]
+fn without_a_store_a_message_that_anybody_accepts_is_not_refused() {
+    let mut rig = limited_at(V0_1_SECOND, QueueLimits { when_full: WhenFull::Refuse, messages: 1, ..SMALL });
     let inc = reader(&mut rig, 1);
     release(&mut rig, inc, None);
     publish(&mut rig, 0..1);
@@ -316,6 +352,24 @@ fn a_message_that_anybody_accepts_is_not_refused() {
 #[test]
 fn expired_messages_make_room_in_a_queue_that_refuses() {
     let mut rig = limited(QueueLimits { when_full: WhenFull::Refuse, messages: 2, ..SMALL });
+    let inc = reader(&mut rig, 1);
+    release(&mut rig, inc, None);
+    expiring(&mut rig, "old", 50);
+    publish(&mut rig, 0..1);
+    assert_eq!(or_refuse(&mut rig, message("a", "early", 1)), Outcome::Refused);
+    rig.tick(50);
+    rig.evict("c");
+    assert_eq!(
+        or_refuse(&mut rig, message("a", "1", 1)),
+        Outcome::Published { matched: 1, duplicate: false }
+    );
+    rig.resume(1, "c");
+    assert_eq!(rig.payloads("c"), ["0", "1"]);
+}
+
+#[test]
+fn without_a_store_a_publish_removes_expired_messages_from_a_full_queue() {
+    let mut rig = limited_at(V0_1_SECOND, QueueLimits { when_full: WhenFull::Refuse, messages: 2, ..SMALL });
     let inc = reader(&mut rig, 1);
     release(&mut rig, inc, None);
     expiring(&mut rig, "old", 50);
@@ -339,8 +393,8 @@ fn a_refused_publish_at_qos_2_leaves_its_packet_id_free() {
     };
     publish(&mut rig, 0..1);
     assert_eq!(rig.run(1, exact("1")), Outcome::Refused);
-    let (inc, _) = rig.claim(1, persistent("c"));
-    rig.progress(1, "c", inc, &[(0, Done)]);
+    rig.claim(1, persistent("c"));
+    assert_eq!(rig.drain("c"), ["0"]);
     assert_eq!(rig.run(1, exact("1")), Outcome::Published { matched: 1, duplicate: false });
     assert_eq!(rig.run(1, exact("1")), Outcome::Published { matched: 0, duplicate: true });
 }

@@ -10,9 +10,7 @@ use super::*;
 const MESSAGES: u64 = 30;
 
 fn rig() -> Rig {
-    let mut rig = Rig::default();
-    rig.up_as(1, NodeInfo { feature_level: DISCARD_LEVEL, ..NodeInfo::default() });
-    rig.run(1, Command::Raise { level: DISCARD_LEVEL });
+    let mut rig = Rig::new(1);
     rig.tick(1_000);
     rig
 }

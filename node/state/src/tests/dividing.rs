@@ -10,22 +10,24 @@ use proptest::test_runner::{Config, TestCaseError};
 
 use super::super::limits::{MOVES_MAX, SHARED_AHEAD};
 use super::*;
-use crate::STREAMS_LEVEL;
 use crate::shared::{Sharing, Strategy};
 
 const GROUP: &str = "$share/g/a";
 
 fn with(nodes: NodeId, sharing: Sharing) -> Rig {
-    let mut rig = Rig::default();
+    with_at(FEATURE_LEVEL, nodes, sharing)
+}
+
+fn with_at(release: u32, nodes: NodeId, sharing: Sharing) -> Rig {
+    let mut rig = Rig::at(release);
     for node in 1..=nodes {
         rig.up_as(node, info(sharing.clone()));
     }
-    rig.run(1, Command::Raise { level: FEATURE_LEVEL });
     rig
 }
 
 fn info(sharing: Sharing) -> NodeInfo {
-    NodeInfo { sharing, feature_level: FEATURE_LEVEL, ..NodeInfo::default() }
+    NodeInfo { sharing, ..NodeInfo::default() }
 }
 
 fn by(strategy: Strategy) -> Sharing {
@@ -41,7 +43,7 @@ fn member(rig: &mut Rig, node: NodeId, client: &str, receive_maximum: u16) -> In
 
 fn release(rig: &mut Rig, node: NodeId, client: &str, incarnation: Incarnation, sent: Option<QueueSeq>) {
     let (client, will) = (client.into(), WillFate::Discard);
-    rig.run(node, Command::Release { client, incarnation, will, expiry_s: None, sent });
+    rig.run(node, disconnect(Release { client, incarnation, will, expiry_s: None, sent }));
 }
 
 fn announce(rig: &mut Rig, node: NodeId, members: u32) {
@@ -131,21 +133,20 @@ fn a_dead_node_may_have_sent_its_reserved_messages() {
     rig.down(2, 1);
     rig.run(2, Command::Sweep { clients: vec!["p".into()], routes: vec![] });
     assert_eq!((held(&rig, "p"), held(&rig, "q")), (numbers(0..4), vec![]), "its session still exists");
-    rig.run(2, Command::Tick { elapsed_ms: 100_000 });
+    rig.tick_by(2, 100_000);
     rig.run(2, Command::Sweep { clients: vec!["p".into()], routes: vec![] });
     assert_eq!(held(&rig, "q"), numbers(0..4), "it expired");
 }
 
 #[test]
 fn members_get_messages_while_they_have_room_and_more_as_they_acknowledge() {
-    fill_and_acknowledge(STREAMS_LEVEL, 3);
-    fill_and_acknowledge(STREAMS_LEVEL - 1, 3 + SHARED_AHEAD);
+    fill_and_acknowledge(FEATURE_LEVEL, 3);
+    fill_and_acknowledge(V0_1_SECOND, 3 + SHARED_AHEAD);
 }
 
 /// `room`: how many messages a member with a window of 3 is assigned at this feature level.
 fn fill_and_acknowledge(level: u32, room: usize) {
-    let mut rig = with(1, Sharing::default());
-    rig.state.cluster.feature_level = level;
+    let mut rig = with_at(level, 1, Sharing::default());
     let p = member(&mut rig, 1, "p", 3);
     publish(&mut rig, 0..room + 10, 1);
     assert_eq!((held(&rig, "p").len(), waiting(&rig).len()), (room, 10));
@@ -464,8 +465,7 @@ struct Run {
 impl Run {
     /// `level`: the cluster's feature level.
     fn new(strategy: Strategy, level: u32) -> Self {
-        let mut rig = with(3, by(strategy));
-        rig.state.cluster.feature_level = level;
+        let rig = with_at(level, 3, by(strategy));
         let clean = (1..=3).map(|node| (node, Vec::new())).collect();
         Self { rig, connected: [None; 3], clean, published: 0, sent: BTreeMap::new() }
     }
@@ -522,7 +522,7 @@ impl Run {
             Act::Claim { client, node, receive_maximum } => {
                 let claim =
                     Claim { claimant: Claimant::client(receive_maximum), ..persistent(CLIENTS[client]) };
-                if let Outcome::Claimed { incarnation, .. } = self.run(node, Command::Claim(claim)) {
+                if let Outcome::Claimed { incarnation, .. } = self.run(node, connect(claim)) {
                     self.connected[client] = Some((node, incarnation));
                 }
             }
@@ -536,19 +536,18 @@ impl Run {
                     }
                 }
                 let will = WillFate::Discard;
-                self.run(node, Command::Release { client: id, incarnation, will, expiry_s: None, sent });
+                self.run(node, disconnect(Release { client: id, incarnation, will, expiry_s: None, sent }));
             }
             Act::End { client } => {
                 self.connected[client] = None;
                 over.extend(
                     self.sent.iter().filter(|(_, c)| **c == client).map(|(payload, _)| payload.clone()),
                 );
-                let outcome =
-                    self.run(1, Command::Claim(Claim { clean_start: true, ..clean(CLIENTS[client]) }));
+                let outcome = self.run(1, connect(Claim { clean_start: true, ..clean(CLIENTS[client]) }));
                 if let Outcome::Claimed { incarnation, .. } = outcome {
                     let client = CLIENTS[client].into();
                     let (will, expiry_s, sent) = (WillFate::Discard, None, None);
-                    self.run(1, Command::Release { client, incarnation, will, expiry_s, sent });
+                    self.run(1, disconnect(Release { client, incarnation, will, expiry_s, sent }));
                 }
             }
             Act::Subscribe { client, qos } => {
@@ -672,7 +671,7 @@ proptest! {
     #[test]
     fn each_message_is_always_with_exactly_one_member(
         strategy in prop::sample::select(&Strategy::ALL[..]),
-        level in prop::sample::select(vec![0, FEATURE_LEVEL]),
+        level in prop::sample::select(vec![0, V0_1_SECOND, FEATURE_LEVEL]),
         acts in prop::collection::vec(act(), 1..120),
         restore in any::<prop::sample::Index>(),
     ) {

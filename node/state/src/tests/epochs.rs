@@ -3,17 +3,21 @@
 use super::*;
 
 fn tick() -> Vec<Command> {
-    vec![Command::Tick { elapsed_ms: 1 }]
+    vec![Command::Clock { now_ms: 1 }]
+}
+
+fn info() -> NodeInfo {
+    NodeInfo { feature_level: FEATURE_LEVEL, ..NodeInfo::default() }
 }
 
 fn node_up() -> Vec<Command> {
-    vec![Command::NodeUp { info: NodeInfo::default() }]
+    vec![Command::NodeUp { info: info() }]
 }
 
 #[test]
 fn only_the_next_sequence_of_the_current_epoch_is_applied() {
-    let mut rig = Rig::new(1);
-    let pack = |epoch, seq| Pack { origin: 1, epoch, seq, commands: tick() };
+    let mut rig = Rig::new(2);
+    let pack = |epoch, seq| Pack { origin: 2, epoch, seq, commands: vec![Command::Clock { now_ms: seq }] };
     for (epoch, seq) in [(1, 0), (1, 2), (2, 1), (0, 1), (2, 0)] {
         assert_eq!(rig.apply(&pack(epoch, seq)), None, "epoch {epoch}, seq {seq}");
     }
@@ -33,7 +37,7 @@ fn node_up_with_a_higher_epoch_ends_the_older_one() {
     assert_eq!(rig.apply(&up(1, 0)), None, "the same epoch");
     assert_eq!(rig.apply(&up(5, 1)), None, "not its first pack");
     assert_eq!(rig.apply(&up(5, 0)), Some(vec![Outcome::Ok]));
-    let info = NodeInfo::default();
+    let info = info();
     assert_eq!(
         rig.effects,
         [Effect::NodeDown { node: 1, epoch: 1 }, Effect::NodeUp { node: 1, epoch: 5, info }]
@@ -62,7 +66,7 @@ fn a_downed_epoch_is_closed_for_good() {
 #[test]
 fn commands_after_the_end_of_their_own_epoch_are_void() {
     let mut rig = Rig::new(1);
-    let commands = vec![Command::NodeDown { node: 1, epoch: 1, term: TERM }, Command::Claim(clean("c"))];
+    let commands = vec![Command::NodeDown { node: 1, epoch: 1, term: TERM }, connect(clean("c"))];
     let pack = rig.pack(1, commands);
     assert_eq!(rig.apply(&pack), Some(vec![Outcome::Ok, Outcome::Stale]));
     assert_eq!(rig.state.counts(), Counts::default());

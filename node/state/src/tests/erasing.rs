@@ -9,13 +9,11 @@ use super::streams::{declare, read, subscribe_reader, trim};
 use super::*;
 
 fn rig(messages: u64) -> Rig {
-    rig_at(ERASE_LEVEL, messages)
+    rig_at(FEATURE_LEVEL, messages)
 }
 
 fn rig_at(level: u32, messages: u64) -> Rig {
-    let mut rig = Rig::default();
-    rig.up_as(1, NodeInfo { feature_level: level, ..NodeInfo::default() });
-    rig.run(1, Command::Raise { level });
+    let mut rig = Rig::at(level).with_nodes(1);
     rig.tick(1_000);
     rig.run(1, declare("chat", &["chat"], false));
     rig.publish_all("chat", 0..messages);
@@ -143,7 +141,7 @@ fn a_revoked_delivery_keeps_its_packet_id_until_the_handshake_ends() {
 
     // It has sent the first two. The client may hold the packet id of the second.
     let (client, will) = (Arc::from("c"), WillFate::Discard);
-    rig.run(1, Command::Release { client, incarnation, will, expiry_s: None, sent: Some(2) });
+    rig.run(1, disconnect(Release { client, incarnation, will, expiry_s: None, sent: Some(2) }));
     let (incarnation, _) = rig.claim(1, persistent("c"));
     let page = rig.page("c", incarnation, 10);
     let items: Vec<_> = page.items.iter().map(|item| (item.seq, item.received)).collect();
@@ -182,7 +180,7 @@ fn the_disk_budget_cuts_a_stream_with_tombstones_only_by_the_excess() {
 
 #[test]
 fn a_page_with_a_discarded_message_is_void_only_once_all_nodes_agree() {
-    for (level, outcome) in [(ERASE_LEVEL - 1, Outcome::Ok), (ERASE_LEVEL, Outcome::Stale)] {
+    for (level, outcome) in [(V0_1_THIRD, Outcome::Ok), (FEATURE_LEVEL, Outcome::Stale)] {
         let mut rig = rig_at(level, 4);
         subscribe_reader(&mut rig);
         let page = read(&rig, 0..3);

@@ -2,10 +2,13 @@
 
 use super::*;
 
+const OLD: u32 = release::V0_2;
+const NEW: u32 = release::V0_3;
+
 /// Starts a node whose build understands this level.
 fn up(rig: &mut Rig, node: NodeId, feature_level: u32) {
     let info = NodeInfo { feature_level, ..NodeInfo::default() };
-    rig.up_as(node, info);
+    rig.start(node, info);
 }
 
 fn raise(rig: &mut Rig, level: u32) -> u32 {
@@ -16,46 +19,46 @@ fn raise(rig: &mut Rig, level: u32) -> u32 {
 #[test]
 fn the_level_is_raised_once_every_member_understands_it() {
     let mut rig = Rig::default();
-    up(&mut rig, 1, 2);
-    up(&mut rig, 2, 1);
+    up(&mut rig, 1, NEW);
+    up(&mut rig, 2, OLD);
     let members = [1, 2];
-    assert_eq!(rig.state.cluster().feature_level_to_raise(&members), Some(1));
+    assert_eq!(rig.state.cluster().feature_level_to_raise(&members), Some(OLD));
     assert_eq!(
         rig.state.cluster().feature_level_to_raise(&[1, 2, 3]),
         None,
         "the third may not understand it"
     );
-    assert_eq!(raise(&mut rig, 1), 1);
+    assert_eq!(raise(&mut rig, OLD), OLD);
     assert_eq!(rig.state.cluster().feature_level_to_raise(&members), None);
     // The older node stops; it may come back with the same build.
     rig.down(1, 2);
     assert_eq!(rig.state.cluster().feature_level_to_raise(&members), None);
-    up(&mut rig, 2, 2);
-    assert_eq!(rig.state.cluster().feature_level_to_raise(&members), Some(2));
-    assert_eq!(raise(&mut rig, 2), 2);
-    assert_eq!(raise(&mut rig, 1), 2, "it never decreases");
+    up(&mut rig, 2, NEW);
+    assert_eq!(rig.state.cluster().feature_level_to_raise(&members), Some(NEW));
+    assert_eq!(raise(&mut rig, NEW), NEW);
+    assert_eq!(raise(&mut rig, OLD), NEW, "it never decreases");
     let restored = State::read(&mut bytes(&rig.state).as_slice(), Arc::default()).expect("a snapshot");
-    assert_eq!(restored.cluster().feature_level(), 2);
+    assert_eq!(restored.cluster().feature_level(), NEW);
 }
 
 #[test]
 fn a_raise_is_void_if_a_live_node_does_not_understand_the_level() {
     let mut rig = Rig::default();
-    up(&mut rig, 1, 2);
-    up(&mut rig, 2, 1);
-    assert_eq!(raise(&mut rig, 2), 0);
+    up(&mut rig, 1, NEW);
+    up(&mut rig, 2, OLD);
+    assert_eq!(raise(&mut rig, NEW), 0);
 }
 
 #[test]
 fn a_node_that_does_not_understand_the_level_is_kept_out_and_changes_nothing() {
     let mut rig = Rig::default();
-    up(&mut rig, 1, 2);
-    up(&mut rig, 2, 2);
-    raise(&mut rig, 2);
+    up(&mut rig, 1, NEW);
+    up(&mut rig, 2, NEW);
+    raise(&mut rig, NEW);
     let before = bytes(&rig.state);
-    let info = NodeInfo { feature_level: 1, ..NodeInfo::default() };
+    let info = NodeInfo { feature_level: OLD, ..NodeInfo::default() };
     let pack = Pack { origin: 2, epoch: 9, seq: 0, commands: vec![Command::NodeUp { info }] };
     assert_eq!(rig.apply(&pack), None);
-    assert_eq!(rig.effects, [Effect::Outdated { node: 2, understood: 1, used: 2 }]);
+    assert_eq!(rig.effects, [Effect::Outdated { node: 2, understood: OLD, used: NEW }]);
     assert!(bytes(&rig.state) == before, "its earlier epoch continues until its lease expires");
 }

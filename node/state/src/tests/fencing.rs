@@ -9,7 +9,7 @@ fn commands(client: &str, incarnation: Incarnation) -> Vec<(&'static str, Comman
     let publisher = client;
     let client = || Arc::<str>::from(client);
     let release =
-        |will, expiry_s, sent| Command::Release { client: client(), incarnation, will, expiry_s, sent };
+        |will, expiry_s, sent| disconnect(Release { client: client(), incarnation, will, expiry_s, sent });
     let progress = |steps: &[(QueueSeq, DeliveryStep)]| Command::Progress {
         client: client(),
         incarnation,
@@ -166,7 +166,7 @@ fn other_commands_in_a_pack_with_a_stale_one_are_applied() {
     let stale = session(&mut rig);
     rig.claim(2, persistent("c"));
     let (_, forget) = commands("c", stale).pop().expect("PUBREL");
-    let pack = rig.pack(1, vec![forget, Command::Claim(clean("d"))]);
+    let pack = rig.pack(1, vec![forget, connect(clean("d"))]);
     let outcomes = rig.apply(&pack).expect("in sequence");
     assert!(matches!(outcomes[..], [Outcome::Stale, Outcome::Claimed { .. }]), "{outcomes:?}");
     assert_eq!(rig.state.sessions().owner("d").map(|(node, ..)| node), Some(1));

@@ -8,6 +8,30 @@ use super::*;
 use crate::limits::DelayedLimits;
 use crate::shared::Sharing;
 
+/// The default limits of the first release, which the fixtures contain.
+fn first_limits() -> NodeLimits {
+    let queue = QueueLimits { messages: 100_000, bytes: 64 << 20, when_full: WhenFull::DropOldest };
+    NodeLimits { queue, ..NodeLimits::default() }
+}
+
+/// Nodes 1 to `nodes`, before any feature level is agreed.
+pub(super) fn unraised(nodes: NodeId) -> Rig {
+    let mut rig = Rig::default();
+    for node in 1..=nodes {
+        rig.start(node, NodeInfo { name: format!("n{node}"), limits: first_limits(), ..NodeInfo::default() });
+    }
+    rig
+}
+
+/// As [`unraised`], with unnamed nodes that run a [`release`].
+pub(super) fn nodes_of(release: u32, nodes: NodeId) -> Rig {
+    let mut rig = Rig::default();
+    for node in 1..=nodes {
+        rig.start(node, NodeInfo { feature_level: release, limits: first_limits(), ..NodeInfo::default() });
+    }
+    rig
+}
+
 fn user() -> User {
     let password = "$argon2id$v=19$m=256,t=2,p=2$c29tZXNhbHQ$bQk8UB/VmZZF4Oo79iDXuL5/0ttZwg2f/5U52iv1cDc";
     User { password: Some(password.parse().expect("a hash")), scram: Some("scram".into()) }
@@ -124,7 +148,7 @@ fn changes_of_settings_are_read_as_the_first_release_wrote_them() {
 
 /// A state with something of everything that snapshots hold.
 pub(super) fn everything() -> State {
-    let mut rig = Rig::new(3);
+    let mut rig = unraised(3);
     rig.tick(1_000);
     rig.run(1, Command::Raise { level: 0 });
     rig.run(2, Command::WallClock { wall_ms: 1_800_000_000_000 });
@@ -235,7 +259,7 @@ fn api_keys_are_read_as_they_were_first_written() {
         ("admin", add("root", Role::Admin, None)),
         ("remove", Change::RemoveApiKey { name: "root".into() }),
     ];
-    let mut rig = Rig::new(1);
+    let mut rig = unraised(1);
     let mut now = Vec::new();
     for (name, change) in changes {
         let command = Command::Settings(change);
@@ -276,7 +300,7 @@ fn service_keys_are_read_as_they_were_first_written() {
         ("members", group(crate::GroupChange::Members { add: vec!["ann".into()], remove: vec![] })),
         ("remove", group(crate::GroupChange::Remove)),
     ];
-    let mut rig = Rig::new(1);
+    let mut rig = unraised(1);
     let mut now = Vec::new();
     for (name, change) in changes {
         let command = Command::Settings(change);
@@ -313,7 +337,7 @@ fn flows_are_read_as_they_were_first_written() {
         ("set", set("cold", "{}", None)),
         ("remove", Change::RemoveFlow { name: "cold".into() }),
     ];
-    let mut rig = Rig::new(1);
+    let mut rig = unraised(1);
     let mut now = Vec::new();
     for (name, change) in changes {
         let command = Command::Settings(change);
@@ -338,7 +362,7 @@ fn log_ins_are_read_as_they_were_first_written() {
         Command::LogIn(LogIn { claim, login, policy: ConflictPolicy { refuse: false, one_per_device: true } })
     };
     let v6 = Login { address: Some("2001:db8::7".parse().expect("an address")), ..login("ann", "") };
-    let mut rig = Rig::new(1);
+    let mut rig = unraised(1);
     let mut now = Vec::new();
     for (name, command) in [
         ("LogIn", log_in("phone", login("ann", "phone"))),
@@ -383,7 +407,7 @@ fn subscriptions_by_the_server_are_read_as_they_were_first_written() {
     let text = |text: &str| text.parse().expect("a subscription");
     let groups = Arc::new([text("im/g/${group}"), text("\"a b\" qos=0 no_local retain_handling=2")]);
     let (ann, bob): (Arc<str>, Arc<str>) = ("ann".into(), "bob".into());
-    let mut rig = Rig::new(1);
+    let mut rig = unraised(1);
     let mut now = Vec::new();
     for (name, command) in [
         ("subscribe", Command::SubscribeClient { client: "c".into(), subscriptions, expiry_s: Some(60) }),
@@ -440,7 +464,7 @@ fn delayed_messages_are_read_as_they_were_first_written() {
         ("deliver", DelayedChange::Deliver { rules: 0, due: vec![300], forbidden: vec![1, 2] }),
         ("cancel", DelayedChange::Cancel { id: 300 }),
     ];
-    let mut rig = Rig::new(1);
+    let mut rig = unraised(1);
     let mut now = Vec::new();
     for (name, change) in &changes {
         let command = Command::Delayed(change.clone());
@@ -462,7 +486,10 @@ fn delayed_messages_are_read_as_they_were_first_written() {
 #[test]
 fn backlogs_are_read_as_they_were_first_written() {
     let (c, group) = (store::session("c"), ConsumerId::Group("$share/g/a".into()));
-    let mut rig = Rig::with_store(first_limits().queue);
+    let mut rig = nodes_of(V0_1_THIRD, 2);
+    rig.raise(V0_1_SECOND);
+    rig.tick(1_000);
+    rig.raise(V0_1_THIRD);
     let pressure = Command::Pressure(Pressure { disk: false, memory: true, missing: false });
     rig.run(2, pressure.clone());
     rig.publish(1, retained("r", "retained", 1));
@@ -496,7 +523,10 @@ fn backlogs_are_read_as_they_were_first_written() {
 fn streams_and_work_queues_are_read_as_they_were_first_written() {
     use super::work_queues::{bury, config, lease, settle};
 
-    let (mut rig, mut now) = (Rig::with_streams(first_limits().queue), Vec::new());
+    let mut rig = nodes_of(V0_1_THIRD, 2);
+    rig.raise(V0_1_THIRD);
+    rig.tick(1_000);
+    let mut now = Vec::new();
     let mut run = |rig: &mut Rig, name: &str, command: Command| {
         let encoded = postcard::to_stdvec(&command).expect("encodable");
         assert_eq!(postcard::from_bytes(&encoded).as_ref(), Ok(&command), "{name}");
@@ -544,10 +574,13 @@ fn streams_and_work_queues_are_read_as_they_were_first_written() {
 
 #[test]
 fn the_queues_of_flows_are_read_as_they_were_first_written() {
-    use super::flow_queues::{before_queues, command, letter, publish, reading, route};
+    use super::flow_queues::{command, letter, publish, reading, route, set_flow};
 
-    let (mut rig, mut now) = (before_queues(), Vec::new());
-    rig.run(1, Command::Raise { level: FLOW_QUEUES_LEVEL });
+    let mut rig = nodes_of(V0_1_THIRD, 1);
+    rig.raise(V0_1_SECOND);
+    rig.run(1, set_flow());
+    rig.raise(V0_1_THIRD);
+    let mut now = Vec::new();
     for (name, command) in [
         ("route", route()),
         ("filtered", publish(reading(1)).skipping(&[flow_queue("other")])),

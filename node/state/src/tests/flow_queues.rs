@@ -15,21 +15,13 @@ pub(super) fn route() -> Command {
     command(FlowAction::Route { filters: vec!["t/+".into()] })
 }
 
-/// Has the flow `f`, below the level.
-pub(super) fn before_queues() -> Rig {
-    let mut rig = Rig::default();
-    rig.up_as(
-        1,
-        NodeInfo { feature_level: FLOW_QUEUES_LEVEL, limits: first_limits(), ..NodeInfo::default() },
-    );
-    rig.run(1, Command::Raise { level: FLOW_QUEUES_LEVEL - 1 });
-    rig.run(1, Command::Settings(Change::SetFlow { name: "f".into(), text: "{}".into(), expected: None }));
-    rig
+pub(super) fn set_flow() -> Command {
+    Command::Settings(Change::SetFlow { name: "f".into(), text: "{}".into(), expected: None })
 }
 
 fn routed() -> Rig {
-    let mut rig = before_queues();
-    rig.run(1, Command::Raise { level: FLOW_QUEUES_LEVEL });
+    let mut rig = Rig::new(1);
+    rig.run(1, set_flow());
     rig.run(1, route());
     rig
 }
@@ -94,10 +86,11 @@ fn a_full_queue_refuses_only_what_it_would_take_and_still_drains() {
 
 #[test]
 fn each_publish_of_an_upgraded_flow_is_in_its_session_or_in_its_queue() {
-    let mut rig = before_queues();
-    let (incarnation, _) = rig.claim(1, persistent(SESSION));
+    let mut rig = Rig::at(V0_1_SECOND).with_nodes(1);
+    rig.run(1, set_flow());
+    let (incarnation, _) = rig.claim_without_login(1, persistent(SESSION));
     rig.subscribe(1, SESSION, incarnation, &[sub("t/+", 1)]);
-    for step in [Command::Raise { level: FLOW_QUEUES_LEVEL }, route(), route()] {
+    for step in [Command::Raise { level: FEATURE_LEVEL }, route(), route()] {
         rig.run(1, step);
         rig.run(1, publish(reading(1)));
     }

@@ -38,10 +38,7 @@ unsafe impl GlobalAlloc for Counting {
 const COUNT: usize = 8_000;
 
 fn rig() -> Rig {
-    let mut rig = Rig::default();
-    rig.up_as(1, NodeInfo { feature_level: FEATURE_LEVEL, ..NodeInfo::default() });
-    rig.run(1, Command::Raise { level: FEATURE_LEVEL });
-    rig
+    Rig::new(1)
 }
 
 fn total(state: &State) -> usize {
@@ -112,9 +109,8 @@ fn subscriptions_are_counted_within_a_fifth() {
 
 #[test]
 fn clients_and_messages_are_counted_within_a_fifth() {
-    let log_in = |claim: Claim, user: &str| {
-        Command::LogIn(LogIn { claim, login: login(user, "phone"), policy: ConflictPolicy::default() })
-    };
+    let log_in =
+        |claim: Claim, user: &str| connect_as(claim, login(user, "phone"), ConflictPolicy::default());
     let cases: [(&str, &dyn Fn(usize) -> Command); 4] = [
         ("users", &|n| log_in(clean(&format!("client-{n}")), &format!("user-{n}"))),
         ("wills", &|n| log_in(Claim { will: will("gone", 0), ..clean(&format!("client-{n}")) }, "")),
@@ -274,11 +270,11 @@ fn the_copy_of_a_session_is_counted_while_a_snapshot_holds_it() {
     let incarnation = large_session(&mut rig, 1_000);
     let (frozen, before) = (rig.state.freeze(), ALLOCATED.get());
     rig.subscribe(1, "c", incarnation, &[sub("one more", 1)]);
-    rig.run(1, Command::Tick { elapsed_ms: 1 });
+    rig.tick(1);
     let (real, counted) = (ALLOCATED.get().wrapping_sub(before), rig.state.memory().superseded);
     assert!(counted.abs_diff(real) < real / 5, "{counted} bytes counted, {real} allocated");
     drop(frozen);
-    rig.run(1, Command::Tick { elapsed_ms: 1 });
+    rig.tick(1);
     assert_eq!(rig.state.memory().superseded, 0);
 }
 

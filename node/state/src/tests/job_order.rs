@@ -9,10 +9,6 @@ use crate::limits::{JOB_INTERRUPTIONS_MAX, JOB_LEASE_MS, ORDERED_JOB_BYTES};
 
 const CRASHED_ALONE: JobResult = JobResult::Interrupted { is_orderly: false, was_alone: true };
 
-fn info() -> NodeInfo {
-    NodeInfo { feature_level: WORKERS_LEVEL, ..NodeInfo::default() }
-}
-
 fn declare(order_by: Option<OrderKey>) -> Command {
     let config = Arc::new(WorkQueueConfig { backoff_ms: 0, ..config() });
     let options = QueueOptions { order_by, ..QueueOptions::default() };
@@ -20,9 +16,7 @@ fn declare(order_by: Option<OrderKey>) -> Command {
 }
 
 fn rig(order_by: Option<OrderKey>) -> Rig {
-    let mut rig = Rig::default();
-    (1..=2).for_each(|node| rig.up_as(node, info()));
-    rig.run(1, Command::Raise { level: WORKERS_LEVEL });
+    let mut rig = Rig::new(2);
     rig.tick(1_000);
     rig.run(1, declare(order_by));
     rig
@@ -181,7 +175,7 @@ fn each_key_runs_in_order_whatever_happens_to_its_jobs() {
                 }
                 6 if is_busy && below(4) == 0 => {
                     rig.down(1, 2);
-                    rig.up_as(2, info());
+                    rig.up(2);
                     held.retain(|_, (node, _)| *node != 2);
                     rig.twin = Some(restored(&rig.state));
                 }

@@ -43,7 +43,7 @@ fn the_clients_of_a_user_are_found_connected_or_not() {
     accepted(rig.log_in(3, clean("x"), login("ann", ""), REPLACE));
     accepted(rig.log_in(3, clean("other"), login("anna", "web"), REPLACE));
     accepted(rig.log_in(3, clean("nobody"), login("", "web"), REPLACE));
-    rig.claim(3, clean("old"));
+    rig.claim_without_login(3, clean("old"));
     assert_eq!(clients(&rig.state, "ann"), ["x", "phone-1 phone", "web-1 web"]);
     assert_eq!(online(&rig.state, "ann").as_deref(), Some("phone web"));
     assert_eq!(clients(&rig.state, ""), [""; 0], "clients without a user are nobody's");
@@ -69,7 +69,7 @@ fn a_client_id_belongs_to_who_logged_in_last() {
     accepted(rig.log_in(2, persistent("c"), login("bob", "web"), REPLACE));
     assert_eq!((clients(&rig.state, "ann").len(), clients(&rig.state, "bob").len()), (0, 1));
     assert_eq!(rig.state.sessions().login("c"), Some(login("bob", "web")));
-    rig.claim(1, persistent("c"));
+    rig.claim_without_login(1, persistent("c"));
     assert_eq!(
         (rig.state.sessions().login("c"), clients(&rig.state, "bob").len()),
         (None, 0),

@@ -27,11 +27,7 @@ fn of_a_client() {
             let log_in = |n: usize| {
                 let user = if user == "user" { format!("user-{n}") } else { user.to_owned() };
                 let claim = clean(&format!("client-{n}"));
-                Command::LogIn(LogIn {
-                    claim,
-                    login: login(&user, "phone"),
-                    policy: ConflictPolicy::default(),
-                })
+                connect_as(claim, login(&user, "phone"), ConflictPolicy::default())
             };
             let pack = rig.pack(1, (first..first + PACK).map(log_in).collect());
             rig.apply(&pack);

@@ -59,7 +59,8 @@ use std::sync::Arc;
 use mqtt::{Message, QoS, SubOptions};
 
 use self::store::Records;
-use super::limits::{NodeLimits, QueueLimits, WhenFull};
+use super::limits::{CLOCK_STEP_MAX_MS, NodeLimits, QueueLimits, WhenFull};
+use super::release::{V0_1_FIRST, V0_1_SECOND, V0_1_THIRD};
 use super::*;
 
 /// The term of all log entries.
@@ -67,16 +68,11 @@ pub const TERM: u64 = 1;
 
 pub(super) const QOS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
 
-/// The default limits of the first release, which the fixtures contain.
-pub(super) fn first_limits() -> NodeLimits {
-    let queue = QueueLimits { messages: 100_000, bytes: 64 << 20, when_full: WhenFull::DropOldest };
-    NodeLimits { queue, ..NodeLimits::default() }
-}
-
 /// A state and the sequence numbers of the nodes that feed it.
-#[derive(Default)]
 pub(super) struct Rig {
     pub state: State,
+    /// The feature level that the cluster agrees on when its first node starts.
+    initial_level: u32,
     index: LogIndex,
     /// Per node: epoch and next sequence.
     origins: BTreeMap<NodeId, (Epoch, u64)>,
@@ -89,19 +85,42 @@ pub(super) struct Rig {
     pub dropped: Vec<Dropped>,
 }
 
+impl Default for Rig {
+    fn default() -> Self {
+        Self::at(FEATURE_LEVEL)
+    }
+}
+
 impl Rig {
-    /// A state in which nodes 1 to `nodes` are up in epoch 1.
+    /// A cluster at the current feature level, in which nodes 1 to `nodes` are up in epoch 1.
     pub fn new(nodes: NodeId) -> Self {
-        let mut rig = Self::default();
-        for node in 1..=nodes {
-            rig.up(node);
+        Self::default().with_nodes(nodes)
+    }
+
+    /// A cluster without nodes that runs at the level of a [`release`]. Its nodes run this build, so the level can be
+    /// [raised](Self::raise).
+    pub fn at(release: u32) -> Self {
+        Self {
+            state: State::default(),
+            initial_level: release,
+            index: 0,
+            origins: BTreeMap::new(),
+            effects: Vec::new(),
+            records: Records::default(),
+            twin: None,
+            dropped: Vec::new(),
         }
-        rig
+    }
+
+    /// Starts nodes 1 to `nodes`.
+    pub fn with_nodes(mut self, nodes: NodeId) -> Self {
+        (1..=nodes).for_each(|node| self.up(node));
+        self
     }
 
     /// Starts a node, in an epoch of its own.
     pub fn up(&mut self, node: NodeId) {
-        self.up_with(node, first_limits());
+        self.up_with(node, NodeLimits::default());
     }
 
     /// As [`Self::up`], with these limits.
@@ -111,9 +130,22 @@ impl Rig {
 
     /// As [`Self::up`], with all that the node reports.
     pub fn up_as(&mut self, node: NodeId, info: NodeInfo) {
+        self.start(node, NodeInfo { feature_level: FEATURE_LEVEL, ..info });
+        if self.state.cluster().feature_level() < self.initial_level {
+            self.run(node, Command::Raise { level: self.initial_level });
+        }
+    }
+
+    /// Starts a node of the build that `info` describes, and leaves the cluster's feature level alone.
+    pub fn start(&mut self, node: NodeId, info: NodeInfo) {
         let epoch = self.origins.get(&node).map_or(1, |(e, _)| e + 1);
         self.origins.insert(node, (epoch, 0));
         self.run(node, Command::NodeUp { info });
+    }
+
+    pub fn raise(&mut self, release: u32) {
+        self.run(1, Command::Raise { level: release });
+        assert_eq!(self.state.cluster().feature_level(), release);
     }
 
     pub fn epoch(&self, node: NodeId) -> Epoch {
@@ -164,19 +196,33 @@ impl Rig {
         self.tick_by(1, elapsed_ms);
     }
 
+    /// Advances the clock in steps that are too short to count as an outage.
     pub fn tick_by(&mut self, leader: NodeId, elapsed_ms: u64) {
-        self.run(leader, Command::Tick { elapsed_ms });
+        let start_ms = self.state.cluster().clock_ms();
+        let steps = 1..=elapsed_ms.div_ceil(CLOCK_STEP_MAX_MS).max(1);
+        let tick = |step| Command::Clock { now_ms: start_ms + elapsed_ms.min(step * CLOCK_STEP_MAX_MS) };
+        let pack = self.pack(leader, steps.map(tick).collect());
+        self.apply(&pack).expect("in sequence");
     }
 
+    /// As [`Self::tick`], with the background work of only one step.
+    pub fn leap(&mut self, elapsed_ms: u64) {
+        self.state.cluster.clock.tick(elapsed_ms);
+        self.tick(0);
+    }
+
+    /// Connects an anonymous client. Returns its incarnation, and whether its session was present.
     pub fn claim(&mut self, node: NodeId, claim: Claim) -> (Incarnation, bool) {
-        match self.run(node, Command::Claim(claim)) {
-            Outcome::Claimed { incarnation, session_present } => (incarnation, session_present),
-            other => panic!("{other:?}"),
-        }
+        claimed(self.run(node, connect(claim)))
+    }
+
+    /// Claims a client id without a login, as flows and operators do.
+    pub fn claim_without_login(&mut self, node: NodeId, claim: Claim) -> (Incarnation, bool) {
+        claimed(self.run(node, Command::Claim(claim)))
     }
 
     pub fn log_in(&mut self, node: NodeId, claim: Claim, login: Login, policy: ConflictPolicy) -> Outcome {
-        self.run(node, Command::LogIn(LogIn { claim, login, policy }))
+        self.run(node, connect_as(claim, login, policy))
     }
 
     pub fn release(
@@ -187,7 +233,7 @@ impl Rig {
         will: WillFate,
     ) -> Outcome {
         let client = client.into();
-        self.run(node, Command::Release { client, incarnation, will, expiry_s: None, sent: None })
+        self.run(node, disconnect(Release { client, incarnation, will, expiry_s: None, sent: None }))
     }
 
     pub fn subscribe(&mut self, node: NodeId, client: &str, incarnation: Incarnation, subs: &[Subscription]) {
@@ -287,6 +333,29 @@ impl Rig {
             _ => None,
         };
         self.effects.iter().filter_map(client).collect()
+    }
+}
+
+/// What an anonymous client's CONNECT proposes.
+pub(super) fn connect(claim: Claim) -> Command {
+    connect_as(claim, Login::default(), ConflictPolicy::default())
+}
+
+/// What a CONNECT proposes on a node that has applied all earlier claims.
+pub(super) fn connect_as(claim: Claim, login: Login, policy: ConflictPolicy) -> Command {
+    Command::FencedLogIn { log_in: LogIn { claim, login, policy }, seen: Incarnation::MAX }
+}
+
+/// What a connection proposes when it ends.
+pub(super) fn disconnect(release: Release) -> Command {
+    let why = if release.will == WillFate::Fire { Gone::Lost } else { Gone::Disconnect };
+    Command::LogOff(LogOff { release, why, at_ms: 0 })
+}
+
+fn claimed(outcome: Outcome) -> (Incarnation, bool) {
+    match outcome {
+        Outcome::Claimed { incarnation, session_present } => (incarnation, session_present),
+        other => panic!("{other:?}"),
     }
 }
 

@@ -3,11 +3,14 @@
 use DeliveryStep::{Done, Received};
 use proptest::prelude::*;
 
+use super::store::session;
 use super::*;
 
 #[derive(Clone, Debug)]
 enum Act {
     Publish(usize),
+    /// The owner reads a page of the backlog from the store.
+    Fill,
     /// The owner sends up to this many more.
     Send(usize),
     /// The client acknowledges one that is in flight.
@@ -23,6 +26,7 @@ enum Act {
 fn act() -> impl Strategy<Value = Act> {
     prop_oneof![
         6 => (1..3usize).prop_map(Act::Publish),
+        3 => Just(Act::Fill),
         5 => (1..6usize).prop_map(Act::Send),
         4 => (0..8usize).prop_map(Act::Ack),
         2 => (0..8usize).prop_map(Act::Rec),
@@ -77,8 +81,9 @@ proptest! {
                     prop_assert_eq!(rig.publish(1, message("a", &payload, qos)), 1);
                     known.push(Known { payload, seq: None, sent_by: vec![], received: false, qos });
                 }
+                Act::Fill if owner.connected => _ = rig.fill(&session("c")),
                 Act::Send(n) if owner.connected => {
-                    let page = rig.state.sessions().deliveries("c", owner.incarnation, owner.next, n);
+                    let page = rig.page_from("c", owner.incarnation, owner.next, n);
                     prop_assert!(page.expired.is_empty());
                     for stored in page.items {
                         let payload = text(&stored.message);
@@ -116,7 +121,7 @@ proptest! {
                     exact &= precise;
                     let will = WillFate::Discard;
                     let outcome =
-                        rig.run(owner.node, Command::Release { client, incarnation, will, expiry_s: None, sent });
+                        rig.run(owner.node, disconnect(Release { client, incarnation, will, expiry_s: None, sent }));
                     prop_assert_eq!(outcome, Outcome::Ok);
                     owner.connected = false;
                 }
@@ -141,6 +146,6 @@ proptest! {
         // The last owner finds all unacknowledged messages in the order of publishing.
         rig.claim(1, persistent("c"));
         let expected: Vec<_> = known.iter().map(|k| k.payload.clone()).collect();
-        prop_assert_eq!(rig.payloads("c"), expected);
+        prop_assert_eq!(rig.drain("c"), expected);
     }
 }

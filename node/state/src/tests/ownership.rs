@@ -3,14 +3,14 @@
 use super::*;
 
 fn release(client: &str, incarnation: Incarnation, will: WillFate, expiry_s: Option<u32>) -> Command {
-    Command::Release { client: client.into(), incarnation, will, expiry_s, sent: None }
+    disconnect(Release { client: client.into(), incarnation, will, expiry_s, sent: None })
 }
 
 #[test]
 fn incarnations_grow_across_nodes_and_within_a_pack() {
     let mut rig = Rig::new(2);
     let (a, _) = rig.claim(1, clean("a"));
-    let pack = rig.pack(2, vec![Command::Claim(clean("b")), Command::Claim(clean("a"))]);
+    let pack = rig.pack(2, vec![connect(clean("b")), connect(clean("a"))]);
     let outcomes = rig.apply(&pack).expect("in sequence");
     let [Outcome::Claimed { incarnation: b, .. }, Outcome::Claimed { incarnation: c, .. }] = outcomes[..]
     else {
@@ -25,7 +25,8 @@ fn a_claim_takes_over_from_a_live_owner() {
     let (old, _) = rig.claim(1, clean("c"));
     let (new, present) = rig.claim(2, clean("c"));
     assert!(!present);
-    let taken = Effect::TakenOver { client: "c".into(), node: 1, epoch: 1, incarnation: old, by: None };
+    let by = Some(Conflict::ClientId);
+    let taken = Effect::TakenOver { client: "c".into(), node: 1, epoch: 1, incarnation: old, by };
     assert_eq!(rig.effects, [taken]);
     assert_eq!(rig.state.sessions().owner("c"), Some((2, 1, new)));
     assert_eq!(rig.release(1, "c", old, WillFate::Fire), Outcome::Stale);
@@ -106,7 +107,7 @@ fn the_largest_expiry_means_never() {
     let mut rig = Rig::new(1);
     let (inc, _) = rig.claim(1, Claim { expiry_s: u32::MAX, ..persistent("c") });
     rig.release(1, "c", inc, WillFate::Discard);
-    rig.tick(u64::MAX / 2);
+    rig.leap(u64::MAX / 2);
     assert!(rig.state.due(rig.state.cluster().clock_ms(), &mut SweepCursor::default(), 9).is_empty());
     assert!(rig.claim(1, persistent("c")).1);
 }
@@ -131,7 +132,7 @@ fn a_session_resumed_with_expiry_0_ends_with_the_connection() {
     rig.publish(1, message("a", "1", 1));
     let (inc, present) = rig.claim(1, Claim { clean_start: false, ..clean("c") });
     assert!(present);
-    assert_eq!(rig.payloads("c"), ["1"]);
+    assert_eq!(rig.drain("c"), ["1"]);
     rig.release(1, "c", inc, WillFate::Fire);
     assert_eq!(rig.state.counts(), Counts::default());
 }

@@ -7,20 +7,9 @@ const ONE_PER_DEVICE: ConflictPolicy = ConflictPolicy { refuse: false, one_per_d
 
 /// Three nodes that know presence.
 pub(super) fn rig() -> Rig {
-    let mut rig = Rig::default();
-    for node in 1..=3 {
-        up(&mut rig, node);
-    }
-    rig.run(1, Command::Raise { level: FEATURE_LEVEL });
+    let mut rig = Rig::new(3);
     rig.tick(1_000);
     rig
-}
-
-pub(super) fn up(rig: &mut Rig, node: NodeId) {
-    rig.up_as(
-        node,
-        NodeInfo { name: format!("n{node}"), feature_level: FEATURE_LEVEL, ..NodeInfo::default() },
-    );
 }
 
 fn log_in(rig: &mut Rig, node: NodeId, claim: Claim, login: Login, policy: ConflictPolicy) -> Incarnation {
@@ -165,7 +154,7 @@ fn every_way_to_come_and_go_is_told_in_the_order_of_the_log() {
     );
 
     // An operator ends the session.
-    let (ended, _) = rig.claim(1, for_nobody("phone"));
+    let (ended, _) = rig.claim_without_login(1, for_nobody("phone"));
     assert_eq!(briefly(&rig), ["phone disconnected server", "ann true [web]"]);
     assert!(rig.state.sessions().client("phone").is_none());
     log_in(&mut rig, 2, clean("phone"), login("cy", "phone"), REPLACE);
@@ -180,7 +169,7 @@ fn every_way_to_come_and_go_is_told_in_the_order_of_the_log() {
 
     // The node returns before its claims were swept.
     rig.down(2, 1);
-    up(&mut rig, 1);
+    rig.up(1);
     log_in(&mut rig, 1, clean("web-3"), login("ann", "web"), REPLACE);
     assert_eq!(briefly(&rig), ["web-3 disconnected node_down", "web-3 connected null"]);
 }
@@ -204,13 +193,13 @@ fn nothing_is_told_without_listeners_of_flows_or_before_all_nodes_know_it() {
     rig.state.set_presence_tapped(true);
     log_in(&mut rig, 1, clean("b"), login("ann", "phone"), REPLACE);
     assert_eq!(briefly(&rig), ["b connected null", "ann true [phone,web]"]);
-    let (flow, _) = rig.claim(1, persistent("$flow/hot"));
-    rig.claim(2, persistent("$flow/hot"));
+    let (flow, _) = rig.claim_without_login(1, persistent("$flow/hot"));
+    rig.claim_without_login(2, persistent("$flow/hot"));
     rig.release(2, "$flow/hot", flow, WillFate::Discard);
     assert_eq!(rig.delivered(), [""; 0]);
     rig.state.set_presence_tapped(false);
 
-    let mut old = Rig::new(2);
+    let mut old = Rig::at(V0_1_FIRST).with_nodes(2);
     listen_on(&mut old, 2);
     old.log_in(1, clean("a"), login("ann", "web"), REPLACE);
     old.claim(2, clean("a"));
@@ -233,7 +222,8 @@ fn a_persistent_session_that_is_away_gets_all_of_it_later() {
     rig.claim(3, persistent("listener"));
     let said = |json: &String| value(json, "event").or_else(|| value(json, "online"));
     let events: Vec<String> = rig.drain("listener").iter().filter_map(said).collect();
-    assert_eq!(events, ["connected", "true", "disconnected", "false"]);
+    // The first and the last are about the listener itself.
+    assert_eq!(events, ["disconnected", "connected", "true", "disconnected", "false", "connected"]);
 }
 
 /// The first message of a clean session's subscription.

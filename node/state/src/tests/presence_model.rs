@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::presence::{for_nobody, log_off, rig, told, up, value};
+use super::presence::{for_nobody, log_off, rig, told, value};
 use super::*;
 
 const CLIENTS: [&str; 4] = ["a", "b", "c", "d"];
@@ -103,7 +103,7 @@ proptest! {
                     }
                 }
                 Act::Kick { client, returns } => {
-                    let (incarnation, _) = rig.claim(1, for_nobody(CLIENTS[client]));
+                    let (incarnation, _) = rig.claim_without_login(1, for_nobody(CLIENTS[client]));
                     told(&rig).iter().for_each(|message| watcher.hear(message));
                     if returns {
                         rig.log_in(2, clean(CLIENTS[client]), login("ann", "web"), ConflictPolicy::default());
@@ -113,7 +113,7 @@ proptest! {
                 }
                 Act::Die(node) => {
                     rig.down(1, node);
-                    up(&mut rig, node);
+                    rig.up(node);
                 }
                 Act::Sweep(client) => rig.sweep(CLIENTS[client]),
                 Act::Restore => {

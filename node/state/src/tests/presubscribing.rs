@@ -92,11 +92,11 @@ fn a_client_that_never_connected_finds_its_messages() {
     rig.sweep("c");
     rig.sweep("expires");
     assert!(rig.state.sessions().client("expires").is_none());
-    let (_, session_present) = rig.claim(1, persistent("c"));
+    let session_present = rig.resume(1, "c");
     assert!(!session_present, "it does not know of a session");
     assert_eq!(filters(&rig, "c"), ["a", "b"]);
     assert_eq!(rig.deliveries("c").len(), 1);
-    let (_, session_present) = rig.claim(1, persistent("c"));
+    let session_present = rig.resume(1, "c");
     assert!(session_present);
 }
 

@@ -97,7 +97,7 @@ fn offline_sessions_queue_without_a_wake() {
     assert!(rig.woken().is_empty());
     assert!(rig.deliveries("lost").is_empty(), "nothing is reserved without an owner");
     for client in ["released", "lost"] {
-        rig.claim(1, persistent(client));
+        rig.resume(1, client);
         assert_eq!(rig.payloads(client), ["x"]);
     }
 }
@@ -221,7 +221,7 @@ fn a_shared_member_at_qos_0_is_served_by_its_node() {
 #[test]
 fn shared_deliveries_of_an_ended_session_go_to_another_member() {
     let mut rig = Rig::new(1);
-    let (p, _) = rig.claim(1, Claim { claimant: Claimant::client(1), ..persistent("p") });
+    let (p, _) = rig.claim(1, Claim { claimant: Claimant::client(2), ..persistent("p") });
     rig.subscribe(1, "p", p, &[sub("$share/g/a", 2), sub("own", 1)]);
     rig.publish(1, message("a", "one", 1));
     rig.publish(1, message("a", "two", 2));

@@ -14,11 +14,7 @@ fn acme(local: &str) -> String {
 }
 
 fn rig(quotas: Quotas, user_quotas: Quotas) -> Rig {
-    let mut rig = Rig::default();
-    for node in 1..=2 {
-        rig.up_as(node, NodeInfo { feature_level: FEATURE_LEVEL, ..NodeInfo::default() });
-    }
-    rig.run(1, Command::Raise { level: FEATURE_LEVEL });
+    let mut rig = Rig::new(2);
     rig.tick(1_000);
     rig.set_tenant("acme", TenantConfig { quotas, user_quotas });
     rig.set_tenant("other", TenantConfig::default());

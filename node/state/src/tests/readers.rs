@@ -9,11 +9,10 @@ const MOVED: &str = "$reader/chat@offset:3/+/#";
 
 /// The session `c` may have two subscriptions, and the stream has `count` messages.
 fn rig(feature_level: u32, count: u64) -> (Rig, Incarnation) {
-    let mut rig = Rig::default();
+    let mut rig = Rig::at(feature_level);
     let limits =
         NodeLimits { subscriptions_per_client: 2, queue: QueueLimits::UNLIMITED, ..NodeLimits::default() };
-    rig.up_as(1, NodeInfo { feature_level, limits, ..NodeInfo::default() });
-    rig.run(1, Command::Raise { level: feature_level });
+    rig.up_with(1, limits);
     rig.run(1, declare("chat", &["chat/#"], false));
     rig.publish_all("chat/a", 0..count);
     let (incarnation, _) = rig.claim(1, Claim { claimant: Claimant::client(1), ..persistent("c") });
@@ -50,7 +49,7 @@ fn a_move_replaces_the_subscription_at_the_limit_and_cancels_only_its_read_ahead
     const OTHER: &str = "$reader/chat@earliest/+/chat/a";
     let window = limits::RESERVE_AHEAD + 1;
     let count = window as u64 + 10;
-    let (mut rig, incarnation) = rig(READERS_LEVEL, count);
+    let (mut rig, incarnation) = rig(FEATURE_LEVEL, count);
     rig.subscribe(1, "c", incarnation, &[sub(FIRST, 1), sub(OTHER, 1)]);
     for (filter, offsets) in [(FIRST, 0..count), (OTHER, 0..1)] {
         assert_eq!(
@@ -72,7 +71,7 @@ fn a_move_replaces_the_subscription_at_the_limit_and_cancels_only_its_read_ahead
 
 #[test]
 fn the_last_of_several_moves_in_one_request_wins() {
-    let (mut rig, incarnation) = rig(READERS_LEVEL, 4);
+    let (mut rig, incarnation) = rig(FEATURE_LEVEL, 4);
     rig.subscribe(1, "c", incarnation, &[sub(FIRST, 1)]);
     rig.subscribe(1, "c", incarnation, &[sub(MOVED, 1), sub(FIRST, 1)]);
     assert_eq!(filters(&rig), [FIRST]);
@@ -82,7 +81,7 @@ fn the_last_of_several_moves_in_one_request_wins() {
 #[test]
 fn a_finished_read_leaves_only_its_queued_messages() {
     const BOUNDED: &str = "$reader/chat@before:1/#";
-    let (mut rig, incarnation) = rig(READERS_LEVEL, 4);
+    let (mut rig, incarnation) = rig(FEATURE_LEVEL, 4);
     rig.subscribe(1, "c", incarnation, &[sub(FIRST, 1), sub(BOUNDED, 1)]);
     let finish = Command::Stream(StreamCommand::Finish(page(&rig, BOUNDED, 0..1)));
     assert_eq!(rig.run(1, finish), Outcome::Ok);
@@ -92,7 +91,7 @@ fn a_finished_read_leaves_only_its_queued_messages() {
 
 #[test]
 fn below_its_feature_level_a_reader_is_an_ordinary_subscription() {
-    let (mut rig, incarnation) = rig(READERS_LEVEL - 1, 4);
+    let (mut rig, incarnation) = rig(V0_1_THIRD, 4);
     rig.subscribe(1, "c", incarnation, &[sub(FIRST, 1), sub(MOVED, 1)]);
     assert_eq!((filters(&rig).len(), rig.state.places().iter().count()), (2, 0));
 }

@@ -10,7 +10,7 @@ struct Fleet {
 }
 
 fn up(rig: &mut Rig, node: NodeId, connections_max: u32) {
-    rig.up_as(node, NodeInfo { feature_level: FEATURE_LEVEL, connections_max, ..NodeInfo::default() });
+    rig.up_as(node, NodeInfo { connections_max, ..NodeInfo::default() });
 }
 
 impl Fleet {
@@ -18,7 +18,6 @@ impl Fleet {
     fn start(counts: &[usize]) -> Self {
         let mut fleet = Self { rig: Rig::default(), clients: BTreeMap::new() };
         (1..=counts.len() as NodeId).for_each(|node| up(&mut fleet.rig, node, 10_000));
-        fleet.rig.run(1, Command::Raise { level: FEATURE_LEVEL });
         for (node, count) in (1..).zip(counts) {
             (0..*count).for_each(|i| fleet.connect(node, format!("{node}/{i}")));
         }
@@ -176,7 +175,7 @@ fn it_survives_a_snapshot_but_not_a_restore() {
 
 #[test]
 fn it_needs_its_feature_level() {
-    let mut rig = Rig::new(2);
+    let mut rig = Rig::at(V0_1_THIRD).with_nodes(2);
     let outcome = rig.run(1, Command::Rebalance(RebalanceCommand::Start(OPTIONS)));
     assert_eq!((outcome, rig.state.cluster().rebalance()), (Outcome::Unchanged(Unchanged::Conflict), None));
 }

@@ -73,20 +73,14 @@ fn subscription() -> impl Strategy<Value = Subscription> {
     )
 }
 
-fn any_claim() -> impl Strategy<Value = Command> {
+fn any_claim() -> impl Strategy<Value = Claim> {
     let will = (any_message(), prop::option::of(0..50u32), prop::sample::select(vec![0, 5, 500]))
         .prop_map(|(m, expiry_s, delay_s)| Will { message: Arc::new(m), expiry_s, delay_s });
     let expiry = prop::sample::select(vec![0, 0, 10, 100, u32::MAX]);
     (0..6u8, any::<bool>(), expiry, prop::option::of(will), 1..5u16).prop_map(
         |(client, clean_start, expiry_s, will, receive_maximum)| {
             let client = client_id(client).into();
-            Command::Claim(Claim {
-                client,
-                clean_start,
-                expiry_s,
-                will,
-                claimant: Claimant::client(receive_maximum),
-            })
+            Claim { client, clean_start, expiry_s, will, claimant: Claimant::client(receive_maximum) }
         },
     )
 }
@@ -108,12 +102,11 @@ fn by_server() -> impl Strategy<Value = Command> {
         ),
         (client(), prop::collection::vec(filter(), 1..3))
             .prop_map(|(client, filters)| Command::UnsubscribeClient { client, filters }),
-        (any_claim(), user()).prop_map(|(claim, user)| match claim {
-            Command::Claim(claim) => {
-                Command::LogIn(LogIn { claim, login: login(&user, "web"), policy: ConflictPolicy::default() })
-            }
-            other => other,
-        }),
+        (any_claim(), user()).prop_map(|(claim, user)| connect_as(
+            claim,
+            login(&user, "web"),
+            ConflictPolicy::default()
+        )),
         (group(), prop::collection::vec(template, 0..3)).prop_map(|(name, subscriptions)| {
             Command::Settings(Change::SetGroup { name, subscriptions: subscriptions.into() })
         }),
@@ -144,7 +137,8 @@ fn what() -> impl Strategy<Value = What> {
 fn draft() -> impl Strategy<Value = Draft> {
     let sweep = (prop::collection::vec(0..6u8, 0..4), prop::collection::vec(filter(), 0..3));
     prop_oneof![
-        4 => any_claim().prop_map(Draft::Plain),
+        3 => any_claim().prop_map(connect).prop_map(Draft::Plain),
+        1 => any_claim().prop_map(Command::Claim).prop_map(Draft::Plain),
         3 => by_server().prop_map(Draft::Plain),
         6 => (0..6u8, prop::bool::weighted(0.1), what())
             .prop_map(|(client, stale, what)| Draft::Session { client, stale, what }),
@@ -168,6 +162,7 @@ fn draft() -> impl Strategy<Value = Draft> {
             Draft::Plain(Command::Redeliver { filter, message: Arc::new(m), moves })
         }),
         1 => (0..20_000u64).prop_map(|elapsed_ms| Draft::Plain(Command::Tick { elapsed_ms })),
+        1 => (0..100_000u64).prop_map(|now_ms| Draft::Plain(Command::Clock { now_ms })),
         1 => sweep.prop_map(|(clients, routes)| {
             let clients = clients.into_iter().map(|c| client_id(c).into()).collect();
             Draft::Plain(Command::Sweep { clients, routes })
@@ -202,7 +197,7 @@ fn command(draft: Draft, state: &State) -> Command {
     match what {
         What::Release { fire, expiry_s, sent } => {
             let will = if fire { WillFate::Fire } else { WillFate::Discard };
-            Command::Release { client, incarnation, will, expiry_s, sent }
+            disconnect(Release { client, incarnation, will, expiry_s, sent })
         }
         What::Subscribe(subscriptions) => Command::Subscribe { client, incarnation, subscriptions },
         What::Unsubscribe(filters) => Command::Unsubscribe { client, incarnation, filters },
@@ -247,14 +242,12 @@ proptest! {
     #[test]
     fn replicas_agree_with_or_without_a_restore(
         steps in prop::collection::vec((step(), prop::bool::weighted(0.2)), 1..40),
-        level in prop::sample::select(vec![0, FEATURE_LEVEL]),
+        level in prop::sample::select(vec![0, V0_1_SECOND, FEATURE_LEVEL]),
     ) {
-        let mut rig = Rig::new(2);
+        let mut rig = Rig::at(level).with_nodes(2);
         // With such a short queue, retained messages often wait.
         let queue = QueueLimits { messages: 3, ..QueueLimits::default() };
         rig.up_with(3, NodeLimits { queue, ..NodeLimits::default() });
-        rig.state.cluster.feature_level = level;
-        rig.state.queues.set_clock(&rig.state.cluster);
         let read = |bytes: &[u8]| State::read(&mut &*bytes, Arc::default()).expect("a snapshot");
         let mut twin = read(&bytes(&rig.state));
         let mut last: Option<Pack> = None;
@@ -389,11 +382,11 @@ fn doubled(snapshot: &[u8], kind: u8) -> Vec<u8> {
 #[test]
 fn a_snapshot_with_a_duplicate_is_an_error() {
     const NODES: u8 = 2;
-    const CLAIM: u8 = 6;
+    const CLAIM_WITH_OVERFLOW: u8 = 36;
     let mut rig = Rig::new(2);
     rig.claim(2, persistent("c"));
     let good = bytes(&rig.state);
-    for (kind, what) in [(NODES, "duplicate node list"), (CLAIM, "duplicate client ID")] {
+    for (kind, what) in [(NODES, "duplicate node list"), (CLAIM_WITH_OVERFLOW, "duplicate client ID")] {
         let error = State::read(&mut doubled(&good, kind).as_slice(), Arc::default()).expect_err(what);
         assert!(error.to_string().contains(what), "{error}");
     }

@@ -113,14 +113,14 @@ fn messages_expire_while_there_is_no_cluster_and_sessions_do_not() {
     rig.publish(1, message("a", "for ever", 1));
     rig.publish(1, Message { expires_at_ms: 61 * SECOND_MS, ..message("a", "for a second", 1) });
 
-    let mut rig = restored(&rig.state, 10 * DAY_MS);
+    let mut rig = Rig { records: rig.records, ..restored(&rig.state, 10 * DAY_MS) };
     assert_eq!(rig.state.cluster().clock_ms(), 10 * DAY_MS + 60 * SECOND_MS);
     let has = |rig: &mut Rig, client: &str| {
         rig.sweep(client);
         rig.state.sessions().client(client).is_some()
     };
     rig.tick(39 * SECOND_MS);
-    assert!(rig.claim(1, persistent("back")).1);
+    assert!(rig.resume(1, "back"));
     assert_eq!(rig.payloads("back"), ["for ever"]);
     assert!(has(&mut rig, "away"), "it has a second left");
     rig.tick(SECOND_MS);
@@ -145,7 +145,7 @@ fn wills_of_clients_that_were_connected_are_due() {
     let mut rig = restored(&rig.state, DAY_MS);
     rig.claim(1, persistent("never"));
     let topics = |rig: &mut Rig| {
-        rig.claim(1, persistent("watcher"));
+        rig.resume(1, "watcher");
         let mut topics: Vec<_> =
             rig.deliveries("watcher").iter().map(|s| s.message.topic.to_string()).collect();
         topics.sort();

@@ -6,9 +6,8 @@ use super::store::restored;
 use super::*;
 
 fn rig(level: u32, limits: NodeLimits) -> Rig {
-    let mut rig = Rig::default();
-    rig.up_as(1, NodeInfo { feature_level: FEATURE_LEVEL, limits, ..NodeInfo::default() });
-    rig.run(1, Command::Raise { level });
+    let mut rig = Rig::at(level);
+    rig.up_with(1, limits);
     rig
 }
 
@@ -29,7 +28,7 @@ fn an_owner_may_fill_either_limit_and_others_still_find_room() {
     let by_count = NodeLimits { retained_messages: 80, ..NodeLimits::default() };
     let by_bytes = NodeLimits { retained_bytes: 80 * 15, ..NodeLimits::default() };
     for (limits, greedy) in [(by_count, "ann"), (by_bytes, "ann"), (by_count, "")] {
-        let mut rig = rig(RETAINED_OWNER_LEVEL, limits);
+        let mut rig = rig(FEATURE_LEVEL, limits);
         let accepted = (100..200).filter(|n| retain(&mut rig, greedy, &n.to_string(), "abc")).count();
         assert_eq!(accepted, 80);
         let contents = Contents::read(&mut bytes(&rig.state).as_slice()).expect("a snapshot");
@@ -44,9 +43,9 @@ fn an_owner_may_fill_either_limit_and_others_still_find_room() {
 
 #[test]
 fn the_charge_moves_to_the_last_publisher_and_older_messages_have_no_owner() {
-    let mut rig = rig(RETAINED_OWNER_LEVEL - 1, NodeLimits::default());
+    let mut rig = rig(V0_1_THIRD, NodeLimits::default());
     retain(&mut rig, "", "old", "x");
-    rig.run(1, Command::Raise { level: RETAINED_OWNER_LEVEL });
+    rig.raise(FEATURE_LEVEL);
     rig.state = restored(&rig.state);
     assert_eq!(rig.state.charged_bytes(&Owner::Client("publisher".into())), 0);
 
@@ -67,7 +66,7 @@ fn a_retained_will_is_charged_to_the_user_that_left_it() {
     for (claim, is_takeover) in
         [(clean("c"), false), (clean("c"), true), (persistent("c"), false), (persistent("c"), true)]
     {
-        let mut rig = rig(RETAINED_OWNER_LEVEL, NodeLimits::default());
+        let mut rig = rig(FEATURE_LEVEL, NodeLimits::default());
         let with_will = Claim { will: will.clone(), ..claim.clone() };
         let outcome = rig.log_in(1, with_will, login("ann", ""), ConflictPolicy::default());
         let Outcome::Claimed { incarnation, .. } = outcome else { panic!("{outcome:?}") };
@@ -81,7 +80,7 @@ fn a_retained_will_is_charged_to_the_user_that_left_it() {
 
 #[test]
 fn a_delayed_message_is_charged_while_it_waits_and_once_it_is_retained() {
-    let mut rig = rig(RETAINED_OWNER_LEVEL, NodeLimits::default());
+    let mut rig = rig(FEATURE_LEVEL, NodeLimits::default());
     let message = Arc::new(retained("later", "x", 1));
     let cost = stored_message_cost(&message.borrow());
     let sender = Some(Sender { user: Some("ann".into()), ..Sender::default() });

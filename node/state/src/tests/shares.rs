@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::super::limits::HANDED_OUT_MAX;
 use super::stall::cpu_time;
 use super::*;
-use crate::cluster::features::FILTER_QUOTA_LEVEL;
 
 const FEW: usize = 1_000;
 const MANY: usize = 10 * FEW;
@@ -60,15 +59,14 @@ fn removing_a_group_does_not_search_the_others() {
 
 /// A client with this many groups, which is offline when a message comes.
 fn member(groups: usize) -> Rig {
-    let mut rig = Rig::new(1);
     // More than the quota allows, as an earlier release may have left them.
-    rig.state.cluster.feature_level = FILTER_QUOTA_LEVEL - 1;
+    let mut rig = Rig::at(V0_1_THIRD).with_nodes(1);
     let (incarnation, _) = rig.claim(1, persistent("c"));
     for portion in filters(groups).chunks(PACK) {
         let subscriptions: Vec<_> = portion.iter().map(|filter| sub(filter, 1)).collect();
         rig.subscribe(1, "c", incarnation, &subscriptions);
     }
-    rig.state.cluster.feature_level = FEATURE_LEVEL;
+    rig.raise(FEATURE_LEVEL);
     rig.release(1, "c", incarnation, WillFate::Discard);
     rig.publish(1, message("t", "x", 1));
     assert_eq!(rig.state.counts().shared_waiting, groups);

@@ -24,7 +24,7 @@ pub(super) fn cpu_time() -> Duration {
 }
 
 fn claims(numbers: impl Iterator<Item = usize>) -> Vec<Command> {
-    numbers.map(|i| Command::Claim(persistent(&format!("device-{i}")))).collect()
+    numbers.map(|i| connect(persistent(&format!("device-{i}")))).collect()
 }
 
 /// The time that `change` takes, and how much longer it takes after a freeze. Each is the shortest of several

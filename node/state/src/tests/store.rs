@@ -44,24 +44,21 @@ pub(super) fn restored(state: &State) -> State {
 }
 
 impl Rig {
-    /// Nodes 1 and 2, which understand the store but do not use it yet.
-    pub fn before_store(queue: QueueLimits) -> Self {
-        let mut rig = Self::default();
-        (1..=2).for_each(|node| rig.up_with_store(node, queue));
-        rig.run(1, Command::Raise { level: STORE_LEVEL - 1 });
-        rig.tick(1_000);
-        rig
-    }
-
+    /// Nodes 1 and 2 with these queue limits, after one second.
     pub fn with_store(queue: QueueLimits) -> Self {
-        let mut rig = Self::before_store(queue);
-        rig.run(1, Command::Raise { level: STORE_LEVEL });
-        rig
+        Self::default().with_queue_limits(queue)
     }
 
-    pub fn up_with_store(&mut self, node: NodeId, queue: QueueLimits) {
-        let limits = NodeLimits { queue, ..NodeLimits::default() };
-        self.up_as(node, NodeInfo { feature_level: STORE_LEVEL, limits, ..NodeInfo::default() });
+    /// As [`Self::with_store`], at the last release without a message store.
+    pub fn before_store(queue: QueueLimits) -> Self {
+        Self::at(V0_1_SECOND).with_queue_limits(queue)
+    }
+
+    /// Starts nodes 1 and 2 with these queue limits, and lets one second pass.
+    pub fn with_queue_limits(mut self, queue: QueueLimits) -> Self {
+        (1..=2).for_each(|node| self.up_with(node, NodeLimits { queue, ..NodeLimits::default() }));
+        self.tick(1_000);
+        self
     }
 
     /// Creates a session with these subscriptions, and disconnects it.
@@ -97,12 +94,42 @@ impl Rig {
         advance.map(|advance| self.advance(advance)).is_some()
     }
 
+    /// Drops the stored messages that have expired or exceed the session's limits, as the leader does.
+    pub fn evict(&mut self, client: &str) {
+        let mut backlog = self.state.backlog(&session(client)).expect("a backlog");
+        let mut evictor = Evictor::new(&self.records);
+        evictor.skip_expired(&mut backlog).expect("needed records");
+        let limits = self.state.cluster().queue_limits(1);
+        if limits.when_full == WhenFull::DropOldest {
+            evictor.enforce(&mut backlog, &limits);
+        }
+        self.advance(backlog.into_advance());
+    }
+
+    /// Connects a persistent session, and reads the first page of its backlog as its node does. Returns whether the
+    /// session was present.
+    pub fn resume(&mut self, node: NodeId, client: &str) -> bool {
+        let (_, session_present) = self.claim(node, persistent(client));
+        self.fill(&session(client));
+        session_present
+    }
+
     /// The first deliveries that the owner may send, with their messages read from the store.
     pub fn page(&self, client: &str, incarnation: Incarnation, max: usize) -> DeliveryPage {
+        self.page_from(client, incarnation, 0, max)
+    }
+
+    pub fn page_from(
+        &self,
+        client: &str,
+        incarnation: Incarnation,
+        from: QueueSeq,
+        max: usize,
+    ) -> DeliveryPage {
         let sessions = self.state.sessions();
         let read = |address| (address, Arc::clone(&self.records.by_address[&address].message));
-        let loaded = sessions.to_load(client, incarnation, 0, max).into_iter().map(read).collect();
-        sessions.deliveries_with(client, incarnation, 0, max, &loaded)
+        let loaded = sessions.to_load(client, incarnation, from, max).into_iter().map(read).collect();
+        sessions.deliveries_with(client, incarnation, from, max, &loaded)
     }
 
     /// Sends and acknowledges up to `max` deliveries of a connected client.

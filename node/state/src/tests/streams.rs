@@ -6,18 +6,6 @@ use super::*;
 const READER: &str = "$stream/chat@earliest";
 
 impl Rig {
-    /// Nodes 1 and 2, with streams and work queues.
-    pub fn with_streams(queue: QueueLimits) -> Self {
-        let mut rig = Self::default();
-        let limits = NodeLimits { queue, ..NodeLimits::default() };
-        for node in 1..=2 {
-            rig.up_as(node, NodeInfo { feature_level: STREAMS_LEVEL, limits, ..NodeInfo::default() });
-        }
-        rig.run(1, Command::Raise { level: STREAMS_LEVEL });
-        rig.tick(1_000);
-        rig
-    }
-
     /// Publishes a message that may be refused.
     pub fn is_refused(&mut self, topic: &str) -> bool {
         let message = Arc::new(message(topic, "x", 1));
@@ -31,7 +19,7 @@ pub(super) fn declare(name: &str, filters: &[&str], replace: bool) -> Command {
 }
 
 fn rig() -> Rig {
-    let mut rig = Rig::with_streams(QueueLimits::UNLIMITED);
+    let mut rig = Rig::with_store(QueueLimits::UNLIMITED);
     assert_eq!(rig.run(1, declare("chat", &["chat/#", "chat/+"], false)), Outcome::Ok);
     rig
 }
@@ -170,23 +158,29 @@ fn retention_spares_queued_records_and_voids_a_page_that_it_has_overtaken() {
 }
 
 #[test]
-fn the_disk_budget_cuts_a_stream_and_counts_it_or_refuses_publishers() {
+fn the_disk_budget_cuts_a_stream_and_counts_it() {
     let mut rig = rig();
     rig.publish_all("chat/a", 0..10);
-    let full = Command::Pressure(Pressure { disk: true, memory: false, missing: false });
-    rig.run(2, full.clone());
-    assert!(!rig.is_refused("chat/a"));
     let consumer = ConsumerId::Stream("chat".into());
     let mut backlog = rig.state.backlog(&consumer).expect("a backlog");
     Evictor::new(&rig.records).evict_to(&mut backlog, messages(3)).expect("needed records");
     rig.advance(backlog.into_advance());
-    assert_eq!(
-        (contents(&rig), rig.dropped_for(DropReason::QueueFull)),
-        (vec!["8".into(), "9".into(), "x".into()], 8)
-    );
+    assert_eq!(contents(&rig), ["7", "8", "9"]);
+    assert_eq!(rig.dropped_for(DropReason::QueueFull), 7);
+}
 
-    let mut rig = Rig::with_streams(QueueLimits { when_full: WhenFull::Refuse, ..QueueLimits::UNLIMITED });
-    rig.run(1, declare("chat", &["chat/#"], false));
-    rig.run(2, full);
-    assert!(rig.is_refused("chat/a") && !rig.is_refused("other"));
+#[test]
+fn an_exhausted_disk_budget_refuses_the_publishers_of_a_stream() {
+    for (release, when_full, is_refused) in [
+        (FEATURE_LEVEL, WhenFull::Refuse, true),
+        (FEATURE_LEVEL, WhenFull::DropOldest, true),
+        (V0_1_THIRD, WhenFull::Refuse, true),
+        (V0_1_THIRD, WhenFull::DropOldest, false),
+    ] {
+        let mut rig = Rig::at(release).with_queue_limits(QueueLimits { when_full, ..QueueLimits::UNLIMITED });
+        rig.run(1, declare("chat", &["chat/#"], false));
+        rig.run(2, Command::Pressure(Pressure { disk: true, memory: false, missing: false }));
+        assert_eq!(rig.is_refused("chat/a"), is_refused, "{when_full:?} at level {release}");
+        assert!(!rig.is_refused("other"));
+    }
 }

@@ -188,7 +188,7 @@ impl Table {
         }
         while self.now_s < upto_s {
             self.now_s += STEP_S;
-            self.rig.tick(STEP_S * 1000);
+            self.rig.leap(STEP_S * 1000);
             if self.sweeps == Sweeps::Prompt {
                 self.sweep();
             }
@@ -196,15 +196,16 @@ impl Table {
     }
 
     fn end(&mut self, row: Row, incarnation: Incarnation) {
-        let release =
-            |will, expiry_s| Command::Release { client: "c".into(), incarnation, will, expiry_s, sent: None };
+        let release = |will, expiry_s| {
+            disconnect(Release { client: "c".into(), incarnation, will, expiry_s, sent: None })
+        };
         match row.end {
             End::TakeoverSameNode | End::TakeoverOtherNode => {}
             End::Kick => {
                 let (incarnation, present) = self.claim(1, clean("c"));
                 assert!(!present);
                 let (client, will) = ("c".into(), WillFate::Discard);
-                self.run(1, Command::Release { client, incarnation, will, expiry_s: None, sent: None });
+                self.run(1, disconnect(Release { client, incarnation, will, expiry_s: None, sent: None }));
             }
             End::Disconnect(code, expiry_s) => {
                 let fate = if code == 0x04 { WillFate::Fire } else { WillFate::Discard };
@@ -255,6 +256,7 @@ impl Table {
         let (incarnation, present) = self.claim(node, again);
         let owner = self.rig.state.sessions().owner("c").map(|(node, _, incarnation)| (node, incarnation));
         assert_eq!(owner, Some((node, incarnation)), "{row:?}");
+        self.rig.fill(&store::session("c"));
         let queued = self.rig.payloads("c");
         let subscriptions = self.rig.state.sessions().subscriptions("c").len();
         match present {

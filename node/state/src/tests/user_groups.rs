@@ -5,7 +5,6 @@ use super::limits::{
     GROUPS_PER_USER_MAX,
 };
 use super::*;
-use crate::cluster::features::MEMBER_NAMES_LEVEL;
 
 fn names(names: &[&str]) -> Vec<Arc<str>> {
     names.iter().map(|name| (*name).into()).collect()
@@ -102,7 +101,6 @@ fn a_step_has_a_bounded_number_of_subscriptions_too() {
     const CLIENTS: usize = 20;
     const EACH: usize = GROUPS * GROUP_SUBSCRIPTIONS_MAX;
     let mut rig = Rig::new(1);
-    rig.state.cluster.feature_level = FEATURE_LEVEL;
     let all: Vec<String> = (0..GROUP_SUBSCRIPTIONS_MAX).map(|n| format!("${{group}}/{n}")).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
     for group in 0..GROUPS {
@@ -151,9 +149,7 @@ fn groups_have_bounds() {
 #[test]
 fn a_member_in_another_unicode_form_counts_from_its_feature_level_on() {
     let (composed, decomposed) = ("Zo\u{eb}", "Zoe\u{308}");
-    let mut rig = Rig::default();
-    rig.up_as(1, NodeInfo { feature_level: MEMBER_NAMES_LEVEL, ..NodeInfo::default() });
-    rig.state.cluster.feature_level = MEMBER_NAMES_LEVEL - 1;
+    let mut rig = Rig::at(V0_1_SECOND).with_nodes(1);
     connect(&mut rig, "password", composed);
     connect(&mut rig, "token", decomposed);
     rig.run(1, set("42", &["im/${group}"]));
@@ -161,8 +157,8 @@ fn a_member_in_another_unicode_form_counts_from_its_feature_level_on() {
     let subscribed = |rig: &Rig| ["password", "token"].map(|client| !filters(rig, client).is_empty());
     assert_eq!(subscribed(&rig), [false, true], "nodes of the earlier release must agree");
 
-    rig.run(1, Command::Raise { level: MEMBER_NAMES_LEVEL });
-    rig.run(1, Command::Tick { elapsed_ms: 1 });
+    rig.raise(FEATURE_LEVEL);
+    rig.tick(1);
     assert_eq!(subscribed(&rig), [true, true]);
     assert!(rig.state.cluster().is_member(composed, "42"));
 

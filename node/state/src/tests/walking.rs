@@ -51,7 +51,7 @@ fn crowd(sessions: usize) -> RwLock<Rig> {
     let mut rig = Rig::new(2);
     let claim = |i: usize| if i.is_multiple_of(2) { clean } else { persistent }(&format!("device-{i}"));
     for first in (0..sessions).step_by(PACK) {
-        let claims = (first..sessions.min(first + PACK)).map(|i| Command::Claim(claim(i))).collect();
+        let claims = (first..sessions.min(first + PACK)).map(|i| connect(claim(i))).collect();
         let pack = rig.pack(1 + (first / PACK % 2) as NodeId, claims);
         rig.apply(&pack);
     }
@@ -63,7 +63,7 @@ fn churn(rig: &RwLock<Rig>, stop: &AtomicBool) -> usize {
     let mut count = 0;
     while !stop.load(Ordering::Relaxed) {
         let clients = (0..PACK).map(|i| format!("passer-{}", (count + i) % PASSERS));
-        let claims = clients.map(|client| Command::Claim(clean(&client))).collect();
+        let claims = clients.map(|client| connect(clean(&client))).collect();
         let mut rig = rig.write();
         let pack = rig.pack(1, claims);
         let outcomes = rig.apply(&pack).expect("in sequence");

@@ -20,7 +20,11 @@ fn tell_exactly(rig: &mut Rig, node: NodeId, wall_ms: u64) {
 
 /// Three nodes that reported their wall clocks ten seconds ago.
 fn three() -> Rig {
-    let mut rig = Rig::new(3);
+    three_at(FEATURE_LEVEL)
+}
+
+fn three_at(release: u32) -> Rig {
+    let mut rig = Rig::at(release).with_nodes(3);
     for node in 1..=3 {
         tell(&mut rig, node, 0);
     }
@@ -139,12 +143,26 @@ fn a_node_that_stayed_up_shows_that_the_cluster_did() {
     rig.up(2);
     tell(&mut rig, 2, 10_000 + DAY_MS);
     assert_eq!(settled(&rig), [true, false, true], "only the new epoch has to wait");
-    // Any pack of an earlier epoch that was appended after the return.
     rig.run(3, Command::Sweep { clients: vec![], routes: vec![] });
+    assert_eq!(settled(&rig), [true, false, true], "it also needs the time that the others have measured");
+    let restart = rig.state.cluster().pending_restart();
+    let report = ClockReport { clock_ms: 10_000, wall_ms: 10_000 + OFFSETS_MS[3], restart };
+    rig.run(3, Command::ClockReport(report));
     assert_eq!(settled(&rig), [true; 3]);
     for node in [1, 3] {
         tell(&mut rig, node, 10_000 + DAY_MS);
     }
+    assert_eq!(rig.state.cluster().clock_ms(), 10_000);
+}
+
+#[test]
+fn before_clock_reports_any_pack_of_a_node_that_stayed_up_ends_the_wait() {
+    let mut rig = three_at(V0_1_SECOND);
+    rig.up(2);
+    tell(&mut rig, 2, 10_000 + DAY_MS);
+    assert_eq!(settled(&rig), [true, false, true]);
+    rig.run(3, Command::Sweep { clients: vec![], routes: vec![] });
+    assert_eq!(settled(&rig), [true; 3]);
     assert_eq!(rig.state.cluster().clock_ms(), 10_000);
 }
 
@@ -277,12 +295,8 @@ fn nodes_that_left_long_before_are_not_waited_for() {
     assert_eq!(rig.state.cluster().clock_ms(), WALL_CLOCK_AGE_MAX_MS + 1 + DAY_MS);
 }
 
-/// The removed clock reporters in a cluster where all nodes understand `Command::Removed`.
-fn removed_reporters(rig: &mut Rig, members: &[NodeId]) -> Vec<NodeId> {
-    let level = std::mem::replace(&mut rig.state.cluster.feature_level, FEATURE_LEVEL);
-    let removed = rig.state.cluster().removed_clock_reporters(members);
-    rig.state.cluster.feature_level = level;
-    removed
+fn removed_reporters(rig: &Rig, members: &[NodeId]) -> Vec<NodeId> {
+    rig.state.cluster().removed_clock_reporters(members)
 }
 
 /// Disks were replaced, and each of these nodes came back as another one. Removed members are neither waited
@@ -296,7 +310,7 @@ fn the_wall_clock_of_a_removed_member_does_not_count() {
             tell_exactly(&mut rig, gone, 0);
             rig.down(1, gone);
         }
-        assert_eq!(removed_reporters(&mut rig, &[1, 2, 3, 13]), [11, 12]);
+        assert_eq!(removed_reporters(&rig, &[1, 2, 3, 13]), [11, 12]);
         let remove = |rig: &mut Rig| {
             for node in removed_reporters(rig, &[1, 2, 3]) {
                 rig.run(1, Command::Removed { node });
@@ -323,10 +337,10 @@ fn the_wall_clock_of_a_removed_member_does_not_count() {
 
 #[test]
 fn removed_members_are_not_reported_before_all_nodes_understand_it() {
-    let mut rig = three();
-    assert_eq!(removed_reporters(&mut rig, &[1]), [2, 3]);
-    rig.state.cluster.feature_level = 4;
-    assert!(rig.state.cluster().removed_clock_reporters(&[1]).is_empty());
+    let mut rig = three_at(V0_1_FIRST);
+    assert!(removed_reporters(&rig, &[1]).is_empty());
+    rig.raise(V0_1_SECOND);
+    assert_eq!(removed_reporters(&rig, &[1]), [2, 3]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub(super) fn declare(config: WorkQueueConfig) -> Command {
 }
 
 pub(super) fn rig(config: WorkQueueConfig) -> Rig {
-    let mut rig = Rig::with_streams(QueueLimits::UNLIMITED);
+    let mut rig = Rig::with_store(QueueLimits::UNLIMITED);
     rig.run(1, declare(config));
     rig
 }
@@ -51,6 +51,12 @@ pub(super) fn redrive(rig: &Rig, id: u64) -> Command {
 
 pub(super) fn lease(job: JobId, attempt: u32) -> Lease {
     Lease { job, attempt }
+}
+
+/// Node 2 reports that the first attempt at each job has ended with its worker's connection.
+fn crash(rig: &mut Rig, jobs: std::ops::Range<JobId>) {
+    let crashed = |job| (lease(job, 1), JobResult::Interrupted { is_orderly: false, was_alone: true });
+    rig.run(2, settle(rig, jobs.map(crashed).collect(), 0));
 }
 
 /// What the last pack has leased.
@@ -96,7 +102,7 @@ fn a_late_result_fails_no_newer_attempt_but_may_finish_the_job() {
     let mut rig = rig(WorkQueueConfig { backoff_ms: 0, ..config() });
     rig.run(1, settle(&rig, vec![], 9));
     rig.publish_all("jobs/a", 0..1);
-    rig.tick(config().ack_timeout_ms + JOB_DEADLINE_SLACK_MS);
+    rig.run(1, settle(&rig, vec![(lease(0, 1), JobResult::Failed(FailureReason::Timeout))], 9));
     assert_eq!(leased(&rig), [(1, lease(0, 2))]);
     rig.run(1, settle(&rig, vec![(lease(0, 1), REJECTED)], 9));
     assert_eq!(queue(&rig).in_flight(), 1);
@@ -106,12 +112,26 @@ fn a_late_result_fails_no_newer_attempt_but_may_finish_the_job() {
 }
 
 #[test]
+fn before_nodes_judged_attempts_an_overdue_lease_or_a_dead_node_fails_the_job() {
+    let mut rig = Rig::at(V0_1_THIRD).with_nodes(2);
+    rig.run(1, declare(WorkQueueConfig { backoff_ms: 0, ..config() }));
+    rig.run(2, settle(&rig, vec![], 9));
+    rig.publish_all("jobs/a", 0..1);
+    rig.tick(config().ack_timeout_ms + JOB_DEADLINE_SLACK_MS);
+    assert_eq!(leased(&rig), [(2, lease(0, 2))]);
+    rig.down(1, 2);
+    rig.tick(250);
+    assert_eq!(rig.run(1, bury(&rig)), Outcome::Counted(1));
+    let failure = stored(&rig, queue(&rig).dead.feed, 0).annotation.as_ref().and_then(|a| a.failure.clone());
+    assert_eq!(failure.map(|failure| failure.reason), Some(FailureReason::Disconnected));
+}
+
+#[test]
 fn a_dead_letter_keeps_its_cause_and_is_redriven_once() {
     let mut rig = rig(WorkQueueConfig { max_attempts: 1, ..config() });
     rig.run(2, settle(&rig, vec![], 2));
     rig.publish_all("jobs/a", 0..2);
-    rig.down(1, 2);
-    rig.tick(250);
+    crash(&mut rig, 0..2);
     let command = bury(&rig);
     assert_eq!([rig.run(1, command.clone()), rig.run(1, command)], [2, 0].map(Outcome::Counted));
     rig.collect();
@@ -136,15 +156,14 @@ fn jobs_keep_their_ids_in_snapshots_and_dead_letters_when_the_seed_changes() {
     rig.run(2, settle(&rig, vec![], 3));
     rig.publish_all("jobs/a", 0..1);
     for seed in [1 << 40, 2 << 40] {
-        rig.run(1, Command::Reseed { seed, is_clock_step: false });
+        rig.run(1, Command::Reseed { seed, is_clock_step: true });
         rig.publish_all("jobs/a", 0..1);
     }
     let ids = [0, 1, 2].map(|position| queue(&rig).ids.job_id(position));
     assert!(ids[0] == 0 && ids[1] > 2 && ids[1].abs_diff(ids[2]) > 2, "{ids:?}");
 
     rig.state = restored(&rig.state);
-    rig.down(1, 2);
-    rig.tick(250);
+    crash(&mut rig, 0..3);
     rig.run(1, bury(&rig));
     let failure = |id| stored(&rig, queue(&rig).dead.feed, id).annotation.as_ref()?.failure.clone();
     assert_eq!([0, 1, 2].map(|id| failure(id).expect("a dead letter").job), ids);
@@ -197,7 +216,7 @@ fn every_job_ends_up_acknowledged_or_as_a_dead_letter() {
                 }
                 5 if below(8) == 0 => {
                     rig.down(1, 2);
-                    rig.up_as(2, NodeInfo { feature_level: STREAMS_LEVEL, ..NodeInfo::default() });
+                    rig.up(2);
                     held.retain(|(node, _)| *node != 2);
                     rig.twin = Some(restored(&rig.state));
                 }

@@ -25,9 +25,8 @@ fn a_burst_does_not_wait_behind_a_slow_member() {
 
 #[test]
 fn a_returned_message_goes_to_clean_members_if_the_last_persistent_one_has_left() {
-    for (level, expected) in [(STREAMS_LEVEL, vec![(2, "x".to_owned(), 0)]), (STREAMS_LEVEL - 1, vec![])] {
-        let mut rig = with(2, Sharing::default());
-        rig.state.cluster.feature_level = level;
+    for (level, expected) in [(FEATURE_LEVEL, vec![(2, "x".to_owned(), 0)]), (V0_1_SECOND, vec![])] {
+        let mut rig = with_at(level, 2, Sharing::default());
         announce(&mut rig, 2, 1);
         rig.run(
             2,
