@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::cow::CowMap;
 use crate::cow_set::CowSet;
-use crate::{Effect, Incarnation, Outcome, SPARKPLUG_LEVEL, State, Unchanged};
+use crate::{Effect, Incarnation, Outcome, State, Unchanged};
 
 /// Distinct tables per birth topic.
 pub(crate) const GENERATIONS_MAX: usize = 32;
@@ -312,7 +312,7 @@ impl State {
     /// Whether nodes have to propose the births that their clients publish.
     #[inline]
     pub fn tracks_births(&self) -> bool {
-        self.cluster.settings.flows.any_decodes_sparkplug() && self.cluster.feature_level >= SPARKPLUG_LEVEL
+        self.cluster.settings.flows.any_decodes_sparkplug() && self.cluster.has_birth_registry()
     }
 
     fn decodes_sparkplug(&self, flow: &str) -> bool {

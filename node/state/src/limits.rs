@@ -141,7 +141,7 @@ pub const OWNERS_CHECKED_MAX: usize = 16;
 /// Bytes of stored messages that are read at a time for one session; a single message may be larger.
 pub const LOAD_BYTES: usize = 1 << 20;
 
-/// Below [`STREAMS_LEVEL`](crate::STREAMS_LEVEL): how many incomplete deliveries beyond its Receive Maximum a session
+/// Below [`V0_1_THIRD`](crate::release::V0_1_THIRD): how many incomplete deliveries beyond its Receive Maximum a session
 /// may have and still get messages of shared subscriptions.
 pub const SHARED_AHEAD: usize = 64;
 
@@ -194,7 +194,7 @@ pub const RESTART_TIMEOUT_MS: u64 = 5_000;
 pub const USERS_MAX: usize = 10_000_000;
 pub const RULES_MAX: usize = 10_000;
 pub const BANS_MAX: usize = 100_000;
-/// Users below [`GENERATED_CREDENTIALS_LEVEL`](crate::GENERATED_CREDENTIALS_LEVEL).
+/// Users below [`V0_2`](crate::release::V0_2).
 pub(crate) const LEGACY_USERS_MAX: usize = 1_000_000;
 
 /// API keys. Each request with a key is compared with all of them.

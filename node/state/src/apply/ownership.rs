@@ -8,7 +8,6 @@ use super::backlog::BacklogHandler;
 use super::publish::PublishHandler;
 use super::shared::Dispatcher;
 use super::subscribe::SubscriptionHandler;
-use crate::cluster::features::CLAIM_FOR_NOBODY_LEVEL;
 use crate::context::Context;
 use crate::queues::{QueueContext, Queues};
 use crate::routing::Routing;
@@ -131,7 +130,7 @@ impl ClaimHandler<'_> {
         self.supersede(client, claim.clean_start, by);
 
         let incarnation = self.sessions.next_incarnation(self.cx);
-        if claim.claimant == Claimant::Nobody && self.cluster.feature_level >= CLAIM_FOR_NOBODY_LEVEL {
+        if claim.claimant == Claimant::Nobody && self.cluster.allows_claims_for_nobody() {
             self.backlog().follow_if_offline(client);
             return Outcome::Claimed { incarnation, session_present: false };
         }

@@ -100,7 +100,7 @@ impl PublishHandler<'_> {
             return Outcome::Refused;
         }
         let reach = self.publish_from(message, user, Source::Publisher);
-        // Only below `STORE_LEVEL`. A retained message is accepted in any case, for later subscribers.
+        // Only without a message store. A retained message is accepted in any case, for later subscribers.
         if or_refuse && !message.retain && reach.is_refused() {
             return Outcome::Refused;
         }

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use mqtt::{Message, QoS};
 
 use super::publish::Reach;
-use crate::cluster::features::{HANDING_OUT_LEVEL, STREAMS_LEVEL};
 use crate::context::Context;
 use crate::limits::{ASSIGNED_IN_MEMORY, HANDED_OUT_MAX, MOVES_MAX, STUCK_MAX, UNDER_PRESSURE};
 use crate::queues::{Entry, QueueContext, QueuedMessage, Queues};
@@ -96,7 +95,7 @@ impl<'a> Dispatcher<'a> {
         let (full, durable) = (Arc::clone(&group.full), group.is_durable());
         let queued_message = self.queues.hold_shared(message);
         // If the last persistent member has left since the proposal, the clean members' nodes keep the message.
-        let among = Among { nodes: !durable && self.cluster.feature_level >= STREAMS_LEVEL, except: None };
+        let among = Among { nodes: !durable && self.cluster.returns_to_clean_members(), except: None };
         if let Some(pick) = self.pick(&full, &queued_message, message, among) {
             self.give_and_wake(&full, &queued_message, message, moves, pick);
         } else if durable && message.qos > QoS::AtMostOnce {
@@ -170,7 +169,7 @@ impl<'a> Dispatcher<'a> {
         if self.shared.backlogs().len() == 0 {
             return;
         }
-        if self.cluster.feature_level < HANDING_OUT_LEVEL {
+        if !self.cluster.bounds_handing_out() {
             return self.hand_out_all_to(client);
         }
         let (mut left, mut stuck, mut last) = (HANDED_OUT_MAX, 0, None);
@@ -184,7 +183,7 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    /// The behaviour before [`HANDING_OUT_LEVEL`], without a bound on subscriptions.
+    /// The behaviour before [`Cluster::bounds_handing_out`], without a bound on subscriptions.
     fn hand_out_all_to(&mut self, client: &str) {
         let Some(session) = self.sessions.session(client) else { return };
         let waits = |filter: &&str| self.shared.backlog(filter).is_some();
@@ -399,7 +398,7 @@ impl<'a> Dispatcher<'a> {
             debug_assert_eq!(session.owner(), member.owner, "a group follows the owners of its members");
             let (queue, size_bytes) = (&session.queue, queued_message.size_bytes());
             (strategy.is_affine()
-                || (session.has_credit(self.cluster.feature_level) && !self.must_save_memory(&member.client)))
+                || (session.has_credit(self.cluster) && !self.must_save_memory(&member.client)))
                 && queue.has_room(size_bytes, &self.cx.limits.queue)
                 && (!self.cluster.has_store()
                     || queue.len() == 0
@@ -410,7 +409,7 @@ impl<'a> Dispatcher<'a> {
     /// Whether a member holds all that it may while memory is short. What it is assigned leaves the store for memory.
     fn must_save_memory(&self, client: &str) -> bool {
         self.cluster.pressure().memory
-            && self.cluster.feature_level >= STREAMS_LEVEL
+            && self.cluster.assigns_within_window()
             && self
                 .sessions
                 .session(client)

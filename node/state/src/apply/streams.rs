@@ -15,7 +15,7 @@ use crate::streams::erasure::{Erasures, address_of};
 use crate::streams::places::StreamPage;
 use crate::streams::{Stream, StreamCommand, StreamConfig, StreamOptions};
 use crate::syntax::StreamFilter;
-use crate::{Cluster, ERASE_LEVEL, Effect, Holes, Outcome, Size, Unchanged};
+use crate::{Cluster, Effect, Holes, Outcome, Size, Unchanged};
 
 pub(crate) struct StreamHandler<'a> {
     pub cluster: &'a Cluster,
@@ -119,7 +119,7 @@ impl StreamHandler<'_> {
         let Some(stream) = stream else { return Outcome::Stale };
         // A record that was removed since it was read may be deleted already.
         let stored = entries.iter().filter_map(|filled| Some(address_of(&filled.body)?.position));
-        let retained = match self.cluster.feature_level() >= ERASE_LEVEL {
+        let retained = match self.cluster.erases_from_streams() {
             true => stream.count_retained(stored.clone()),
             // Older nodes ignore holes here.
             false => stored.clone().filter(|offset| stream.offsets().contains(offset)).count(),

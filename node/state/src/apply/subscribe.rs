@@ -8,7 +8,6 @@ use mqtt::topic::parse_share;
 use super::backlog::BacklogHandler;
 use super::shared::Dispatcher;
 use crate::backlog::cursors::Cursors;
-use crate::cluster::features::{FILTER_QUOTA_LEVEL, READERS_LEVEL};
 use crate::context::Context;
 use crate::limits::REPLAY_VISITS_MAX;
 use crate::queues::{QueueContext, Queues};
@@ -64,7 +63,7 @@ impl SubscriptionHandler<'_> {
         let client = &**key;
         self.backlog().follow_if_offline(client);
         let charged_to = crate::routing::quota_owner(key, self.sessions);
-        let has_quota = self.cluster.feature_level >= FILTER_QUOTA_LEVEL;
+        let has_quota = self.cluster.has_filter_quota();
         let moves: Vec<bool> = subscriptions.iter().map(|s| self.moves_reader(client, &s.filter)).collect();
         let most = self.cx.limits.subscriptions_per_client as usize;
         let quota = self.sessions.subscription_room(client, self.cluster);
@@ -138,7 +137,7 @@ impl SubscriptionHandler<'_> {
     fn place_reader(&mut self, client: &Arc<str>, filter: &str, start: Start) -> Option<Box<str>> {
         let parsed = StreamFilter::parse(filter)?.ok()?;
         let (stream, places) = (self.routing.streams.get(parsed.name)?, &mut self.sessions.places);
-        if parsed.prefix.is_some() && self.cluster.feature_level < READERS_LEVEL {
+        if parsed.prefix.is_some() && !self.cluster.has_readers() {
             return None;
         }
         let replaced: Option<Box<str>> = places.replaced_by(client, filter).map(Box::from);

@@ -10,7 +10,6 @@ use util::heap;
 
 use super::date::Date;
 use super::{Annotation, FeedId, Offset, Record, Size, Target};
-use crate::cluster::features::DISK_ERASURE_LEVEL;
 use crate::cow::CowMap;
 use crate::memory::{CLOSED_CURSOR_BYTES, CURSOR_BYTES};
 use crate::work_queues::ids::IdSeed;
@@ -103,7 +102,7 @@ impl Feeds {
     /// Has every node remove from its disk what the state no longer refers to. A request that finds nothing to remove
     /// counts too: earlier removals may have left copies.
     pub(crate) fn note_erasure(&mut self, cluster: &Cluster) {
-        self.erasures += u64::from(cluster.feature_level() >= DISK_ERASURE_LEVEL);
+        self.erasures += u64::from(cluster.erases_on_disk());
     }
 
     pub(crate) fn next_id(&mut self) -> FeedId {

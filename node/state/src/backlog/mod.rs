@@ -204,8 +204,8 @@ pub enum Body {
 /// may be removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pressure {
-    /// Its store has reached the [hard limit](DiskBudget::hard_limit). Below
-    /// [`DISK_SHARES_LEVEL`](crate::DISK_SHARES_LEVEL): its budget is exhausted, and eviction cannot make room.
+    /// Its store has reached the [hard limit](DiskBudget::hard_limit). Before
+    /// [`V0_2`](crate::release::V0_2): its budget is exhausted, and eviction cannot make room.
     pub disk: bool,
     /// It holds more queued messages in memory than it should.
     pub memory: bool,

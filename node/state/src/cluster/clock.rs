@@ -6,7 +6,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::Cluster;
-use super::features::{REMOVED_LEVEL, STALE_TICK_LEVEL};
 use super::nodes::{EpochId, Nodes};
 use super::wall_clocks::WallClocks;
 use crate::NodeId;
@@ -81,12 +80,10 @@ impl Clock {
 impl Cluster {
     /// `Command::Clock`.
     pub(crate) fn clock_ticked(&mut self, epoch_id: EpochId, to_ms: u64) {
+        let caps_stale_ticks = self.caps_stale_ticks();
         let clock = &mut self.clock;
         let limit_ms = clock.now_ms.saturating_add(CLOCK_STEP_MAX_MS);
-        if self.feature_level >= STALE_TICK_LEVEL
-            && to_ms > limit_ms
-            && clock.wall_clocks.predates_restart(epoch_id)
-        {
+        if caps_stale_ticks && to_ms > limit_ms && clock.wall_clocks.predates_restart(epoch_id) {
             // In full, the step would pass for time spent waiting, and end the restart with a reading of any age. The
             // report of the same node follows with a fresh one, and advances the session clock.
             clock.outage_ms = clock.outage_ms.saturating_add(CLOCK_STEP_MAX_MS);
@@ -128,9 +125,11 @@ impl Cluster {
     /// nodes. The leader proposes [`Command::Removed`](crate::Command::Removed) for them. Empty until all
     /// members understand that command.
     pub fn removed_clock_reporters(&self, members: &[NodeId]) -> Vec<NodeId> {
-        let is_supported = self.feature_level >= REMOVED_LEVEL;
+        if !self.reports_removed_members() {
+            return Vec::new();
+        }
         let reporters = self.clock.wall_clocks.reporters().chain(self.state_budgets.keys().copied());
-        let removed = reporters.filter(|node| is_supported && !members.contains(node));
+        let removed = reporters.filter(|node| !members.contains(node));
         removed.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
     }
 }

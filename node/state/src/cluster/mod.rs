@@ -19,7 +19,6 @@ use bytes::Bytes;
 
 use self::clock::Clock;
 use self::drain::Drain;
-use self::features::CLOCK_LEVEL;
 use self::nodes::{Accepted, EpochId, NodeStatus, Nodes};
 use self::over_share::OverShare;
 use self::rebalance::Rebalance;
@@ -131,9 +130,9 @@ impl Cluster {
         let epoch_id = match self.nodes.accept(pack)? {
             Accepted::Opens => self.node_up(pack, effects)?,
             Accepted::Continues(epoch_id) => {
-                // Any pack shows that its node is up. Since `CLOCK_LEVEL` that does not settle a restart: the restarted
+                // Any pack shows that its node is up. With clock reports, that does not settle a restart: the restarted
                 // nodes also need the time that this node has measured.
-                if self.feature_level < CLOCK_LEVEL {
+                if !self.has_clock_reports() {
                     self.clock.wall_clocks.heard_from(epoch_id);
                 }
                 epoch_id

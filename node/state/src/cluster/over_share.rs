@@ -7,7 +7,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Cluster;
-use super::features::DISK_SHARES_LEVEL;
 use super::nodes::EpochId;
 use crate::limits::WhenFull;
 use crate::{FeedId, NodeId};
@@ -41,7 +40,7 @@ impl Cluster {
 
     /// `Command::OverShare`.
     pub(crate) fn set_over_share(&mut self, epoch_id: EpochId, over_share: &Arc<OverShare>) {
-        if over_share.is_empty() || self.feature_level < DISK_SHARES_LEVEL {
+        if over_share.is_empty() || !self.has_disk_shares() {
             self.over_share.remove(&epoch_id);
         } else {
             self.over_share.insert(epoch_id, Arc::clone(over_share));
@@ -51,13 +50,12 @@ impl Cluster {
     /// Whether the disk budget refuses some publishes under either overflow policy.
     #[inline]
     pub fn restricts_storage(&self) -> bool {
-        !self.over_share.is_empty() || (self.pressure().disk && self.feature_level >= DISK_SHARES_LEVEL)
+        !self.over_share.is_empty() || (self.pressure().disk && self.has_disk_shares())
     }
 
     /// Whether no message may be stored for any session, shared subscription or stream.
     pub(crate) fn is_store_full(&self) -> bool {
-        self.pressure().disk
-            && (self.feature_level >= DISK_SHARES_LEVEL || self.when_full() == WhenFull::Refuse)
+        self.pressure().disk && (self.has_disk_shares() || self.when_full() == WhenFull::Refuse)
     }
 
     /// Whether the disk budget keeps messages out of the work queue with this feed.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use mqtt::tenant::{self, Tenant};
 
-use crate::{Cluster, Settings, TENANTS_LEVEL};
+use crate::{Cluster, Settings};
 
 impl Settings {
     /// The declared tenant of a global name.
@@ -28,7 +28,7 @@ impl Settings {
 impl Cluster {
     /// Whether a stream or work queue with this name would belong to a tenant that is not declared.
     pub(crate) fn lacks_tenant_of(&self, sink: &str) -> bool {
-        self.feature_level() >= TENANTS_LEVEL
+        self.has_tenants()
             && tenant::split_name(sink).is_some_and(|(name, _)| self.settings.tenant(name).is_none())
     }
 }

@@ -91,8 +91,7 @@ pub enum DelayedChange {
     Deliver { rules: u64, due: Vec<DelayedId>, forbidden: Vec<DelayedId> },
     /// An operator does not want the message to be published.
     Cancel { id: DelayedId },
-    /// As `Add` with `or_refuse`, within the publisher's quota. Since
-    /// [`DELAYED_QUOTA_LEVEL`](crate::DELAYED_QUOTA_LEVEL).
+    /// As `Add` with `or_refuse`, within the publisher's quota.
     AddWithinQuota {
         delayed: Arc<Delayed>,
         exactly_once: Option<(Incarnation, u16)>,

@@ -26,9 +26,8 @@ use crate::sessions::presubscribe::follow_groups;
 use crate::sharing::SeededRandom;
 use crate::work_queues::ids::IdSeed;
 use crate::{
-    Change, Cluster, Command, DelayedMessages, Effect, FLOW_QUEUES_LEVEL, LogIndex, Outcome, Pack, PackError,
-    QueueMemory, RetainedView, RoutingView, SessionsView, Settings, Start, Streams, UNIQUE_IDS_LEVEL,
-    WorkQueues,
+    Change, Cluster, Command, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError, QueueMemory,
+    RetainedView, RoutingView, SessionsView, Settings, Start, Streams, WorkQueues,
 };
 
 /// Everything the cluster agrees on.
@@ -250,14 +249,14 @@ impl State {
             Command::NodeDown { node, epoch, .. } => cluster.node_down(*node, Some(*epoch), &mut cx.effects),
             Command::Farewell => cluster.node_down(cx.origin, None, &mut cx.effects),
             Command::Raise { level } => {
-                let had_flow_queues = cluster.feature_level >= FLOW_QUEUES_LEVEL;
+                let had_flow_queues = cluster.has_flow_queues();
                 let is_new = cluster.feature_level == 0;
                 cluster.raise(*level);
-                if is_new && cluster.feature_level >= UNIQUE_IDS_LEVEL {
+                if is_new && cluster.has_unique_ids() {
                     self.queues.feeds.id_seed = IdSeed::PRISTINE;
                 }
                 self.queues.set_clock(cluster);
-                if !had_flow_queues && cluster.feature_level >= FLOW_QUEUES_LEVEL {
+                if !had_flow_queues && cluster.has_flow_queues() {
                     self.adopt_flows(cx);
                 }
             }

@@ -26,7 +26,7 @@ impl Due {
 pub struct SweepCursor {
     claims: usize,
     routes: usize,
-    /// Shards in which no offline session is left from before [`STORE_LEVEL`](crate::STORE_LEVEL).
+    /// Shards in which no offline session is left from before the message store.
     migrated: usize,
 }
 

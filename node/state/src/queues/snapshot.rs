@@ -15,7 +15,7 @@ use crate::backlog::cursors::Cursors;
 use crate::snapshot::damaged;
 use crate::{Body, Offset, QueueSeq, ReaderTag};
 
-/// A queued message, below [`STORE_LEVEL`](crate::STORE_LEVEL).
+/// A queued message of a cluster without a message store.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct MessageItem {
     /// It came through a shared subscription.

@@ -18,9 +18,7 @@ use crate::cow::CowMap;
 use crate::limits::NodeLimits;
 use crate::memory::message_bytes;
 use crate::queues::is_expired;
-use crate::{
-    Cluster, QuotaKey, QuotaRefusal, QuotaScope, RETAINED_OWNER_LEVEL, Resource, Settings, UserTotals,
-};
+use crate::{Cluster, QuotaKey, QuotaRefusal, QuotaScope, Resource, Settings, UserTotals};
 
 /// Small owners may exceed a limit by this fraction of it. Headroom within the limit would take capacity from a fleet that
 /// has it to itself.
@@ -28,7 +26,7 @@ const OVERDRAFT_DIVISOR: u64 = 8;
 
 /// The owner of a message that is retained now.
 pub(crate) fn retained_owner(cluster: &Cluster, user: Option<&Arc<str>>, publisher: &str) -> Option<Owner> {
-    (cluster.feature_level >= RETAINED_OWNER_LEVEL).then(|| Owner::of_publisher(user, publisher))
+    cluster.charges_retained_to_owners().then(|| Owner::of_publisher(user, publisher))
 }
 
 /// The message of a topic, and when it was set.
@@ -36,7 +34,7 @@ pub(crate) fn retained_owner(cluster: &Cluster, user: Option<&Arc<str>>, publish
 pub(crate) struct Kept {
     pub message: Arc<Message>,
     pub revision: Revision,
-    /// `None`: it was retained below [`RETAINED_OWNER_LEVEL`].
+    /// `None`: it was retained before [`Cluster::charges_retained_to_owners`].
     pub owner: Option<Arc<Owner>>,
 }
 

@@ -14,7 +14,7 @@ use super::Sessions;
 use super::logins::Login;
 use crate::cluster::nodes::EpochId;
 use crate::routing::Routing;
-use crate::{Cluster, Gone, Incarnation, LOGINS_LEVEL};
+use crate::{Cluster, Gone, Incarnation};
 
 /// Client ids of sessions that nodes read themselves. No client can have them, and nobody is told of them.
 pub const CONSUMER_PREFIX: &str = "$flow/";
@@ -72,7 +72,7 @@ pub(crate) struct Presence<'a> {
 impl Presence<'_> {
     /// Nodes of older releases publish none, and must agree with this one.
     pub(crate) fn is_enabled(&self) -> bool {
-        self.cluster.feature_level >= LOGINS_LEVEL
+        self.cluster.publishes_presence()
     }
 
     /// A long name can give a topic that no packet can have.

@@ -8,7 +8,6 @@ use super::session::{LastClaim, Session};
 use super::view::SessionsView;
 use super::{Claimed, Sessions};
 use crate::apply::subscribe::SubscriptionHandler;
-use crate::cluster::features::BOUNDED_FOLLOWING_LEVEL;
 use crate::context::Context;
 use crate::limits::{FOLLOWED_PER_STEP, FOLLOWED_SUBSCRIPTIONS_PER_STEP};
 use crate::queues::Queues;
@@ -195,7 +194,7 @@ pub(crate) fn follow_groups(
     queues: &mut Queues,
     cx: &mut Context,
 ) {
-    let is_bounded = cluster.feature_level >= BOUNDED_FOLLOWING_LEVEL;
+    let is_bounded = cluster.bounds_following_groups();
     let mut subscriptions = 0;
     // A user without clients is work too.
     for _ in 0..FOLLOWED_PER_STEP {

@@ -17,7 +17,7 @@ use crate::compact::{Sparse, Vacant};
 use crate::limits::{ASSIGNED_IN_MEMORY, QueueLimits, RESERVE_AHEAD, RESERVED_MAX, SHARED_AHEAD};
 use crate::queues::{Entry, Queue, QueueContext, Queues};
 use crate::retained::Retained;
-use crate::{Claim, Claimant, Incarnation, Replay, Replayed, Replays, STREAMS_LEVEL};
+use crate::{Claim, Claimant, Cluster, Incarnation, Replay, Replayed, Replays};
 
 /// A moment that never comes.
 pub(crate) const NEVER: u64 = u64::MAX;
@@ -185,7 +185,7 @@ impl Session {
         self.expiry_s = claim.expiry_s;
         self.receive_maximum = match claim.claimant {
             Claimant::Client { receive_maximum } => receive_maximum.get(),
-            // Only below `CLAIM_FOR_NOBODY_LEVEL`.
+            // Only before `Cluster::allows_claims_for_nobody`.
             Claimant::Nobody => 1,
         };
         self.expires_at_ms = NEVER;
@@ -300,8 +300,8 @@ impl Session {
 
     /// Whether the client has room for a message of a shared subscription that any member may get. One beyond its
     /// window would wait for this client while another member is free.
-    pub(crate) fn has_credit(&self, feature_level: u32) -> bool {
-        let ahead = if feature_level >= STREAMS_LEVEL { 0 } else { SHARED_AHEAD };
+    pub(crate) fn has_credit(&self, cluster: &Cluster) -> bool {
+        let ahead = if cluster.assigns_within_window() { 0 } else { SHARED_AHEAD };
         self.queue.len() < usize::from(self.receive_maximum) + ahead
     }
 

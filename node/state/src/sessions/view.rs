@@ -195,8 +195,7 @@ impl<'a> SessionsView<'a> {
     /// The Receive Maximum of a persistent member of a shared subscription, if it has no room for another message.
     pub fn full_shared_window(self, client: &str) -> Option<u16> {
         let session = self.sessions.session(client)?;
-        let is_full =
-            !session.has_credit(self.cluster.feature_level) && session.shared_filters().next().is_some();
+        let is_full = !session.has_credit(self.cluster) && session.shared_filters().next().is_some();
         is_full.then_some(session.receive_maximum)
     }
 

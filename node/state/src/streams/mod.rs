@@ -52,7 +52,7 @@ impl StreamConfig {
     }
 }
 
-/// The settings that need [`SINK_OPTIONS_LEVEL`](crate::SINK_OPTIONS_LEVEL).
+/// The settings that 0.2 added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamOptions {
     /// How long a `msg-id` makes another message with it a duplicate.
@@ -152,7 +152,6 @@ pub enum StreamCommand {
         options: StreamOptions,
         replace: bool,
     },
-    /// This and the next three need [`ERASE_LEVEL`](crate::ERASE_LEVEL).
     Erase(Box<Erase>),
     /// Erases all messages.
     Purge {

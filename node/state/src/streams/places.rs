@@ -27,7 +27,7 @@ pub enum Seek {
     Last(u64),
     /// Milliseconds since the Unix epoch.
     Time(u64),
-    /// A bounded read whose start and end have been looked up. Since [`READERS_LEVEL`](crate::READERS_LEVEL).
+    /// A bounded read whose start and end have been looked up.
     Done(ReadSpan),
 }
 

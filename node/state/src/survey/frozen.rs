@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use crate::backlog::cursors::Cursors;
 use crate::backlog::feeds::Feeds;
 use crate::backlog::{Address, Body, FeedId, Offset, Size};
-use crate::cluster::features::DISK_ERASURE_LEVEL;
 use crate::cow::{CowMap, PREFETCHED_SESSIONS};
 use crate::queues::Queue;
 use crate::sessions::Claimed;
@@ -121,7 +120,7 @@ impl State {
 
     /// How many commands have erased messages at an operator's request. `None`: the feature level is too low.
     pub fn erasures(&self) -> Option<u64> {
-        (self.cluster.feature_level() >= DISK_ERASURE_LEVEL).then_some(self.queues.feeds.erasures)
+        self.cluster.erases_on_disk().then_some(self.queues.feeds.erasures)
     }
 
     /// Two numbers that grow: when a message is stored, and when a cursor is opened, moved or closed.

@@ -644,7 +644,7 @@ impl Run {
                 let wants = session.subs().get(GROUP).is_some_and(|sub| sub.options.qos > QoS::AtMostOnce);
                 let online = session.owner().is_some_and(|owner| self.rig.state.cluster.nodes.is_up(owner));
                 prop_assert!(
-                    !(wants && online && session.has_credit(self.rig.state.cluster.feature_level)),
+                    !(wants && online && session.has_credit(&self.rig.state.cluster)),
                     "{} has room after {:?}",
                     client,
                     act

@@ -15,8 +15,8 @@ use crate::context::Context;
 use crate::limits::{FLOW_CHECKPOINT_BYTES_MAX, FLOW_DEAD_SHARE};
 use crate::routing::sinks::Sink;
 use crate::{
-    CONSUMER_PREFIX, Cluster, ConsumerId, DEAD_LETTER_OVERFLOW_LEVEL, DropReason, Dropped, Effect, FeedId,
-    Outcome, Size, State, Unchanged,
+    CONSUMER_PREFIX, Cluster, ConsumerId, DropReason, Dropped, Effect, FeedId, Outcome, Size, State,
+    Unchanged,
 };
 
 /// No name that an operator can declare has a colon.
@@ -37,7 +37,7 @@ pub fn flow_of_queue(queue: &str) -> Option<&str> {
 pub struct FlowState {
     /// Where its source stands. Opaque to the state.
     pub checkpoint: Option<Arc<str>>,
-    /// The flow had a session when the cluster reached [`FLOW_QUEUES_LEVEL`](crate::FLOW_QUEUES_LEVEL).
+    /// The flow had a session when the cluster reached [`V0_1_THIRD`](crate::release::V0_1_THIRD).
     pub predates_queues: bool,
     /// Messages at QoS 0 that found the queue full.
     pub dropped: u64,
@@ -94,8 +94,7 @@ pub enum FlowAction {
 impl WorkQueue {
     /// Dead letters beyond their share do not count, or one publisher's would keep out the messages of all others.
     pub(crate) fn is_flow_queue_full(&self, size_bytes: usize, cluster: &Cluster) -> bool {
-        let max_bytes =
-            self.config.max_bytes.filter(|_| cluster.feature_level() >= DEAD_LETTER_OVERFLOW_LEVEL);
+        let max_bytes = self.config.max_bytes.filter(|_| cluster.lets_dead_letters_overflow());
         let share = max_bytes.map_or(u64::MAX, |max| max / FLOW_DEAD_SHARE);
         self.is_full_with(size_bytes, self.dead.size().bytes.min(share))
     }

@@ -109,7 +109,7 @@ impl WorkQueueConfig {
     }
 }
 
-/// The settings that need [`SINK_OPTIONS_LEVEL`](crate::SINK_OPTIONS_LEVEL).
+/// The settings that 0.2 added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueOptions {
     /// One job per key is in flight, in the order of their publication.
@@ -149,7 +149,7 @@ pub enum WorkCommand {
     PurgeDead { name: Arc<str>, feed: FeedId, only: Option<(u64, u32)> },
     /// As `Declare`, which resets the options. The ordering key of a queue with jobs cannot change.
     DeclareWith { name: Arc<str>, config: Arc<WorkQueueConfig>, options: QueueOptions, replace: bool },
-    /// Replaces `Settle` from [`WORKERS_LEVEL`](crate::WORKERS_LEVEL) on.
+    /// Replaces `Settle` from [`V0_2`](crate::release::V0_2) on.
     Report(Box<Report>),
     /// Exhausts waiting jobs whose Message Expiry Interval has passed, so that they become dead letters.
     Expire { name: Arc<str>, feed: FeedId, jobs: Vec<JobId> },

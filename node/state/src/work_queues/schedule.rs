@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::dead::FailureReason;
 use super::{JobId, JobResult, Lease, WorkQueueConfig};
 use crate::limits::{JOB_DEADLINE_SLACK_MS, JOB_INTERRUPTIONS_MAX, JOB_LEASE_MS};
-use crate::{Cluster, Epoch, NodeId, WORKERS_LEVEL};
+use crate::{Cluster, Epoch, NodeId};
 
 /// Crashes after which a job runs alone. Most single crashes have another cause, and isolation costs throughput.
 const ISOLATED_FROM: u8 = 2;
@@ -88,11 +88,6 @@ pub(super) struct Schedule {
     credits: BTreeMap<Holder, Credit>,
     /// Nodes take turns.
     last_served: Holder,
-}
-
-/// From this level on, nodes enforce the ack timeout and renew their leases, so the end of a lease is no job's fault.
-fn nodes_judge(cluster: &Cluster) -> bool {
-    cluster.feature_level() >= WORKERS_LEVEL
 }
 
 impl Schedule {
@@ -231,8 +226,11 @@ impl Schedule {
         cluster: &Cluster,
     ) -> (Lease, bool) {
         let job = self.take_or_new(id);
-        let term_ms =
-            if nodes_judge(cluster) { JOB_LEASE_MS } else { config.ack_timeout_ms + JOB_DEADLINE_SLACK_MS };
+        let term_ms = if cluster.nodes_judge_attempts() {
+            JOB_LEASE_MS
+        } else {
+            config.ack_timeout_ms + JOB_DEADLINE_SLACK_MS
+        };
         let (attempts, is_isolated) = (job.attempts + 1, job.marks.crashes >= ISOLATED_FROM);
         self.put(
             id,
@@ -280,7 +278,7 @@ impl Schedule {
             return Settled::Done { size_bytes };
         }
         let (mut job, clock_ms) = (self.take_or_new(lease.job), cluster.clock_ms());
-        let avoiding = if nodes_judge(cluster) { Stage::Avoiding(holder) } else { Stage::Backoff };
+        let avoiding = if cluster.nodes_judge_attempts() { Stage::Avoiding(holder) } else { Stage::Backoff };
         let settled = match *result {
             JobResult::Failed(ref reason) => job.fail(reason.clone(), avoiding, config, clock_ms),
             JobResult::Returned { delay_ms: 0 } => job.put_back(Stage::Backoff, 0),
@@ -313,7 +311,7 @@ impl Schedule {
         self.credits.keys().flat_map(move |&holder| {
             let is_up = cluster.is_live(holder.0, holder.1);
             let result = match is_up {
-                _ if nodes_judge(cluster) => JobResult::Returned { delay_ms: 0 },
+                _ if cluster.nodes_judge_attempts() => JobResult::Returned { delay_ms: 0 },
                 true => JobResult::Failed(FailureReason::Timeout),
                 false => JobResult::Failed(FailureReason::Disconnected),
             };

@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use self::distribution::Distribution;
 use super::Cluster;
-use super::features::REBALANCE_LEVEL;
 use crate::{Epoch, NodeId, Outcome, Unchanged};
 
 /// The size of a round while it is unknown whether clients arrive elsewhere, as a percentage of all clients.
@@ -191,7 +190,7 @@ impl Cluster {
 
     /// `Command::Rebalance`.
     pub(crate) fn apply_rebalance(&mut self, origin: NodeId, command: RebalanceCommand) -> Outcome {
-        if self.feature_level < REBALANCE_LEVEL {
+        if !self.can_rebalance() {
             return Outcome::Unchanged(Unchanged::Conflict);
         }
         match command {

@@ -86,7 +86,7 @@ pub enum Change {
     LiftBan {
         banned: Banned,
     },
-    /// Since [`API_KEYS_LEVEL`](crate::API_KEYS_LEVEL). `for_ms`: `None`: until it is removed.
+    /// `for_ms`: `None`: until it is removed.
     AddApiKey {
         name: Arc<str>,
         role: Role,
@@ -96,15 +96,14 @@ pub enum Change {
     RemoveApiKey {
         name: Arc<str>,
     },
-    /// Since [`VERIFIERS_LEVEL`](crate::VERIFIERS_LEVEL). Replaces the user's verifier by another one of the
-    /// same password; the user's clients stay connected. Changes nothing if the user has another password
-    /// than `user` by now.
+    /// Replaces the user's verifier by another one of the same password; the user's clients stay connected. Changes
+    /// nothing if the user has another password than `user` by now.
     RenewVerifier {
         name: Arc<str>,
         user: User,
     },
-    /// Since [`FLOWS_LEVEL`](crate::FLOWS_LEVEL). Adds or replaces a flow. `text`: its definition, which the state
-    /// does not read. With `expected`, only if that is its revision; 0: only if there is none of this name.
+    /// Adds or replaces a flow. `text`: its definition, which the state does not read. With `expected`, only if that is
+    /// its revision; 0: only if there is none of this name.
     SetFlow {
         name: Arc<str>,
         text: Arc<str>,
@@ -113,8 +112,7 @@ pub enum Change {
     RemoveFlow {
         name: Arc<str>,
     },
-    /// Since [`PRESUBSCRIPTION_LEVEL`](crate::PRESUBSCRIPTION_LEVEL). Adds a group of users, or replaces its
-    /// subscriptions.
+    /// Adds a group of users, or replaces its subscriptions.
     SetGroup {
         name: Arc<str>,
         subscriptions: Arc<[SubscriptionTemplate]>,
@@ -128,7 +126,7 @@ pub enum Change {
         add: Vec<Arc<str>>,
         remove: Vec<Arc<str>>,
     },
-    /// Since [`SERVICE_KEYS_LEVEL`](crate::SERVICE_KEYS_LEVEL). As `AddApiKey`, restricted to `scope`.
+    /// As `AddApiKey`, restricted to `scope`.
     AddScopedApiKey {
         name: Arc<str>,
         role: Role,
@@ -136,20 +134,19 @@ pub enum Change {
         for_ms: Option<u64>,
         scope: TopicScope,
     },
-    /// Since [`SERVICE_KEYS_LEVEL`](crate::SERVICE_KEYS_LEVEL). Changes a group only if it is within `scope` when this
-    /// is applied: its subscriptions or the rules may have changed since the proposer checked them.
+    /// Changes a group only if it is within `scope` when this is applied: its subscriptions or the rules may have
+    /// changed since the proposer checked them.
     ScopedGroup {
         name: Arc<str>,
         scope: TopicScope,
         change: GroupChange,
     },
-    /// Since [`GENERATED_CREDENTIALS_LEVEL`](crate::GENERATED_CREDENTIALS_LEVEL). Adds users, all or none. Without
-    /// `replace`, fails if one exists with a different password. Idempotent.
+    /// Adds users, all or none. Without `replace`, fails if one exists with a different password. Idempotent.
     SetUsers {
         users: UserBatch,
         replace: bool,
     },
-    /// Since [`TENANTS_LEVEL`](crate::TENANTS_LEVEL). Declares a tenant, or replaces its quotas.
+    /// Declares a tenant, or replaces its quotas.
     SetTenant {
         tenant: Tenant,
         config: TenantConfig,
@@ -157,12 +154,12 @@ pub enum Change {
     RemoveTenant {
         tenant: Tenant,
     },
-    /// Since [`TENANTS_LEVEL`](crate::TENANTS_LEVEL). `user` is a global name. Unlimited quotas remove the entry.
+    /// `user` is a global name. Unlimited quotas remove the entry.
     SetUserQuotas {
         user: Arc<str>,
         quotas: Quotas,
     },
-    /// Since [`TENANTS_LEVEL`](crate::TENANTS_LEVEL). As `AddApiKey`, limited to a declared tenant. `scope` is local.
+    /// As `AddApiKey`, limited to a declared tenant. `scope` is local.
     AddTenantApiKey {
         name: Arc<str>,
         role: Role,
@@ -171,7 +168,7 @@ pub enum Change {
         scope: Option<TopicScope>,
         tenant: Tenant,
     },
-    /// Since [`SCHEMAS_LEVEL`](crate::SCHEMAS_LEVEL). Without `replace`, fails if a different schema has the name.
+    /// Without `replace`, fails if a different schema has the name.
     SetSchema {
         name: Arc<str>,
         descriptor_set: Arc<[u8]>,

@@ -12,7 +12,6 @@ use mqtt::{Tenant, tenant};
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Unchanged};
-use crate::cluster::features::MEMBER_NAMES_LEVEL;
 use crate::cow::CowMap;
 use crate::limits::{
     GROUP_MEMBERS_MAX, GROUP_SUBSCRIPTIONS_MAX, GROUPS_MAX, GROUPS_PER_USER_MAX, MEMBERSHIPS_MAX,
@@ -155,7 +154,7 @@ impl UserGroups {
         self.behind.insert(user, from);
     }
 
-    /// Updates the clients of users that become members at [`MEMBER_NAMES_LEVEL`].
+    /// Updates the clients of users that become members once [`Cluster::normalizes_member_names`].
     pub(crate) fn follow_normalized_names(&mut self) {
         self.behind.extend(self.spellings.sorted().map(|(user, _)| (Arc::clone(user), Box::default())));
     }
@@ -193,13 +192,12 @@ impl UserGroups {
 impl Cluster {
     /// Takes the next user whose clients may lack subscriptions of its groups, and the cursor into these clients.
     pub(crate) fn next_user_behind(&mut self) -> Option<(Arc<str>, Box<str>)> {
-        let groups = &mut self.settings.groups;
-        let (user, from) = groups.behind.pop_first()?;
-        if self.feature_level >= MEMBER_NAMES_LEVEL
+        let (user, from) = self.settings.groups.behind.pop_first()?;
+        if self.normalizes_member_names()
             && from.is_empty()
             && let Some(normal) = normalized(&user)
         {
-            groups.fall_behind(&normal);
+            self.settings.groups.fall_behind(&normal);
         }
         Some((user, from))
     }
@@ -263,7 +261,7 @@ impl Cluster {
     pub fn groups_of(&self, user: &str) -> Cow<'_, [Arc<str>]> {
         let groups = &self.settings.groups;
         match groups.spellings.get(user) {
-            Some(spellings) if self.feature_level >= MEMBER_NAMES_LEVEL => {
+            Some(spellings) if self.normalizes_member_names() => {
                 let names = spellings.iter().map(|name| &**name).chain([user]);
                 let all: BTreeSet<&Arc<str>> = names.flat_map(|name| groups.of_user(name)).collect();
                 all.into_iter().cloned().collect()

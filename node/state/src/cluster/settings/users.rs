@@ -8,7 +8,6 @@ use util::heap;
 
 use super::local_names::LocalNames;
 use super::{Change, Settings, Unchanged};
-use crate::GENERATED_CREDENTIALS_LEVEL;
 use crate::cluster::Cluster;
 use crate::limits::{LEGACY_USERS_MAX, LOGIN_CANDIDATES_MAX, USERS_MAX};
 
@@ -32,6 +31,7 @@ fn has_same_password(stored: &User, new: &User) -> bool {
 impl Cluster {
     /// `Command::Settings`. Returns the part of the change that took effect.
     pub(crate) fn change_settings(&mut self, change: &Change) -> Result<Option<Change>, Unchanged> {
+        let allows_many_users = self.allows_many_users();
         let settings = &mut self.settings;
         match change {
             Change::SetUsers { users, replace } => {
@@ -39,7 +39,7 @@ impl Cluster {
                 Ok((!users.is_empty()).then_some(Change::SetUsers { users, replace: *replace }))
             }
             Change::SetUser { name, .. }
-                if self.feature_level < GENERATED_CREDENTIALS_LEVEL
+                if !allows_many_users
                     && settings.user_count() >= LEGACY_USERS_MAX
                     && settings.user(name).is_none() =>
             {
