@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use cluster::raft::MAX_PACK_COMMANDS;
 use mqtt::{QoS, SubOptions};
 use rustix::time::{ClockId, clock_gettime};
-use state::{Claim, Claimant, Command, NodeInfo, Outcome, Pack, State, Subscription, WillFate};
+use state::{
+    Claim, Claimant, Command, NodeInfo, Outcome, Pack, Release, Start, State, Subscription, WillFate,
+};
 
 use crate::report::Table;
 
@@ -39,7 +41,7 @@ pub(super) fn claims(numbers: impl Iterator<Item = usize>, is_persistent: bool) 
         let (client, will) = (client(number), None);
         let expiry_s = if is_persistent { 86_400 } else { 0 };
         let clean_start = !is_persistent;
-        Command::Claim(Claim { client, clean_start, expiry_s, will, claimant: Claimant::client(100) })
+        Command::Claim(Claim { clean_start, expiry_s, will, ..Claim::new(client, Claimant::client(100)) })
     };
     numbers.map(claim).collect()
 }
@@ -48,7 +50,7 @@ fn releases(numbers: impl Iterator<Item = usize>, claimed: &[Outcome]) -> Vec<Co
     let release = |(number, outcome): (usize, &Outcome)| {
         let Outcome::Claimed { incarnation, .. } = outcome else { panic!("{outcome:?}") };
         let (client, incarnation, will) = (client(number), *incarnation, WillFate::Discard);
-        Command::Release { client, incarnation, will, expiry_s: None, sent: None }
+        Command::Release(Release::new(client, incarnation, will))
     };
     numbers.zip(claimed).map(release).collect()
 }
@@ -61,7 +63,12 @@ pub(super) fn subscribe(number: usize, claimed: &Outcome) -> Command {
     let Outcome::Claimed { incarnation, .. } = claimed else { panic!("{claimed:?}") };
     let options = SubOptions { qos: QoS::AtLeastOnce, ..SubOptions::default() };
     let subscriptions = vec![Subscription { filter: filter(number), options, id: 0 }];
-    Command::Subscribe { client: client(number), incarnation: *incarnation, subscriptions }
+    Command::Subscribe {
+        client: client(number),
+        incarnation: *incarnation,
+        subscriptions,
+        start: Start::default(),
+    }
 }
 
 impl Rig {

@@ -10,7 +10,7 @@ use mqtt::{Publication, topic};
 use parking_lot::Mutex;
 use session::Conn;
 use state::{
-    Command, LogIn, State, StateBudget, Subscription, clean_subscription_cost, persistent_subscription_cost,
+    Claim, Command, State, StateBudget, Subscription, clean_subscription_cost, persistent_subscription_cost,
     stored_message_cost,
 };
 use util::rate_limit::RateLimit;
@@ -148,12 +148,10 @@ impl StateAdmission {
     }
 
     /// Reserves for a claim, its will, and its session if that is new.
-    pub(crate) fn log_in(&self, log_in: &LogIn) -> Result<Reserved, Exhausted> {
-        let LogIn { claim, login, .. } = log_in;
-        let user = Some(&login.user).filter(|user| !user.is_empty());
+    pub(crate) fn log_in(&self, claim: &Claim) -> Result<Reserved, Exhausted> {
         let state = self.node.state();
         let sessions = state.sessions();
-        let cost = sessions.log_in_cost(log_in) as u64;
+        let cost = sessions.log_in_cost(claim) as u64;
         // Such a will outlives its connection as a new retained message.
         let leaves_retained = claim.will.as_ref().is_some_and(|will| {
             will.message.retain
@@ -164,7 +162,7 @@ impl StateAdmission {
         if is_transient && !leaves_retained && cost <= CONNECTION_BYTES {
             return Ok(None);
         }
-        let owner = Owner::of_client(user, &claim.client);
+        let owner = Owner::of_client(claim.user(), &claim.client);
         let may_use_headroom = is_transient && cost <= HEADROOM_PER_CONNECTION_BYTES;
         let reserved = self.reserve(&state, Category::Sessions, &owner, 0, |room| {
             if cost <= room.share || (may_use_headroom && cost <= room.headroom) { cost } else { 0 }

@@ -39,6 +39,7 @@ impl Replica for Applier {
             let before = state.seen();
             birth_revision = state.tracks_births().then(|| state.births().revision());
             let outcomes = state.apply(index, term, &pack, &mut effects)?;
+            node.log.set_feature_level(state.cluster().feature_level());
             backlogs.append(&effects);
             backlogs.note_erasures(&state);
             let seen = state.seen();
@@ -220,6 +221,7 @@ impl Replica for Applier {
         // It may refer to records that this node lacks.
         self.0.backlogs.store().suspect();
         self.0.admission.account(&state);
+        node.log.set_feature_level(state.cluster().feature_level());
         let old = node.replace_state(state);
         if is_recovering {
             node.lease.applied(index, false);
@@ -396,7 +398,6 @@ fn others_wait_for(command: &Command) -> bool {
     match command {
         Command::RouteAdd { .. }
         | Command::Subscribe { .. }
-        | Command::SubscribeFrom { .. }
         | Command::Usage(state::UsageReport::CleanSubscriptions { .. })
         | Command::SubscribeClient { .. }
         | Command::UnsubscribeClient { .. }
@@ -407,7 +408,7 @@ fn others_wait_for(command: &Command) -> bool {
         | Command::Drain { .. } => true,
         Command::Rebalance(command) => !matches!(command, state::RebalanceCommand::Report { .. }),
         Command::Stream(command) => !matches!(command, StreamCommand::Read(_) | StreamCommand::Finish(_)),
-        Command::WorkQueue(command) => !matches!(command, WorkCommand::Settle { .. } | WorkCommand::Report(_)),
+        Command::WorkQueue(command) => !matches!(command, WorkCommand::Report(_)),
         Command::Delayed(change) => matches!(change, DelayedChange::Cancel { .. }),
         // It may be part of any of them.
         Command::Part { last, .. } => *last,

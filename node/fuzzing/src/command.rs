@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mqtt::QoS;
 use state::{
-    Command, FEATURE_LEVEL, Frozen, LogOff, NodeId, NodeInfo, Pack, PackError, Release, State, SweepCursor,
+    Command, FEATURE_LEVEL, Frozen, NodeId, NodeInfo, Pack, PackError, Publish, Release, State, SweepCursor,
 };
 
 use super::source::Source;
@@ -40,8 +40,7 @@ fn commands(source: &mut Source<'_>) {
     let mut replicas = Replicas::new();
     let mut rest = source.rest();
     for count in 0..COMMANDS_MAX {
-        let Ok((mut command, after)) = postcard::take_from_bytes::<Command>(rest) else { break };
-        rest = after;
+        let Ok(mut command) = Command::take(&mut rest) else { break };
         replicas.fill_incarnation(&mut command);
         let pieces = if count % 4 == 3 { split(&command) } else { vec![command] };
         for piece in pieces {
@@ -57,7 +56,7 @@ fn commands(source: &mut Source<'_>) {
 }
 
 fn split(command: &Command) -> Vec<Command> {
-    let bytes = Bytes::from(postcard::to_stdvec(command).expect("what was decoded can be encoded"));
+    let bytes = Bytes::from(command.encode());
     let half = bytes.len() / 2;
     vec![
         Command::Part { bytes: bytes.slice(..half), last: false },
@@ -133,15 +132,14 @@ impl Replicas {
         let present =
             |client: &Arc<str>| self.states[0].sessions().client(client).map_or(0, |info| info.incarnation);
         match command {
-            Command::Release { client, incarnation: of @ 0, .. }
-            | Command::LogOff(LogOff { release: Release { client, incarnation: of @ 0, .. }, .. })
+            Command::Release(Release { client, incarnation: of @ 0, .. })
             | Command::Subscribe { client, incarnation: of @ 0, .. }
             | Command::Unsubscribe { client, incarnation: of @ 0, .. }
             | Command::Forget { client, incarnation: of @ 0, .. }
             | Command::Replay { client, incarnation: of @ 0 }
             | Command::Progress { client, incarnation: of @ 0, .. } => *of = present(client),
-            Command::Publish { message, exactly_once: Some((of @ 0, _)), .. }
-            | Command::Retain { message, incarnation: of @ 0, .. } => {
+            Command::Publish(Publish { message, fence: Some(of @ 0), .. })
+            | Command::Publish(Publish { message, exactly_once: Some((of @ 0, _)), .. }) => {
                 *of = present(&Arc::from(&*message.publisher));
             }
             _ => {}

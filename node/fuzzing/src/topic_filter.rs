@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mqtt::checks::naive_matches;
 use mqtt::topic::{self, Index, level_count, matches, parse_share, valid_filter, valid_name};
 use mqtt::{Message, QoS, SubOptions};
-use state::{Command, NodeInfo, Pack, Replays, Resumed, State};
+use state::{Command, NodeInfo, Pack, Publish, Replays, Resumed, State};
 
 /// Most lines that are used, since all pairs of them are compared.
 const LINES_MAX: usize = 64;
@@ -111,7 +111,7 @@ fn retaining(names: &BTreeSet<&str>) -> State {
             expires_at_ms: 0,
             publisher: Box::default(),
         };
-        Command::Publish { message: Arc::new(message), exactly_once: None, or_refuse: false }
+        Command::Publish(Publish::new(Arc::new(message)))
     };
     let commands = std::iter::once(Command::NodeUp { info: NodeInfo::default() });
     let commands = commands.chain(names.iter().map(publish)).collect();

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
     use mqtt::{Message, QoS, SubOptions};
     use state::limits::{NodeLimits, QueueLimits};
-    use state::{Claim, Claimant, Command, NodeInfo, Pack, Subscription};
+    use state::{Claim, Claimant, Command, NodeInfo, Pack, Publish, Start, Subscription};
     use util::fixture::first_format;
 
     fn header() -> Header {
@@ -140,11 +140,9 @@ mod tests {
     fn state() -> State {
         let client: Arc<str> = "client".into();
         let claim = Claim {
-            client: client.clone(),
             clean_start: false,
             expiry_s: u32::MAX,
-            will: None,
-            claimant: Claimant::client(10),
+            ..Claim::new(client.clone(), Claimant::client(10))
         };
         let options = SubOptions { qos: QoS::AtLeastOnce, ..SubOptions::default() };
         let message = Message {
@@ -167,8 +165,9 @@ mod tests {
                 client,
                 incarnation,
                 subscriptions: vec![Subscription { filter: "a/#".into(), options, id: 0 }],
+                start: Start::default(),
             },
-            Command::Publish { message: Arc::new(message), exactly_once: None, or_refuse: false },
+            Command::Publish(Publish::new(Arc::new(message))),
         ];
         let mut state = State::default();
         let pack = Pack { origin: 1, epoch: 1, seq: 0, commands };

@@ -19,7 +19,7 @@ use crate::{
 
 /// The commands that one node put into one log entry. An origin's packs are applied once each, in the order
 /// of `seq`, and only in the epoch that its `NodeUp` opened (`NodeUp` itself is seq 0).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pack {
     pub origin: NodeId,
     pub epoch: Epoch,
@@ -69,9 +69,9 @@ pub enum DeliveryStep {
     Refused,
 }
 
-/// One change of the replicated state. New variants go to the end. A node that meets an unknown one stops, so
-/// that its state cannot diverge.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// One change of the replicated state. `format/table.rs` has its encoding, and the release that introduced it. A node that
+/// meets an unknown one stops, so that its state cannot diverge.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// A node has started. Ends its older epochs as `NodeDown` would.
     NodeUp {
@@ -92,15 +92,7 @@ pub enum Command {
     /// A connection takes a client id. Ends the previous owner's ownership at once.
     Claim(Claim),
     /// The owner gives up the client id.
-    Release {
-        client: Arc<str>,
-        incarnation: Incarnation,
-        will: WillFate,
-        /// A new Session Expiry Interval from DISCONNECT, seconds.
-        expiry_s: Option<u32>,
-        /// First queue position that was not yet sent, so that DUP is exact; `None`: unknown.
-        sent: Option<QueueSeq>,
-    },
+    Release(Release),
     /// The origin gained its first clean subscriber of this filter (`$share/group/…` included).
     RouteAdd {
         filter: Box<str>,
@@ -114,6 +106,8 @@ pub enum Command {
         client: Arc<str>,
         incarnation: Incarnation,
         subscriptions: Vec<Subscription>,
+        /// The start of subscriptions to streams that name none themselves.
+        start: Start,
     },
     Unsubscribe {
         client: Arc<str>,
@@ -122,14 +116,7 @@ pub enum Command {
     },
     /// A publish that must survive: retained, or for persistent sessions, or QoS 2 of a
     /// persistent publisher.
-    Publish {
-        message: Arc<Message>,
-        /// Set for QoS 2 of a persistent session: its incarnation and packet id.
-        exactly_once: Option<(Incarnation, u16)>,
-        /// If the retained message would exceed the limits, refuses it, so that the publisher can be told,
-        /// instead of delivering it without keeping it. Likewise if a queue is full and refuses messages.
-        or_refuse: bool,
-    },
+    Publish(Publish),
     /// PUBREL of a persistent session's QoS 2 publish.
     Forget {
         client: Arc<str>,
@@ -154,7 +141,6 @@ pub enum Command {
     /// and of messages between nodes, and the time to apply one. An origin's chunks follow each other; the
     /// `last` one carries the command out.
     Part {
-        #[serde(with = "mqtt::raw")]
         bytes: Bytes,
         last: bool,
     },
@@ -199,50 +185,28 @@ pub enum Command {
         node: NodeId,
         drain: Option<Drain>,
     },
-    /// Replaces the client limit that the origin's `NodeUp` gave. Since [`ROOM_LEVEL`](crate::ROOM_LEVEL).
+    /// Replaces the client limit that the origin's `NodeUp` gave.
     Room {
         connections_max: u32,
     },
-    /// The node is no longer a member: after a stop of all nodes nobody waits for its wall clock. The leader
-    /// proposes this since feature level 5.
+    /// The node is no longer a member: after a stop of all nodes nobody waits for its wall clock.
     Removed {
         node: NodeId,
     },
-    /// As `Claim`, and says whose client it is. Since [`LOGINS_LEVEL`](crate::LOGINS_LEVEL).
-    LogIn(LogIn),
-    /// As `Release`, and says why. Since the same level.
-    LogOff(LogOff),
-    /// An operator subscribes a client, regardless of who owns its session. Since
-    /// [`PRESUBSCRIPTION_LEVEL`](crate::PRESUBSCRIPTION_LEVEL).
+    /// An operator subscribes a client, regardless of who owns its session.
     SubscribeClient {
         client: Arc<str>,
         subscriptions: Vec<Subscription>,
         /// If there is no such client: makes a session for it that ends if it does not connect for so long, seconds.
         expiry_s: Option<u32>,
     },
-    /// An operator removes subscriptions of a client. Since the same level.
+    /// An operator removes subscriptions of a client.
     UnsubscribeClient {
         client: Arc<str>,
         filters: Vec<Box<str>>,
     },
-    /// Since [`DELAYED_LEVEL`](crate::DELAYED_LEVEL).
     Delayed(DelayedChange),
-    /// As `Publish`, for a retained message that its publisher has not been told of yet. Stale unless that connection is
-    /// still the last one with the client id: the next one may have retained something newer. Since
-    /// [`RETAIN_LEVEL`](crate::RETAIN_LEVEL).
-    Retain {
-        message: Arc<Message>,
-        incarnation: Incarnation,
-        or_refuse: bool,
-    },
-    /// As `LogIn`, but stale if it would displace a connection or a session whose claim is newer than `seen`, the last
-    /// incarnation that the origin had applied when CONNECT arrived. Claims of the origin itself do not count: they reach
-    /// the log in order. Since [`FENCED_CLAIMS_LEVEL`](crate::FENCED_CLAIMS_LEVEL).
-    FencedLogIn {
-        log_in: LogIn,
-        seen: Incarnation,
-    },
-    /// Asks a node to propose `Flushed`. Changes no state. Since the same level.
+    /// Asks a node to propose `Flushed`. Changes no state.
     Flush {
         node: NodeId,
     },
@@ -251,118 +215,82 @@ pub enum Command {
         upto: LogIndex,
     },
     /// The leader's clock showed this time. It is absolute, so a command that is committed late counts no time twice.
-    /// Since [`CLOCK_LEVEL`](crate::CLOCK_LEVEL).
     Clock {
         now_ms: u64,
     },
-    /// As `WallClock`, from a node that knows the cluster's time. Since the same level.
+    /// As `WallClock`, from a node that knows the cluster's time.
     ClockReport(ClockReport),
-    /// Moves stored messages into queues, or drops them. Since [`STORE_LEVEL`](crate::STORE_LEVEL).
+    /// Moves stored messages into queues, or drops them.
     Advance(Vec<Advance>),
-    /// What the origin is short of, until it says otherwise or its epoch ends. Since the same level.
+    /// What the origin is short of, until it says otherwise or its epoch ends.
     Pressure(Pressure),
-    /// Dates the origin's next publishes. Since [`STREAMS_LEVEL`](crate::STREAMS_LEVEL), as are the following.
+    /// Dates the origin's next publishes.
     Date(DateReport),
-    /// As `Subscribe`, with the start of subscriptions to streams that name none themselves.
-    SubscribeFrom {
-        client: Arc<str>,
-        incarnation: Incarnation,
-        subscriptions: Vec<Subscription>,
-        start: Start,
-    },
     Stream(StreamCommand),
     WorkQueue(WorkCommand),
-    /// Since [`FLOW_QUEUES_LEVEL`](crate::FLOW_QUEUES_LEVEL), as is the following.
-    FilteredPublish(Box<FilteredPublish>),
     Flow(FlowCommand),
-    /// A random seed for the ids of the messages that queues take from now on. Since
-    /// [`UNIQUE_IDS_LEVEL`](crate::UNIQUE_IDS_LEVEL).
+    /// A random seed for the ids of the messages that queues take from now on.
     Reseed {
         seed: u64,
         /// The origin's wall clock has stepped, as it does after the rollback of a running virtual machine.
         is_clock_step: bool,
     },
-    /// Since [`DISCARD_LEVEL`](crate::DISCARD_LEVEL).
     Discard(crate::Discard),
-    /// How much state the origin has memory for. Since [`STATE_BUDGET_LEVEL`](crate::STATE_BUDGET_LEVEL).
+    /// How much state the origin has memory for.
     StateBudget(crate::StateBudget),
-    /// The owners that exceed their share of the origin's disk budget, until it says otherwise or its epoch ends. Since
-    /// [`DISK_SHARES_LEVEL`](crate::DISK_SHARES_LEVEL).
+    /// The owners that exceed their share of the origin's disk budget, until it says otherwise or its epoch ends.
     OverShare(Arc<crate::OverShare>),
-    /// An authenticated user's publish that is retained or has a `msg-id`. It names the user because the login may be gone or
-    /// replaced by the time it is applied. Since [`RETAINED_OWNER_LEVEL`](crate::RETAINED_OWNER_LEVEL).
-    UserPublish {
-        user: Arc<str>,
-        publish: Box<FilteredPublish>,
-    },
-    /// Since [`REBALANCE_LEVEL`](crate::REBALANCE_LEVEL).
     Rebalance(crate::RebalanceCommand),
-    /// Suspends or reinstates a persistent member of a shared subscription. Since
-    /// [`SUSPENDED_MEMBERS_LEVEL`](crate::SUSPENDED_MEMBERS_LEVEL).
+    /// Suspends or reinstates a persistent member of a shared subscription.
     SuspendMember {
         client: Arc<str>,
         incarnation: Incarnation,
         filter: Box<str>,
         suspend: bool,
     },
-    /// Since [`TENANTS_LEVEL`](crate::TENANTS_LEVEL): it is proposed only for tenants and for users with quotas.
+    /// Proposed only for tenants and for users with quotas.
     Usage(crate::UsageReport),
-    /// Since [`SPARKPLUG_LEVEL`](crate::SPARKPLUG_LEVEL).
     Births(crate::BirthBatch),
 }
 
-/// A [`Command::Publish`] or [`Command::Retain`] that some flows reject. The origin evaluates their conditions, because
-/// `apply` must not depend on the release of a language.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FilteredPublish {
-    pub message: Arc<Message>,
-    pub exactly_once: Option<(Incarnation, u16)>,
-    /// Set for what would be a `Retain`.
-    pub incarnation: Option<Incarnation>,
-    pub or_refuse: bool,
-    /// The queues of those flows.
-    pub skipped: Vec<Arc<str>>,
-}
-
 impl Command {
-    /// Keeps a `Publish` or `Retain` out of these queues of flows. Any other command stays as it is.
-    #[inline]
-    #[must_use]
-    pub fn skipping(self, queues: &[Arc<str>]) -> Self {
-        self.on_behalf_of(None, queues)
-    }
-
-    /// As [`Self::skipping`], and names the `user` who owns a retained message or a `msg-id`.
-    #[inline]
-    #[must_use]
-    pub fn on_behalf_of(self, user: Option<&Arc<str>>, skipped: &[Arc<str>]) -> Self {
-        let (message, exactly_once, incarnation, or_refuse) = match self {
-            _ if user.is_none() && skipped.is_empty() => return self,
-            Self::Publish { message, exactly_once, or_refuse } => (message, exactly_once, None, or_refuse),
-            Self::Retain { message, incarnation, or_refuse } => (message, None, Some(incarnation), or_refuse),
-            other => return other,
-        };
-        let skipped = skipped.to_vec();
-        let publish = Box::new(FilteredPublish { message, exactly_once, incarnation, or_refuse, skipped });
-        match user {
-            Some(user) => Self::UserPublish { user: Arc::clone(user), publish },
-            None => Self::FilteredPublish(publish),
-        }
-    }
-
     /// The message of a publish.
     #[inline]
     pub fn published(&self) -> Option<&Arc<Message>> {
-        match self {
-            Self::Publish { message, .. } | Self::Retain { message, .. } => Some(message),
-            Self::FilteredPublish(publish) | Self::UserPublish { publish, .. } => Some(&publish.message),
-            _ => None,
-        }
+        if let Self::Publish(publish) = self { Some(&publish.message) } else { None }
+    }
+}
+
+/// A message that goes through the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Publish {
+    pub message: Arc<Message>,
+    /// Set for QoS 2 of a persistent session: its incarnation and packet id.
+    pub exactly_once: Option<(Incarnation, u16)>,
+    /// If the retained message would exceed the limits, refuses it, so that the publisher can be told,
+    /// instead of delivering it without keeping it. Likewise if a queue is full and refuses messages.
+    pub or_refuse: bool,
+    /// Set for a retained message that is not acknowledged yet. It is stale unless this is still the publisher's
+    /// incarnation, since its next connection may have retained something newer. Overrides `exactly_once`.
+    pub fence: Option<Incarnation>,
+    /// The queues of flows that reject the message. The origin evaluates their conditions, because `apply` must not
+    /// depend on the release of a language.
+    pub skipped: Vec<Arc<str>>,
+    /// The authenticated user who owns a retained message or a `msg-id`. The login may be gone or replaced by the time
+    /// this is applied.
+    pub user: Option<Arc<str>>,
+}
+
+impl Publish {
+    /// An unconditional publish.
+    #[inline]
+    pub fn new(message: Arc<Message>) -> Self {
+        Self { message, exactly_once: None, or_refuse: false, fence: None, skipped: Vec::new(), user: None }
     }
 }
 
 /// A connection's claim of a client id.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     pub client: Arc<str>,
     pub clean_start: bool,
@@ -371,6 +299,34 @@ pub struct Claim {
     pub expiry_s: u32,
     pub will: Option<Will>,
     pub claimant: Claimant,
+    /// Who connects. `None`: a flow or an operator makes the claim.
+    pub login: Option<Login>,
+    /// Applies only with a `login`.
+    pub policy: ConflictPolicy,
+    /// The last incarnation that the origin had applied when CONNECT arrived. The claim is stale if it would displace a
+    /// newer one. Claims of the origin itself do not count: they reach the log in order.
+    pub seen: Option<Incarnation>,
+}
+
+impl Claim {
+    /// An unfenced claim of a clean session, without a will or a login.
+    pub fn new(client: Arc<str>, claimant: Claimant) -> Self {
+        Self {
+            client,
+            clean_start: true,
+            expiry_s: 0,
+            will: None,
+            claimant,
+            login: None,
+            policy: ConflictPolicy::default(),
+            seen: None,
+        }
+    }
+
+    /// The authenticated user, if any.
+    pub fn user(&self) -> Option<&Arc<str>> {
+        self.login.as_ref().map(|login| &login.user).filter(|user| !user.is_empty())
+    }
 }
 
 /// Who gets a claimed client id. Encoded as the Receive Maximum, in which MQTT forbids 0.
@@ -406,15 +362,7 @@ impl From<Claimant> for u16 {
     }
 }
 
-/// A connection's claim of a client id, and who makes it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogIn {
-    pub claim: Claim,
-    pub login: Login,
-    pub policy: ConflictPolicy,
-}
-
-/// What becomes of connections that compete with a new one. It is part of the log-in, so that all nodes decide the
+/// What becomes of connections that compete with a new one. It is part of the claim, so that all nodes decide the
 /// same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConflictPolicy {
@@ -425,16 +373,7 @@ pub struct ConflictPolicy {
 }
 
 /// The owner gives up the client id.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogOff {
-    pub release: Release,
-    pub why: Gone,
-    /// When that was by the wall clock of the client's node, milliseconds since the Unix epoch.
-    pub at_ms: u64,
-}
-
-/// The fields of [`Command::Release`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
     pub client: Arc<str>,
     pub incarnation: Incarnation,
@@ -443,6 +382,23 @@ pub struct Release {
     pub expiry_s: Option<u32>,
     /// First queue position that was not yet sent, so that DUP is exact; `None`: unknown.
     pub sent: Option<QueueSeq>,
+    /// `None`: presence does not report it, as for a claim without a login.
+    pub departure: Option<Departure>,
+}
+
+impl Release {
+    /// A release that keeps the expiry interval, and is not reported.
+    pub fn new(client: Arc<str>, incarnation: Incarnation, will: WillFate) -> Self {
+        Self { client, incarnation, will, expiry_s: None, sent: None, departure: None }
+    }
+}
+
+/// Why and when a connection ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departure {
+    pub why: Gone,
+    /// By the wall clock of the client's node, milliseconds since the Unix epoch.
+    pub at_ms: u64,
 }
 
 /// Why a client has no connection any more.
@@ -477,7 +433,7 @@ pub enum Outcome {
     Unsubscribed {
         existed: Vec<bool>,
     },
-    /// Of `Publish` and `Retain`: how many sessions queued it. `duplicate`: the packet id was published before;
+    /// Of `Publish`: how many sessions queued it. `duplicate`: the packet id was published before;
     /// nothing was done.
     Published {
         matched: u32,
@@ -489,13 +445,13 @@ pub enum Outcome {
     },
     /// Of `Settings`, `Drain` and `Delayed`: why nothing was changed.
     Unchanged(Unchanged),
-    /// Of `Publish` and `Retain`: one more message would exceed the limits; nothing was done.
+    /// Of `Publish`: one more message would exceed the limits; nothing was done.
     Refused,
     /// Of a new delayed message: it would exceed this limit; nothing was done.
     DelayRefused(DelayedLimit),
-    /// Of `LogIn` and of a publish: a quota has no room for it; nothing was done.
+    /// Of `Claim` and of a publish: a quota has no room for it; nothing was done.
     OverQuota(crate::QuotaExceeded),
-    /// Of `LogIn`: an older connection stays; nothing was done.
+    /// Of `Claim`: an older connection stays; nothing was done.
     Occupied(Conflict),
     /// Of a new delayed message. `None`: the message was dropped because of the limits.
     Delayed {

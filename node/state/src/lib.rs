@@ -2,7 +2,7 @@
 //! the same state on every node. `DESIGN.md` has the decisions.
 //!
 //! ```text
-//! machine     `State`: accepts packs, and dispatches each command (`command`, `codec`) to the parts:
+//! machine     `State`: accepts packs, and dispatches each command (`command`) to the parts:
 //! ├ cluster   nodes and epochs, clock, feature level, drains, settings
 //! ├ routing   topic index, routes, publish, retained messages, shared subscriptions
 //! ├ sessions  claims, persistent sessions, their subscriptions, wills, presence
@@ -14,6 +14,7 @@
 //! sweep       what is due for the leader to sweep
 //! listing     listings for operators, almost without a lock;  holdings: totals;  memory: bytes
 //! compact     fields without spare capacity, which sessions are made of
+//! format      encodings of commands, and those of older releases;  release: the feature level of each
 //! snapshot    encoding of the state;  cow, cow_set: how it is frozen;  restore: a backup as a new cluster's first state
 //! ```
 
@@ -24,7 +25,6 @@ mod apply;
 mod backlog;
 mod births;
 mod cluster;
-mod codec;
 mod command;
 mod compact;
 mod context;
@@ -32,6 +32,7 @@ mod cow;
 mod cow_set;
 mod delayed;
 mod dropped;
+mod format;
 pub mod limits;
 mod listing;
 mod machine;
@@ -84,11 +85,12 @@ pub use cluster::settings::user_groups::UserGroup;
 pub use cluster::settings::users::UserBatch;
 pub use cluster::settings::{ApiKey, Ban, Change, Settings, Unchanged};
 pub use cluster::state_budget::StateBudget;
-pub use codec::PackError;
 pub use command::*;
 pub use delayed::usage::DelayedLimit;
 pub use delayed::{Delayed, DelayedChange, DelayedId, DelayedMessages, OwnRule, Sender};
 pub use dropped::{ConsumerId, DropReason, Dropped};
+pub use format::commands::Unsupported;
+pub use format::pack::PackError;
 pub use listing::{Listed, SettingsTable, Span, Walked, rank, walk_clients, walk_routes, walk_settings};
 pub use machine::holdings::{Counts, Holding};
 pub use machine::sweep::{Due, SweepCursor};

@@ -110,13 +110,8 @@ pub async fn add(
         let secret = new_secret()?;
         let hash = SecretHash::of(secret.as_bytes());
         let for_ms = for_s.map(|for_s| for_s.saturating_mul(1_000));
-        let added = match (scope, tenant.clone()) {
-            (None, None) => Change::AddApiKey { name: name.clone(), role, hash, for_ms },
-            (Some(scope), None) => Change::AddScopedApiKey { name: name.clone(), role, hash, for_ms, scope },
-            (scope, Some(tenant)) => {
-                Change::AddTenantApiKey { name: name.clone(), role, hash, for_ms, scope, tenant }
-            }
-        };
+        let added =
+            Change::AddApiKey { name: name.clone(), role, hash, for_ms, scope, tenant: tenant.clone() };
         change(&node, &caller, "api_key_added", added).await?;
         let tenant = tenant.map(|tenant| tenant.to_string());
         Ok(NewApiKey {

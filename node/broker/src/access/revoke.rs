@@ -51,8 +51,6 @@ impl Acl {
             | Change::SetUserQuotas { .. }
             | Change::LiftBan { .. }
             | Change::AddApiKey { .. }
-            | Change::AddScopedApiKey { .. }
-            | Change::AddTenantApiKey { .. }
             | Change::RenewVerifier { .. }
             | Change::RemoveApiKey { .. }
             | Change::SetFlow { .. }

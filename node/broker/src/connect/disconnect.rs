@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mqtt::ReasonCode;
 use session::{Cause, Conn, Ended};
-use state::{Claim, Claimant, Command, Conflict, Gone, LogOff, Release, WillFate};
+use state::{Claim, Claimant, Command, Conflict, Departure, Gone, Release, WillFate};
 use util::env;
 
 use super::conflicts::ClientIdConflicts;
@@ -89,7 +89,7 @@ impl DisconnectHandler {
             Ended::Closed(_) => (WillFate::Fire, None),
         };
         let sent = conn.is_persistent().then(|| conn.queued().next_seq());
-        let release = Release { client: client.clone(), incarnation, will, expiry_s, sent };
+        let release = Release { expiry_s, sent, ..Release::new(client.clone(), incarnation, will) };
         // With the policy `refuse`, the client could not connect to another node before this is committed.
         let blocks_reconnect = self.log_ins.conflict_policy().refuse;
         if !blocks_reconnect && self.node.state().sessions().leaves_nothing(client, incarnation) {
@@ -129,13 +129,7 @@ impl DisconnectHandler {
     /// # Errors
     /// This node's epoch ended before the outcome was known.
     pub async fn end_session(&self, client: &str) -> Result<(), ChangeFailed> {
-        let claim = Claim {
-            client: client.into(),
-            clean_start: true,
-            expiry_s: 0,
-            will: None,
-            claimant: Claimant::Nobody,
-        };
+        let claim = Claim::new(client.into(), Claimant::Nobody);
         self.node.log.change(Command::Claim(claim)).await
     }
 
@@ -152,7 +146,7 @@ impl DisconnectHandler {
 
 /// The command that ends a claim.
 pub(super) fn log_off(release: Release, why: Gone) -> Command {
-    Command::LogOff(LogOff { release, why, at_ms: env::wall_ms() })
+    Command::Release(Release { departure: Some(Departure { why, at_ms: env::wall_ms() }), ..release })
 }
 
 fn gone(why: Ended) -> Gone {

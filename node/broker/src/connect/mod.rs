@@ -20,7 +20,7 @@ use mqtt::{Message, ReasonCode};
 use parking_lot::Mutex;
 use session::{AuthenticationWait, Cause, Conn, ConnectRequest, Grant, Reason, WillRequest};
 use state::{
-    Claim, Claimant, Command, Conflict, Gone, Incarnation, LogIn, NodeId, Outcome, Release, Will, WillFate,
+    Claim, Claimant, Command, Conflict, Gone, Incarnation, NodeId, Outcome, Release, Will, WillFate,
 };
 use util::env::{self, Instant};
 
@@ -49,11 +49,9 @@ const SUPERSEDED: &str = "superseded by a newer connection with the same client 
 /// A connection that waits for its client id.
 struct PendingConnect {
     conn: Arc<Conn>,
-    log_in: LogIn,
+    claim: Claim,
     /// This node assigned the client id.
     assigned: bool,
-    /// The claim displaces no connection of another node that is newer than this.
-    seen: Incarnation,
     retry_until: Instant,
     /// The node of the connection that it displaces has had its chance to commit a DISCONNECT.
     has_flushed: bool,
@@ -137,7 +135,7 @@ impl ConnectHandler {
             return refuse_without_lease(conn);
         }
         let mut pending = self.prepare(conn, request);
-        let Ok(reserved) = self.admission.log_in(&pending.log_in) else {
+        let Ok(reserved) = self.admission.log_in(&pending.claim) else {
             return conn.handshake().refuse(Reason::new(ReasonCode::QuotaExceeded, NO_MEMORY));
         };
         pending.reserved = reserved;
@@ -145,7 +143,7 @@ impl ConnectHandler {
             return self.claim(pending);
         }
         let this = self.clone();
-        self.gate.defer(size_of(&pending.log_in.claim), move |leased| {
+        self.gate.defer(size_of(&pending.claim), move |leased| {
             if pending.conn.is_closing() {
                 // Its client may be connected elsewhere by now, and must not lose that connection.
             } else if leased && !this.node.is_stopping() {
@@ -166,28 +164,25 @@ impl ConnectHandler {
         } else {
             request.client_id.into()
         };
-        let claim = Claim {
-            client: client.clone(),
-            clean_start: request.clean_start,
-            expiry_s: request.expiry_s,
-            will: request.will.as_ref().map(|will| stored_will(will, conn, &client, &self.stamps)),
-            claimant: Claimant::client(request.receive_maximum),
-        };
-        let log_in = LogIn {
-            claim,
-            login: self.log_ins.login_of(conn, &client),
-            policy: self.log_ins.conflict_policy(),
-        };
         let AuthenticationWait { seen, elapsed_ms } = request.waited.unwrap_or_else(|| AuthenticationWait {
             seen: self.node.state().sessions().last_incarnation(),
             elapsed_ms: 0,
         });
         let retry_until = env::now() + RETRY_WINDOW.saturating_sub(Duration::from_millis(elapsed_ms));
+        let claim = Claim {
+            clean_start: request.clean_start,
+            expiry_s: request.expiry_s,
+            will: request.will.as_ref().map(|will| stored_will(will, conn, &client, &self.stamps)),
+            claimant: Claimant::client(request.receive_maximum),
+            login: Some(self.log_ins.login_of(conn, &client)),
+            policy: self.log_ins.conflict_policy(),
+            seen: Some(seen),
+            client,
+        };
         PendingConnect {
             conn: conn.clone(),
-            log_in,
+            claim,
             assigned,
-            seen,
             retry_until,
             has_flushed: false,
             reserved: None,
@@ -205,7 +200,7 @@ impl ConnectHandler {
             pending.has_flushed = true;
             return self.flushes.request(node, Box::new(move || this.claim_again(pending)));
         }
-        let Some((owner, fan_out)) = self.fan_out.cost_of_log_in(&pending.log_in) else {
+        let Some((owner, fan_out)) = self.fan_out.cost_of_log_in(&pending.claim) else {
             return self.propose_claim(pending, Permit::EXEMPT);
         };
         self.fan_out.pace(owner, fan_out, move |permit| {
@@ -217,7 +212,7 @@ impl ConnectHandler {
 
     fn propose_claim(self: &Arc<Self>, pending: PendingConnect, permit: Permit) {
         let this = self.clone();
-        let command = Command::FencedLogIn { log_in: pending.log_in.clone(), seen: pending.seen };
+        let command = Command::Claim(pending.claim.clone());
         let conn = pending.conn.clone();
         let is_needed = Box::new(move || !conn.is_closing());
         self.node.log.propose_while(
@@ -236,7 +231,7 @@ impl ConnectHandler {
         if pending.has_flushed {
             return None;
         }
-        let node = self.node.state().sessions().node_of_displaced_will(&pending.log_in)?;
+        let node = self.node.state().sessions().node_of_displaced_will(&pending.claim)?;
         // The clients of a node that has just died must not wait for it.
         (node == self.node.me || self.node.forwarder.is_connected(node)).then_some(node)
     }
@@ -250,7 +245,7 @@ impl ConnectHandler {
 
     /// Later CONNECTs on this node may have overtaken one that has waited.
     fn refuse_if_superseded(&self, pending: &PendingConnect) -> bool {
-        let current = self.node.clients.get(&pending.log_in.claim.client);
+        let current = self.node.clients.get(&pending.claim.client);
         let is_superseded =
             pending.conn.is_closing() || current.is_some_and(|current| current.id() > pending.conn.id());
         if is_superseded {
@@ -268,7 +263,7 @@ impl ConnectHandler {
         };
         match applied.outcome {
             Outcome::Claimed { incarnation, session_present } => {
-                let PendingConnect { conn, log_in: LogIn { claim, .. }, assigned, reserved, .. } = pending;
+                let PendingConnect { conn, claim, assigned, reserved, .. } = pending;
                 drop(reserved);
                 let (client, expiry_s) = (claim.client, claim.expiry_s);
                 self.confirm(conn, Claimed { client, assigned, incarnation, session_present, expiry_s });
@@ -278,7 +273,7 @@ impl ConnectHandler {
                 pending.conn.handshake().refuse(Reason::new(ReasonCode::QuotaExceeded, &quota.to_string()));
             }
             Outcome::Stale if env::now() < pending.retry_until => {
-                pending.seen = self.node.state().sessions().last_incarnation();
+                pending.claim.seen = Some(self.node.state().sessions().last_incarnation());
                 self.claim_again(pending);
             }
             Outcome::Stale => {
@@ -361,7 +356,7 @@ impl ConnectHandler {
     /// Releases a client id that was claimed for a connection that ended meanwhile.
     fn release(&self, client: &Arc<str>, incarnation: Incarnation) {
         let (client, will) = (client.clone(), WillFate::Fire);
-        let release = Release { client, incarnation, will, expiry_s: None, sent: None };
+        let release = Release::new(client, incarnation, will);
         let node = self.node.clone();
         self.fan_out.pace_release(release, move |release, permit| {
             node.log.propose(log_off(release, Gone::Lost), Box::new(move |_| drop(permit)));

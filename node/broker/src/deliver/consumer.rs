@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use session::held_bytes;
 use state::{
     Added, Claim, Claimant, Command, ConsumerId, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq,
-    Subscription, WillFate,
+    Release, Start, Subscription, WillFate,
 };
 use tokio::sync::Notify;
 use util::env;
@@ -136,11 +136,9 @@ impl Consumers {
     ) -> Result<Consumer, ConsumeError> {
         let client: Arc<str> = client.into();
         let claim = Claim {
-            client: client.clone(),
             clean_start: false,
             expiry_s: u32::MAX,
-            will: None,
-            claimant: Claimant::client(u16::MAX),
+            ..Claim::new(client.clone(), Claimant::client(u16::MAX))
         };
         let claimed = self.node.log.propose_and_wait(Command::Claim(claim)).await?;
         let Outcome::Claimed { incarnation, .. } = claimed.outcome else { return Err(Ended.into()) };
@@ -188,7 +186,12 @@ impl Consumers {
         if !missing.is_empty() {
             let added_filters: Vec<Box<str>> =
                 missing.iter().map(|subscription| subscription.filter.clone()).collect();
-            let command = Command::Subscribe { client: client.clone(), incarnation, subscriptions: missing };
+            let command = Command::Subscribe {
+                client: client.clone(),
+                incarnation,
+                subscriptions: missing,
+                start: Start::default(),
+            };
             let applied = self.node.log.propose_and_wait(command).await?;
             let Outcome::Subscribed { added } = &applied.outcome else { return Err(Ended.into()) };
             if let Some(at) = added.iter().position(|added| *added == Added::Refused) {
@@ -399,13 +402,10 @@ impl Drop for Consumer {
         let (client, incarnation) = (self.client.clone(), self.link.incarnation);
         self.consumers.remove(&client, incarnation);
         if !self.link.is_over.load(Ordering::Acquire) {
-            let release = Command::Release {
-                client,
-                incarnation,
-                will: WillFate::Discard,
-                expiry_s: None,
+            let release = Command::Release(Release {
                 sent: Some(self.next),
-            };
+                ..Release::new(client, incarnation, WillFate::Discard)
+            });
             self.consumers.node.log.propose_detached(release);
         }
     }

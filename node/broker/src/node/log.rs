@@ -37,6 +37,11 @@ impl Log {
         Command::Sweep { clients: Vec::new(), routes: Vec::new() }
     }
 
+    /// See [`Propose::set_feature_level`].
+    pub(crate) fn set_feature_level(&self, level: u32) {
+        self.proposer.set_feature_level(level);
+    }
+
     /// Whether commands that can be refused should be.
     pub(crate) fn is_congested(&self) -> bool {
         self.proposer.is_congested()

@@ -92,7 +92,8 @@ impl DelayedMessages {
         let delayed = self.prepare(publication, delay, sender);
         let DelayPolicy { limits, quota, .. } = self.policy;
         let (message, delayed) = (Arc::clone(&delayed.message), Arc::new(delayed));
-        let change = DelayedChange::AddWithinQuota { delayed, exactly_once, limits, quota };
+        let change =
+            DelayedChange::Add { delayed, exactly_once, limits, quota: Some(quota), or_refuse: true };
         Some((message, Command::Delayed(change)))
     }
 

@@ -11,7 +11,7 @@ use accounting::Owner;
 use parking_lot::Mutex;
 use session::{Conn, PublishOrder};
 use state::limits::FAN_OUT_MAX;
-use state::{LogIn, Release, WillFate};
+use state::{Claim, Release, WillFate};
 
 use super::{Order, Publisher};
 use crate::node::LocalNode;
@@ -116,10 +116,9 @@ impl FanOutWindow {
     }
 
     /// The owner and the fan-out of a login, if it needs a permit.
-    pub(crate) fn cost_of_log_in(&self, log_in: &LogIn) -> Option<(Owner, usize)> {
-        let fan_out = self.node.state().log_in_fan_out(log_in, |topic| self.index.read().fan_out(topic));
-        let user = Some(&log_in.login.user).filter(|user| !user.is_empty());
-        (fan_out >= FAN_OUT_EXEMPT).then(|| (Owner::of_client(user, &log_in.claim.client), fan_out))
+    pub(crate) fn cost_of_log_in(&self, claim: &Claim) -> Option<(Owner, usize)> {
+        let fan_out = self.node.state().log_in_fan_out(claim, |topic| self.index.read().fan_out(topic));
+        (fan_out >= FAN_OUT_EXEMPT).then(|| (Owner::of_client(claim.user(), &claim.client), fan_out))
     }
 
     /// Calls `propose` when the release may go to the log.

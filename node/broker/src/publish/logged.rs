@@ -6,7 +6,7 @@ use cluster::raft::{Abandoned, Applied};
 use mqtt::{Message, Publication, QoS, ReasonCode, Version, topic};
 use session::{AckTicket, Cause, Conn, Durability, PublishOrder, PublishRefusal, Reason};
 use state::limits::WhenFull;
-use state::{Command, Incarnation, Outcome, message_id};
+use state::{Command, Incarnation, Outcome, Publish, message_id};
 
 use super::fan_out::Permit;
 use super::{Order, Publisher, Request, refuse};
@@ -53,7 +53,7 @@ impl Publisher {
             }
         }
         let bytes = publication.size_bytes();
-        let incarnation = self.required_incarnation(request, order);
+        let fence = self.required_incarnation(request, order);
         let order = order.get_or_insert_default();
         order.log_started(bytes);
         order.throttle_if(|| self.node.log.is_saturated());
@@ -78,17 +78,19 @@ impl Publisher {
         let or_refuse = ticket.is_some()
             && durability == Durability::Quorum
             && (conn.version() == Version::V5 || publication.retain || has_sinks || self.refuses_when_full());
-        let (message, command) = match incarnation {
-            Some(incarnation) => {
+        let (message, command) =
+            self.delayed.command(publication, Some(conn), exactly_once).unwrap_or_else(|| {
                 let message = publication.to_message();
-                (Arc::clone(&message), Command::Retain { message, incarnation, or_refuse })
-            }
-            None => self.delayed.command(publication, Some(conn), exactly_once).unwrap_or_else(|| {
-                let message = publication.to_message();
-                (Arc::clone(&message), Command::Publish { message, exactly_once, or_refuse })
-            }),
-        };
-        let command = command.on_behalf_of(user, skipped);
+                let publish = Publish {
+                    message: Arc::clone(&message),
+                    exactly_once,
+                    or_refuse,
+                    fence,
+                    skipped: skipped.to_vec(),
+                    user: user.cloned(),
+                };
+                (message, Command::Publish(publish))
+            });
         let (this, publisher) = (self.clone(), conn.clone());
         let done = Box::new(move |result: Result<Applied, Abandoned>| {
             drop(reserved);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use accounting::Owner;
 use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, ReasonCode, topic};
-use state::{Command, DelayedId, Outcome};
+use state::{Command, DelayedId, Outcome, Publish};
 use tokio::sync::oneshot;
 
 use super::Publisher;
@@ -78,13 +78,13 @@ impl Publisher {
         self.node.date_publish();
         let (message, command) = self.delayed.command(&message.borrow(), None, None).unwrap_or_else(|| {
             // It is shared, not copied.
-            let command =
-                Command::Publish { message: Arc::clone(&message), exactly_once: None, or_refuse: true };
-            (message, command)
+            let skipped = self.rejecting_flows(&message.borrow());
+            let publish = Publish { or_refuse: true, skipped, ..Publish::new(Arc::clone(&message)) };
+            (message, Command::Publish(publish))
         });
         let this = self.clone();
         self.node.log.propose(
-            command.skipping(&self.rejecting_flows(&message.borrow())),
+            command,
             Box::new(move |result| {
                 drop(reserved);
                 drop(permit);
@@ -136,6 +136,6 @@ impl Publisher {
             expires_at_ms: 0,
             publisher: Box::default(),
         });
-        self.node.log.change(Command::Publish { message, exactly_once: None, or_refuse: false }).await
+        self.node.log.change(Command::Publish(Publish::new(message))).await
     }
 }

@@ -151,11 +151,7 @@ impl Streams {
         check_tenant_filters(name, &config.filters)?;
         options.check()?;
         let config = Arc::new(config);
-        let declare = if options == StreamOptions::default() {
-            StreamCommand::Declare { name: name.into(), config, replace }
-        } else {
-            StreamCommand::DeclareWith { name: name.into(), config, options, replace }
-        };
+        let declare = StreamCommand::Declare { name: name.into(), config, options, replace };
         self.node.declare_sink(name, Command::Stream(declare)).await
     }
 

@@ -287,10 +287,8 @@ impl Subscriptions {
             // `ago:` counts from now.
             self.node.date_publish();
         }
-        let command = match start {
-            Some(start) => Command::SubscribeFrom { client, incarnation, subscriptions, start },
-            None => Command::Subscribe { client, incarnation, subscriptions },
-        };
+        let command =
+            Command::Subscribe { client, incarnation, subscriptions, start: start.unwrap_or_default() };
         self.node.log.propose(
             command,
             Box::new(move |result| {

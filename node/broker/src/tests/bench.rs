@@ -39,6 +39,7 @@ struct Hand(Mutex<Commands>, AtomicBool, AtomicBool);
 
 #[derive(Default)]
 struct Commands {
+    feature_level: u32,
     /// Epoch and next sequence.
     open: Option<(Epoch, u64)>,
     waiting: Vec<(Command, Done)>,
@@ -47,8 +48,15 @@ struct Commands {
 }
 
 impl Propose for Hand {
+    fn set_feature_level(&self, level: u32) {
+        self.0.lock().feature_level = level;
+    }
+
     fn propose(&self, command: Command, done: Done) {
         let mut commands = self.0.lock();
+        if commands.feature_level < state::FEATURE_LEVEL {
+            command.encode_for(commands.feature_level).expect("every member understands the command");
+        }
         if commands.open.is_some() {
             return commands.waiting.push((command, done));
         }

@@ -142,8 +142,8 @@ async fn expensive_connects_and_disconnects_wait_unless_they_discard_a_will() {
     polite.lose();
     let _bystander = bench.dial(A, &connect("bystander"));
     let client = |command: &Command| match command {
-        Command::LogOff(log_off) => Some(format!("-{}", log_off.release.client)),
-        Command::FencedLogIn { log_in, .. } => Some(format!("+{}", log_in.claim.client)),
+        Command::Release(release) => Some(format!("-{}", release.client)),
+        Command::Claim(claim) => Some(format!("+{}", claim.client)),
         _ => None,
     };
     assert_eq!(bench.waiting(A).iter().filter_map(client).collect::<Vec<_>>(), ["-polite", "+bystander"]);

@@ -94,11 +94,7 @@ async fn a_logged_message_takes_long_if_very_many_clients_get_it() {
             expires_at_ms: 0,
             publisher: Box::default(),
         };
-        applier.takes_long(&Command::Publish {
-            message: message.into(),
-            exactly_once: None,
-            or_refuse: false,
-        })
+        applier.takes_long(&Command::Publish(Publish::new(message.into())))
     };
     assert!(takes_long("all"));
     assert!(!takes_long("own"));

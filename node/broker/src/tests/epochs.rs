@@ -18,13 +18,7 @@ fn claim(client: &str, topic: &str) -> Command {
         publisher: client,
     };
     let will = state::Will { message: message.to_message(), expiry_s: None, delay_s: 0 };
-    Command::Claim(Claim {
-        client: client.into(),
-        clean_start: true,
-        expiry_s: 0,
-        will: Some(will),
-        claimant: Claimant::client(10),
-    })
+    Command::Claim(Claim { will: Some(will), ..Claim::new(client.into(), Claimant::client(10)) })
 }
 
 /// B starts a new epoch, which is proposed, committed, and applied on A. Until B itself has applied it, B

@@ -22,7 +22,12 @@ impl Rig {
         let config = Arc::new(StreamConfig::new(vec!["t/#".into()]));
         bench.propose(
             A,
-            Command::Stream(StreamCommand::Declare { name: "log".into(), config, replace: false }),
+            Command::Stream(StreamCommand::Declare {
+                name: "log".into(),
+                config,
+                replace: false,
+                options: Default::default(),
+            }),
         );
         bench.settle().await;
         bench.broker(A).spawn_tasks(|| None, &stopped);

@@ -42,7 +42,7 @@ mod writes;
 use std::sync::Arc;
 
 use mqtt::{Connect, Publication, PublishOut, QoS, ReasonCode, SubOptions, SubscribeFilter, Version, encode};
-use state::{Claim, Claimant, Command, Epoch, LogIndex, NodeId, SweepCursor};
+use state::{Claim, Claimant, Command, Epoch, LogIndex, NodeId, Publish, Start, SweepCursor};
 
 use super::Broker;
 use super::leader::SWEEP_MAX;

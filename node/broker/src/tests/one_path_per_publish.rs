@@ -19,7 +19,7 @@ async fn a_logged_publish_is_not_forwarded() {
     let sent = bench.node(A).forwarder.stats().sent;
 
     publisher.publish("t", "x", Q1);
-    assert!(matches!(bench.waiting(A)[..], [Command::Publish { .. }]));
+    assert!(matches!(bench.waiting(A)[..], [Command::Publish(_)]));
     let index = bench.commit(A);
     bench.apply(B, index);
     assert_eq!(clean.take(), ["PUBLISH t x q1 id 1"], "by apply, before the publisher's node has applied it");

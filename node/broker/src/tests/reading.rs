@@ -222,12 +222,28 @@ impl Rig {
         let (name, filters) = (self.global(name), vec![self.mounted(filter).into()]);
         if way.is_reader() {
             let config = Arc::new(StreamConfig::new(filters));
-            self.bench.propose(A, Command::Stream(StreamCommand::Declare { name, config, replace: false }));
+            self.bench.propose(
+                A,
+                Command::Stream(StreamCommand::Declare {
+                    name,
+                    config,
+                    replace: false,
+                    options: Default::default(),
+                }),
+            );
         } else if way.is_worker() {
             // A job whose attempt counted would become a dead letter.
             let config =
                 Arc::new(WorkQueueConfig { max_attempts: 1, prefetch: 8, ..WorkQueueConfig::new(filters) });
-            self.bench.propose(A, Command::WorkQueue(WorkCommand::Declare { name, config, replace: false }));
+            self.bench.propose(
+                A,
+                Command::WorkQueue(WorkCommand::Declare {
+                    name,
+                    config,
+                    replace: false,
+                    options: Default::default(),
+                }),
+            );
         }
     }
 

@@ -39,13 +39,7 @@ async fn pass(bench: &mut Bench, duration_ms: u64) {
 async fn a_dead_member_of_an_old_release_holds_all_work_until_it_is_forgotten() {
     for level in OLD_LEVELS {
         let mut bench = Bench::of_release(3, level).await;
-        let claim = Claim {
-            client: "orphan".into(),
-            clean_start: true,
-            expiry_s: 0,
-            will: None,
-            claimant: Claimant::client(1),
-        };
+        let claim = Claim::new("orphan".into(), Claimant::client(1));
         bench.outcome(C, Command::Claim(claim)).await;
         bench.node_mut(C).paused = true;
         let upgraded_at = bench.commands().count();

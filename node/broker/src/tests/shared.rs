@@ -25,7 +25,7 @@ async fn every_node_picks_the_same_member() {
     let mut publisher = bench.client(A, "publisher", 0).await;
     for n in 0..10 {
         publisher.publish("t", &n.to_string(), Q1);
-        assert!(matches!(bench.waiting(A)[..], [Command::Publish { .. }]), "logged");
+        assert!(matches!(bench.waiting(A)[..], [Command::Publish(_)]), "logged");
         let index = bench.commit(A);
         // B falls behind, C does not.
         bench.apply(C, index);

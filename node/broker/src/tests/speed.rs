@@ -48,13 +48,7 @@ pub fn other(n: usize) -> String {
 }
 
 pub async fn subscribe_others(bench: &mut Bench) {
-    let claim = Claim {
-        client: "others".into(),
-        clean_start: true,
-        expiry_s: KEPT,
-        will: None,
-        claimant: Claimant::client(10),
-    };
+    let claim = Claim { expiry_s: KEPT, ..Claim::new("others".into(), Claimant::client(10)) };
     let outcome = bench.outcome(B, Command::Claim(claim)).await;
     let state::Outcome::Claimed { incarnation, .. } = outcome else { panic!("{outcome:?}") };
     let filters = (0..OTHERS).map(other);
@@ -62,7 +56,17 @@ pub async fn subscribe_others(bench: &mut Bench) {
     let options = SubOptions { qos: Q1, ..SubOptions::default() };
     let subscriptions =
         filters.map(|filter| state::Subscription { filter: filter.into(), options, id: 0 }).collect();
-    bench.outcome(B, Command::Subscribe { client: "others".into(), incarnation, subscriptions }).await;
+    bench
+        .outcome(
+            B,
+            Command::Subscribe {
+                client: "others".into(),
+                incarnation,
+                subscriptions,
+                start: Start::default(),
+            },
+        )
+        .await;
 }
 
 #[tokio::test]

@@ -46,13 +46,8 @@ async fn no_client_is_accepted_before_it_is_known_how_long_all_nodes_were_down()
     }
     let mut client = bench.connected(A, &connect("early")).await;
     assert!(client.take().is_empty());
-    let claim = Claim {
-        client: "leaving".into(),
-        clean_start: false,
-        expiry_s: KEPT,
-        will: None,
-        claimant: Claimant::client(1),
-    };
+    let claim =
+        Claim { clean_start: false, expiry_s: KEPT, ..Claim::new("leaving".into(), Claimant::client(1)) };
     let outcome = bench.outcome(A, Command::Claim(claim)).await;
     assert!(matches!(outcome, state::Outcome::Claimed { session_present: false, .. }));
 }

@@ -270,7 +270,7 @@ impl Dispatch {
 }
 
 fn propose(node: &LocalNode, Proposal { report, receipts, must_complete }: Proposal) {
-    let command = WorkCommand::Report(Box::new(report));
+    let command = WorkCommand::Report(report);
     let done = move |applied: Result<Applied, Abandoned>| {
         let code = match applied.map(|applied| applied.outcome) {
             Ok(Outcome::Counted(completed)) if completed > 0 || !must_complete => ReasonCode::Success,

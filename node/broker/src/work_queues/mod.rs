@@ -158,11 +158,7 @@ impl WorkQueues {
         check_tenant_filters(name, &config.filters)?;
         options.check()?;
         let config = Arc::new(config);
-        let declare = if options == QueueOptions::default() {
-            WorkCommand::Declare { name: name.into(), config, replace }
-        } else {
-            WorkCommand::DeclareWith { name: name.into(), config, options, replace }
-        };
+        let declare = WorkCommand::Declare { name: name.into(), config, options, replace };
         self.node.declare_sink(name, Command::WorkQueue(declare)).await
     }
 

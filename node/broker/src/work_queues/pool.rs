@@ -394,7 +394,13 @@ impl Pool {
             if self.paused_until.is_some() { (0, 0) } else { (self.room(), self.healthy.min(2)) };
         let credit = self.assigned + room;
         let proposal = |results, receipts, must_complete| Proposal {
-            report: Report { name: self.name.clone(), feed: self.feed, results, credit, healthy_workers },
+            report: Report {
+                name: self.name.clone(),
+                feed: self.feed,
+                results,
+                credit,
+                healthy_workers: Some(healthy_workers),
+            },
             receipts,
             must_complete,
         };

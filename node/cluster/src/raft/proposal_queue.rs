@@ -436,8 +436,7 @@ impl SentPack {
         if self.revocable.iter().all(|command| (command.needed)()) {
             return;
         }
-        let nothing = Command::Sweep { clients: Vec::new(), routes: Vec::new() };
-        let nothing = postcard::to_stdvec(&nothing).expect("two empty lists are encodable");
+        let nothing = Command::Sweep { clients: Vec::new(), routes: Vec::new() }.encode();
         let (mut pack, mut copied) = (Vec::with_capacity(self.pack.len()), 0);
         for mut command in std::mem::take(&mut self.revocable) {
             let end = command.at + command.len;
@@ -465,7 +464,7 @@ impl PendingPack {
         let last = bytes == rest.len();
         let part = Command::Part { bytes: Bytes::copy_from_slice(&rest[..bytes]), last };
         self.parted += bytes;
-        (postcard::to_stdvec(&part).expect("a run of bytes is encodable"), bytes)
+        (part.encode(), bytes)
     }
 }
 

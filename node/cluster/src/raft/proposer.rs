@@ -5,7 +5,7 @@
 //! not applied. `apply` accepts only the next sequence number of an origin, so nothing happens twice or out of order.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -56,6 +56,8 @@ struct Inner {
     run_persisted: RunPersisted,
     queue: Mutex<ProposalQueue>,
     wake: Notify,
+    /// See [`Propose::set_feature_level`].
+    feature_level: AtomicU32,
     /// Some command was proposed with a [`Persisted`] callback.
     asks_for_persisted: AtomicBool,
     /// No pack is sent. Only a simulation sets it.
@@ -70,6 +72,7 @@ impl Proposer {
             run_persisted,
             queue: Mutex::new(ProposalQueue::new(me)),
             wake: Notify::new(),
+            feature_level: AtomicU32::new(0),
             asks_for_persisted: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
         }))
@@ -86,14 +89,10 @@ impl Proposer {
                 let _ = up.send(applied.at.index);
             }
         });
-        match postcard::to_stdvec(&Command::NodeUp { info }) {
-            Ok(first) => {
-                let abandoned = self.0.queue.lock().begin_epoch(epoch, first, done);
-                abandon(abandoned);
-                self.0.wake.notify_one();
-            }
-            Err(e) => error!("this node's description cannot be encoded: {e}"),
-        }
+        let first = Command::NodeUp { info }.encode();
+        let abandoned = self.0.queue.lock().begin_epoch(epoch, first, done);
+        abandon(abandoned);
+        self.0.wake.notify_one();
         receiver
     }
 
@@ -264,10 +263,10 @@ impl Proposer {
         done: Done,
         push: impl FnOnce(&mut ProposalQueue, Vec<u8>, Done) -> Pushed,
     ) {
-        let encoded = match postcard::to_stdvec(command) {
+        let encoded = match command.encode_for(self.0.feature_level.load(Ordering::Acquire)) {
             Ok(encoded) => encoded,
             Err(e) => {
-                error!("a command cannot be encoded: {e}");
+                error!("cannot propose a command: {e}");
                 return done(Err(Abandoned));
             }
         };
@@ -284,6 +283,10 @@ impl Propose for Proposer {
     /// While no epoch is open, `done` is called immediately, on this thread.
     fn propose(&self, command: Command, done: Done) {
         self.push(&command, done, |queue, encoded, done| queue.push(encoded, None, done));
+    }
+
+    fn set_feature_level(&self, level: u32) {
+        self.0.feature_level.store(level, Ordering::Release);
     }
 
     fn propose_persisted(&self, command: Command, persisted: Persisted, done: Done) {

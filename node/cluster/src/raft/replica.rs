@@ -134,6 +134,10 @@ pub type StillNeeded = Box<dyn Fn() -> bool + Send>;
 pub trait Propose: Send + Sync + 'static {
     fn propose(&self, command: Command, done: Done);
 
+    /// Sets the cluster's feature level, for which commands are encoded. Call this before anyone can see the level in the
+    /// state. A command of a later release is abandoned, because older members would stop at it.
+    fn set_feature_level(&self, level: u32);
+
     /// As [`Self::propose`], for callers that need only one disk. If the command is on this node's disk before it is
     /// applied, both callbacks are called in that order, otherwise only `done`.
     fn propose_persisted(&self, command: Command, persisted: Persisted, done: Done) {

@@ -206,7 +206,7 @@ fn held_by_stopped(dir: &DataDir, identity: &Identity) -> Result<Option<String>,
 mod tests {
     use auth::{Banned, Role, Rules, SecretHash, User};
     use mqtt::{Message, QoS};
-    use state::{Change, Claim, Claimant, Command, NodeInfo, Pack};
+    use state::{Change, Claim, Claimant, Command, NodeInfo, Pack, Publish};
 
     use super::*;
 
@@ -220,13 +220,7 @@ mod tests {
 
     fn claim(client: &str, expiry_s: u32) -> Command {
         let client = client.into();
-        Command::Claim(Claim {
-            client,
-            clean_start: true,
-            expiry_s,
-            will: None,
-            claimant: Claimant::client(1),
-        })
+        Command::Claim(Claim { expiry_s, ..Claim::new(client, Claimant::client(1)) })
     }
 
     #[test]
@@ -240,7 +234,7 @@ mod tests {
             expires_at_ms: 0,
             publisher: "p".into(),
         };
-        let publish = Command::Publish { message: Arc::new(retained), exactly_once: None, or_refuse: false };
+        let publish = Command::Publish(Publish::new(Arc::new(retained)));
         let user = User { password: None, scram: Some("scram".into()) };
         let rules = Rules(Arc::new(["allow any #".parse().expect("a rule")]));
         let ban = |name: &str| {
@@ -252,6 +246,8 @@ mod tests {
             role: Role::Viewer,
             hash: SecretHash::of(b"secret"),
             for_ms: None,
+            scope: None,
+            tenant: None,
         };
         let flow = Change::SetFlow { name: "f".into(), text: "{}".into(), expected: None };
         let group = Change::SetGroup { name: "g".into(), subscriptions: Arc::new([]) };

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use mqtt::{Connect, Message, QoS, ReasonCode, SubOptions, Version, encode};
 use state::limits::REPLAY_VISITS_MAX;
-use state::{Command, NodeInfo, Pack, Replays, State};
+use state::{Command, NodeInfo, Pack, Publish, Replays, State};
 
 use crate::testing::{Harness, encoded, publication};
 use crate::{Cause, Copies, Delivered, Delivery, Limits, Take, batch_writes};
@@ -27,7 +27,7 @@ fn retaining(count: usize) -> State {
             expires_at_ms: 0,
             publisher: "p".into(),
         };
-        Command::Publish { message: Arc::new(message), exactly_once: None, or_refuse: false }
+        Command::Publish(Publish::new(Arc::new(message)))
     };
     let up = Command::NodeUp { info: NodeInfo::default() };
     let commands = std::iter::once(up).chain((0..count).map(publish)).collect();

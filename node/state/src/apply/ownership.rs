@@ -16,8 +16,8 @@ use crate::sessions::session::{LastClaim, NEVER, Session};
 use crate::sessions::will::WillFate;
 use crate::sessions::{Claimed, CleanClaim, Sessions};
 use crate::{
-    Claim, Claimant, Cluster, Conflict, ConsumerId, DropReason, Dropped, Effect, Gone, Incarnation, LogIn,
-    LogOff, Outcome, QueueSeq, Release, Seen,
+    Claim, Claimant, Cluster, Conflict, ConsumerId, Departure, DropReason, Dropped, Effect, Gone, Login,
+    Outcome, Release, Seen,
 };
 
 /// Applies claims and releases, and ends sessions.
@@ -33,6 +33,16 @@ pub(crate) struct ClaimHandler<'a> {
 impl ClaimHandler<'_> {
     /// `Command::Claim`.
     pub(crate) fn claim(&mut self, claim: &Claim) -> Outcome {
+        if claim.seen.is_some_and(|seen| self.sessions.displaces_newer(claim, seen, self.cx.epoch_id)) {
+            return Outcome::Stale;
+        }
+        match &claim.login {
+            Some(login) => self.log_in(claim, login),
+            None => self.claim_without_login(claim),
+        }
+    }
+
+    fn claim_without_login(&mut self, claim: &Claim) -> Outcome {
         let user = self.presence().user_of(&claim.client);
         let outcome = self.take_over(claim, None);
         self.sessions.forget_login(&claim.client);
@@ -41,29 +51,26 @@ impl ClaimHandler<'_> {
         outcome
     }
 
-    /// `Command::LogIn`.
-    pub(crate) fn log_in(&mut self, log_in: &LogIn) -> Outcome {
-        let LogIn { claim, login, .. } = log_in;
+    fn log_in(&mut self, claim: &Claim, login: &Login) -> Outcome {
         let presence = self.presence();
         let before = presence.user_of(&claim.client).filter(|before| !before.is_of(&login.user));
         let users: SmallVec<[_; 2]> = before.into_iter().chain(presence.user(&login.user)).collect();
-        let outcome = self.admit(log_in);
+        let outcome = self.admit(claim, login);
         self.tell_users(users);
         outcome
     }
 
-    /// Claims the client id, unless the log-in's policy protects a conflicting connection.
-    fn admit(&mut self, log_in: &LogIn) -> Outcome {
-        let LogIn { claim, login, policy } = log_in;
+    /// Claims the client id, unless the claim's policy protects a conflicting connection.
+    fn admit(&mut self, claim: &Claim, login: &Login) -> Outcome {
         self.cluster.clock.set_date(login.at_ms);
-        let others: Vec<Arc<str>> = self.sessions.of_same_device(log_in).map(Arc::from).collect();
+        let others: Vec<Arc<str>> = self.sessions.of_same_device(claim).map(Arc::from).collect();
         // A connection whose node has died conflicts with no other.
         self.settle(&claim.client);
         for other in &others {
             self.settle(other);
             self.backlog().follow_if_offline(other);
         }
-        if policy.refuse {
+        if claim.policy.refuse {
             if self.sessions.owner(&claim.client, &self.cluster.nodes).is_some() {
                 return Outcome::Occupied(Conflict::ClientId);
             }
@@ -72,7 +79,7 @@ impl ClaimHandler<'_> {
             }
         }
         if self.cluster.settings.has_quotas()
-            && let Err(refusal) = self.sessions.check_log_in(log_in, &others, self.cluster)
+            && let Err(refusal) = self.sessions.check_log_in(claim, &others, self.cluster)
         {
             self.backlog().follow_if_offline(&claim.client);
             return Outcome::OverQuota(refusal.report(1, &mut self.cx.effects));
@@ -89,26 +96,26 @@ impl ClaimHandler<'_> {
         outcome
     }
 
-    /// `Command::LogOff`.
-    pub(crate) fn log_off(&mut self, log_off: &LogOff) -> Outcome {
-        let LogOff { release, why, at_ms } = log_off;
-        let Release { client, incarnation, will, expiry_s, sent } = release;
+    /// `Command::Release`.
+    pub(crate) fn release(&mut self, release: &Release) -> Outcome {
+        let Some(Departure { why, at_ms }) = release.departure else { return self.disown(release) };
+        let client = &release.client;
         let user = self.presence().user_of(client);
-        self.cluster.clock.set_date(*at_ms);
-        if self.sessions.get(client).is_some_and(|claimed| claimed.incarnation() == *incarnation) {
-            self.tell_gone(client, *why, self.cluster.clock_ms());
+        self.cluster.clock.set_date(at_ms);
+        if self.sessions.get(client).is_some_and(|claimed| claimed.incarnation() == release.incarnation) {
+            self.tell_gone(client, why, self.cluster.clock_ms());
         }
-        let outcome = self.release(client, *incarnation, *will, *expiry_s, *sent);
+        let outcome = self.disown(release);
         self.tell_users(user);
         outcome
     }
 
     /// Ends a client's connection in favour of one with another client id. Its session stays.
-    fn replace(&mut self, client: &str) {
+    fn replace(&mut self, client: &Arc<str>) {
         let Some((.., incarnation)) = self.sessions.owner(client, &self.cluster.nodes) else { return };
         self.close_connection(client, Some(Conflict::Device));
         self.tell_gone(client, Gone::TakenOver, self.cluster.clock_ms());
-        self.release(client, incarnation, WillFate::Fire, None, None);
+        self.disown(&Release::new(Arc::clone(client), incarnation, WillFate::Fire));
     }
 
     /// Has the owner close the client's connection, if it has one.
@@ -204,14 +211,8 @@ impl ClaimHandler<'_> {
         }
     }
 
-    pub(crate) fn release(
-        &mut self,
-        client: &str,
-        incarnation: Incarnation,
-        fate: WillFate,
-        expiry_s: Option<u32>,
-        sent: Option<QueueSeq>,
-    ) -> Outcome {
+    fn disown(&mut self, release: &Release) -> Outcome {
+        let Release { ref client, incarnation, will: fate, expiry_s, sent, .. } = *release;
         let claimed = self.sessions.get(client).filter(|c| c.incarnation() == incarnation);
         let Some(owner) = claimed.and_then(Claimed::owner) else { return Outcome::Stale };
         if let Some(Claimed::Clean(_)) = claimed {

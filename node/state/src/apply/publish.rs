@@ -14,7 +14,7 @@ use crate::retained::retained_owner;
 use crate::routing::Routing;
 use crate::routing::subscribers::Hit;
 use crate::sessions::Sessions;
-use crate::{Cluster, ConsumerId, Effect, FilteredPublish, Incarnation, Outcome, RoutingView};
+use crate::{Cluster, ConsumerId, Effect, Incarnation, Outcome, Publish, RoutingView};
 
 /// What happened to a message.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,18 +61,17 @@ pub(crate) struct PublishHandler<'a> {
 }
 
 impl PublishHandler<'_> {
-    /// `Command::FilteredPublish` and `Command::UserPublish`.
-    pub(crate) fn filtered_publish(self, publish: &FilteredPublish, user: Option<&Arc<str>>) -> Outcome {
-        let FilteredPublish { message, exactly_once, incarnation, or_refuse, skipped } = publish;
+    /// `Command::Publish`.
+    pub(crate) fn apply(self, publish: &Publish) -> Outcome {
+        let Publish { message, exactly_once, or_refuse, fence, skipped, user } = publish;
         let mut handler = PublishHandler { skipped, ..self };
-        match incarnation {
-            Some(incarnation) => handler.retain(message, user, *incarnation, *or_refuse),
-            None => handler.logged_publish(message, user, *exactly_once, *or_refuse),
+        match fence {
+            Some(incarnation) => handler.retain(message, user.as_ref(), *incarnation, *or_refuse),
+            None => handler.logged_publish(message, user.as_ref(), *exactly_once, *or_refuse),
         }
     }
 
-    /// `Command::Publish`.
-    pub(crate) fn logged_publish(
+    fn logged_publish(
         &mut self,
         message: &Arc<Message>,
         user: Option<&Arc<str>>,
@@ -115,8 +114,7 @@ impl PublishHandler<'_> {
         view.refuses(&message.borrow(), user, skipped, &QueueContext::new(cluster, queues, cx))
     }
 
-    /// `Command::Retain`.
-    pub(crate) fn retain(
+    fn retain(
         &mut self,
         message: &Arc<Message>,
         user: Option<&Arc<str>>,

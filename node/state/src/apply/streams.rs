@@ -28,10 +28,7 @@ pub(crate) struct StreamHandler<'a> {
 impl StreamHandler<'_> {
     pub(crate) fn apply(&mut self, command: &StreamCommand) -> Outcome {
         match command {
-            StreamCommand::Declare { name, config, replace } => {
-                self.declare(name, config, StreamOptions::default(), *replace)
-            }
-            StreamCommand::DeclareWith { name, config, options, replace } => {
+            StreamCommand::Declare { name, config, options, replace } => {
                 self.declare(name, config, *options, *replace)
             }
             StreamCommand::Remove { name } => self.remove(name),

@@ -12,7 +12,7 @@ use crate::routing::sinks::Sink;
 use crate::work_queues::dead::Failure;
 use crate::work_queues::flows::flow_of_queue;
 use crate::work_queues::queue::WorkQueue;
-use crate::work_queues::{JobId, JobResult, Lease, QueueOptions, Report, WorkCommand, WorkQueueConfig};
+use crate::work_queues::{JobId, QueueOptions, Report, WorkCommand, WorkQueueConfig};
 use crate::{Cluster, ConsumerId, DropReason, Dropped, Effect, FeedId, Outcome, Unchanged};
 
 pub(crate) struct WorkHandler<'a> {
@@ -28,10 +28,7 @@ type Moved = Result<u64, Unchanged>;
 impl WorkHandler<'_> {
     pub(crate) fn apply(&mut self, command: &WorkCommand) -> Outcome {
         let moved = match command {
-            WorkCommand::Declare { name, config, replace } => {
-                self.declare(name, config, QueueOptions::default(), *replace)
-            }
-            WorkCommand::DeclareWith { name, config, options, replace } => {
+            WorkCommand::Declare { name, config, options, replace } => {
                 self.declare(name, config, *options, *replace)
             }
             WorkCommand::Remove { name, force } => self.remove(name, *force),
@@ -39,13 +36,7 @@ impl WorkHandler<'_> {
                 let count = self.routing.work_queues.get_mut(name).map(WorkQueue::purge);
                 count.map(|count| self.purged(name, count)).ok_or(Unchanged::NotFound)
             }
-            WorkCommand::Settle { name, feed, results, credit } => {
-                self.settle(name, *feed, results, *credit, None)
-            }
-            WorkCommand::Report(report) => {
-                let Report { name, feed, results, credit, healthy_workers } = &**report;
-                self.settle(name, *feed, results, *credit, Some(*healthy_workers))
-            }
+            WorkCommand::Report(report) => self.settle(report),
             WorkCommand::Expire { name, feed, jobs } => {
                 queue_of(self.routing, name, *feed).map(|queue| queue.expire(jobs))
             }
@@ -136,21 +127,15 @@ impl WorkHandler<'_> {
         count
     }
 
-    fn settle(
-        &mut self,
-        name: &Arc<str>,
-        feed: FeedId,
-        results: &[(Lease, JobResult)],
-        credit: u64,
-        healthy_workers: Option<u32>,
-    ) -> Moved {
-        let queue = queue_of(self.routing, name, feed)?;
+    fn settle(&mut self, report: &Report) -> Moved {
+        let Report { name, feed, results, credit, healthy_workers } = report;
+        let queue = queue_of(self.routing, name, *feed)?;
         let holder = self.cluster.nodes.up(self.cx.epoch_id).ok_or(Unchanged::NotFound)?;
         let mut finished = 0;
         for (lease, result) in results {
             finished += u64::from(queue.settle(holder, *lease, result, self.cluster));
         }
-        queue.set_credit(holder, credit, healthy_workers);
+        queue.set_credit(holder, *credit, *healthy_workers);
         queue.assign(name, self.cluster, &mut self.cx.effects);
         Ok(finished)
     }

@@ -74,8 +74,8 @@ impl Delayed {
     }
 }
 
-/// A change of the delayed messages. New variants go to the end.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A change of the delayed messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DelayedChange {
     Add {
         delayed: Arc<Delayed>,
@@ -85,19 +85,14 @@ pub enum DelayedChange {
         or_refuse: bool,
         /// Those of the proposing node.
         limits: DelayedLimits,
+        /// `None`: publishers have no quotas.
+        quota: Option<DelayedQuota>,
     },
     /// The leader names messages that are due, in their order, and those that must not be published any more.
     /// Void if the rules have another revision by now.
     Deliver { rules: u64, due: Vec<DelayedId>, forbidden: Vec<DelayedId> },
     /// An operator does not want the message to be published.
     Cancel { id: DelayedId },
-    /// As `Add` with `or_refuse`, within the publisher's quota.
-    AddWithinQuota {
-        delayed: Arc<Delayed>,
-        exactly_once: Option<(Incarnation, u16)>,
-        limits: DelayedLimits,
-        quota: DelayedQuota,
-    },
 }
 
 /// The delayed messages of the cluster.
@@ -186,13 +181,9 @@ impl DelayedHandler<'_> {
     pub(crate) fn change(&mut self, change: &DelayedChange) -> Outcome {
         let cluster = self.publisher.cluster;
         match change {
-            DelayedChange::Add { delayed, exactly_once, or_refuse, limits } => {
-                let room = self.delayed.usage.check(delayed, limits, None);
+            DelayedChange::Add { delayed, exactly_once, or_refuse, limits, quota } => {
+                let room = self.delayed.usage.check(delayed, limits, quota.as_ref());
                 self.delay(delayed, *exactly_once, *or_refuse, room)
-            }
-            DelayedChange::AddWithinQuota { delayed, exactly_once, limits, quota } => {
-                let room = self.delayed.usage.check(delayed, limits, Some(quota));
-                self.delay(delayed, *exactly_once, true, room)
             }
             DelayedChange::Deliver { rules, .. } if *rules != cluster.settings.rules().1 => {
                 Outcome::Unchanged(Unchanged::Conflict)

@@ -27,7 +27,7 @@ use crate::sharing::SeededRandom;
 use crate::work_queues::ids::IdSeed;
 use crate::{
     Change, Cluster, Command, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError, QueueMemory,
-    RetainedView, RoutingView, SessionsView, Settings, Start, Streams, WorkQueues,
+    RetainedView, RoutingView, SessionsView, Settings, Streams, WorkQueues,
 };
 
 /// Everything the cluster agrees on.
@@ -307,18 +307,7 @@ impl State {
             },
 
             Command::Claim(claim) => return self.claim_handler(cx).claim(claim),
-            Command::FencedLogIn { log_in, seen }
-                if self.sessions.displaces_newer(log_in, *seen, cx.epoch_id) =>
-            {
-                return Outcome::Stale;
-            }
-            Command::LogIn(log_in) | Command::FencedLogIn { log_in, .. } => {
-                return self.claim_handler(cx).log_in(log_in);
-            }
-            Command::LogOff(log_off) => return self.claim_handler(cx).log_off(log_off),
-            Command::Release { client, incarnation, will, expiry_s, sent } => {
-                return self.claim_handler(cx).release(client, *incarnation, *will, *expiry_s, *sent);
-            }
+            Command::Release(release) => return self.claim_handler(cx).release(release),
             Command::Sweep { clients, routes } => {
                 for client in clients {
                     self.claim_handler(cx).sweep(client);
@@ -328,15 +317,7 @@ impl State {
                 }
             }
 
-            Command::Subscribe { client, incarnation, subscriptions } => {
-                return self.subscription_handler(cx).subscribe(
-                    client,
-                    *incarnation,
-                    subscriptions,
-                    Start::default(),
-                );
-            }
-            Command::SubscribeFrom { client, incarnation, subscriptions, start } => {
+            Command::Subscribe { client, incarnation, subscriptions, start } => {
                 return self.subscription_handler(cx).subscribe(client, *incarnation, subscriptions, *start);
             }
             Command::Unsubscribe { client, incarnation, filters } => {
@@ -372,18 +353,7 @@ impl State {
 
             Command::RouteAdd { filter } => routing.add_route(&mut cluster.nodes, cx.epoch_id, filter),
             Command::RouteRemove { filter } => routing.remove_route(&mut cluster.nodes, cx.epoch_id, filter),
-            Command::Publish { message, exactly_once, or_refuse } => {
-                return self.publish_handler(cx).logged_publish(message, None, *exactly_once, *or_refuse);
-            }
-            Command::Retain { message, incarnation, or_refuse } => {
-                return self.publish_handler(cx).retain(message, None, *incarnation, *or_refuse);
-            }
-            Command::FilteredPublish(publish) => {
-                return self.publish_handler(cx).filtered_publish(publish, None);
-            }
-            Command::UserPublish { user, publish } => {
-                return self.publish_handler(cx).filtered_publish(publish, Some(user));
-            }
+            Command::Publish(publish) => return self.publish_handler(cx).apply(publish),
             Command::Forget { client, incarnation, packet_id } => {
                 return self.sessions.forget_received(client, *incarnation, *packet_id);
             }

@@ -11,7 +11,7 @@ use super::usage::Held;
 use super::view::SessionsView;
 use super::will::Will;
 use super::{Claimed, Sessions};
-use crate::LogIn;
+use crate::Claim;
 use crate::backlog::cursors::Cursors;
 use crate::backlog::feeds::Feed;
 use crate::memory::{CURSOR_BYTES, UserTotals, message_bytes, persistent_subscription_cost};
@@ -196,11 +196,11 @@ impl<'a> SessionsView<'a> {
     }
 
     /// The most that a login adds.
-    pub fn log_in_cost(self, log_in: &LogIn) -> usize {
-        let LogIn { claim, login, .. } = log_in;
+    pub fn log_in_cost(self, claim: &Claim) -> usize {
         let old = self.sessions.get(&claim.client);
         // The login has the names twice.
-        let names = 2 * (claim.client.len() + login.user.len() + login.device.len());
+        let login_names = claim.login.as_ref().map_or(0, |login| login.user.len() + login.device.len());
+        let names = 2 * (claim.client.len() + login_names);
         let of_claim = if old.is_some() { 0 } else { CLAIM_BYTES + names };
         let of_session = if claim.expiry_s > 0 { self.session_cost(&claim.client) } else { 0 };
         let replaced = old.and_then(Claimed::will).map_or(0, will_bytes);

@@ -30,7 +30,7 @@ use crate::cow_set::CowSet;
 use crate::limits::REPLACED_MAX;
 use crate::queues::{QueueContext, Queues};
 use crate::routing::index::TopicIndex;
-use crate::{Cluster, ConsumerId, Effect, Epoch, Incarnation, LogIn, NodeId, Outcome, Places};
+use crate::{Claim, Cluster, ConsumerId, Effect, Epoch, Incarnation, NodeId, Outcome, Places};
 
 /// A claimed client id. A clean session is nothing but its claim; there may be millions.
 #[derive(Clone, Debug)]
@@ -334,23 +334,24 @@ impl Sessions {
         }
     }
 
-    /// The user's other connected clients that a log-in competes with.
-    pub(crate) fn of_same_device<'a>(&'a self, log_in: &'a LogIn) -> impl Iterator<Item = &'a str> {
-        let LogIn { claim, login, policy } = log_in;
-        let device = Some(&login.device).filter(|device| policy.one_per_device && !device.is_empty());
-        let same = device.into_iter().flat_map(|device| self.logins().connected(&login.user, device));
+    /// The user's other connected clients that a claim competes with.
+    pub(crate) fn of_same_device<'a>(&'a self, claim: &'a Claim) -> impl Iterator<Item = &'a str> {
+        let login = if claim.policy.one_per_device { claim.login.as_ref() } else { None };
+        let on_device = login.filter(|login| !login.device.is_empty());
+        let same =
+            on_device.into_iter().flat_map(|login| self.logins().connected(&login.user, &login.device));
         same.filter(|other| **other != *claim.client).take(REPLACED_MAX)
     }
 
-    /// The claims that a log-in would take over, end or disconnect.
-    pub(crate) fn displaced<'a>(&'a self, log_in: &'a LogIn) -> impl Iterator<Item = &'a Claimed> {
-        let clients = std::iter::once(&*log_in.claim.client).chain(self.of_same_device(log_in));
+    /// The claims that a new one would take over, end or disconnect.
+    pub(crate) fn displaced<'a>(&'a self, claim: &'a Claim) -> impl Iterator<Item = &'a Claimed> {
+        let clients = std::iter::once(&*claim.client).chain(self.of_same_device(claim));
         clients.filter_map(|client| self.get(client))
     }
 
-    /// The fence of `Command::FencedLogIn`.
-    pub(crate) fn displaces_newer(&self, log_in: &LogIn, seen: Incarnation, origin: EpochId) -> bool {
-        self.displaced(log_in).any(|old| old.incarnation() > seen && old.owner() != Some(origin))
+    /// The fence of [`Claim::seen`].
+    pub(crate) fn displaces_newer(&self, claim: &Claim, seen: Incarnation, origin: EpochId) -> bool {
+        self.displaced(claim).any(|old| old.incarnation() > seen && old.owner() != Some(origin))
     }
 
     pub(crate) fn check_invariants(&self, nodes: &Nodes) {

@@ -15,7 +15,7 @@ use super::view::SessionsView;
 use super::{Claimed, Sessions};
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::cow::CowMap;
-use crate::{Cluster, Incarnation, LogIn, QuotaKey, QuotaRefusal, QuotaScope, Resource, Usage};
+use crate::{Claim, Cluster, Incarnation, QuotaKey, QuotaRefusal, QuotaScope, Resource, Usage};
 
 /// Debug builds recount a state with up to this many claims after every log entry.
 const RECOUNTED_CLAIMS_MAX: usize = 64;
@@ -236,11 +236,11 @@ impl Sessions {
     /// that it would disconnect.
     pub(crate) fn check_log_in(
         &self,
-        log_in: &LogIn,
+        claim: &Claim,
         others: &[Arc<str>],
         cluster: &Cluster,
     ) -> Result<(), QuotaRefusal> {
-        let (claim, user) = (&log_in.claim, Some(&*log_in.login.user).filter(|user| !user.is_empty()));
+        let user = claim.user().map(AsRef::as_ref);
         let is_connected = |client: &str| self.owner(client, &cluster.nodes).is_some();
         let session = self.session(&claim.client);
         let resumes =

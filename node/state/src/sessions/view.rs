@@ -12,7 +12,7 @@ use super::{Claimed, Sessions};
 use crate::backlog::feeds::Feeds;
 use crate::limits::LOAD_BYTES;
 use crate::{
-    Address, Cluster, DeliveryPage, Epoch, Incarnation, Listed, Loaded, LogIn, NodeId, QUEUE_PREFIX,
+    Address, Claim, Cluster, DeliveryPage, Epoch, Incarnation, Listed, Loaded, NodeId, QUEUE_PREFIX,
     QueueSeq, Subscription, is_source,
 };
 
@@ -51,9 +51,9 @@ impl<'a> SessionsView<'a> {
         self.sessions.last_incarnation
     }
 
-    /// The live node of a connection with a will that this log-in would displace.
-    pub fn node_of_displaced_will(self, log_in: &LogIn) -> Option<NodeId> {
-        let mut with_will = self.sessions.displaced(log_in).filter(|old| old.has_will());
+    /// The live node of a connection with a will that this claim would displace.
+    pub fn node_of_displaced_will(self, claim: &Claim) -> Option<NodeId> {
+        let mut with_will = self.sessions.displaced(claim).filter(|old| old.has_will());
         with_will.find_map(|old| self.cluster.nodes.up(old.owner()?)).map(|(node, _)| node)
     }
 

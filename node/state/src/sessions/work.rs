@@ -2,7 +2,7 @@
 //! Proposers pace their commands by it; `apply` never reads it.
 
 use super::Claimed;
-use crate::{LogIn, State};
+use crate::{Claim, State};
 
 impl State {
     /// The cost of releasing or sweeping a claim. `clean_fan_out` counts the clean subscribers of a topic.
@@ -11,8 +11,8 @@ impl State {
     }
 
     /// The cost of resuming or ending the claims that a login displaces.
-    pub fn log_in_fan_out(&self, log_in: &LogIn, clean_fan_out: impl Fn(&str) -> usize) -> usize {
-        self.sessions.displaced(log_in).map(|claimed| self.claim_fan_out(claimed, &clean_fan_out)).sum()
+    pub fn log_in_fan_out(&self, claim: &Claim, clean_fan_out: impl Fn(&str) -> usize) -> usize {
+        self.sessions.displaced(claim).map(|claimed| self.claim_fan_out(claimed, &clean_fan_out)).sum()
     }
 
     /// Each subscription opens or closes a cursor, and the will may be published.

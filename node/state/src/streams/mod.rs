@@ -127,12 +127,13 @@ impl Stream {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamCommand {
     /// Creates a stream. With `replace`, an existing one gets this configuration and keeps its messages.
     Declare {
         name: Arc<str>,
         config: Arc<StreamConfig>,
+        options: StreamOptions,
         replace: bool,
     },
     Remove {
@@ -145,13 +146,6 @@ pub enum StreamCommand {
         to: Size,
     },
     Read(Box<StreamPage>),
-    /// As `Declare`, which resets the options.
-    DeclareWith {
-        name: Arc<str>,
-        config: Arc<StreamConfig>,
-        options: StreamOptions,
-        replace: bool,
-    },
     Erase(Box<Erase>),
     /// Erases all messages.
     Purge {

@@ -210,7 +210,7 @@ impl Model {
                 let Some((node, incarnation)) = self.owner(client) else { return };
                 let (client, will, sent) =
                     (CLIENTS[client].into(), WillFate::Discard, is_unsent.then_some(0));
-                self.rig.run(node, disconnect(Release { client, incarnation, will, expiry_s: None, sent }));
+                self.rig.run(node, disconnect(Release { sent, ..Release::new(client, incarnation, will) }));
             }
             Act::Consume { client, max } => _ = self.consume(client, max),
             Act::Plan { account, plan, is_delayed } => match self.plan(&consumer(account), plan) {
@@ -243,7 +243,7 @@ impl Model {
         let expires_at_ms = if expires && self.setup.is_lossy { clock_ms + 1_500 } else { 0 };
         let message = message(topic, &self.published.to_string(), qos);
         let message = Arc::new(Message { publisher: publisher.into(), expires_at_ms, ..message });
-        if self.rig.run(1, Command::Publish { message, exactly_once: None, or_refuse: true })
+        if self.rig.run(1, Command::Publish(Publish { or_refuse: true, ..Publish::new(message) }))
             == Outcome::Refused
         {
             let is_disk_full = self.rig.state.cluster().pressure().disk;

@@ -126,7 +126,7 @@ fn births_are_read_as_they_were_first_written() {
         ("local", command(local, NBIRTH, "metric")),
         ("remote", Command::Births(BirthBatch { origin, births: vec![unusable] })),
     ] {
-        now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        now.push((name.to_owned(), in_format_1(&command)));
         rig.run(1, command);
     }
     now.push(("state".to_owned(), bytes(&rig.state)));

@@ -18,7 +18,10 @@ fn overlap(rig: &mut Rig, client: &str, user: &str, numbers: std::ops::Range<usi
         sub(&format!("+/{}", levels.join("/")), 1)
     };
     let subscriptions = numbers.map(filter).collect();
-    match rig.run(1, Command::Subscribe { client: client.into(), incarnation, subscriptions }) {
+    match rig.run(
+        1,
+        Command::Subscribe { client: client.into(), incarnation, subscriptions, start: Start::default() },
+    ) {
         Outcome::Subscribed { added } => added.iter().filter(|added| **added != Added::Refused).count(),
         other => panic!("{other:?}"),
     }

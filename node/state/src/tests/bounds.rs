@@ -9,7 +9,7 @@ fn limited(limits: NodeLimits) -> Rig {
 }
 
 fn publish(message: Message, or_refuse: bool) -> Command {
-    Command::Publish { message: Arc::new(message), exactly_once: None, or_refuse }
+    Command::Publish(Publish { or_refuse, ..Publish::new(Arc::new(message)) })
 }
 
 #[test]
@@ -21,6 +21,7 @@ fn a_session_has_no_more_subscriptions_than_its_node_allows() {
         client: "c".into(),
         incarnation,
         subscriptions: filters.iter().map(|f| sub(f, 1)).collect(),
+        start: Start::default(),
     };
     let outcome = rig.run(1, subscribe(incarnation, &["a", "b", "c", "a"]));
     let added = vec![Added::New, Added::New, Added::Refused, Added::Replaced];
@@ -84,10 +85,12 @@ fn a_retained_will_beyond_the_limit_is_delivered_and_not_kept() {
 fn the_packet_id_of_a_refused_publish_is_free() {
     let mut rig = limited(NodeLimits { retained_messages: 1, ..NodeLimits::default() });
     let (incarnation, _) = rig.claim(1, persistent("p"));
-    let exact = |topic| Command::Publish {
-        message: Arc::new(Message { publisher: "p".into(), ..retained(topic, "1", 2) }),
-        exactly_once: Some((incarnation, 7)),
-        or_refuse: true,
+    let exact = |topic| {
+        Command::Publish(Publish {
+            exactly_once: Some((incarnation, 7)),
+            or_refuse: true,
+            ..Publish::new(Arc::new(Message { publisher: "p".into(), ..retained(topic, "1", 2) }))
+        })
     };
     rig.publish(1, retained("a", "1", 1));
     assert_eq!(rig.run(1, exact("b")), Outcome::Refused);
@@ -96,7 +99,7 @@ fn the_packet_id_of_a_refused_publish_is_free() {
 }
 
 fn parts(command: &Command, size: usize) -> Vec<Command> {
-    let bytes = postcard::to_stdvec(command).expect("encodable");
+    let bytes = command.encode();
     let count = bytes.len().div_ceil(size);
     let part = |(n, chunk): (usize, &[u8])| Command::Part {
         bytes: bytes::Bytes::copy_from_slice(chunk),
@@ -129,7 +132,7 @@ fn a_command_in_chunks_is_applied_with_the_last_one() {
     let published = vec![Outcome::Published { matched: 1, duplicate: false }];
     assert_eq!(rig.apply(&pack), Some(published.clone()));
     let whole = other.reassemble(pack).expect("known");
-    assert!(matches!(whole.commands[..], [Command::Publish { .. }]));
+    assert!(matches!(whole.commands[..], [Command::Publish(_)]));
     assert_eq!(other.apply(rig.index, TERM, &whole, &mut Vec::new()), Ok(Some(published)));
     assert!(bytes(&other) == bytes(&rig.state));
     assert_eq!(rig.delivered(), ["a"]);
@@ -144,7 +147,7 @@ fn a_command_in_chunks_is_applied_with_the_last_one() {
 fn an_unknown_command_in_chunks_is_an_error() {
     let mut rig = Rig::new(1);
     let last = |bytes: &[u8]| Command::Part { bytes: bytes::Bytes::copy_from_slice(bytes), last: true };
-    let nested = postcard::to_stdvec(&last(b"x")).expect("encodable");
+    let nested = last(b"x").encode();
     for (bytes, error) in [
         (&[99][..], PackError::UnknownCommand(99)),
         (&nested[..], PackError::NestedParts),

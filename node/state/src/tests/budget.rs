@@ -38,7 +38,7 @@ impl Rig {
     fn store(&mut self, topic: &str, count: usize) -> usize {
         let payload = "x".repeat(RECORD_BYTES as usize - 48 - message(topic, "", 1).size_bytes());
         let message = Arc::new(message(topic, &payload, 1));
-        let publish = Command::Publish { message, exactly_once: None, or_refuse: true };
+        let publish = Command::Publish(Publish { or_refuse: true, ..Publish::new(message) });
         (0..count).filter(|_| self.run(1, publish.clone()) != Outcome::Refused).count()
     }
 
@@ -218,7 +218,13 @@ fn a_delayed_message_is_refused_when_it_is_published_and_never_when_it_is_due() 
         let limits = limits::DelayedLimits::default();
         rig.run(
             1,
-            Command::Delayed(DelayedChange::Add { delayed, exactly_once: None, or_refuse: true, limits }),
+            Command::Delayed(DelayedChange::Add {
+                delayed,
+                exactly_once: None,
+                or_refuse: true,
+                limits,
+                quota: None,
+            }),
         )
     };
     let Outcome::Delayed { id: Some(id) } = delay(&mut rig, "jobs/a") else { panic!("refused") };

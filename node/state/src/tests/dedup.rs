@@ -10,7 +10,7 @@ const ACCEPTED: Outcome = Outcome::Published { matched: 1, duplicate: false };
 pub(super) fn declare_stream(dedup_window_ms: Option<u64>) -> Command {
     let config = Arc::new(StreamConfig::new(vec!["chat/#".into()]));
     let options = StreamOptions { dedup_window_ms, ..StreamOptions::default() };
-    Command::Stream(StreamCommand::DeclareWith { name: "chat".into(), config, options, replace: true })
+    Command::Stream(StreamCommand::Declare { name: "chat".into(), config, options, replace: true })
 }
 
 /// The stream `chat`, and the queue `jobs` with room for one job.
@@ -20,7 +20,7 @@ fn rig() -> Rig {
     let config = WorkQueueConfig { max_messages: Some(1), ..WorkQueueConfig::new(vec!["jobs/#".into()]) };
     let options = QueueOptions { dedup_window_ms: Some(WINDOW_MS), ..QueueOptions::default() };
     let (name, config) = ("jobs".into(), Arc::new(config));
-    rig.run(1, Command::WorkQueue(WorkCommand::DeclareWith { name, config, options, replace: false }));
+    rig.run(1, Command::WorkQueue(WorkCommand::Declare { name, config, options, replace: false }));
     rig
 }
 
@@ -34,8 +34,7 @@ pub(super) fn with_id(topic: &str, id: impl ToString) -> Message {
 /// An empty `user` is none.
 pub(super) fn publish(user: &str, message: Message) -> Command {
     let (user, or_refuse) = ((!user.is_empty()).then(|| Arc::from(user)), message.qos > QoS::AtMostOnce);
-    let publish = Command::Publish { message: Arc::new(message), exactly_once: None, or_refuse };
-    publish.on_behalf_of(user.as_ref(), &[])
+    Command::Publish(Publish { or_refuse, user, ..Publish::new(Arc::new(message)) })
 }
 
 fn chat(rig: &Rig) -> &Stream {
@@ -147,7 +146,7 @@ fn wills_and_delayed_messages_are_deduplicated_for_their_user_when_they_are_publ
     let delayed = Arc::new(Delayed { message: Arc::new(with_id("chat/a", "delayed")), due_ms: 0, sender });
     for _ in 0..2 {
         let (delayed, limits) = (delayed.clone(), crate::limits::DelayPolicy::default().limits);
-        let add = DelayedChange::Add { delayed, exactly_once: None, or_refuse: true, limits };
+        let add = DelayedChange::Add { delayed, exactly_once: None, or_refuse: true, limits, quota: None };
         rig.run(1, Command::Delayed(add));
     }
     let due: Vec<_> = rig.state.delayed().due(0, 10).into_iter().map(|(id, _)| id).collect();

@@ -13,7 +13,7 @@ fn delayed(message: Message, due_ms: u64) -> Arc<Delayed> {
 
 fn add(delayed: Arc<Delayed>) -> Command {
     let limits = DelayedLimits::default();
-    Command::Delayed(DelayedChange::Add { delayed, exactly_once: None, or_refuse: true, limits })
+    Command::Delayed(DelayedChange::Add { delayed, exactly_once: None, or_refuse: true, limits, quota: None })
 }
 
 fn cancel(id: DelayedId) -> Command {
@@ -148,7 +148,16 @@ fn delayed_messages_are_bounded_in_number_and_in_bytes() {
     let size = message("a", "1234", 1).size_bytes() as u64;
     let try_to_add = |rig: &mut Rig, payload: &str, or_refuse, limits| {
         let delayed = delayed(message("a", payload, 1), SECOND_MS);
-        rig.run(1, Command::Delayed(DelayedChange::Add { delayed, exactly_once: None, or_refuse, limits }))
+        rig.run(
+            1,
+            Command::Delayed(DelayedChange::Add {
+                delayed,
+                exactly_once: None,
+                or_refuse,
+                limits,
+                quota: None,
+            }),
+        )
     };
     for limits in [
         DelayedLimits { messages: 2, ..DelayedLimits::default() },
@@ -174,7 +183,7 @@ fn a_message_at_qos_2_waits_once() {
     let exact = |incarnation, limits| {
         let delayed = delayed(Message { publisher: "p".into(), ..message("a", "x", 2) }, 0);
         let exactly_once = Some((incarnation, 7));
-        Command::Delayed(DelayedChange::Add { delayed, exactly_once, or_refuse: true, limits })
+        Command::Delayed(DelayedChange::Add { delayed, exactly_once, or_refuse: true, limits, quota: None })
     };
     let full = DelayedLimits { messages: 0, bytes: 0 };
     assert_eq!(rig.run(1, exact(incarnation, full)), Outcome::DelayRefused(DelayedLimit::Store));
@@ -210,7 +219,13 @@ fn add_within(limits: DelayedLimits, client: Option<(&str, Option<&str>)>) -> Co
     let message = Arc::new(Message { publisher, ..message("a", &"x".repeat(1_000), 1) });
     let delayed = Arc::new(Delayed { message, due_ms: SECOND_MS, sender });
     let quota = DelayedQuota::new(limits, None, None);
-    Command::Delayed(DelayedChange::AddWithinQuota { delayed, exactly_once: None, limits, quota })
+    Command::Delayed(DelayedChange::Add {
+        delayed,
+        exactly_once: None,
+        limits,
+        quota: Some(quota),
+        or_refuse: true,
+    })
 }
 
 /// Adds messages until one is refused. Returns how many were taken, and the limit.
@@ -254,14 +269,15 @@ fn neither_one_user_nor_all_anonymous_clients_can_fill_the_store() {
 #[test]
 fn a_message_with_a_quota_is_read_as_it_was_first_written() {
     let limits = DelayedLimits { messages: 8, bytes: 800 };
-    let command = Command::Delayed(DelayedChange::AddWithinQuota {
+    let command = Command::Delayed(DelayedChange::Add {
         delayed: delayed(message("a", "x", 2), SECOND_MS),
         exactly_once: Some((5, 7)),
         limits,
-        quota: DelayedQuota::new(limits, Some(2), None),
+        quota: Some(DelayedQuota::new(limits, Some(2), None)),
+        or_refuse: true,
     });
-    let now = [("AddWithinQuota".to_owned(), postcard::to_stdvec(&command).expect("encodable"))];
+    let now = [("AddWithinQuota".to_owned(), in_format_1(&command))];
     for (_, kept) in util::fixture::first_format("delayed-quota.hex", &now) {
-        assert_eq!(postcard::from_bytes(&kept), Ok(command.clone()));
+        assert_eq!(Command::decode(&kept), Ok(command.clone()));
     }
 }

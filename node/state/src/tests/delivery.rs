@@ -21,7 +21,7 @@ fn publish(rig: &mut Rig, payloads: std::ops::Range<u32>) {
 fn release(rig: &mut Rig, incarnation: Incarnation, sent: Option<QueueSeq>) {
     let client = "c".into();
     let will = WillFate::Discard;
-    rig.run(1, disconnect(Release { client, incarnation, will, expiry_s: None, sent }));
+    rig.run(1, disconnect(Release { sent, ..Release::new(client, incarnation, will) }));
 }
 
 fn seqs(rig: &Rig) -> Vec<QueueSeq> {
@@ -280,7 +280,7 @@ fn what_may_have_been_sent_counts_for_the_limits() {
 }
 
 fn or_refuse(rig: &mut Rig, message: Message) -> Outcome {
-    rig.run(1, Command::Publish { message: Arc::new(message), exactly_once: None, or_refuse: true })
+    rig.run(1, Command::Publish(Publish { or_refuse: true, ..Publish::new(Arc::new(message)) }))
 }
 
 #[test]
@@ -386,10 +386,12 @@ fn a_refused_publish_at_qos_2_leaves_its_packet_id_free() {
     let inc = reader(&mut rig, 1);
     release(&mut rig, inc, None);
     let (publisher, _) = rig.claim(1, persistent("p"));
-    let exact = |text: &str| Command::Publish {
-        message: Arc::new(Message { publisher: "p".into(), ..message("a", text, 2) }),
-        exactly_once: Some((publisher, 7)),
-        or_refuse: true,
+    let exact = |text: &str| {
+        Command::Publish(Publish {
+            exactly_once: Some((publisher, 7)),
+            or_refuse: true,
+            ..Publish::new(Arc::new(Message { publisher: "p".into(), ..message("a", text, 2) }))
+        })
     };
     publish(&mut rig, 0..1);
     assert_eq!(rig.run(1, exact("1")), Outcome::Refused);

@@ -43,7 +43,7 @@ fn member(rig: &mut Rig, node: NodeId, client: &str, receive_maximum: u16) -> In
 
 fn release(rig: &mut Rig, node: NodeId, client: &str, incarnation: Incarnation, sent: Option<QueueSeq>) {
     let (client, will) = (client.into(), WillFate::Discard);
-    rig.run(node, disconnect(Release { client, incarnation, will, expiry_s: None, sent }));
+    rig.run(node, disconnect(Release { sent, ..Release::new(client, incarnation, will) }));
 }
 
 fn announce(rig: &mut Rig, node: NodeId, members: u32) {
@@ -517,7 +517,7 @@ impl Run {
             Act::Publish { node, qos } => {
                 self.published += 1;
                 let message = Arc::new(message("a", &self.published.to_string(), qos));
-                self.run(node, Command::Publish { message, exactly_once: None, or_refuse: false });
+                self.run(node, Command::Publish(Publish::new(message)));
             }
             Act::Claim { client, node, receive_maximum } => {
                 let claim =
@@ -536,7 +536,7 @@ impl Run {
                     }
                 }
                 let will = WillFate::Discard;
-                self.run(node, disconnect(Release { client: id, incarnation, will, expiry_s: None, sent }));
+                self.run(node, disconnect(Release { sent, ..Release::new(id, incarnation, will) }));
             }
             Act::End { client } => {
                 self.connected[client] = None;
@@ -547,13 +547,19 @@ impl Run {
                 if let Outcome::Claimed { incarnation, .. } = outcome {
                     let client = CLIENTS[client].into();
                     let (will, expiry_s, sent) = (WillFate::Discard, None, None);
-                    self.run(1, disconnect(Release { client, incarnation, will, expiry_s, sent }));
+                    self.run(
+                        1,
+                        disconnect(Release { expiry_s, sent, ..Release::new(client, incarnation, will) }),
+                    );
                 }
             }
             Act::Subscribe { client, qos } => {
                 let Some((node, incarnation)) = self.connected[client] else { return over };
                 let (client, subscriptions) = (CLIENTS[client].into(), vec![sub(GROUP, qos)]);
-                self.run(node, Command::Subscribe { client, incarnation, subscriptions });
+                self.run(
+                    node,
+                    Command::Subscribe { client, incarnation, subscriptions, start: Start::default() },
+                );
             }
             Act::Unsubscribe { client } => {
                 let Some((node, incarnation)) = self.connected[client] else { return over };

@@ -141,7 +141,7 @@ fn a_revoked_delivery_keeps_its_packet_id_until_the_handshake_ends() {
 
     // It has sent the first two. The client may hold the packet id of the second.
     let (client, will) = (Arc::from("c"), WillFate::Discard);
-    rig.run(1, disconnect(Release { client, incarnation, will, expiry_s: None, sent: Some(2) }));
+    rig.run(1, disconnect(Release { sent: Some(2), ..Release::new(client, incarnation, will) }));
     let (incarnation, _) = rig.claim(1, persistent("c"));
     let page = rig.page("c", incarnation, 10);
     let items: Vec<_> = page.items.iter().map(|item| (item.seq, item.received)).collect();

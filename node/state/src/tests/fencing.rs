@@ -8,17 +8,23 @@ use super::*;
 fn commands(client: &str, incarnation: Incarnation) -> Vec<(&'static str, Command)> {
     let publisher = client;
     let client = || Arc::<str>::from(client);
-    let release =
-        |will, expiry_s, sent| disconnect(Release { client: client(), incarnation, will, expiry_s, sent });
+    let release = |will, expiry_s, sent| {
+        disconnect(Release { expiry_s, sent, ..Release::new(client(), incarnation, will) })
+    };
     let progress = |steps: &[(QueueSeq, DeliveryStep)]| Command::Progress {
         client: client(),
         incarnation,
         steps: steps.to_vec(),
     };
-    let publish = |retain, packet_id| Command::Publish {
-        message: Arc::new(Message { publisher: publisher.into(), retain, ..message("a", "late", 2) }),
-        exactly_once: Some((incarnation, packet_id)),
-        or_refuse: false,
+    let publish = |retain, packet_id| {
+        Command::Publish(Publish {
+            exactly_once: Some((incarnation, packet_id)),
+            ..Publish::new(Arc::new(Message {
+                publisher: publisher.into(),
+                retain,
+                ..message("a", "late", 2)
+            }))
+        })
     };
     vec![
         ("a release with the will", release(WillFate::Fire, None, None)),
@@ -26,11 +32,21 @@ fn commands(client: &str, incarnation: Incarnation) -> Vec<(&'static str, Comman
         ("a release with a new expiry", release(WillFate::Discard, Some(0), None)),
         (
             "a subscription",
-            Command::Subscribe { client: client(), incarnation, subscriptions: vec![sub("late/#", 2)] },
+            Command::Subscribe {
+                client: client(),
+                incarnation,
+                subscriptions: vec![sub("late/#", 2)],
+                start: Start::default(),
+            },
         ),
         (
             "a subscription of a group",
-            Command::Subscribe { client: client(), incarnation, subscriptions: vec![sub("$share/g/a", 1)] },
+            Command::Subscribe {
+                client: client(),
+                incarnation,
+                subscriptions: vec![sub("$share/g/a", 1)],
+                start: Start::default(),
+            },
         ),
         ("an unsubscribe", Command::Unsubscribe { client: client(), incarnation, filters: vec!["a".into()] }),
         ("PUBREC", progress(&[(0, DeliveryStep::Received), (1, DeliveryStep::Received)])),
@@ -39,11 +55,10 @@ fn commands(client: &str, incarnation: Incarnation) -> Vec<(&'static str, Comman
         ("a retained publish of QoS 2", publish(true, 9)),
         (
             "a retained publish of QoS 1",
-            Command::Retain {
-                message: Arc::new(Message { publisher: publisher.into(), ..retained("a", "late", 1) }),
-                incarnation,
-                or_refuse: false,
-            },
+            Command::Publish(Publish {
+                fence: Some(incarnation),
+                ..Publish::new(Arc::new(Message { publisher: publisher.into(), ..retained("a", "late", 1) }))
+            }),
         ),
         ("a publish of QoS 2 sent again", publish(false, 7)),
         (
@@ -73,7 +88,7 @@ fn session(rig: &mut Rig) -> Incarnation {
     }
     let own = Message { publisher: "c".into(), ..message("a", "own", 2) };
     let command =
-        Command::Publish { message: Arc::new(own), exactly_once: Some((incarnation, 7)), or_refuse: false };
+        Command::Publish(Publish { exactly_once: Some((incarnation, 7)), ..Publish::new(Arc::new(own)) });
     assert!(matches!(rig.run(1, command), Outcome::Published { duplicate: false, .. }));
     incarnation
 }
@@ -180,7 +195,7 @@ fn a_stale_command_in_chunks_is_stale() {
     rig.claim(2, persistent("c"));
     let before = rig.state.sessions().subscriptions("c").len();
     let (_, subscribe) = commands("c", stale).swap_remove(3);
-    let encoded = postcard::to_stdvec(&subscribe).expect("encodable");
+    let encoded = subscribe.encode();
     let (head, tail) = encoded.split_at(4);
     let part = |bytes: &[u8], last| Command::Part { bytes: bytes.to_vec().into(), last };
     assert_eq!(rig.run(1, part(head, false)), Outcome::Ok);

@@ -81,22 +81,25 @@ fn commands() -> Vec<Command> {
         Command::NodeDown { node: 2, epoch: 3, term: 4 },
         Command::Tick { elapsed_ms: 250 },
         Command::Claim(Claim { will: Some(will), claimant: Claimant::client(20), ..persistent("client") }),
-        Command::Release {
-            client: client.clone(),
-            incarnation: 7,
-            will: WillFate::Fire,
+        Command::Release(Release {
             expiry_s: Some(9),
             sent: Some(3),
-        },
+            ..Release::new(client.clone(), 7, WillFate::Fire)
+        }),
         Command::RouteAdd { filter: filter.clone() },
         Command::RouteRemove { filter: filter.clone() },
         Command::Subscribe {
             client: client.clone(),
             incarnation: 7,
             subscriptions: vec![sub("a/#", 1), Subscription { id: 300, ..sub("b", 2) }],
+            start: Start::default(),
         },
         Command::Unsubscribe { client: client.clone(), incarnation: 7, filters: vec!["a/#".into()] },
-        Command::Publish { message: message.clone(), exactly_once: Some((7, 65_535)), or_refuse: true },
+        Command::Publish(Publish {
+            exactly_once: Some((7, 65_535)),
+            or_refuse: true,
+            ..Publish::new(message.clone())
+        }),
         Command::Forget { client: client.clone(), incarnation: 7, packet_id: 65_535 },
         Command::Progress {
             client: client.clone(),
@@ -127,7 +130,7 @@ fn packs_are_read_as_the_first_release_wrote_them() {
             (name, Pack { origin: 0x0123_4567_89ab_cdef, epoch: 2, seq: 300, commands: vec![command] })
         })
         .collect();
-    let last = postcard::to_stdvec(&packs[packs.len() - 1].1.commands[0]).expect("encodable");
+    let last = in_format_1(&packs[packs.len() - 1].1.commands[0]);
     assert_eq!(usize::from(last[0]) + 1, packs.len(), "a kind is missing");
     let now: Vec<_> = packs.iter().map(|(name, pack)| (name.clone(), pack.encode())).collect();
     for ((name, bytes), (_, pack)) in first_format("packs.hex", &now).iter().zip(packs) {
@@ -137,12 +140,18 @@ fn packs_are_read_as_the_first_release_wrote_them() {
 
 #[test]
 fn changes_of_settings_are_read_as_the_first_release_wrote_them() {
+    /// The fixture has the changes without the kind of their command.
+    const SETTINGS_KIND: u8 = 21;
     let now: Vec<_> = settings()
         .into_iter()
-        .map(|(name, change)| (name, postcard::to_stdvec(&change).expect("encodable")))
+        .map(|(name, change)| (name, in_format_1(&Command::Settings(change)).split_off(1)))
         .collect();
     for ((name, bytes), (_, change)) in first_format("settings.hex", &now).iter().zip(settings()) {
-        assert_eq!(postcard::from_bytes(bytes), Ok(change), "{name}");
+        assert_eq!(
+            Command::decode(&[&[SETTINGS_KIND], &bytes[..]].concat()),
+            Ok(Command::Settings(change)),
+            "{name}"
+        );
     }
 }
 
@@ -166,7 +175,7 @@ pub(super) fn everything() -> State {
     rig.progress(1, "c", inc, &[(0, Done), (1, Received)]);
     let exactly_once = Some((inc, 9));
     let own = Arc::new(Message { publisher: "c".into(), ..message("x", "own", 2) });
-    rig.run(1, Command::Publish { message: own, exactly_once, or_refuse: false });
+    rig.run(1, Command::Publish(Publish { exactly_once, ..Publish::new(own) }));
     rig.release(1, "c", inc, WillFate::Fire);
     rig.claim(2, clean("d"));
     rig.run(2, Command::RouteAdd { filter: "x/#".into() });
@@ -202,9 +211,9 @@ fn a_snapshot_is_read_as_the_first_release_wrote_it() {
 #[test]
 fn a_changed_client_limit_is_read_as_it_was_first_written() {
     let command = Command::Room { connections_max: 100_000 };
-    let now = postcard::to_stdvec(&command).expect("encodable");
+    let now = in_format_1(&command);
     for (_, kept) in first_format("room.hex", &[("Room".to_owned(), now)]) {
-        assert_eq!(postcard::from_bytes(&kept), Ok(command.clone()));
+        assert_eq!(Command::decode(&kept), Ok(command.clone()));
     }
 }
 
@@ -212,9 +221,9 @@ fn a_changed_client_limit_is_read_as_it_was_first_written() {
 #[test]
 fn a_removed_node_is_read_as_it_was_first_written() {
     let command = Command::Removed { node: 0x0123_4567_89ab_cdef };
-    let now = postcard::to_stdvec(&command).expect("encodable");
+    let now = in_format_1(&command);
     for (_, kept) in first_format("removed.hex", &[("Removed".to_owned(), now)]) {
-        assert_eq!(postcard::from_bytes(&kept), Ok(command.clone()));
+        assert_eq!(Command::decode(&kept), Ok(command.clone()));
     }
 }
 
@@ -222,28 +231,25 @@ fn a_removed_node_is_read_as_it_was_first_written() {
 #[test]
 fn a_retained_message_of_a_connection_is_read_as_it_was_first_written() {
     let message = Arc::new(retained("a/b", "payload", 1));
-    let command = Command::Retain { message, incarnation: 7, or_refuse: true };
-    let now = postcard::to_stdvec(&command).expect("encodable");
+    let command = Command::Publish(Publish { or_refuse: true, fence: Some(7), ..Publish::new(message) });
+    let now = in_format_1(&command);
     for (_, kept) in first_format("retain.hex", &[("Retain".to_owned(), now)]) {
-        assert_eq!(postcard::from_bytes(&kept), Ok(command.clone()));
+        assert_eq!(Command::decode(&kept), Ok(command.clone()));
     }
 }
 
 /// Those came with feature level 11.
 #[test]
 fn fenced_claims_are_read_as_they_were_first_written() {
-    let log_in =
-        LogIn { claim: persistent("c"), login: login("ann", "web"), policy: ConflictPolicy::default() };
+    let log_in = Claim { login: Some(login("ann", "web")), ..persistent("c") };
     let commands = [
-        ("FencedLogIn", Command::FencedLogIn { log_in, seen: 7 }),
+        ("FencedLogIn", Command::Claim(Claim { seen: Some(7), ..log_in })),
         ("Flush", Command::Flush { node: 3 }),
         ("Flushed", Command::Flushed { upto: 9 }),
     ];
-    let now = commands
-        .each_ref()
-        .map(|(name, command)| ((*name).to_owned(), postcard::to_stdvec(command).expect("encodable")));
+    let now = commands.each_ref().map(|(name, command)| ((*name).to_owned(), in_format_1(command)));
     for ((_, kept), (_, command)) in first_format("fenced-claims.hex", &now).iter().zip(commands) {
-        assert_eq!(postcard::from_bytes(kept), Ok(command));
+        assert_eq!(Command::decode(kept), Ok(command));
     }
 }
 
@@ -251,8 +257,14 @@ fn fenced_claims_are_read_as_they_were_first_written() {
 #[test]
 fn api_keys_are_read_as_they_were_first_written() {
     let hash = SecretHash::of(b"secret");
-    let add =
-        |name: &str, role, for_ms| Change::AddApiKey { name: name.into(), role, hash: hash.clone(), for_ms };
+    let add = |name: &str, role, for_ms| Change::AddApiKey {
+        name: name.into(),
+        role,
+        hash: hash.clone(),
+        for_ms,
+        scope: None,
+        tenant: None,
+    };
     let changes = [
         ("operator", add("ci", Role::Operator, Some(9_000))),
         ("viewer", add("grafana", Role::Viewer, None)),
@@ -263,7 +275,7 @@ fn api_keys_are_read_as_they_were_first_written() {
     let mut now = Vec::new();
     for (name, change) in changes {
         let command = Command::Settings(change);
-        now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        now.push((name.to_owned(), in_format_1(&command)));
         rig.run(1, command);
     }
     now.push(("state".to_owned(), bytes(&rig.state)));
@@ -281,19 +293,27 @@ fn api_keys_are_read_as_they_were_first_written() {
 fn service_keys_are_read_as_they_were_first_written() {
     let scope: auth::TopicScope = "chat/#".parse().expect("a filter");
     let (hash, other) = (SecretHash::of(b"secret"), SecretHash::of(b"other"));
-    let scoped = Change::AddScopedApiKey {
+    let scoped = Change::AddApiKey {
         name: "chat".into(),
         role: Role::Groups,
         hash: hash.clone(),
         for_ms: None,
-        scope: scope.clone(),
+        scope: Some(scope.clone()),
+        tenant: None,
     };
     let group = |change: crate::GroupChange| change.of("42".into(), Some(scope.clone()));
     let subscriptions = Arc::from(["chat/${group}".parse().expect("a subscription")]);
     let changes = [
         (
             "publisher",
-            Change::AddApiKey { name: "p".into(), role: Role::Publisher, hash: other, for_ms: None },
+            Change::AddApiKey {
+                name: "p".into(),
+                role: Role::Publisher,
+                hash: other,
+                for_ms: None,
+                scope: None,
+                tenant: None,
+            },
         ),
         ("scoped", scoped),
         ("set", group(crate::GroupChange::Set { subscriptions })),
@@ -304,7 +324,7 @@ fn service_keys_are_read_as_they_were_first_written() {
     let mut now = Vec::new();
     for (name, change) in changes {
         let command = Command::Settings(change);
-        now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        now.push((name.to_owned(), in_format_1(&command)));
         rig.run(1, command);
     }
     now.push(("state".to_owned(), bytes(&rig.state)));
@@ -321,9 +341,9 @@ fn service_keys_are_read_as_they_were_first_written() {
 #[test]
 fn a_renewed_verifier_is_read_as_it_was_first_written() {
     let command = Command::Settings(Change::RenewVerifier { name: "user".into(), user: user() });
-    let now = postcard::to_stdvec(&command).expect("encodable");
+    let now = in_format_1(&command);
     for (_, kept) in first_format("verifier.hex", &[("RenewVerifier".to_owned(), now)]) {
-        assert_eq!(postcard::from_bytes(&kept), Ok(command.clone()));
+        assert_eq!(Command::decode(&kept), Ok(command.clone()));
     }
 }
 
@@ -341,7 +361,7 @@ fn flows_are_read_as_they_were_first_written() {
     let mut now = Vec::new();
     for (name, change) in changes {
         let command = Command::Settings(change);
-        now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        now.push((name.to_owned(), in_format_1(&command)));
         assert_eq!(rig.run(1, command), Outcome::Ok);
     }
     now.push(("state".to_owned(), bytes(&rig.state)));
@@ -359,7 +379,11 @@ fn log_ins_are_read_as_they_were_first_written() {
     let will = Will { message: Arc::new(message("will", "gone", 1)), expiry_s: Some(60), delay_s: 5 };
     let log_in = |client: &str, login| {
         let claim = Claim { will: Some(will.clone()), ..persistent(client) };
-        Command::LogIn(LogIn { claim, login, policy: ConflictPolicy { refuse: false, one_per_device: true } })
+        Command::Claim(Claim {
+            login: Some(login),
+            policy: ConflictPolicy { refuse: false, one_per_device: true },
+            ..claim
+        })
     };
     let v6 = Login { address: Some("2001:db8::7".parse().expect("an address")), ..login("ann", "") };
     let mut rig = unraised(1);
@@ -369,7 +393,7 @@ fn log_ins_are_read_as_they_were_first_written() {
         ("an IPv6 address", log_in("web", v6)),
         ("a client without a user", log_in("c", Login::default())),
     ] {
-        now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        now.push((name.to_owned(), in_format_1(&command)));
         assert!(matches!(rig.run(1, command), Outcome::Claimed { .. }), "{name}");
     }
     let incarnation = rig.state.sessions().client("phone").expect("a session").incarnation;
@@ -381,10 +405,16 @@ fn log_ins_are_read_as_they_were_first_written() {
         ("node down", Gone::NodeDown),
     ] {
         let client = "phone".into();
-        let release =
-            Release { client, incarnation, will: WillFate::Discard, expiry_s: Some(9), sent: Some(0) };
-        let command = Command::LogOff(LogOff { release, why, at_ms: 1_800_000_000_000 });
-        now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        let release = Release {
+            expiry_s: Some(9),
+            sent: Some(0),
+            ..Release::new(client, incarnation, WillFate::Discard)
+        };
+        let command = Command::Release(Release {
+            departure: Some(Departure { why, at_ms: 1_800_000_000_000 }),
+            ..release
+        });
+        now.push((name.to_owned(), in_format_1(&command)));
         rig.run(1, command);
     }
     now.push(("state".to_owned(), bytes(&rig.state)));
@@ -428,7 +458,7 @@ fn subscriptions_by_the_server_are_read_as_they_were_first_written() {
         ),
         ("remove", Command::Settings(Change::RemoveGroup { name: "43".into() })),
     ] {
-        now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        now.push((name.to_owned(), in_format_1(&command)));
         assert!(!matches!(rig.run(1, command), Outcome::Unchanged(_)), "{name}");
     }
     now.push(("state".to_owned(), bytes(&rig.state)));
@@ -454,9 +484,15 @@ fn delayed_messages_are_read_as_they_were_first_written() {
     let delayed = Arc::new(Delayed { message: Arc::new(message), due_ms: 60_000, sender: Some(sender) });
     let operators = Delayed { message: Arc::new(retained("a", "now", 0)), due_ms: 0, sender: None };
     let limits = DelayedLimits::default();
-    let add = |delayed| DelayedChange::Add { delayed, exactly_once: None, or_refuse: true, limits };
-    let exact =
-        DelayedChange::Add { delayed: delayed.clone(), exactly_once: Some((7, 9)), or_refuse: false, limits };
+    let add =
+        |delayed| DelayedChange::Add { delayed, exactly_once: None, or_refuse: true, limits, quota: None };
+    let exact = DelayedChange::Add {
+        delayed: delayed.clone(),
+        exactly_once: Some((7, 9)),
+        or_refuse: false,
+        limits,
+        quota: None,
+    };
     let changes = [
         ("add", add(delayed)),
         ("add-operators", add(Arc::new(operators))),
@@ -468,13 +504,13 @@ fn delayed_messages_are_read_as_they_were_first_written() {
     let mut now = Vec::new();
     for (name, change) in &changes {
         let command = Command::Delayed(change.clone());
-        now.push(((*name).to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        now.push(((*name).to_owned(), in_format_1(&command)));
         rig.run(1, command);
     }
     now.push(("state".to_owned(), bytes(&rig.state)));
     let kept = first_format("delayed.hex", &now);
     for ((_, change), (name, kept)) in changes.into_iter().zip(&kept) {
-        assert_eq!(postcard::from_bytes(kept), Ok(Command::Delayed(change)), "{name}");
+        assert_eq!(Command::decode(kept), Ok(Command::Delayed(change)), "{name}");
     }
     let (_, state) = kept.last().expect("the state");
     let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
@@ -504,13 +540,11 @@ fn backlogs_are_read_as_they_were_first_written() {
         1,
         Command::SubscribeClient { client: "c".into(), subscriptions: vec![sub("r", 1)], expiry_s: None },
     );
-    let encoded = |(name, command): &(&str, Command)| {
-        ((*name).to_owned(), postcard::to_stdvec(command).expect("encodable"))
-    };
+    let encoded = |(name, command): &(&str, Command)| ((*name).to_owned(), in_format_1(command));
     let now: Vec<_> = commands.iter().map(encoded).chain([("state".to_owned(), bytes(&rig.state))]).collect();
     let kept = first_format("backlogs.hex", &now);
     for ((name, command), (_, kept)) in commands.into_iter().zip(&kept) {
-        assert_eq!(postcard::from_bytes(kept), Ok(command), "{name}");
+        assert_eq!(Command::decode(kept), Ok(command), "{name}");
     }
     let (_, state) = kept.last().expect("the state");
     let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
@@ -528,8 +562,8 @@ fn streams_and_work_queues_are_read_as_they_were_first_written() {
     rig.tick(1_000);
     let mut now = Vec::new();
     let mut run = |rig: &mut Rig, name: &str, command: Command| {
-        let encoded = postcard::to_stdvec(&command).expect("encodable");
-        assert_eq!(postcard::from_bytes(&encoded).as_ref(), Ok(&command), "{name}");
+        let encoded = in_format_1(&command);
+        assert_eq!(Command::decode(&encoded).as_ref(), Ok(&command), "{name}");
         now.push((name.to_owned(), encoded));
         assert!(!matches!(rig.run(1, command), Outcome::Unchanged(_) | Outcome::Stale), "{name}");
     };
@@ -539,7 +573,7 @@ fn streams_and_work_queues_are_read_as_they_were_first_written() {
     rig.publish_all("jobs/a", 0..5);
     let (incarnation, subscriptions) = (streams::subscribe_reader(&mut rig), vec![sub("$stream/chat", 1)]);
     let subscribe =
-        Command::SubscribeFrom { client: "c".into(), incarnation, subscriptions, start: Start::Last(3) };
+        Command::Subscribe { client: "c".into(), incarnation, subscriptions, start: Start::Last(3) };
     run(&mut rig, "SubscribeFrom", subscribe);
     let results = [
         JobResult::Failed(FailureReason::Rejected(0x83)),
@@ -574,7 +608,7 @@ fn streams_and_work_queues_are_read_as_they_were_first_written() {
 
 #[test]
 fn the_queues_of_flows_are_read_as_they_were_first_written() {
-    use super::flow_queues::{command, letter, publish, reading, route, set_flow};
+    use super::flow_queues::{command, letter, publish_skipping, reading, route, set_flow};
 
     let mut rig = nodes_of(V0_1_THIRD, 1);
     rig.raise(V0_1_SECOND);
@@ -583,14 +617,14 @@ fn the_queues_of_flows_are_read_as_they_were_first_written() {
     let mut now = Vec::new();
     for (name, command) in [
         ("route", route()),
-        ("filtered", publish(reading(1)).skipping(&[flow_queue("other")])),
+        ("filtered", publish_skipping(reading(1), &[flow_queue("other")])),
         ("enqueue", command(FlowAction::Enqueue { messages: vec![reading(0)] })),
         ("retained", command(FlowAction::EnqueueRetained { messages: vec![reading(0)] })),
         ("advance", command(FlowAction::Advance { feed: 1, to: Size { messages: 1, bytes: 10 } })),
         ("bury", command(FlowAction::Bury { letters: vec![letter()] })),
         ("checkpoint", command(FlowAction::Checkpoint { checkpoint: "at 5".into() })),
     ] {
-        now.push((name.to_owned(), postcard::to_stdvec(&command).expect("encodable")));
+        now.push((name.to_owned(), in_format_1(&command)));
         rig.run(1, command);
     }
     now.push(("state".to_owned(), bytes(&rig.state)));

@@ -36,7 +36,11 @@ pub(super) fn reading(qos: usize) -> Arc<Message> {
 }
 
 pub(super) fn publish(message: Arc<Message>) -> Command {
-    Command::Publish { message, exactly_once: None, or_refuse: true }
+    publish_skipping(message, &[])
+}
+
+pub(super) fn publish_skipping(message: Arc<Message>, queues: &[Arc<str>]) -> Command {
+    Command::Publish(Publish { or_refuse: true, skipped: queues.to_vec(), ..Publish::new(message) })
 }
 
 pub(super) fn letter() -> FlowLetter {
@@ -50,7 +54,7 @@ fn it_takes_any_qos_but_not_what_the_flow_rejects_or_has_published() {
     for (command, size) in [
         (publish(reading(0)), 1),
         (publish(reading(1)), 2),
-        (publish(reading(1)).skipping(&skipped), 2),
+        (publish_skipping(reading(1), &skipped), 2),
         (publish(Arc::new(own)), 2),
     ] {
         rig.run(1, command);
@@ -68,7 +72,7 @@ fn a_full_queue_refuses_only_what_it_would_take_and_still_drains() {
     let mut rig = routed();
     (0..10).for_each(|_| assert_ne!(rig.run(1, publish(reading(1))), Outcome::Refused));
     assert_eq!(rig.run(1, publish(reading(1))), Outcome::Refused);
-    assert_ne!(rig.run(1, publish(reading(1)).skipping(&[flow_queue("f")])), Outcome::Refused);
+    assert_ne!(rig.run(1, publish_skipping(reading(1), &[flow_queue("f")])), Outcome::Refused);
     rig.run(1, publish(reading(0)));
     assert_eq!(queue(&rig.state).flow.dropped, 1);
     let enqueue = || command(FlowAction::Enqueue { messages: vec![reading(1)] });

@@ -117,7 +117,7 @@ fn clients_and_messages_are_counted_within_a_fifth() {
         ("sessions", &|n| log_in(persistent(&format!("client-{n}")), "fleet")),
         ("retained", &|n| {
             let message = Arc::new(retained(&format!("site/{n}/state"), "on", 1));
-            Command::Publish { message, exactly_once: None, or_refuse: false }
+            Command::Publish(Publish::new(message))
         }),
     ];
     let measured = cases.map(|(case, command)| measure(case, |rig| run_all(rig, COUNT, command)));
@@ -203,7 +203,7 @@ fn an_offline_session_takes_less_than_700_bytes() {
     let session = |rig: &Rig| rig.state.sessions.session(&id).map(std::ptr::from_ref);
     let shared = session(&rig);
     let message = Arc::new(Message { retain: false, ..retained(&format!("devices/{id}/config/a"), "on", 1) });
-    rig.run(1, Command::Publish { message, exactly_once: None, or_refuse: false });
+    rig.run(1, Command::Publish(Publish::new(message)));
     assert_eq!(rig.state.sessions().client(&id).map(|client| client.queued), Some(1));
     assert_eq!((session(&rig), total(&rig.state) / DEVICES), (shared, counted));
     drop(frozen);
@@ -242,7 +242,7 @@ fn a_subscription_shares_the_text_of_a_feed_that_outlived_an_earlier_one() {
     rig.subscribe(1, "c", incarnation, &[sub(&filter, 1)]);
     rig.release(1, "c", incarnation, WillFate::Discard);
     let message = Arc::new(message(&filter, "waits", 1));
-    rig.run(1, Command::Publish { message, exactly_once: None, or_refuse: false });
+    rig.run(1, Command::Publish(Publish::new(message)));
     let (incarnation, _) = rig.claim(1, persistent("c"));
     rig.run(
         1,

@@ -12,7 +12,7 @@ const CRASHED_ALONE: JobResult = JobResult::Interrupted { is_orderly: false, was
 fn declare(order_by: Option<OrderKey>) -> Command {
     let config = Arc::new(WorkQueueConfig { backoff_ms: 0, ..config() });
     let options = QueueOptions { order_by, ..QueueOptions::default() };
-    Command::WorkQueue(WorkCommand::DeclareWith { name: "jobs".into(), config, options, replace: true })
+    Command::WorkQueue(WorkCommand::Declare { name: "jobs".into(), config, options, replace: true })
 }
 
 fn rig(order_by: Option<OrderKey>) -> Rig {
@@ -29,8 +29,14 @@ fn report(
     results: Vec<(Lease, JobResult)>,
     (credit, healthy_workers): (u64, u32),
 ) -> Vec<(NodeId, Lease)> {
-    let report = Report { name: "jobs".into(), feed: queue(rig).feed, results, credit, healthy_workers };
-    rig.run(node, Command::WorkQueue(WorkCommand::Report(Box::new(report))));
+    let report = Report {
+        name: "jobs".into(),
+        feed: queue(rig).feed,
+        results,
+        credit,
+        healthy_workers: Some(healthy_workers),
+    };
+    rig.run(node, Command::WorkQueue(WorkCommand::Report(report)));
     leased(rig)
 }
 

@@ -174,8 +174,8 @@ fn log_ins_survive_in_snapshots() {
 fn a_fenced_log_in_displaces_nothing_newer_of_another_node() {
     for (client, policy) in [("phone-1", REPLACE), ("phone-2", ONE_PER_DEVICE)] {
         let mut rig = Rig::new(2);
-        let log_in = LogIn { claim: clean(client), login: login("ann", "phone"), policy };
-        let fenced = |seen| Command::FencedLogIn { log_in: log_in.clone(), seen };
+        let log_in = Claim { login: Some(login("ann", "phone")), policy, ..clean(client) };
+        let fenced = |seen| Command::Claim(Claim { seen: Some(seen), ..log_in.clone() });
         let before = rig.state.sessions().last_incarnation();
         let newer = Claim { will: will("gone", 0), ..persistent("phone-1") };
         let newer = accepted(rig.log_in(2, newer, login("ann", "phone"), policy));

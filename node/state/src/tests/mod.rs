@@ -233,18 +233,21 @@ impl Rig {
         will: WillFate,
     ) -> Outcome {
         let client = client.into();
-        self.run(node, disconnect(Release { client, incarnation, will, expiry_s: None, sent: None }))
+        self.run(node, disconnect(Release::new(client, incarnation, will)))
     }
 
     pub fn subscribe(&mut self, node: NodeId, client: &str, incarnation: Incarnation, subs: &[Subscription]) {
-        let command = Command::Subscribe { client: client.into(), incarnation, subscriptions: subs.to_vec() };
+        let command = Command::Subscribe {
+            client: client.into(),
+            incarnation,
+            subscriptions: subs.to_vec(),
+            start: Start::default(),
+        };
         assert!(matches!(self.run(node, command), Outcome::Subscribed { .. }));
     }
 
     pub fn publish(&mut self, node: NodeId, message: Message) -> u32 {
-        match self
-            .run(node, Command::Publish { message: Arc::new(message), exactly_once: None, or_refuse: false })
-        {
+        match self.run(node, Command::Publish(Publish::new(Arc::new(message)))) {
             Outcome::Published { matched, duplicate: false } => matched,
             other => panic!("{other:?}"),
         }
@@ -343,13 +346,13 @@ pub(super) fn connect(claim: Claim) -> Command {
 
 /// What a CONNECT proposes on a node that has applied all earlier claims.
 pub(super) fn connect_as(claim: Claim, login: Login, policy: ConflictPolicy) -> Command {
-    Command::FencedLogIn { log_in: LogIn { claim, login, policy }, seen: Incarnation::MAX }
+    Command::Claim(Claim { login: Some(login), policy, seen: Some(Incarnation::MAX), ..claim })
 }
 
 /// What a connection proposes when it ends.
 pub(super) fn disconnect(release: Release) -> Command {
     let why = if release.will == WillFate::Fire { Gone::Lost } else { Gone::Disconnect };
-    Command::LogOff(LogOff { release, why, at_ms: 0 })
+    Command::Release(Release { departure: Some(Departure { why, at_ms: 0 }), ..release })
 }
 
 fn claimed(outcome: Outcome) -> (Incarnation, bool) {
@@ -375,13 +378,7 @@ pub(super) fn text(message: &Message) -> String {
 }
 
 pub(super) fn clean(client: &str) -> Claim {
-    Claim {
-        client: client.into(),
-        clean_start: true,
-        expiry_s: 0,
-        will: None,
-        claimant: Claimant::client(10),
-    }
+    Claim::new(client.into(), Claimant::client(10))
 }
 
 /// The log-in of a user from a kind of device.
@@ -418,6 +415,11 @@ pub(super) fn retained(topic: &str, payload: &str, qos: usize) -> Message {
 pub(super) fn sub(filter: &str, qos: usize) -> Subscription {
     let options = SubOptions { qos: QOS[qos], ..Default::default() };
     Subscription { filter: filter.into(), options, id: 0 }
+}
+
+/// The command as nodes of release 0.2 encode it.
+pub(super) fn in_format_1(command: &Command) -> Vec<u8> {
+    command.encode_for(release::V0_2).expect("a command of that release")
 }
 
 pub(super) fn bytes(state: &State) -> Vec<u8> {

@@ -121,7 +121,7 @@ proptest! {
                     exact &= precise;
                     let will = WillFate::Discard;
                     let outcome =
-                        rig.run(owner.node, disconnect(Release { client, incarnation, will, expiry_s: None, sent }));
+                        rig.run(owner.node, disconnect(Release { sent, ..Release::new(client, incarnation, will) }));
                     prop_assert_eq!(outcome, Outcome::Ok);
                     owner.connected = false;
                 }

@@ -3,7 +3,7 @@
 use super::*;
 
 fn release(client: &str, incarnation: Incarnation, will: WillFate, expiry_s: Option<u32>) -> Command {
-    disconnect(Release { client: client.into(), incarnation, will, expiry_s, sent: None })
+    disconnect(Release { expiry_s, ..Release::new(client.into(), incarnation, will) })
 }
 
 #[test]

@@ -32,8 +32,11 @@ pub(super) fn log_off(
     why: Gone,
 ) -> Outcome {
     let (client, will) = (client.into(), WillFate::Fire);
-    let release = Release { client, incarnation, will, expiry_s: None, sent: None };
-    rig.run(node, Command::LogOff(LogOff { release, why, at_ms: 2_000_000 }))
+    let release = Release::new(client, incarnation, will);
+    rig.run(
+        node,
+        Command::Release(Release { departure: Some(Departure { why, at_ms: 2_000_000 }), ..release }),
+    )
 }
 
 /// The messages that the last pack had delivered: topic and payload.

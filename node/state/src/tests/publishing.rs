@@ -109,10 +109,11 @@ fn exactly_once_publishes_a_packet_id_once_until_it_is_forgotten() {
     let mut rig = Rig::new(2);
     let (inc, _) = rig.claim(1, persistent("p"));
     subscribed(&mut rig, 1, "c", &[sub("a", 2)]);
-    let publish = |inc| Command::Publish {
-        message: Arc::new(Message { publisher: "p".into(), ..message("a", "x", 2) }),
-        exactly_once: Some((inc, 7)),
-        or_refuse: false,
+    let publish = |inc| {
+        Command::Publish(Publish {
+            exactly_once: Some((inc, 7)),
+            ..Publish::new(Arc::new(Message { publisher: "p".into(), ..message("a", "x", 2) }))
+        })
     };
     assert_eq!(rig.run(1, publish(inc)), Outcome::Published { matched: 1, duplicate: false });
     assert_eq!(rig.run(1, publish(inc)), Outcome::Published { matched: 0, duplicate: true });

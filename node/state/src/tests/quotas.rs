@@ -69,8 +69,8 @@ impl Rig {
 
     fn offer(&mut self, message: Message, user: Option<&str>) -> Outcome {
         let or_refuse = message.qos > QoS::AtMostOnce;
-        let publish = Command::Publish { message: Arc::new(message), exactly_once: None, or_refuse };
-        self.run(1, publish.on_behalf_of(user.map(Arc::from).as_ref(), &[]))
+        let user = user.map(Arc::from);
+        self.run(1, Command::Publish(Publish { or_refuse, user, ..Publish::new(Arc::new(message)) }))
     }
 
     /// How many of 64 messages of 1 KiB are accepted.
@@ -175,7 +175,12 @@ fn clean_and_persistent_subscriptions_share_a_quota_and_a_count_ends_with_its_cl
     rig.fork();
     let incarnation = rig.admitted(1, persistent(&acme("kept")), "");
     let subscriptions = ["a", "b", "a"].map(|filter| sub(&acme(filter), 1)).to_vec();
-    let subscribe = Command::Subscribe { client: acme("kept").into(), incarnation, subscriptions };
+    let subscribe = Command::Subscribe {
+        client: acme("kept").into(),
+        incarnation,
+        subscriptions,
+        start: Start::default(),
+    };
     let added = vec![Added::New, Added::Refused, Added::Replaced];
     assert_eq!((rig.run(1, subscribe), rig.refusals()), (Outcome::Subscribed { added }, 1));
 
@@ -252,7 +257,13 @@ fn streams_and_delayed_messages_count_and_wills_stop_at_twice_the_quota() {
     let mut rig = rig(backlog_quota(4 * KIB), Quotas::default());
     let (limits, message) = (DelayedLimits::default(), Arc::new(kib(&acme("later"), 1)));
     let delayed = Arc::new(Delayed { message, due_ms: u64::MAX, sender: None });
-    let delay = Command::Delayed(DelayedChange::Add { delayed, exactly_once: None, or_refuse: true, limits });
+    let delay = Command::Delayed(DelayedChange::Add {
+        delayed,
+        exactly_once: None,
+        or_refuse: true,
+        limits,
+        quota: None,
+    });
     let Outcome::Delayed { id: Some(id) } = rig.run(1, delay.clone()) else { panic!("refused") };
     assert_eq!(rig.run(1, declare(&acme("log"), &[&acme("log")], false)), Outcome::Ok);
     assert_eq!(rig.accepted_kib(&acme("log")), 3);

@@ -80,7 +80,7 @@ fn any_claim() -> impl Strategy<Value = Claim> {
     (0..6u8, any::<bool>(), expiry, prop::option::of(will), 1..5u16).prop_map(
         |(client, clean_start, expiry_s, will, receive_maximum)| {
             let client = client_id(client).into();
-            Claim { client, clean_start, expiry_s, will, claimant: Claimant::client(receive_maximum) }
+            Claim { clean_start, expiry_s, will, ..Claim::new(client, Claimant::client(receive_maximum)) }
         },
     )
 }
@@ -143,12 +143,12 @@ fn draft() -> impl Strategy<Value = Draft> {
         6 => (0..6u8, prop::bool::weighted(0.1), what())
             .prop_map(|(client, stale, what)| Draft::Session { client, stale, what }),
         4 => any_message().prop_map(|m| {
-            Draft::Plain(Command::Publish { message: Arc::new(m), exactly_once: None, or_refuse: false })
+            Draft::Plain(Command::Publish(Publish::new(Arc::new(m))))
         }),
         1 => (any_message(), 0..100_000u64).prop_map(|(message, due_ms)| {
             let delayed = Arc::new(Delayed { message: Arc::new(message), due_ms, sender: None });
             let limits = DelayedLimits { messages: 3, ..DelayedLimits::default() };
-            let add = DelayedChange::Add { delayed, exactly_once: None, or_refuse: false, limits };
+            let add = DelayedChange::Add { delayed, exactly_once: None, or_refuse: false, limits, quota: None };
             Draft::Plain(Command::Delayed(add))
         }),
         1 => Just(Draft::Deliver),
@@ -197,9 +197,11 @@ fn command(draft: Draft, state: &State) -> Command {
     match what {
         What::Release { fire, expiry_s, sent } => {
             let will = if fire { WillFate::Fire } else { WillFate::Discard };
-            disconnect(Release { client, incarnation, will, expiry_s, sent })
+            disconnect(Release { expiry_s, sent, ..Release::new(client, incarnation, will) })
         }
-        What::Subscribe(subscriptions) => Command::Subscribe { client, incarnation, subscriptions },
+        What::Subscribe(subscriptions) => {
+            Command::Subscribe { client, incarnation, subscriptions, start: Start::default() }
+        }
         What::Unsubscribe(filters) => Command::Unsubscribe { client, incarnation, filters },
         What::Progress(steps) => {
             let head = state.sessions().queue_head(&client).unwrap_or(0);
@@ -208,7 +210,7 @@ fn command(draft: Draft, state: &State) -> Command {
         }
         What::ExactlyOnce(id, message) => {
             let message = Arc::new(Message { publisher: client.as_ref().into(), ..message });
-            Command::Publish { message, exactly_once: Some((incarnation, id)), or_refuse: false }
+            Command::Publish(Publish { exactly_once: Some((incarnation, id)), ..Publish::new(message) })
         }
         What::Forget(packet_id) => Command::Forget { client, incarnation, packet_id },
         What::Replay => Command::Replay { client, incarnation },

@@ -41,7 +41,7 @@ fn sessions_and_messages_are_restored_and_the_old_nodes_are_gone() {
     assert!(present && incarnation > old.sessions().client("c").expect("the session").incarnation);
     // Its own QoS 2 publish was not released yet.
     let own = Arc::new(Message { publisher: "c".into(), ..message("x", "own", 2) });
-    let again = Command::Publish { message: own, exactly_once: Some((incarnation, 9)), or_refuse: false };
+    let again = Command::Publish(Publish { exactly_once: Some((incarnation, 9)), ..Publish::new(own) });
     assert_eq!(rig.run(1, again), Outcome::Published { matched: 0, duplicate: true });
 }
 
@@ -52,13 +52,13 @@ fn a_backup_keeps_tenants_their_quotas_and_the_limits_of_their_keys() {
     let quotas = crate::Quotas { connections: Some(7), ..Default::default() };
     let config = crate::TenantConfig { quotas, ..Default::default() };
     let (hash, scope) = (SecretHash::of(b"s"), "a/#".parse().ok());
-    let key = Change::AddTenantApiKey {
+    let key = Change::AddApiKey {
         name: "ci".into(),
         role: Role::Publisher,
         hash: hash.clone(),
         for_ms: None,
         scope: scope.clone(),
-        tenant: tenant.clone(),
+        tenant: Some(tenant.clone()),
     };
     for (change, outcome) in [
         (key.clone(), Outcome::Unchanged(crate::Unchanged::NotFound)),
@@ -90,8 +90,14 @@ fn a_backup_has_the_schemas() {
 #[test]
 fn everything_in_a_backup_can_be_counted() {
     let mut rig = Rig::new(1);
-    let key =
-        Change::AddApiKey { name: "ci".into(), role: Role::Admin, hash: SecretHash::of(b"s"), for_ms: None };
+    let key = Change::AddApiKey {
+        name: "ci".into(),
+        role: Role::Admin,
+        hash: SecretHash::of(b"s"),
+        for_ms: None,
+        scope: None,
+        tenant: None,
+    };
     for change in [key, Change::SetFlow { name: "hot".into(), text: "{}".into(), expected: None }] {
         assert_eq!(rig.run(1, Command::Settings(change)), Outcome::Ok);
     }
@@ -165,10 +171,8 @@ fn packet_ids_that_the_client_may_have_seen_since_are_skipped() {
     rig.subscribe(1, "c", incarnation, &[sub("a", 2)]);
     rig.publish(1, message("a", "before", 2));
     let own = || Arc::new(Message { publisher: "c".into(), ..message("x", "own", 2) });
-    let publish = |incarnation| Command::Publish {
-        message: own(),
-        exactly_once: Some((incarnation, 9)),
-        or_refuse: false,
+    let publish = |incarnation| {
+        Command::Publish(Publish { exactly_once: Some((incarnation, 9)), ..Publish::new(own()) })
     };
     rig.run(1, publish(incarnation));
     for (away_ms, duplicate) in [(SECOND_MS, true), (DAY_MS, false)] {

@@ -15,8 +15,8 @@ fn rig(level: u32, limits: NodeLimits) -> Rig {
 fn retain(rig: &mut Rig, user: &str, topic: &str, payload: &str) -> bool {
     let user = (!user.is_empty()).then(|| Arc::from(user));
     let message = Arc::new(retained(topic, payload, 1));
-    let publish = Command::Publish { message, exactly_once: None, or_refuse: true };
-    rig.run(1, publish.on_behalf_of(user.as_ref(), &[])) != Outcome::Refused
+    let publish = Command::Publish(Publish { or_refuse: true, user, ..Publish::new(message) });
+    rig.run(1, publish) != Outcome::Refused
 }
 
 fn charged(rig: &Rig, user: &str) -> usize {
@@ -85,7 +85,13 @@ fn a_delayed_message_is_charged_while_it_waits_and_once_it_is_retained() {
     let cost = stored_message_cost(&message.borrow());
     let sender = Some(Sender { user: Some("ann".into()), ..Sender::default() });
     let delayed = Arc::new(Delayed { message, due_ms: 0, sender });
-    let add = DelayedChange::Add { delayed, exactly_once: None, or_refuse: true, limits: Default::default() };
+    let add = DelayedChange::Add {
+        delayed,
+        exactly_once: None,
+        or_refuse: true,
+        limits: Default::default(),
+        quota: None,
+    };
     let Outcome::Delayed { id: Some(id) } = rig.run(1, Command::Delayed(add)) else { panic!("refused") };
     assert!(charged(&rig, "ann") > 0);
     rig.run(1, Command::Delayed(DelayedChange::Deliver { rules: 0, due: vec![id], forbidden: vec![] }));

@@ -9,13 +9,19 @@ impl Rig {
     /// Publishes a message that may be refused.
     pub fn is_refused(&mut self, topic: &str) -> bool {
         let message = Arc::new(message(topic, "x", 1));
-        self.run(1, Command::Publish { message, exactly_once: None, or_refuse: true }) == Outcome::Refused
+        self.run(1, Command::Publish(Publish { or_refuse: true, ..Publish::new(message) }))
+            == Outcome::Refused
     }
 }
 
 pub(super) fn declare(name: &str, filters: &[&str], replace: bool) -> Command {
     let config = Arc::new(StreamConfig::new(filters.iter().map(|filter| (*filter).into()).collect()));
-    Command::Stream(StreamCommand::Declare { name: name.into(), config, replace })
+    Command::Stream(StreamCommand::Declare {
+        name: name.into(),
+        config,
+        replace,
+        options: Default::default(),
+    })
 }
 
 fn rig() -> Rig {

@@ -3,7 +3,7 @@
 use super::*;
 
 fn subscribe(client: &str, incarnation: Incarnation, subscriptions: Vec<Subscription>) -> Command {
-    Command::Subscribe { client: client.into(), incarnation, subscriptions }
+    Command::Subscribe { client: client.into(), incarnation, subscriptions, start: Start::default() }
 }
 
 #[test]
@@ -40,11 +40,10 @@ fn commands_of_a_superseded_incarnation_are_stale() {
         Command::Unsubscribe { client: client.clone(), incarnation: old, filters: vec![] },
         Command::Progress { client: client.clone(), incarnation: old, steps: vec![] },
         Command::Forget { client: client.clone(), incarnation: old, packet_id: 1 },
-        Command::Publish {
-            message: Arc::new(Message { publisher: "c".into(), ..message("a", "1", 2) }),
+        Command::Publish(Publish {
             exactly_once: Some((old, 1)),
-            or_refuse: false,
-        },
+            ..Publish::new(Arc::new(Message { publisher: "c".into(), ..message("a", "1", 2) }))
+        }),
         subscribe("nobody", old, vec![sub("a", 1)]),
     ];
     for command in commands {
@@ -80,7 +79,7 @@ fn a_subscription_at_qos_0_gets_the_messages_retained_when_it_was_made() {
     let (inc, _) = rig.claim(1, persistent("c"));
     let publish = |topic, payload| {
         let message = Arc::new(retained(topic, payload, 1));
-        Command::Publish { message, exactly_once: None, or_refuse: false }
+        Command::Publish(Publish::new(message))
     };
     // All in one log entry.
     let commands = vec![

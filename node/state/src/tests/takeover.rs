@@ -196,16 +196,15 @@ impl Table {
     }
 
     fn end(&mut self, row: Row, incarnation: Incarnation) {
-        let release = |will, expiry_s| {
-            disconnect(Release { client: "c".into(), incarnation, will, expiry_s, sent: None })
-        };
+        let release =
+            |will, expiry_s| disconnect(Release { expiry_s, ..Release::new("c".into(), incarnation, will) });
         match row.end {
             End::TakeoverSameNode | End::TakeoverOtherNode => {}
             End::Kick => {
                 let (incarnation, present) = self.claim(1, clean("c"));
                 assert!(!present);
                 let (client, will) = ("c".into(), WillFate::Discard);
-                self.run(1, disconnect(Release { client, incarnation, will, expiry_s: None, sent: None }));
+                self.run(1, disconnect(Release::new(client, incarnation, will)));
             }
             End::Disconnect(code, expiry_s) => {
                 let fate = if code == 0x04 { WillFate::Fire } else { WillFate::Discard };

@@ -17,7 +17,7 @@ fn rig() -> Rig {
 fn declare_stream(name: &str, filter: &str) -> Command {
     let config = Arc::new(StreamConfig::new(vec![filter.into()]));
     let options = StreamOptions { dedup_window_ms: Some(10_000), ..StreamOptions::default() };
-    Command::Stream(StreamCommand::DeclareWith { name: name.into(), config, options, replace: false })
+    Command::Stream(StreamCommand::Declare { name: name.into(), config, options, replace: false })
 }
 
 fn connect(rig: &mut Rig, tenant: &str) {
@@ -32,7 +32,15 @@ fn a_sink_needs_its_tenant() {
     assert_eq!(rig.run(1, declare_stream("$tenant/x/s", "$tenant/x/#")), not_found);
     let (name, config) = ("$tenant/x/q".into(), Arc::new(WorkQueueConfig::new(vec!["$tenant/x/#".into()])));
     assert_eq!(
-        rig.run(1, Command::WorkQueue(WorkCommand::Declare { name, config, replace: false })),
+        rig.run(
+            1,
+            Command::WorkQueue(WorkCommand::Declare {
+                name,
+                config,
+                replace: false,
+                options: Default::default()
+            })
+        ),
         not_found
     );
 }

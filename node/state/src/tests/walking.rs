@@ -68,13 +68,11 @@ fn churn(rig: &RwLock<Rig>, stop: &AtomicBool) -> usize {
         let pack = rig.pack(1, claims);
         let outcomes = rig.apply(&pack).expect("in sequence");
         let releases = outcomes.into_iter().enumerate().filter_map(|(i, outcome)| match outcome {
-            Outcome::Claimed { incarnation, .. } => Some(Command::Release {
-                client: format!("passer-{}", (count + i) % PASSERS).into(),
+            Outcome::Claimed { incarnation, .. } => Some(Command::Release(Release::new(
+                format!("passer-{}", (count + i) % PASSERS).into(),
                 incarnation,
-                will: WillFate::Discard,
-                expiry_s: None,
-                sent: None,
-            }),
+                WillFate::Discard,
+            ))),
             _ => None,
         });
         let pack = rig.pack(1, releases.collect());

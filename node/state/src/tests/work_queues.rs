@@ -13,7 +13,12 @@ pub(super) fn config() -> WorkQueueConfig {
 }
 
 pub(super) fn declare(config: WorkQueueConfig) -> Command {
-    Command::WorkQueue(WorkCommand::Declare { name: "jobs".into(), config: Arc::new(config), replace: true })
+    Command::WorkQueue(WorkCommand::Declare {
+        name: "jobs".into(),
+        config: Arc::new(config),
+        replace: true,
+        options: Default::default(),
+    })
 }
 
 pub(super) fn rig(config: WorkQueueConfig) -> Rig {
@@ -35,7 +40,13 @@ pub(super) fn done(rig: &Rig, job: JobId) -> JobResult {
 }
 
 pub(super) fn settle(rig: &Rig, results: Vec<(Lease, JobResult)>, credit: u64) -> Command {
-    Command::WorkQueue(WorkCommand::Settle { name: "jobs".into(), feed: queue(rig).feed, results, credit })
+    Command::WorkQueue(WorkCommand::Report(Report {
+        name: "jobs".into(),
+        feed: queue(rig).feed,
+        results,
+        credit,
+        healthy_workers: None,
+    }))
 }
 
 pub(super) fn bury(rig: &Rig) -> Command {

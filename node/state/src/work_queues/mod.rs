@@ -129,17 +129,17 @@ impl QueueOptions {
 }
 
 /// Commands that name a `feed` are void if the queue was removed and declared again.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WorkCommand {
-    /// Creates a queue. With `replace`, an existing one gets this configuration and keeps its jobs.
-    Declare { name: Arc<str>, config: Arc<WorkQueueConfig>, replace: bool },
+    /// Creates a queue. With `replace`, an existing one gets this configuration and keeps its jobs. The ordering key of a
+    /// queue with jobs cannot change.
+    Declare { name: Arc<str>, config: Arc<WorkQueueConfig>, options: QueueOptions, replace: bool },
     /// Without `force`, only if it has neither jobs nor dead letters.
     Remove { name: Arc<str>, force: bool },
     /// Discards all jobs. Dead letters stay.
     Purge { name: Arc<str> },
-    /// What became of jobs that the origin had. It takes jobs until [`Assignment::total`] reaches `credit`, which is
-    /// cumulative so that it stays right while assignments are under way.
-    Settle { name: Arc<str>, feed: FeedId, results: Vec<(Lease, JobResult)>, credit: u64 },
+    /// Settles jobs, and asks for more.
+    Report(Report),
     /// Turns jobs without attempts left into dead letters. It has their messages and timestamps, since `apply` reads
     /// nothing.
     Bury { name: Arc<str>, feed: FeedId, jobs: Vec<(JobId, Arc<Message>, u64)> },
@@ -147,25 +147,23 @@ pub enum WorkCommand {
     Redrive { name: Arc<str>, feed: FeedId, letters: Vec<(u64, Arc<Message>)> },
     /// Discards one dead letter, given with its size, or else all.
     PurgeDead { name: Arc<str>, feed: FeedId, only: Option<(u64, u32)> },
-    /// As `Declare`, which resets the options. The ordering key of a queue with jobs cannot change.
-    DeclareWith { name: Arc<str>, config: Arc<WorkQueueConfig>, options: QueueOptions, replace: bool },
-    /// Replaces `Settle` from [`V0_2`](crate::release::V0_2) on.
-    Report(Box<Report>),
     /// Exhausts waiting jobs whose Message Expiry Interval has passed, so that they become dead letters.
     Expire { name: Arc<str>, feed: FeedId, jobs: Vec<JobId> },
     /// Discards expired jobs that no worker has, and runs of dead letters that are expired jobs. Each comes with its size.
     DiscardExpired { name: Arc<str>, feed: FeedId, jobs: Vec<(JobId, u32)>, letters: Vec<(Range<u64>, u64)> },
 }
 
-/// As [`WorkCommand::Settle`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// What became of the jobs that the origin had.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     pub name: Arc<str>,
     pub feed: FeedId,
     pub results: Vec<(Lease, JobResult)>,
+    /// The origin takes jobs until [`Assignment::total`] reaches this. It is cumulative so that it stays right while
+    /// assignments are in flight.
     pub credit: u64,
-    /// The origin's workers that are neither stuck nor failing, counted up to two.
-    pub healthy_workers: u32,
+    /// The origin's workers that are neither stuck nor failing, counted up to two. `None`: unknown.
+    pub healthy_workers: Option<u32>,
 }
 
 /// One attempt at a job.

@@ -29,13 +29,13 @@ pub fn describe(change: &Change, rules: &Rules, revision: u64) -> Value {
             json!({ banned.kind(): banned.value(), "reason": reason, "for_ms": for_ms })
         }
         Change::LiftBan { banned } => json!({ banned.kind(): banned.value() }),
-        Change::AddApiKey { name, role, for_ms, .. } => {
+        Change::AddApiKey { name, role, for_ms, scope: None, tenant: None, .. } => {
             json!({ "name": name, "role": role, "for_ms": for_ms })
         }
-        Change::AddScopedApiKey { name, role, for_ms, scope, .. } => {
+        Change::AddApiKey { name, role, for_ms, scope, tenant: None, .. } => {
             json!({ "name": name, "role": role, "for_ms": for_ms, "topic": scope })
         }
-        Change::AddTenantApiKey { name, role, for_ms, scope, tenant, .. } => {
+        Change::AddApiKey { name, role, for_ms, scope, tenant, .. } => {
             json!({ "name": name, "role": role, "for_ms": for_ms, "topic": scope, "tenant": tenant })
         }
         Change::SetGroup { name, subscriptions } => json!({ "name": name, "subscriptions": subscriptions }),

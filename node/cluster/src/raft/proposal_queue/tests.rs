@@ -5,7 +5,7 @@ use super::*;
 use state::Command;
 
 fn tick(elapsed_ms: u64) -> Vec<u8> {
-    postcard::to_stdvec(&Command::Tick { elapsed_ms }).expect("encodes")
+    Command::Tick { elapsed_ms }.encode()
 }
 
 fn ignore() -> Done {
@@ -148,8 +148,7 @@ fn patience_grows_only_while_it_amortizes_the_entry() {
 fn a_command_larger_than_a_pack_goes_alone() {
     let now = Instant::now();
     let mut queue = opened(now);
-    let large =
-        postcard::to_stdvec(&Command::RouteAdd { filter: "x".repeat(100_000).into() }).expect("encodes");
+    let large = Command::RouteAdd { filter: "x".repeat(100_000).into() }.encode();
     push(&mut queue, 1);
     assert!(queue.push(large, None, ignore()).is_ok());
     push(&mut queue, 2);
@@ -170,7 +169,7 @@ fn a_huge_command_is_sent_in_parts_and_in_order() {
         count.fetch_add(1, Ordering::Relaxed);
     });
     push(&mut queue, 1);
-    assert!(queue.push(postcard::to_stdvec(&huge).expect("encodes"), None, waiter).is_ok());
+    assert!(queue.push(huge.encode(), None, waiter).is_ok());
     push(&mut queue, 2);
     let (mut whole, mut ticks, mut seq) = (Vec::new(), Vec::new(), 1);
     loop {
@@ -196,7 +195,7 @@ fn a_huge_command_is_sent_in_parts_and_in_order() {
             seq += 1;
         }
     }
-    assert_eq!(postcard::from_bytes(&whole), Ok(huge));
+    assert_eq!(Command::decode(&whole), Ok(huge));
     assert_eq!((ticks.as_slice(), done.load(Ordering::Relaxed)), ([1, 2].as_slice(), 1));
     assert_eq!((queue.commands, queue.bytes), (0, 0));
 }
@@ -274,7 +273,7 @@ fn revoked_commands_are_not_sent_again() {
     push(&mut queue, 1);
     for (filter, wanted) in &wanted {
         let command = Command::RouteAdd { filter: (*filter).into() };
-        let (encoded, wanted) = (postcard::to_stdvec(&command).expect("encodes"), wanted.clone());
+        let (encoded, wanted) = (command.encode(), wanted.clone());
         let asked: StillNeeded = Box::new(move || wanted.load(Ordering::Relaxed));
         assert!(queue.push_while(encoded, asked, ignore()).is_ok());
         push(&mut queue, 2);

@@ -61,8 +61,8 @@ impl ApiKey {
     }
 }
 
-/// One change of the settings. New variants go to the end.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// One change of the settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Adds or replaces a user.
     SetUser {
@@ -92,6 +92,10 @@ pub enum Change {
         role: Role,
         hash: SecretHash,
         for_ms: Option<u64>,
+        /// `None`: all topics. Local to the `tenant`, if any.
+        scope: Option<TopicScope>,
+        /// A declared tenant. `None`: the whole cluster.
+        tenant: Option<Tenant>,
     },
     RemoveApiKey {
         name: Arc<str>,
@@ -126,16 +130,8 @@ pub enum Change {
         add: Vec<Arc<str>>,
         remove: Vec<Arc<str>>,
     },
-    /// As `AddApiKey`, restricted to `scope`.
-    AddScopedApiKey {
-        name: Arc<str>,
-        role: Role,
-        hash: SecretHash,
-        for_ms: Option<u64>,
-        scope: TopicScope,
-    },
-    /// Changes a group only if it is within `scope` when this is applied: its subscriptions or the rules may have
-    /// changed since the proposer checked them.
+    /// Changes a group only if it is within `scope` when this
+    /// is applied: its subscriptions or the rules may have changed since the proposer checked them.
     ScopedGroup {
         name: Arc<str>,
         scope: TopicScope,
@@ -158,15 +154,6 @@ pub enum Change {
     SetUserQuotas {
         user: Arc<str>,
         quotas: Quotas,
-    },
-    /// As `AddApiKey`, limited to a declared tenant. `scope` is local.
-    AddTenantApiKey {
-        name: Arc<str>,
-        role: Role,
-        hash: SecretHash,
-        for_ms: Option<u64>,
-        scope: Option<TopicScope>,
-        tenant: Tenant,
     },
     /// Without `replace`, fails if a different schema has the name.
     SetSchema {
@@ -337,16 +324,15 @@ impl Settings {
                     return Err(Unchanged::NotFound);
                 }
             }
-            Change::AddApiKey { name, role, hash, for_ms }
-            | Change::AddScopedApiKey { name, role, hash, for_ms, .. }
-            | Change::AddTenantApiKey { name, role, hash, for_ms, .. } => {
-                let until_ms = for_ms.map(|for_ms| clock_ms.saturating_add(for_ms));
-                let (scope, tenant) = match change {
-                    Change::AddScopedApiKey { scope, .. } => (Some(scope.clone()), None),
-                    Change::AddTenantApiKey { scope, tenant, .. } => (scope.clone(), Some(tenant.clone())),
-                    _ => (None, None),
+            Change::AddApiKey { name, role, hash, for_ms, scope, tenant } => {
+                let key = ApiKey {
+                    role: *role,
+                    hash: hash.clone(),
+                    until_ms: for_ms.map(|for_ms| clock_ms.saturating_add(for_ms)),
+                    scope: scope.clone(),
+                    tenant: tenant.clone(),
                 };
-                self.add_api_key(name, ApiKey { role: *role, hash: hash.clone(), until_ms, scope, tenant })?;
+                self.add_api_key(name, key)?;
             }
             Change::RemoveApiKey { name } => {
                 self.api_keys.remove(name).ok_or(Unchanged::NotFound)?;

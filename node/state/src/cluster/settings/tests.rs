@@ -112,6 +112,8 @@ fn a_key_is_added_once_and_stays_until_it_is_removed() {
         role: Role::Viewer,
         hash: SecretHash::of(b"secret"),
         for_ms,
+        scope: None,
+        tenant: None,
     };
     assert_eq!(settings.change(&add(Some(100)), 1_000), Ok(true));
     assert_eq!(settings.change(&add(None), 1_000), Err(Unchanged::Exists), "its secret is in use");

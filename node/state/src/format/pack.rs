@@ -2,20 +2,22 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Command, Epoch, NodeId, Pack};
+use super::commands::put;
+use super::fields::FieldError;
+use crate::{Command, Epoch, NodeId, Pack};
 
 /// First byte of an encoded pack.
 const VERSION: u8 = 1;
-/// How many kinds of [`Command`] this build knows.
-const COMMAND_KINDS: u32 = 53;
 
 /// Why bytes are not a pack.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PackError {
     #[error("the pack has format version {0}, this node supports {VERSION}")]
     Version(u8),
-    #[error("the pack has a command of kind {0}, this node supports {COMMAND_KINDS} kinds; upgrade it")]
+    #[error("the pack has a command of kind {0} that is unknown to this node; upgrade it")]
     UnknownCommand(u32),
+    #[error(transparent)]
+    Field(#[from] FieldError),
     #[error("the pack is corrupt: {0}")]
     Damaged(#[from] postcard::Error),
     #[error("the pack is corrupt: {0} trailing bytes")]
@@ -35,19 +37,20 @@ struct Header {
 }
 
 impl Pack {
+    /// See [`Command::encode`].
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Self::encode_header(self.origin, self.epoch, self.seq, self.commands.len() as u32);
         for command in &self.commands {
-            bytes = postcard::to_extend(command, bytes).expect("a command is encodable");
+            bytes.extend_from_slice(&command.encode());
         }
         bytes
     }
 
-    /// The header of a pack. The caller appends this many commands, encoded by postcard.
+    /// The header of a pack. The caller appends this many encoded commands.
     pub fn encode_header(origin: NodeId, epoch: Epoch, seq: u64, commands: u32) -> Vec<u8> {
-        let header = Header { origin, epoch, seq, commands };
-        // Appending to a `Vec` does not fail, and every field has a known length.
-        postcard::to_extend(&header, vec![VERSION]).expect("a header is encodable")
+        let mut bytes = vec![VERSION];
+        put(&mut bytes, &Header { origin, epoch, seq, commands });
+        bytes
     }
 
     /// A pack's origin, epoch and sequence; `None` if the bytes are not a pack of this format.
@@ -69,37 +72,12 @@ impl Pack {
         // A command takes at least a byte: a damaged count must not reserve more than that.
         let mut commands = Vec::with_capacity((header.commands as usize).min(rest.len()).min(512));
         for _ in 0..header.commands {
-            let (command, after) = Command::take(rest)?;
-            commands.push(command);
-            rest = after;
+            commands.push(Command::take(&mut rest)?);
         }
         if !rest.is_empty() {
             return Err(PackError::TrailingBytes(rest.len()));
         }
         Ok(Self { origin: header.origin, epoch: header.epoch, seq: header.seq, commands })
-    }
-}
-
-impl Command {
-    /// The command at the start of `bytes`, and what follows it.
-    fn take(bytes: &[u8]) -> Result<(Self, &[u8]), PackError> {
-        let (kind, _) = postcard::take_from_bytes::<u32>(bytes)?;
-        if kind >= COMMAND_KINDS {
-            return Err(PackError::UnknownCommand(kind));
-        }
-        Ok(postcard::take_from_bytes(bytes)?)
-    }
-
-    /// Decodes a command that was reassembled from [`Command::Part`]s.
-    ///
-    /// # Errors
-    /// See [`PackError`].
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, PackError> {
-        match Self::take(bytes)? {
-            (Self::Part { .. }, _) => Err(PackError::NestedParts),
-            (command, []) => Ok(command),
-            (_, rest) => Err(PackError::TrailingBytes(rest.len())),
-        }
     }
 }
 
@@ -122,20 +100,12 @@ mod tests {
     }
 
     #[test]
-    fn the_last_kind_of_command_is_known() {
-        let origin = crate::BirthOrigin::Local { owner: "".into(), publisher: None };
-        let last = Command::Births(crate::BirthBatch { origin, births: Vec::new() });
-        let bytes = postcard::to_stdvec(&last).expect("encodable");
-        assert_eq!(u32::from(bytes[0]) + 1, COMMAND_KINDS);
-    }
-
-    #[test]
     fn an_unknown_command_is_named() {
         let empty = Pack { commands: vec![], ..pack() };
         let mut bytes = empty.encode();
         *bytes.last_mut().expect("not empty") = 1;
-        bytes.push(COMMAND_KINDS as u8 + 4);
-        assert_eq!(Pack::decode(&bytes), Err(PackError::UnknownCommand(COMMAND_KINDS + 4)));
+        bytes.push(99);
+        assert_eq!(Pack::decode(&bytes), Err(PackError::UnknownCommand(99)));
     }
 
     #[test]

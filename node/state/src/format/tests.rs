@@ -1,0 +1,109 @@
+//! The encodings of commands, at each release's level.
+
+use std::collections::BTreeSet;
+
+use util::fixture::{Item, first_format};
+
+use super::fields::FieldError;
+use super::samples::samples;
+use super::v1;
+use crate::{Command, PackError, Unsupported, release};
+
+fn sample(name: &str) -> Command {
+    samples().into_iter().find(|(other, _)| *other == name).expect("a sample").1
+}
+
+fn encoded_samples(level: u32) -> Vec<Item> {
+    let encode = |(name, command): (&str, Command)| (name.to_owned(), command.encode_for(level).expect(name));
+    samples().into_iter().map(encode).collect()
+}
+
+fn take_whole(mut bytes: &[u8]) -> Result<Command, PackError> {
+    let command = Command::take(&mut bytes)?;
+    assert!(bytes.is_empty(), "{command:?}");
+    Ok(command)
+}
+
+/// Release 0.2 wrote this fixture.
+#[test]
+fn every_kind_of_format_1_is_read_and_written_unchanged() {
+    let pinned = first_format("commands.hex", &encoded_samples(release::V0_2));
+    for (name, bytes) in &pinned {
+        assert_eq!(take_whole(bytes), Ok(sample(name)), "{name}");
+    }
+    for (kind, _) in v1::commands::DECODERS {
+        assert!(pinned.iter().any(|(_, bytes)| bytes.starts_with(kind)), "no sample of kind {kind:?}");
+        assert!(!Command::KINDS.contains(&kind), "kind {kind:?} is reused");
+    }
+}
+
+#[test]
+fn every_kind_in_the_table_has_a_sample() {
+    let encoded = encoded_samples(crate::FEATURE_LEVEL);
+    for kind in Command::KINDS {
+        assert!(encoded.iter().any(|(_, bytes)| bytes.starts_with(kind)), "no sample of kind {kind:?}");
+    }
+}
+
+#[test]
+fn fields_replace_the_sibling_kinds_from_release_0_3() {
+    let before: BTreeSet<Item> = encoded_samples(release::V0_2).into_iter().collect();
+    let mut changed = encoded_samples(release::V0_3);
+    changed.retain(|item| !before.contains(item));
+    for (name, bytes) in first_format("../format-2/commands.hex", &changed) {
+        assert_eq!(take_whole(&bytes), Ok(sample(&name)), "{name}");
+    }
+    for (name, bytes) in encoded_samples(release::V0_3) {
+        assert!(!v1::commands::DECODERS.iter().any(|(kind, _)| bytes.starts_with(kind)), "{name}");
+    }
+}
+
+#[test]
+fn a_kind_or_field_of_a_later_release_is_not_encoded() {
+    for (name, level, needed) in [
+        ("Removed", 0, release::V0_1_SECOND),
+        ("LogIn", release::V0_1_FIRST, release::V0_1_SECOND),
+        ("FencedLogIn", release::V0_1_SECOND, release::V0_1_THIRD),
+        ("UserPublish", release::V0_1_THIRD, release::V0_2),
+        ("SetTenant", release::V0_1_THIRD, release::V0_2),
+    ] {
+        let command = sample(name);
+        assert_eq!(command.encode_for(level).map_err(|error| error.needed), Err(needed), "{name}");
+        assert!(command.encode_for(needed).is_ok(), "{name}");
+    }
+    assert!(sample("Raise").encode_for(0).is_ok());
+}
+
+#[test]
+fn a_field_that_format_1_cannot_hold_is_not_dropped() {
+    let Command::Claim(mut claim) = sample("FencedLogIn") else { panic!("a claim") };
+    claim.login = None;
+    let command = Command::Claim(claim);
+    let unsupported = Unsupported { command: "Claim", needed: release::V0_3, level: release::V0_2 };
+    assert_eq!(command.encode_for(release::V0_2), Err(unsupported));
+    assert_eq!(take_whole(&command.encode()), Ok(command));
+}
+
+#[test]
+fn unknown_and_malformed_fields_are_errors() {
+    let with_fields = |fields: &[u8]| [&[127], &sample("Publish").encode()[..], fields].concat();
+    let corrupt_list = FieldError::CorruptList { record: "a command" };
+    for (fields, error) in [
+        (&[1, 99, 1, 0][..], FieldError::Unknown { record: "Publish", number: 99 }),
+        (&[1, 1, 3, 1, 7, 0], FieldError::Corrupt { record: "Publish", number: 1 }),
+        (&[2, 1, 2, 1, 7, 1, 2, 1, 7], corrupt_list.clone()),
+        (&[1, 1, 3, 1, 7], corrupt_list),
+    ] {
+        assert_eq!(take_whole(&with_fields(fields)), Err(error.into()), "{fields:?}");
+    }
+    assert!(take_whole(&with_fields(&[1, 1, 2, 1, 7])).is_ok());
+}
+
+#[test]
+fn a_truncated_command_is_an_error() {
+    for (name, bytes) in [release::V0_2, release::V0_3].into_iter().flat_map(encoded_samples) {
+        for len in 0..bytes.len() {
+            assert!(Command::take(&mut &bytes[..len]).is_err(), "{name}, {len} bytes");
+        }
+    }
+}
