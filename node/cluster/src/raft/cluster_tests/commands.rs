@@ -126,6 +126,19 @@ async fn a_new_epoch_abandons_commands_in_flight() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_command_of_a_later_release_is_abandoned_until_the_level_rises() {
+    let node = TestNode::start(1, NodeConfig::default()).await;
+    assert!(node.node.initialize(node.member.clone()).await.expect("alone"));
+    node.up().await;
+    let reseed =
+        async || node.propose(Command::Reseed { seed: 1, is_clock_step: false }).await.expect("is told");
+    node.node.proposer().set_feature_level(state::release::V0_1_THIRD);
+    assert!(reseed().await.is_err());
+    node.node.proposer().set_feature_level(state::release::V0_2);
+    assert!(reseed().await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_paused_node_has_applied_its_commands_and_accepts_no_more() {
     let node = TestNode::start(1, NodeConfig::default()).await;
     assert!(node.node.initialize(node.member.clone()).await.expect("alone"));
