@@ -20,10 +20,11 @@ const SEGMENT: (u32, u64) = (3, 7);
 /// Input: a selector, then the data to read.
 pub fn snapshot(input: &[u8]) {
     let mut source = Source::new(input);
-    match source.u8() % 6 {
+    let selector = source.u8();
+    match selector % 6 {
         0 => file(source.rest()),
         1 => drop(State::read(&mut source.rest(), Arc::default())),
-        2 => state(&mut source),
+        2 => state(&mut source, 1 + selector / 6 % 2),
         3 => consensus(source.rest()),
         4 => log(source.rest(), source.rest()),
         _ => records(&mut source),
@@ -51,8 +52,8 @@ fn file(bytes: &[u8]) {
 
 /// A state from records with valid checksums and any content. If it can be read, it must be the same after writing
 /// and reading it again.
-fn state(source: &mut Source<'_>) {
-    let mut bytes = b"RKYSTATE\x01\0\0\0".to_vec();
+fn state(source: &mut Source<'_>, version: u8) {
+    let mut bytes = [&b"RKYSTATE"[..], &[version, 0, 0, 0]].concat();
     while !source.is_empty() {
         let (kind, body) = (source.u8(), source.slice());
         let mut head = [kind, 0, 0, 0, 0];

@@ -12,28 +12,41 @@ use std::path::PathBuf;
 /// An item's name and its bytes.
 pub type Item = (String, Vec<u8>);
 
-/// Reads the items of a fixture, and asserts that this build writes the same (`now`).
+/// [`pinned`], for a file in `format-1/`.
 pub fn first_format(name: &str, now: &[Item]) -> Vec<Item> {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../fixtures/format-1").join(name);
+    pinned(&format!("format-1/{name}"), now)
+}
+
+/// Reads the items of a fixture, and asserts that this build writes the same (`now`).
+pub fn pinned(name: &str, now: &[Item]) -> Vec<Item> {
+    let path = path(name);
     if std::env::var_os("ROOKERY_WRITE_FIXTURES").is_some() {
         std::fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
         let text: String = now.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
         std::fs::write(&path, text).expect("written");
     }
-    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let kept: Vec<Item> = text
-        .lines()
-        .map(|line| {
-            let (name, digits) = line.rsplit_once(' ').expect("a name and bytes");
-            (name.to_owned(), unhex(digits))
-        })
-        .collect();
+    let kept = read(name);
     for ((kept_name, kept), (now_name, now)) in kept.iter().zip(now) {
         assert_eq!(kept_name, now_name, "{}", path.display());
         assert!(kept == now, "{kept_name} in {}: this build writes other bytes", path.display());
     }
     assert_eq!(kept.len(), now.len(), "{}", path.display());
     kept
+}
+
+/// Reads the items of a fixture. `name` is relative to `node/fixtures/`.
+pub fn read(name: &str) -> Vec<Item> {
+    let path = path(name);
+    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let item = |line: &str| {
+        let (name, digits) = line.rsplit_once(' ').expect("a name and bytes");
+        (name.to_owned(), unhex(digits))
+    };
+    text.lines().map(item).collect()
+}
+
+fn path(name: &str) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../fixtures").join(name)
 }
 
 fn hex(bytes: &[u8]) -> String {

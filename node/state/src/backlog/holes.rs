@@ -17,7 +17,7 @@ pub struct Holes {
     gaps: Option<Arc<BTreeMap<u64, Gap>>>,
     /// The positions in `gaps`.
     count: u64,
-    /// Erased records, none of them in a gap. A snapshot has them as items of their own.
+    /// Erased records, none of them in a gap. A snapshot stores them in pages.
     pub(crate) tombstones: Tombstones,
 }
 

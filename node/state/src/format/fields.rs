@@ -117,9 +117,9 @@ pub(crate) fn decode<T: DeserializeOwned>(
 
 /// Implements [`Extensible`] from rows of `NUMBER => field since RELEASE`.
 macro_rules! fields {
-    ($($record:ty { $($number:literal => $($field:ident).+ since $release:ident,)* })*) => {$(
+    ($($record:ident $(<$generic:ident>)? { $($number:literal => $($field:ident).+ since $release:ident,)* })*) => {$(
         #[allow(unused_mut, unused_variables, reason = "a type may have no fields yet")]
-        impl $crate::format::fields::Extensible for $record {
+        impl $(<$generic>)? $crate::format::fields::Extensible for $record $(<$generic>)? {
             const NAME: &'static str = stringify!($record);
 
             #[inline]

@@ -6,6 +6,7 @@ pub(crate) mod fields;
 pub(crate) mod pack;
 #[cfg(test)]
 mod samples;
+pub(crate) mod snapshot;
 mod table;
 #[cfg(test)]
 mod tests;

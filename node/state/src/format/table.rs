@@ -4,10 +4,22 @@
 //! releases do, because a default is not written. Never change the body of a released row, and never reuse a number: the
 //! kinds that are missing here belong to [`v1`](super::v1).
 
+use auth::User;
+
 use super::commands::{Row, commands, members, put, raw, shape, take};
-use super::fields::{FieldError, Fields, decode, is_set};
+use super::fields::{FieldError, Fields, decode, fields, is_set};
+use super::snapshot::decode::PlainItem;
+use super::snapshot::items::{Globals, Meta, RetainedItem, WorkQueueItem};
+use crate::backlog::feeds::Feed;
+use crate::births::History;
+use crate::cluster::nodes::Nodes;
+use crate::queues::{BacklogItem, MessageItem};
+use crate::routing::dedup::{RecordedId, TrackedSink};
+use crate::sessions::snapshot::ClaimItem;
+use crate::sharing::GroupCursor;
 use crate::{
-    Change, Claim, Command, DelayedChange, Publish, Release, Report, StreamCommand, WorkCommand, release,
+    ApiKey, Ban, Change, Claim, Command, Delayed, DelayedChange, Flow, Place, Publish, Quotas, Release,
+    Report, Stream, StreamCommand, TenantConfig, UserGroup, WorkCommand, release,
 };
 
 commands! {
@@ -133,4 +145,65 @@ commands! {
     [50] since V0_2: SuspendMember { client, incarnation, filter, suspend };
     [51] since V0_2: Usage(report);
     [52] since V0_2: Births(batch);
+}
+
+// Snapshot items. The fields up to 0.2 are side records in format 1.
+fields! {
+    ApiKey {
+        1 => scope since V0_1_THIRD,
+        2 => tenant since V0_2,
+    }
+    BacklogItem {}
+    Ban {}
+    ClaimItem<S> {}
+    Delayed {}
+    Feed {}
+    Flow {}
+    Globals {
+        1 => drains since V0_1_FIRST,
+        2 => flows_revision since V0_1_SECOND,
+        3 => date_ahead_ms since V0_1_SECOND,
+        4 => outage_ms since V0_1_THIRD,
+        5 => pressures since V0_1_THIRD,
+        6 => date since V0_1_THIRD,
+        7 => id_seed since V0_2,
+        8 => erasures since V0_2,
+        9 => over_share since V0_2,
+        10 => state_budgets since V0_2,
+        11 => rebalance since V0_2,
+        12 => queued_bytes_version since V0_2,
+        13 => publish_rates since V0_2,
+        14 => births_revision since V0_2,
+    }
+    GroupCursor {}
+    History {}
+    MessageItem {
+        1 => reader since V0_2,
+    }
+    Meta {}
+    Nodes {}
+    Place {}
+    PlainItem {}
+    Quotas {}
+    RecordedId {}
+    RetainedItem {
+        1 => owner since V0_2,
+    }
+    Stream {
+        1 => holes since V0_2,
+        2 => options since V0_2,
+        3 => erasures since V0_2,
+    }
+    TenantConfig {}
+    TrackedSink {}
+    User {}
+    UserGroup {}
+    WorkQueueItem {
+        1 => queue.flow since V0_1_THIRD,
+        2 => queue.ids since V0_2,
+        3 => queue.holes since V0_2,
+        4 => queue.dead.expired since V0_2,
+        5 => queue.options since V0_2,
+        6 => schedule since V0_2,
+    }
 }

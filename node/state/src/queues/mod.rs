@@ -30,7 +30,7 @@ pub(crate) use memory::QueuedMessage;
 pub use page::{DeliveryPage, Loaded, Pending};
 pub(crate) use queue::Queue;
 pub(crate) use snapshot::{
-    BacklogItem, MessageItem, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, TimedMessageItem,
+    BacklogItem, Corruption, MessageItem, OverflowItem, QueueDecoder, QueueEncoder, QueueItem,
 };
 
 /// What all queues share.

@@ -5,50 +5,33 @@ use std::sync::Arc;
 
 use foldhash::fast::RandomState;
 use hashbrown::{HashMap, HashSet, hash_map};
-use mqtt::{Message, QoS};
+use mqtt::QoS;
 use serde::{Deserialize, Serialize};
 
 use super::entry::Extra;
 use super::memory::{QueuedMessage, Received};
 use super::{Entry, Queue, Queues};
 use crate::backlog::cursors::Cursors;
-use crate::snapshot::damaged;
 use crate::{Body, Offset, QueueSeq, ReaderTag};
 
-/// A queued message of a cluster without a message store.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct MessageItem {
-    /// It came through a shared subscription.
-    is_shared: bool,
-    pub message: Arc<Message>,
-}
+/// Describes why decoded items are inconsistent.
+pub(crate) type Corruption = &'static str;
 
 /// A queued message.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct TimedMessageItem {
-    is_shared: bool,
-    /// `None`: it was queued at an earlier feature level.
-    received_ms: Option<u64>,
+pub(crate) struct MessageItem {
+    /// It came through a shared subscription.
+    pub is_shared: bool,
+    /// `None`: it was queued before the cluster had a message store.
+    pub received_ms: Option<u64>,
     pub body: Body,
-    /// It follows the item, in a record of another kind.
     #[serde(skip)]
     pub reader: Option<Arc<ReaderTag>>,
 }
 
-impl From<MessageItem> for TimedMessageItem {
-    fn from(MessageItem { is_shared, message }: MessageItem) -> Self {
-        Self { is_shared, received_ms: None, body: Body::Inline(message), reader: None }
-    }
-}
-
-impl TryFrom<TimedMessageItem> for MessageItem {
-    type Error = io::Error;
-
-    fn try_from(item: TimedMessageItem) -> io::Result<Self> {
-        match item.body {
-            Body::Inline(message) => Ok(Self { is_shared: item.is_shared, message }),
-            Body::Stored { .. } => Err(io::Error::other("a stored message below the store's feature level")),
-        }
+impl MessageItem {
+    pub(crate) fn new(is_shared: bool, body: Body) -> Self {
+        Self { is_shared, received_ms: None, body, reader: None }
     }
 }
 
@@ -60,7 +43,7 @@ pub(crate) struct OverflowItem {
 }
 
 #[derive(Serialize, Deserialize)]
-struct EntryItem {
+pub(crate) struct EntryItem {
     /// Position among the message items.
     message: u32,
     qos: QoS,
@@ -82,10 +65,11 @@ pub(crate) struct QueueItem {
 }
 
 /// The queue of a shared subscription, which reserves no positions.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct BacklogItem {
-    dropped: u64,
-    waiting: Vec<EntryItem>,
+    pub dropped: u64,
+    pub waiting: Vec<EntryItem>,
+    pub overflow: Option<OverflowItem>,
 }
 
 #[derive(Default)]
@@ -98,7 +82,7 @@ impl QueueEncoder {
     pub(crate) fn messages(
         &mut self,
         queue: &Queue,
-        mut write: impl FnMut(TimedMessageItem) -> io::Result<()>,
+        mut write: impl FnMut(MessageItem) -> io::Result<()>,
     ) -> io::Result<()> {
         for message in queue.entries().map(Entry::message) {
             let next = self.numbers.len() as u32;
@@ -108,7 +92,7 @@ impl QueueEncoder {
                     Received::At(ms) => Some(ms),
                     Received::NoLaterThan(_) => None,
                 };
-                write(TimedMessageItem {
+                write(MessageItem {
                     is_shared: message.is_shared,
                     received_ms,
                     body: message.body.clone(),
@@ -120,16 +104,21 @@ impl QueueEncoder {
     }
 
     pub(crate) fn queue(&self, queue: &Queue) -> QueueItem {
-        let BacklogItem { dropped, waiting } = self.backlog(queue);
-        let window = queue.held.window.iter().map(|(seq, entry)| (*seq, self.entry(entry))).collect();
-        QueueItem { dup_upto: queue.dup_upto, sent_upto: queue.next, dropped, window, waiting }
+        QueueItem {
+            dup_upto: queue.dup_upto,
+            sent_upto: queue.next,
+            dropped: queue.dropped,
+            window: queue.held.window.iter().map(|(seq, entry)| (*seq, self.entry(entry))).collect(),
+            waiting: self.waiting(queue),
+        }
     }
 
     pub(crate) fn backlog(&self, queue: &Queue) -> BacklogItem {
-        BacklogItem {
-            dropped: queue.dropped,
-            waiting: queue.held.waiting.iter().map(|entry| self.entry(entry)).collect(),
-        }
+        BacklogItem { dropped: queue.dropped, waiting: self.waiting(queue), overflow: self.overflow(queue) }
+    }
+
+    fn waiting(&self, queue: &Queue) -> Vec<EntryItem> {
+        queue.held.waiting.iter().map(|entry| self.entry(entry)).collect()
     }
 
     pub(crate) fn overflow(&self, queue: &Queue) -> Option<OverflowItem> {
@@ -160,7 +149,7 @@ pub(crate) struct QueueDecoder {
 
 impl QueueDecoder {
     /// Holds the next message.
-    pub(crate) fn message(&mut self, item: TimedMessageItem, queues: &Queues, clock_ms: u64) {
+    pub(crate) fn message(&mut self, item: MessageItem, queues: &Queues, clock_ms: u64) {
         let received = item.received_ms.map_or(Received::NoLaterThan(clock_ms), Received::At);
         self.messages.push(QueuedMessage::tagged(
             item.body,
@@ -177,10 +166,10 @@ impl QueueDecoder {
         queue: &mut Queue,
         item: Option<OverflowItem>,
         queues: &mut Queues,
-    ) -> io::Result<()> {
+    ) -> Result<(), Corruption> {
         let Some(OverflowItem { mut cursors, behind }) = item else { return Ok(()) };
         if !cursors.restore(&mut queues.feeds) {
-            return Err(damaged("the snapshot has a cursor outside its feed"));
+            return Err("the snapshot has a cursor outside its feed");
         }
         for (offset, entry) in behind {
             let entry = self.entry(entry)?;
@@ -190,13 +179,12 @@ impl QueueDecoder {
         Ok(())
     }
 
-    pub(crate) fn queue(&mut self, item: QueueItem) -> io::Result<Queue> {
+    pub(crate) fn queue(&mut self, item: QueueItem) -> Result<Queue, Corruption> {
         let QueueItem { dup_upto, sent_upto, dropped, window, waiting } = item;
-        let mut queue =
-            Queue { dup_upto, next: sent_upto, ..self.backlog(BacklogItem { dropped, waiting })? };
+        let mut queue = Queue { dup_upto, next: sent_upto, ..self.waiting(dropped, waiting)? };
         for (seq, entry) in window {
             if queue.held.window.contains_key(&seq) {
-                return Err(damaged("the snapshot has two deliveries at one position"));
+                return Err("the snapshot has two deliveries at one position");
             }
             let entry = self.entry(entry)?;
             queue.held.edit(|held| held.put_in_window(seq, entry));
@@ -204,17 +192,23 @@ impl QueueDecoder {
         Ok(queue)
     }
 
-    pub(crate) fn backlog(&mut self, item: BacklogItem) -> io::Result<Queue> {
-        let mut queue = Queue { dropped: item.dropped, ..Queue::default() };
-        for entry in item.waiting {
+    pub(crate) fn backlog(&mut self, item: BacklogItem, queues: &mut Queues) -> Result<Queue, Corruption> {
+        let mut queue = self.waiting(item.dropped, item.waiting)?;
+        self.overflow(&mut queue, item.overflow, queues)?;
+        Ok(queue)
+    }
+
+    fn waiting(&mut self, dropped: u64, waiting: Vec<EntryItem>) -> Result<Queue, Corruption> {
+        let mut queue = Queue { dropped, ..Queue::default() };
+        for entry in waiting {
             queue.append_waiting(self.entry(entry)?);
         }
         Ok(queue)
     }
 
-    fn entry(&mut self, item: EntryItem) -> io::Result<Entry> {
+    fn entry(&mut self, item: EntryItem) -> Result<Entry, Corruption> {
         let message = self.messages.get(item.message as usize).cloned();
-        let message = message.ok_or_else(|| damaged("the snapshot refers to a missing message"))?;
+        let message = message.ok_or("the snapshot refers to a missing message")?;
         let group = item.group.map(|group| Arc::clone(self.groups.get_or_insert(group)));
         let mut entry = Entry::with(
             message,

@@ -1,40 +1,34 @@
-//! Claims and logins in snapshots.
-//!
-//! Loading a claim has two stages that share no data, so that they can run in parallel: [`ClaimDecoder`] attaches the
-//! queue to the feeds, and [`ClaimLinker`] adds the claim to the table and to the topic index.
+//! Claims and their persistent sessions in snapshots.
 
-use std::io;
 use std::sync::Arc;
 
-use accounting::Owner;
 use arcstr::ArcStr;
 use serde::{Deserialize, Serialize};
 
 use super::session::{Replaying, Session, Unfinished};
 use super::subs::Subs;
-use super::{Claimed, CleanClaim, Sessions};
+use super::{Claimed, CleanClaim};
 use crate::cluster::nodes::{EpochId, Nodes};
-use crate::cow::PREFETCHED_SESSIONS;
-use crate::queues::{OverflowItem, QueueDecoder, QueueEncoder, QueueItem, Queues};
-use crate::routing::Routing;
-use crate::routing::quota::FilterQuota;
+use crate::queues::{Corruption, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, Queues};
 use crate::routing::subscribers::Sub;
-use crate::snapshot::damaged;
-use crate::{Incarnation, Login, Will};
+use crate::{Incarnation, Will};
 
 /// `S`: the subscriptions. The writer borrows the session's, which have the same encoding.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Item<S> {
-    client: Arc<str>,
-    incarnation: Incarnation,
-    owner: Option<EpochId>,
-    will: Option<Arc<Will>>,
+///
+/// A new field of a session goes here, as `#[serde(skip)]` with a row in the table of fields.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct ClaimItem<S> {
+    pub client: Arc<str>,
+    pub incarnation: Incarnation,
+    pub owner: Option<EpochId>,
+    pub will: Option<Arc<Will>>,
     /// `None`: a clean session.
-    session: Option<SessionItem<S>>,
+    pub session: Option<SessionItem<S>>,
+    pub overflow: Option<OverflowItem>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct SessionItem<S> {
+pub(crate) struct SessionItem<S> {
     expiry_s: u32,
     receive_maximum: u16,
     expires_at_ms: u64,
@@ -45,16 +39,11 @@ struct SessionItem<S> {
     received: Vec<u16>,
 }
 
-pub(crate) type ClaimItem<'a> = Item<Vec<(&'a str, Sub)>>;
-
-impl ClaimItem<'_> {
-    pub(crate) fn is_persistent(&self) -> bool {
-        self.session.is_some()
-    }
-}
+/// A claim whose filters borrow from the record that it was decoded from.
+pub(crate) type BorrowedClaim<'a> = ClaimItem<Vec<(&'a str, Sub)>>;
 
 impl Claimed {
-    pub(crate) fn item<'a>(&'a self, client: &Arc<str>, queues: &QueueEncoder) -> impl Serialize + use<'a> {
+    pub(crate) fn item(&self, client: &Arc<str>, queues: &QueueEncoder) -> ClaimItem<&Subs> {
         let will = match self {
             Self::Clean(claim) => claim.will(),
             Self::Persistent(session) => session.will(),
@@ -69,15 +58,27 @@ impl Claimed {
             replaying: session.unfinished.replaying.clone(),
             received: session.unfinished.received.iter().copied().collect(),
         });
-        let (incarnation, owner) = (self.incarnation(), self.owner());
-        Item { client: Arc::clone(client), incarnation, owner, will: will.cloned(), session }
+        ClaimItem {
+            client: Arc::clone(client),
+            incarnation: self.incarnation(),
+            owner: self.owner(),
+            will: will.cloned(),
+            session,
+            overflow: self.session().and_then(|session| queues.overflow(&session.queue)),
+        }
+    }
+
+    /// Completes an [`Unlinked::Persistent`].
+    pub(crate) fn restored(mut session: Session, subs: Vec<(ArcStr, Sub)>) -> Self {
+        session.subs = Subs::from_sorted(subs);
+        Self::Persistent(Arc::new(session))
     }
 }
 
-/// A claim between the stages.
-pub(crate) struct Decoded(Arc<str>, Unlinked);
+/// A client ID and its claim, which is not yet in the session table or the topic index.
+pub(crate) struct Decoded(pub Arc<str>, pub Unlinked);
 
-enum Unlinked {
+pub(crate) enum Unlinked {
     Clean(CleanClaim),
     /// The session lacks its subscriptions, whose text the topic index may replace with its own.
     Persistent(Session, Vec<(ArcStr, Sub)>),
@@ -90,34 +91,30 @@ pub(crate) struct ClaimDecoder<'a> {
 }
 
 impl ClaimDecoder<'_> {
-    /// Decodes [`PREFETCHED_SESSIONS`] claims or fewer.
+    /// Decodes [`PREFETCHED_SESSIONS`](crate::cow::PREFETCHED_SESSIONS) claims or fewer.
     pub(crate) fn decode_all(
         &mut self,
-        items: &mut Vec<(ClaimItem<'_>, Option<OverflowItem>)>,
+        items: &mut Vec<BorrowedClaim<'_>>,
         to: &mut Vec<Decoded>,
-    ) -> io::Result<()> {
-        let overflows = items.iter().filter_map(|(_, overflow)| overflow.as_ref());
+    ) -> Result<(), Corruption> {
+        let overflows = items.iter().filter_map(|item| item.overflow.as_ref());
         self.queues.feeds.all().prefetch(overflows.flat_map(|overflow| overflow.cursors.filters()));
-        items
-            .drain(..)
-            .try_for_each(|(item, overflow)| self.decode(item, overflow).map(|claim| to.push(claim)))
+        items.drain(..).try_for_each(|item| self.decode(item).map(|claim| to.push(claim)))
     }
 
-    fn decode(&mut self, item: ClaimItem<'_>, overflow: Option<OverflowItem>) -> io::Result<Decoded> {
-        let Item { client, incarnation, owner, will, session } = item;
+    fn decode(&mut self, item: BorrowedClaim<'_>) -> Result<Decoded, Corruption> {
+        let ClaimItem { client, incarnation, owner, will, session, overflow } = item;
         if let Some(owner) = owner {
-            self.nodes
-                .record(owner)
-                .ok_or_else(|| damaged("the snapshot refers to an unknown node epoch"))?;
+            self.nodes.record(owner).ok_or("the snapshot refers to an unknown node epoch")?;
             self.nodes.claim_added(owner);
         }
         let Some(item) = session else {
-            let owner = owner.ok_or_else(|| damaged("the snapshot has a claim without an owner"))?;
+            let owner = owner.ok_or("the snapshot has a claim without an owner")?;
             return Ok(Decoded(client, Unlinked::Clean(CleanClaim::new(incarnation, owner, will))));
         };
         let SessionItem { expiry_s, receive_maximum, expires_at_ms, will_at_ms, subs, .. } = item;
         if !subs.is_sorted_by(|a, b| a.0 < b.0) {
-            return Err(damaged("the snapshot has unsorted or duplicate subscriptions"));
+            return Err("the snapshot has unsorted or duplicate subscriptions");
         }
         let mut queue = self.decoder.queue(item.queue)?;
         self.decoder.overflow(&mut queue, overflow, self.queues)?;
@@ -143,59 +140,5 @@ impl ClaimDecoder<'_> {
         };
         session.is_parked = session.can_park();
         Ok(Decoded(client, Unlinked::Persistent(session, subs)))
-    }
-}
-
-pub(crate) struct ClaimLinker<'a> {
-    pub routing: &'a mut Routing,
-    pub sessions: &'a mut Sessions,
-}
-
-impl ClaimLinker<'_> {
-    pub(crate) fn link_all(&mut self, claims: Vec<Decoded>) -> io::Result<()> {
-        let mut claims = claims.into_iter();
-        while claims.len() > 0 {
-            let subs = claims.as_slice().iter().take(PREFETCHED_SESSIONS).flat_map(|claim| match &claim.1 {
-                Unlinked::Clean(_) => &[][..],
-                Unlinked::Persistent(_, subs) => subs,
-            });
-            self.routing.index.prefetch(subs.map(|(filter, _)| filter.as_str()));
-            claims.by_ref().take(PREFETCHED_SESSIONS).try_for_each(|claim| self.link(claim))?;
-        }
-        Ok(())
-    }
-
-    fn link(&mut self, Decoded(client, unlinked): Decoded) -> io::Result<()> {
-        if self.sessions.get(&client).is_some() {
-            return Err(damaged("duplicate client ID in the snapshot"));
-        }
-        let claimed = match unlinked {
-            Unlinked::Clean(claim) => Claimed::Clean(claim),
-            Unlinked::Persistent(mut session, mut subs) => {
-                for (filter, sub) in &mut subs {
-                    if FilterQuota::applies_to(filter) {
-                        // Charged to the client ID until its login is loaded.
-                        self.routing.quota.charge(&*client, &Owner::Client(Arc::clone(&client)), filter);
-                    }
-                    let text = self.routing.link(filter, &client, *sub, session.owner, session.is_parked);
-                    if !ArcStr::ptr_eq(text, filter) {
-                        *filter = text.clone();
-                    }
-                }
-                session.subs = Subs::from_sorted(subs);
-                Claimed::Persistent(Arc::new(session))
-            }
-        };
-        self.sessions.insert(client, claimed);
-        Ok(())
-    }
-
-    /// Must be called after all claims are linked.
-    pub(crate) fn login(&mut self, client: &str, login: &Login) -> io::Result<()> {
-        let client = self.sessions.key(client).cloned();
-        let client = client.ok_or_else(|| damaged("the snapshot has a login for an unknown client ID"))?;
-        self.sessions.set_login(&client, login);
-        self.routing.follow_login(&client, self.sessions);
-        Ok(())
     }
 }

@@ -52,7 +52,7 @@ pub struct Erasures {
     pub(super) before_head: u64,
     /// Whether an operator has requested a part of `pending`, which therefore has to leave the disks promptly.
     is_requested: bool,
-    /// Erased offsets that sessions may still have queued. A snapshot has them as items of their own.
+    /// Erased offsets that sessions may still have queued. A snapshot stores them in pages.
     #[serde(skip)]
     pub(crate) pending: Tombstones,
 }

@@ -82,10 +82,9 @@ pub struct Stream {
     pub head: Size,
     /// The totals of all that was ever recorded.
     pub tail: Size,
-    /// All are after `head`. A snapshot has them as an item of their own.
+    /// All are after `head`.
     #[serde(skip)]
     pub holes: Holes,
-    /// Also an item of their own.
     #[serde(skip)]
     pub options: StreamOptions,
     #[serde(skip)]

@@ -77,7 +77,7 @@ pub struct DeadLetters {
     bytes: u64,
     /// Letters after `head` that were redriven or purged one by one.
     holes: BTreeSet<u64>,
-    /// Letters after `head` that were discarded as expired. Disjoint from `holes`, and a snapshot item of its own.
+    /// Letters after `head` that were discarded as expired. Disjoint from `holes`.
     #[serde(skip)]
     pub(crate) expired: Holes,
 }

@@ -75,10 +75,6 @@ impl IdRanges {
         self.range(position).salt
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     fn count_up_to(&self, position: u64) -> usize {
         self.0.partition_point(|range| range.start <= position)
     }

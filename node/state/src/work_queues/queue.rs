@@ -55,19 +55,16 @@ pub struct WorkQueue {
     pub feed: FeedId,
     pub dead: DeadLetters,
     pub totals: JobTotals,
-    /// A snapshot has it as an item of its own.
     #[serde(skip)]
     pub flow: FlowState,
-    /// Also an item of its own.
     #[serde(skip)]
     pub ids: IdRanges,
-    /// All are after `next`. Also an item of its own.
+    /// All are after `next`.
     #[serde(skip)]
     pub holes: Holes,
-    /// Also an item of its own.
     #[serde(skip)]
     pub options: QueueOptions,
-    /// Empty unless the queue is ordered. Also items of their own.
+    /// Empty unless the queue is ordered. A snapshot stores them in pages.
     #[serde(skip)]
     pub(crate) keys: Keys,
     tail: Size,
@@ -97,19 +94,13 @@ impl WorkQueue {
         }
     }
 
-    /// Rebuilds what a snapshot leaves out.
-    pub(crate) fn restore(&mut self) {
-        self.schedule.restore();
+    pub(crate) fn schedule_item(&self) -> ScheduleItem {
+        self.schedule.item()
     }
 
-    /// What the first snapshot format lacks, except the keys. `None`: all of it has its default.
-    pub(crate) fn extension(&self) -> Option<(QueueOptions, ScheduleItem)> {
-        Some((self.options, self.schedule.item())).filter(|item| *item != Default::default())
-    }
-
-    pub(crate) fn restore_extension(&mut self, (options, schedule): (QueueOptions, ScheduleItem)) {
-        self.options = options;
-        self.schedule.restore_item(schedule);
+    /// Completes a queue that was decoded from a snapshot.
+    pub(crate) fn restore(&mut self, schedule: ScheduleItem) {
+        self.schedule.restore(schedule);
     }
 
     pub(crate) fn restore_key(&mut self, job: JobId, key: KeyHash) {

@@ -60,7 +60,7 @@ struct Credit {
     healthy_workers: u32,
 }
 
-/// The fields that the first snapshot format lacks.
+/// The fields of jobs and credits that are not in the body of a queue's snapshot item.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScheduleItem {
     marks: Vec<(JobId, Marks)>,
@@ -91,11 +91,6 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Rebuilds what a snapshot leaves out.
-    pub(super) fn restore(&mut self) {
-        self.order = self.jobs.iter().map(|(id, job)| (job.stage, job.until_ms, *id)).collect();
-    }
-
     pub(super) fn item(&self) -> ScheduleItem {
         let marks = self.jobs.iter().map(|(id, job)| (*id, job.marks));
         let workers = self.credits.iter().map(|(holder, credit)| (*holder, credit.healthy_workers));
@@ -105,7 +100,9 @@ impl Schedule {
         }
     }
 
-    pub(super) fn restore_item(&mut self, item: ScheduleItem) {
+    /// Completes a schedule that was decoded from a snapshot.
+    pub(super) fn restore(&mut self, item: ScheduleItem) {
+        self.order = self.jobs.iter().map(|(id, job)| (job.stage, job.until_ms, *id)).collect();
         for (id, marks) in item.marks {
             self.jobs.entry(id).and_modify(|job| job.marks = marks);
         }

@@ -47,10 +47,10 @@ pub struct ApiKey {
     pub hash: SecretHash,
     /// By the replicated clock, milliseconds; `None`: until it is removed.
     pub until_ms: Option<u64>,
-    /// `None`: all topics. Snapshots have another kind of record for a key with a scope.
+    /// `None`: all topics.
     #[serde(skip)]
     pub scope: Option<TopicScope>,
-    /// `None`: the whole cluster. Snapshots have another kind of record for a tenant's key.
+    /// `None`: the whole cluster.
     #[serde(skip)]
     pub tenant: Option<Tenant>,
 }

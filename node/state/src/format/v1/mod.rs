@@ -4,3 +4,4 @@
 //! written only while the cluster's level is below [`FIELDS_LEVEL`](super::fields::FIELDS_LEVEL).
 
 pub(super) mod commands;
+pub(super) mod snapshot;

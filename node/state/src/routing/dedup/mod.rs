@@ -151,7 +151,7 @@ impl Dedup {
         FrozenDedup { sinks: self.sinks.clone(), ids: self.table.ids().clone() }
     }
 
-    pub(crate) fn restore_sink(&mut self, (feed, tracked): (FeedId, TrackedSink)) {
+    pub(crate) fn restore_sink(&mut self, feed: FeedId, tracked: TrackedSink) {
         self.sinks.insert(feed, tracked);
     }
 

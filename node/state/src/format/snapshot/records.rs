@@ -1,14 +1,48 @@
-//! Packs the items of a snapshot into checksummed records.
+//! Records: `kind (u8), length (u32), CRC32C (u32) of kind, length and body, body`, little endian. The body is a run of
+//! items of that kind.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 
 use serde::Serialize;
 
-use super::{RECORD_BYTES, RECORD_BYTES_MAX};
+use super::damaged;
+use crate::format::fields::Fields;
 
+/// Items are packed into records of about this size.
+const RECORD_BYTES: usize = 64 << 10;
+/// A longer record is considered corrupt.
+const RECORD_BYTES_MAX: u32 = 1 << 30;
 /// An item that takes a record beyond this is streamed, because one session may have tens of megabytes.
 const BUFFERED_BYTES_MAX: usize = 2 << 20;
 
+pub(crate) struct Record {
+    pub(super) kind: u8,
+    pub body: Vec<u8>,
+}
+
+impl Record {
+    pub(super) fn read(from: &mut dyn Read) -> io::Result<Self> {
+        let mut head = [0; 9];
+        from.read_exact(&mut head)?;
+        let len = u32::from_le_bytes([head[1], head[2], head[3], head[4]]);
+        let crc = u32::from_le_bytes([head[5], head[6], head[7], head[8]]);
+        if len > RECORD_BYTES_MAX {
+            return Err(damaged("invalid snapshot record length"));
+        }
+        // Grows with the data that arrives, not with what a damaged length claims.
+        let mut body = Vec::with_capacity((len as usize).min(2 * RECORD_BYTES));
+        from.take(u64::from(len)).read_to_end(&mut body)?;
+        if body.len() < len as usize {
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the snapshot is truncated"));
+        }
+        if crc32c::crc32c_append(crc32c::crc32c(&head[..5]), &body) != crc {
+            return Err(damaged("snapshot record checksum mismatch"));
+        }
+        Ok(Self { kind: head[0], body })
+    }
+}
+
+/// Packs items into records.
 pub(super) struct Records<'a> {
     to: &'a mut dyn Write,
     kind: u8,
@@ -29,27 +63,40 @@ impl<F: FnMut(&[u8]) -> io::Result<()>> Write for Sink<F> {
     }
 }
 
-fn serialize(item: &impl Serialize, to: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+fn serialize(
+    item: &impl Serialize,
+    fields: Option<&Fields>,
+    to: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
     // postcard discards the writer's error.
     let mut failure = None;
     let sink = Sink(|bytes: &[u8]| to(bytes).map_err(|error| failure.insert(error).kind().into()));
-    let result = postcard::to_io(item, sink).map(drop);
+    let result = postcard::to_io(item, sink).and_then(|sink| match fields {
+        Some(fields) => postcard::to_io(fields, sink).map(drop),
+        None => Ok(()),
+    });
     result.map_err(|error| failure.unwrap_or_else(|| io::Error::other(error)))
 }
 
 impl<'a> Records<'a> {
-    pub(super) fn new(to: &'a mut dyn Write, kind: u8) -> Self {
-        Self { to, kind, body: Vec::new(), items: 0 }
+    pub(super) fn new(to: &'a mut dyn Write) -> Self {
+        Self { to, kind: 0, body: Vec::new(), items: 0 }
     }
 
-    pub(super) fn item(&mut self, kind: u8, item: &impl Serialize) -> io::Result<()> {
+    /// `fields` is `None` in format 1.
+    pub(super) fn item(
+        &mut self,
+        kind: u8,
+        item: &impl Serialize,
+        fields: Option<&Fields>,
+    ) -> io::Result<()> {
         if self.kind != kind || self.body.len() >= RECORD_BYTES {
             self.flush()?;
             self.kind = kind;
         }
         self.items += 1;
         let (start, mut len) = (self.body.len(), self.body.len());
-        serialize(item, &mut |bytes| {
+        serialize(item, fields, &mut |bytes| {
             len += bytes.len();
             if len <= BUFFERED_BYTES_MAX {
                 self.body.extend_from_slice(bytes);
@@ -62,13 +109,13 @@ impl<'a> Records<'a> {
         // The checksum precedes the body, so it takes a pass of its own.
         self.body.truncate(start);
         let (head, mut crc) = self.head(len)?;
-        serialize(item, &mut |bytes| {
+        serialize(item, fields, &mut |bytes| {
             crc = crc32c::crc32c_append(crc, bytes);
             Ok(())
         })?;
         self.write(head, crc)?;
         let mut to = io::BufWriter::with_capacity(RECORD_BYTES, &mut *self.to);
-        serialize(item, &mut |bytes| to.write_all(bytes))?;
+        serialize(item, fields, &mut |bytes| to.write_all(bytes))?;
         to.into_inner().map(drop).map_err(io::IntoInnerError::into_error)
     }
 

@@ -1,0 +1,292 @@
+//! Encodes a frozen state.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use auth::Banned;
+use serde::Serialize;
+
+use super::items::{Globals, Meta, RetainedItem, TombstonePage, WorkQueueItem, kind};
+use super::records::Records;
+use super::{MAGIC, VERSION};
+use crate::backlog::feeds::Feeds;
+use crate::cow::CowMap;
+use crate::format::fields::{Extensible, FIELDS_LEVEL, Fields};
+use crate::format::v1;
+use crate::queues::{MessageItem, Queue, QueueEncoder};
+use crate::quotas::backlog::QueuedBytes;
+use crate::release::V0_2;
+use crate::retained::Kept;
+use crate::retained::replay::Revision;
+use crate::routing::dedup::FrozenDedup;
+use crate::routing::routes::EpochIds;
+use crate::routing::shared::MemberCounts;
+use crate::sessions::Claimed;
+use crate::sharing::GroupCursor;
+use crate::work_queues::keys::KeyHash;
+use crate::{Ban, Cluster, Delayed, DelayedId, Incarnation, JobId, Places, Streams, WorkQueue, WorkQueues};
+
+/// Bans that are read at a time.
+const BANS_PER_PAGE: usize = 1024;
+const KEYS_PER_ITEM: usize = 4096;
+
+/// The parts of the state that a snapshot stores. The rest is derived from them on loading.
+#[derive(Clone, Debug)]
+pub(crate) struct Parts {
+    pub cluster: Cluster,
+    pub routes: CowMap<Arc<EpochIds>>,
+    pub retained: CowMap<Kept>,
+    pub retained_revision: Revision,
+    pub turns: CowMap<GroupCursor>,
+    pub shared_members: CowMap<MemberCounts>,
+    pub backlogs: CowMap<Arc<Queue>>,
+    pub feeds: Feeds,
+    pub claims: CowMap<Claimed>,
+    pub logins: CowMap<Box<[u8]>>,
+    pub last_incarnation: Incarnation,
+    pub delayed: CowMap<Arc<Delayed>>,
+    pub streams: Streams,
+    pub places: Places,
+    pub work_queues: WorkQueues,
+    pub dedup: FrozenDedup,
+    pub clean_subscriptions: CowMap<u32>,
+    pub queued_bytes: QueuedBytes,
+}
+
+impl Parts {
+    /// Writes the newest format that every node of the cluster can read, also after a rollback.
+    pub(crate) fn encode(&self, to: &mut dyn Write) -> io::Result<()> {
+        let level = self.cluster.feature_level;
+        let mut out = Encoder::new(to, level)?;
+        if level < FIELDS_LEVEL {
+            v1::snapshot::encode(self, &mut out)?;
+        } else {
+            out.item(kind::META, (), &self.meta())?;
+            out.item(kind::NODES, (), &self.cluster.nodes)?;
+            self.encode_routes(&mut out)?;
+            self.encode_consumers(&mut out)?;
+            self.encode_settings(&mut out)?;
+            self.encode_sinks(&mut out)?;
+            self.encode_rest(&mut out)?;
+            out.item(kind::GLOBALS, (), &self.globals())?;
+        }
+        out.finish()
+    }
+
+    fn encode_routes(&self, out: &mut Encoder<'_>) -> io::Result<()> {
+        out.plain_items(kind::ROUTE, self.routes.sorted().map(|(filter, ids)| (filter, ids.as_slice())))?;
+        out.plain_items(kind::SHARED_MEMBERS, self.shared_members.sorted())?;
+        out.items(kind::TURN, self.turns.sorted())
+    }
+
+    /// Sessions and shared subscriptions, after the feeds and messages that their queues refer to.
+    fn encode_consumers(&self, out: &mut Encoder<'_>) -> io::Result<()> {
+        out.items(kind::FEED, self.feeds.all().sorted())?;
+        let queues = self.number_messages(|message| out.item(kind::MESSAGE, (), &message))?;
+        for (client, claimed) in self.claims.sorted() {
+            out.item(kind::CLAIM, (), &claimed.item(client, &queues))?;
+        }
+        out.plain_items(kind::LOGIN, self.logins.sorted())?;
+        out.plain_items(kind::CLEAN_SUBSCRIPTIONS, self.clean_subscriptions.sorted())?;
+        for (client, filter, place) in self.places.iter() {
+            out.item(kind::PLACE, (client, filter), &place)?;
+        }
+        for (filter, queue) in self.backlogs.sorted() {
+            out.item(kind::BACKLOG, filter, &queues.backlog(queue))?;
+        }
+        Ok(())
+    }
+
+    fn encode_settings(&self, out: &mut Encoder<'_>) -> io::Result<()> {
+        let settings = &self.cluster.settings;
+        out.items(kind::TENANT, settings.tenants.declared.sorted())?;
+        out.items(kind::USER_QUOTAS, settings.tenants.user_quotas.sorted())?;
+        out.items(kind::USER, settings.users_for_snapshot())?;
+        out.plain(kind::RULES, settings.rules())?;
+        out.items(kind::API_KEY, settings.api_keys.sorted())?;
+        out.items(kind::FLOW, settings.flows.all().sorted())?;
+        out.plain_items(kind::SCHEMA, settings.schemas().iter())?;
+        out.items(kind::USER_GROUP, settings.groups.all().sorted())?;
+        out.plain(kind::BEHIND_GROUPS, settings.groups.behind())?;
+        self.bans().try_for_each(|(banned, ban)| out.item(kind::BAN, banned, &ban))
+    }
+
+    fn encode_sinks(&self, out: &mut Encoder<'_>) -> io::Result<()> {
+        for (name, stream) in self.streams.iter() {
+            out.item(kind::STREAM, name, stream)?;
+            out.plain_items(kind::TOMBSTONES, TombstonePage::all_of(stream).map(|page| (name, page)))?;
+        }
+        for (name, queue) in self.work_queues.iter() {
+            out.item(kind::WORK_QUEUE, name, &WorkQueueItem::new(queue))?;
+            out.plain_items(kind::QUEUE_KEYS, key_pages(queue).map(|page| (name, page)))?;
+        }
+        out.items(kind::DEDUP_SINK, &self.dedup.sinks)?;
+        self.dedup.ids.iter().try_for_each(|id| out.item(kind::DEDUP_ID, (), &id))
+    }
+
+    fn encode_rest(&self, out: &mut Encoder<'_>) -> io::Result<()> {
+        for (_, kept) in self.retained.sorted() {
+            out.item(kind::RETAINED, (), &RetainedItem::new(kept))?;
+        }
+        self.for_each_delayed(|id, delayed| out.item(kind::DELAYED, id, delayed))?;
+        out.plain_items(kind::QUEUED_BYTES, self.queued_bytes_by_owner())?;
+        out.items(kind::BIRTH_HISTORY, self.cluster.births.histories().map(|(key, it)| (key, &**it)))?;
+        out.plain_items(kind::PART, self.chunks())
+    }
+
+    pub(in crate::format) fn meta(&self) -> Meta {
+        Meta {
+            clock_ms: self.cluster.clock.now_ms,
+            last_incarnation: self.last_incarnation,
+            feature_level: self.cluster.feature_level,
+            retained_revision: self.retained_revision,
+        }
+    }
+
+    pub(in crate::format) fn globals(&self) -> Globals {
+        let Self { cluster, feeds, .. } = self;
+        Globals {
+            wall_clocks: cluster.clock.wall_clocks.clone(),
+            feed_counters: feeds.counters,
+            drains: cluster.drains.clone(),
+            flows_revision: cluster.settings.flows.revision(),
+            date_ahead_ms: cluster.clock.date_ahead_ms,
+            outage_ms: cluster.clock.outage_ms,
+            pressures: cluster.pressures.clone(),
+            date: feeds.date,
+            id_seed: feeds.id_seed,
+            erasures: feeds.erasures,
+            over_share: cluster.over_share.clone(),
+            state_budgets: cluster.state_budgets.clone(),
+            rebalance: cluster.rebalance.clone(),
+            queued_bytes_version: self.queued_bytes.version,
+            publish_rates: cluster.publish_rates.clone(),
+            births_revision: cluster.births.revision,
+        }
+    }
+
+    /// Passes each queued message to `write` once, and returns the encoder for the queues that refer to them.
+    pub(in crate::format) fn number_messages(
+        &self,
+        mut write: impl FnMut(MessageItem) -> io::Result<()>,
+    ) -> io::Result<QueueEncoder> {
+        let of_sessions = self.claims.sorted().filter_map(|(_, claimed)| Some(&claimed.session()?.queue));
+        let of_groups = self.backlogs.sorted().map(|(_, queue)| &**queue);
+        let mut encoder = QueueEncoder::default();
+        for queue in of_sessions.chain(of_groups) {
+            encoder.messages(queue, &mut write)?;
+        }
+        Ok(encoder)
+    }
+
+    pub(in crate::format) fn for_each_delayed(
+        &self,
+        mut write: impl FnMut(DelayedId, &Delayed) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.delayed
+            .sorted()
+            .try_for_each(|(id, delayed)| write(id.parse().map_err(io::Error::other)?, delayed))
+    }
+
+    pub(in crate::format) fn bans(&self) -> impl Iterator<Item = (Banned, Ban)> {
+        let mut after = None;
+        let pages = std::iter::from_fn(move || {
+            let page = self.cluster.settings.bans(after.as_ref(), BANS_PER_PAGE);
+            after = Some(page.last()?.0.clone());
+            Some(page)
+        });
+        pages.flatten()
+    }
+
+    pub(in crate::format) fn queued_bytes_by_owner(&self) -> impl Iterator<Item = impl Serialize> {
+        self.queued_bytes.iter().map(|(key, bytes)| (key.scope, key.name, bytes))
+    }
+
+    pub(in crate::format) fn chunks(&self) -> impl Iterator<Item = impl Serialize> {
+        /// Copies the chunk in bulk; a slice is serialized byte by byte.
+        #[derive(Serialize)]
+        struct Chunk(#[serde(with = "mqtt::raw")] bytes::Bytes);
+
+        let by_epoch = self.cluster.chunks.iter();
+        by_epoch
+            .flat_map(|(epoch_id, chunks)| chunks.iter().map(move |chunk| (epoch_id, Chunk(chunk.clone()))))
+    }
+}
+
+pub(in crate::format) fn key_pages(queue: &WorkQueue) -> impl Iterator<Item = Vec<(JobId, KeyHash)>> {
+    let mut keys = queue.keys.iter_from(0);
+    let pages = std::iter::repeat_with(move || keys.by_ref().take(KEYS_PER_ITEM).collect::<Vec<_>>());
+    pages.take_while(|page| !page.is_empty())
+}
+
+/// Writes items in the format version of a feature level.
+pub(in crate::format) struct Encoder<'a> {
+    records: Records<'a>,
+    level: u32,
+    has_fields: bool,
+}
+
+impl<'a> Encoder<'a> {
+    /// Writes the header.
+    pub(super) fn new(to: &'a mut dyn Write, level: u32) -> io::Result<Self> {
+        let has_fields = level >= FIELDS_LEVEL;
+        let version = if has_fields { VERSION } else { v1::snapshot::VERSION };
+        to.write_all(&MAGIC)?;
+        to.write_all(&version.to_le_bytes())?;
+        Ok(Self { records: Records::new(to), level, has_fields })
+    }
+
+    /// Fails if `value` has a field that the cluster's level does not allow. Writing it would stop older nodes, and
+    /// dropping it would let replicas diverge.
+    #[inline]
+    pub(in crate::format) fn check<T: Extensible>(&self, value: &T) -> io::Result<()> {
+        let needed = value.fields_level();
+        // Format 1 stores every field up to 0.2, at any level.
+        if needed <= self.level.max(V0_2) {
+            return Ok(());
+        }
+        let (name, level) = (T::NAME, self.level);
+        Err(io::Error::other(format!(
+            "{name} has a field of feature level {needed}, but the cluster is at {level}"
+        )))
+    }
+
+    /// Writes `key` and `value` as the body. In format 1, the caller stores the fields of `value`.
+    pub(in crate::format) fn item<T: Serialize + Extensible>(
+        &mut self,
+        kind: u8,
+        key: impl Serialize,
+        value: &T,
+    ) -> io::Result<()> {
+        self.check(value)?;
+        let fields = self.has_fields.then(|| value.fields());
+        self.records.item(kind, &(key, value), fields.as_ref())
+    }
+
+    pub(in crate::format) fn items<'v, T: Serialize + Extensible + 'v>(
+        &mut self,
+        kind: u8,
+        entries: impl IntoIterator<Item = (impl Serialize, &'v T)>,
+    ) -> io::Result<()> {
+        entries.into_iter().try_for_each(|(key, value)| self.item(kind, key, value))
+    }
+
+    /// Writes an item that has no fields in this release.
+    pub(in crate::format) fn plain(&mut self, kind: u8, body: impl Serialize) -> io::Result<()> {
+        let fields = self.has_fields.then(Fields::default);
+        self.records.item(kind, &body, fields.as_ref())
+    }
+
+    pub(in crate::format) fn plain_items(
+        &mut self,
+        kind: u8,
+        bodies: impl IntoIterator<Item = impl Serialize>,
+    ) -> io::Result<()> {
+        bodies.into_iter().try_for_each(|body| self.plain(kind, body))
+    }
+
+    fn finish(mut self) -> io::Result<()> {
+        self.plain(kind::END, self.records.items)?;
+        self.records.flush()
+    }
+}
