@@ -271,7 +271,7 @@ impl Machine {
         member.start_epoch();
         member.broker.node.epoch_begun().await;
         member.broker.backlogs.repair.settled(drop).await;
-        member.feature_level_agreed().await;
+        member.feature_level_agreed(|_| {}).await;
         if self.runs_flow {
             tokio::spawn(flow::run(member.broker.clone(), history));
         }

@@ -40,6 +40,7 @@ mod exactly_once;
 mod failover;
 mod failover_report;
 mod failover_test;
+mod floor;
 mod flows;
 mod flows_backlogs;
 mod flows_circles;

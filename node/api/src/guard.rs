@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use auth::{Guess, LoginFailures, Role};
 use auth_backends::jwt::oidc::Oidc;
+use axum::body::Body;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
@@ -25,7 +26,7 @@ use super::caller::{Admission, Caller, Credentials, Via};
 use super::error::ApiError;
 use super::members::member_of;
 use super::token::{AdminToken, TOKEN_NAME};
-use super::{loading, mqtt, origin, page, routes};
+use super::{floor, loading, mqtt, origin, page, routes};
 
 const METRICS: &str = "/metrics";
 const API: &str = "/api/v1/";
@@ -97,15 +98,7 @@ pub(super) async fn guard(State(guard): State<Arc<Guard>>, request: Request, nex
         match guard.admit(&parts).await {
             Ok(caller) => {
                 parts.extensions.insert(caller);
-                let route = parts.uri.path().strip_prefix(API).map(str::to_owned);
-                let request = Request::from_parts(parts, body);
-                if let Some((member, route)) = guard.node.member().zip(route) {
-                    // Reads on a follower see what the cluster has acknowledged. Probes must not wait for the log.
-                    member.broker.node.log.catch_up().await;
-                    loading::run(&member, &route, request, next).await
-                } else {
-                    next.run(request).await
-                }
+                serve(&guard.node, parts, body, next).await
             }
             Err(refusal) => refusal.into_response(),
         }
@@ -114,6 +107,20 @@ pub(super) async fn guard(State(guard): State<Arc<Guard>>, request: Request, nex
         origin::allow(&mut response, page);
     }
     response
+}
+
+/// Runs an admitted request once the node's state can serve it.
+async fn serve(node: &Node, parts: Parts, body: Body, next: Next) -> Response {
+    let route = parts.uri.path().strip_prefix(API).map(str::to_owned);
+    let Some((member, route)) = node.member().zip(route) else {
+        return next.run(Request::from_parts(parts, body)).await;
+    };
+    // Reads on a follower see what the cluster has acknowledged. Probes must not wait for the log.
+    member.broker.node.log.catch_up().await;
+    if let Err(refusal) = floor::check(&member, &parts).await {
+        return refusal.into_response();
+    }
+    loading::run(&member, &route, Request::from_parts(parts, body), next).await
 }
 
 pub(super) fn text(headers: &HeaderMap, name: header::HeaderName) -> Option<&str> {

@@ -8,6 +8,7 @@
 mod caller;
 mod documents;
 mod error;
+mod floor;
 mod guard;
 mod inquiry;
 mod loading;

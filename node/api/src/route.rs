@@ -30,6 +30,8 @@ pub(super) struct Route {
     /// Errors that cannot be seen from the signature.
     pub fails: &'static [ErrorKind],
     pub tenancy: Tenancy,
+    /// Whether it is refused while the cluster is below [`state::SERVING_LEVEL`].
+    pub needs_floor: bool,
 }
 
 impl Route {
@@ -49,6 +51,11 @@ impl Route {
     /// As [`Self::for_tenants`], but only for callers that are not limited to one.
     pub fn about_tenants(self) -> Self {
         Self { tenancy: Tenancy::Parameter, ..self }
+    }
+
+    /// Also serves below [`state::SERVING_LEVEL`]. The handler may only propose commands that every release understands.
+    pub fn at_any_level(self) -> Self {
+        Self { needs_floor: false, ..self }
     }
 
     /// Replaces the limit for bodies, [`MAX_BODY_BYTES`](super::routes::MAX_BODY_BYTES).
@@ -91,6 +98,7 @@ macro_rules! methods {
                 describe: H::describe,
                 fails: &[],
                 tenancy: Tenancy::Cluster,
+                needs_floor: true,
             }
         }
     )*};

@@ -13,6 +13,7 @@ mod descriptors;
 mod disk;
 mod drain;
 mod error;
+mod floor;
 pub mod flows;
 mod formation;
 mod founding;
@@ -49,6 +50,7 @@ pub use configuration::{Configuration, LoadedConfig, Reload, check_config, check
 pub use descriptors::raise_limit as raise_descriptors;
 pub use disk::Disk;
 pub use error::StartError;
+pub use floor::NEGOTIATING;
 pub use formation::why_not_restore;
 pub use frontend::{Frontend, Inquiries};
 pub use logins::LoginCaches;

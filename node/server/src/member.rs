@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Notify, watch};
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 use util::durations::Durations;
 use util::env::{self, PauseWitnesses};
 
@@ -31,9 +31,6 @@ use super::system_memory::{self, SystemMemory};
 
 /// Pause between attempts to store a new epoch on disk.
 const EPOCH_RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// How long a starting node waits for the feature level. A member that has never started holds it back for ever.
-const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts that a member is built from.
 pub struct Parts {
@@ -254,24 +251,6 @@ impl Member {
                 member.propose_epoch(Identity::take_epoch).await;
             }),
         );
-    }
-
-    /// Completes once the cluster uses the highest feature level that all members understand. Clients that are
-    /// accepted earlier would be served as if some member ran an old release.
-    pub async fn feature_level_agreed(&self) {
-        let is_agreed = || {
-            let members: Vec<NodeId> = self.raft.members().iter().map(|member| member.node).collect();
-            let state = self.broker.state();
-            state.cluster().feature_level() > 0 && state.cluster().feature_level_to_raise(&members).is_none()
-        };
-        let mut applied = self.lease.applied_watch();
-        let agreed = async { while !is_agreed() && applied.changed().await.is_ok() {} };
-        if tokio::time::timeout(FEATURE_LEVEL_TIMEOUT, agreed).await.is_err() {
-            warn!(
-                level = self.broker.state().cluster().feature_level(),
-                "the members have not agreed on a feature level: newer features are refused until all have started"
-            );
-        }
     }
 
     /// Starts another epoch whenever the cluster has ended the present one, until this member stops.

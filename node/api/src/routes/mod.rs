@@ -97,29 +97,40 @@ fn probes() -> Vec<Route> {
 fn cluster() -> Vec<Route> {
     vec![
         get(VIEWER, "/api/v1/cluster", cluster::status)
+            .at_any_level()
             .named("getCluster", "Get the cluster's status and members"),
         get(VIEWER, "/api/v1/live", live::show)
+            .at_any_level()
             .named("watchCluster", "Stream live metrics and alarms, one event per second"),
         get(VIEWER, "/api/v1/history", live::history::show)
+            .at_any_level()
             .named("getHistory", "Get up to 24 hours of message rates, client counts and latency")
             .fails(&[NotFound]),
         post(ADMIN, "/api/v1/cluster/init", cluster::init)
+            .at_any_level()
             .named("initCluster", "Initialize a cluster with this node as its only member")
             .fails(&[Conflict, Timeout]),
         post(ADMIN, "/api/v1/cluster/restore", backup::restore)
+            .at_any_level()
             .named("restoreCluster", "Restore a cluster from a backup")
             .fails(&[Conflict, Timeout]),
-        post(ADMIN, "/api/v1/cluster/token", cluster::token).named("addJoinToken", "Create a join token"),
+        post(ADMIN, "/api/v1/cluster/token", cluster::token)
+            .at_any_level()
+            .named("addJoinToken", "Create a join token"),
         post(ADMIN, "/api/v1/cluster/join", cluster::join)
+            .at_any_level()
             .named("joinCluster", "Join this node to a cluster")
             .fails(&[Conflict, Timeout]),
+        // Needs the floor, like decommissioning: only running flows can hand over what the node has buffered.
         post(ADMIN, "/api/v1/cluster/leave", cluster::leave)
             .named("leaveCluster", "Remove this node from its cluster permanently")
             .fails(&[Unsafe, Timeout]),
         post(ADMIN, "/api/v1/cluster/forget", cluster::forget)
+            .at_any_level()
             .named("forgetNode", "Remove another node from the cluster permanently")
             .fails(&[NotFound, Unsafe, Timeout]),
         post(OPERATOR, "/api/v1/cluster/transfer-leader", cluster::transfer_leader)
+            .at_any_level()
             .named("transferLeader", "Transfer leadership to another node")
             .fails(&[NotFound, Unsafe, Timeout]),
         post(OPERATOR, "/api/v1/cluster/rebalance", rebalance::start)
@@ -131,14 +142,17 @@ fn cluster() -> Vec<Route> {
             .named("stopRebalance", "Stop the running rebalance")
             .fails(&[Timeout]),
         get(VIEWER, "/api/v1/cluster/ca", cluster::ca::show)
+            .at_any_level()
             .named("getCa", "Get the CAs that each member uses and trusts"),
         post(ADMIN, "/api/v1/cluster/rotate-ca", cluster::ca::rotate)
+            .at_any_level()
             .named("rotateCa", "Rotate the cluster's CA and secret")
             .fails(&[Unsafe, Timeout]),
         post(ADMIN, "/api/v1/cluster/discard-unreadable", unreadable::discard)
             .named("discardUnreadable", "Discard the stored messages that no member can read")
             .fails(&[Conflict, Unsafe]),
         get(ADMIN, "/api/v1/backup", backup::make)
+            .at_any_level()
             .named("getBackup", "Download a backup of the cluster; 503 if a stored message is unreadable")
             .fails(&[Conflict]),
     ]
@@ -146,28 +160,39 @@ fn cluster() -> Vec<Route> {
 
 fn nodes() -> Vec<Route> {
     vec![
-        get(VIEWER, "/api/v1/nodes", nodes::nodes).named("listNodes", "List nodes and their client counts"),
-        get(VIEWER, "/api/v1/nodes/{node}", nodes::node).named("getNode", "Get a node and its client count"),
+        get(VIEWER, "/api/v1/nodes", nodes::nodes)
+            .at_any_level()
+            .named("listNodes", "List nodes and their client counts"),
+        get(VIEWER, "/api/v1/nodes/{node}", nodes::node)
+            .at_any_level()
+            .named("getNode", "Get a node and its client count"),
         post(OPERATOR, "/api/v1/nodes/{node}/drain", nodes::drain)
+            .at_any_level()
             .named("drainNode", "Drain a node: disconnect its clients and reject new ones")
             .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/nodes/{node}/undrain", nodes::undrain)
+            .at_any_level()
             .named("undrainNode", "Undrain a node, so that it accepts clients again")
             .fails(&[Conflict, Timeout]),
         post(ADMIN, "/api/v1/nodes/{node}/decommission", nodes::decommission)
             .named("decommissionNode", "Drain a node and remove it from the cluster")
             .fails(&[Conflict, Unsafe, Timeout]),
         get(VIEWER, "/api/v1/listeners", nodes::listeners)
+            .at_any_level()
             .named("listListeners", "List the MQTT listeners of all nodes"),
         get(OPERATOR, "/api/v1/config", configuration::show)
+            .at_any_level()
             .named("getConfig", "Get a node's running configuration, with the source of each value")
             .fails(&[NotFound]),
         post(ADMIN, "/api/v1/config/reload", configuration::reload)
+            .at_any_level()
             .named("reloadConfig", "Reload this node's configuration"),
-        get(VIEWER, "/api/v1/log", log::get).named("getLog", "Get this node's log filter"),
+        get(VIEWER, "/api/v1/log", log::get).at_any_level().named("getLog", "Get this node's log filter"),
         put(OPERATOR, "/api/v1/log", log::put)
+            .at_any_level()
             .named("setLog", "Set this node's log filter, optionally for a limited time"),
         delete(OPERATOR, "/api/v1/log", log::delete)
+            .at_any_level()
             .named("resetLog", "Restore this node's configured log filter"),
     ]
 }
@@ -514,6 +539,7 @@ fn api() -> Vec<Route> {
     vec![
         get(ANYBODY, "/api/v1/me", keys::me)
             .for_tenants()
+            .at_any_level()
             .named("getMe", "Get the caller's identity and role"),
         get(ADMIN, "/api/v1/apikeys", keys::list)
             .about_tenants()
@@ -528,6 +554,7 @@ fn api() -> Vec<Route> {
             .fails(&[Conflict, Timeout]),
         // The document is public, but the answer would tell strangers which release the node runs.
         get(VIEWER, "/api/v1/openapi.json", openapi::show)
+            .at_any_level()
             .named("getOpenApi", "Get the OpenAPI document of this API"),
     ]
 }

@@ -289,6 +289,7 @@ impl Node {
             .trouble()
             .or_else(incomplete)
             .or_else(|| self.member()?.broker.backlogs.store().fault().map(|fault| fault.to_string()))
+            .or_else(|| self.member()?.floor_blockers())
             .or_else(|| starting.then(|| "not listening for clients yet".to_owned()))
     }
 

@@ -149,7 +149,7 @@ impl Node {
         let serving = member.clone();
         env::spawn(async move {
             // Accept clients once this node has applied the start of its epoch and has the stored messages, all
-            // expected voters vote, and the cluster uses the features of its members.
+            // expected voters vote, and the cluster is at the serving floor or above.
             serving.broker.node.epoch_begun().await;
             let mut stopping = node.lifecycle.stopping();
             let prepared = async {
@@ -195,8 +195,7 @@ impl Node {
     async fn wait_for_voters(&self, member: &Member, caches: &LoginCaches) {
         member.broker.backlogs.repair.settled(|why| self.mqtt.set_waits_for(Some(why.to_string()))).await;
         member.raft.voters().wait_for_expected(|why| self.mqtt.set_waits_for(Some(why))).await;
-        self.mqtt.set_waits_for(Some("the members are negotiating a feature level".to_owned()));
-        member.feature_level_agreed().await;
+        member.feature_level_agreed(|why| self.mqtt.set_waits_for(Some(why.to_owned()))).await;
         self.mqtt.set_waits_for(Some("copying cached logins from the other nodes".to_owned()));
         caches.warm_up().await;
         self.mqtt.set_waits_for(None);
