@@ -21,17 +21,12 @@ fn publish(client: &mut Client, topic: &str, payload: &str, props: Props) {
     assert!(client.publish_with(topic, payload, 1, false, props).expect("PUBACK") < 0x80);
 }
 
-/// Waits until the cluster requires seals, and returns its id.
+/// The id of the cluster, which must announce the key of its seals.
 fn cluster_id(cluster: &Cluster) -> String {
-    let deadline = std::time::Instant::now() + ARRIVES;
-    loop {
-        let mut reader = subscriber(cluster.mqtt(1), &Options::v5("sys"), "$SYS/broker/cluster", 0);
-        let message = reader.recv(TIMEOUT).expect("the id");
-        if !message.props.user().is_empty() {
-            return message.text();
-        }
-        assert!(std::time::Instant::now() < deadline, "the cluster announces no key");
-    }
+    let mut reader = subscriber(cluster.mqtt(1), &Options::v5("sys"), "$SYS/broker/cluster", 0);
+    let message = reader.recv(TIMEOUT).expect("the id");
+    assert!(!message.props.user().is_empty(), "the cluster announces no key");
+    message.text()
 }
 
 #[test]
@@ -122,8 +117,6 @@ fn a_forged_hop_count_stops_no_flow_and_no_delivery_event() {
 #[test]
 fn the_dead_letters_of_one_client_do_not_stall_a_flow_for_others() {
     let cluster = Cluster::start_with(2, &format!("{PATIENT}\n[flows]\nbuffer_bytes = 1048576\n"));
-    // The same feature level lets dead letters overflow.
-    cluster_id(&cluster);
     let (api, bad) = (cluster.api(1), "x".repeat(20_000));
     // The replicated queue is shared across nodes, and a node's buffer only by that node's clients.
     for (name, bystander_node) in [("cluster", 1), ("node", 2)] {

@@ -14,7 +14,6 @@ use cluster_tests::wait::{eventually, pause, within};
 use cluster_tests::worker::{Stop, Worker};
 use cluster_tests::{fresh, http};
 use serde_json::{Value, json};
-use state::LOGINS_LEVEL;
 
 use crate::access::CHEAP;
 
@@ -126,17 +125,6 @@ fn connect(node: SocketAddr, options: &Options) -> Client {
     eventually("the node accepts a client", SOON, || Client::connect(node, options).ok())
 }
 
-/// Before that, nodes of an older release could take part, and nobody is told of clients.
-fn wait_for_presence(cluster: &Cluster) {
-    for node in 1..=cluster.len() {
-        eventually("the nodes agree to tell who is online", SOON, || {
-            let (_, status) = http::get(cluster.api(node), "/api/v1/cluster").ok()?;
-            let status: Value = serde_json::from_str(&status).ok()?;
-            (status["feature_level"].as_u64()? >= LOGINS_LEVEL.into()).then_some(())
-        });
-    }
-}
-
 /// As [`Cluster::wait_up`], on a machine that is busy with other tests.
 fn wait_up(cluster: &mut Cluster, node: usize, up: bool) {
     let name = cluster.node(node).name.clone();
@@ -202,7 +190,6 @@ fn those_who_watch_know_the_truth(faults: &[Fault], seed: u64) {
     println!("{SEED_VARIABLE}={seed}, {} faults", faults.len());
     let mut rng = Rng::new(seed, 0);
     let mut cluster = Cluster::linked(PATIENT);
-    wait_for_presence(&cluster);
     let prefix = fresh("dev");
     let names: Vec<String> = (0..DEVICES).map(|n| format!("{prefix}-{n}")).collect();
     let last = fresh("last");
@@ -292,7 +279,6 @@ replaced_payload = '${time_u32}\x28'
 #[test]
 fn a_user_has_one_connection_per_kind_of_device() {
     let mut cluster = Cluster::start_with(3, &format!("{PATIENT}{ONE_PER_KIND}"));
-    wait_for_presence(&cluster);
     let put = |path: &str, body: Value| {
         let answer = http::put(cluster.api(1), path, &body.to_string()).expect("an answer");
         assert_eq!(answer.0, 200, "{path}: {}", answer.1);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use server::{Member, Node};
-use state::{COMPLETENESS_LEVEL, NodeId};
+use state::NodeId;
 
 use super::ErrorKind;
 use super::error::ApiError;
@@ -82,16 +82,16 @@ pub(super) async fn wait_committed<T, E: Into<ApiError>>(
     tokio::time::timeout(COMMIT_TIMEOUT, change).await.map_err(|_| unfinished())?.map_err(Into::into)
 }
 
-/// The leader decides whether enough copies remain. This covers a rolling upgrade, in which it may lack that check.
+/// The leader decides whether enough copies remain. Below the serving floor, it may run a release without that check.
 ///
 /// # Errors
 /// Another node lacks stored messages, of which `leaving` may have the only copy.
 pub fn check_copies(member: &Member, leaving: NodeId) -> Result<(), ApiError> {
-    let lacks_here = member.broker.backlogs.stats().missing > 0;
-    let state = member.broker.state();
-    if state.cluster().feature_level() >= COMPLETENESS_LEVEL {
+    if !member.is_below_floor() {
         return Ok(());
     }
+    let lacks_here = member.broker.backlogs.stats().missing > 0;
+    let state = member.broker.state();
     let mut others = state.cluster().live_nodes().filter(|(node, ..)| *node != leaving);
     // This node's own report may not be committed yet.
     let lacks = |node| state.cluster().pressure_of(node).missing || (node == member.id() && lacks_here);

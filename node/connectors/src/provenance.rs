@@ -59,7 +59,7 @@ impl Provenance {
         let digest = if seals.is_empty() { String::new() } else { content.digest() };
         let is_credible = |cluster: &str| match seals.get(cluster) {
             Some(seal) => seal.digest == digest,
-            None => here != Some(cluster) || !sealer.is_some_and(Sealer::is_enforced),
+            None => here != Some(cluster),
         };
         let kept = retain(properties, |property| match property {
             Property::UserProperty(HOPS, mark) => is_credible(cluster_of(mark)),
@@ -137,9 +137,7 @@ mod tests {
     const CONTENT: Content<'static> = Content { topic: "plant/valve", payload: b"open" };
 
     fn sealer(cluster: &str, secret: &str) -> Arc<Sealer> {
-        let sealer = Sealer::new(cluster.into(), secret.as_bytes());
-        sealer.enforce();
-        sealer
+        Sealer::new(cluster.into(), secret.as_bytes())
     }
 
     fn wire(pairs: &[(&str, &str)]) -> Vec<u8> {
@@ -176,11 +174,9 @@ mod tests {
     }
 
     #[test]
-    fn unsealed_marks_of_older_releases_stay() {
-        let upgrading = Sealer::new("a".into(), b"secret");
-        for (sealer, mark) in [(upgrading, "a"), (sealer("a", "secret"), "b")] {
-            assert!(is_marked(&Provenance::of_client(Some(&sealer), CONTENT, &wire(&[(HOPS, mark)]))));
-        }
+    fn an_unsealed_mark_of_another_cluster_stays() {
+        let here = sealer("a", "secret");
+        assert!(is_marked(&Provenance::of_client(Some(&here), CONTENT, &wire(&[(HOPS, "b")]))));
     }
 
     #[test]

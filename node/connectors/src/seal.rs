@@ -6,7 +6,6 @@
 //! key can check the signature after flows have transformed the message.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use ::mqtt::{Properties, Property, encode};
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
@@ -92,7 +91,6 @@ pub struct Sealer {
     pub(crate) cluster: Arc<str>,
     pub(crate) public_key: PublicKey,
     key: Ed25519KeyPair,
-    is_enforced: AtomicBool,
 }
 
 impl Sealer {
@@ -104,16 +102,7 @@ impl Sealer {
         let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), b"seals of bridged messages");
         let key = Ed25519KeyPair::from_seed_unchecked(seed.as_ref()).expect("a seed of 32 bytes");
         let public_key = PublicKey(key.public_key().as_ref().to_vec());
-        Arc::new(Self { cluster, public_key, key, is_enforced: AtomicBool::new(false) })
-    }
-
-    /// From now on, this cluster's marks need a seal. Call it once all nodes seal what they send.
-    pub fn enforce(&self) {
-        self.is_enforced.store(true, Relaxed);
-    }
-
-    pub(crate) fn is_enforced(&self) -> bool {
-        self.is_enforced.load(Relaxed)
+        Arc::new(Self { cluster, public_key, key })
     }
 
     /// The properties of `$SYS/broker/cluster` that make other clusters require this cluster's seal.

@@ -74,8 +74,8 @@ pub trait Cluster: Send + Sync {
     /// The flow was removed. Called by each node.
     fn close(&self, flow: &str);
 
-    /// False until a rolling upgrade from a release without queues is complete. Until then, backlogs are in sessions,
-    /// which cannot be filtered or appended to, and dead letters are only published.
+    /// False while a session of a release without queues is still subscribed for some flow. What such a session
+    /// receives cannot be filtered, and must not be overtaken by what is appended to the queue.
     fn has_queues(&self) -> bool;
 
     /// Appends all of these messages to the queue, or none.

@@ -24,7 +24,6 @@ mod val;
 mod value;
 
 pub use error::{SyntaxError, Warning};
-pub use events::is_delivery_event;
 pub use input::Input;
 pub use protobuf::{FieldDescription, Schema};
 pub use sparkplug::{Births, metric_table};

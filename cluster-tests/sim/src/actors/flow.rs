@@ -7,7 +7,7 @@ use std::time::Duration;
 use broker::{Broker, CONSUMER_PREFIX};
 use flows::{Cluster, Routing};
 use server::flows::{Queues, wait_until_routed};
-use state::{Change, FLOWS_LEVEL};
+use state::Change;
 use util::env;
 
 use super::cast::FLOW;
@@ -27,11 +27,9 @@ pub async fn run(broker: Arc<Broker>, history: History) {
     queues.route(name, Routing { filters: filters.clone(), affinity: None });
     tokio::spawn(queues.clone().reconcile());
     while broker.state().settings().flow(name).is_none() {
-        if broker.state().cluster().feature_level() >= FLOWS_LEVEL {
-            // Only its existence matters. Another node may be first.
-            let set = Change::SetFlow { name: name.into(), text: "{}".into(), expected: Some(0) };
-            let _ = broker.node.change_settings(set).await;
-        }
+        // Only its existence matters. Another node may be first.
+        let set = Change::SetFlow { name: name.into(), text: "{}".into(), expected: Some(0) };
+        let _ = broker.node.change_settings(set).await;
         tokio::time::sleep(RETRY_PAUSE).await;
     }
     let mut queue = queues.open(name);

@@ -9,11 +9,11 @@ use axum::extract::State;
 use broker::audit;
 use mqtt::tenant;
 use server::{Member, Node};
-use state::{Change, GroupChange, Login, PRESUBSCRIPTION_LEVEL, UserGroup};
+use state::{Change, GroupChange, Login, UserGroup};
 use util::env;
 
 use super::presubscriptions::{forbidden, templates, values};
-use super::settings::{NAME_MAX_BYTES, change, until_understood, user_of_cluster};
+use super::settings::{NAME_MAX_BYTES, change, user_of_cluster};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -94,7 +94,6 @@ pub async fn set(
         return Err(ApiError::invalid(format!("{:?}: {what}", template.filter())));
     }
     run_to_completion(async move {
-        until_understood(&node, PRESUBSCRIPTION_LEVEL, "user groups").await?;
         let member = member_of(&node)?;
         let _permit =
             Allowance::Groups.reserve(&member, &caller, find(&member, &name).is_err().into()).await?;
@@ -120,7 +119,6 @@ pub async fn remove(
     Name(name): Name,
 ) -> Reply<()> {
     run_to_completion(async move {
-        until_understood(&node, PRESUBSCRIPTION_LEVEL, "user groups").await?;
         let member = member_of(&node)?;
         find(&member, &name)?;
         let wanted = authorize(&caller, &member, "group_removed", &name, GroupChange::Remove)?;
@@ -170,7 +168,6 @@ pub async fn change_members(
         }
     }
     run_to_completion(async move {
-        until_understood(&node, PRESUBSCRIPTION_LEVEL, "user groups").await?;
         let member = member_of(&node)?;
         let group = find(&member, &name)?;
         // Names of other authenticators are not normalized at login, so they are stored as given.

@@ -10,9 +10,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use mqtt::Tenant;
 use server::Node;
-use state::{API_KEYS_LEVEL, ApiKey, Change, SERVICE_KEYS_LEVEL, TENANTS_LEVEL, Unchanged};
+use state::{ApiKey, Change, Unchanged};
 
-use super::settings::{change, until_understood};
+use super::settings::change;
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -100,12 +100,7 @@ pub async fn add(
     };
     run_to_completion(async move {
         if let Some(tenant) = &tenant {
-            until_understood(&node, TENANTS_LEVEL, "tenants").await?;
             ensure_declared(&*member_of(&node)?, tenant.name())?;
-        } else if role.is_service() {
-            until_understood(&node, SERVICE_KEYS_LEVEL, "service API keys").await?;
-        } else {
-            until_understood(&node, API_KEYS_LEVEL, "API keys").await?;
         }
         let secret = new_secret()?;
         let hash = SecretHash::of(secret.as_bytes());
@@ -130,7 +125,6 @@ pub async fn remove(
 ) -> Reply<()> {
     let name = name_of(name)?;
     run_to_completion(async move {
-        until_understood(&node, API_KEYS_LEVEL, "API keys").await?;
         let keys = member_of(&node)?.broker.state().settings().api_keys(None, usize::MAX);
         if keys.iter().any(|(known, key)| *known == name && !is_in(&view, key)) {
             return Err(broker::ChangeFailed::from(Unchanged::NotFound).into());

@@ -18,9 +18,7 @@ use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::json;
 use server::{Member, Node};
-use state::DELAYED_LEVEL;
 
-use super::settings::until_understood;
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -338,9 +336,6 @@ pub async fn publish(
     {
         let what = format!("message {}: this key may publish only to {scope}; nothing was published", at + 1);
         return audit::noted(&caller.name, "publish", &messages[at].topic, Err(forbidden(what)));
-    }
-    if messages.iter().any(|message| topic::is_delayed(&message.topic)) {
-        until_understood(&node, DELAYED_LEVEL, "delayed messages").await?;
     }
     if let Some(tenant) = caller.admission.tenant() {
         throttle(&member, tenant, messages.len()).await?;

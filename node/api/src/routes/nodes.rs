@@ -20,7 +20,7 @@ use super::flows::counters;
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::inquiry::{Question, ask};
-use crate::members::{Names, check_copies, member_of, named, wait_committed};
+use crate::members::{Names, member_of, named, wait_committed};
 use crate::nodes::{
     DecommissionRequest, DrainInfo, DrainRequest, ListenerInfo, ListenerList, NodeInfo, NodeList,
 };
@@ -178,7 +178,6 @@ async fn drain_and_remove(
     let member = member_of(node)?;
     let (id, name) = named(&member, wanted)?;
     member.raft.change(Change::CheckRemoval(id)).await?;
-    check_copies(&member, id)?;
     let is_up = || member.broker.state().cluster().node(id).is_some_and(|n| n.up);
     // A node that is down has no clients.
     if is_up() {

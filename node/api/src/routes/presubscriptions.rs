@@ -11,12 +11,11 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 use server::{Member, Node};
-use state::{Added, Incarnation, Login, NodeId, PRESUBSCRIPTION_LEVEL};
+use state::{Added, Incarnation, Login, NodeId};
 
 use super::clients::kick::refuse_flow_queue;
 use super::clients::no_such_client;
 use super::messages::levels_max;
-use super::settings::until_understood;
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -42,7 +41,6 @@ pub async fn subscribe(
         return Err(ApiError::invalid("a client ID and at least one subscription are required"));
     }
     run_to_completion(async move {
-        until_understood(&node, PRESUBSCRIPTION_LEVEL, "auto-subscribe").await?;
         let (member, longest_s) = (member_of(&node)?, node.config().limits.session_expiry_max_s);
         let expiry_s = request.session_expiry_s.map(|expiry_s| expiry_s.min(longest_s));
         let filled = fill(&member, &id, &templates, levels_max(&node))?;
@@ -86,7 +84,6 @@ pub async fn unsubscribe(
     let filter = view.topic(filter);
     refuse_flow_queue(&id)?;
     run_to_completion(async move {
-        until_understood(&node, PRESUBSCRIPTION_LEVEL, "auto-subscribe").await?;
         let member = member_of(&node)?;
         let filters = vec![filter.as_str().into()];
         let ended = wait_committed(member.broker.presubscriptions.unsubscribe_client(&id, filters)).await;

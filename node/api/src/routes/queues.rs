@@ -14,7 +14,7 @@ use server::{Member, Node};
 use state::{OrderKey, QueueOptions, Unchanged, WorkQueue, WorkQueueConfig, flow_of_queue};
 use util::env;
 
-use super::sinks::{Limit, Ranked, Sink, Top, declared_name, until_options_supported};
+use super::sinks::{Limit, Ranked, Sink, Top, declared_name};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -145,12 +145,6 @@ async fn declare(
     };
     options.check().map_err(ApiError::invalid)?;
     run_to_completion(async move {
-        let used = [
-            ("--order-by (order_by)", options.order_by.is_some()),
-            ("--explicit-ack (explicit_ack)", options.explicit_ack),
-            ("--dedup-window (dedup_window_ms)", options.dedup_window_ms.is_some()),
-        ];
-        until_options_supported(&node, &used).await?;
         let member = member_of(&node)?;
         let _permit =
             Allowance::Queues.reserve(&member, &caller, find(&member, &name).is_err().into()).await?;

@@ -7,7 +7,7 @@ use axum::{Extension, Json};
 use broker::audit;
 use serde_json::json;
 use server::{Member, Node};
-use state::{Cluster, Drain, REBALANCE_LEVEL, Rebalance, RebalanceCommand, RebalanceEnd, RebalanceOptions};
+use state::{Cluster, Drain, Rebalance, RebalanceCommand, RebalanceEnd, RebalanceOptions};
 
 use crate::ErrorKind;
 use crate::caller::Caller;
@@ -61,10 +61,7 @@ pub async fn stop(
     run_to_completion(async move {
         let stopped = async {
             let member = member_of(&node)?;
-            let is_supported = member.broker.state().cluster().feature_level() >= REBALANCE_LEVEL;
-            if is_supported {
-                wait_committed(member.broker.rebalancer.propose(RebalanceCommand::Stop)).await?;
-            }
+            wait_committed(member.broker.rebalancer.propose(RebalanceCommand::Stop)).await?;
             current(&node, &member)
         };
         audit::noted(&caller.name, "rebalance_stop", &json!({}), stopped.await)
@@ -85,10 +82,6 @@ fn options(node: &Node, request: &RebalanceRequest) -> Result<RebalanceOptions, 
 }
 
 fn check_startable(cluster: &Cluster) -> Result<(), ApiError> {
-    if cluster.feature_level() < REBALANCE_LEVEL {
-        let what = format!("this requires feature level {REBALANCE_LEVEL}: upgrade all nodes first");
-        return Err(ApiError::new(ErrorKind::Conflict, what));
-    }
     // Such a node is not ready, so a load balancer sends it no clients.
     let is_copying = |node| cluster.pressure_of(node).missing && cluster.draining(node).is_none();
     let Some((.., info)) = cluster.live_nodes().find(|(node, ..)| is_copying(*node)) else { return Ok(()) };

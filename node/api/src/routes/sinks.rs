@@ -9,9 +9,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use server::{Member, Node};
 use state::limits::{STREAMS_MAX, WORK_QUEUES_MAX};
-use state::{SINK_OPTIONS_LEVEL, STREAMS_LEVEL, Unchanged, check_name};
+use state::{Unchanged, check_name};
 
-use super::settings::until_understood;
 use crate::ErrorKind;
 use crate::error::ApiError;
 use crate::inquiry::{PageBudget, Question, ask};
@@ -97,19 +96,6 @@ pub fn declared_name(
     let name = view.name(given_name(in_path, in_body)?);
     check_name(&name).map_err(ApiError::invalid)?;
     Ok(name)
-}
-
-/// A cluster that has just formed takes a moment to reach the feature level.
-pub async fn until_supported(node: &Node) -> Result<(), ApiError> {
-    until_understood(node, STREAMS_LEVEL, "streams and work queues").await
-}
-
-/// As [`until_supported`], for the options that older releases lack. Each comes with whether it is set.
-pub async fn until_options_supported(node: &Node, options: &[(&str, bool)]) -> Result<(), ApiError> {
-    match options.iter().find(|(_, is_set)| *is_set) {
-        Some((option, _)) => until_understood(node, SINK_OPTIONS_LEVEL, option).await,
-        None => until_supported(node).await,
-    }
 }
 
 /// The query of a listing that has only one page.

@@ -16,7 +16,7 @@ use state::{End, Start, Stream, StreamConfig, StreamOptions};
 use util::env;
 
 use super::messages::properties_shown;
-use super::sinks::{Limit, Ranked, Sink, Top, declared_name, until_options_supported};
+use super::sinks::{Limit, Ranked, Sink, Top, declared_name};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::inquiry::Question;
@@ -108,11 +108,6 @@ async fn declare(
     let options = StreamOptions { dedup_window_ms, max_per_topic };
     options.check().map_err(ApiError::invalid)?;
     run_to_completion(async move {
-        let used = [
-            ("--max-per-topic (max_per_topic)", max_per_topic.is_some()),
-            ("--dedup-window (dedup_window_ms)", dedup_window_ms.is_some()),
-        ];
-        until_options_supported(&node, &used).await?;
         let member = member_of(&node)?;
         let _permit =
             Allowance::Streams.reserve(&member, &caller, find(&member, &name).is_err().into()).await?;

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use server::{Member, Node};
-use state::{DISCARD_LEVEL, FeedRange, Needed, NodeId, Offset};
+use state::{FeedRange, Needed, NodeId, Offset};
 use util::env;
 
 use crate::ErrorKind;
@@ -67,10 +67,6 @@ async fn run(node: &Node, request: &DiscardRequest) -> Result<UnreadableMessages
             "timed out reading the state; check that the cluster has a quorum",
         )
     })?;
-    if state.feature_level() < DISCARD_LEVEL {
-        let what = format!("this requires feature level {DISCARD_LEVEL}: upgrade all nodes first");
-        return Err(ApiError::new(ErrorKind::Conflict, what));
-    }
     let inspect = move || {
         // Otherwise each run would find only the damage that a read has already hit.
         std::iter::successors(pin.store().scrub(None), |file| pin.store().scrub(Some(*file))).for_each(drop);

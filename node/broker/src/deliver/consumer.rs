@@ -1,6 +1,6 @@
-//! Sessions that this node reads itself, for flows. They are persistent sessions like those of clients, with a claim,
-//! subscriptions and a queue, but there is no connection. The claim fences the reader of a source; the queue has a flow's
-//! backlog below [`state::FLOW_QUEUES_LEVEL`].
+//! Sessions that this node reads itself, for flows. They are persistent sessions like those of clients, but have no
+//! connection. The claim fences the reader of a source. The queue only has what the level 10 release left of a flow's
+//! backlog: nothing subscribes these sessions any more.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -9,15 +9,14 @@ use std::time::Duration;
 
 use accounting::{Category, Owner, Reservation};
 use cluster::raft::Abandoned;
-use mqtt::{Message, QoS, SubOptions};
+use mqtt::Message;
 use parking_lot::Mutex;
 use session::held_bytes;
 use state::{
-    Added, Claim, Claimant, Command, ConsumerId, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq,
-    Release, Start, Subscription, WillFate,
+    Claim, Claimant, Command, ConsumerId, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq, Release,
+    WillFate,
 };
 use tokio::sync::Notify;
-use util::env;
 
 use crate::backlog::Backlogs;
 use crate::lease::LeaseGate;
@@ -29,10 +28,6 @@ const QOS_0_MAX: usize = 4_096;
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Acknowledgements in one command.
 const STEPS_MAX: usize = 4_096;
-/// Subscription identifiers are in `1..=ORIGIN_MAX`.
-const ORIGIN_MAX: u64 = 268_435_455;
-/// Do not send retained messages of new subscriptions.
-const NO_RETAINED: u8 = 2;
 
 /// This consumer no longer owns its session: another node does, or this node's epoch has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,8 +41,6 @@ pub enum ConsumeError {
     Ended(#[from] Ended),
     #[error(transparent)]
     Abandoned(#[from] Abandoned),
-    #[error("cannot subscribe to {0}: subscription limit reached")]
-    Refused(Box<str>),
 }
 
 /// A message for a consumer.
@@ -55,7 +48,8 @@ pub enum ConsumeError {
 pub struct Consumed {
     /// Its position in the queue; `None` at QoS 0, which is not queued.
     pub seq: Option<QueueSeq>,
-    /// Drawn when the session was created. With it, a position names one message.
+    /// The identifier of the session's subscriptions, which was drawn at random; 0 at QoS 0. With it, a position names
+    /// one message.
     pub origin: u32,
     pub message: Arc<Message>,
     pub retain: bool,
@@ -124,16 +118,11 @@ impl Consumers {
         })
     }
 
-    /// Takes over the session `client` with subscriptions to exactly these filters, and reads its queue. When it
-    /// returns, every live node routes matching messages to the session. `None` leaves the subscriptions as they are.
+    /// Takes over the session `client`, creating it if necessary, and reads its queue.
     ///
     /// # Errors
     /// See [`ConsumeError`].
-    pub async fn consume(
-        self: &Arc<Self>,
-        client: &str,
-        filters: Option<&[Box<str>]>,
-    ) -> Result<Consumer, ConsumeError> {
+    pub async fn consume(self: &Arc<Self>, client: &str) -> Result<Consumer, ConsumeError> {
         let client: Arc<str> = client.into();
         let claim = Claim {
             clean_start: false,
@@ -154,67 +143,13 @@ impl Consumers {
         // see this consumer.
         self.insert(&client, &link);
         let next = self.node.state().sessions().queue_head(&client).unwrap_or(0);
-        let mut consumer = Consumer { consumers: self.clone(), client, link, next, origin: 0 };
+        let consumer = Consumer { consumers: self.clone(), client, link, next };
         let owner = self.node.state().sessions().owner(&consumer.client);
         if !self.node.is_alive() || owner.is_none_or(|(.., current)| current != incarnation) {
             consumer.link.end();
             return Err(Ended.into());
         }
-        if let Some(filters) = filters {
-            consumer.origin = self.subscribe_consumer(&consumer, filters).await?;
-        }
         Ok(consumer)
-    }
-
-    /// Makes the subscriptions of a session equal to `filters`. Returns the identifier of all of them, which is drawn
-    /// for the first ones of the session.
-    async fn subscribe_consumer(
-        self: &Arc<Self>,
-        consumer: &Consumer,
-        filters: &[Box<str>],
-    ) -> Result<u32, ConsumeError> {
-        let present = self.node.state().sessions().subscriptions(&consumer.client);
-        let drawn = || 1 + env::random_below(ORIGIN_MAX) as u32;
-        let id = present.first().map_or_else(drawn, |subscription| subscription.id);
-        let (client, incarnation) = (consumer.client.clone(), consumer.link.incarnation);
-        let missing: Vec<Subscription> = filters
-            .iter()
-            .filter(|filter| !present.iter().any(|subscription| subscription.filter == **filter))
-            .map(|filter| Subscription { filter: filter.clone(), options: options(), id })
-            .collect();
-        let mut last = None;
-        if !missing.is_empty() {
-            let added_filters: Vec<Box<str>> =
-                missing.iter().map(|subscription| subscription.filter.clone()).collect();
-            let command = Command::Subscribe {
-                client: client.clone(),
-                incarnation,
-                subscriptions: missing,
-                start: Start::default(),
-            };
-            let applied = self.node.log.propose_and_wait(command).await?;
-            let Outcome::Subscribed { added } = &applied.outcome else { return Err(Ended.into()) };
-            if let Some(at) = added.iter().position(|added| *added == Added::Refused) {
-                return Err(ConsumeError::Refused(added_filters[at].clone()));
-            }
-            last = Some(applied.at.index);
-        }
-        // After the new ones, so that at least one keeps the identifier.
-        let surplus: Vec<Box<str>> = present
-            .into_iter()
-            .map(|present| present.filter)
-            .filter(|filter| !filters.contains(filter))
-            .collect();
-        if !surplus.is_empty() {
-            let command = Command::Unsubscribe { client, incarnation, filters: surplus };
-            self.node.log.propose_and_wait(command).await?;
-        }
-        if let Some(index) = last
-            && !self.node.log.applied_everywhere(index).await
-        {
-            return Err(Ended.into());
-        }
-        Ok(id)
     }
 
     /// Messages at QoS 0 that a session has lost since the last call, because too many waited. `None`: this node does
@@ -284,7 +219,6 @@ pub struct Consumer {
     client: Arc<str>,
     link: Arc<Link>,
     next: QueueSeq,
-    origin: u32,
 }
 
 impl std::fmt::Debug for Consumer {
@@ -322,7 +256,7 @@ impl Consumer {
 
     async fn take(&mut self, max: usize) -> Vec<Consumed> {
         let Consumers { node, backlogs, .. } = &*self.consumers;
-        let (origin, incarnation) = (self.origin, self.link.incarnation);
+        let incarnation = self.link.incarnation;
         let (mut taken, mut loaded) = (Vec::new(), Loaded::new());
         while taken.len() < max && !self.link.is_over.load(Ordering::Acquire) {
             let (from, room) = (self.next, max - taken.len());
@@ -336,7 +270,7 @@ impl Consumer {
             taken.extend(page.items.into_iter().map(|item| Consumed {
                 seq: Some(item.seq),
                 // It outlives the subscriptions.
-                origin: item.subscription_ids.first().copied().unwrap_or(origin),
+                origin: item.subscription_ids.first().copied().unwrap_or(0),
                 message: item.message,
                 retain: item.retain,
                 age_ms: Some(now_ms.saturating_sub(item.received_ms)).filter(|ms| *ms >= 1_000).unwrap_or(0),
@@ -361,7 +295,7 @@ impl Consumer {
         let unqueued = std::iter::from_fn(|| qos_0.pop()).take(max - taken.len());
         taken.extend(unqueued.map(|message| Consumed {
             seq: None,
-            origin,
+            origin: 0,
             retain: message.retain,
             message,
             age_ms: 0,
@@ -408,15 +342,5 @@ impl Drop for Consumer {
             });
             self.consumers.node.log.propose_detached(release);
         }
-    }
-}
-
-/// A republished message does not come back to its own flow.
-fn options() -> SubOptions {
-    SubOptions {
-        qos: QoS::AtLeastOnce,
-        no_local: true,
-        retain_as_published: true,
-        retain_handling: NO_RETAINED,
     }
 }

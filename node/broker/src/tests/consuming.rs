@@ -12,10 +12,9 @@ use crate::{CONSUMER_PREFIX, ConsumeError, Consumer, Ended};
 
 const FLOW: &str = "$flow/f";
 
-async fn consume(bench: &mut Bench, node: NodeId, filters: &[&str]) -> Result<Consumer, ConsumeError> {
-    let (broker, filters) =
-        (bench.broker(node).clone(), filters.iter().map(|f| (*f).into()).collect::<Vec<_>>());
-    let mut taken = tokio::spawn(async move { broker.consumers.consume(FLOW, Some(&filters)).await });
+async fn consume(bench: &mut Bench, node: NodeId) -> Result<Consumer, ConsumeError> {
+    let broker = bench.broker(node).clone();
+    let mut taken = tokio::spawn(async move { broker.consumers.consume(FLOW).await });
     loop {
         bench.settle().await;
         tokio::select! {
@@ -24,6 +23,23 @@ async fn consume(bench: &mut Bench, node: NodeId, filters: &[&str]) -> Result<Co
             () = tokio::task::yield_now() => {}
         }
     }
+}
+
+/// Subscribes the flow's session, as the level 10 release did.
+async fn subscribe(bench: &mut Bench, filter: &str) {
+    let (node, .., incarnation) = bench.broker(A).state().sessions().owner(FLOW).expect("claimed");
+    let options = SubOptions { qos: Q1, no_local: true, retain_as_published: true, retain_handling: 2 };
+    let subscriptions = vec![state::Subscription { filter: filter.into(), options, id: 7 }];
+    bench.propose(
+        node,
+        Command::Subscribe {
+            client: FLOW.into(),
+            incarnation,
+            subscriptions,
+            start: state::Start::default(),
+        },
+    );
+    bench.settle().await;
 }
 
 async fn texts(consumer: &mut Consumer) -> Vec<String> {
@@ -51,7 +67,8 @@ async fn done(bench: &mut Bench, consumer: Consumer, positions: Vec<u64>) -> (Co
 #[tokio::test]
 async fn another_node_continues_where_the_last_one_stopped() {
     let mut bench = Bench::start(2).await;
-    let mut first = consume(&mut bench, A, &["t/+"]).await.expect("claimed");
+    let mut first = consume(&mut bench, A).await.expect("claimed");
+    subscribe(&mut bench, "t/+").await;
     let mut publisher = bench.client(B, "publisher", 0).await;
     for text in ["1", "2", "3"] {
         publisher.publish("t/x", text, Q1);
@@ -63,7 +80,7 @@ async fn another_node_continues_where_the_last_one_stopped() {
     let (mut first, removed) = done(&mut bench, first, vec![read[0].seq.expect("queued")]).await;
     assert_eq!(removed, Ok(()));
 
-    let mut second = consume(&mut bench, B, &["t/+"]).await.expect("claimed");
+    let mut second = consume(&mut bench, B).await.expect("claimed");
     assert_eq!(first.next(10).await.expect_err("taken over"), Ended);
     let again = second.next(10).await.expect("the owner");
     let identity = |of: &[crate::Consumed]| of.iter().map(|m| (m.origin, m.seq)).collect::<Vec<_>>();
@@ -72,26 +89,12 @@ async fn another_node_continues_where_the_last_one_stopped() {
     assert_eq!(late, Err(Ended));
 }
 
-/// A session keeps exactly the filters that its flow has now.
-#[tokio::test]
-async fn subscriptions_follow_the_flow() {
-    let mut bench = Bench::start(1).await;
-    drop(consume(&mut bench, A, &["a", "b"]).await.expect("claimed"));
-    let mut consumer = consume(&mut bench, A, &["b", "c"]).await.expect("claimed");
-    let mut publisher = bench.client(A, "publisher", 0).await;
-    for topic in ["a", "b", "c"] {
-        publisher.publish(topic, topic, Q1);
-    }
-    bench.settle().await;
-    assert_eq!(publisher.take(), ["PUBACK 1 10", "PUBACK 2 00", "PUBACK 3 00"]);
-    assert_eq!(texts(&mut consumer).await, ["b", "c"]);
-}
-
 /// Messages at QoS 0 are not queued, but reach the flow while a node reads its session.
 #[tokio::test]
 async fn qos_0_passes_while_there_is_an_owner() {
     let mut bench = Bench::start(2).await;
-    let mut consumer = consume(&mut bench, A, &["t"]).await.expect("claimed");
+    let mut consumer = consume(&mut bench, A).await.expect("claimed");
+    subscribe(&mut bench, "t").await;
     for node in [A, B] {
         let mut publisher = bench.client(node, "publisher", 0).await;
         publisher.publish("t", "x", Q0);

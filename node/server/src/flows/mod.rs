@@ -16,7 +16,7 @@ use connectors::{Reach, Sealer, Secrets};
 use flows::{FlowStatus, Flows, Limits, MemoryBounds, NotPublished, Parts, Publish};
 use futures::future::BoxFuture;
 use mqtt::{Message, ReasonCode};
-use state::{NodeId, SEALS_LEVEL};
+use state::NodeId;
 use tokio::sync::watch;
 use util::env;
 
@@ -28,8 +28,6 @@ use super::node::Node;
 /// How long a change may take until it is in force.
 const IN_FORCE_WITHIN: Duration = Duration::from_secs(10);
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// A new feature level is no event.
-const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the flows of a node.
 #[derive(Default)]
@@ -72,13 +70,13 @@ impl FlowRunner {
         let flows = Flows::start(parts).map_err(StartError::Runtime)?;
         broker.observers.set_tap(flows.tap());
         let _ = self.running.set((flows.clone(), queues.clone()));
-        let enforcing = enforce_seals(sealer, broker.clone());
+        broker.subscriptions.sys.set_cluster_properties(sealer.announcement());
         let following = follow(flows, broker, node.id(), self.revision.clone(), node.lifecycle().stopping());
         env::spawn(async move {
             tokio::select! {
                 biased;
                 () = following => {}
-                _ = futures::future::join3(enforcing, queues.clone().follow_dead_letters(), queues.reconcile()) => {}
+                _ = futures::future::join(queues.clone().follow_dead_letters(), queues.reconcile()) => {}
             }
         });
         Ok(())
@@ -132,15 +130,6 @@ impl FlowRunner {
         let reached = reached.wait_for(|reached| *reached >= revision);
         tokio::time::timeout(IN_FORCE_WITHIN, reached).await.is_ok()
     }
-}
-
-/// Has this node and other clusters require seals, once no node of an older release can send messages without one.
-async fn enforce_seals(sealer: Arc<Sealer>, broker: Arc<Broker>) {
-    while broker.state().cluster().feature_level() < SEALS_LEVEL {
-        tokio::time::sleep(LEVEL_POLL_INTERVAL).await;
-    }
-    sealer.enforce();
-    broker.subscriptions.sys.set_cluster_properties(sealer.announcement());
 }
 
 /// Tells the flows what the cluster's settings say, until the node stops.

@@ -11,7 +11,7 @@ use broker::Broker;
 use flows::{Arrival, Contention, DeadLetterShares, Id, envelope};
 use parking_lot::Mutex;
 use state::limits::FLOW_DEAD_SHARE;
-use state::{DEAD_LETTER_OVERFLOW_LEVEL, FeedId, flow_queue};
+use state::{FeedId, flow_queue};
 
 use super::queues::client_of;
 
@@ -138,9 +138,8 @@ impl DeadLetterOverflow {
         let limit = self.max_bytes / FLOW_DEAD_SHARE;
         let full = {
             let state = self.broker.state();
-            let has_level = state.cluster().feature_level() >= DEAD_LETTER_OVERFLOW_LEVEL;
             let queue = state.work_queues().get(&flow_queue(flow));
-            queue.filter(|queue| has_level && queue.dead.size().bytes >= limit).map(|queue| {
+            queue.filter(|queue| queue.dead.size().bytes >= limit).map(|queue| {
                 let removed = queue.totals.dead_lettered.wrapping_sub(queue.dead.size().messages);
                 (queue.dead.feed, removed, queue.dead.ranges().collect::<Vec<_>>())
             })

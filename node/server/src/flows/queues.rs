@@ -8,10 +8,10 @@ use std::time::Duration;
 use accounting::Owner;
 use broker::{Broker, CONSUMER_PREFIX, ChangeFailed};
 use flows::{Amount, BirthStore, Claim, Cluster, Contention, Routing, WorkerQueue};
-use futures::future::{BoxFuture, join_all, ready};
+use futures::future::{BoxFuture, join_all};
 use mqtt::Message;
 use parking_lot::Mutex;
-use state::{FLOW_QUEUES_LEVEL, FlowAction, FlowCommand, FlowLetter, State, Unchanged, flow_queue};
+use state::{FlowAction, FlowCommand, FlowLetter, State, Unchanged, flow_queue};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tracing::warn;
@@ -22,7 +22,7 @@ use super::overflow::DeadLetterOverflow;
 use super::reader::QueueReader;
 use super::session::{Session, SourceClaim};
 
-/// How often the routes are checked until all have moved from sessions to queues. A new feature level is no event.
+/// How often the routes are checked until all have moved from sessions to queues.
 const MIGRATION_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a node looks for flows whose dead letters are at their limit.
 const DEAD_LETTER_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,16 +31,9 @@ pub(super) fn client_of(flow: &str) -> Arc<str> {
     format!("{CONSUMER_PREFIX}{flow}").into()
 }
 
-pub(super) fn has_level(state: &State) -> bool {
-    state.cluster().feature_level() >= FLOW_QUEUES_LEVEL
-}
-
 /// Whether exactly the publishes that match `filters` are stored for a flow.
 pub(super) fn is_routed(state: &State, flow: &str, filters: &[Box<str>]) -> bool {
     let (sessions, client) = (state.sessions(), client_of(flow));
-    if !has_level(state) {
-        return filters.iter().all(|filter| sessions.is_subscribed(&client, filter));
-    }
     let routed = state.work_queues().get(&flow_queue(flow)).map_or(&[][..], |queue| &queue.config.filters);
     routed == filters && sessions.client(&client).is_none_or(|session| session.subscriptions == 0)
 }
@@ -87,22 +80,19 @@ impl Queues {
         let mut changes = broker.node.changes();
         loop {
             changes.mark_unchanged();
-            if has_level(&*broker.node.loaded_state().await) {
-                let generation = broker.node.state_generation();
-                // A command that is abandoned has ended this epoch, and the next one is a change.
-                join_all(
-                    self.outdated_routes()
-                        .into_iter()
-                        .map(|(flow, filters)| self.apply(&flow, FlowAction::Route { filters })),
-                )
-                .await;
-                // The placeholder of an unloaded state has no sessions.
-                if !self.has_queues()
-                    && !self.has_subscribed_sessions()
-                    && broker.node.state_generation() == generation
-                {
-                    has_queues.store(true, Ordering::Release);
-                }
+            let generation = {
+                let _state = broker.node.loaded_state().await;
+                broker.node.state_generation()
+            };
+            let outdated = self.outdated_routes().into_iter();
+            // A command that is abandoned has ended this epoch, and the next one is a change.
+            join_all(outdated.map(|(flow, filters)| self.apply(&flow, FlowAction::Route { filters }))).await;
+            // The placeholder of an unloaded state has no sessions.
+            if !self.has_queues()
+                && !self.has_subscribed_sessions()
+                && broker.node.state_generation() == generation
+            {
+                has_queues.store(true, Ordering::Release);
             }
             tokio::select! {
                 biased;
@@ -158,22 +148,13 @@ impl Queues {
     /// Whether this node is the one that reads for a flow.
     pub(super) fn is_reader(&self, flow: &str) -> bool {
         let affinity = self.0.routings.lock().get(flow).and_then(|routing| routing.affinity.clone());
-        // Older releases know no affinity, and two nodes that disagree would take the session from each other.
-        let affinity = affinity.filter(|_| has_level(&self.0.broker.state()));
         self.0.broker.node.is_chosen_for(affinity.as_deref().unwrap_or(&client_of(flow)))
-    }
-
-    /// What the flow's session has to subscribe to. `None`: its subscriptions are [`FlowAction::Route`]'s business.
-    pub(super) fn session_filters(&self, flow: &str) -> Option<Vec<Box<str>>> {
-        let filters = self.0.routings.lock().get(flow).map(|routing| routing.filters.clone());
-        filters.filter(|_| !has_level(&self.0.broker.state()))
     }
 
     /// Whether the flow's session has messages, or gets some. They are older than those of the queue.
     pub(super) fn uses_session(&self, flow: &str) -> bool {
         let session = self.0.broker.state().sessions().client(&client_of(flow));
         session.is_some_and(|session| session.queued > 0 || session.subscriptions > 0)
-            || self.session_filters(flow).is_some_and(|filters| !filters.is_empty())
     }
 
     /// What waits in the cluster for a flow, and how many dead letters it has. All nodes know.
@@ -297,9 +278,6 @@ impl Cluster for Queues {
         letters: Vec<FlowLetter>,
         contention: Option<Contention>,
     ) -> BoxFuture<'static, Result<u64, String>> {
-        if !has_level(&self.0.broker.state()) {
-            return Box::pin(ready(Ok(0)));
-        }
         let (shared, flow, count) = (self.0.clone(), Arc::<str>::from(flow), letters.len() as u64);
         Box::pin(async move {
             let Some(max_bytes) = shared.overflow.bury_limit(&flow, contention).await else {

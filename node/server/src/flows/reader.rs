@@ -85,9 +85,6 @@ impl QueueReader {
     }
 
     async fn read_session(&mut self, max: usize) -> Step {
-        if self.session.is_outdated() && self.session.consumer.is_some() {
-            return Step::Lost;
-        }
         let Some(consumer) = &mut self.session.consumer else {
             self.session.try_claim().await;
             return Step::Again;
@@ -237,7 +234,7 @@ impl WorkerQueue for QueueReader {
             let (queues, flow) = (self.session.queues.clone(), self.session.flow.clone());
             loop {
                 let is_needed = queues.uses_session(&flow);
-                if self.open_in_session.is_empty() && (!is_needed || self.session.is_outdated()) {
+                if self.open_in_session.is_empty() && !is_needed {
                     self.session.consumer = None;
                 }
                 if is_needed && self.session.consumer.is_none() {
@@ -318,11 +315,7 @@ impl WorkerQueue for QueueReader {
     fn lost(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             match (&self.session.consumer, self.cursor.is_some()) {
-                (Some(consumer), _) => {
-                    while !self.session.is_outdated()
-                        && timeout(CHECK_INTERVAL, consumer.ended()).await.is_err()
-                    {}
-                }
+                (Some(consumer), _) => consumer.ended().await,
                 (None, true) => {
                     while self.cursor.as_ref().is_some_and(|cursor| !self.has_lost(cursor)) {
                         let _ = timeout(CHECK_INTERVAL, self.session.changed()).await;

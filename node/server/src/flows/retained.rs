@@ -8,16 +8,13 @@ use state::FlowAction;
 use tracing::{info, warn};
 use util::env;
 
-use super::queues::{Queues, client_of, has_level};
+use super::queues::{Queues, client_of};
 
 /// Messages of one command.
 const PAGE_BYTES: usize = 512 << 10;
 
 /// Appends the retained messages that match `filters` to the flow's queue.
 pub(super) async fn enqueue(queues: Queues, flow: String, filters: Vec<Box<str>>) {
-    if !has_level(&queues.0.broker.state()) {
-        return warn!(%flow, "existing retained messages are not sent until all nodes are upgraded");
-    }
     let (client, now_ms, mut count) = (client_of(&flow), env::wall_ms(), 0);
     let nonce = env::random_u64();
     for (at, filter) in filters.iter().enumerate() {

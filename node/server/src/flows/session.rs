@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use util::env;
 
-use super::queues::{Queues, client_of, has_level};
+use super::queues::{Queues, client_of};
 
 /// How often a node checks what is no event, such as its lease.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -28,8 +28,6 @@ pub(super) struct Session {
     pub client: Arc<str>,
     /// While this node owns the session.
     pub consumer: Option<Consumer>,
-    /// What it has subscribed to; see [`Queues::session_filters`].
-    filters: Option<Vec<Box<str>>>,
     closing: Option<JoinHandle<()>>,
     changes: watch::Receiver<u64>,
     moves: watch::Receiver<()>,
@@ -39,7 +37,7 @@ impl Session {
     pub fn new(queues: Queues, flow: &str, closing: Option<JoinHandle<()>>) -> Self {
         let (changes, moves) = (queues.0.broker.node.changes(), queues.0.moved.subscribe());
         let (flow, client) = (flow.into(), client_of(flow));
-        Self { queues, flow, client, consumer: None, filters: None, closing, changes, moves }
+        Self { queues, flow, client, consumer: None, closing, changes, moves }
     }
 
     pub fn broker(&self) -> &Arc<Broker> {
@@ -67,8 +65,7 @@ impl Session {
             let _ = timeout(CHECK_INTERVAL, self.changed()).await;
             return;
         }
-        self.filters = self.queues.session_filters(&self.flow);
-        match self.broker().consumers.consume(&self.client, self.filters.as_deref()).await {
+        match self.broker().consumers.consume(&self.client).await {
             Ok(consumer) => {
                 info!(client = %self.client, "this node is now the flow's consumer");
                 self.consumer = Some(consumer);
@@ -78,11 +75,6 @@ impl Session {
                 sleep(RETRY_PAUSE).await;
             }
         }
-    }
-
-    /// Whether it has to be claimed again, with other subscriptions.
-    pub fn is_outdated(&self) -> bool {
-        self.queues.session_filters(&self.flow).is_some_and(|wanted| self.filters != Some(wanted))
     }
 }
 
@@ -126,13 +118,11 @@ impl Claim for SourceClaim {
     fn remembered(&self) -> FlowState {
         let state = self.0.broker().state();
         let stored = state.work_queues().get(&flow_queue(&self.0.flow)).map(|queue| queue.flow.clone());
-        stored.unwrap_or_else(|| FlowState { predates_queues: !has_level(&state), ..FlowState::default() })
+        stored.unwrap_or_default()
     }
 
     fn remember(&self, checkpoint: String) {
-        if has_level(&self.0.broker().state()) {
-            let action = FlowAction::Checkpoint { checkpoint: checkpoint.into() };
-            drop(env::spawn(self.0.queues.apply(&self.0.flow, action)));
-        }
+        let action = FlowAction::Checkpoint { checkpoint: checkpoint.into() };
+        drop(env::spawn(self.0.queues.apply(&self.0.flow, action)));
     }
 }

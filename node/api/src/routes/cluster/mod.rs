@@ -140,7 +140,6 @@ pub async fn leave(State(node): State<Arc<Node>>, Extension(caller): Extension<C
     run_to_completion(async move {
         let left = async {
             let member = member_of(&node)?;
-            check_copies(&member, node.id())?;
             super::nodes::leave(&node, &member).await
         };
         audit::noted(&caller.name, "cluster_leave", &node.info().name, left.await)?;

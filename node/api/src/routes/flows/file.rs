@@ -17,7 +17,7 @@ use state::{Change, Flow};
 use util::env;
 
 use super::counters::Counters;
-use super::{Changed, checked, in_force, read, schemas, source_backlog, store, until_all_nodes_run};
+use super::{Changed, checked, in_force, read, schemas, source_backlog, store};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::flows::FlowsImported;
@@ -110,8 +110,6 @@ pub async fn import(
         if dry_run {
             return Ok(imported);
         }
-        let definitions: Vec<&Definition> = changed.iter().map(|(_, (definition, _))| definition).collect();
-        until_all_nodes_run(&node, definitions).await?;
         let (node, caller) = (&node, &caller);
         let new = changed.iter().map(|(name, (definition, _))| Changed {
             name: name.clone(),

@@ -17,11 +17,11 @@ use serde::Deserialize;
 use serde_json::json;
 use server::Node;
 use server::flows::wait_until_routed;
-use sql::{Source, Statement, is_delivery_event};
+use sql::Statement;
 use state::limits::FLOW_BYTES_MAX;
-use state::{Change, DELIVERY_EVENTS_LEVEL, FLOWS_LEVEL, Flow, REDIS_WAIT_LEVEL};
+use state::{Change, Flow};
 
-use super::settings::{change_shown, until_understood};
+use super::settings::change_shown;
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -118,7 +118,6 @@ pub async fn set(
     run_to_completion(async move {
         let text = checked(&name, &definition)?;
         schemas::check(&node, vec![(name.as_str(), &definition)]).await.map_err(|(_, error)| error)?;
-        until_all_nodes_run(&node, [&definition]).await?;
         source_backlog::check(&node, &name, &definition).await?;
         let is_new = stored(&node, &name).is_err();
         store(&node, &caller, "flow_set", &name, &definition, text.clone(), revision).await?;
@@ -185,30 +184,6 @@ fn checked(name: &str, definition: &Definition) -> Result<String, ApiError> {
         return Err(ApiError::invalid(what));
     }
     Ok(text)
-}
-
-/// Waits until every member has a release that can run these flows.
-async fn until_all_nodes_run<'a>(
-    node: &Node,
-    definitions: impl IntoIterator<Item = &'a Definition>,
-) -> Result<(), ApiError> {
-    let is_delivery = |source: &Source| matches!(source, Source::Event(name) if is_delivery_event(name));
-    let definitions: Vec<&Definition> = definitions.into_iter().collect();
-    let reads_deliveries = definitions.iter().any(|definition| {
-        Statement::parse(&definition.sql).is_ok_and(|statement| statement.sources().iter().any(is_delivery))
-    });
-    until_understood(node, FLOWS_LEVEL, "flows").await?;
-    if reads_deliveries {
-        until_understood(node, DELIVERY_EVENTS_LEVEL, "delivery events").await?;
-    }
-    let decodes_sparkplug = |sql: &str| Statement::parse(sql).is_ok_and(|parsed| parsed.decodes_sparkplug());
-    if definitions.iter().any(|definition| decodes_sparkplug(&definition.sql)) {
-        until_understood(node, state::SPARKPLUG_LEVEL, "flows with sparkplug_decode").await?;
-    }
-    if definitions.iter().any(|definition| definition.with.contains_key("wait_replicas")) {
-        until_understood(node, REDIS_WAIT_LEVEL, "flows with wait_replicas").await?;
-    }
-    Ok(())
 }
 
 async fn store(

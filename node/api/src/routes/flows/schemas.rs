@@ -14,7 +14,7 @@ use serde::Deserialize;
 use server::Node;
 use sql::{Schema, Statement};
 use state::limits::{SCHEMA_BYTES_MAX, SCHEMAS_BYTES_MAX, SCHEMAS_MAX};
-use state::{Change, SCHEMAS_LEVEL, Schemas};
+use state::{Change, Schemas};
 use util::env;
 
 use super::until_flows_are_current;
@@ -23,7 +23,7 @@ use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::members::member_of;
 use crate::request::{Body, Path, Query, Reply, run_to_completion};
-use crate::routes::settings::{change, until_understood};
+use crate::routes::settings::change;
 use crate::schemas::{SchemaDetails, SchemaField, SchemaInfo, SchemaList, SchemaMessage, SchemaRequest};
 
 /// Room for the largest descriptor set in base64.
@@ -161,7 +161,6 @@ pub async fn set(
         }
         let set = Change::SetSchema { name: name.clone(), descriptor_set, replace: !create_only };
         let details = env::blocking(move || validate(&name, &schemas, &users)).await?;
-        until_understood(&node, SCHEMAS_LEVEL, "schemas").await?;
         change(&node, &caller, "schema_set", set).await?;
         until_flows_are_current(&node, "schema").await?;
         Ok(details)

@@ -8,25 +8,18 @@ pub mod rules;
 pub mod user_batch;
 pub mod users;
 
-use std::time::Duration;
-
 use auth::prepare_username;
 use broker::audit;
 use serde_json::Value;
 use server::{Member, Node};
 use state::Change;
 
-use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::members::{member_of, wait_committed};
 
 /// Longest name of a group or its member, and longest value and reason of a ban, bytes.
 pub const NAME_MAX_BYTES: usize = 1_024;
-/// How long the members of a new cluster may take to agree on a feature level.
-const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often that is checked.
-const FEATURE_LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Makes a change, and records it in the audit log.
 pub async fn change(
@@ -55,21 +48,6 @@ pub async fn change_shown(
 ) -> Result<(), ApiError> {
     let changed = async { wait_committed(member_of(node)?.broker.node.change_settings(change)).await };
     audit::noted(&caller.name, action, &shown, changed.await)
-}
-
-/// Waits until all members understand a feature level: an older release would stop at the first of its commands.
-/// `what`: what such a release does not have.
-pub async fn until_understood(node: &Node, level: u32, what: &str) -> Result<(), ApiError> {
-    let member = member_of(node)?;
-    let agreed = async {
-        while member.broker.state().cluster().feature_level() < level {
-            tokio::time::sleep(FEATURE_LEVEL_POLL_INTERVAL).await;
-        }
-    };
-    tokio::time::timeout(FEATURE_LEVEL_TIMEOUT, agreed).await.map_err(|_| {
-        let what = format!("a member runs a version that does not support {what}: upgrade all members first");
-        ApiError::new(ErrorKind::Conflict, what)
-    })
 }
 
 /// The normalised name of a user of the cluster; `None`: there is no such user.

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use server::{Member, Node};
-use state::{Change, TENANTS_LEVEL};
+use state::Change;
 
 use super::users::check_tenant;
-use super::{NAME_MAX_BYTES, change, until_understood, user_of_cluster};
+use super::{NAME_MAX_BYTES, change, user_of_cluster};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::members::member_of;
@@ -32,7 +32,6 @@ pub async fn set(
         return Err(ApiError::invalid(format!("the username must be at most {NAME_MAX_BYTES} bytes")));
     }
     run_to_completion(async move {
-        until_understood(&node, TENANTS_LEVEL, "quotas").await?;
         let member = member_of(&node)?;
         check_tenant(&member, &name)?;
         let name = as_logged_in(&member, name);

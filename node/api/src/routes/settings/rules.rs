@@ -7,10 +7,10 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use mqtt::{QoS, Tenant, tenant, topic};
 use server::Node;
-use state::{Change, PRESUBSCRIPTION_LEVEL, RULE_EXTENSIONS_LEVEL, TENANTS_LEVEL};
+use state::Change;
 
 use super::users::check_tenant;
-use super::{change, until_understood, user_of_cluster};
+use super::{change, user_of_cluster};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::members::member_of;
@@ -37,15 +37,6 @@ pub async fn set(
 ) -> Reply<RuleList> {
     let rules = rules_of(&rules)?;
     run_to_completion(async move {
-        if rules.names_groups() {
-            until_understood(&node, PRESUBSCRIPTION_LEVEL, "${group} in rules").await?;
-        }
-        if rules.0.iter().any(Rule::uses_extensions) {
-            until_understood(&node, RULE_EXTENSIONS_LEVEL, "connect, exact, share and $# in rules").await?;
-        }
-        if rules.0.iter().any(|rule| rule.tenant().is_some()) {
-            until_understood(&node, TENANTS_LEVEL, "tenant in rules").await?;
-        }
         let wanted = Change::SetRules { rules, expected: revision };
         change(&node, &caller, "rules_set", wanted).await?;
         rule_list(&node)

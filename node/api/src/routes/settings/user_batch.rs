@@ -9,11 +9,11 @@ use axum::Extension;
 use axum::extract::State;
 use broker::{ChangeFailed, audit};
 use server::{Member, Node};
-use state::{Change, GENERATED_CREDENTIALS_LEVEL, Unchanged, UserBatch};
+use state::{Change, Unchanged, UserBatch};
 use util::env;
 
+use super::first_user;
 use super::users::{check_cost, check_new_user, hash_of, name_of, verifier_of};
-use super::{first_user, until_understood};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -44,7 +44,6 @@ pub async fn add(
         let _permit = Allowance::Users.reserve(&member, &caller, added).await?;
         let requester = caller.clone();
         let (users, generated) = env::blocking(move || resolve(&requester, users, scram)).await?;
-        until_understood(&node, GENERATED_CREDENTIALS_LEVEL, "generated credentials").await?;
         users.iter().try_for_each(|(name, _)| check_new_user(&member, &view, name))?;
         let existing = conflicts(&member, &users);
         if !dry_run {

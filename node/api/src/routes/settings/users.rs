@@ -9,12 +9,10 @@ use axum::Extension;
 use axum::extract::State;
 use mqtt::tenant;
 use server::{Member, Node};
-use state::{
-    Change, FRAMEWORK_HASHES_LEVEL, GENERATED_CREDENTIALS_LEVEL, PASSWORD_HASHES_LEVEL, VERIFIERS_LEVEL,
-};
+use state::Change;
 use util::env;
 
-use super::{change, first_user, until_understood};
+use super::{change, first_user};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -78,26 +76,11 @@ pub async fn set(
         first_user::authorize(&member, &caller, 0)?;
         let is_new = member.broker.state().settings().user(&name).is_none();
         let _permit = Allowance::Users.reserve(&member, &caller, is_new.into()).await?;
-        let (before, renewable, salt) = {
-            let salt = member.broker.acl.shared_salt(&name);
-            let state = member.broker.state();
-            (state.settings().user(&name).cloned(), state.cluster().feature_level() >= VERIFIERS_LEVEL, salt)
-        };
-        let verifiers = Verifiers { iterations: node.config().auth.scram_iterations, renewable, salt };
+        let salt = member.broker.acl.shared_salt(&name);
+        let before = member.broker.state().settings().user(&name).cloned();
+        let verifiers = Verifiers { iterations: node.config().auth.scram_iterations, salt };
         let stored = name.clone();
         let wanted = env::blocking(move || change_of(stored, user, before.as_ref(), verifiers)).await?;
-        if let Change::SetUser { user: User { password: Some(hash), .. }, .. } = &wanted
-            && !hash.is_original_format()
-        {
-            let level = if hash.is_generated() {
-                GENERATED_CREDENTIALS_LEVEL
-            } else if hash.is_framework_format() {
-                FRAMEWORK_HASHES_LEVEL
-            } else {
-                PASSWORD_HASHES_LEVEL
-            };
-            until_understood(&node, level, "this password hash format").await?;
-        }
         check_new_user(&member, &view, &name)?;
         change(&node, &caller, "user_set", wanted).await
     })
@@ -175,8 +158,6 @@ pub(super) fn verifier_of(text: &str) -> Result<Box<str>, ApiError> {
 struct Verifiers {
     /// 0: no verifier is stored.
     iterations: u32,
-    /// All nodes support the command that replaces only a verifier.
-    renewable: bool,
     /// See [`auth::Directory::shared_salt`].
     salt: Option<[u8; SCRAM_SALT_BYTES]>,
 }
@@ -212,7 +193,6 @@ fn change_of(
             };
             let outdated = |has: u32| has < verifiers.iterations || verifiers.iterations == 0;
             let renewed = scram.is_none()
-                && verifiers.renewable
                 && !same.has_generated_password()
                 && same.scram.as_deref().and_then(iterations_of).is_some_and(outdated);
             if !renewed {
@@ -246,10 +226,9 @@ fn random<const N: usize>() -> Result<[u8; N], ApiError> {
 mod tests {
     use super::*;
 
-    fn set(password: &str, before: Option<&User>, iterations: u32, renewable: bool) -> Change {
+    fn set(password: &str, before: Option<&User>, iterations: u32) -> Change {
         let request = UserRequest { password: Some(password.into()), ..UserRequest::default() };
-        change_of("ann".into(), request, before, Verifiers { iterations, renewable, salt: None })
-            .expect("a user")
+        change_of("ann".into(), request, before, Verifiers { iterations, salt: None }).expect("a user")
     }
 
     fn iterations(user: &User) -> Option<u32> {
@@ -258,18 +237,17 @@ mod tests {
 
     #[test]
     fn setting_the_same_password_changes_only_the_verifier() {
-        let Change::SetUser { user: old, .. } = set("secret", None, 4_096, true) else { panic!("a user") };
+        let Change::SetUser { user: old, .. } = set("secret", None, 4_096) else { panic!("a user") };
         assert_eq!(iterations(&old), Some(4_096));
         let unchanged = Change::SetUser { name: "ann".into(), user: old.clone() };
-        assert_eq!(set("secret", Some(&old), 4_096, true), unchanged);
-        assert_eq!(set("secret", Some(&old), 5_000, false), unchanged, "some node would not understand it");
+        assert_eq!(set("secret", Some(&old), 4_096), unchanged);
         for (wanted, kept) in [(5_000, Some(5_000)), (0, None)] {
-            let Change::RenewVerifier { user, .. } = set("secret", Some(&old), wanted, true) else {
+            let Change::RenewVerifier { user, .. } = set("secret", Some(&old), wanted) else {
                 panic!("{wanted}: its clients would have to go")
             };
             assert_eq!((iterations(&user), &user.password), (kept, &old.password));
         }
-        let Change::SetUser { user: other, .. } = set("other", Some(&old), 0, true) else { panic!("a user") };
+        let Change::SetUser { user: other, .. } = set("other", Some(&old), 0) else { panic!("a user") };
         assert!(other.scram.is_none() && other.password != old.password);
     }
 }

@@ -8,9 +8,9 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use mqtt::Tenant;
 use server::{Member, Node};
-use state::{Change, TENANTS_LEVEL, TenantConfig};
+use state::{Change, TenantConfig};
 
-use super::settings::{change, until_understood};
+use super::settings::change;
 use super::sinks::given_name;
 use crate::ErrorKind;
 use crate::caller::Caller;
@@ -80,7 +80,6 @@ async fn declare(
     let tenant: Tenant = given_name(in_path, name)?.parse().map_err(ApiError::invalid)?;
     let config = TenantConfig { quotas: quotas.into(), user_quotas: user_quotas.into() };
     run_to_completion(async move {
-        until_understood(&node, TENANTS_LEVEL, "tenants").await?;
         let member = member_of(&node)?;
         if !replace && info(&member, tenant.name()).is_ok() {
             let what =
