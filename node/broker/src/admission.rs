@@ -10,8 +10,8 @@ use mqtt::{Publication, topic};
 use parking_lot::Mutex;
 use session::Conn;
 use state::{
-    Claim, Command, State, StateBudget, Subscription, clean_subscription_cost, persistent_subscription_cost,
-    stored_message_cost,
+    Claim, Command, Refusal, RefusalCause, State, StateBudget, Subscription, clean_subscription_cost,
+    persistent_subscription_cost, stored_message_cost,
 };
 use util::rate_limit::RateLimit;
 
@@ -268,25 +268,26 @@ impl StateAdmission {
     }
 
     /// Reserves for a delayed message, or for a retained one that is new or larger than the one it replaces. `conn`:
-    /// `None` for an operator or a flow.
+    /// `None` for an operator or a flow. The caller reports a refusal with [`Self::note_refused`].
     #[inline]
     pub(crate) fn publish(
         &self,
+        state: &State,
         publication: &Publication<'_>,
         conn: Option<&Conn>,
-    ) -> Result<Reserved, Exhausted> {
+    ) -> Result<Reserved, Refusal> {
         if publication.retain || topic::is_delayed(publication.topic) {
-            return self.stored_message(publication, conn);
+            return self.stored_message(state, publication, conn);
         }
         Ok(None)
     }
 
     fn stored_message(
         &self,
+        state: &State,
         publication: &Publication<'_>,
         conn: Option<&Conn>,
-    ) -> Result<Reserved, Exhausted> {
-        let state = self.node.state();
+    ) -> Result<Reserved, Refusal> {
         let mut cost = stored_message_cost(publication) as u64;
         if !topic::is_delayed(publication.topic) {
             match state.retained().get(publication.topic) {
@@ -299,9 +300,11 @@ impl StateAdmission {
         let user = conn.and_then(Conn::principal).map(|principal| &principal.name);
         let owner = Owner::of_publisher(user, publication.publisher);
         let take = |room: Room| if cost <= room.share { cost } else { 0 };
-        let reserved = self.reserve(&state, Category::Retained, &owner, 0, take);
-        drop(state);
-        self.all_or_nothing(reserved, cost, &owner, "retained or delayed message")
+        let reserved = self.reserve(state, Category::Retained, &owner, 0, take);
+        if reserved.is_none() {
+            return Err(RefusalCause::NoMemory.with_owner(owner));
+        }
+        Ok(reserved)
     }
 
     /// Reserves what `take` returns. `anonymous_held`: the clean subscriptions of an anonymous client, which have no total.
@@ -368,7 +371,8 @@ impl StateAdmission {
         }
     }
 
-    fn note_refused(&self, count: u64, owner: &Owner, what: &str) {
+    /// The state must not be locked.
+    pub(crate) fn note_refused(&self, count: u64, owner: &Owner, what: &str) {
         self.refused.fetch_add(count, Relaxed);
         if let Some(suppressed) = self.warnings.permit() {
             let usage = self.node.memory.usage();

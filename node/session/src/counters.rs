@@ -153,7 +153,7 @@ impl PacketKind {
     }
 }
 
-/// Why a PUBLISH was refused although its client was allowed to send it.
+/// The counters of refused publishes. Each covers one or more [`state::RefusalCause`]s.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
 pub enum PublishRefusal {
@@ -180,14 +180,6 @@ impl PublishRefusal {
             Self::NoLease => "no_lease",
             Self::Limit => "limit",
             Self::NodeBehind => "node_behind",
-        }
-    }
-
-    /// The reason code for a 5.0 client.
-    pub const fn code(self) -> ReasonCode {
-        match self {
-            Self::NoLease => ReasonCode::UnspecifiedError,
-            _ => ReasonCode::QuotaExceeded,
         }
     }
 }

@@ -12,9 +12,9 @@ use smallvec::SmallVec;
 use crate::limits::NodeLimits;
 use crate::sharing::Sharing;
 use crate::{
-    Advance, Assignment, Change, ClockReport, DateReport, DelayedChange, DelayedId, DelayedLimit, Drain,
-    Dropped, Epoch, FeedId, FlowCommand, Incarnation, LogIndex, Login, NodeId, Pressure, QueueSeq, Record,
-    Replay, Start, StreamCommand, Unchanged, Will, WillFate, WorkCommand,
+    Advance, Assignment, Change, ClockReport, DateReport, DelayedChange, DelayedId, Drain, Dropped, Epoch,
+    FeedId, FlowCommand, Incarnation, LogIndex, Login, NodeId, Pressure, QueueSeq, Record, Replay, Start,
+    StreamCommand, Unchanged, Will, WillFate, WorkCommand,
 };
 
 /// The commands that one node put into one log entry. An origin's packs are applied once each, in the order
@@ -445,11 +445,9 @@ pub enum Outcome {
     },
     /// Of `Settings`, `Drain` and `Delayed`: why nothing was changed.
     Unchanged(Unchanged),
-    /// Of `Publish`: one more message would exceed the limits; nothing was done.
-    Refused,
-    /// Of a new delayed message: it would exceed this limit; nothing was done.
-    DelayRefused(DelayedLimit),
-    /// Of `Claim` and of a publish: a quota has no room for it; nothing was done.
+    /// Of a publish or a new delayed message; nothing was done.
+    Refused(crate::Refusal),
+    /// Of `Claim`: a quota has no room for it; nothing was done.
     OverQuota(crate::QuotaExceeded),
     /// Of `Claim`: an older connection stays; nothing was done.
     Occupied(Conflict),

@@ -39,6 +39,7 @@ mod machine;
 mod memory;
 mod queues;
 mod quotas;
+mod refusal;
 pub mod release;
 mod resource;
 mod retained;
@@ -101,6 +102,7 @@ pub use memory::{
 pub use queues::{DeliveryPage, Loaded, Pending, QueueMemory};
 pub use quotas::rates::PublishRates;
 pub use quotas::{QuotaExceeded, QuotaKey, QuotaRefusal, QuotaScope, UsageReport};
+pub use refusal::{Refusal, RefusalCause};
 pub use release::{FEATURE_LEVEL, SERVING_LEVEL};
 pub use resource::{PerResource, Quotas, Resource, ResourceInfo, Unit, Usage};
 pub use retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};

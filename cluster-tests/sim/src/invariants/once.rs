@@ -4,7 +4,7 @@
 //! subscription once, counted like the receiver in the standard [MQTT-4.3.3-10]. A broker delivers twice if it forgets
 //! a packet id that it received, or if it changes the packet id of a delivery after a failover. The same
 //! holds for a delayed message, whichever leaders find it due.
-//! Seen to fail when `logged_publish` (state/routing/publish.rs) does not check `session.received`: seeds 7, 8 and 11.
+//! Seen to fail when `PublishHandler` (state/apply/publish.rs) does not check `session.received`: seeds 7, 8 and 11.
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@
 //! member, no node, no message between nodes, and no publisher that repeats. Since one member has a persistent session,
 //! every message acknowledged at QoS 1 reaches a member in the end, even if members leave. But a node that dies may
 //! lose messages that it had taken over for a clean member.
-//! Seen to fail when `publish` (state/routing/publish.rs) calls `deliver_to_group` once too often: seeds 2 and 3; when
+//! Seen to fail when `deliver` (state/apply/publish/fan_out.rs) calls `deliver_to_group` once too often: seeds 2 and 3; when
 //! unacknowledged messages of a lost clean member go to no other member: seed 28.
 
 use std::collections::{BTreeMap, BTreeSet};

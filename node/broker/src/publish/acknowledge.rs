@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use mqtt::ReasonCode;
-use session::{AckTicket, Conn, Path, PublishRefusal};
+use session::{AckTicket, Conn, Path};
+use state::RefusalCause;
 
-use super::{Order, Plan, Publisher, refuse};
-use crate::lease::NO_QUORUM;
+use super::refusal::{fail_pending, refuse};
+use super::{Order, Plan, Publisher};
 
 impl Publisher {
     /// Whether this node may acknowledge a publish with this plan. Without a lease it may only if the publish
@@ -32,7 +33,7 @@ impl Publisher {
             conn.acks().acknowledge(ticket, reason);
         } else if reason != ReasonCode::Success && !self.gate.is_patient() {
             // No subscriber got it, so the client can send it again.
-            refuse(conn, Some(ticket), PublishRefusal::NoLease);
+            refuse(conn, Some(ticket), RefusalCause::NoLease);
         } else if !self.gate.is_cut_off() {
             self.deferred_acks.lock().push((conn.clone(), ticket, reason));
         }
@@ -70,12 +71,8 @@ impl Publisher {
         // What has not left this node is refused for sure, and QoS 0 between its clients goes on.
         self.drain_held(conn);
         let mut order = conn.publish_order().lock();
-        let publishes = conn.acks().fail_pending(PublishRefusal::NoLease.code(), NO_QUORUM);
-        if publishes > 0 {
+        if fail_pending(conn) > 0 {
             order.get_or_insert_default().note_refused();
-        }
-        for _ in 0..publishes {
-            conn.context().counters.publish_refused(PublishRefusal::NoLease);
         }
     }
 }

@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use cluster::peer::forward::{Frame, PeerGone, SendError, ToGroup};
 use mqtt::{QoS, ReasonCode};
-use session::{AckTicket, Conn, Path, PublishRefusal};
-use state::{DropReason, LogIndex};
+use session::{AckTicket, Conn, Path};
+use state::{DropReason, LogIndex, RefusalCause};
 
-use super::{Order, Plan, Publisher, Request, refuse};
+use super::refusal::refuse;
+use super::{Order, Plan, Publisher, Request};
 
 /// A publish at QoS 1 or 2 that other nodes have not all taken yet, or that is a broadcast.
 struct PendingForward {
@@ -129,7 +130,7 @@ impl Publisher {
         let Some(open) = ticket else { return made };
         let Some(pending) = pending.filter(|pending| pending.remaining.load(Ordering::Acquire) > 1) else {
             if refused {
-                refuse(conn, ticket, PublishRefusal::NodeBehind);
+                refuse(conn, ticket, RefusalCause::NodeBehind);
                 return made;
             }
             let reason = if taken { ReasonCode::Success } else { ReasonCode::NoMatchingSubscribers };
@@ -194,7 +195,7 @@ impl Publisher {
     /// All forwards of a publish have ended. It is acknowledged if every node has taken it.
     fn forwarded(self: &Arc<Self>, pending: &PendingForward) {
         if pending.failed.load(Ordering::Relaxed) {
-            refuse(&pending.conn, pending.ticket, PublishRefusal::NodeBehind);
+            refuse(&pending.conn, pending.ticket, RefusalCause::NodeBehind);
         } else if let Some(ticket) = pending.ticket.filter(|_| pending.is_local_only) {
             pending.conn.acks().acknowledge(ticket, ReasonCode::Success);
         } else {

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use cluster::raft::{Abandoned, Applied};
-use mqtt::{Message, Publication, QoS, ReasonCode, Version, topic};
-use session::{AckTicket, Cause, Conn, Durability, PublishOrder, PublishRefusal, Reason};
-use state::limits::WhenFull;
+use mqtt::{Message, Publication, QoS, ReasonCode, topic};
+use session::{AckTicket, Cause, Conn, Durability, PublishOrder, Reason};
 use state::{Command, Incarnation, Outcome, Publish, message_id};
 
+use super::admit::{Admitted, Candidate};
 use super::fan_out::Permit;
-use super::{Order, Publisher, Request, refuse};
+use super::{Order, Publisher, Request};
 use crate::lease::NO_QUORUM;
 
 impl Publisher {
@@ -20,64 +20,26 @@ impl Publisher {
         skipped: &[Arc<str>],
         permit: Permit,
     ) {
-        let Request { conn, publication, ticket, packet_id } = *request;
-        let congested = self.node.is_congested();
-        // A 3.x client can be refused only by closing its connection. So its message is taken, and the client
-        // is not read until that is applied.
-        let cannot_refuse = ticket.is_some() && conn.version() != Version::V5;
-        if self.node.refuses_writes() {
-            return refuse(conn, ticket, PublishRefusal::DiskShort);
-        }
-        let Ok(reserved) = self.admission.publish(publication, Some(conn)) else {
-            return refuse(conn, ticket, PublishRefusal::Limit);
-        };
-        if congested && !cannot_refuse && self.node.is_overrun() {
-            return refuse(conn, ticket, PublishRefusal::LogFull);
-        }
+        let Request { conn, publication, ticket, .. } = *request;
         let user = self.owning_user(conn, publication);
-        // It would be acknowledged before `apply` could refuse it.
-        if conn.durability() != Durability::Quorum
-            && self.node.state().refuses(publication, user.map(AsRef::as_ref), skipped, self.node.me)
-        {
-            return refuse(conn, ticket, PublishRefusal::Limit);
-        }
-        // A delayed message always waits for `apply`.
-        if conn.durability() != Durability::Quorum
-            && ticket.is_some()
-            && !topic::is_delayed(publication.topic)
-        {
-            let checked = self.node.state().check_quotas(publication, user.map(AsRef::as_ref), skipped);
-            if let Err(refusal) = checked {
-                self.quotas.note_refused(&refusal, 1);
-                return refuse_over_quota(conn, ticket, refusal.exceeded);
-            }
-        }
+        let candidate = Candidate { publication, request: Some(request), user, skipped };
+        let Admitted { reserved, durability, or_refuse, has_sinks, is_congested } =
+            match self.admit_to_log(candidate) {
+                Ok(admitted) => admitted,
+                Err(refusal) => return self.refuse_and_audit(conn, ticket, publication.topic, refusal.cause),
+            };
         let bytes = publication.size_bytes();
         let fence = self.required_incarnation(request, order);
         let order = order.get_or_insert_default();
         order.log_started(bytes);
         order.throttle_if(|| self.node.log.is_saturated());
-        if congested {
+        if is_congested {
             order.log_is_congested();
         }
-        let exactly_once = (publication.qos == QoS::ExactlyOnce && conn.is_persistent())
-            .then(|| Some((conn.incarnation()?, packet_id)))
-            .flatten();
-        // At QoS 2 from a persistent session, the command has no effect if the session is taken over before the
-        // command is in the log. So it must not be acknowledged earlier.
-        // Nor may a delayed message, or a retained one beyond the limits: only `apply` can refuse them.
-        let needs_quorum = exactly_once.is_some()
-            || topic::is_delayed(publication.topic)
-            || (publication.retain
-                && conn.durability() != Durability::Quorum
-                && self.may_not_be_retained(publication, user));
-        let durability = if needs_quorum { Durability::Quorum } else { conn.durability() };
-        let has_sinks = self.node.date_publish();
-        // Only a publish that is not acknowledged yet can be refused. A 3.x client is disconnected for it, which is better
-        // than acknowledging a message that is not kept.
-        let or_refuse = ticket.is_some()
-            && durability == Durability::Quorum
-            && (conn.version() == Version::V5 || publication.retain || has_sinks || self.refuses_when_full());
+        if has_sinks {
+            self.node.report_date();
+        }
+        let exactly_once = request.exactly_once();
         let (message, command) =
             self.delayed.command(publication, Some(conn), exactly_once).unwrap_or_else(|| {
                 let message = publication.to_message();
@@ -128,20 +90,6 @@ impl Publisher {
         needs_owner.then_some(user)
     }
 
-    fn may_not_be_retained(&self, publication: &Publication<'_>, user: Option<&Arc<str>>) -> bool {
-        let state = self.node.state();
-        !state.retained().has_room(publication, user, self.node.me)
-            || state.retained().has_quota(publication.topic, user.map(AsRef::as_ref))
-    }
-
-    fn refuses_when_full(&self) -> bool {
-        let state = self.node.state();
-        let cluster = state.cluster();
-        cluster.when_full() == WhenFull::Refuse
-            || cluster.restricts_storage()
-            || state.settings().has_backlog_quotas()
-    }
-
     /// A logged publish has been applied here.
     fn applied(
         self: &Arc<Self>,
@@ -150,17 +98,12 @@ impl Publisher {
         ticket: Option<AckTicket>,
         message: &Message,
     ) {
-        if let Outcome::DelayRefused(limit) = applied.outcome {
-            self.observers.audit_refusal(conn, "publish", &message.topic, &limit);
-            return refuse(conn, ticket, PublishRefusal::Limit);
-        }
-        if let Outcome::OverQuota(quota) = applied.outcome {
-            return refuse_over_quota(conn, ticket, quota);
+        if let Outcome::Refused(refusal) = &applied.outcome {
+            return self.refuse_and_audit(conn, ticket, &message.topic, refusal.cause);
         }
         let Some(ticket) = ticket else { return };
         let reason = match applied.outcome {
             Outcome::Stale => return conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver),
-            Outcome::Refused => return refuse(conn, Some(ticket), PublishRefusal::Limit),
             // A quorum has it, and nobody gets it yet.
             Outcome::Delayed { .. } => return conn.acks().acknowledge(ticket, ReasonCode::Success),
             // A retained message is kept for later subscribers.
@@ -229,12 +172,6 @@ impl Publisher {
             && !order.as_deref().is_some_and(PublishOrder::is_disconnected);
         may_drop_if_late.then(|| request.conn.incarnation())?
     }
-}
-
-fn refuse_over_quota(conn: &Arc<Conn>, ticket: Option<AckTicket>, quota: state::QuotaExceeded) {
-    let Some(ticket) = ticket else { return refuse(conn, None, PublishRefusal::Limit) };
-    conn.context().counters.publish_refused(PublishRefusal::Limit);
-    conn.acks().refuse_over_quota(ticket, quota);
 }
 
 /// Whether the client hears nothing of this message before it is retained, and so cannot rely on it.

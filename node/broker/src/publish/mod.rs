@@ -3,8 +3,11 @@
 //!
 //! Through the log (`logged.rs`), it is stored by a quorum, and `apply` delivers it on every node. Directly (`direct.rs`),
 //! it goes to the subscribers here, and over the forward streams to the nodes with other subscribers.
+//!
+//! [`RefusalCause`] lists the reasons to refuse a publish in order, and `refusal.rs` reports them.
 
 mod acknowledge;
+mod admit;
 mod births;
 pub mod delayed;
 mod direct;
@@ -12,6 +15,7 @@ mod explain;
 pub(crate) mod fan_out;
 mod logged;
 pub mod operator;
+mod refusal;
 pub mod stamps;
 pub(crate) mod will;
 
@@ -22,15 +26,16 @@ use std::sync::{Arc, Weak};
 use auth::Denied;
 use mqtt::{Publication, QoS, ReasonCode, Version, tenant, topic};
 use parking_lot::Mutex;
-use session::{AckTicket, Cause, Conn, Held, Metric, Path, PublishOrder, PublishRefusal, Reason};
+use session::{AckTicket, Cause, Conn, Held, Metric, Path, PublishOrder, Reason};
 use smallvec::SmallVec;
 use state::limits::STEPS_PER_DELIVERY;
-use state::{DropReason, NodeId, NodeIds, Online, SharedMatch};
+use state::{DropReason, Incarnation, NodeId, NodeIds, Online, RefusalCause, SharedMatch};
 use util::env::Instant;
 
 use self::births::SparkplugRole;
 use self::delayed::{DelayedMessages, NotDelayed, final_topic};
 use self::fan_out::{FanOutWindow, Permit};
+use self::refusal::{refuse, refuse_with_successors};
 use crate::access::Acl;
 use crate::admission::StateAdmission;
 use crate::deliver::Dispatcher;
@@ -66,6 +71,16 @@ pub(crate) struct Request<'a> {
     /// For its acknowledgement; `None` at QoS 0.
     pub ticket: Option<AckTicket>,
     pub packet_id: u16,
+}
+
+impl Request<'_> {
+    /// The incarnation and the packet ID of a persistent session's publish at QoS 2.
+    fn exactly_once(&self) -> Option<(Incarnation, u16)> {
+        if self.publication.qos != QoS::ExactlyOnce || !self.conn.is_persistent() {
+            return None;
+        }
+        Some((self.conn.incarnation()?, self.packet_id))
+    }
 }
 
 /// Where a publish goes.
@@ -205,8 +220,7 @@ impl Publisher {
             return 0;
         }
         if self.observers.tap_refuses(topic, conn) {
-            self.observers.audit_refusal(conn, "publish", topic, &"too many dead letters in a flow");
-            refuse(conn, ticket, PublishRefusal::Limit);
+            self.refuse_and_audit(conn, ticket, topic, RefusalCause::DeadLetters);
             self.disconnect_if_birth(conn, publication);
             return 0;
         }
@@ -263,7 +277,7 @@ impl Publisher {
             pending.stop_waiting();
             if pending.is_full() {
                 drop(order);
-                refuse(conn, ticket, PublishRefusal::LogFull);
+                refuse(conn, ticket, RefusalCause::LogFull);
                 self.disconnect_if_birth(conn, publication);
                 return 0;
             }
@@ -353,15 +367,14 @@ impl Publisher {
             if !(follows_refused() && self.node.may_acknowledge()) {
                 return Admission::Admitted;
             }
-            refuse(conn, Some(ticket), PublishRefusal::NoLease);
+            refuse(conn, Some(ticket), RefusalCause::NoLease);
             return Admission::Refused;
         }
         if self.gate.is_patient() && !follows_refused() && self.drain_when_leased(conn, bytes) {
             return Admission::Waits;
         }
         order.get_or_insert_default().note_refused();
-        conn.context().counters.publish_refused(PublishRefusal::NoLease);
-        conn.acks().refuse_publish(ticket, PublishRefusal::NoLease.code());
+        refuse_with_successors(conn, ticket, RefusalCause::NoLease);
         Admission::Refused
     }
 
@@ -451,15 +464,5 @@ fn deny(conn: &Arc<Conn>, ticket: Option<AckTicket>, why: Reason<'_>, denied: De
         Some(ticket) if denied == Denied::Ignore => conn.acks().acknowledge(ticket, ReasonCode::Success),
         _ if denied == Denied::Disconnect => conn.close(Cause::Lost, why),
         _ => {}
-    }
-}
-
-/// Refuses a publish and counts that. At QoS 0 the client is not told; a 3.x client is told by closing its
-/// connection.
-fn refuse(conn: &Arc<Conn>, ticket: Option<AckTicket>, why: PublishRefusal) {
-    conn.context().counters.publish_refused(why);
-    match ticket {
-        Some(ticket) => conn.acks().acknowledge(ticket, why.code()),
-        None => conn.context().service.publish_dropped(conn),
     }
 }

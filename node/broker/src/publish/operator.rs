@@ -10,7 +10,9 @@ use state::{Command, DelayedId, Outcome, Publish};
 use tokio::sync::oneshot;
 
 use super::Publisher;
+use super::admit::{Admitted, Candidate};
 use super::fan_out::Permit;
+use super::refusal::reason_code;
 use crate::node::log::ChangeFailed;
 
 /// The result of an operator's publish.
@@ -67,19 +69,20 @@ impl Publisher {
         permit: Permit,
         answer: impl FnOnce(Result<Published, Abandoned>) + Send + 'static,
     ) {
-        let refused = Published::refused(ReasonCode::QuotaExceeded);
-        if self.node.refuses_writes() || self.node.is_overrun() {
-            return answer(Ok(refused));
-        }
-        let Ok(reserved) = self.admission.publish(&message.borrow(), None) else {
-            return answer(Ok(refused));
+        let publication = message.borrow();
+        let candidate = Candidate { publication: &publication, request: None, user: None, skipped: &[] };
+        let Admitted { reserved, or_refuse, has_sinks, .. } = match self.admit_to_log(candidate) {
+            Ok(admitted) => admitted,
+            Err(refusal) => return answer(Ok(Published::refused(reason_code(refusal.cause)))),
         };
-        self.record_operator_birth(&message.borrow());
-        self.node.date_publish();
+        self.record_operator_birth(&publication);
+        if has_sinks {
+            self.node.report_date();
+        }
         let (message, command) = self.delayed.command(&message.borrow(), None, None).unwrap_or_else(|| {
             // It is shared, not copied.
             let skipped = self.rejecting_flows(&message.borrow());
-            let publish = Publish { or_refuse: true, skipped, ..Publish::new(Arc::clone(&message)) };
+            let publish = Publish { or_refuse, skipped, ..Publish::new(Arc::clone(&message)) };
             (message, Command::Publish(publish))
         });
         let this = self.clone();
@@ -105,9 +108,7 @@ impl Publisher {
 
     fn published(&self, outcome: &Outcome, message: &Message) -> Published {
         let queued = match outcome {
-            Outcome::Refused | Outcome::DelayRefused(_) | Outcome::OverQuota(_) => {
-                return Published::refused(ReasonCode::QuotaExceeded);
-            }
+            Outcome::Refused(refusal) => return Published::refused(reason_code(refusal.cause)),
             Outcome::Delayed { id } => {
                 return Published { matched: false, reason: ReasonCode::Success, delayed: *id };
             }

@@ -370,7 +370,7 @@ impl ClaimHandler<'_> {
 
     pub(crate) fn publisher(&mut self) -> PublishHandler<'_> {
         let Self { cluster, routing, sessions, queues, cx, .. } = self;
-        PublishHandler { cluster, routing, sessions, queues, cx, skipped: &[] }
+        PublishHandler { cluster, routing, sessions, queues, cx }
     }
 
     fn subscriptions(&mut self) -> SubscriptionHandler<'_> {

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use mqtt::{Message, QoS};
 
-use super::publish::Reach;
 use crate::context::Context;
 use crate::limits::{ASSIGNED_IN_MEMORY, HANDED_OUT_MAX, MOVES_MAX, STUCK_MAX, UNDER_PRESSURE};
 use crate::queues::{Entry, QueueContext, QueuedMessage, Queues};
@@ -22,6 +21,30 @@ use crate::routing::shared::group::{Group, Member, Party};
 use crate::sessions::Sessions;
 use crate::sharing::{Strategy, choose};
 use crate::{Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId, Suspended};
+
+/// What happened to a message.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Reach {
+    /// Sessions, streams and work queues that took it.
+    pub queued: u32,
+    /// Sessions whose queue is full.
+    pub refused: u32,
+    /// It also goes to subscribers that do not queue it.
+    pub elsewhere: bool,
+}
+
+impl Reach {
+    pub(super) fn add(&mut self, other: Reach) {
+        self.queued += other.queued;
+        self.refused += other.refused;
+        self.elsewhere |= other.elsewhere;
+    }
+
+    /// Whether every subscriber refused it.
+    pub(super) fn is_refused(&self) -> bool {
+        self.refused > 0 && self.queued == 0 && !self.elsewhere
+    }
+}
 
 /// Who gets a message.
 enum Pick {
@@ -47,13 +70,13 @@ impl Among<'_> {
 
 /// Distributes logged messages among the members of shared subscriptions. It changes no membership.
 pub(crate) struct Dispatcher<'a> {
-    cluster: &'a Cluster,
-    index: &'a TopicIndex,
-    retained: &'a Retained,
-    shared: &'a mut Shared,
-    sessions: &'a mut Sessions,
-    queues: &'a mut Queues,
-    cx: &'a mut Context,
+    pub cluster: &'a Cluster,
+    pub index: &'a TopicIndex,
+    pub retained: &'a Retained,
+    pub shared: &'a mut Shared,
+    pub sessions: &'a mut Sessions,
+    pub queues: &'a mut Queues,
+    pub cx: &'a mut Context,
 }
 
 impl<'a> Dispatcher<'a> {
@@ -72,11 +95,11 @@ impl<'a> Dispatcher<'a> {
     /// Gives the message to one member of the group, or queues it until a member has room.
     pub(crate) fn deliver_to_group(
         &mut self,
-        full: &Arc<str>,
+        group: &Group,
         queued_message: &Arc<QueuedMessage>,
         message: &Message,
     ) -> Reach {
-        let Some(group) = self.index.group(full) else { return Reach::default() };
+        let full = &group.full;
         let durable = group.is_durable() && message.qos > QoS::AtMostOnce;
         // A new message must not overtake waiting ones.
         let in_line = durable && self.shared.backlog(full).is_some();

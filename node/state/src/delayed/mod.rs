@@ -12,11 +12,11 @@ use mqtt::Message;
 use serde::{Deserialize, Serialize};
 use util::heap;
 
-use self::usage::{DelayedLimit, DelayedLimits, DelayedQuota, DelayedUsage};
+use self::usage::{DelayedLimit, DelayedLimits, DelayedQuota, DelayedUsage, owner_of};
 use crate::apply::publish::{PublishHandler, Source};
 use crate::cow::CowMap;
 use crate::memory::message_bytes;
-use crate::{Incarnation, Outcome, Seen, Unchanged};
+use crate::{Incarnation, Outcome, Refusal, RefusalCause, Seen, Unchanged};
 
 /// Names a delayed message. One that came later has a higher id.
 pub type DelayedId = u64;
@@ -233,16 +233,8 @@ impl DelayedHandler<'_> {
         if let Some(void) = self.publisher.sessions.void_publish(publisher, exactly_once) {
             return void;
         }
-        let user = delayed.sender.as_ref().and_then(|sender| sender.user.as_deref());
-        if or_refuse && let Err(refused) = self.publisher.check_delayed_quotas(delayed) {
-            return refused;
-        }
-        // Once it is acknowledged, it is stored regardless of the disk budget.
-        if or_refuse
-            && self.publisher.cluster.restricts_storage()
-            && self.publisher.refuses(&delayed.message, user)
-        {
-            return Outcome::Refused;
+        if or_refuse && let Err(refusal) = self.publisher.admit_delayed(delayed) {
+            return self.publisher.refuse(refusal);
         }
         if let Err(limit) = room {
             match limit {
@@ -250,7 +242,8 @@ impl DelayedHandler<'_> {
                 DelayedLimit::User | DelayedLimit::Anonymous => self.seen.delayed_over_quota += 1,
             }
             if or_refuse {
-                return Outcome::DelayRefused(limit);
+                let owner = if limit == DelayedLimit::User { owner_of(delayed) } else { None };
+                return self.publisher.refuse(Refusal { cause: RefusalCause::DelayedLimit(limit), owner });
             }
         }
         self.publisher.sessions.note_received(publisher, exactly_once);

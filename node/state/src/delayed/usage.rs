@@ -65,7 +65,7 @@ pub enum DelayedLimit {
 }
 
 /// Whose quota a message counts against. `None`: an operator or a flow.
-fn owner_of(delayed: &Delayed) -> Option<Owner> {
+pub(crate) fn owner_of(delayed: &Delayed) -> Option<Owner> {
     let client = || Owner::Client((*delayed.message.publisher).into());
     Some(delayed.sender.as_ref()?.user.clone().map_or_else(client, Owner::User))
 }

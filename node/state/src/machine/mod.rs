@@ -7,9 +7,11 @@ pub(crate) mod sweep;
 
 use std::sync::Arc;
 
+use mqtt::Publication;
+
 use crate::apply::backlog::BacklogHandler;
 use crate::apply::ownership::ClaimHandler;
-use crate::apply::publish::PublishHandler;
+use crate::apply::publish::{PublishHandler, precheck};
 use crate::apply::shared::Dispatcher;
 use crate::apply::streams::StreamHandler;
 use crate::apply::subscribe::SubscriptionHandler;
@@ -26,8 +28,8 @@ use crate::sessions::presubscribe::follow_groups;
 use crate::sharing::SeededRandom;
 use crate::work_queues::ids::IdSeed;
 use crate::{
-    Change, Cluster, Command, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError, QueueMemory,
-    RetainedView, RoutingView, SessionsView, Settings, Streams, WorkQueues,
+    Change, Cluster, Command, DelayedMessages, Effect, LogIndex, NodeId, Outcome, Pack, PackError,
+    QueueMemory, Refusal, RetainedView, RoutingView, SessionsView, Settings, Streams, WorkQueues,
 };
 
 /// Everything the cluster agrees on.
@@ -107,6 +109,23 @@ impl State {
     #[inline]
     pub fn has_sinks(&self) -> bool {
         self.routing.has_sinks()
+    }
+
+    /// Admission on the node `origin`, for a publish that is acknowledged before `apply` could refuse it. `skipped`: the
+    /// queues of flows that reject it.
+    ///
+    /// It leaves out the retained limits and the quotas of a delayed message, because those publishes wait for `apply`.
+    ///
+    /// # Errors
+    /// The publish would be refused now. A full destination takes precedence over a quota here.
+    pub fn precheck_publish(
+        &self,
+        message: &Publication<'_>,
+        user: Option<&Arc<str>>,
+        skipped: &[Arc<str>],
+        origin: NodeId,
+    ) -> Result<(), Refusal> {
+        precheck(self.routing(), &self.queues, message, user, skipped, origin)
     }
 
     pub fn streams(&self) -> &Streams {
@@ -385,7 +404,7 @@ impl State {
 
             Command::Delayed(change) => {
                 let Self { cluster, routing, sessions, queues, delayed, seen, unloaded: _ } = self;
-                let publisher = PublishHandler { cluster, routing, sessions, queues, cx, skipped: &[] };
+                let publisher = PublishHandler { cluster, routing, sessions, queues, cx };
                 return DelayedHandler { delayed, seen, publisher }.change(change);
             }
         }
@@ -418,7 +437,7 @@ impl State {
 
     fn publish_handler<'a>(&'a mut self, cx: &'a mut Context) -> PublishHandler<'a> {
         let Self { cluster, routing, sessions, queues, .. } = self;
-        PublishHandler { cluster, routing, sessions, queues, cx, skipped: &[] }
+        PublishHandler { cluster, routing, sessions, queues, cx }
     }
 
     fn dispatcher<'a>(&'a mut self, cx: &'a mut Context) -> Dispatcher<'a> {

@@ -1,7 +1,7 @@
 //! What tenants and users consume of their [`Quotas`](crate::Quotas). `node/accounting/DESIGN.md` has the design.
 //!
 //! ```text
-//! backlog  backlog bytes, and what a publish would add to them;  crate::survey::measure corrects the estimate
+//! backlog  backlog bytes;  crate::survey::measure corrects the estimate
 //! rates    the publish rates that the nodes report, and each node's share of a rate quota
 //! ```
 //!

@@ -134,6 +134,8 @@ pub(crate) struct TopicIndex {
     entries: Index<Entry, ArcStr>,
     /// The sum of [`Entry::heap_bytes`].
     entry_bytes: usize,
+    #[cfg(test)]
+    pub searches: std::sync::atomic::AtomicUsize,
 }
 
 impl TopicIndex {
@@ -249,6 +251,8 @@ impl TopicIndex {
 
     #[inline]
     pub(crate) fn search(&self, topic: &str) -> Matches<'_> {
+        #[cfg(test)]
+        self.searches.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let mut entries = SmallVec::new();
         let steps = self.entries.matches_with_filters(topic, |filter, entry| entries.push((filter, entry)));
         Matches { entries, steps }
@@ -297,12 +301,12 @@ impl<'a> Matches<'a> {
         hits(self.sessions().map(Subscribers::active), publisher)
     }
 
-    /// The filters whose feeds take `publisher`'s message, if they are followed and it is published at QoS 1 or 2.
+    /// The filters whose feeds take `publisher`'s message, if they are followed and it is published at QoS 1 or 2, each
+    /// with its subscribers.
     #[inline]
-    pub(crate) fn durable_filters(&self, publisher: &str) -> impl Iterator<Item = &'a ArcStr> {
-        let is_durable =
-            move |entry: &Entry| entry.sessions().is_some_and(|all| all.is_durable_for(publisher));
-        self.entries.iter().filter(move |(_, entry)| is_durable(entry)).map(|(filter, _)| *filter)
+    pub(crate) fn durable(&self, publisher: &str) -> impl Iterator<Item = (&'a ArcStr, &'a Subscribers)> {
+        let subscribed = self.entries.iter().filter_map(|&(filter, entry)| Some((filter, entry.sessions()?)));
+        subscribed.filter(move |(_, subscribers)| subscribers.is_durable_for(publisher))
     }
 
     /// The streams and work queues that match, each once and sorted.
@@ -312,11 +316,6 @@ impl<'a> Matches<'a> {
         sinks.sort_unstable();
         sinks.dedup();
         sinks
-    }
-
-    /// Those of [`Self::sinks`] that take `publisher`'s message.
-    pub(crate) fn sinks_taking(&self, publisher: &str, skipped: &[Arc<str>]) -> SmallVec<[Sink; 2]> {
-        self.sinks().into_iter().filter(|sink| sink.takes(publisher, skipped)).collect()
     }
 
     #[inline]

@@ -243,8 +243,10 @@ impl Model {
         let expires_at_ms = if expires && self.setup.is_lossy { clock_ms + 1_500 } else { 0 };
         let message = message(topic, &self.published.to_string(), qos);
         let message = Arc::new(Message { publisher: publisher.into(), expires_at_ms, ..message });
-        if self.rig.run(1, Command::Publish(Publish { or_refuse: true, ..Publish::new(message) }))
-            == Outcome::Refused
+        if self
+            .rig
+            .run(1, Command::Publish(Publish { or_refuse: true, ..Publish::new(message) }))
+            .is_refused()
         {
             let is_disk_full = self.rig.state.cluster().pressure().disk;
             assert!(is_disk_full || self.setup.limits.when_full == WhenFull::Refuse);

@@ -42,16 +42,16 @@ fn retained_messages_are_bounded_in_number() {
     let mut rig = limited(NodeLimits { retained_messages: 2, ..NodeLimits::default() });
     rig.publish(1, retained("a", "1", 1));
     rig.publish(1, retained("b", "1", 1));
-    assert_eq!(rig.run(1, publish(retained("c", "1", 1), true)), Outcome::Refused);
+    assert_eq!(rig.run(1, publish(retained("c", "1", 1), true)).cause(), Some(RefusalCause::RetainedLimit));
     assert!(rig.delivered().is_empty(), "refused as a whole");
     assert_eq!(rig.publish(1, retained("c", "1", 1)), 0);
     assert_eq!(rig.delivered(), ["c"], "delivered, and not kept");
     assert_eq!(rig.retained("#"), ["a", "b"]);
     assert_eq!(rig.state.counts().retained_refused, 1);
     // Replacing a value and clearing a topic need no room.
-    assert_ne!(rig.run(1, publish(retained("a", "22", 1), true)), Outcome::Refused);
-    assert_ne!(rig.run(1, publish(retained("b", "", 1), true)), Outcome::Refused);
-    assert_ne!(rig.run(1, publish(retained("c", "1", 1), true)), Outcome::Refused);
+    assert!(!rig.run(1, publish(retained("a", "22", 1), true)).is_refused());
+    assert!(!rig.run(1, publish(retained("b", "", 1), true)).is_refused());
+    assert!(!rig.run(1, publish(retained("c", "1", 1), true)).is_refused());
     assert_eq!(rig.retained("#"), ["a", "c"]);
 }
 
@@ -61,7 +61,10 @@ fn retained_messages_are_bounded_in_bytes() {
     let mut rig = limited(NodeLimits { retained_bytes: 2 * size, ..NodeLimits::default() });
     rig.publish(1, retained("a", "1234", 1));
     rig.publish(1, retained("b", "1234", 1));
-    assert_eq!(rig.run(1, publish(retained("b", "12345", 1), true)), Outcome::Refused);
+    assert_eq!(
+        rig.run(1, publish(retained("b", "12345", 1), true)).cause(),
+        Some(RefusalCause::RetainedLimit)
+    );
     assert_eq!(rig.retained("#"), ["a", "b"], "refused as a whole");
     rig.publish(1, retained("b", "123", 1));
     rig.publish(1, retained("b", "1234", 1));
@@ -93,7 +96,7 @@ fn the_packet_id_of_a_refused_publish_is_free() {
         })
     };
     rig.publish(1, retained("a", "1", 1));
-    assert_eq!(rig.run(1, exact("b")), Outcome::Refused);
+    assert_eq!(rig.run(1, exact("b")).cause(), Some(RefusalCause::RetainedLimit));
     assert_eq!(rig.run(1, exact("a")), Outcome::Published { matched: 0, duplicate: false });
     assert_eq!(rig.run(1, exact("b")), Outcome::Published { matched: 0, duplicate: true });
 }

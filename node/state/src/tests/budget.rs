@@ -39,7 +39,7 @@ impl Rig {
         let payload = "x".repeat(RECORD_BYTES as usize - 48 - message(topic, "", 1).size_bytes());
         let message = Arc::new(message(topic, &payload, 1));
         let publish = Command::Publish(Publish { or_refuse: true, ..Publish::new(message) });
-        (0..count).filter(|_| self.run(1, publish.clone()) != Outcome::Refused).count()
+        (0..count).filter(|_| !self.run(1, publish.clone()).is_refused()).count()
     }
 
     /// As [`Self::store`], with a round of enforcement after each message.
@@ -230,7 +230,7 @@ fn a_delayed_message_is_refused_when_it_is_published_and_never_when_it_is_due() 
     let Outcome::Delayed { id: Some(id) } = delay(&mut rig, "jobs/a") else { panic!("refused") };
     rig.store("jobs/a", 95);
     rig.enforce();
-    assert_eq!(delay(&mut rig, "jobs/a"), Outcome::Refused);
+    assert_eq!(delay(&mut rig, "jobs/a").cause(), Some(RefusalCause::SinkFull));
     assert!(matches!(delay(&mut rig, "other"), Outcome::Delayed { id: Some(_) }));
     let rules = rig.state.settings().rules().1;
     rig.run(1, Command::Delayed(DelayedChange::Deliver { rules, due: vec![id], forbidden: Vec::new() }));

@@ -84,11 +84,16 @@ fn a_full_queue_accepts_a_duplicate_and_does_not_record_what_it_refuses_or_drops
     for _ in 0..2 {
         assert_eq!(rig.run(1, publish("ann", with_id("jobs/a", "first"))), ACCEPTED);
     }
-    let refuses = |id| rig.state.refuses(&with_id("jobs/a", id).borrow(), Some("ann"), &[], 1);
+    let refuses = |id| {
+        rig.state.precheck_publish(&with_id("jobs/a", id).borrow(), Some(&"ann".into()), &[], 1).is_err()
+    };
     assert_eq!([refuses("first"), refuses("refused")], [false, true]);
     rig.run(1, at_qos_0("first"));
     assert!(rig.dropped.is_empty());
-    assert_eq!(rig.run(1, publish("ann", with_id("jobs/a", "refused"))), Outcome::Refused);
+    assert_eq!(
+        rig.run(1, publish("ann", with_id("jobs/a", "refused"))).cause(),
+        Some(RefusalCause::SinkFull)
+    );
     rig.run(1, at_qos_0("dropped"));
     assert_eq!(rig.dropped.len(), 1);
     for (id, count) in [("refused", 1), ("dropped", 1), ("first", 0)] {

@@ -167,7 +167,10 @@ fn delayed_messages_are_bounded_in_number_and_in_bytes() {
         for _ in 0..2 {
             assert!(matches!(try_to_add(&mut rig, "1234", true, limits), Outcome::Delayed { id: Some(_) }));
         }
-        assert_eq!(try_to_add(&mut rig, "1", true, limits), Outcome::DelayRefused(DelayedLimit::Store));
+        assert_eq!(
+            try_to_add(&mut rig, "1", true, limits).cause(),
+            Some(RefusalCause::DelayedLimit(DelayedLimit::Store))
+        );
         assert_eq!(try_to_add(&mut rig, "1", false, limits), Outcome::Delayed { id: None });
         assert_eq!(rig.state.seen().delayed_refused, 2);
         rig.tick(SECOND_MS);
@@ -186,7 +189,10 @@ fn a_message_at_qos_2_waits_once() {
         Command::Delayed(DelayedChange::Add { delayed, exactly_once, or_refuse: true, limits, quota: None })
     };
     let full = DelayedLimits { messages: 0, bytes: 0 };
-    assert_eq!(rig.run(1, exact(incarnation, full)), Outcome::DelayRefused(DelayedLimit::Store));
+    assert_eq!(
+        rig.run(1, exact(incarnation, full)).cause(),
+        Some(RefusalCause::DelayedLimit(DelayedLimit::Store))
+    );
     let room = DelayedLimits::default();
     assert!(matches!(rig.run(1, exact(incarnation, room)), Outcome::Delayed { id: Some(_) }));
     assert_eq!(rig.run(1, exact(incarnation, room)), Outcome::Published { matched: 0, duplicate: true });
@@ -234,7 +240,9 @@ fn fill(rig: &mut Rig, command: &Command) -> (usize, DelayedLimit) {
     loop {
         match rig.run(1, command.clone()) {
             Outcome::Delayed { id: Some(_) } => taken += 1,
-            Outcome::DelayRefused(limit) => return (taken, limit),
+            Outcome::Refused(Refusal { cause: RefusalCause::DelayedLimit(limit), .. }) => {
+                return (taken, limit);
+            }
             other => panic!("{other:?}"),
         }
     }

@@ -289,7 +289,7 @@ fn a_full_queue_that_refuses_keeps_the_oldest_and_tells_the_publisher() {
     let inc = reader(&mut rig, 1);
     release(&mut rig, inc, None);
     publish(&mut rig, 0..10);
-    assert_eq!(or_refuse(&mut rig, message("a", "refused", 1)), Outcome::Refused);
+    assert_eq!(or_refuse(&mut rig, message("a", "refused", 1)).cause(), Some(RefusalCause::QueueFull));
     // Without `or_refuse` the publisher cannot be told, so the message is kept beyond the limit.
     assert_eq!(rig.publish(1, message("a", "10", 1)), 1);
     let info = rig.state.sessions().client("c").expect("a session");
@@ -309,7 +309,7 @@ fn without_a_store_a_full_queue_counts_what_it_refuses_as_dropped() {
     let inc = reader(&mut rig, 1);
     release(&mut rig, inc, None);
     publish(&mut rig, 0..10);
-    assert_eq!(or_refuse(&mut rig, message("a", "10", 1)), Outcome::Refused);
+    assert_eq!(or_refuse(&mut rig, message("a", "10", 1)).cause(), Some(RefusalCause::QueueFull));
     let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (10, 1));
     assert_eq!(rig.dropped_for(DropReason::QueueFull), 1);
@@ -332,7 +332,7 @@ fn one_full_queue_refuses_a_message_for_everybody() {
     release(&mut rig, inc, None);
     publish(&mut rig, 0..1);
     rig.run(1, Command::RouteAdd { filter: "a".into() });
-    assert_eq!(or_refuse(&mut rig, retained("a", "x", 1)), Outcome::Refused);
+    assert_eq!(or_refuse(&mut rig, retained("a", "x", 1)).cause(), Some(RefusalCause::QueueFull));
     assert!(rig.delivered().is_empty() && rig.retained("a").is_empty());
 }
 
@@ -343,7 +343,7 @@ fn without_a_store_a_message_that_anybody_accepts_is_not_refused() {
     release(&mut rig, inc, None);
     publish(&mut rig, 0..1);
     let taken = Outcome::Published { matched: 0, duplicate: false };
-    assert_eq!(or_refuse(&mut rig, message("a", "x", 1)), Outcome::Refused);
+    assert_eq!(or_refuse(&mut rig, message("a", "x", 1)).cause(), Some(RefusalCause::QueueFull));
     assert_eq!(or_refuse(&mut rig, retained("a", "x", 1)), taken, "it is retained");
     rig.run(1, Command::RouteAdd { filter: "a".into() });
     assert_eq!(or_refuse(&mut rig, message("a", "x", 1)), taken, "a clean subscriber gets it");
@@ -356,7 +356,7 @@ fn expired_messages_make_room_in_a_queue_that_refuses() {
     release(&mut rig, inc, None);
     expiring(&mut rig, "old", 50);
     publish(&mut rig, 0..1);
-    assert_eq!(or_refuse(&mut rig, message("a", "early", 1)), Outcome::Refused);
+    assert_eq!(or_refuse(&mut rig, message("a", "early", 1)).cause(), Some(RefusalCause::QueueFull));
     rig.tick(50);
     rig.evict("c");
     assert_eq!(
@@ -394,7 +394,7 @@ fn a_refused_publish_at_qos_2_leaves_its_packet_id_free() {
         })
     };
     publish(&mut rig, 0..1);
-    assert_eq!(rig.run(1, exact("1")), Outcome::Refused);
+    assert_eq!(rig.run(1, exact("1")).cause(), Some(RefusalCause::QueueFull));
     rig.claim(1, persistent("c"));
     assert_eq!(rig.drain("c"), ["0"]);
     assert_eq!(rig.run(1, exact("1")), Outcome::Published { matched: 1, duplicate: false });

@@ -98,7 +98,7 @@ fn a_full_disk_refuses_only_what_would_be_stored() {
     rig.subscribe(1, "here", incarnation, &[sub("#", 1)]);
     let is_refused = |rig: &mut Rig, topic| {
         let message = Arc::new(message(topic, topic, 1));
-        rig.run(1, Command::Publish(Publish { or_refuse: true, ..Publish::new(message) })) == Outcome::Refused
+        rig.run(1, Command::Publish(Publish { or_refuse: true, ..Publish::new(message) })).is_refused()
     };
     rig.run(2, Command::Pressure(Pressure { disk: true, memory: false, missing: false }));
     assert!(is_refused(&mut rig, "a") && !is_refused(&mut rig, "b"));

@@ -70,9 +70,9 @@ fn it_takes_any_qos_but_not_what_the_flow_rejects_or_has_published() {
 #[test]
 fn a_full_queue_refuses_only_what_it_would_take_and_still_drains() {
     let mut rig = routed();
-    (0..10).for_each(|_| assert_ne!(rig.run(1, publish(reading(1))), Outcome::Refused));
-    assert_eq!(rig.run(1, publish(reading(1))), Outcome::Refused);
-    assert_ne!(rig.run(1, publish_skipping(reading(1), &[flow_queue("f")])), Outcome::Refused);
+    (0..10).for_each(|_| assert!(!rig.run(1, publish(reading(1))).is_refused()));
+    assert_eq!(rig.run(1, publish(reading(1))).cause(), Some(RefusalCause::SinkFull));
+    assert!(!rig.run(1, publish_skipping(reading(1), &[flow_queue("f")])).is_refused());
     rig.run(1, publish(reading(0)));
     assert_eq!(queue(&rig.state).flow.dropped, 1);
     let enqueue = || command(FlowAction::Enqueue { messages: vec![reading(1)] });

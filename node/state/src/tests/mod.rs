@@ -1,5 +1,6 @@
 //! The state machine from outside: packs in; outcomes, effects and queries out.
 
+mod admission;
 mod backlog_model;
 mod backlogs;
 mod births;
@@ -430,4 +431,14 @@ pub(super) fn bytes(state: &State) -> Vec<u8> {
 
 pub(super) fn matched(state: &State, topic: &str, qos: usize) -> PublishMatch {
     state.routing().match_publish(topic, "publisher", QOS[qos], 1)
+}
+
+impl Outcome {
+    pub(super) fn cause(&self) -> Option<RefusalCause> {
+        if let Self::Refused(refusal) = self { Some(refusal.cause) } else { None }
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        self.cause().is_some()
+    }
 }

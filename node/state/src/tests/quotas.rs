@@ -25,6 +25,10 @@ fn over(scope: QuotaScope, resource: Resource) -> Outcome {
     Outcome::OverQuota(QuotaExceeded { scope, resource })
 }
 
+fn refused(key: QuotaKey<'_>, resource: Resource) -> Outcome {
+    Outcome::Refused(key.refusal(resource).into())
+}
+
 fn backlog_quota(bytes: u64) -> Quotas {
     Quotas { backlog_bytes: Some(bytes), ..Quotas::default() }
 }
@@ -76,7 +80,9 @@ impl Rig {
     /// How many of 64 messages of 1 KiB are accepted.
     fn accepted_kib(&mut self, topic: &str) -> usize {
         self.fork();
-        (0..64).filter(|_| !matches!(self.offer(kib(topic, 1), None), Outcome::OverQuota(_))).count()
+        (0..64)
+            .filter(|_| !matches!(self.offer(kib(topic, 1), None).cause(), Some(RefusalCause::Quota(_))))
+            .count()
     }
 
     fn measure(&mut self) {
@@ -204,9 +210,15 @@ fn retained_bytes_can_be_replaced_and_freed_at_the_quota() {
         (rig.offer(retained(topic, payload, qos), user), rig.refusals(), rig.state.tenant_usage("acme"))
     };
     assert_eq!(retain(&acme("1"), "abc", 1, Some(&ann)).2.retained_bytes, one);
-    assert_eq!(retain(&acme("2"), "abc", 1, Some(&ann)).0, over(QuotaScope::User, Resource::RetainedBytes));
+    assert_eq!(
+        retain(&acme("2"), "abc", 1, Some(&ann)).0,
+        refused(QuotaKey::user(&acme("ann")), Resource::RetainedBytes)
+    );
     assert_eq!(retain(&acme("2"), "abc", 1, None).2.retained_bytes, 2 * one);
-    assert_eq!(retain(&acme("2"), "abcd", 1, None).0, over(QuotaScope::Tenant, Resource::RetainedBytes));
+    assert_eq!(
+        retain(&acme("2"), "abcd", 1, None).0,
+        refused(QuotaKey::tenant("acme"), Resource::RetainedBytes)
+    );
     let (_, refusals, usage) = retain(&acme("3"), "abc", 0, None);
     assert_eq!((refusals, usage.retained_bytes), (1, 2 * one));
     assert_eq!(retain("$tenant/other/1", "abc", 1, None).1, 0);
@@ -248,7 +260,10 @@ fn a_user_that_does_not_acknowledge_is_refused_and_one_that_keeps_up_is_not() {
     assert_eq!(rig.accepted_kib(&acme("slow")), 20);
     rig.measure();
     assert_eq!(rig.state.user_usage(&acme("ann")).backlog_bytes, 20 * KIB);
-    assert_eq!(rig.offer(kib(&acme("slow"), 1), None), over(QuotaScope::User, Resource::BacklogBytes));
+    assert_eq!(
+        rig.offer(kib(&acme("slow"), 1), None),
+        refused(QuotaKey::user(&acme("ann")), Resource::BacklogBytes)
+    );
     assert!(matches!(rig.offer(kib(&acme("fast"), 1), None), Outcome::Published { matched: 1, .. }));
 }
 
@@ -267,7 +282,7 @@ fn streams_and_delayed_messages_count_and_wills_stop_at_twice_the_quota() {
     let Outcome::Delayed { id: Some(id) } = rig.run(1, delay.clone()) else { panic!("refused") };
     assert_eq!(rig.run(1, declare(&acme("log"), &[&acme("log")], false)), Outcome::Ok);
     assert_eq!(rig.accepted_kib(&acme("log")), 3);
-    assert_eq!(rig.run(1, delay), over(QuotaScope::Tenant, Resource::BacklogBytes));
+    assert_eq!(rig.run(1, delay), refused(QuotaKey::tenant("acme"), Resource::BacklogBytes));
     rig.offer(kib(&acme("log"), 0), None);
     assert_eq!((rig.refusals(), rig.dropped_for(DropReason::QueueFull)), (1, 1));
     rig.run(1, Command::Delayed(DelayedChange::Cancel { id }));

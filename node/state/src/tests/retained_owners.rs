@@ -16,7 +16,7 @@ fn retain(rig: &mut Rig, user: &str, topic: &str, payload: &str) -> bool {
     let user = (!user.is_empty()).then(|| Arc::from(user));
     let message = Arc::new(retained(topic, payload, 1));
     let publish = Command::Publish(Publish { or_refuse: true, user, ..Publish::new(message) });
-    rig.run(1, publish) != Outcome::Refused
+    !rig.run(1, publish).is_refused()
 }
 
 fn charged(rig: &Rig, user: &str) -> usize {

@@ -9,8 +9,7 @@ impl Rig {
     /// Publishes a message that may be refused.
     pub fn is_refused(&mut self, topic: &str) -> bool {
         let message = Arc::new(message(topic, "x", 1));
-        self.run(1, Command::Publish(Publish { or_refuse: true, ..Publish::new(message) }))
-            == Outcome::Refused
+        self.run(1, Command::Publish(Publish { or_refuse: true, ..Publish::new(message) })).is_refused()
     }
 }
 

@@ -1,4 +1,3 @@
 //! Read-only views that span several parts of the state.
 
-pub(crate) mod admission;
 pub(crate) mod routing;

@@ -228,7 +228,8 @@ impl<'a> RoutingView<'a> {
             });
         }
         found.shared.extend(matching.groups().map(|group| Arc::clone(&group.full)));
-        found.sinks.extend(matching.sinks_taking(publisher, &[]).into_iter().map(ConsumerId::from));
+        let sinks = matching.sinks().into_iter().filter(|sink| sink.takes(publisher, &[]));
+        found.sinks.extend(sinks.map(ConsumerId::from));
         found.nodes.extend(self.routing.routed(&self.cluster.nodes, topic, &matching));
         found.nodes.sort_unstable();
         found.nodes.dedup();
