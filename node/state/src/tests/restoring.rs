@@ -11,10 +11,13 @@ const DAY_MS: u64 = 86_400 * SECOND_MS;
 /// A new cluster with this state as a backup that is `away_ms` old; its first node is up.
 fn restored(state: &State, away_ms: u64) -> Rig {
     let mut state = State::read(&mut bytes(state).as_slice(), Arc::default()).expect("a snapshot");
-    state.prepare_for_new_cluster(away_ms);
+    let wills = state.prepare_for_new_cluster(away_ms);
     assert_eq!(state.cluster().nodes().len(), 0, "no node is left");
     let state = State::read(&mut bytes(&state).as_slice(), Arc::default()).expect("a snapshot");
     let mut rig = Rig { state, ..Rig::default() };
+    for record in &wills {
+        rig.records.insert(record);
+    }
     rig.up(1);
     rig
 }
