@@ -4,6 +4,7 @@ use api::tenants::{Quotas, QuotasRequest, TenantContents, TenantInfo, TenantRequ
 use mqtt::Tenant;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use state::{Resource, Unit};
 
 use super::args::{ApiArgs, Format, Limit, NodeArgs, QuotaArgs, TenantsCommand};
 use super::client::Api;
@@ -13,8 +14,6 @@ use super::sinks::explain_unknown_route;
 use super::{out, units, users};
 
 const TENANTS: &str = "/api/v1/tenants";
-const RESOURCES: [&str; 6] =
-    ["connections", "sessions", "subscriptions", "retained bytes", "backlog bytes", "publishes/s"];
 
 #[derive(Deserialize)]
 struct ReportedTenant {
@@ -123,15 +122,8 @@ fn path(name: &Tenant) -> String {
 }
 
 fn changed(old: Quotas, args: QuotaArgs) -> QuotasRequest {
-    let new = |arg: Option<Limit>, old| arg.map_or(old, |limit| limit.0);
-    QuotasRequest {
-        connections: new(args.max_connections, old.connections),
-        sessions: new(args.max_sessions, old.sessions),
-        subscriptions: new(args.max_subscriptions, old.subscriptions),
-        retained_bytes: new(args.max_retained_bytes, old.retained_bytes),
-        backlog_bytes: new(args.max_backlog_bytes, old.backlog_bytes),
-        publish_rate: new(args.max_publish_rate, old.publish_rate),
-    }
+    let old = state::Quotas::from(old);
+    state::Quotas::from_fn(|resource| args.0[resource].map_or(old[resource], |Limit(limit)| limit)).into()
 }
 
 /// A large tenant takes several requests. They are repeated for as long as they make progress.
@@ -156,39 +148,29 @@ async fn remove_with_data(api: &Api, name: &Tenant, yes: bool) -> Result<(), Fai
     }
 }
 
-/// In the order of [`RESOURCES`].
-fn used(usage: Usage) -> [String; 6] {
-    let Usage { connections, sessions, subscriptions, retained_bytes, backlog_bytes, publish_rate } = usage;
-    [connections, sessions, subscriptions, retained_bytes, backlog_bytes, publish_rate].map(|n| n.to_string())
-}
-
-/// In the order of [`RESOURCES`].
-fn limits(quotas: Quotas) -> [Option<String>; 6] {
-    let (count, size) = (|n: Option<u64>| n.map(|n| n.to_string()), |n: Option<u64>| n.map(units::size));
-    [
-        count(quotas.connections),
-        count(quotas.sessions),
-        count(quotas.subscriptions),
-        size(quotas.retained_bytes),
-        size(quotas.backlog_bytes),
-        count(quotas.publish_rate),
-    ]
+/// `None`: unlimited.
+fn format_quota(quotas: Quotas, resource: Resource) -> Option<String> {
+    let limit = state::Quotas::from(quotas)[resource]?;
+    Some(match resource.info().unit {
+        Unit::Count => limit.to_string(),
+        Unit::Bytes { .. } => units::size(limit),
+    })
 }
 
 fn table(tenants: &[TenantInfo]) -> String {
     let rows = tenants.iter().map(|tenant| {
-        let (used, limits) = (used(tenant.usage), limits(tenant.quotas));
-        std::array::from_fn(|column| match column.checked_sub(1) {
-            None => tenant.name.clone(),
-            Some(at) => {
-                limits[at].as_ref().map_or_else(|| used[at].clone(), |max| format!("{}/{max}", used[at]))
-            }
+        let usage = state::Usage::from(tenant.usage);
+        tenant_row(tenant.name.clone(), |resource| match format_quota(tenant.quotas, resource) {
+            Some(quota) => format!("{}/{quota}", usage[resource]),
+            None => usage[resource].to_string(),
         })
     });
-    out::listing(
-        ["TENANT", "CONNECTIONS", "SESSIONS", "SUBSCRIPTIONS", "RETAINED", "BACKLOG", "PUBLISHES/S"],
-        rows,
-    )
+    out::listing(tenant_row("TENANT", |resource| resource.info().heading), rows)
+}
+
+/// The tenant's cell, followed by one per resource.
+fn tenant_row<T: Clone>(tenant: T, cell: impl Fn(Resource) -> T) -> [T; 1 + Resource::COUNT] {
+    std::array::from_fn(|column| if column == 0 { tenant.clone() } else { cell(Resource::ALL[column - 1]) })
 }
 
 fn describe(tenant: &TenantInfo) -> String {
@@ -196,23 +178,28 @@ fn describe(tenant: &TenantInfo) -> String {
 }
 
 fn resources(head: [&str; 4], usage: Usage, quotas: Quotas, others: Quotas) -> String {
-    let cells = |quotas| limits(quotas).map(|limit| limit.unwrap_or_else(|| "none".to_owned()));
-    let rows = RESOURCES.into_iter().zip(used(usage)).zip(cells(quotas).into_iter().zip(cells(others)));
-    out::table(head, rows.map(|((name, used), (quota, other))| [name.to_owned(), used, quota, other]))
+    let usage = state::Usage::from(usage);
+    let rows = Resource::ALL.map(|resource| {
+        let cell = |quotas| format_quota(quotas, resource).unwrap_or_else(|| "none".to_owned());
+        [resource.info().label.to_owned(), usage[resource].to_string(), cell(quotas), cell(others)]
+    });
+    out::table(head, rows)
 }
 
 #[cfg(test)]
 mod tests {
+    use state::PerResource;
+
     use super::*;
 
     #[test]
     fn only_given_quotas_change_and_none_removes_one() {
         let old = Quotas { connections: Some(1), sessions: Some(2), ..Quotas::default() };
-        let args = QuotaArgs {
-            max_sessions: Some(Limit(None)),
-            max_publish_rate: Some(Limit(Some(3))),
-            ..QuotaArgs::default()
-        };
+        let args = QuotaArgs(PerResource {
+            sessions: Some(Limit(None)),
+            publish_rate: Some(Limit(Some(3))),
+            ..PerResource::default()
+        });
         let new = QuotasRequest { connections: Some(1), publish_rate: Some(3), ..QuotasRequest::default() };
         assert_eq!(changed(old, args), new);
     }

@@ -1,75 +1,65 @@
 //! Tenants, and the quotas of tenants and users.
 
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
+use state::{PerResource, Resource};
 
-/// Cluster-wide limits. `null`: unlimited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Quotas {
-    pub connections: Option<u64>,
-    pub sessions: Option<u64>,
-    pub subscriptions: Option<u64>,
-    pub retained_bytes: Option<u64>,
-    pub backlog_bytes: Option<u64>,
-    /// Messages per second.
-    pub publish_rate: Option<u64>,
-}
+/// Defines a document with one field per resource, and its conversions from and to [`PerResource`].
+macro_rules! resource_document {
+    ($(#[$attribute:meta])* $name:ident { $($field:ident),* }: $value:ty) => {
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+        $(#[$attribute])*
+        pub struct $name {
+            $(pub $field: $value,)*
+        }
 
-/// Cluster-wide limits. An omitted or `null` one is not set.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct QuotasRequest {
-    pub connections: Option<u64>,
-    /// Persistent sessions, connected or offline.
-    pub sessions: Option<u64>,
-    pub subscriptions: Option<u64>,
-    pub retained_bytes: Option<u64>,
-    pub backlog_bytes: Option<u64>,
-    /// Messages per second.
-    pub publish_rate: Option<u64>,
-}
-
-macro_rules! convert_quotas {
-    ($($from:ty => $to:ty),*) => {$(
-        impl From<$from> for $to {
-            fn from(from: $from) -> Self {
-                Self {
-                    connections: from.connections,
-                    sessions: from.sessions,
-                    subscriptions: from.subscriptions,
-                    retained_bytes: from.retained_bytes,
-                    backlog_bytes: from.backlog_bytes,
-                    publish_rate: from.publish_rate,
-                }
+        impl From<PerResource<$value>> for $name {
+            fn from(values: PerResource<$value>) -> Self {
+                Self { $($field: values.$field,)* }
             }
         }
-    )*};
-}
-convert_quotas!(state::Quotas => Quotas, QuotasRequest => state::Quotas);
 
-/// Cluster-wide usage of the resources that quotas limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Usage {
-    pub connections: u64,
-    pub sessions: u64,
-    pub subscriptions: u64,
-    pub retained_bytes: u64,
-    pub backlog_bytes: u64,
-    /// Messages per second. A user's is measured only under a quota for it.
-    pub publish_rate: u64,
+        impl From<$name> for PerResource<$value> {
+            fn from(document: $name) -> Self {
+                Self { $($field: document.$field,)* }
+            }
+        }
+    };
 }
 
-impl From<state::Usage> for Usage {
-    fn from(usage: state::Usage) -> Self {
-        let state::Usage {
-            connections,
-            sessions,
-            subscriptions,
-            retained_bytes,
-            backlog_bytes,
-            publish_rate,
-        } = usage;
-        Self { connections, sessions, subscriptions, retained_bytes, backlog_bytes, publish_rate }
+macro_rules! resource_documents {
+    ($($variant:ident $field:ident $info:tt)*) => {
+        resource_document! {
+            /// Cluster-wide limits. `null`: unlimited.
+            #[schemars(transform = describe(Resource::PublishRate, "Messages per second."))]
+            Quotas { $($field),* }: Option<u64>
+        }
+
+        resource_document! {
+            /// Cluster-wide limits. An omitted or `null` one is not set.
+            #[serde(deny_unknown_fields)]
+            #[schemars(transform = describe(Resource::Sessions, "Persistent sessions, connected or offline."))]
+            #[schemars(transform = describe(Resource::PublishRate, "Messages per second."))]
+            QuotasRequest { $($field),* }: Option<u64>
+        }
+
+        resource_document! {
+            /// Cluster-wide usage of the resources that quotas limit.
+            #[schemars(transform = describe(
+                Resource::PublishRate,
+                "Messages per second. A user's is measured only under a quota for it."
+            ))]
+            Usage { $($field),* }: u64
+        }
+    };
+}
+state::with_resources!(resource_documents);
+
+/// A schema transform that describes the field of one resource.
+fn describe(resource: Resource, description: &'static str) -> impl FnMut(&mut Schema) {
+    move |schema| {
+        let properties = schema.get_mut("properties").expect("the schema of a struct");
+        properties[resource.name()]["description"] = description.into();
     }
 }
 

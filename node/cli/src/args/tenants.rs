@@ -1,32 +1,62 @@
 //! `rookery tenants`
 
-use clap::{Args, Subcommand};
+use std::sync::LazyLock;
+
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use mqtt::Tenant;
+use state::{PerResource, Resource, ResourceInfo, Unit};
 
 use super::ApiArgs;
 use super::value::{Limit, count_limit, size_limit};
 
+/// The long option of each quota, such as `max-retained-bytes`. Static, because clap borrows names for `'static`.
+static QUOTA_OPTIONS: LazyLock<PerResource<String>> =
+    LazyLock::new(|| PerResource::from_fn(|resource| format!("max-{}", resource.name().replace('_', "-"))));
+
 /// The quotas to change.
-#[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct QuotaArgs {
-    /// Concurrent connections, or `none`.
-    #[arg(long, value_name = "N", value_parser = count_limit)]
-    pub max_connections: Option<Limit>,
-    /// Persistent sessions, connected or offline, or `none`.
-    #[arg(long, value_name = "N", value_parser = count_limit)]
-    pub max_sessions: Option<Limit>,
-    /// Subscriptions, or `none`.
-    #[arg(long, value_name = "N", value_parser = count_limit)]
-    pub max_subscriptions: Option<Limit>,
-    /// Total size of retained messages, such as 10MiB, or `none`.
-    #[arg(long, value_name = "SIZE", value_parser = size_limit)]
-    pub max_retained_bytes: Option<Limit>,
-    /// Total size of backlogs, such as 1GiB, or `none`.
-    #[arg(long, value_name = "SIZE", value_parser = size_limit)]
-    pub max_backlog_bytes: Option<Limit>,
-    /// Publishes per second, or `none`.
-    #[arg(long, value_name = "N", value_parser = count_limit)]
-    pub max_publish_rate: Option<Limit>,
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QuotaArgs(pub PerResource<Option<Limit>>);
+
+fn quota_option(resource: Resource) -> Arg {
+    let name = QUOTA_OPTIONS[resource].as_str();
+    let option = Arg::new(name).long(name);
+    let ResourceInfo { unit, description, .. } = resource.info();
+    match unit {
+        Unit::Count => {
+            option.value_name("N").value_parser(count_limit).help(format!("{description}, or `none`"))
+        }
+        Unit::Bytes { example } => option
+            .value_name("SIZE")
+            .value_parser(size_limit)
+            .help(format!("{description}, such as {example}, or `none`")),
+    }
+}
+
+impl Args for QuotaArgs {
+    fn augment_args(command: Command) -> Command {
+        command.args(Resource::ALL.map(quota_option))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for QuotaArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut args = Self::default();
+        args.update_from_arg_matches(matches)?;
+        Ok(args)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        for resource in Resource::ALL {
+            if let Some(limit) = matches.get_one::<Limit>(&QUOTA_OPTIONS[resource]) {
+                self.0[resource] = Some(*limit);
+            }
+        }
+        Ok(())
+    }
 }
 
 #[derive(Debug, Subcommand)]
