@@ -1,5 +1,8 @@
 //! Rolling restarts, and rolling upgrades from the previous release.
 
+mod api_keys;
+mod tenant;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -15,8 +18,10 @@ use cluster_tests::traffic::{Arrivals, Collector, Traffic};
 use cluster_tests::worker::Worker;
 use cluster_tests::{fresh, http, wait};
 use serde_json::json;
-use state::FEATURE_LEVEL;
+use state::{FEATURE_LEVEL, SERVING_LEVEL};
 
+use self::api_keys::ApiKeys;
+use self::tenant::Tenant;
 use crate::flows::{flow, status};
 use crate::streams::{property, put, subscriber};
 use crate::work_queues::{answer, declare, settled, worker};
@@ -67,23 +72,23 @@ fn feature_level(cluster: &Cluster, i: usize) -> Option<u64> {
 }
 
 #[track_caller]
-fn expect_feature_level(cluster: &Cluster, level: u64) {
+fn expect_feature_level(cluster: &Cluster, level: u32) {
     for i in 1..=cluster.len() {
         wait::eventually(&format!("feature level {level} on n{i}"), AGREE_TIMEOUT, || {
-            (feature_level(cluster, i) == Some(level)).then_some(())
+            (feature_level(cluster, i) == Some(level.into())).then_some(())
         });
     }
 }
 
 #[test]
 fn members_agree_on_the_feature_level() {
-    expect_feature_level(&Cluster::start(3), FEATURE_LEVEL.into());
+    expect_feature_level(&Cluster::start(3), FEATURE_LEVEL);
 }
 
 #[test]
 fn members_report_the_version_and_commit_of_their_binary() {
     let cluster = Cluster::start(3);
-    expect_feature_level(&cluster, FEATURE_LEVEL.into());
+    expect_feature_level(&cluster, FEATURE_LEVEL);
     let printed = rookery(&["--version"]).stdout;
     let full = printed.trim().strip_prefix("rookery ").expect("a version");
     let (release, commit) =
@@ -97,6 +102,39 @@ fn members_report_the_version_and_commit_of_their_binary() {
     }
     let table = rookery(&["cluster", "members", "--api", cluster.api(1).to_string().as_str()]).stdout;
     assert_eq!(table.split_whitespace().filter(|cell| *cell == full).count(), 3, "{table}");
+}
+
+fn previous_release() -> PathBuf {
+    let path = std::env::var_os("ROOKERY_PREVIOUS_BIN");
+    path.expect("ROOKERY_PREVIOUS_BIN is not set: run scripts/test upgrade").into()
+}
+
+/// Three nodes of a release, with a short log. `more` is appended to their configuration.
+fn start_cluster(release: &Path, more: &str) -> Cluster {
+    let setup = Setup { toml: short_log(more), binary: Some(release.into()), ..Setup::default() };
+    Cluster::set_up(3, setup).expect("plain processes work on every machine")
+}
+
+/// Stops node `i` gracefully, and selects the binary of its next start.
+fn stop_and_replace(cluster: &mut Cluster, i: usize, binary: &Path) {
+    println!("n{i} switches to {}", binary.display());
+    cluster.node(i).stop();
+    cluster.node(i).set_binary(binary);
+}
+
+/// Grows the log until node `i` has written a snapshot that includes its current state. Its next start loads that one,
+/// or a later one.
+fn force_snapshot(cluster: &Cluster, i: usize, backlog: &mut Series) {
+    wait::eventually(&format!("n{i} finishes an earlier snapshot"), DRAIN, || {
+        (cluster.metric(i, "rookery_snapshot_writing") == 0.0).then_some(())
+    });
+    let written = cluster.metric(i, "rookery_snapshots_written_total");
+    // A snapshot is due when the log has outgrown both the last snapshot and the MiB of `short_log`.
+    let snapshot_bytes = cluster.metric(i, "rookery_snapshot_bytes") as usize;
+    backlog.publish(cluster.mqtt(i), snapshot_bytes + 2 * MIB);
+    wait::eventually(&format!("n{i} writes a snapshot"), DRAIN, || {
+        (cluster.metric(i, "rookery_snapshots_written_total") > written).then_some(())
+    });
 }
 
 /// A work queue that grows throughout the upgrade, and whose oldest jobs become dead letters.
@@ -167,6 +205,7 @@ struct Rollout {
     /// The offline consumers of `backlog`: a session and a member of a shared subscription.
     consumers: [Options; 2],
     jobs: Jobs,
+    tenant: Tenant,
     /// The target of a flow with the guarantee `cluster`. It is down until the end, so all of `traffic` waits for it.
     hook: Hook,
     cluster: Cluster,
@@ -174,16 +213,15 @@ struct Rollout {
 
 impl Rollout {
     fn start(release: &Path) -> Self {
-        let toml = format!("{}\n[flows]\nallowed_networks = [\"127.0.0.1\"]\n", short_log(""));
-        let setup = Setup { toml, binary: Some(release.into()), ..Setup::default() };
-        let cluster = Cluster::set_up(3, setup).expect("plain processes work on every machine");
+        let cluster = start_cluster(release, "\n[flows]\nallowed_networks = [\"127.0.0.1\"]\n");
+        expect_feature_level(&cluster, SERVING_LEVEL);
+        let tenant = Tenant::declare(&cluster);
         let offline = Options::v5("offline").persistent();
         let mut client = connect(cluster.mqtt(1), &offline);
         assert_eq!(client.subscribe(&[("retained/#", 2)]).expect("SUBACK"), [2]);
         client.disconnect().expect("disconnects");
         let mut backlog = Series::new(2);
         let consumers = [backlog.session(cluster.mqtt(1)), backlog.shared_session(cluster.mqtt(2))];
-        wait::eventually("a feature level", AGREE_TIMEOUT, || feature_level(&cluster, 1));
         put(cluster.api(1), "streams/log", &json!({ "filters": [backlog.topic] }));
         let mut jobs = Jobs::declare(cluster.api(1));
         jobs.series.publish(cluster.mqtt(2), MIB / 4);
@@ -207,6 +245,7 @@ impl Rollout {
             backlog,
             consumers,
             jobs,
+            tenant,
             hook,
             cluster,
         };
@@ -216,9 +255,7 @@ impl Rollout {
 
     /// Stops node `i` gracefully and starts it with another binary.
     fn switch(&mut self, i: usize, to: &Path) {
-        println!("n{i} switches to {}", to.display());
-        self.cluster.node(i).stop();
-        self.cluster.node(i).set_binary(to);
+        stop_and_replace(&mut self.cluster, i, to);
         self.restart(i);
     }
 
@@ -245,11 +282,12 @@ impl Rollout {
     }
 
     /// Moves the collector's session to node `i`, adds to the backlog, the jobs and the dead letters there, and sends a
-    /// retained message from every node to every node.
+    /// retained message from every node to every node. The tenant uses all nodes.
     fn exercise(&mut self, i: usize) {
         self.backlog.publish(self.cluster.mqtt(i), MIB / 4);
         self.jobs.series.publish(self.cluster.mqtt(i), MIB / 16);
         self.jobs.reject_oldest(&self.cluster, i);
+        self.tenant.exercise(&self.cluster);
         self.collector.move_to(self.cluster.mqtt(i));
         self.traffic.wait_more(100);
         self.collector.collect(Duration::from_millis(200));
@@ -309,6 +347,7 @@ impl Rollout {
             assert!(reader.quiet().expect("connected"), "the stream has more than was published");
         }
         self.jobs.drain(&self.cluster);
+        self.tenant.verify(&self.cluster);
         for (i, consumer) in [1, 3].into_iter().zip(&self.consumers) {
             self.backlog.drain(self.cluster.mqtt(i), consumer);
         }
@@ -345,41 +384,76 @@ impl Rollout {
 #[test]
 #[ignore = "upgrade: needs a build of the previous release"]
 fn a_rolling_upgrade_from_the_previous_release_loses_nothing() {
-    let previous = std::env::var_os("ROOKERY_PREVIOUS_BIN").map(PathBuf::from);
-    let previous = previous.expect("ROOKERY_PREVIOUS_BIN is not set: run scripts/test upgrade");
+    let previous = previous_release();
     let current = binary();
     let mut rollout = Rollout::start(&previous);
-    let old_level = wait::eventually("a feature level", AGREE_TIMEOUT, || feature_level(&rollout.cluster, 1));
     let last = rollout.cluster.leader();
-    let (first, second) = (last % 3 + 1, (last + 1) % 3 + 1);
+    let first = last % 3 + 1;
+    let second = first % 3 + 1;
 
-    // An old leader with a new follower, which may roll back as long as the level has not risen.
+    // An old leader with a new follower.
     rollout.switch(first, &current);
     rollout.crash(first);
+
+    // Until the level is raised, the previous release can open the snapshot, log and store that this build wrote.
+    force_snapshot(&rollout.cluster, first, &mut rollout.backlog);
     rollout.switch(first, &previous);
+    expect_feature_level(&rollout.cluster, SERVING_LEVEL);
     rollout.switch(first, &current);
-    rollout.switch(second, &current);
+
     // A new leader with an old follower.
+    rollout.switch(second, &current);
     rollout.crash(last);
-    expect_feature_level(&rollout.cluster, old_level);
+    expect_feature_level(&rollout.cluster, SERVING_LEVEL);
 
     rollout.switch(last, &current);
-    expect_feature_level(&rollout.cluster, FEATURE_LEVEL.into());
-    // Now with the commands of the new level, on the state that the old release left.
-    rollout.backlog.publish(rollout.cluster.mqtt(first), 5 * MIB);
-    rollout.crash(second);
-    let mut cluster = rollout.verify();
-    println!("feature level {old_level} before, {FEATURE_LEVEL} after");
+    expect_feature_level(&rollout.cluster, FEATURE_LEVEL);
 
-    if old_level < FEATURE_LEVEL.into() {
-        // Too late to roll back: the old release must exit, and leave its data usable.
-        let node = cluster.node(last);
-        node.stop();
-        node.set_binary(&previous);
-        node.spawn();
-        assert!(!node.wait_exit().success(), "the previous release exits with an error");
-        node.set_binary(&current);
-        cluster.restart(last);
+    // The commands and snapshots of the new level, on the state that the previous release left.
+    rollout.backlog.publish(rollout.cluster.mqtt(first), 3 * MIB);
+    rollout.exercise(first);
+    force_snapshot(&rollout.cluster, second, &mut rollout.backlog);
+    rollout.crash(second);
+    expect_feature_level(&rollout.cluster, FEATURE_LEVEL);
+    let mut cluster = rollout.verify();
+    println!("feature level {SERVING_LEVEL} before, {FEATURE_LEVEL} after");
+
+    // Too late to roll back: the previous release must exit, and leave its data usable.
+    stop_and_replace(&mut cluster, last, &previous);
+    let node = cluster.node(last);
+    node.spawn();
+    assert!(!node.wait_exit().success(), "the previous release exits with an error");
+    node.set_binary(&current);
+    cluster.restart(last);
+}
+
+/// Separate from the test above, whose helpers cannot use the API once it has keys.
+#[test]
+#[ignore = "upgrade: needs a build of the previous release"]
+fn api_keys_keep_their_scope_through_an_upgrade_and_a_rollback() {
+    let previous = previous_release();
+    let current = binary();
+    let mut cluster = start_cluster(&previous, "");
+    expect_feature_level(&cluster, SERVING_LEVEL);
+    let mut backlog = Series::new(1);
+    backlog.session(cluster.mqtt(1));
+    let mut keys = ApiKeys::declare(cluster.api(1));
+    keys.exercise(&cluster, 1);
+
+    for (i, release, level) in [
+        (1, &current, SERVING_LEVEL),
+        (1, &previous, SERVING_LEVEL),
+        (1, &current, SERVING_LEVEL),
+        (2, &current, SERVING_LEVEL),
+        (3, &current, FEATURE_LEVEL),
+        // From a snapshot of the new level.
+        (3, &current, FEATURE_LEVEL),
+    ] {
+        force_snapshot(&cluster, i, &mut backlog);
+        stop_and_replace(&mut cluster, i, release);
+        cluster.restart(i);
+        keys.expect_feature_level(cluster.api(i), level);
+        keys.exercise(&cluster, i);
     }
 }
 
